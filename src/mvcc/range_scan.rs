@@ -225,8 +225,8 @@ impl RangeScan {
         self.main
     }
 
-    /// The oldest revision whose records the scan reads. In the middle of a transaction, that is the
-    /// previous one: later operations may replace what the scan must return.
+    /// The oldest revision whose records the scan reads. In the middle of a transaction, that is
+    /// the previous one: later operations may replace what the scan must return.
     pub fn oldest_main(&self) -> i64 {
         self.main - i64::from(self.last_sub.is_some())
     }
@@ -398,8 +398,8 @@ impl RangeScan {
         }
     }
 
-    /// Passes the next keys of the response to `take`, and moves past them unless it fails. The scan
-    /// must be prepared.
+    /// Passes the next keys of the response to `take`, and moves past them unless it fails. The
+    /// scan must be prepared.
     fn next<E>(
         &mut self,
         index: &KeyIndex,

@@ -2,6 +2,7 @@
 //! applied in a turn as one batch.
 
 mod limited;
+mod view;
 
 use std::ops::ControlFlow;
 
@@ -15,6 +16,7 @@ use norn_storage::revlog::{
 use norn_words::{Codec, DecodeError, Image};
 
 pub(crate) use self::limited::{LimitedValues, ReadLimits, Unread};
+pub(crate) use self::view::ReadView;
 use crate::Reader;
 
 pub(crate) struct Backend<R> {

@@ -16,8 +16,7 @@ use norn_mvcc::{RangeScan, SortTarget};
 
 use self::layout::{Item, Pairs};
 pub(crate) use self::layout::{Layout, PairsKind};
-use crate::backend::{LimitedValues, ReadLimits, Unread};
-use crate::state::ReadView;
+use crate::backend::{LimitedValues, ReadLimits, ReadView, Unread};
 use crate::wire::{Writer, field_bytes};
 use crate::{Error, Reader};
 
@@ -40,6 +39,9 @@ pub struct ChunkedRange {
     records_per_step: usize,
     /// Bytes that remain to be returned, once the length is known.
     left: u64,
+    /// Whether several ranges are sorted. Each is then sorted once to be measured, and again to be
+    /// read, so that only one is in memory at a time.
+    sorts_twice: bool,
     is_write: bool,
     would_block: bool,
     _compaction_guard: Arc<()>,
@@ -77,6 +79,7 @@ impl ChunkedRange {
     ) -> ChunkedRange {
         assert!(records_per_step > 0, "a step must read at least one record");
         ChunkedRange {
+            sorts_twice: layout.pairs().filter(|pairs| pairs.scan.needs_sorting()).count() > 1,
             layout,
             at: 0,
             stage: ReadStage::Preparing,
@@ -121,7 +124,7 @@ impl ChunkedRange {
             let value_bytes = if holds_values { view.values.mean_record_bytes() } else { 0 };
             scan.keys_to_visit(view.store) * (SORTED_KEY_BYTES + value_bytes)
         });
-        bytes.sum()
+        bytes.max().unwrap_or(0)
     }
 
     /// Runs one bounded step. An error ends the response.
@@ -132,6 +135,13 @@ impl ChunkedRange {
             _ => self.measure(view),
         };
         step.map_err(|error| self.client_error(error))
+    }
+
+    /// The error with which to abandon the response, if a compaction is waiting for it.
+    pub(crate) fn blocks_compaction<R: Reader>(&self, view: &ReadView<'_, R>) -> Option<Error> {
+        let waits =
+            view.store.is_compacting() && self.layout.oldest_main() < view.store.compacted();
+        waits.then(|| self.client_error(Error::Compacted))
     }
 
     /// A write has taken effect, so its client must not get an error that says otherwise.
@@ -157,8 +167,12 @@ impl ChunkedRange {
         let is_done = Unread::split(match &mut self.stage {
             ReadStage::Measuring(scan) => {
                 let mut add_record = |record: usize| pairs.bytes += field_bytes(record as u64);
-                scan.measure(view.store, &values, keys, &mut add_record)
+                match scan.prepare(view.store, &values, keys) {
+                    Ok(true) => scan.measure(view.store, &values, keys, &mut add_record),
+                    unprepared => unprepared,
+                }
             }
+            _ if self.sorts_twice => Ok(true),
             _ => pairs.scan.prepare(view.store, &values, keys),
         })?;
         self.would_block = is_done.is_err();
@@ -193,6 +207,7 @@ impl ChunkedRange {
                     self.would_block = read.is_none();
                     if read == Some(true) {
                         pairs.kind.write_suffix(&mut w, &pairs.scan);
+                        while !pairs.scan.free_incrementally(self.records_per_step) {}
                         self.at += 1;
                     }
                     break;
@@ -224,8 +239,8 @@ impl ChunkedRange {
     }
 }
 
-/// Appends up to `records` more pairs of a scan, within [`STEP_BYTES_MAX`]. Returns whether the scan
-/// is done, or `None` if it stopped at a value that is not in the page cache.
+/// Appends up to `records` more pairs of a scan, within [`STEP_BYTES_MAX`]. Returns whether the
+/// scan is done, or `None` if it stopped at a value that is not in the page cache.
 pub(crate) fn read_step<R: Reader>(
     scan: &mut RangeScan,
     view: &ReadView<'_, R>,

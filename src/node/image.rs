@@ -24,7 +24,8 @@ use crate::{Node, Reader};
 
 impl<R: Reader> Node<R> {
     /// Whether an image can be taken now. An image cannot represent a snapshot or hash in
-    /// progress, a request that waits for a prefetch, or a pending membership change. All of these are transient.
+    /// progress, a request that waits for a prefetch, or a pending membership change. All of these
+    /// are transient.
     pub fn can_be_imaged(&self) -> bool {
         self.snapshots.exports.len() == 0
             && self.calls.hashes.is_idle()

@@ -23,6 +23,11 @@ impl ChunkedRange {
         self.read_at_once(&node.state.view(), at_once_limits(bytes_max))
     }
 
+    /// The error with which to abandon the response, if a compaction is waiting for it.
+    pub fn delays_compaction<R: Reader>(&self, node: &Node<R>) -> Option<Error> {
+        self.blocks_compaction(&node.state.view())
+    }
+
     /// An estimate of the memory that the steps will take to sort the response.
     pub fn sort_bytes<R: Reader>(&self, node: &Node<R>) -> usize {
         self.estimate_sort_bytes(&node.state.view())
@@ -37,8 +42,8 @@ impl RangeStream {
 }
 
 impl<R: Reader> Node<R> {
-    /// Makes the node return large responses in [`Ready::ranges`](crate::Ready), to be read in chunks.
-    /// Otherwise a single turn reads them, however long they are.
+    /// Makes the node return large responses in [`Ready::ranges`](crate::Ready), to be read in
+    /// chunks. Otherwise a single turn reads them, however long they are.
     pub fn enable_chunked_ranges(&mut self) {
         self.long_ranges.enable_chunking();
     }

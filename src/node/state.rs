@@ -13,7 +13,7 @@ use norn_raft::{ConfState, Index, NodeId, Snapshot, Term};
 use crate::Reader;
 use crate::alarms::Alarms;
 use crate::auth::AuthStore;
-use crate::backend::Backend;
+use crate::backend::{Backend, ReadView};
 use crate::lessor::Lessor;
 use crate::log::writes::WriteQueues;
 use crate::members::Members;
@@ -112,22 +112,6 @@ impl<R: Reader> State<R> {
     pub(crate) fn snapshot(&self, conf_state: ConfState) -> Snapshot {
         let data = Bytes::from(self.members.v2_store_json(self.cluster_version.as_deref()));
         Snapshot { data, index: self.applied, term: self.applied_term, conf_state }
-    }
-}
-
-/// A consistent, read-only view of the keys and their history. It needs nothing else of the node,
-/// so any number of threads may read it between two turns.
-pub(crate) struct ReadView<'a, R> {
-    /// Header of replies that show the present revision.
-    pub(crate) header: Header,
-    pub(crate) store: &'a Store,
-    pub(crate) values: &'a Backend<R>,
-}
-
-impl<R> ReadView<'_, R> {
-    /// Header of replies that show this revision.
-    pub(crate) fn header_at(&self, revision: i64) -> Header {
-        Header { revision, ..self.header }
     }
 }
 

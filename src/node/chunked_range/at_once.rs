@@ -3,8 +3,7 @@
 use bytes::Bytes;
 
 use super::layout::Layout;
-use crate::backend::{LimitedValues, ReadLimits, Unread};
-use crate::state::ReadView;
+use crate::backend::{LimitedValues, ReadLimits, ReadView, Unread};
 use crate::wire::Writer;
 use crate::{Error, Reader};
 

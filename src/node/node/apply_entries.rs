@@ -207,8 +207,8 @@ impl<R: Reader> Node<R> {
         })
     }
 
-    /// Dispatches another command to the subsystem that it changes. `is_local` is true if its caller
-    /// waits on this member.
+    /// Dispatches another command to the subsystem that it changes. `is_local` is true if its
+    /// caller waits on this member.
     fn apply_command(
         &mut self,
         caller: &Caller,

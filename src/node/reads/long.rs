@@ -8,12 +8,11 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use norn_mvcc::{KeyRange, OpResult, RangeRequest, RangeResult, TxnRequest, TxnResult};
 
-use crate::backend::{LimitedValues, ReadLimits, Unread};
+use crate::backend::{LimitedValues, ReadLimits, ReadView, Unread};
 use crate::chunked_range::{ChunkedRange, Layout, PairsKind};
 use crate::counters::OpCounts;
 use crate::dispatch::Dispatch;
 use crate::ids::CallId;
-use crate::state::ReadView;
 use crate::turn::Turn;
 use crate::{Error, Reader, Time, convert};
 

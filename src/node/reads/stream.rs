@@ -5,9 +5,9 @@ use bytes::Bytes;
 use norn_mvcc::{RangeRequest, RangeScan, SortOrder, SortTarget};
 use norn_proto::etcdserverpb as pb;
 
+use crate::backend::ReadView;
 use crate::chunked_range::read_step;
 use crate::reads::long::RECORDS_PER_STEP;
-use crate::state::ReadView;
 use crate::wire::{Header, LengthPrefixFn};
 use crate::{Error, Reader, convert};
 

@@ -9,7 +9,8 @@ use bytes::{BufMut, BytesMut};
 
 use crate::disk::{DiskOp, DiskRead, FileName};
 
-use super::log::{OnMiss, RevisionLog};
+use super::OnMiss;
+use super::log::RevisionLog;
 use super::record::{SLOT_BYTES, Slot};
 use super::segment::{
     self, LIVE_MAGIC, NO_VERSION, ReadAhead, SEGMENT_HEADER_BYTES, Segment, SegmentName,

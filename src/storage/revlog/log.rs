@@ -16,7 +16,7 @@ use super::checkpoint::{IndexImages, LiveFileWrite, PendingCheckpoint};
 use super::gc::GcRun;
 use super::record::{self, RECORD_HEADER_BYTES, Slot};
 use super::segment::{ReadAhead, Segment, SegmentName};
-use super::{AppendId, Batch, RevLogError, RevLogOptions, Rows, Table, TableRecord};
+use super::{AppendId, Batch, OnMiss, RevLogError, RevLogOptions, Rows, Table, TableRecord};
 
 /// Records that [`RevisionLog::read_all`] prefetches at a time: about as many loads as a CPU keeps
 /// in flight, and few enough that the first is still cached when it is read.
@@ -79,14 +79,6 @@ pub struct RevisionLog<R> {
     damage: OnceLock<RevLogError>,
     /// Whether a non-blocking read has missed the page cache since [`RevisionLog::clear_miss`].
     has_missed: AtomicBool,
-}
-
-/// What a read does if its bytes are not in the page cache.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum OnMiss {
-    Block,
-    /// The read returns `None`, and the disk prefetches the bytes.
-    Prefetch,
 }
 
 /// The result of [`RevisionLog::try_read_all`].

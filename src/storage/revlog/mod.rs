@@ -135,6 +135,14 @@ pub(crate) use verify::FileCheck;
 #[doc(hidden)]
 pub use crate::compat::in_revlog::*;
 
+/// What a read does if its bytes are not in the page cache.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnMiss {
+    Block,
+    /// The read returns `None`, and the disk prefetches the bytes.
+    Prefetch,
+}
+
 /// The small tables: etcd's buckets other than `key`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]

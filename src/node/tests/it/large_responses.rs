@@ -227,10 +227,12 @@ fn revision_with_many_events_reaches_many_watchers() {
 #[test]
 fn turns_to_catch_up_grow_linearly_with_the_watchers_of_a_stream() {
     let turns = |watchers: usize| {
-        let (mut world, id) = filled(watchers, 1, |_| {});
+        let (mut world, id) = filled(10_000, 1, |_| {});
         let stream = StreamId(1);
-        let create =
-            |i| Input::WatchRequest { stream, body: watch_request(&format!("k{i:05}"), "", 1) };
+        let create = |i| Input::WatchRequest {
+            stream,
+            body: watch_request(&format!("k{:05}", i * 7_919 % 10_000), "", 1),
+        };
         let open = Input::WatchOpen { stream, by: Credentials::None };
         let running = world.nodes.get_mut(&id).unwrap();
         running.host.turn(
@@ -247,5 +249,5 @@ fn turns_to_catch_up_grow_linearly_with_the_watchers_of_a_stream() {
         turns
     };
     let (few, many) = (turns(2_500), turns(10_000));
-    assert!(many <= 6 * few, "{few} and {many} turns");
+    assert!(many <= 5 * few, "{few} and {many} turns");
 }

@@ -19,9 +19,9 @@ use crate::wire::Header;
 /// search in the sorted events for each watcher takes less time and memory.
 const MATCHES_MAX: usize = 1 << 16;
 /// Limits of a catch-up step: the watchers that it visits, and the bytes after which it sends no
-/// more. Each takes about half a millisecond.
-const CATCH_UP_WATCHERS: usize = 2_048;
-const CATCH_UP_BYTES: usize = 1 << 20;
+/// more. Each takes about a quarter of a millisecond.
+const CATCH_UP_WATCHERS: usize = 1_024;
+const CATCH_UP_BYTES: usize = 256 << 10;
 /// Size of a part of a streamed response.
 const PART_BYTES_MAX: usize = 256 << 10;
 /// Steps of streamed responses per turn, each of up to a quarter of a millisecond.
@@ -130,8 +130,13 @@ impl Watchers {
         let Some((first, from)) = self.choose_history(header, compacted) else {
             return Ok(!self.can_catch_up.is_empty());
         };
-        let limits = &self.outbox.limits;
-        let (events, upto) = read_history(values, (from, current), limits, !self.may_stream)?;
+        // Reading much more than the stream can take would be wasted.
+        let mut limits = self.outbox.limits;
+        if self.may_stream {
+            let capacity = self.streams[&first].responses.capacity(&self.outbox);
+            limits.catch_up_bytes = limits.catch_up_bytes.min(capacity.max(CATCH_UP_BYTES));
+        }
+        let (events, upto) = read_history(values, (from, current), &limits, !self.may_stream)?;
         assert!(upto <= current, "history up to {upto}, and {current} is current");
         if upto < from.min(current) {
             return Ok(true);

@@ -1,0 +1,22 @@
+//! The state that a read needs.
+
+use norn_mvcc::Store;
+
+use super::Backend;
+use crate::wire::Header;
+
+/// A consistent, read-only view of the keys and their history. It needs nothing else of the node,
+/// so any number of threads may read it between two turns.
+pub(crate) struct ReadView<'a, R> {
+    /// Header of replies that show the present revision.
+    pub(crate) header: Header,
+    pub(crate) store: &'a Store,
+    pub(crate) values: &'a Backend<R>,
+}
+
+impl<R> ReadView<'_, R> {
+    /// Header of replies that show this revision.
+    pub(crate) fn header_at(&self, revision: i64) -> Header {
+        Header { revision, ..self.header }
+    }
+}
