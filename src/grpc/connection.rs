@@ -37,8 +37,8 @@ const FLOOD_FRAMES_MAX: u32 = 100_000;
 /// Interval after which the frame count is reset. Otherwise an idle client that pings every few
 /// seconds would reach the limit within weeks.
 const FLOOD_WINDOW: Time = Time::from_secs(60);
-/// Limit on buffered response data, for callers that do not limit it themselves. A client that never
-/// reads would fill the memory.
+/// Limit on buffered response data, for callers that do not limit it themselves. A client that
+/// never reads would fill the memory.
 const BUFFERED_BYTES_MAX: usize = 1 << 30;
 /// Number of locally reset streams to remember. Frames in flight for them would otherwise be
 /// treated as errors.
@@ -106,6 +106,8 @@ pub struct Connection {
     unread_bytes: usize,
     released_early: usize,
     backpressure: Backpressure,
+    /// Number of our SETTINGS frames that the client has not acknowledged.
+    unacknowledged_settings: u32,
     data_bytes: u64,
 
     encoder: Encoder,
@@ -179,6 +181,7 @@ impl Connection {
             unread_bytes: 0,
             released_early: 0,
             backpressure: Backpressure::Off,
+            unacknowledged_settings: 1,
             data_bytes: 0,
             encoder: Encoder::default(),
             send_window: SendWindow::new(window::INITIAL_BYTES),
@@ -317,6 +320,8 @@ impl Connection {
             return Err(Http2Error::Connection(Reason::ProtocolError));
         }
         if head.has_flag(frame::ACK) {
+            self.unacknowledged_settings = self.unacknowledged_settings.saturating_sub(1);
+            self.release_unread();
             return match payload {
                 [] => Ok(()),
                 _ => Err(Http2Error::Connection(Reason::FrameSizeError)),

@@ -78,8 +78,8 @@ impl MessageDecoder {
         message_lengths(self.single_chunk.as_deref().unwrap_or(&self.buffer)).next()
     }
 
-    /// Allocates the memory for the incomplete message at once, instead of doubling it. Call it after
-    /// [`next_message`](Self::next_message), which checks the length.
+    /// Allocates the memory for the incomplete message at once, instead of doubling it. Call it
+    /// after [`next_message`](Self::next_message), which checks the length.
     pub fn reserve(&mut self) {
         if let (Some(len), Some(first)) =
             (self.next_len(), self.single_chunk.take_if(|first| first.len() >= PREFIX_BYTES))

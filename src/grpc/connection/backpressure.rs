@@ -26,7 +26,7 @@ pub enum Backpressure {
     /// The client is told to open few more streams, and to send little on each. Unread requests do
     /// not block those of other streams.
     Throttle,
-    /// As before, but new streams are refused, and those that exceed the smaller window are reset.
+    /// As before, but new streams are refused.
     Refuse,
 }
 
@@ -51,7 +51,7 @@ pub(super) fn stream_bytes(head: &crate::RequestHead) -> usize {
 impl Connection {
     /// The memory that the connection holds for its client.
     pub fn memory_usage(&self) -> MemoryUsage {
-        let block = self.block.as_ref().map_or(0, super::requests::PartialHeaderBlock::len);
+        let block = self.block.as_ref().map_or(0, |block| block.bytes.len());
         let copied = self.buffered_bytes.min(self.streams.len() * PAYLOAD_BYTES_MAX);
         MemoryUsage {
             streams: self.stream_bytes + block + self.unread_bytes,
@@ -91,6 +91,7 @@ impl Connection {
                 (settings::INITIAL_WINDOW_SIZE, window),
             ]);
             write_control_frame(&mut self.output, frame::SETTINGS, 0, &ours);
+            self.unacknowledged_settings = self.unacknowledged_settings.saturating_add(1);
         }
         if was_off && !is_off {
             // Consumed bytes that were not announced could exceed the smaller window.
@@ -111,9 +112,14 @@ impl Connection {
         }
     }
 
+    /// Whether the client has acknowledged the smaller windows of its streams.
+    pub(super) fn has_small_windows(&self) -> bool {
+        self.backpressure != Backpressure::Off && self.unacknowledged_settings == 0
+    }
+
     /// Returns the connection's capacity for all unread data, if the streams' windows limit it.
     pub(super) fn release_unread(&mut self) {
-        if self.backpressure != Backpressure::Off {
+        if self.has_small_windows() {
             let bytes = self.unread_bytes - self.released_early;
             self.released_early = self.unread_bytes;
             self.release_capacity(bytes as u32);

@@ -20,13 +20,7 @@ pub struct PartialHeaderBlock {
     stream: u32,
     ends_stream: bool,
     depends_on_itself: bool,
-    bytes: Vec<u8>,
-}
-
-impl PartialHeaderBlock {
-    pub(super) fn len(&self) -> usize {
-        self.bytes.len()
-    }
+    pub(super) bytes: Vec<u8>,
 }
 
 /// Maximum size of an incomplete header block while new streams are refused.
@@ -122,12 +116,14 @@ impl Connection {
             None => true,
             Some(left) => left.checked_sub(data.len() as u64).map(|rest| *left = rest).is_some(),
         };
-        let exceeds_throttle = stream.inbound.len() > THROTTLED_WINDOW as usize;
+        // Some clients still send a frame that they had prepared before the smaller window.
+        let exceeds_throttle = stream.inbound.len() > 2 * THROTTLED_WINDOW as usize;
         self.unread_bytes += data.len();
         self.data_bytes += data.len() as u64;
         self.release_unread();
-        if exceeds_throttle && self.backpressure == Backpressure::Refuse {
-            return Err(Http2Error::Stream(id, Reason::EnhanceYourCalm));
+        if exceeds_throttle && self.has_small_windows() && self.backpressure == Backpressure::Refuse
+        {
+            return Err(Http2Error::Stream(id, Reason::FlowControlError));
         }
         if !is_announced {
             return Err(Http2Error::Stream(id, Reason::ProtocolError));
