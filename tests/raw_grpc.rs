@@ -74,12 +74,21 @@ pub struct Connection {
 
 impl Connection {
     pub async fn open(address: &str) -> Result<Connection, String> {
+        Connection::open_with_window(address, 65_535).await
+    }
+
+    /// Like [`open`](Self::open). With a larger connection window than 65,535 bytes, an unread
+    /// stream does not block the others.
+    pub async fn open_with_window(address: &str, window: u32) -> Result<Connection, String> {
         let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
         // Otherwise, each small frame waits until the server has acknowledged the last one.
         stream.set_nodelay(true).map_err(|error| error.to_string())?;
         // A test may leave thousands of small responses unread.
-        let opened =
-            h2::client::Builder::new().data_frame_budget(usize::MAX).handshake(stream).await;
+        let opened = h2::client::Builder::new()
+            .data_frame_budget(usize::MAX)
+            .initial_connection_window_size(window)
+            .handshake(stream)
+            .await;
         let (client, connection) = opened.map_err(|error| error.to_string())?;
         let driver = tokio::spawn(connection);
         Ok(Connection { address: address.to_owned(), client, driver })

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use norn_go::urls::host;
-use norn_node::{Config, Host, Input, SERVER_VERSION, Time, WatchLimits};
+use norn_node::{Config, Host, Input, Limits, SERVER_VERSION, Time, WatchLimits};
 use norn_storage::{DiskError, placeholder};
 
 use crate::api::listen::limiter::ConnectionLimiter;
@@ -673,7 +673,7 @@ fn log_start(config: &ServerConfig, log: &Log, is_initialized: bool) {
 fn node_config(config: &ServerConfig, started: Instant) -> Config {
     let zero = time::unix().saturating_sub(started.elapsed());
     let first_url = config.advertise_peer_urls.first().map_or("", |url| url.as_str());
-    let defaults = Config::new(&config.name, first_url);
+    let (defaults, budget) = (Config::new(&config.name, first_url), config.memory_budget());
     runtime::adjust_config(Config {
         asks_founders: true,
         force_new_cluster: config.force_new_cluster,
@@ -698,9 +698,15 @@ fn node_config(config: &ServerConfig, started: Instant) -> Config {
         compact_records: config.compact_records,
         compact_pause_ms: config.compact_pause_ms,
         watch_progress_interval_ms: config.watch_progress_interval_ms,
+        // What writes leave behind in memory must not outgrow a small budget.
+        limits: Limits {
+            log_bytes: defaults.limits.log_bytes.min(budget / 4),
+            unwritten_bytes: defaults.limits.unwritten_bytes.min(budget / 4),
+            ..defaults.limits
+        },
         watch_limits: WatchLimits {
             // All streams together then hold at most a quarter of the budget.
-            bytes_in_flight: defaults.watch_limits.bytes_in_flight.min(config.memory_budget() / 32),
+            bytes_in_flight: defaults.watch_limits.bytes_in_flight.min(budget / 32),
             ..defaults.watch_limits
         },
         lease_checkpoint: config.lease_checkpoint,

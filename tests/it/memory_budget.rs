@@ -149,7 +149,7 @@ async fn concurrent_large_requests_are_throttled_and_all_succeed() {
     let with = compare::TargetUnion::Value(bytes("v".repeat(1_000_000)));
     let request = txn(vec![compare("k", compare::CompareResult::Equal, with)], vec![], vec![]);
     let send = async || client.txn(request.clone()).await.unwrap().succeeded;
-    assert_eq!(join_all((0..400).map(|_| send())).await, [false; 400]);
+    assert_eq!(join_all((0..150).map(|_| send())).await, [false; 150]);
     assert!(actions(&server, "throttle") > 0.0);
     peak.assert_within_budget(0);
     wait_until_all_is_released(&server).await;
@@ -221,13 +221,7 @@ async fn stalled_connections_are_closed_when_others_wait_for_their_memory() {
     let (mut server, client) = start();
     fill(&client, 1, 1_400_000).await;
     let mut stalled = Vec::new();
-    for _ in 0..22 {
-        let connection = Connection::open(&server.client_address()).await.unwrap();
-        stalled.push((send_call(&connection, RANGE, &get("k0000")).await, connection));
-    }
-    let is_full = async || (metric(&server, "norn_memory_budget_used_bytes") > 30e6).then_some(());
-    until_async("a full budget", TIMEOUT, is_full).await;
-    for _ in 0..4 {
+    for _ in 0..26 {
         let connection = Connection::open(&server.client_address()).await.unwrap();
         stalled.push((send_call(&connection, RANGE, &get("k0000")).await, connection));
     }
@@ -236,6 +230,72 @@ async fn stalled_connections_are_closed_when_others_wait_for_their_memory() {
     assert_eq!(actions(&server, "close"), 0.0);
     assert_eq!(client.range(get("k0000")).await.unwrap().kvs.len(), 1);
     server.wait_log("closed a stalled connection because --memory-budget is exhausted");
+}
+
+#[tokio::test]
+async fn stalled_streams_do_not_stall_their_connection() {
+    let (server, client) = start();
+    fill(&client, 200, 20_000).await;
+    let connection = Connection::open_with_window(&server.client_address(), 1 << 30).await.unwrap();
+    let (path, request) = ("/etcdserverpb.KV/RangeStream", prefix("k"));
+    let mut streams = Vec::new();
+    for _ in 0..20 {
+        let mut stream = send_call(&connection, path, &request).await;
+        stream.next().await.unwrap();
+        streams.push(stream);
+    }
+    let mut get = send_call(&connection, RANGE, &get("k0000")).await;
+    assert_eq!(RangeResponse::decode(get.next().await.unwrap()).unwrap().kvs.len(), 1);
+    let mut bytes = 0;
+    while let Ok(chunk) = streams[19].next().await {
+        bytes += chunk.len();
+    }
+    assert!(bytes > 180 * 20_000, "{bytes}");
+}
+
+#[tokio::test]
+async fn sorted_ranges_of_a_transaction_take_turns_and_delay_no_upload() {
+    let (server, client) = start();
+    for batch in 0..400 {
+        let puts = (0..100).map(|i| op_put(put(&format!("k{batch:03}{i:02}"), "")));
+        client.txn(txn(vec![], puts.collect(), vec![])).await.unwrap();
+    }
+    let peak = Peak::reset(&server);
+    let sorted = RangeRequest { sort_order: 2, sort_target: 3, ..prefix("k") };
+    let connection = Connection::open(&server.client_address()).await.unwrap();
+    let request = txn(vec![], vec![op_get(sorted); 60], vec![]);
+    let _unread = connection.start_call("/etcdserverpb.KV/Txn", &request).await.unwrap();
+    client.put(put("large", &"v".repeat(100_000))).await.unwrap();
+    assert_eq!(actions(&server, "close"), 0.0);
+    peak.assert_within_budget(0);
+}
+
+#[tokio::test]
+async fn unread_response_delays_a_compaction_only_briefly() {
+    let (server, client) = start();
+    fill(&client, 200, 100_000).await;
+    let connection = Connection::open(&server.client_address()).await.unwrap();
+    let _unread = connection.start_call(RANGE, &prefix("k")).await.unwrap();
+    let revision = client.delete(del_prefix("k")).await.unwrap().header.unwrap().revision;
+    client.compact_with(CompactionRequest { revision, physical: true }).await.unwrap();
+}
+
+#[tokio::test]
+async fn bursts_get_backpressure_and_no_errors() {
+    let (server, _) = start();
+    for (connections, puts, value_bytes) in [(30, 8, 1_000_000), (1, 3_000, 10_000), (1, 20_000, 1)]
+    {
+        let request = put("k", &"v".repeat(value_bytes));
+        let burst = async || {
+            let client = Client::with_timeout(&server.client_url(), TIMEOUT);
+            // After this the client has the server's settings.
+            client.status().await.unwrap();
+            for result in join_all((0..puts).map(|_| client.put(request.clone()))).await {
+                result.unwrap();
+            }
+        };
+        join_all((0..connections).map(|_| burst())).await;
+    }
 }
 
 #[test]

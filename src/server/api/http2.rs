@@ -38,6 +38,12 @@ pub use crate::compat::in_api_http2::*;
 /// windows only cost memory.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 4 << 20;
+/// With a smaller budget than 1 GB, the windows of 256 connections add up to it, and the small
+/// requests of one connection can at most fill it.
+const BUDGET_PER_WINDOW_BYTE: usize = 1 << 10;
+const STREAM_WINDOW_MIN: u32 = 64 << 10;
+const BUDGET_PER_STREAM: usize = 16 << 10;
+const STREAMS_UNLIMITED_FROM: u32 = 60_000;
 /// Maximum size of a request's header list, as in grpc-go's server.
 const HEADERS_BYTES_MAX: u32 = 16 << 20;
 
@@ -76,6 +82,19 @@ impl Http2Limits {
                 timeout: self.keepalive_timeout,
             },
         }
+    }
+}
+
+/// Lowers the limits for a small budget. A client can use them up before it learns of backpressure.
+fn scale_to_budget(limits: Limits, budget: usize) -> Limits {
+    let per = |bytes: usize| u32::try_from(budget / bytes).unwrap_or(u32::MAX);
+    let stream_window = per(BUDGET_PER_WINDOW_BYTE).clamp(STREAM_WINDOW_MIN, limits.stream_window);
+    let streams = Some(per(BUDGET_PER_STREAM)).filter(|streams| *streams < STREAMS_UNLIMITED_FROM);
+    Limits {
+        streams_max: limits.streams_max.min(streams.unwrap_or(u32::MAX)),
+        stream_window,
+        connection_window: stream_window * (CONNECTION_WINDOW / STREAM_WINDOW),
+        ..limits
     }
 }
 
@@ -165,7 +184,9 @@ async fn serve_client(
     client: Option<Rc<Client>>,
 ) {
     let began = Instant::now();
-    let link = ConnectionHandle::for_client(Connection::new(limits.limits(), Time::ZERO), client);
+    let budget = client.as_ref().map(|client| client.account.budget().limit());
+    let limits = budget.map_or(limits.limits(), |budget| scale_to_budget(limits.limits(), budget));
+    let link = ConnectionHandle::for_client(Connection::new(limits, Time::ZERO), client);
     link.with(|connection| connection.receive(&read, Time::ZERO));
     let served = async {
         let owner = LocalConnection { link: &link, accept: &accept, threads, seen: Cell::new(0) };

@@ -138,7 +138,10 @@ pub async fn accept(
         if count.is_multiple_of(limiter::ACCEPT_BATCH_MAX) {
             task::yield_now().await;
         }
-        if context.tls.is_some() {
+        // A flood of connections would keep this thread busy, and delay the clients that it has.
+        let is_client_listener =
+            !matches!(context.serves, ListenerKind::Peers | ListenerKind::Metrics);
+        if context.tls.is_some() || (is_client_listener && core.has_light_client()) {
             handshake_rate.throttle().await;
         }
         let permit = runtime::select! {

@@ -1,28 +1,32 @@
 //! The memory budget: one limit on what the member holds for all of its clients.
 //!
-//! Each connection has an [`Account`]. It may hold up to half of what is free, its *share*, so the
-//! heaviest connection reaches its share first, and memory always remains for the others. Beyond
-//! its share a connection waits, except that it may always have one request and one response in
-//! progress while others have not used up a reserve for that.
+//! Each connection has an [`Account`]. For each [`Use`] it may hold up to half of what is free, its
+//! *share*, so the heaviest connection reaches its share first, and memory always remains for the
+//! others. Beyond its share a connection waits, except that it may always have one request and one
+//! response in progress while others have not used up a reserve for that.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::machine::runtime::sync::{Notify, Semaphore, SemaphorePermit};
+use crate::machine::runtime::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use crate::machine::runtime::{self, time};
 
 /// Bytes that a connection may always hold. Its small calls therefore never wait for memory.
 pub(crate) const SHARE_MIN: usize = 128 << 10;
 /// Upper limit of a share. More would not make a client faster, even at 10 Gbit/s and 200 ms.
 const SHARE_MAX: usize = 256 << 20;
-/// The reserves for requests and for responses are each this fraction of the budget.
-const RESERVE_DIVISOR: usize = 4;
-/// When the budget is exhausted, a connection that holds this fraction of it gets rejections.
+/// The reserve for each use is this fraction of the budget.
+const RESERVE_DIVISOR: usize = 6;
+/// A sort counts for at most this fraction, which leaves some of the reserve for requests. Larger
+/// ones run one at a time.
+const SORT_DIVISOR: usize = 16;
+/// When the budget is exceeded by a quarter, a connection that holds this fraction of it gets
+/// rejections.
 const REJECTION_DIVISOR: usize = 16;
 /// Size from which a buffer is charged by itself, which costs an allocation. The estimate for a
 /// stream covers smaller ones.
@@ -39,13 +43,20 @@ pub(crate) enum Use {
     Streams,
     /// Request messages until their calls complete, and what is needed to serve them.
     Requests,
-    /// Responses and watch events until they are sent.
+    /// Whole responses until they are sent.
     Responses,
+    /// Chunks of long responses, and watch events. A client may leave these unread for long, so
+    /// they must not keep it from making calls.
+    Streaming,
 }
 
 impl Use {
-    pub(crate) const ALL: [(Use, &'static str); 3] =
-        [(Use::Streams, "streams"), (Use::Requests, "requests"), (Use::Responses, "responses")];
+    pub(crate) const ALL: [(Use, &'static str); 4] = [
+        (Use::Streams, "streams"),
+        (Use::Requests, "requests"),
+        (Use::Responses, "responses"),
+        (Use::Streaming, "streaming"),
+    ];
 }
 
 #[derive(Debug, Default)]
@@ -67,6 +78,9 @@ pub(crate) struct MemoryBudget {
     used: Totals,
     /// Number of connections that wait although they have nothing in progress.
     starved: AtomicUsize,
+    large_sort: Arc<Semaphore>,
+    /// Bytes of the unsent chunks of long responses.
+    pub(crate) chunk_bytes: AtomicUsize,
     pub(crate) waits: AtomicU64,
     pub(crate) throttles: AtomicU64,
     pub(crate) evictions: AtomicU64,
@@ -78,6 +92,8 @@ impl MemoryBudget {
             limit,
             used: Totals::default(),
             starved: AtomicUsize::new(0),
+            chunk_bytes: AtomicUsize::new(0),
+            large_sort: Arc::new(Semaphore::new(1)),
             waits: AtomicU64::new(0),
             throttles: AtomicU64::new(0),
             evictions: AtomicU64::new(0),
@@ -97,8 +113,12 @@ impl MemoryBudget {
         self.used.sum() >= self.limit || self.starved.load(Relaxed) > 0
     }
 
+    fn free(&self) -> usize {
+        self.limit.saturating_sub(self.used.sum())
+    }
+
     fn share(&self) -> usize {
-        (self.limit.saturating_sub(self.used.sum()) / 2).clamp(SHARE_MIN, SHARE_MAX)
+        (self.free() / 2).clamp(SHARE_MIN, SHARE_MAX)
     }
 
     pub(crate) fn open_account(self: &Arc<MemoryBudget>) -> Arc<Account> {
@@ -109,6 +129,9 @@ impl MemoryBudget {
             waiting: AtomicUsize::new(0),
             request_queue: Semaphore::new(1),
             response_queue: Semaphore::new(1),
+            stream_queue: Semaphore::new(1),
+            reading: Semaphore::new(1),
+            stalled_seconds: AtomicU32::new(0),
             uploads: AtomicUsize::new(0),
             is_evicted: AtomicBool::new(false),
         })
@@ -126,6 +149,11 @@ pub(crate) struct Account {
     /// These queue the connection's requests and responses that need memory, oldest first.
     request_queue: Semaphore,
     response_queue: Semaphore,
+    stream_queue: Semaphore,
+    /// Lets one of its long responses be read at a time.
+    pub(crate) reading: Semaphore,
+    /// For how long the client has neither read nor sent what it should.
+    pub(crate) stalled_seconds: AtomicU32,
     /// Number of requests that have their memory, and wait for the client's data.
     pub(crate) uploads: AtomicUsize,
     /// Whether the connection was closed to free its memory.
@@ -147,21 +175,30 @@ impl Account {
         held <= SHARE_MIN || held <= self.budget.share()
     }
 
+    /// Like [`fits`](Self::fits), for one use.
+    pub(crate) fn fits_as(&self, what: Use, bytes: usize) -> bool {
+        let held = self.held.of(what).saturating_add(bytes);
+        held <= SHARE_MIN || held <= self.budget.share()
+    }
+
     /// Whether the connection may start a call, whose response is small or waits for memory itself.
     pub(crate) fn may_start_call(&self) -> bool {
-        self.held.of(Use::Responses) < SHARE_MIN || self.fits(0)
+        self.fits_as(Use::Responses, 0)
     }
 
     /// Whether the connection may take this many bytes without waiting.
     fn may_take(&self, what: Use, bytes: usize) -> bool {
         let has_reserve = || self.budget.used(what) < self.budget.limit / RESERVE_DIVISOR;
-        self.fits(bytes) || (self.held.of(what) < SHARE_MIN && has_reserve())
+        let fits = self.held.of(what).saturating_add(bytes) <= self.budget.free() / 2
+            && self.fits_as(what, bytes);
+        fits || (self.held.of(what) < SHARE_MIN && has_reserve())
     }
 
     /// Whether backpressure has failed, so that more of this must be rejected.
     pub(crate) fn must_reject(&self, what: Use) -> bool {
         let (held, limit) = (self.held.of(what), self.budget.limit);
-        held > limit / REJECTION_DIVISOR && self.budget.used.sum() >= limit
+        held > limit / REJECTION_DIVISOR
+            && self.budget.used.sum() >= limit.saturating_add(limit / 4)
     }
 
     /// Waits until the connection may start a call.
@@ -180,6 +217,42 @@ impl Account {
     /// Whether [`admit_response`](Self::admit_response) would not wait for memory now.
     pub(crate) fn may_read_response(&self) -> bool {
         self.may_take(Use::Responses, SHARE_MIN)
+    }
+
+    /// Waits until the connection may begin a long response, and charges the memory that lets it
+    /// continue one chunk at a time, however many others are stalled.
+    pub(crate) async fn admit_stream(self: &Arc<Account>) -> Charge {
+        let _permit = self.stream_queue.acquire().await.expect("it is never closed");
+        self.wait_to_take(Use::Streaming, SHARE_MIN).await;
+        self.charge(Use::Streaming, SHARE_MIN / 2)
+    }
+
+    /// Whether a long response may read a chunk while earlier ones are unsent.
+    pub(crate) fn may_read_ahead(&self) -> bool {
+        self.held.of(Use::Streaming) <= self.budget.share() / 4
+    }
+
+    /// Whether a long response that has sent all of its chunks may read another.
+    pub(crate) fn may_continue_stream(&self) -> bool {
+        let budget = &self.budget;
+        // Only chunks count, or responses that wait for theirs could keep each other waiting.
+        let is_light = self.held.of(Use::Streaming) <= SHARE_MIN && budget.free() > 0;
+        is_light || budget.chunk_bytes.load(Relaxed) < budget.limit / 3
+    }
+
+    pub(crate) async fn wait_to_continue_stream(&self) {
+        self.wait_until(|| self.may_continue_stream(), || true).await;
+    }
+
+    /// Waits until the connection may sort this many bytes, and charges them.
+    pub(crate) async fn reserve_sort(self: Arc<Account>, bytes: usize) -> SortMemory {
+        let (budget, mut permit) = (&self.budget, None);
+        let bytes_max = budget.limit / SORT_DIVISOR;
+        if bytes > bytes_max {
+            let _starved = Counted::new(&budget.starved);
+            permit = Arc::clone(&budget.large_sort).acquire_owned().await.ok();
+        }
+        SortMemory { _charge: self.reserve(bytes.min(bytes_max)).await, _permit: permit }
     }
 
     /// Waits until the connection may take memory for a request, and charges it.
@@ -230,6 +303,12 @@ impl Account {
     }
 }
 
+/// Memory for sorting a range, until this is dropped.
+pub(crate) struct SortMemory {
+    _charge: Charge,
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
 /// Increments a counter until it is dropped.
 struct Counted<'a>(&'a AtomicUsize);
 
@@ -276,7 +355,7 @@ impl Charge {
     /// Makes the charge last as long as any slice of the buffer.
     pub(crate) fn attach(mut self, buffer: Bytes) -> Bytes {
         self.resize(buffer.len());
-        Bytes::from_owner(ChargedBuffer { buffer, _charge: self })
+        hold_with(buffer, self)
     }
 }
 
@@ -286,12 +365,17 @@ impl Drop for Charge {
     }
 }
 
-struct ChargedBuffer {
-    buffer: Bytes,
-    _charge: Charge,
+/// Keeps `guard` until the last slice of the buffer is dropped.
+pub(crate) fn hold_with(buffer: Bytes, guard: impl Send + 'static) -> Bytes {
+    Bytes::from_owner(GuardedBuffer { buffer, _guard: guard })
 }
 
-impl AsRef<[u8]> for ChargedBuffer {
+struct GuardedBuffer<G> {
+    buffer: Bytes,
+    _guard: G,
+}
+
+impl<G> AsRef<[u8]> for GuardedBuffer<G> {
     fn as_ref(&self) -> &[u8] {
         &self.buffer
     }

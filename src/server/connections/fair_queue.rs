@@ -4,6 +4,8 @@
 //! A connection with few calls at a time is *light*: its client waits for each response, so latency
 //! matters to it. While there is one, a turn takes only a small batch from the others. Their
 //! backlog then waits here, instead of in the log ahead of the light connection's next call.
+//! Connections that *flood* the member are also limited in rate, or they would keep its cores and
+//! its disk busy.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -29,6 +31,12 @@ const TURN_UNITS: i64 = 1_000;
 const CONTENDED_TURN_UNITS: i64 = 32;
 /// Number of concurrent calls from which a connection is not light.
 const HEAVY_CALLS: usize = 4;
+/// Number of concurrent calls from which a connection floods the member. kube-apiserver has half as
+/// many with 100,000 nodes.
+const FLOOD_CALLS: usize = 512;
+/// Units per millisecond for all floods together, while a connection is light. That is about the
+/// peak write throughput of etcd.
+const FLOOD_UNITS_PER_MS: i64 = 24;
 /// How long a connection stays heavy, and how long a light one keeps the batches small.
 const CLASS_MS: u64 = 250;
 /// Number of calls of one connection that the node works on at a time. With an fsync of 10 ms, that
@@ -159,6 +167,10 @@ pub(crate) struct FairQueue {
     groups: WeakMap<Owner, Group>,
     /// Connections that wait for some of their calls to complete.
     saturated: Vec<Rc<Client>>,
+    /// Flooding connections that wait for the next millisecond, and the units left for them in this
+    /// one.
+    paced: Vec<Rc<Client>>,
+    flood_units: i64,
     /// The time of the last turn.
     now: Time,
     /// Until when a light connection keeps the batches small.
@@ -172,6 +184,16 @@ impl FairQueue {
     pub(crate) fn has_runnable(&self) -> bool {
         !self.active.is_empty()
             || self.saturated.iter().any(|client| !client.has_too_many_in_flight())
+    }
+
+    /// When connections that are limited in rate can be served again.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        (!self.paced.is_empty()).then(|| self.now + 1)
+    }
+
+    /// Whether a light connection was active recently.
+    pub(crate) fn is_contended(&self) -> bool {
+        self.now < self.contended_until
     }
 
     /// Assigns an idle connection to the user of these credentials. `user` is only called if they
@@ -240,17 +262,27 @@ impl FairQueue {
         resumed.into_iter().for_each(|client| self.activate(client));
         // Connections are classified as of the last turn, when their inputs were queued.
         let queued_at = std::mem::replace(&mut self.now, now);
+        let is_contended = queued_at < self.contended_until;
+        // Timers fire up to a millisecond late.
+        if let elapsed @ 1.. = now.since(queued_at).min(2) {
+            self.flood_units = self.flood_units.min(0) + FLOOD_UNITS_PER_MS * elapsed as i64;
+            std::mem::take(&mut self.paced)
+                .into_iter()
+                .for_each(|client| drop(self.append(client)));
+        }
         let mut left = TURN_UNITS;
-        let mut heavy_left =
-            if queued_at < self.contended_until { CONTENDED_TURN_UNITS } else { left };
+        let mut heavy_left = if is_contended { CONTENDED_TURN_UNITS } else { left };
         let (mut blocked, mut passed_over) = (Vec::new(), Vec::new());
         while left > 0
             && (heavy_left > 0 || self.has_light)
             && let Some((group, client)) = self.next_client()
         {
             let is_heavy = client.heavy_until.get() > queued_at;
+            let is_flood = is_contended && is_heavy && client.calls.get() >= FLOOD_CALLS;
             let mut has_more = false;
-            if is_heavy && heavy_left <= 0 {
+            if is_flood && self.flood_units <= 0 {
+                self.paced.push(client);
+            } else if is_heavy && heavy_left <= 0 {
                 passed_over.push(client);
             } else if client.has_too_many_in_flight() {
                 self.saturated.push(client);
@@ -261,6 +293,7 @@ impl FairQueue {
                 let most = most.min(client.credit.get()).min(group.credit.get());
                 let spent = take_from(&client, most, inputs, &is_wanted);
                 left -= spent;
+                self.flood_units -= if is_flood { spent } else { 0 };
                 heavy_left -= if is_heavy { spent } else { 0 };
                 has_more = !client.queue.borrow().is_empty();
                 client.is_scheduled.set(has_more);
@@ -448,6 +481,19 @@ mod tests {
         assert_eq!(bench.turn().0, [small, 0]);
         bench.now = bench.now + CLASS_MS;
         bench.turn::<2>();
+        assert_eq!(bench.turn().0, [TURN_UNITS as usize, 0]);
+    }
+
+    #[test]
+    fn flood_is_limited_in_rate_only_beside_a_light_connection() {
+        let mut bench = Bench::new();
+        let (flood, quiet) = (bench.connect("a"), bench.connect("a"));
+        bench.push(&flood, 0, 3 * FLOOD_CALLS, 0);
+        bench.push(&quiet, 1, 1, 0);
+        assert_eq!(bench.turn().0, [FLOOD_UNITS_PER_MS as usize, 1]);
+        assert!(!bench.queue.has_runnable());
+        assert_eq!(bench.queue.deadline(), Some(bench.now + 1));
+        bench.end_contention();
         assert_eq!(bench.turn().0, [TURN_UNITS as usize, 0]);
     }
 

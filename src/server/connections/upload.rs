@@ -8,10 +8,14 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 
-use super::budget::{Account, Charge, Use};
+use super::budget::{Account, Charge, Use, hold_with};
 
 /// Size up to which a message needs no reservation. A throttled client may send as much anyway.
 const UNRESERVED_BYTES_MAX: usize = 16 << 10;
+
+/// Copies of a large write that exist at once: the request, its log entry, and the WAL or store
+/// record.
+const COPIES: usize = 3;
 
 /// The memory of the message that a stream is receiving.
 #[derive(Default)]
@@ -52,7 +56,7 @@ impl Upload {
         cx: &mut Context<'_>,
     ) -> Poll<()> {
         if matches!(self, Upload::Unreserved) && bytes > UNRESERVED_BYTES_MAX {
-            *self = Upload::Waiting(Box::pin(Arc::clone(account).reserve(bytes)));
+            *self = Upload::Waiting(Box::pin(Arc::clone(account).reserve(COPIES * bytes)));
         }
         if let Upload::Waiting(reserving) = self {
             let charge = ready!(reserving.as_mut().poll(cx));
@@ -64,7 +68,10 @@ impl Upload {
 
     /// Charges a complete message in place of its reservation.
     pub(super) fn finish(&mut self, account: &Arc<Account>, message: Bytes) -> Bytes {
-        let message = account.charge_buffer(Use::Requests, message);
+        let message = match message.len() {
+            ..=UNRESERVED_BYTES_MAX => account.charge_buffer(Use::Requests, message),
+            bytes => hold_with(message, account.charge(Use::Requests, COPIES * bytes)),
+        };
         *self = Upload::Unreserved;
         message
     }

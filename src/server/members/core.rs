@@ -485,8 +485,8 @@ impl Core {
         }
     }
 
-    /// Waits until the node has processed the queued inputs of the stream's connection, and the stream
-    /// has capacity for more responses or is closed.
+    /// Waits until the node has processed the queued inputs of the stream's connection, and the
+    /// stream has capacity for more responses or is closed.
     pub async fn wait_for_watch_capacity(&self, stream: StreamId) {
         let Some(client) = self.watch_client(stream) else { return };
         let mut turned = self.node.next_turn_end();
@@ -641,7 +641,9 @@ impl Core {
             self.handle_node_event(event);
         }
         // Inputs that did not fit into this turn trigger the next one immediately.
-        if self.inbox.borrow().is_idle() { deadline } else { self.now() }
+        let inbox = self.inbox.borrow();
+        let deadline = inbox.requests.deadline().map_or(deadline, |paced| deadline.min(paced));
+        if inbox.is_idle() { deadline } else { self.now() }
     }
 
     fn handle_node_event(self: &Rc<Core>, event: NodeEvent) {

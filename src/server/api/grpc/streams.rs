@@ -100,8 +100,8 @@ struct WatchResponses {
     /// sending events, and no more requests are read.
     parts: mpsc::UnboundedReceiver<BodyPart>,
     may_slice: bool,
-    /// What the connection has not taken of a large part. That counts as consumed only after its last
-    /// slice, or the node would not know what a stalled stream holds.
+    /// What the connection has not taken of a large part. That counts as consumed only after its
+    /// last slice, or the node would not know what a stalled stream holds.
     rest: Bytes,
     unreported: usize,
 }

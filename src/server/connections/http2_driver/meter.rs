@@ -22,7 +22,6 @@ pub(super) struct Meter {
     unsent: Charge,
     /// [`Connection::data_bytes`] at the last check.
     data_bytes: u64,
-    stalled_checks: u32,
 }
 
 impl Meter {
@@ -31,7 +30,6 @@ impl Meter {
             streams: account.charge(Use::Streams, 0),
             unsent: account.charge(Use::Responses, 0),
             data_bytes: 0,
-            stalled_checks: 0,
         }
     }
 
@@ -65,6 +63,7 @@ impl Meter {
     pub(super) fn needs_check(&self, connection: &Connection) -> bool {
         connection.data_bytes() != self.data_bytes
             || connection.backpressure() != Backpressure::Off
+            || self.streams.account().stalled_seconds.load(Relaxed) > 0
             || connection.memory_usage().unsent > 0
             || self.streams.account().held() >= SHARE_MIN
     }
@@ -77,9 +76,11 @@ impl Meter {
             std::mem::replace(&mut self.data_bytes, connection.data_bytes()) != self.data_bytes;
         let waits_for_client =
             connection.memory_usage().unsent > 0 || account.uploads.load(Relaxed) > 0;
-        self.stalled_checks =
-            if waits_for_client && !has_moved { self.stalled_checks.saturating_add(1) } else { 0 };
-        let must_close = self.stalled_checks >= STALLED_CHECKS_MAX
+        let is_stalled = waits_for_client && !has_moved;
+        let stalled =
+            if is_stalled { account.stalled_seconds.load(Relaxed).saturating_add(1) } else { 0 };
+        account.stalled_seconds.store(stalled, Relaxed);
+        let must_close = stalled >= STALLED_CHECKS_MAX
             && account.held() >= SHARE_MIN
             && account.budget().is_exhausted();
         if must_close {

@@ -1,14 +1,17 @@
 //! Reads a large response between the node's turns, as far as memory and the page cache allow.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
 use norn_node::Node;
 
 use super::shared_node::SharedNode;
-use crate::connections::budget::{Account, Use};
+use crate::connections::budget::{Account, Charge, Use, hold_with};
 use crate::machine::runtime::disk::Reader;
+use crate::machine::runtime::sync::Notify;
 use crate::machine::runtime::{self, task, time};
 
 /// Number of retries at the end of the next turn, before the backoff begins. On an idle member that
@@ -40,7 +43,32 @@ impl PrefetchBackoff {
     }
 }
 
+/// The chunks of one response that are not sent yet.
+#[derive(Default)]
+struct Unsent {
+    count: AtomicUsize,
+    sent: Notify,
+}
+
+/// Counts a chunk as unsent until it is dropped.
+struct ChunkGuard {
+    unsent: Arc<Unsent>,
+    charge: Charge,
+    bytes: usize,
+}
+
+impl Drop for ChunkGuard {
+    fn drop(&mut self) {
+        self.charge.account().budget().chunk_bytes.fetch_sub(self.bytes, Relaxed);
+        self.unsent.count.fetch_sub(1, Relaxed);
+        self.unsent.sent.notify_one();
+    }
+}
+
 pub(crate) struct ResponseReader {
+    /// `None` until the response is admitted.
+    admission: Option<Charge>,
+    unsent: Arc<Unsent>,
     node: Arc<SharedNode>,
     account: Arc<Account>,
     backoff: PrefetchBackoff,
@@ -49,11 +77,22 @@ pub(crate) struct ResponseReader {
 
 impl ResponseReader {
     pub(crate) fn new(node: Arc<SharedNode>, account: Arc<Account>) -> ResponseReader {
-        ResponseReader { node, account, backoff: PrefetchBackoff::default(), would_block: false }
+        ResponseReader {
+            admission: None,
+            unsent: Arc::default(),
+            node,
+            account,
+            backoff: PrefetchBackoff::default(),
+            would_block: false,
+        }
     }
 
     pub(crate) fn account(&self) -> &Arc<Account> {
         &self.account
+    }
+
+    pub(crate) fn node(&self) -> &Arc<SharedNode> {
+        &self.node
     }
 
     /// Runs one step once the connection has memory for it. The responses of a connection take
@@ -68,17 +107,30 @@ impl ResponseReader {
         } else {
             self.backoff = PrefetchBackoff::default();
         }
-        let account = &self.account;
+        let (account, unsent) = (&self.account, &self.unsent);
+        if self.admission.is_none() {
+            self.admission = Some(account.admit_stream().await);
+        }
         let _permit = loop {
-            let permit = account.admit_response().await;
+            while unsent.count.load(Relaxed) > 0 && !account.may_read_ahead() {
+                unsent.sent.notified().await;
+            }
+            account.wait_to_continue_stream().await;
+            let permit = account.reading.acquire().await;
             // Lets other tasks run first. They may take the memory.
             task::yield_now().await;
-            if account.may_read_response() {
+            if account.may_continue_stream() {
                 break permit;
             }
         };
-        let charged =
-            |node: &Node<Reader>| step(node, &|bytes| account.charge_buffer(Use::Responses, bytes));
+        let charge = |chunk: Bytes| {
+            let bytes = chunk.len();
+            unsent.count.fetch_add(1, Relaxed);
+            account.budget().chunk_bytes.fetch_add(bytes, Relaxed);
+            let charge = account.charge(Use::Streaming, bytes);
+            hold_with(chunk, ChunkGuard { unsent: Arc::clone(unsent), charge, bytes })
+        };
+        let charged = |node: &Node<Reader>| step(node, &charge);
         let (result, would_block) = self.node.read_between_turns(charged).await;
         self.would_block = would_block;
         result

@@ -75,6 +75,11 @@ impl Core {
             .get_or_insert(address, || Client::new(budget.open_account(), remote))
     }
 
+    /// Whether a client is active for which latency matters more than throughput.
+    pub(crate) fn has_light_client(&self) -> bool {
+        self.inbox.borrow().requests.is_contended()
+    }
+
     /// Queues an input of a connection.
     pub(crate) fn input_from(&self, client: &Rc<Client>, input: Input) {
         let mut inbox = self.inbox.borrow_mut();

@@ -2,16 +2,23 @@
 //! takes only a bounded, fair share of client requests. A burst of writes therefore costs neither
 //! leadership nor leases.
 
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 use norn_node::{CallId, Input, Method, StreamId, Time};
 
 use crate::connections::fair_queue::{Client, FairQueue};
 
+/// Number of consumed watch responses that a turn reports while a light connection is active. Each
+/// lets the node send another, so this bounds the turn's work for watchers to about 0.1 ms.
+const CONTENDED_DRAINS_MAX: usize = 128;
+
 #[derive(Default)]
 pub struct Inbox {
     /// Inputs that the next turn takes, however many they are.
     urgent: Vec<Input>,
+    /// Watch streams with the numbers of responses that their connections have consumed.
+    drained: VecDeque<(StreamId, usize)>,
     pub(super) requests: FairQueue,
 }
 
@@ -33,15 +40,15 @@ impl Inbox {
 
     /// Whether a turn would take nothing.
     pub(super) fn is_idle(&self) -> bool {
-        self.urgent.is_empty() && !self.requests.has_runnable()
+        self.urgent.is_empty() && self.drained.is_empty() && !self.requests.has_runnable()
     }
 
     /// Records that a connection consumed responses of a watch stream. Consecutive records for one
     /// stream are merged.
     pub(super) fn push_watch_drained(&mut self, stream: StreamId, taken: usize) {
-        match self.urgent.last_mut() {
-            Some(Input::WatchDrained { stream: last, count }) if *last == stream => *count += taken,
-            _ => self.urgent.push(Input::WatchDrained { stream, count: taken }),
+        match self.drained.back_mut() {
+            Some((last, count)) if *last == stream => *count += taken,
+            _ => self.drained.push_back((stream, taken)),
         }
     }
 
@@ -53,6 +60,13 @@ impl Inbox {
         is_wanted: impl Fn(CallId) -> bool,
     ) -> (Vec<Input>, Vec<Rc<Client>>) {
         let mut inputs = std::mem::take(&mut self.urgent);
+        let mut left = if self.requests.is_contended() { CONTENDED_DRAINS_MAX } else { usize::MAX };
+        while left > 0
+            && let Some((stream, count)) = self.drained.pop_front()
+        {
+            left = left.saturating_sub(count);
+            inputs.push(Input::WatchDrained { stream, count });
+        }
         let blocked = self.requests.take(now, &mut inputs, is_wanted);
         (inputs, blocked)
     }

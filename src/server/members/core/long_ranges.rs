@@ -3,8 +3,11 @@
 //! faster than the client consumes them. Connections take turns in both.
 
 use std::cell::Cell;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use bytes::Bytes;
 use norn_node::{ChunkedRange, Code, Error, Input, Method, RangeStep};
@@ -12,13 +15,13 @@ use norn_node::{ChunkedRange, Code, Error, Input, Method, RangeStep};
 use super::pending_calls::Waiter;
 use super::slow_work::ResponseStats;
 use super::{Core, UnaryResponder};
-use crate::connections::budget::{Charge, Use};
+use crate::connections::budget::{SortMemory, Use};
 use crate::connections::fair_queue::Client;
 use crate::connections::http2_stream;
 use crate::connections::reply::{Body, BodyPart, Status, frame_head, grpc_response};
 use crate::connections::threads::response_reader::{PrefetchBackoff, ResponseReader};
 use crate::machine::runtime::sync::{Semaphore, mpsc};
-use crate::machine::runtime::{self, run_on_helper, task};
+use crate::machine::runtime::{self, run_on_helper, task, time};
 use crate::telemetry::metrics::RequestInfo;
 
 /// Maximum number of chunks queued for the connection, per response.
@@ -28,6 +31,9 @@ const AT_ONCE_BYTES_MAX: usize = 2 << 20;
 /// Estimated memory of a response that waits, and of the tasks and the channel of a long one.
 const WAITING_BYTES: usize = 2 << 10;
 const RUNNING_BYTES: usize = 8 << 10;
+
+/// Time without progress after which a response is abandoned if a compaction waits for it.
+const STALL_MAX: Duration = Duration::from_secs(15);
 
 pub(super) struct LongRanges {
     running: Cell<usize>,
@@ -101,7 +107,7 @@ enum Admitted {
     Complete(Bytes),
     /// The response must be read in chunks. The charge lasts until it has been.
     Long {
-        _sort_memory: Option<Charge>,
+        _sort_memory: Option<SortMemory>,
     },
 }
 
@@ -111,7 +117,7 @@ async fn admit(core: &Core, client: &Client, range: &mut ChunkedRange) -> Result
     }
     let sort_memory = match core.with_node(|node| range.sort_bytes(node)) {
         0 => None,
-        bytes => Some(Arc::clone(&client.account).reserve(bytes).await),
+        bytes => Some(Arc::clone(&client.account).reserve_sort(bytes).await),
     };
     Ok(Admitted::Long { _sort_memory: sort_memory })
 }
@@ -124,8 +130,19 @@ async fn read_if_short(
 ) -> Result<Option<Bytes>, Error> {
     let mut backoff = PrefetchBackoff::default();
     loop {
-        let permits =
-            (client.account.admit_response().await, core.long_ranges.at_once.acquire().await);
+        let mut admission = pin!(client.account.admit_response());
+        let admitted = loop {
+            if let Ok(permit) = time::timeout(STALL_MAX, &mut admission).await {
+                break permit;
+            }
+            let is_stalled =
+                u64::from(client.account.stalled_seconds.load(Relaxed)) >= STALL_MAX.as_secs() / 2;
+            if is_stalled && let Some(error) = core.with_node(|node| range.delays_compaction(node))
+            {
+                return Err(error);
+            }
+        };
+        let permits = (admitted, core.long_ranges.at_once.acquire().await);
         // While others wait for the permit, the connections and the node run in between.
         task::yield_now().await;
         if !client.account.may_read_response() {
@@ -220,10 +237,21 @@ async fn stream_response(
 ) -> (Option<ResponseStats>, Option<Result<(), Error>>) {
     let mut stats = None;
     let end = loop {
-        let Ok(slot) = parts.reserve().await else { break None };
-        let step = runtime::select! {
-            step = next_step(&mut reader, &mut range) => step,
+        let next =
+            async { Some((parts.reserve().await.ok()?, next_step(&mut reader, &mut range).await)) };
+        let next = runtime::select! {
+            next = time::timeout(STALL_MAX, next) => next,
             () = parts.closed() => break None,
+        };
+        let (slot, step) = match next {
+            Ok(Some(next)) => next,
+            Ok(None) => break None,
+            Err(_) => {
+                match reader.node().read_between_turns(|node| range.delays_compaction(node)).await {
+                    Some(error) => break Some(Err(error)),
+                    None => continue,
+                }
+            }
         };
         match step {
             Ok(RangeStep::Later) => {}
@@ -240,17 +268,21 @@ async fn stream_response(
                 slot.send(BodyPart::Raw(bytes));
             }
             Ok(RangeStep::Over) => {
-                slot.send(BodyPart::End(Status::OK));
                 break Some(Ok(()));
             }
             Err(error) => {
-                slot.send(BodyPart::End(error.clone().into()));
                 break Some(Err(error));
             }
         }
     };
     while !range.free_incrementally() {
         task::yield_now().await;
+    }
+    // A stalled client may take long to read the status, and a compaction must not wait for that.
+    drop((range, reader));
+    if let Some(end) = &end {
+        let status = end.as_ref().map_or_else(|error| error.clone().into(), |()| Status::OK);
+        let _ = parts.send(BodyPart::End(status)).await;
     }
     (stats, end)
 }

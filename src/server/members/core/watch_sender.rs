@@ -178,7 +178,7 @@ impl WatchSender {
 
     fn send(&self, kind: fn(Bytes) -> BodyPart, bytes: Bytes) {
         // A send error means that the stream is being closed.
-        let _ = self.parts.send(kind(self.client.account.charge_buffer(Use::Responses, bytes)));
+        let _ = self.parts.send(kind(self.client.account.charge_buffer(Use::Streaming, bytes)));
     }
 
     pub fn end(mut self, status: Status) {
