@@ -3,6 +3,7 @@
 
 pub mod message;
 pub mod tokens;
+pub(crate) mod transcoder;
 pub mod values;
 
 use std::sync::LazyLock;
