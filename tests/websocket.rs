@@ -116,6 +116,16 @@ impl WebSocket {
 
     /// The next message from the server. Panics if there is none in time.
     pub fn receive(&mut self) -> ServerMessage {
+        let mut fragments = Vec::new();
+        loop {
+            if let Some(message) = self.receive_frame(&mut fragments) {
+                return message;
+            }
+        }
+    }
+
+    /// `None` if the frame is a fragment of a text message, and not its last one.
+    fn receive_frame(&mut self, fragments: &mut Vec<u8>) -> Option<ServerMessage> {
         let mut head = [0; 2];
         match self.reader.read_exact(&mut head) {
             // If the server has not read all data, the end of the connection is a reset.
@@ -125,7 +135,7 @@ impl WebSocket {
                     std::io::ErrorKind::UnexpectedEof | std::io::ErrorKind::ConnectionReset
                 ) =>
             {
-                return ServerMessage::End;
+                return Some(ServerMessage::End);
             }
             read => read.expect("the server sends a frame"),
         }
@@ -137,17 +147,24 @@ impl WebSocket {
         let mut payload = vec![0; usize::try_from(len).expect("a response fits into memory")];
         self.reader.read_exact(&mut payload).expect("a frame is whole");
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        match head[0] {
-            0x81 => ServerMessage::Text(text(&payload)),
-            0x8a => ServerMessage::Pong(payload),
-            0x88 => match payload.split_first_chunk() {
+        Some(match (head[0], fragments.is_empty()) {
+            (TEXT, true) | (0, false) => {
+                fragments.extend(payload);
+                return None;
+            }
+            (0x81, true) | (0x80, false) => {
+                fragments.extend(payload);
+                ServerMessage::Text(text(fragments))
+            }
+            (0x8a, _) => ServerMessage::Pong(payload),
+            (0x88, _) => match payload.split_first_chunk() {
                 Some((code, reason)) => {
                     ServerMessage::Close(Some(u16::from_be_bytes(*code)), text(reason))
                 }
                 None => ServerMessage::Close(None, String::new()),
             },
-            other => panic!("a frame of kind {other:x}: {payload:?}"),
-        }
+            (other, _) => panic!("a frame of kind {other:x}: {payload:?}"),
+        })
     }
 
     fn read_array<const N: usize>(&mut self) -> [u8; N] {

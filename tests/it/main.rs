@@ -39,6 +39,7 @@ mod flags;
 mod flight;
 mod forwarding;
 mod gateway;
+mod gateway_budget;
 mod gray_failures;
 mod grpc_requests;
 mod headers;

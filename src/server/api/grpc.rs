@@ -39,7 +39,7 @@ use crate::connections::metadata::Metadata;
 use crate::connections::reply::{Body, Status};
 use crate::connections::traffic::RemoteAddress;
 use crate::connections::{grpc_head, grpc_timeout};
-use crate::members::core::{Core, UnaryResponder};
+use crate::members::core::{Core, UnaryResponder, UnaryResponse};
 use crate::telemetry::metrics::{CLIENT_API_VERSION, StartedCall};
 // The alias makes `tokio::select!` work with the simulation's runtime, too.
 use crate::machine::runtime as tokio;
@@ -148,7 +148,7 @@ fn request_stream(
         _ => (credentials(core, headers, extensions), None),
     };
     let (caller, remote) = (Caller { core: Rc::clone(core), by }, RemoteAddress::of(extensions));
-    RequestStream { caller, route, source, expiring, remote, span: None }
+    RequestStream { caller, route, source, expiring, remote, span: None, accepts_parts: true }
 }
 
 /// Starts the span of a call that a task serves, if the call is sampled.
@@ -298,7 +298,7 @@ async fn dispatch(mut stream_request: RequestStream, needs_leader: bool) -> Resu
     let _span = stream_request.span.as_ref().map(|span| span.operation(&message));
     let RequestStream { caller, remote, route: at, .. } = &stream_request;
     let (began, request_bytes) = (Instant::now(), message.len());
-    let served = pin!(serve_message(caller, *remote, route, message.clone()));
+    let served = pin!(serve_message(&stream_request, route, message.clone()));
     let result = caller.on_behalf_of(stream_request.origin(), served).await;
     let result = result.map(|reply| stream_request.attribute_reply(message, reply));
     // The node's turn logs a plain request. A stream, like a contended lock, is expected to last.
@@ -319,12 +319,18 @@ async fn dispatch(mut stream_request: RequestStream, needs_leader: bool) -> Resu
 
 /// Serves a call that has one request message.
 async fn serve_message(
-    caller: &Caller,
-    remote: Option<SocketAddr>,
+    request: &RequestStream,
     route: Route,
     message: Bytes,
 ) -> Result<Reply, Status> {
+    let (caller, remote) = (&request.caller, request.remote);
     Ok(match route {
+        Route::Unary(method) if request.accepts_parts => {
+            match caller.call_streamed(remote, caller.by.clone(), method, message).await? {
+                UnaryResponse::Whole(response) => Reply::Message(response),
+                UnaryResponse::Parts(body) => Reply::Stream(body),
+            }
+        }
         Route::Unary(method) => {
             Reply::Message(caller.call_from(remote, caller.by.clone(), method, message).await?)
         }
@@ -363,13 +369,22 @@ pub async fn call(
     deadline: Option<Duration>,
     needs_leader: bool,
 ) -> Result<Reply, Status> {
-    call_from(core, (at, None), messages, headers, deadline, needs_leader).await
+    let caller = InProcessCaller { remote: None, accepts_parts: false };
+    call_from(core, (at, caller), messages, headers, deadline, needs_leader).await
 }
 
-/// Like [`call`], for the client at `remote`.
+/// The client of a call that did not arrive over gRPC.
+pub(crate) struct InProcessCaller {
+    pub(crate) remote: Option<SocketAddr>,
+    /// Whether it takes gRPC frames that are divided into body parts in any way. A long response of
+    /// a unary call is then a [`Reply::Stream`].
+    pub(crate) accepts_parts: bool,
+}
+
+/// Like [`call`], for a known client.
 pub(crate) async fn call_from(
     core: &Rc<Core>,
-    (at, remote): (usize, Option<SocketAddr>),
+    (at, InProcessCaller { remote, accepts_parts }): (usize, InProcessCaller),
     messages: mpsc::Receiver<Bytes>,
     headers: &HeaderMap,
     deadline: Option<Duration>,
@@ -385,7 +400,8 @@ pub(crate) async fn call_from(
     let stream_request =
         request_stream(core, at, MessageSource::Channel(messages), headers, &Extensions::new());
     let span = sample_call(core, at, headers);
-    let stream_request = RequestStream { remote, span: span.clone(), ..stream_request };
+    let stream_request =
+        RequestStream { remote, accepts_parts, span: span.clone(), ..stream_request };
     let deadline = Deadline::after(deadline);
     let served = async {
         if needs_leader && !core.with_node(|node| node.has_leader()) {

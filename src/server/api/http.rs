@@ -1,8 +1,12 @@
 //! HTTP requests of clients, browsers and other members.
 
+pub(crate) mod abortable_body;
 pub mod client_api;
 pub mod debug;
+pub(crate) mod eviction;
 pub mod gateway;
+mod json_requests;
+mod json_responses;
 pub mod paths;
 pub mod peer_api;
 pub mod profiles;

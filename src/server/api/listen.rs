@@ -15,7 +15,8 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 
 use self::limiter::{ConnectionLimiter, Permit, RateLimiter};
-use crate::api::http::{client_api, peer_api, websocket};
+use crate::api::http::abortable_body::AbortableBody;
+use crate::api::http::{client_api, eviction, peer_api, websocket};
 use crate::api::http2;
 use crate::config::ServerConfig;
 use crate::connections::tls::{self, Acceptor, MaybeTlsStream, TlsPeerIdentity};
@@ -228,14 +229,21 @@ async fn serve_connection(
         Box::pin(http2::serve(core, flush.into_parts(), tls_peer, serves, &config, stop)).await;
     } else {
         let served = Box::pin(serve_http1(
-            core,
+            Rc::clone(&core),
             config,
             stream,
             (remote, tls_peer),
             (serves, is_scarce),
             stop,
         ));
-        flush.run_until_stalled(served, write_stall_timeout(serves)).await;
+        let stall_timer = || async {
+            let evicted = eviction::stalled_connection(&core, remote.map(|remote| remote.0));
+            runtime::select! {
+                () = time::sleep(write_stall_timeout(serves)) => {}
+                () = evicted, if serves != ListenerKind::Peers => {}
+            }
+        };
+        flush.run_with_stall_timer(served, stall_timer).await;
     }
     if is_secure {
         permit.throttle_tls_close().await;
@@ -278,7 +286,7 @@ async fn serve_http1(
                 _ => client_api::serve(core, &config, request).await,
             };
             *upgrade.borrow_mut() = response.extensions_mut().remove::<websocket::UpgradedCall>();
-            Ok::<_, Infallible>(response)
+            Ok::<_, Infallible>(response.map(AbortableBody))
         })
     });
     let mut builder = http1::Builder::new();

@@ -19,7 +19,7 @@ use norn_grpc::{Reason, RequestHead};
 use super::fair_queue::Client;
 use super::http2_link::ConnectionHandle;
 use super::upload::Upload;
-use crate::connections::reply::{Body, Status};
+use crate::connections::reply::{Body, JSON, Status};
 use crate::machine::runtime::{task, time};
 
 #[doc(hidden)]
@@ -249,6 +249,10 @@ pub async fn send(respond: Responder, response: Response<Body>) {
         let Some(Ok(frame)) = next else { return respond.finish(&HeaderMap::new()) };
         let (data, mut lookahead) = match frame.into_data() {
             Ok(data) => coalesce(&mut body, data).await,
+            // The gateway's clients do not read trailers, and must see that the response failed.
+            Err(_) if head.headers.get(CONTENT_TYPE).is_some_and(|value| value == JSON) => {
+                return respond.reset(Reason::InternalError);
+            }
             Err(frame) => return respond.finish(&frame.into_trailers().unwrap_or_default()),
         };
         match send_data(&respond, data).await {

@@ -23,6 +23,7 @@ mod repairs;
 mod request_text;
 mod responder;
 mod slow_work;
+mod streamed_calls;
 mod watch_sender;
 
 use std::cell::{Cell, OnceCell, RefCell};
@@ -49,6 +50,7 @@ use self::pending_calls::{PendingCalls, Waiter};
 pub(crate) use self::repairs::Repairs;
 pub use self::responder::UnaryResponder;
 use self::slow_work::{CompletedCall, ResponseStats, SlowLogThresholds};
+pub(crate) use self::streamed_calls::UnaryResponse;
 use self::watch_sender::WatchSender;
 use crate::config::ServerConfig;
 use crate::connections::fair_queue::Client;
@@ -177,7 +179,7 @@ impl Ports for TurnOutputs {
     fn range(&mut self, token: CallId, range: ChunkedRange) {
         let Some((waiter, info, Some(call))) = self.calls.take_with_client(token) else { return };
         let client = Rc::clone(call.client());
-        self.ranges.push(UnreadResponse { waiter, client, info: info.clone(), range });
+        self.ranges.push(UnreadResponse { token, waiter, client, info: info.clone(), range });
         let result = Ok(ResponseStats::default());
         self.completed.push(CompletedCall { token, info, result, is_complete: false });
     }
@@ -353,12 +355,25 @@ impl Core {
         method: Method,
         body: Bytes,
     ) -> Result<Bytes, Error> {
+        self.call_with_token(remote, by, method, body, |_| {}).await
+    }
+
+    /// Like [`call_from`](Self::call_from). `on_start` gets the ID of the call.
+    async fn call_with_token(
+        &self,
+        remote: Option<SocketAddr>,
+        by: Credentials,
+        method: Method,
+        body: Bytes,
+        on_start: impl FnOnce(CallId),
+    ) -> Result<Bytes, Error> {
         let (sender, receiver) = oneshot::channel();
         let info = RequestInfo::new(method, &body).with_body(&body).with_remote(remote);
         let info = info.with_caller(&by, self.current_origin());
         let client = self.client_at(info.remote());
         let added = self.add_call(&client, Waiter::Task(sender), info, None);
         let Ok(token) = added else { return Err(Error::TooManyRequests) };
+        on_start(token);
         let mut guard = CancelOnDrop { core: self, token, is_done: false };
         self.input_from(&client, Input::Call { token, method, body, by });
         let result = receiver.await;

@@ -29,6 +29,8 @@ pub struct RequestStream {
     pub(super) remote: Option<SocketAddr>,
     /// `None` if the call is not traced, or if the node's turns trace it.
     pub(super) span: Option<CallSpan>,
+    /// Whether a body part may hold several responses, and a response may take several parts.
+    pub(super) accepts_parts: bool,
 }
 
 pub(super) enum MessageSource {

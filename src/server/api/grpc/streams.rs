@@ -20,7 +20,7 @@ use sha2::{Digest, Sha256};
 use super::generator::generate;
 pub use super::leader_calls::{downgrade, promote, time_to_live};
 use super::leader_calls::{header, renew};
-use super::request_stream::{MessageSource, RequestStream};
+use super::request_stream::RequestStream;
 use crate::api::auth::Caller;
 use crate::connections::reply::{Body, BodyPart, Status, frame_head, frame_lengths, framed};
 use crate::connections::threads::response_reader::ResponseReader;
@@ -63,8 +63,7 @@ const RENEWALS_MAX: usize = 32;
 
 pub fn watch(requests_in: RequestStream, needs_leader: bool) -> Body {
     let core = Rc::clone(&requests_in.caller.core);
-    // In-process callers take one response at a time.
-    let accepts_batches = matches!(requests_in.source, MessageSource::Client { .. });
+    let accepts_batches = requests_in.accepts_parts;
     let (stream, parts) =
         core.open_watch_with(requests_in.client(), requests_in.caller.by.clone(), accepts_batches);
     let reader = Rc::clone(&core);

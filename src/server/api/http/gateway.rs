@@ -1,30 +1,29 @@
 //! The JSON gateway: gRPC calls as JSON over HTTP. The body of a POST is the request. A unary
 //! response is the response body, and a stream has one response per line. See api.md 1.2.
 
-use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use base64::DecodeError;
 use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, Engine as _};
 use bytes::Bytes;
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt as _, stream};
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use norn_node::{Code, Error};
-use prost_reflect::MessageDescriptor;
 use serde_json::json;
 
+use super::json_requests::JsonRequests;
+use super::json_responses::{JsonResponses, error_line};
 use super::paths;
-use crate::api::grpc::framing::{check_len, message_bytes_max};
+use crate::api::grpc::framing::message_bytes_max;
 use crate::api::grpc::{self, Reply};
-use crate::connections::reply::{Body, BodyPart, FRAME_HEAD_BYTES, JSON, Status, page};
+use crate::connections::reply::{Body, BodyPart, JSON, Status, page};
 use crate::connections::traffic::RemoteAddress;
-use crate::formats::json::values::JsonSplitter;
-use crate::formats::json::{self, MethodTypes};
+use crate::formats::json::MethodTypes;
 use crate::machine::runtime::sync::mpsc;
 use crate::machine::runtime::task;
 use crate::members::core::Core;
@@ -149,11 +148,15 @@ where
         Err(text) => return error_response(&Status::new(Code::InvalidArgument, text)),
     };
     let (sender, given) = mpsc::channel(REQUEST_BUFFER);
-    let bytes_max = message_bytes_max(core);
+    let remote = RemoteAddress::of(&head.extensions);
+    // This keeps the account of an HTTP/1.1 connection for the whole call.
+    let client = core.client_at(remote);
+    let json_bytes_max = message_bytes_max(core) * JSON_SIZE_FACTOR;
+    let requests = JsonRequests::new(core, (&head, body), descriptors.question, json_bytes_max);
     if descriptors.asks_many {
-        task::spawn_local(read_request_stream(body, descriptors.question, bytes_max, sender));
+        task::spawn_local(requests.forward_stream(sender));
     } else {
-        match read_unary_request(body, &descriptors.question, bytes_max).await {
+        match requests.read_unary().await {
             // The channel is empty, so this cannot fail.
             Ok(question) => drop(sender.try_send(question)),
             Err(status) => return error_response(&status),
@@ -163,13 +166,19 @@ where
         return error_response(&Error::DeadlineExceeded.into());
     }
     let needs_leader = headers.get(grpc::HAS_LEADER).is_some_and(|value| value == "true");
-    let remote = RemoteAddress::of(&head.extensions);
-    match grpc::call_from(core, (at, remote), given, &headers, deadline, needs_leader).await {
-        Ok(Reply::Message(message)) => match json::encode(&descriptors.answer, message) {
-            Ok(json) => json_response(Body::text(json)),
-            Err(text) => error_response(&Status::new(Code::Internal, text)),
-        },
-        Ok(Reply::Stream(body)) => JsonLines::begin(body, descriptors.answer).await,
+    let caller = grpc::InProcessCaller { remote, accepts_parts: true };
+    match grpc::call_from(core, (at, caller), given, &headers, deadline, needs_leader).await {
+        Ok(Reply::Message(message)) => {
+            unary_response(JsonResponses::from_message(message, descriptors.answer, client)).await
+        }
+        Ok(Reply::Stream(body)) => {
+            let format = (descriptors.answer, descriptors.answers_many);
+            let responses = JsonResponses::from_frames(body, format, client);
+            match descriptors.answers_many {
+                true => stream_response(responses).await,
+                false => unary_response(responses).await,
+            }
+        }
         // A stream reports an error as a line too.
         Err(status) if descriptors.answers_many => {
             error_response_with_body(&status, &error_line(&status))
@@ -258,114 +267,43 @@ fn check_binary(name: &HeaderName, value: &HeaderValue) -> Result<(), String> {
     ))
 }
 
-/// Reads the single request of a body. The body is drained, but everything after the first JSON
-/// value is ignored. An empty body is the empty message.
-async fn read_unary_request<B>(
-    mut body: Pin<Box<B>>,
-    descriptor: &MessageDescriptor,
-    bytes_max: usize,
-) -> Result<Bytes, Status>
-where
-    B: http_body::Body<Data = Bytes>,
-{
-    let invalid = |text: String| Status::new(Code::InvalidArgument, text);
-    let json_max = bytes_max * JSON_SIZE_FACTOR;
-    let mut values = JsonSplitter::default();
-    let mut request = None;
-    while let Some(frame) = body.frame().await {
-        let gone = |_| Status::new(Code::Canceled, "the client has gone");
-        let Ok(data) = frame.map_err(gone)?.into_data() else { continue };
-        if request.is_some() {
-            continue;
+/// A response that fits into one chunk has a `Content-Length`.
+async fn unary_response(mut responses: JsonResponses) -> Response<Body> {
+    match responses.next_chunk().await {
+        Ok(Some(first)) if responses.is_within_response() => {
+            json_response(JsonLines::body(first, responses))
         }
-        values.push(&data);
-        if let Some(json) = values.next_value().map_err(invalid)? {
-            request = Some(json::decode(descriptor, &json).map_err(invalid)?);
-            values = JsonSplitter::default();
+        Ok(whole) => {
+            responses.finish().await;
+            json_response(Body::Full(whole))
         }
-        // The final length is unknown here, so the error names the limit of the JSON text.
-        check_len(values.buffered_len(), json_max)
-            .map_err(|_| check_len(json_max, bytes_max).err().map_or(Status::OK, Status::from))?;
-    }
-    match request {
-        Some(request) => Ok(request),
-        None => match values.last_value().map_err(invalid)? {
-            Some(json) => json::decode(descriptor, &json).map_err(invalid),
-            None => Ok(Bytes::new()),
-        },
+        Err(status) => error_response(&status),
     }
 }
 
-/// Reads the requests of a stream one by one, until the body ends or a request is invalid.
-async fn read_request_stream<B>(
-    mut body: Pin<Box<B>>,
-    descriptor: MessageDescriptor,
-    bytes_max: usize,
-    to: mpsc::Sender<Bytes>,
-) where
-    B: http_body::Body<Data = Bytes>,
-{
-    let mut values = JsonSplitter::default();
-    let mut is_done = false;
-    while !is_done {
-        match body.frame().await {
-            Some(Ok(frame)) => frame.data_ref().into_iter().for_each(|data| values.push(data)),
-            Some(Err(_)) => return,
-            None => is_done = true,
-        }
-        loop {
-            let next = if is_done { values.last_value() } else { values.next_value() };
-            let json = match next {
-                Ok(Some(json)) => json,
-                Ok(None) => break,
-                Err(_) => return,
-            };
-            let Ok(request) = json::decode(&descriptor, &json) else { return };
-            if to.send(request).await.is_err() {
-                return;
-            }
-        }
-        if values.buffered_len() > bytes_max * JSON_SIZE_FACTOR {
-            return;
-        }
+/// Waits for the first message of a stream, because the HTTP status depends on it.
+async fn stream_response(mut responses: JsonResponses) -> Response<Body> {
+    match responses.next_chunk().await {
+        Ok(Some(first)) => json_response(JsonLines::body(first, responses)),
+        // A stream without responses has no content type.
+        Ok(None) => Response::new(Body::from_stream(stream::empty())),
+        Err(status) => error_response_with_body(&status, &error_line(&status)),
     }
 }
 
-/// The responses of a stream as newline-delimited JSON.
+/// The responses of a call as newline-delimited JSON. A long line takes several parts.
 pub struct JsonLines {
-    responses: Body,
-    descriptor: MessageDescriptor,
-    /// The first response, which was read before the HTTP response started.
+    /// The first chunk, which was converted before the HTTP response started.
     first: Option<Bytes>,
-    is_done: bool,
+    rest: Pin<Box<dyn Stream<Item = BodyPart>>>,
 }
 
 impl JsonLines {
-    /// Starts the HTTP response for a stream. It waits for the first message, because the HTTP
-    /// status depends on it.
-    async fn begin(responses: Body, descriptor: MessageDescriptor) -> Response<Body> {
-        let mut lines = JsonLines { responses, descriptor, first: None, is_done: false };
-        match poll_fn(|cx| lines.responses.poll_part(cx)).await {
-            Some(BodyPart::End(status)) if status.code != 0 => {
-                error_response_with_body(&status, &error_line(&status))
-            }
-            Some(BodyPart::Message(frame)) => {
-                lines.first = Some(lines.encode_line(&frame));
-                json_response(Body::from_stream(lines))
-            }
-            // A stream without responses has no content type.
-            _ => Response::new(Body::from_stream(JsonLines { is_done: true, ..lines })),
-        }
-    }
-
-    fn encode_line(&mut self, frame: &Bytes) -> Bytes {
-        match json::encode(&self.descriptor, frame.slice(FRAME_HEAD_BYTES..)) {
-            Ok(json) => format!("{{\"result\":{}}}\n", json::escaped_for_html(json)).into(),
-            Err(text) => {
-                self.is_done = true;
-                error_line(&Status::new(Code::Internal, text))
-            }
-        }
+    fn body(first: Bytes, rest: JsonResponses) -> Body {
+        Body::from_stream(JsonLines {
+            first: Some(first),
+            rest: Box::pin(rest.into_parts().fuse()),
+        })
     }
 }
 
@@ -373,26 +311,11 @@ impl Stream for JsonLines {
     type Item = BodyPart;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<BodyPart>> {
-        if let Some(first) = self.first.take() {
-            return Poll::Ready(Some(BodyPart::Raw(first)));
+        match self.first.take() {
+            Some(first) => Poll::Ready(Some(BodyPart::Raw(first))),
+            None => self.rest.as_mut().poll_next(cx),
         }
-        if self.is_done {
-            return Poll::Ready(None);
-        }
-        Poll::Ready(match ready!(self.responses.poll_part(cx)) {
-            Some(BodyPart::Message(frame)) => Some(BodyPart::Raw(self.encode_line(&frame))),
-            Some(BodyPart::End(status)) if status.code != 0 => {
-                self.is_done = true;
-                Some(BodyPart::Raw(error_line(&status)))
-            }
-            _ => None,
-        })
     }
-}
-
-fn error_line(status: &Status) -> Bytes {
-    let error = json!({ "error": { "code": status.code, "message": status.message } });
-    format!("{}\n", json::escaped_for_html(error.to_string())).into()
 }
 
 fn json_response(body: Body) -> Response<Body> {

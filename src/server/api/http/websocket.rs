@@ -2,6 +2,8 @@
 //! path, and each line of the response is a message. As in etcd's gateway, any origin may connect,
 //! and a token is passed as a subprotocol.
 
+mod admission;
+
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
@@ -15,15 +17,20 @@ use http::header::{
     X_CONTENT_TYPE_OPTIONS,
 };
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
+use http_body::Body as _;
 use sha1::{Digest as _, Sha1};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::error::{CapacityError, ProtocolError};
-use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
+use self::admission::AdmittedStream;
 use super::gateway::{self, JSON_SIZE_FACTOR};
+use super::json_requests::AdmittedByTransport;
 use crate::api::grpc::framing::message_bytes_max;
+use crate::connections::budget::Use;
 use crate::connections::reply::{Body, BodyPart, PLAIN, page};
 use crate::connections::traffic::RemoteAddress;
 use crate::machine::runtime;
@@ -35,8 +42,8 @@ use crate::members::core::Core;
 pub use crate::compat::in_api_http_websocket::*;
 
 /// Number of messages buffered for the call before reading pauses.
-const INBOUND_BUFFER: usize = 4;
-/// Number of lines buffered for sending before the call pauses.
+const INBOUND_BUFFER: usize = 1;
+/// Number of frames buffered for sending before the call pauses.
 const OUTBOUND_BUFFER: usize = 4;
 /// Size of a connection's read buffer. It is small, because there may be many connections, and most
 /// of them send little.
@@ -152,6 +159,8 @@ pub async fn serve<S>(
         .write_buffer_size(0)
         .max_message_size(Some(bytes_max))
         .max_frame_size(Some(bytes_max));
+    let client = core.client_at(call.remote.map(|remote| remote.0));
+    let stream = AdmittedStream::new(stream, Rc::clone(&core), client, bytes_max);
     let mut socket =
         WebSocketStream::from_partially_read(stream, buffered.to_vec(), Role::Server, Some(config))
             .await;
@@ -163,12 +172,15 @@ pub async fn serve<S>(
     let _ = socket.get_mut().shutdown().await;
 }
 
-async fn relay_messages<S>(core: &Rc<Core>, socket: &mut WebSocketStream<S>, call: UpgradedCall)
-where
+async fn relay_messages<S>(
+    core: &Rc<Core>,
+    socket: &mut WebSocketStream<AdmittedStream<S>>,
+    call: UpgradedCall,
+) where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let (inbound, body) = mpsc::channel(INBOUND_BUFFER);
-    let (lines, mut outbound) = mpsc::channel(OUTBOUND_BUFFER);
+    let (frames, mut outbound) = mpsc::channel(OUTBOUND_BUFFER);
     let mut request = Request::new(Body::Stream(body));
     *request.method_mut() = Method::POST;
     *request.uri_mut() = call.uri;
@@ -176,15 +188,16 @@ where
     if let Some(remote) = call.remote {
         request.extensions_mut().insert(remote);
     }
-    let mut responding = pin!(run_call(core, request, lines));
+    request.extensions_mut().insert(AdmittedByTransport);
+    let mut responding = pin!(run_call(core, request, frames));
     let mut is_done = false;
     // A message that waits for channel capacity.
     let mut received: Option<Bytes> = None;
     loop {
         runtime::select! {
             () = responding.as_mut(), if !is_done => is_done = true,
-            line = outbound.recv() => match line {
-                Some(line) => if socket.send(Message::text(line)).await.is_err() { return },
+            frame = outbound.recv() => match frame {
+                Some(frame) => if socket.send(Message::Frame(frame)).await.is_err() { return },
                 None => return,
             },
             permit = inbound.reserve(), if received.is_some() => {
@@ -194,14 +207,18 @@ where
                 }
             }
             message = socket.next(), if received.is_none() => match message {
-                Some(Ok(Message::Text(text))) => received = Some(with_newline(text.as_bytes())),
-                Some(Ok(Message::Binary(bytes))) => received = Some(with_newline(&bytes)),
+                Some(Ok(message @ (Message::Text(_) | Message::Binary(_)))) => {
+                    let stream = socket.get_mut();
+                    stream.on_message();
+                    let line = with_newline(&message.into_data());
+                    received = Some(stream.client.account.charge_buffer(Use::Streams, line));
+                }
                 Some(Ok(Message::Close(_))) => {
                     // The library replies to the client's close frame while we keep reading.
                     while let Some(Ok(_)) = socket.next().await {}
                     return;
                 }
-                Some(Ok(_)) => {}
+                Some(Ok(control)) => socket.get_mut().on_control_frame(control.len()),
                 Some(Err(error)) => {
                     if let Some(close) = close_frame_for(&error) {
                         let _ = socket.send(Message::Close(Some(close))).await;
@@ -218,13 +235,27 @@ fn with_newline(message: &[u8]) -> Bytes {
     [message, b"\n"].concat().into()
 }
 
-/// Runs the call and sends its response line by line, without line endings.
-async fn run_call(core: &Rc<Core>, request: Request<Body>, lines: mpsc::Sender<String>) {
+/// Runs the call and sends each line of its response as a message, without the line ending. A line
+/// that takes several parts of the body takes as many frames.
+async fn run_call(core: &Rc<Core>, request: Request<Body>, frames: mpsc::Sender<Frame>) {
     let mut body = gateway::serve(core, request).await.into_body();
-    while let Some(BodyPart::Raw(text)) = poll_fn(|cx| body.poll_part(cx)).await {
-        let text = String::from_utf8_lossy(&text);
-        for line in text.lines().filter(|line| !line.is_empty()) {
-            if lines.send(line.to_owned()).await.is_err() {
+    let mut is_continued = false;
+    loop {
+        let mut text = match poll_fn(|cx| body.poll_part(cx)).await {
+            Some(BodyPart::Raw(text)) => text,
+            // The response of a unary call has no line ending.
+            None if is_continued => Bytes::from_static(b"\n"),
+            // After a failure within a line, the message stays incomplete.
+            _ => return,
+        };
+        while !text.is_empty() {
+            let line_end = text.iter().position(|byte| *byte == b'\n');
+            let payload = text.slice(..line_end.unwrap_or(text.len()));
+            text = line_end.map_or_else(Bytes::new, |at| text.slice(at + 1..));
+            let is_final = line_end.is_some() || body.is_end_stream();
+            let opcode = OpCode::Data(if is_continued { Data::Continue } else { Data::Text });
+            is_continued = !is_final;
+            if frames.send(Frame::message(payload, opcode, is_final)).await.is_err() {
                 return;
             }
         }

@@ -243,6 +243,16 @@ impl<S: CorkableStream> Flusher<S> {
     /// Like [`run_with_flush`](Self::run_with_flush), but gives up when the peer has accepted none
     /// of the pending bytes for `timeout`.
     pub(crate) async fn run_until_stalled(&self, connection: impl Future, timeout: Duration) {
+        self.run_with_stall_timer(connection, || time::sleep(timeout)).await;
+    }
+
+    /// Like [`run_until_stalled`](Self::run_until_stalled). Each stall starts a future, and the
+    /// connection is dropped if that resolves before the stall ends.
+    pub(crate) async fn run_with_stall_timer<T: Future<Output = ()>>(
+        &self,
+        connection: impl Future,
+        start_timer: impl Fn() -> T,
+    ) {
         let mut connection = pin!(connection);
         // A direct write that is blocked leaves nothing in the buffer, so the flush after it would
         // hide that.
@@ -266,8 +276,7 @@ impl<S: CorkableStream> Flusher<S> {
             if !is_blocked {
                 return Poll::Pending;
             }
-            let (_, timer) =
-                stall.get_or_insert_with(|| (accepted, Box::pin(time::sleep(timeout))));
+            let (_, timer) = stall.get_or_insert_with(|| (accepted, Box::pin(start_timer())));
             timer.as_mut().poll(cx)
         })
         .await;

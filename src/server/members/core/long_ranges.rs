@@ -10,10 +10,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_node::{ChunkedRange, Code, Error, Input, Method, RangeStep};
+use norn_node::{CallId, ChunkedRange, Code, Error, Input, Method, RangeStep};
 
 use super::pending_calls::Waiter;
 use super::slow_work::ResponseStats;
+use super::streamed_calls::StreamedCalls;
 use super::{Core, UnaryResponder};
 use crate::connections::budget::{SortMemory, Use};
 use crate::connections::fair_queue::Client;
@@ -39,11 +40,16 @@ pub(super) struct LongRanges {
     running: Cell<usize>,
     /// Lets one short response be read between two passes over the connections.
     at_once: Semaphore,
+    pub(super) streamed: StreamedCalls,
 }
 
 impl Default for LongRanges {
     fn default() -> LongRanges {
-        LongRanges { running: Cell::new(0), at_once: Semaphore::new(1) }
+        LongRanges {
+            running: Cell::new(0),
+            at_once: Semaphore::new(1),
+            streamed: StreamedCalls::default(),
+        }
     }
 }
 
@@ -55,6 +61,7 @@ impl LongRanges {
 
 /// A response that a turn has left unread.
 pub(super) struct UnreadResponse {
+    pub(super) token: CallId,
     pub(super) waiter: Waiter,
     pub(super) client: Rc<Client>,
     pub(super) info: RequestInfo,
@@ -78,7 +85,7 @@ pub(super) fn spawn(core: &Rc<Core>, unread: UnreadResponse) {
     let running = RunningGuard(Rc::clone(core));
     let mut overhead = unread.client.account.charge(Use::Streams, WAITING_BYTES);
     task::spawn_local(async move {
-        let UnreadResponse { mut waiter, client, info, mut range } = unread;
+        let UnreadResponse { token, mut waiter, client, info, mut range } = unread;
         let core = &running.0;
         let admitted = runtime::select! {
             admitted = admit(core, &client, &mut range) => Some(admitted),
@@ -87,7 +94,7 @@ pub(super) fn spawn(core: &Rc<Core>, unread: UnreadResponse) {
         let response = match admitted {
             Some(Ok(Admitted::Long { _sort_memory })) => {
                 overhead.resize(RUNNING_BYTES);
-                let unread = UnreadResponse { waiter, client, info, range };
+                let unread = UnreadResponse { token, waiter, client, info, range };
                 return Box::pin(read_long(core, unread)).await;
             }
             Some(Ok(Admitted::Complete(response))) => Ok(response),
@@ -173,17 +180,25 @@ fn finish(core: &Core, waiter: Waiter, info: &RequestInfo, response: Result<Byte
 
 async fn read_long(
     core: &Rc<Core>,
-    UnreadResponse { mut waiter, client, info, range }: UnreadResponse,
+    UnreadResponse { token, waiter, client, info, range }: UnreadResponse,
 ) {
     let reader = ResponseReader::new(Arc::clone(&core.node), Arc::clone(&client.account));
     let UnaryResponder { respond, call } = match waiter {
         Waiter::Client(responder) => responder,
-        Waiter::Task(_) => {
+        Waiter::Task(mut waiter) => {
+            if let Some(parts) = core.long_ranges.streamed.begin(token, QUEUED_CHUNKS_MAX) {
+                // The caller takes the parts when its call completes, and records their metrics.
+                drop(waiter.send(Ok(Bytes::new())));
+                let (stats, end) =
+                    run_on_helper(stream_response(reader, info.method(), range, parts)).await;
+                let end = end.map(|end| core.check_read_result(end));
+                return core.log_request(&info, stats.filter(|_| matches!(end, Some(Ok(())))));
+            }
             let response = runtime::select! {
                 response = run_on_helper(collect_response(reader, range)) => response,
-                () = waiter.cancelled() => return core.log_request(&info, None),
+                () = waiter.closed() => return core.log_request(&info, None),
             };
-            return finish(core, waiter, &info, core.check_read_result(response));
+            return finish(core, Waiter::Task(waiter), &info, core.check_read_result(response));
         }
     };
     let (sender, parts) = mpsc::channel(QUEUED_CHUNKS_MAX);
