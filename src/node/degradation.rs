@@ -3,6 +3,11 @@
 //!
 //! Both checks compare this member with the others, so a cluster that is slow as a whole keeps its
 //! leader. A disk that hangs completely is detected by `stall`.
+//!
+//! A large proposal that is lost on its way to the leader blocks its follower's stream, and either
+//! member's link may be at fault. So when a connected voter falls silent, the leader sends a large
+//! probe to the others, which echo it. If the leader's link is at fault, that blocks their streams
+//! too. It then loses its quorum, steps down as any leader does, and nominates a successor.
 
 use std::collections::BTreeMap;
 
@@ -30,6 +35,20 @@ const DOUBLINGS_MAX: u32 = 6;
 /// Election timeouts without a resignation after which that backoff is reset. It is longer than
 /// the time that the other members of a large cluster lead for at their longest backoff.
 const BACKOFF_RESET_TIMEOUTS: u64 = 1_000;
+/// Size of a probe: more than a jumbo frame.
+const PROBE_BYTES: usize = 10 << 10;
+/// Ticks without a message from a voter after which the others are probed.
+const PROBE_AFTER_TICKS: u32 = 3;
+/// Election timeouts after a lost probe within which raft notices that the quorum is gone.
+const PROBE_VALID_TIMEOUTS: u64 = 3;
+
+/// Probes of which none was echoed yet.
+#[derive(Debug)]
+struct Probe {
+    sent: Time,
+    /// The voter whose silence caused them. It got none, so it still receives messages.
+    silent_voter: NodeId,
+}
 
 /// An entry whose write is being timed.
 #[derive(Debug)]
@@ -45,6 +64,8 @@ struct Replication {
     matched: Index,
     /// Ticks since the last heartbeat response.
     silent_ticks: u32,
+    /// Ticks since the last message of any kind, or since the term began.
+    idle_ticks: u32,
     /// Ticks for which the voter has lacked entries and has shown no sign of receiving any.
     starved_ticks: u32,
 }
@@ -58,6 +79,7 @@ struct Measurements {
     /// When the current run of slow writes began, and its length.
     slow_writes: Option<(Time, u32)>,
     voters: BTreeMap<NodeId, Replication>,
+    probe: Option<Probe>,
 }
 
 #[derive(Debug, Default)]
@@ -96,11 +118,13 @@ impl DegradationDetector {
 
     /// Leader: inspects a peer's message.
     pub(crate) fn observe(&mut self, message: &Message) {
-        if message.kind == MessageKind::HeartbeatResp
-            && message.term == self.measured.term
-            && let Some(voter) = self.measured.voters.get_mut(&message.from)
-        {
+        let Some(voter) = self.measured.voters.get_mut(&message.from) else { return };
+        voter.idle_ticks = 0;
+        if message.kind == MessageKind::HeartbeatResp && message.term == self.measured.term {
             voter.silent_ticks = 0;
+            if message.context.len() == PROBE_BYTES {
+                self.measured.probe = None;
+            }
             if reports_busy(message) {
                 voter.starved_ticks = 0;
             }
@@ -140,13 +164,17 @@ impl DegradationDetector {
         liveness: &PeerLiveness,
         failover: &mut Failover,
     ) {
-        if !raft.is_leader() || self.measured.term != raft.term() {
+        if self.measured.term != raft.term() {
             return;
+        }
+        if !raft.is_leader() {
+            return self.nominate_successor(turn, raft, liveness, failover);
         }
         if turn.now.since(self.resigned_at) > BACKOFF_RESET_TIMEOUTS * turn.config.election_ms() {
             self.doublings = 0;
         }
         self.measured.track_voters(raft);
+        self.probe(turn, raft, liveness);
         let (reason, text) = if self.are_appends_lost(turn) {
             (Reason::AppendsLost, "stepping down, because heartbeats arrive but appends do not")
         } else if self.is_disk_slow(turn) && raft.leader_transferee().is_none() {
@@ -167,13 +195,64 @@ impl DegradationDetector {
             ("transferee-member-id", successor.to_string()),
         ];
         turn.warn(text, fields);
-        failover.on_resigning(turn, reason);
-        self.measured.slow_writes = None;
-        (self.doublings, self.resigned_at) = (DOUBLINGS_MAX.min(self.doublings + 1), turn.now);
+        self.record_resignation(turn, failover, reason);
         match reason {
             // A transfer would wait for the successor to catch up, which it cannot.
             Reason::AppendsLost => raft.step_down_for(successor),
             _ => raft.transfer_leader(successor),
+        }
+    }
+
+    fn record_resignation(&mut self, turn: &Turn, failover: &mut Failover, reason: Reason) {
+        failover.on_resigning(turn, reason);
+        self.measured.slow_writes = None;
+        (self.doublings, self.resigned_at) = (DOUBLINGS_MAX.min(self.doublings + 1), turn.now);
+    }
+
+    /// Probes the voters that respond, if another has just fallen silent.
+    fn probe(&mut self, turn: &Turn, raft: &mut RawNode, liveness: &PeerLiveness) {
+        // A lost probe ends the leadership, so it has the backoff of a resignation.
+        let backoff_ms = turn.config.election_ms() << self.doublings;
+        let is_backing_off = self.doublings > 0 && turn.now.since(self.resigned_at) < backoff_ms;
+        if is_backing_off || !self.measured.can_others_elect(liveness) {
+            return;
+        }
+        let silent =
+            self.measured.connected(liveness).find(|v| v.1.idle_ticks == PROBE_AFTER_TICKS);
+        let Some((silent_voter, _)) = silent else { return };
+        for (id, _) in self.measured.voters.iter().filter(|(_, voter)| voter.idle_ticks <= 1) {
+            raft.send_padded_heartbeat(*id, PROBE_BYTES);
+            self.measured.probe = Some(Probe { sent: turn.now, silent_voter });
+        }
+    }
+
+    /// Runs once after this member has stepped down. If it has lost its quorum, the voters may
+    /// still receive its messages, and would wait for another election timeout.
+    fn nominate_successor(
+        &mut self,
+        turn: &mut Turn,
+        raft: &mut RawNode,
+        liveness: &PeerLiveness,
+        failover: &mut Failover,
+    ) {
+        let measured = std::mem::take(&mut self.measured);
+        let is_heard = |voter: &&Replication| voter.idle_ticks < turn.config.election_ticks / 2;
+        let heard = measured.voters.values().filter(is_heard).count();
+        if heard + 1 >= quorum(measured.voters.len() + 1) || !measured.can_others_elect(liveness) {
+            return;
+        }
+        let valid_ms = PROBE_VALID_TIMEOUTS * turn.config.election_ms();
+        let lost = measured.probe.as_ref().filter(|probe| turn.now.since(probe.sent) <= valid_ms);
+        if let Some(probe) = lost {
+            let fields = vec![
+                ("local-member-id", raft.id().to_string()),
+                ("transferee-member-id", probe.silent_voter.to_string()),
+            ];
+            turn.warn("stepped down, because large messages to or from all peers are lost", fields);
+            self.record_resignation(turn, failover, Reason::AppendsLost);
+            raft.nominate(probe.silent_voter);
+        } else if let Some((id, _)) = measured.connected(liveness).max_by_key(|v| v.1.matched) {
+            raft.nominate(id);
         }
     }
 
@@ -196,12 +275,22 @@ impl DegradationDetector {
 }
 
 impl Measurements {
+    fn connected(&self, liveness: &PeerLiveness) -> impl Iterator<Item = (NodeId, &Replication)> {
+        self.voters.iter().map(|(id, voter)| (*id, voter)).filter(|(id, _)| !liveness.is_lost(*id))
+    }
+
+    /// Whether the other voters that are connected are a quorum.
+    fn can_others_elect(&self, liveness: &PeerLiveness) -> bool {
+        self.connected(liveness).count() >= quorum(self.voters.len() + 1)
+    }
+
     /// Counts a tick for each other voter.
     fn track_voters(&mut self, raft: &RawNode) {
         let mut before = std::mem::take(&mut self.voters);
         for (id, progress) in raft.progress().filter(|(id, p)| *id != raft.id() && !p.is_learner) {
             let matched = progress.matched;
-            let new = Replication { matched, silent_ticks: u32::MAX, starved_ticks: 0 };
+            let new =
+                Replication { matched, silent_ticks: u32::MAX, idle_ticks: 0, starved_ticks: 0 };
             let old = before.remove(&id).unwrap_or(new);
             let is_starved = matched == old.matched
                 && matched < raft.last_index()
@@ -210,7 +299,9 @@ impl Measurements {
                 && old.silent_ticks < raft.config().election_ticks;
             let starved_ticks = if is_starved { old.starved_ticks.saturating_add(1) } else { 0 };
             let silent_ticks = old.silent_ticks.saturating_add(1);
-            self.voters.insert(id, Replication { matched, silent_ticks, starved_ticks });
+            let idle_ticks = old.idle_ticks.saturating_add(1);
+            self.voters
+                .insert(id, Replication { matched, silent_ticks, idle_ticks, starved_ticks });
         }
     }
 }
@@ -222,6 +313,7 @@ impl Replication {
 }
 
 norn_words::fields! { TimedWrite { index, appended, committed } }
-norn_words::fields! { Replication { matched, silent_ticks, starved_ticks } }
-norn_words::fields! { Measurements { term, last_index, write, slow_writes, voters } }
+norn_words::fields! { Probe { sent, silent_voter } }
+norn_words::fields! { Replication { matched, silent_ticks, idle_ticks, starved_ticks } }
+norn_words::fields! { Measurements { term, last_index, write, slow_writes, voters, probe } }
 norn_words::fields! { DegradationDetector { measured, doublings, resigned_at, is_receiving } }

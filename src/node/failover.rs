@@ -64,6 +64,8 @@ pub(crate) struct Failover {
     reason: Option<(Reason, Time)>,
     /// The term of the last known leader.
     leader_term: Term,
+    /// When this member, as a learner, last received a message from its leader.
+    learner_heard_at: Option<Time>,
     defers_until: Time,
     /// Leader changes by [`Reason`].
     counts: [u64; REASON_NAMES.len()],
@@ -108,6 +110,10 @@ impl Failover {
 
     /// Inspects a peer's message before raft handles it.
     pub(crate) fn observe(&mut self, turn: &Turn, raft: &mut RawNode, message: &Message) {
+        if message.from == raft.leader() {
+            let is_learner = raft.membership().learners.contains(&raft.id());
+            self.learner_heard_at = is_learner.then_some(turn.now);
+        }
         let is_transfer = match message.kind {
             MessageKind::PreVote => return self.on_pre_vote(turn, raft, message),
             MessageKind::TimeoutNow => true,
@@ -175,7 +181,11 @@ impl Failover {
 
     /// Logs and counts a new leader. Regaining contact with the same one is not a change.
     pub(crate) fn on_leader_known(&mut self, turn: &mut Turn, leader: NodeId, term: Term) {
-        let reason = self.recent_reason(turn);
+        // A learner gets no vote requests. But no election timeout has expired if the last leader
+        // was active just now.
+        let is_recent = |at: &Time| turn.now.since(*at) < turn.config.election_ms() / 2;
+        let transfer = self.learner_heard_at.take().filter(is_recent).map(|_| Reason::Transfer);
+        let reason = self.recent_reason(turn).or(transfer);
         self.reason = None;
         let reason = match std::mem::replace(&mut self.leader_term, term) {
             before if before == term => return,
@@ -193,7 +203,14 @@ impl Failover {
 
     fn recent_reason(&self, turn: &Turn) -> Option<Reason> {
         let (reason, at) = self.reason?;
-        (turn.now.since(at) <= REASON_VALID_TIMEOUTS * turn.config.election_ms()).then_some(reason)
+        let timeout_ms = turn.config.election_ms();
+        let valid_ms = match reason {
+            // After that, the election timeout of another voter may have expired. It began with the
+            // last heartbeat, and is counted in whole ticks.
+            Reason::LeaderDown => timeout_ms.saturating_sub(2 * turn.config.tick_ms),
+            _ => REASON_VALID_TIMEOUTS * timeout_ms,
+        };
+        (turn.now.since(at) <= valid_ms).then_some(reason)
     }
 
     pub(crate) fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
@@ -218,6 +235,6 @@ norn_words::variants! { Reason:
     6 AppendsLost;
 }
 norn_words::fields! { EarlyElection { term, next_attempt, backoff_ms, ends } }
-norn_words::fields! { Failover { election, reason, leader_term, defers_until } else {
+norn_words::fields! { Failover { election, reason, leader_term, learner_heard_at, defers_until } else {
     counts = [0; REASON_NAMES.len()],
 } }

@@ -374,6 +374,13 @@ impl Raft {
         }
     }
 
+    pub(crate) fn nominate(&mut self, successor: NodeId) {
+        let is_vacant = self.role == Role::Follower && self.leader.is_none();
+        if is_vacant && successor != self.id && self.is_known_voter(successor) {
+            self.send(Message::new(MessageKind::TimeoutNow, successor));
+        }
+    }
+
     pub(crate) fn on_timeout_now(&mut self, message: &Message) {
         note!(
             self.sink,

@@ -155,7 +155,7 @@ fn lagging_member_receives_a_snapshot() {
 }
 
 /// Adds a learner and starts it.
-fn add_learner(world: &mut TestCluster, leader: u64) -> u64 {
+pub fn add_learner(world: &mut TestCluster, leader: u64) -> u64 {
     world.run(6_000);
     for from in followers(world, leader) {
         world.input(leader, Input::PeerActive { id: from, active: true });

@@ -141,6 +141,75 @@ fn leader_whose_appends_are_lost_resigns_and_does_not_win_again() {
 }
 
 #[test]
+fn leader_that_receives_no_large_proposals_is_replaced() {
+    for (count, writers, is_both_ways) in
+        [(3, 1, false), (3, 1, true), (3, 2, false), (3, 2, true), (5, 1, true), (5, 2, false)]
+    {
+        let (mut world, leader, followers) = cluster(count, |_| {});
+        let (before, began) = (term(&world, leader), world.now);
+        for id in &followers {
+            world.narrow_links.insert((*id, leader));
+            world.narrow_links.extend(is_both_ways.then_some((leader, *id)));
+        }
+        let request = put_request("k", &"v".repeat(5_000));
+        let calls = followers[..writers]
+            .iter()
+            .map(|id| (*id, world.start_call(*id, Method::Put, &request)));
+        for (id, token) in calls.collect::<Vec<_>>() {
+            let _: pb::PutResponse = world.wait_for_response(id, token).unwrap();
+        }
+        assert!(world.now.since(began) < 5 * ELECTION_MS / 2, "{} ms", world.now.since(began));
+        world.run(10 * ELECTION_MS);
+        assert_eq!(term(&world, followers[0]), before + 1);
+    }
+}
+
+#[test]
+fn follower_that_loses_large_packets_does_not_depose_the_leader() {
+    let (mut world, leader, followers) = cluster(3, |_| {});
+    let (before, faulty) = (term(&world, leader), followers[0]);
+    for id in [leader, followers[1]] {
+        world.narrow_links.extend([(faulty, id), (id, faulty)]);
+    }
+    for _ in 0..4 {
+        world.start_call(faulty, Method::Put, &put_request("k", &"v".repeat(5_000)));
+        world.run(5 * ELECTION_MS);
+        // The blocked streams time out, and are opened again.
+        world.blocked_links.clear();
+        world.run(ELECTION_MS);
+    }
+    assert_eq!((world.leader(), term(&world, leader)), (Some(leader), before));
+}
+
+#[test]
+fn learner_tells_a_transfer_from_a_timeout() {
+    let (mut world, leader, followers) = cluster(3, |_| {});
+    let learner = crate::cluster::add_learner(&mut world, leader);
+    world.run(ELECTION_MS);
+    world.start_call(
+        leader,
+        Method::MoveLeader,
+        &pb::MoveLeaderRequest { target_id: followers[0] },
+    );
+    world.run(ELECTION_MS);
+    world.crash(followers[0], 1);
+    world.run(5 * ELECTION_MS);
+    assert_eq!(["transfer", "election-timeout"].map(|name| changes(&world, learner, name)), [1, 1]);
+}
+
+#[test]
+fn election_that_waits_for_the_timeout_is_not_reported_as_early() {
+    let (mut world, leader, followers) = cluster(3, |_| {});
+    world.crash(leader, 1);
+    // The other follower waits, as etcd does.
+    world.input(followers[0], Input::peer_down(leader));
+    world.run(5 * ELECTION_MS);
+    let counts =
+        ["leader-down", "election-timeout"].map(|name| changes(&world, followers[0], name));
+    assert_eq!(counts, [0, 1]);
+}
+
+#[test]
 fn leaders_resign_less_and_less_often_if_all_appends_are_lost() {
     let (mut world, leader, _) = cluster(3, |_| {});
     let before = term(&world, leader);

@@ -22,6 +22,8 @@ pub struct TestCluster {
     pub blocked_links: BTreeSet<(u64, u64)>,
     /// Members whose appends are lost if they have entries.
     pub black_holes: BTreeSet<u64>,
+    /// Pairs (from, to) between which a message of more than 1,000 bytes blocks the link.
+    pub narrow_links: BTreeSet<(u64, u64)>,
     /// The most payload bytes that any one turn sent, per (from, to) pair.
     pub max_bytes_per_turn: BTreeMap<(u64, u64), usize>,
     /// Credentials of the next calls and watch streams.
@@ -98,6 +100,7 @@ impl TestCluster {
             configs: BTreeMap::new(),
             blocked_links: BTreeSet::new(),
             black_holes: BTreeSet::new(),
+            narrow_links: BTreeSet::new(),
             max_bytes_per_turn: BTreeMap::new(),
             credentials: Credentials::None,
             network: VecDeque::new(),
@@ -207,6 +210,10 @@ impl TestCluster {
     pub fn deliver(&mut self) -> bool {
         let Some(message) = self.network.pop_front() else { return false };
         let (from, to) = (message.from.0, message.to.0);
+        let bytes: usize = message.entries.iter().map(|entry| entry.data.len()).sum();
+        if bytes + message.context.len() > 1_000 && self.narrow_links.contains(&(from, to)) {
+            self.blocked_links.insert((from, to));
+        }
         let is_large = message.kind == MessageKind::App && !message.entries.is_empty();
         let is_lost = is_large && self.black_holes.contains(&from);
         if self.nodes.contains_key(&to) && !self.blocked_links.contains(&(from, to)) && !is_lost {
