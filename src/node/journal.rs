@@ -1,13 +1,17 @@
 //! An optional record of what the node proposes and applies, for the host's audit log. The node
 //! never reads it, so it is not part of an image and does not affect a replay.
 
+mod lateness;
+
 use bytes::Bytes;
 use norn_mvcc::{KeyRange, Op, OpResult, TxnRequest, TxnResult};
+use norn_raft::{Index, Message};
 
-use crate::Error;
+use self::lateness::Lateness;
 use crate::command::{Command, CommandHeader};
 use crate::ids::CallId;
 use crate::input::Method;
+use crate::{Error, Time};
 
 /// An event in the journal. See [`crate::Node::enable_journal`].
 #[derive(Clone, Debug)]
@@ -29,6 +33,8 @@ pub struct AppliedCommand {
     pub command: Command,
     /// Whether this member proposed it, and was still waiting for it.
     pub is_awaited: bool,
+    /// Whether this member was catching up, so that others may have applied it much earlier.
+    pub is_late: bool,
     /// The call that gets its result.
     pub token: Option<CallId>,
     /// The writes that ran. There may be some despite an error: a write that exceeds the quota is
@@ -71,9 +77,23 @@ pub(crate) struct Journal {
     pub(crate) events: Vec<JournalEvent>,
     /// The command that is being applied. `revision` is still the one before it.
     current: Option<Box<AppliedCommand>>,
+    lateness: Lateness,
 }
 
 impl Journal {
+    /// Inspects a peer's message. `last_index` is the end of this member's log.
+    pub(crate) fn observe(
+        &mut self,
+        now: Time,
+        election_ms: u64,
+        last_index: Index,
+        message: &Message,
+    ) {
+        if self.is_enabled {
+            self.lateness.observe(now, election_ms, last_index, message);
+        }
+    }
+
     pub(crate) fn record_call(&mut self, token: CallId, method: Method) {
         if self.is_enabled && method.is_administrative() {
             self.events.push(JournalEvent::Started { token });
@@ -100,6 +120,7 @@ impl Journal {
                 header: header.clone(),
                 command: command.clone(),
                 is_awaited: proposal.is_some(),
+                is_late: index <= self.lateness.until.0,
                 token: proposal.flatten(),
                 changes: Vec::new(),
                 result: Ok(()),

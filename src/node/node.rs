@@ -357,6 +357,7 @@ impl<R: Reader> Node<R> {
         self.failover.observe(turn, &mut log.raft, &message);
         self.degradation.observe(&message);
         self.outbox.observe(turn.now, &message);
+        turn.journal.observe(turn.now, turn.config.election_ms(), log.raft.last_index(), &message);
         let is_backlog_full = log.is_apply_backlog_full(turn, state.applied);
         if message.kind == MessageKind::App && !message.entries.is_empty() && is_backlog_full {
             // Drops the message as if it were lost: the leader pauses and probes again.

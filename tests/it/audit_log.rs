@@ -12,7 +12,7 @@ use norn_tests::client::with_token;
 use norn_tests::pb::compare::{CompareResult, TargetUnion};
 use norn_tests::pb::{DeleteRangeRequest, PutRequest};
 use norn_tests::req::{compare, del, del_prefix, op_del, op_put, op_txn, put, txn};
-use norn_tests::{Cluster, Server, ServerSetup, http, poll};
+use norn_tests::{Cluster, Server, ServerSetup, http, poll, skip};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -152,15 +152,20 @@ async fn users_denials_and_administration_are_recorded_without_secrets() {
     }
 }
 
-#[tokio::test]
-async fn write_that_is_applied_after_its_timeout_is_recorded_on_every_member() {
+fn start_cluster() -> ([AuditFile; 3], Cluster) {
     let audits = [(); 3].map(|()| AuditFile::new());
     let servers = audits.iter().zip(1..).map(|(audit, number)| {
-        let mut setup = ServerSetup::default().flag(audit.flag());
+        let mut setup = ServerSetup::default().flag(audit.flag()).flag("--bcrypt-cost=4");
         setup.name = format!("n{number}");
         Server::prepare(setup)
     });
-    let mut cluster = Cluster::bootstrap(servers.collect());
+    let cluster = Cluster::bootstrap(servers.collect());
+    (audits, cluster)
+}
+
+#[tokio::test]
+async fn write_that_is_applied_after_its_timeout_is_recorded_on_every_member() {
+    let (audits, mut cluster) = start_cluster();
     let leader = cluster.leader().await;
     let client = cluster.servers[leader].client();
     let member = client.put(put("k", "v")).await.unwrap().header.unwrap().member_id;
@@ -222,4 +227,91 @@ async fn file_is_rotated_followed_when_moved_and_complete_after_a_shutdown() {
     let mut server = Server::prepare(ServerSetup::single_member().flag("--audit-log=/none/audit"));
     assert!(server.try_start().is_err());
     assert!(server.log_tail().contains("--audit-log: cannot open /none/audit"));
+}
+
+#[tokio::test]
+async fn entries_that_a_member_has_missed_are_marked_as_late() {
+    let (audits, mut cluster) = start_cluster();
+    let leader = cluster.leader().await;
+    let (client, absent) = (cluster.servers[leader].client(), (leader + 1) % 3);
+    cluster.servers[absent].kill();
+    client.delete(del("missed")).await.unwrap();
+    cluster.servers[absent].launch();
+    cluster.servers[absent].wait_ready();
+    client.delete(del("current")).await.unwrap();
+    let note = |member: usize, key| audits[member].line(json!({ "key": key }))["note"].take();
+    assert_eq!(note(absent, "missed"), "applied while catching up");
+    assert_eq!(note(absent, "current"), Value::Null);
+    assert_eq!(note((leader + 2) % 3, "missed"), Value::Null);
+}
+
+#[tokio::test]
+async fn torn_last_line_becomes_valid_json_and_keeps_its_content() {
+    let long = format!(r#"{{"time":"2026","key":"{}"#, "k".repeat(5_000));
+    for (tail, expected) in [
+        (long.as_bytes(), json!({ "operation": "TornLine", "fragment": long })),
+        (b"{\"\xc3", json!({ "operation": "TornLine", "fragment_base64": "eyLD" })),
+        (br#"{"key":"whole"}"#, json!({ "key": "whole" })),
+    ] {
+        let audit = AuditFile::new();
+        std::fs::write(&audit.path, [b"{\"key\":\"first\"}\n", tail].concat()).unwrap();
+        let server = Server::start_with(ServerSetup::single_member().flag(audit.flag()));
+        server.client().delete(del("next")).await.unwrap();
+        for fields in [json!({ "key": "first" }), expected, json!({ "key": "next" })] {
+            audit.line(fields);
+        }
+    }
+}
+
+#[test]
+fn pipe_without_a_reader_is_a_startup_error() {
+    let audit = AuditFile::new();
+    assert!(Command::new("mkfifo").arg(&audit.path).status().unwrap().success());
+    let mut server = Server::prepare(ServerSetup::single_member().flag(audit.flag()));
+    assert!(server.try_start().is_err());
+    assert!(server.log_tail().contains("has no reader"));
+}
+
+#[tokio::test]
+async fn runbook_finds_deletes_of_binary_ranges() {
+    if Command::new("jq").arg("--version").output().is_err() {
+        return skip::skip("jq is missing");
+    }
+    let audit = AuditFile::new();
+    let mut server = Server::start_with(ServerSetup::single_member().flag(audit.flag()));
+    let (client, mut expected) = (server.client(), Vec::new());
+    let ranges: [(&[u8], &[u8], bool); 7] = [
+        (b"/app/config", b"", true),
+        (b"/app/", b"/app/\xff", true),
+        (b"/ap\x01\xff", b"/b", true),
+        (b"/a", b"\0", true),
+        (b"/a", b"", false),
+        (b"/a", b"/app/config", false),
+        (b"/app/\xff", b"\0", false),
+    ];
+    for (key, end, is_match) in ranges {
+        client.put(PutRequest { key: key.into(), ..Default::default() }).await.unwrap();
+        let request = DeleteRangeRequest { key: key.into(), range_end: end.into(), prev_kv: false };
+        let revision = client.delete(request).await.unwrap().header.unwrap().revision;
+        expected.extend(is_match.then_some(revision));
+    }
+    server.terminate();
+    let page = include_str!("../../docs/runbooks.md");
+    let script = page.split("```").find(|block| block.contains("audit*.log")).unwrap();
+    let mut shell = Command::new("sh");
+    shell.args(["-c", script.trim_start_matches("sh")]).current_dir(audit.dir.path());
+    let found = norn_tests::command::run(&mut shell, TIMEOUT).ok();
+    let revision = |line| serde_json::from_str::<Value>(line).unwrap()["revision"].take();
+    assert_eq!(found.lines().map(revision).collect::<Vec<_>>(), expected);
+}
+
+#[tokio::test]
+async fn follower_does_not_attribute_an_expiry_to_root() {
+    let (audits, mut cluster) = start_cluster();
+    let leader = cluster.leader().await;
+    let client = cluster.servers[leader].client();
+    client.lease_grant(0xa, 3).await.unwrap();
+    enable_auth(&client).await;
+    let line = audits[(leader + 1) % 3].line(json!({ "operation": "LeaseRevokeOrExpire" }));
+    assert_eq!(line["user"], Value::Null);
 }

@@ -5,13 +5,18 @@
 
 mod operations;
 mod record;
+mod torn_line;
 mod writer;
 
 use std::collections::BTreeMap;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use norn_node::{AppliedCommand, Command, Members};
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
 
 pub(crate) use self::operations::{describe_authentication, describe_call};
 pub(crate) use self::record::{Field, Origin, Record};
@@ -32,6 +37,8 @@ pub(crate) enum AuditError {
         "--audit-log: cannot open {path}: {source}; use a writable file in an existing directory"
     )]
     Open { path: PathBuf, source: std::io::Error },
+    #[error("--audit-log: the named pipe {0} has no reader; start its reader first, or use a file")]
+    NoReader(PathBuf),
     #[error("--audit-log: cannot start the thread that writes it: {0}")]
     Thread(std::io::Error),
 }
@@ -54,6 +61,19 @@ impl Drop for CloseOnDrop {
     }
 }
 
+/// Opens `path` if it is a named pipe. Unlike a normal open, this does not wait for a reader.
+fn open_if_pipe(path: &Path) -> Result<Option<OwnedFd>, AuditError> {
+    if !path.metadata().is_ok_and(|metadata| metadata.file_type().is_fifo()) {
+        return Ok(None);
+    }
+    match rustix::fs::open(path, OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())
+    {
+        Ok(pipe) => Ok(Some(pipe)),
+        Err(Errno::NXIO) => Err(AuditError::NoReader(path.to_owned())),
+        Err(error) => Err(AuditError::Open { path: path.to_owned(), source: error.into() }),
+    }
+}
+
 impl AuditLog {
     /// `None` if the flags do not ask for an audit log.
     pub(crate) fn open(
@@ -66,8 +86,21 @@ impl AuditLog {
             return Ok(None);
         }
         let rotation = Rotation::read(flags.text("audit-log-rotation-config-json"));
-        let file = LogFile::open_private(path, rotation.map_err(AuditError::Rotation)?)
+        let rotation = rotation.map_err(AuditError::Rotation)?;
+        // It stays open until the file is, or the reader would see the end of its input.
+        let _pipe = open_if_pipe(path)?;
+        let repaired = torn_line::repair(path);
+        let mut file = LogFile::open_private(path, rotation)
             .map_err(|source| AuditError::Open { path: path.to_owned(), source })?;
+        if let Err(error) = repaired {
+            let (path, error) = (path.display().to_string(), error.to_string());
+            log.warn(
+                "cannot check or repair the last line of the audit log; it may not be valid JSON",
+                &[("path", (&path).into()), ("error", (&error).into())],
+            );
+            // The next line must not continue it. The writer reports a file that is not writable.
+            let _ = file.write_whole(b"\n");
+        }
         let queue = RecordQueue::start(file, log.clone()).map_err(AuditError::Thread)?;
         let closer = CloseOnDrop(Arc::clone(&queue));
         Ok(Some((AuditLog { queue, origins: BTreeMap::new(), replayed_until: committed }, closer)))
@@ -107,6 +140,7 @@ impl AuditLog {
             }
             Command::LeaseRevoke(_) if origin.is_none() && matches!(&*record.user, "" | "root") => {
                 record.operation = "LeaseRevokeOrExpire";
+                record.user.clear();
             }
             // The keys of a lease may be many, and are not parts of a request.
             Command::LeaseRevoke(_) => {}
@@ -121,6 +155,8 @@ impl AuditLog {
         }
         if index <= self.replayed_until {
             record.fields.push(("note", Field::text("replayed at startup")));
+        } else if applied.is_late {
+            record.fields.push(("note", Field::text("applied while catching up")));
         }
         Some(record)
     }

@@ -26,6 +26,8 @@ pub(crate) enum Field {
     /// A member or lease ID. It is written in hexadecimal, as `nornctl` prints it.
     Id(u64),
     Text(Vec<u8>),
+    /// Text that is never cut.
+    WholeText(Vec<u8>),
 }
 
 impl Field {
@@ -75,7 +77,7 @@ impl Record {
     /// The approximate size in memory.
     pub(super) fn size(&self) -> usize {
         let field = |(_, field): &(&str, Field)| match field {
-            Field::Text(text) => text.len(),
+            Field::Text(text) | Field::WholeText(text) => text.len(),
             _ => 0,
         };
         let change = |change| describe_change(change).map_or(0, |c| c.key.len() + c.end.len());
@@ -159,17 +161,22 @@ fn write_field(line: &mut String, name: &str, field: &Field) {
         Field::Number(number) => write!(line, ",\"{name}\":{number}"),
         Field::Id(id) => write!(line, ",\"{name}\":\"{id:x}\""),
         Field::Text(text) => return write_text(line, name, text),
+        Field::WholeText(text) => return write_whole_text(line, name, text),
     }
     .expect("writing to a string");
 }
 
-/// Writes bytes as a string, or in base64 under another name if they are not UTF-8.
 fn write_text(line: &mut String, name: &str, mut text: &[u8]) {
-    line.extend([",\"", name]);
     if text.len() > TEXT_BYTES_MAX {
         text = &text[..TEXT_BYTES_MAX];
-        line.extend(["_truncated\":true,\"", name]);
+        line.extend([",\"", name, "_truncated\":true"]);
     }
+    write_whole_text(line, name, text);
+}
+
+/// Writes bytes as a string, or in base64 under another name if they are not UTF-8.
+fn write_whole_text(line: &mut String, name: &str, text: &[u8]) {
+    line.extend([",\"", name]);
     let Ok(text) = std::str::from_utf8(text) else {
         return line.extend(["_base64\":\"", &BASE64_STANDARD.encode(text), "\""]);
     };
