@@ -198,15 +198,28 @@ impl Client {
 
     pub async fn with_endpoints(config: &Config, endpoints: Vec<String>) -> CommandResult<Self> {
         let config = Config { endpoints, ..config.clone() };
-        let bad = |error: Error| CallFailure::from(error).exit(exit::BAD_CONNECTION);
-        let setup = |error: Error| CommandError::new(exit::BAD_CONNECTION, error);
-        let client = config.options().client().map_err(setup)?;
+        let options = config.options();
+        Self::connect(config, options).await.map_err(|error| match error {
+            Error::Setup(_) => CommandError::new(exit::BAD_CONNECTION, error),
+            _ => CallFailure::from(error).exit(exit::BAD_CONNECTION),
+        })
+    }
+
+    /// A client of one endpoint, whose calls fail at once if it cannot connect.
+    pub(crate) async fn fail_fast(config: &Config, endpoint: &str) -> Result<Self, Error> {
+        let config = Config { endpoints: vec![endpoint.to_owned()], ..config.clone() };
+        let options = config.options().wait_for_ready_timeout(Duration::ZERO);
+        Self::connect(config, options).await
+    }
+
+    async fn connect(config: Config, options: Options) -> Result<Self, Error> {
+        let client = options.client()?;
         // etcdctl limits authentication by the dial timeout, where zero means none.
         let authenticating = match config.command_timeout.max(config.dial_timeout) {
             Duration::ZERO => client.without_timeout(),
             timeout => client.with_timeout(timeout),
         };
-        authenticating.authenticate().await.map_err(bad)?;
+        authenticating.authenticate().await?;
         Ok(Self { config, client })
     }
 

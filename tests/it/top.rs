@@ -2,13 +2,14 @@
 
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use norn_tests::client::with_token;
 use norn_tests::command::{Output, find_tool, nornbench_path, nornctl_path, run};
 use norn_tests::req::{put, watch_prefix};
-use norn_tests::{Server, ServerSetup, http, poll};
+use norn_tests::{Cluster, Server, ServerSetup, http, poll};
+use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::auth::{authenticate, enable_auth};
@@ -141,4 +142,33 @@ fn each_endpoint_gets_a_line_and_etcd_gets_an_explanation() {
     let etcd = Server::start_with(ServerSetup::with_binary(etcd).with_short_timeouts());
     let output = top(&etcd.client_url(), &[]);
     assert!(!output.status.success() && output.stderr.contains("runs etcd or an older Norn"));
+}
+
+#[tokio::test]
+async fn members_that_are_down_or_stopped_do_not_delay_the_samples() {
+    let mut cluster = Cluster::start(3);
+    cluster.leader().await;
+    cluster.servers[1].kill();
+    cluster.servers[2].signal(Signal::STOP);
+    let began = Instant::now();
+    let output = top(&cluster.servers[0].client_url(), &["--cluster", "--count=4", "-w=json"]);
+    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+    assert_eq!(output.stdout.lines().count(), 4, "{}", output.stderr);
+    for cause in ["refused", "no response after"] {
+        assert!(output.stderr.contains(cause), "{}", output.stderr);
+    }
+}
+
+#[tokio::test]
+async fn login_without_a_quorum_is_explained() {
+    let mut cluster = Cluster::start_with(3, &ServerSetup::default().flag("--bcrypt-cost=4"));
+    cluster.leader().await;
+    enable_auth(&cluster.servers[0].client()).await;
+    cluster.servers[1..].iter_mut().for_each(Server::kill);
+    for scope in ["--cluster=false", "--cluster"] {
+        let args =
+            [scope, "--count=1", "--user=root:secret", "--command-timeout=1s", "--dial-timeout=1s"];
+        let stderr = top(&cluster.servers[0].client_url(), &args).stderr;
+        assert!(stderr.contains("a login needs a quorum"), "{stderr}");
+    }
 }

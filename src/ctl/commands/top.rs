@@ -5,20 +5,25 @@ mod render;
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
-use norn_client::{Code, method};
+use futures_util::future::{FutureExt as _, LocalBoxFuture};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use norn_client::{Code, Error, method};
 use norn_command::exit::{CommandResult, bad_args, failed};
 use norn_proto::nornpb::top_request::Order;
 use norn_proto::nornpb::{TopRequest, TopResponse};
 
-use super::endpoint::endpoints;
-use crate::connect::{CallFailure, Client};
+use super::member::list_members;
+use crate::connect::{CallFailure, Client, Config};
 use crate::context::Context;
 use crate::print::Format;
 
 /// The range that members accept.
 const INTERVALS: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(1)..=Duration::from_secs(60);
+/// How long a sample waits for the other members once one has responded, unless
+/// `--command-timeout` is given. A later response is part of a later sample.
+const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(1);
+const LOGIN_HINT: &str = "a login needs a quorum, so check that most members are running";
 /// Moves the cursor to the top left corner, and clears the screen.
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
@@ -29,12 +34,12 @@ pub(super) async fn top(c: &Context) -> CommandResult {
     };
     let format = c.printer.format;
     let redraws = count != 1 && format != Format::Json && std::io::stdout().is_terminal();
-    let member = |endpoint| Member { endpoint, client: None };
+    let member = |endpoint| Member { endpoint, client: None, in_flight: None };
     let mut members: Vec<Member> = endpoints(c).await?.into_iter().map(member).collect();
     let mut has_failed = false;
     for number in 1.. {
         let began = Instant::now();
-        let samples = join_all(members.iter_mut().map(|member| member.sample(c, request))).await;
+        let samples = sample_all(c, &mut members, request).await;
         if redraws {
             print!("{CLEAR_SCREEN}");
         }
@@ -87,10 +92,34 @@ fn interval(request: TopRequest) -> Duration {
     Duration::from_millis(request.duration_ms.into())
 }
 
-struct Member {
+/// The member list is read from one member's own state, so that `top` works without a quorum.
+async fn endpoints(c: &Context) -> CommandResult<Vec<String>> {
+    if !c.line.bool("cluster") {
+        return Ok(c.config.endpoints.clone());
+    }
+    let client = c.client().await.map_err(|mut error| {
+        if error.message.contains("deadline exceeded")
+            || error.message.contains("etcdserver: no leader")
+        {
+            error.message = format!("cannot log in: {}; {LOGIN_HINT}", error.message);
+        }
+        error
+    })?;
+    match list_members(&client, true).await {
+        Ok(list) => Ok(list.members.into_iter().flat_map(|member| member.client_ur_ls).collect()),
+        Err(error) => failed(format!("cannot list the members: {}", error.0.message)),
+    }
+}
+
+type Sample = Result<TopResponse, Failure>;
+type Call<'a> = LocalBoxFuture<'a, (Option<Client>, Sample)>;
+
+struct Member<'a> {
     endpoint: String,
-    /// `None` until it has connected and authenticated.
+    /// `None` until it has connected and authenticated, and while a call is in flight.
     client: Option<Client>,
+    /// A call that may outlast its sample, and when it began. It returns the client.
+    in_flight: Option<(Instant, Call<'a>)>,
 }
 
 enum Failure {
@@ -106,31 +135,110 @@ impl std::fmt::Display for Failure {
     }
 }
 
-impl Member {
-    async fn sample(&mut self, c: &Context, request: TopRequest) -> Result<TopResponse, Failure> {
-        let client = match &self.client {
-            Some(client) => client,
-            None => {
-                let connected = Client::with_endpoints(&c.config, vec![self.endpoint.clone()]);
-                // Retrying a wrong password would only add load.
-                self.client.insert(connected.await.map_err(|e| Failure::Permanent(e.message))?)
-            }
-        };
-        let client = match c.config.command_timeout {
-            Duration::ZERO => client.without_timeout(),
-            timeout => client.with_timeout(timeout.saturating_add(interval(request))),
-        };
-        client.call(&method::TOP, &request).await.map_err(|error| {
-            let failure = CallFailure::from(error);
-            match failure.0.code {
-                Code::Unimplemented => Failure::Permanent(
-                    "it runs etcd or an older Norn, or is a proxy: these do not support top".into(),
-                ),
-                Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument => {
-                    Failure::Permanent(format!("{failure}; top requires a user with the root role"))
-                }
-                _ => Failure::Transient(failure.to_string()),
-            }
-        })
+impl<'a> Member<'a> {
+    /// Starts a call, or continues the one in flight. It may be canceled.
+    async fn sample(&mut self, config: &'a Config, request: TopRequest) -> Sample {
+        let (_, call) = self.in_flight.get_or_insert_with(|| {
+            let (endpoint, mut client) = (self.endpoint.clone(), self.client.take());
+            let call = async move {
+                let sample = measure(config, &endpoint, &mut client, request).await;
+                (client, sample)
+            };
+            (Instant::now(), call.boxed_local())
+        });
+        let (client, sample) = call.await;
+        (self.client, self.in_flight) = (client, None);
+        sample
     }
+}
+
+/// Samples all members. One that does not respond delays the others only once.
+async fn sample_all<'a>(
+    c: &'a Context,
+    members: &mut [Member<'a>],
+    request: TopRequest,
+) -> Vec<Sample> {
+    let mut samples: Vec<Option<Sample>> = members.iter().map(|_| None).collect();
+    let mut is_awaited: Vec<bool> =
+        members.iter().map(|member| member.in_flight.is_none()).collect();
+    let mut calls: FuturesUnordered<_> = members
+        .iter_mut()
+        .enumerate()
+        .map(|(at, member)| member.sample(&c.config, request).map(move |sample| (at, sample)))
+        .collect();
+    let mut deadline = None;
+    loop {
+        let next = match deadline {
+            Some(deadline) => tokio::time::timeout_at(deadline, calls.next()).await.ok().flatten(),
+            None => calls.next().await,
+        };
+        let Some((at, sample)) = next else { break };
+        if sample.is_ok() && !c.config.command_timeout_set {
+            deadline.get_or_insert(tokio::time::Instant::now() + STRAGGLER_TIMEOUT);
+        }
+        (samples[at], is_awaited[at]) = (Some(sample), false);
+        if deadline.is_some() && !is_awaited.contains(&true) {
+            break;
+        }
+    }
+    drop(calls);
+    let overdue = |member: &Member| {
+        let waited = member.in_flight.as_ref().map_or(0, |(began, _)| began.elapsed().as_secs());
+        Err(Failure::Transient(format!("no response after {waited}s")))
+    };
+    samples
+        .into_iter()
+        .zip(members)
+        .map(|(sample, member)| sample.unwrap_or_else(|| overdue(member)))
+        .collect()
+}
+
+async fn measure(
+    config: &Config,
+    endpoint: &str,
+    client: &mut Option<Client>,
+    request: TopRequest,
+) -> Sample {
+    let client = match client {
+        Some(client) => client,
+        None => client.insert(Client::fail_fast(config, endpoint).await.map_err(login_failure)?),
+    };
+    let client = match config.command_timeout {
+        Duration::ZERO => client.without_timeout(),
+        timeout => client.with_timeout(timeout.saturating_add(interval(request))),
+    };
+    client.call(&method::TOP, &request).await.map_err(|error| {
+        let failure = CallFailure::from(error);
+        match failure.0.code {
+            Code::Unimplemented => Failure::Permanent(
+                "it runs etcd or an older Norn, or is a proxy: these do not support top".into(),
+            ),
+            Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument => {
+                Failure::Permanent(format!("{failure}; top requires a user with the root role"))
+            }
+            // An expired token is replaced by another login.
+            _ if config.user.is_some() && may_lack_quorum(&failure) => {
+                Failure::Transient(format!("{}; {LOGIN_HINT}", failure.0.message))
+            }
+            _ => Failure::Transient(failure.0.message),
+        }
+    })
+}
+
+fn login_failure(error: Error) -> Failure {
+    let failure = CallFailure::from(error);
+    if may_lack_quorum(&failure) {
+        Failure::Transient(format!("cannot log in: {}; {LOGIN_HINT}", failure.0.message))
+    } else if failure.0.code == Code::Unavailable {
+        Failure::Transient(failure.0.message)
+    } else {
+        // Retrying a wrong password would only add load.
+        Failure::Permanent(failure.0.message)
+    }
+}
+
+/// Whether the call has timed out, or the member itself has reported that it is unavailable.
+fn may_lack_quorum(CallFailure(status): &CallFailure) -> bool {
+    status.code == Code::DeadlineExceeded
+        || (status.code == Code::Unavailable && status.message.starts_with("etcdserver: "))
 }
