@@ -53,3 +53,24 @@ async fn keys_and_bytes_are_summed_by_prefix() {
         assert!(du(&["--depth=0"]).stderr.contains("at least 1"));
     }
 }
+
+#[tokio::test]
+async fn page_that_is_too_large_is_read_again_with_fewer_keys() {
+    let server = Server::start_with(ServerSetup::single_member());
+    let puts = (0..100).map(|at| op_put(put(&format!("/a/{at:02}"), ""))).collect();
+    server.client().txn(txn(vec![], puts, vec![])).await.unwrap();
+    for at in 0..20 {
+        server.client().put(put(&format!("/b/{at:02}"), &"v".repeat(500_000))).await.unwrap();
+    }
+    let mut command = Command::new(nornctl_path());
+    command.args([
+        "du",
+        "--endpoints",
+        &server.client_url(),
+        "--max-recv-bytes=8000000",
+        "-w=json",
+    ]);
+    let report: Value =
+        serde_json::from_str(&run(&mut command, Duration::from_secs(30)).ok()).unwrap();
+    assert_eq!([&report["keys"], &report["bytes"]], [120, 10_000_600]);
+}

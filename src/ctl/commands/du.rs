@@ -4,17 +4,21 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use bytes::Bytes;
-use norn_client::method;
+use norn_client::{Code, method};
 use norn_command::exit::{CommandResult, bad_args};
 use norn_command::table;
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 
+use crate::connect::{CallFailure, Client, Config};
 use crate::context::Context;
 use crate::print::{Format, prefix_end};
 
 /// The size that a page aims at. Its number of keys starts small, because values may be large.
 const PAGE_BYTES: u64 = 4 << 20;
+/// Range has no limit in bytes, and values may be much larger than those before them. A page beyond
+/// this size is canceled, and read again from a single key.
+const PAGE_BYTES_MAX: usize = 16 << 20;
 const PAGE_KEYS_FIRST: u64 = 16;
 /// kube-apiserver reads pages of this many keys too.
 const PAGE_KEYS_MAX: u64 = 10_000;
@@ -95,18 +99,36 @@ pub(super) async fn du(c: &Context) -> CommandResult {
 
 /// Each page reads the newest revision, so that a compaction cannot fail a long scan.
 async fn scan(c: &Context, prefix: &[u8], summary: &mut Summary) -> CommandResult {
-    let client = c.client().await?;
+    let receive_bytes_max = c.config.receive_bytes_max.min(PAGE_BYTES_MAX);
+    let mut client = Client::new(&Config { receive_bytes_max, ..c.config.clone() }).await?;
     let range_end = Bytes::from(if prefix.is_empty() { vec![0] } else { prefix_end(prefix) });
     let mut key = if prefix.is_empty() { vec![0] } else { prefix.to_vec() };
     let mut limit = PAGE_KEYS_FIRST;
     loop {
         let request = pb::RangeRequest {
-            key: key.into(),
+            key: key.clone().into(),
             range_end: range_end.clone(),
             limit: limit.cast_signed(),
             ..Default::default()
         };
-        let page = client.call(&method::RANGE, &request).await?;
+        // The library's own call logs no warning for a page that is too large.
+        let page = match norn_client::Client::call(&client, &method::RANGE, &request)
+            .await
+            .map_err(CallFailure::from)
+        {
+            Ok(page) => page,
+            Err(failure) if failure.0.code != Code::ResourceExhausted => return Err(failure.into()),
+            Err(_) if limit > 1 => {
+                limit = 1;
+                continue;
+            }
+            // A single value is larger than a page.
+            Err(_) if client.config().receive_bytes_max < c.config.receive_bytes_max => {
+                client = c.client().await?;
+                continue;
+            }
+            Err(failure) => return Err(failure.into()),
+        };
         let before = summary.total.bytes;
         for kv in &page.kvs {
             summary.add(&kv.key, (kv.key.len() + kv.value.len()) as u64);
