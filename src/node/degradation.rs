@@ -37,7 +37,7 @@ const DOUBLINGS_MAX: u32 = 6;
 const BACKOFF_RESET_TIMEOUTS: u64 = 1_000;
 /// Size of a probe: more than a jumbo frame.
 const PROBE_BYTES: usize = 10 << 10;
-/// Ticks without a message from a voter after which the others are probed.
+/// Ticks without a response from a voter after which the others are probed.
 const PROBE_AFTER_TICKS: u32 = 3;
 /// Election timeouts after a lost probe within which raft notices that the quorum is gone.
 const PROBE_VALID_TIMEOUTS: u64 = 3;
@@ -64,7 +64,7 @@ struct Replication {
     matched: Index,
     /// Ticks since the last heartbeat response.
     silent_ticks: u32,
-    /// Ticks since the last message of any kind, or since the term began.
+    /// Ticks since the last response to a heartbeat or an append, or since the term began.
     idle_ticks: u32,
     /// Ticks for which the voter has lacked entries and has shown no sign of receiving any.
     starved_ticks: u32,
@@ -119,7 +119,9 @@ impl DegradationDetector {
     /// Leader: inspects a peer's message.
     pub(crate) fn observe(&mut self, message: &Message) {
         let Some(voter) = self.measured.voters.get_mut(&message.from) else { return };
-        voter.idle_ticks = 0;
+        if matches!(message.kind, MessageKind::AppResp | MessageKind::HeartbeatResp) {
+            voter.idle_ticks = 0;
+        }
         if message.kind == MessageKind::HeartbeatResp && message.term == self.measured.term {
             voter.silent_ticks = 0;
             if message.context.len() == PROBE_BYTES {

@@ -376,7 +376,11 @@ impl Raft {
 
     pub(crate) fn nominate(&mut self, successor: NodeId) {
         let is_vacant = self.role == Role::Follower && self.leader.is_none();
-        if is_vacant && successor != self.id && self.is_known_voter(successor) {
+        if is_vacant
+            && self.vote == self.id
+            && successor != self.id
+            && self.is_known_voter(successor)
+        {
             self.send(Message::new(MessageKind::TimeoutNow, successor));
         }
     }
