@@ -450,17 +450,19 @@ impl<R: Reader> Node<R> {
 
     /// Sends history to lagging watchers.
     fn catch_up_watchers(&mut self) {
-        let Node { turn, log: Log { work, .. }, state, watchers, .. } = self;
-        work.catch_up_more = watchers.has_work();
-        if !work.catch_up_more || std::mem::replace(&mut watchers.has_stepped, true) {
+        let Node { turn, state, watchers, .. } = self;
+        let is_due = watchers.catch_up_due(turn).is_some_and(|due| due <= turn.now);
+        if !(is_due || watchers.has_parts()) || std::mem::replace(&mut watchers.has_stepped, true) {
             return;
         }
-        let State { store, backend, .. } = &*state;
-        let header = state.header();
-        let caught_up = watchers.catch_up(&header, store, backend);
-        match caught_up.and_then(|_| watchers.step_backlogs(&header, store, backend)) {
-            Ok(()) => work.catch_up_more = watchers.has_work(),
-            Err(error) => turn.fail(&error.to_string()),
+        let (header, State { store, backend, .. }) = (state.header(), &*state);
+        let mut stepped = Ok(false);
+        if is_due {
+            watchers.catch_up_pace.record_step(turn.now);
+            stepped = watchers.catch_up(&header, store, backend);
+        }
+        if let Err(error) = stepped.and_then(|_| watchers.step_backlogs(&header, store, backend)) {
+            turn.fail(&error.to_string());
         }
     }
 
@@ -483,13 +485,14 @@ impl<R: Reader> Node<R> {
         let Node {
             turn, log: log @ Log { raft, work, .. }, state, snapshots, tasks: upkeep, ..
         } = self;
-        let has_more = work.catch_up_more
+        let has_more = self.watchers.has_parts()
             || upkeep.images.can_verify()
             || upkeep.log_memory.has_more_to_trim(log);
         // After a page cache miss, the host starts a turn as soon as the prefetch is complete.
         let retry_at = turn.now + u64::from(state.backend.log.has_missed());
         let background = [
             (has_more && !turn.is_failed).then_some(turn.now),
+            self.watchers.catch_up_due(turn).filter(|_| !turn.is_failed),
             self.next_compaction_step_at(),
             self.calls.hashes.due(turn),
             snapshots.exports.due(turn),

@@ -62,8 +62,6 @@ pub(crate) struct WriteQueues {
     changes: VecDeque<PendingConfChange>,
     /// Whether something was applied that the revision log does not have yet.
     pub(crate) has_applied: bool,
-    /// Whether lagging watchers have capacity for more events.
-    pub(crate) catch_up_more: bool,
     /// A durable snapshot that will replace the state.
     pub(crate) install: Option<PendingInstall>,
     /// The desired content of the identity file, which names the newest synced WAL record.
@@ -238,7 +236,6 @@ impl WriteQueues {
                 .then_some(WalHardState { commit: applied.0, ..saved }),
             changes: VecDeque::new(),
             has_applied: false,
-            catch_up_more: false,
             install: None,
             identity,
             identity_on_disk: None,
@@ -729,7 +726,7 @@ impl WriteQueues {
 
 norn_words::fields! { WriteQueues {
     next_batch, appends, applies, log, bulk, next_bulk, is_preparing_spare, saved, synced_commit,
-    unsaved, has_applied, catch_up_more, identity, identity_on_disk, rewrites_wal,
+    unsaved, has_applied, identity, identity_on_disk, rewrites_wal,
 } else {
     changes = VecDeque::new(),
     install = None,

@@ -23,6 +23,8 @@ use norn_words::{Codec, DecodeError, Image};
 
 use crate::auth::Credentials;
 use crate::ids::StreamId;
+use crate::pacing::Pacer;
+use crate::turn::Turn;
 use crate::watch::by_key::WatcherIndex;
 use crate::watch::events::EventFilter;
 use crate::watch::limits::WatchLimits;
@@ -30,6 +32,10 @@ use crate::watch::responses::encode_response;
 use crate::watch::stream::{Outbox, StreamResponses, WatchStream, Watcher, WatcherId};
 use crate::wire::Header;
 use crate::{Error, Time};
+
+/// Pause between catch-up steps while clients are active. Without it, a client with thousands of
+/// lagging watchers would keep the thread busy.
+const CATCH_UP_PAUSE_MS: u64 = 1;
 
 /// The watch id of a response that concerns the whole stream.
 const WHOLE_STREAM: i64 = -1;
@@ -56,6 +62,8 @@ pub struct Watchers {
     may_stream: bool,
     /// Whether this turn has fed lagging watchers. A turn may produce several Readys.
     pub(crate) has_stepped: bool,
+    /// When the last catch-up step ran.
+    pub(crate) catch_up_pace: Pacer,
     /// Encoded size at which a response is fragmented, if its watcher requested that.
     fragment_bytes: usize,
     progress_interval_ms: u64,
@@ -74,6 +82,7 @@ impl Watchers {
             outbox: Outbox::new(limits),
             may_stream: false,
             has_stepped: false,
+            catch_up_pace: Pacer::default(),
             fragment_bytes,
             progress_interval_ms,
             event_count: 0,
@@ -85,9 +94,14 @@ impl Watchers {
         self.may_stream = true;
     }
 
-    /// Whether a stream may be able to catch up or to send a part.
-    pub(crate) fn has_work(&self) -> bool {
-        !self.can_catch_up.is_empty() || !self.outbox.runnable.is_empty()
+    /// When lagging watchers are to be fed next. `None` if none can be.
+    pub(crate) fn catch_up_due(&self, turn: &Turn) -> Option<Time> {
+        (!self.can_catch_up.is_empty()).then(|| self.catch_up_pace.due(turn, CATCH_UP_PAUSE_MS))
+    }
+
+    /// Whether a streamed response may be able to send a part.
+    pub(crate) fn has_parts(&self) -> bool {
+        !self.outbox.runnable.is_empty()
     }
 
     /// Whether a response in progress needs revisions that a compaction at this revision removes.
@@ -360,6 +374,7 @@ impl Watchers {
         image.push(&(self.last_caught_up, self.last_streamed, outbox.now));
         image.push(&outbox.backlogged);
         image.push(&outbox.runnable);
+        image.push(&self.catch_up_pace);
     }
 
     /// Restores the streams and watchers from an image, keeping the settings of `self`.
@@ -372,6 +387,7 @@ impl Watchers {
         (watchers.last_caught_up, watchers.last_streamed, watchers.outbox.now) = Codec::take(from)?;
         watchers.outbox.backlogged = Codec::take(from)?;
         watchers.outbox.runnable = Codec::take(from)?;
+        watchers.catch_up_pace = Codec::take(from)?;
         for (stream, state) in &watchers.streams {
             watchers.outbox.bytes += state.responses.bytes();
             for (id, watcher) in state.watchers.iter().filter(|(_, watcher)| watcher.is_synced) {

@@ -158,6 +158,7 @@ fn read_events(
         if responses.clone().map(|(_, response)| response.events.len()).sum::<usize>() >= count {
             return responses.map(|(_, response)| response.clone()).collect();
         }
+        world.now = world.now + 1;
         world.input(id, Input::WatchDrained { stream: StreamId(stream), count: usize::MAX });
     }
     panic!("stream {stream} never gets {count} events");
@@ -243,7 +244,7 @@ fn turns_to_catch_up_grow_linearly_with_the_watchers_of_a_stream() {
         let mut turns = 0;
         while world.node(id).watchers().catching_up_count() > 0 {
             world.input(id, Input::WatchDrained { stream, count: usize::MAX });
-            turns += 1;
+            (world.now, turns) = (world.now + 1, turns + 1);
         }
         assert_eq!(world.node(id).watchers().event_count(), watchers as u64);
         turns

@@ -1,7 +1,7 @@
 //! Feeds watchers: with new events, from history, and with the parts of streamed responses.
 
 use std::collections::BTreeSet;
-use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use norn_mvcc::{Event, Store, Values};
 
@@ -144,11 +144,13 @@ impl Watchers {
         let mut delivery = self.delivery(events, header, (store, values));
         let (mut stream, mut visits) = (first, 0);
         for _ in 0..self.can_catch_up.len() {
-            let lagging: Vec<WatcherId> =
-                self.lagging(stream).take(self.batch_max(stream)).collect();
             let state = self.streams.get_mut(&stream).expect("a listed stream exists");
+            let mut rest = (Included((stream, i64::MIN)), Included((stream, i64::MAX)));
             visits += 1;
-            for id in lagging {
+            while visits <= CATCH_UP_WATCHERS
+                && let Some(id) = self.catching_up.range(rest).next().copied()
+            {
+                rest.0 = Excluded(id);
                 let (responses, outbox) = (&mut state.responses, &mut self.outbox);
                 if !responses.has_capacity(outbox) || delivery.sent.1 >= CATCH_UP_BYTES {
                     break;
@@ -181,15 +183,10 @@ impl Watchers {
         Ok(!self.can_catch_up.is_empty())
     }
 
-    /// Number of a stream's lagging watchers that one step may visit.
-    fn batch_max(&self, stream: StreamId) -> usize {
-        let has_capacity = self.streams[&stream].responses.has_capacity(&self.outbox);
-        if has_capacity { CATCH_UP_WATCHERS } else { 0 }
-    }
-
     /// Unlists a stream that is full or has caught up. Returns whether it did.
     fn unlist_if_idle(&mut self, stream: StreamId) -> bool {
-        self.lagging(stream).take(self.batch_max(stream)).next().is_none()
+        let has_capacity = self.streams[&stream].responses.has_capacity(&self.outbox);
+        (!has_capacity || self.lagging(stream).next().is_none())
             && self.can_catch_up.remove(&stream)
     }
 
