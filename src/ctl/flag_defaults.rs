@@ -588,7 +588,7 @@ mod tests {
     #[test]
     fn invalid_command_lines_are_rejected() {
         let message = |text: &str| parse(text, &[]).unwrap_err().message;
-        assert_eq!(message("foo"), "unknown command \"foo\" for \"etcdctl\"");
+        assert_eq!(message("nothing"), "unknown command \"nothing\" for \"etcdctl\"");
         assert_eq!(message("get a --nope"), "unknown flag: --nope");
         assert_eq!(message("get -x a"), "unknown shorthand flag: 'x' in -x");
         assert_eq!(message("get a --limit"), "flag needs an argument: --limit");

@@ -451,14 +451,16 @@ impl<R: Reader> Node<R> {
     /// Sends history to lagging watchers.
     fn catch_up_watchers(&mut self) {
         let Node { turn, state, watchers, .. } = self;
-        let is_due = watchers.catch_up_due(turn).is_some_and(|due| due <= turn.now);
+        let is_due = watchers
+            .catch_up_due(turn.now, turn.has_recent_requests())
+            .is_some_and(|due| due <= turn.now);
         if !(is_due || watchers.has_parts()) || std::mem::replace(&mut watchers.has_stepped, true) {
             return;
         }
         let (header, State { store, backend, .. }) = (state.header(), &*state);
         let mut stepped = Ok(false);
         if is_due {
-            watchers.catch_up_pace.record_step(turn.now);
+            watchers.caught_up_at = turn.now;
             stepped = watchers.catch_up(&header, store, backend);
         }
         if let Err(error) = stepped.and_then(|_| watchers.step_backlogs(&header, store, backend)) {
@@ -492,7 +494,9 @@ impl<R: Reader> Node<R> {
         let retry_at = turn.now + u64::from(state.backend.log.has_missed());
         let background = [
             (has_more && !turn.is_failed).then_some(turn.now),
-            self.watchers.catch_up_due(turn).filter(|_| !turn.is_failed),
+            self.watchers
+                .catch_up_due(turn.now, turn.has_recent_requests())
+                .filter(|_| !turn.is_failed),
             self.next_compaction_step_at(),
             self.calls.hashes.due(turn),
             snapshots.exports.due(turn),

@@ -124,10 +124,19 @@ impl World {
                 let draw = crate::rng::mix(
                     self.options.seed ^ (node as u64) << 48 ^ member.incarnation << 32,
                 );
-                member
-                    .disk
-                    .inner
-                    .miss_page_cache(PAGE_CACHE_MISSES[draw as usize % PAGE_CACHE_MISSES.len()]);
+                // Like other disk faults, misses depend on what the member's own cache holds.
+                let Options {
+                    unreadable_every_us,
+                    rot_every_us,
+                    sync_failure_every_us,
+                    stray_every_us,
+                    ..
+                } = self.options;
+                if unreadable_every_us | rot_every_us | sync_failure_every_us | stray_every_us > 0 {
+                    member.disk.inner.miss_page_cache(
+                        PAGE_CACHE_MISSES[draw as usize % PAGE_CACHE_MISSES.len()],
+                    );
+                }
                 member.was_open = true;
                 member.incarnation += 1;
                 member.disk_armed = [false; 2];

@@ -23,8 +23,6 @@ use norn_words::{Codec, DecodeError, Image};
 
 use crate::auth::Credentials;
 use crate::ids::StreamId;
-use crate::pacing::Pacer;
-use crate::turn::Turn;
 use crate::watch::by_key::WatcherIndex;
 use crate::watch::events::EventFilter;
 use crate::watch::limits::WatchLimits;
@@ -63,7 +61,7 @@ pub struct Watchers {
     /// Whether this turn has fed lagging watchers. A turn may produce several Readys.
     pub(crate) has_stepped: bool,
     /// When the last catch-up step ran.
-    pub(crate) catch_up_pace: Pacer,
+    pub(crate) caught_up_at: Time,
     /// Encoded size at which a response is fragmented, if its watcher requested that.
     fragment_bytes: usize,
     progress_interval_ms: u64,
@@ -82,7 +80,7 @@ impl Watchers {
             outbox: Outbox::new(limits),
             may_stream: false,
             has_stepped: false,
-            catch_up_pace: Pacer::default(),
+            caught_up_at: Time::default(),
             fragment_bytes,
             progress_interval_ms,
             event_count: 0,
@@ -95,8 +93,9 @@ impl Watchers {
     }
 
     /// When lagging watchers are to be fed next. `None` if none can be.
-    pub(crate) fn catch_up_due(&self, turn: &Turn) -> Option<Time> {
-        (!self.can_catch_up.is_empty()).then(|| self.catch_up_pace.due(turn, CATCH_UP_PAUSE_MS))
+    pub(crate) fn catch_up_due(&self, now: Time, are_clients_active: bool) -> Option<Time> {
+        let pause_ms = if are_clients_active { CATCH_UP_PAUSE_MS } else { 0 };
+        (!self.can_catch_up.is_empty()).then(|| now.max(self.caught_up_at + pause_ms))
     }
 
     /// Whether a streamed response may be able to send a part.
@@ -266,12 +265,9 @@ impl Watchers {
     pub fn cancel(&mut self, stream: StreamId, id: i64, header: &Header) {
         let Some(state) = self.streams.get_mut(&stream) else { return };
         let Some(watcher) = state.watchers.remove(&id) else { return };
-        state
-            .responses
-            .change_backlog(stream, &mut self.outbox, |backlog| backlog.remove_watcher(id));
-        self.remove_from_indexes(&watcher.filter.range, (stream, id));
         let response = encode_response(header, id, |w| w.bool(4, true));
-        self.send_now(stream, response);
+        state.responses.end_watcher((stream, id), response, &mut self.outbox);
+        self.remove_from_indexes(&watcher.filter.range, (stream, id));
     }
 
     /// Responds to a progress request if all watchers of the stream are synced. Otherwise the
@@ -374,7 +370,7 @@ impl Watchers {
         image.push(&(self.last_caught_up, self.last_streamed, outbox.now));
         image.push(&outbox.backlogged);
         image.push(&outbox.runnable);
-        image.push(&self.catch_up_pace);
+        image.push(&self.caught_up_at);
     }
 
     /// Restores the streams and watchers from an image, keeping the settings of `self`.
@@ -387,7 +383,7 @@ impl Watchers {
         (watchers.last_caught_up, watchers.last_streamed, watchers.outbox.now) = Codec::take(from)?;
         watchers.outbox.backlogged = Codec::take(from)?;
         watchers.outbox.runnable = Codec::take(from)?;
-        watchers.catch_up_pace = Codec::take(from)?;
+        watchers.caught_up_at = Codec::take(from)?;
         for (stream, state) in &watchers.streams {
             watchers.outbox.bytes += state.responses.bytes();
             for (id, watcher) in state.watchers.iter().filter(|(_, watcher)| watcher.is_synced) {

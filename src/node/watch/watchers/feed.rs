@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
+use bytes::Bytes;
 use norn_mvcc::{Event, Store, Values};
 
 use super::Watchers;
@@ -211,7 +212,8 @@ impl Watchers {
             }
             for id in overtaken {
                 if self.streams[&stream].responses.has_capacity(&self.outbox) {
-                    self.cancel_as_compacted(id, header, compacted);
+                    let last = self.mark_compacted(id, header, compacted);
+                    self.send_ordered(id, last);
                 }
             }
             return Some((stream, from?));
@@ -219,17 +221,17 @@ impl Watchers {
         None
     }
 
-    fn cancel_as_compacted(&mut self, id: WatcherId, header: &Header, compacted: i64) {
+    /// Stops feeding a watcher whose revisions are compacted. Returns the response that says so.
+    fn mark_compacted(&mut self, id: WatcherId, header: &Header, compacted: i64) -> Bytes {
         let state = self.streams.get_mut(&id.0).expect("a listed watcher has a stream");
         let watcher = state.watchers.get_mut(&id.1).expect("a listed watcher exists");
         (watcher.is_compacted, watcher.is_synced) = (true, false);
         self.catching_up.remove(&id);
         self.synced.remove(&watcher.filter.range, &id);
-        let response = encode_response(&Header { revision: 0, ..*header }, id.1, |w| {
+        encode_response(&Header { revision: 0, ..*header }, id.1, |w| {
             w.bool(4, true);
             w.int(5, compacted);
-        });
-        state.responses.send_ordered(id, response, &mut self.outbox);
+        })
     }
 
     /// Advances some streamed responses.
@@ -257,8 +259,9 @@ impl Watchers {
                     self.outbox.out.push((stream, WatchPart::ENCODED_ABORT));
                     self.close(stream);
                 } else {
-                    responses.change_backlog(stream, &mut self.outbox, |b| b.remove_watcher(id));
-                    self.cancel_as_compacted((stream, id), header, store.compacted());
+                    let last = self.mark_compacted((stream, id), header, store.compacted());
+                    let state = self.streams.get_mut(&stream).expect("it is listed");
+                    state.responses.end_watcher((stream, id), last, &mut self.outbox);
                     self.can_catch_up.insert(stream);
                 }
                 continue;
