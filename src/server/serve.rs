@@ -705,8 +705,8 @@ fn node_config(config: &ServerConfig, started: Instant) -> Config {
             ..defaults.limits
         },
         watch_limits: WatchLimits {
-            // All streams together then hold at most a quarter of the budget.
-            bytes_in_flight: defaults.watch_limits.bytes_in_flight.min(budget / 32),
+            // All streams together then hold at most an eighth of the budget.
+            bytes_in_flight: defaults.watch_limits.bytes_in_flight.min(budget / 64),
             ..defaults.watch_limits
         },
         lease_checkpoint: config.lease_checkpoint,

@@ -99,8 +99,8 @@ struct WatchResponses {
     /// sending events, and no more requests are read.
     parts: mpsc::UnboundedReceiver<BodyPart>,
     may_slice: bool,
-    /// What the connection has not taken of a large part. That counts as consumed only after its
-    /// last slice, or the node would not know what a stalled stream holds.
+    /// What the connection has not taken of a large part. A part counts as consumed only when the
+    /// next is asked for, or the node would not know what a stalled stream holds.
     rest: Bytes,
     unreported: usize,
 }
@@ -122,8 +122,11 @@ impl Stream for WatchResponses {
             Some(BodyPart::Raw(bytes)) => (1, bytes),
             _ => return Poll::Ready(part),
         };
-        if self.may_slice && bytes.len() > SLICE_BYTES {
-            (self.rest, self.unreported) = (bytes.split_off(SLICE_BYTES), count);
+        if self.may_slice {
+            if bytes.len() > SLICE_BYTES {
+                self.rest = bytes.split_off(SLICE_BYTES);
+            }
+            self.unreported = count;
         } else {
             self.core.watch_responses_consumed(self.stream, count);
         }
