@@ -48,6 +48,8 @@ pub struct GrpcConnection {
     next_stream: u32,
     /// The connection's remaining send window, in bytes.
     send_window: i64,
+    /// The number of concurrent streams that the server allows.
+    pub streams_max: usize,
     received: u32,
     received_sum: u64,
     /// Parser state for each open stream. Unary streams use only the first byte.
@@ -154,6 +156,7 @@ impl GrpcConnection {
             output,
             authority: authority.to_owned(),
             indexed: None,
+            streams_max: usize::MAX,
             next_stream: 1,
             send_window: DEFAULT_WINDOW.into(),
             received: 0,
@@ -322,6 +325,12 @@ impl GrpcConnection {
             }
             SETTINGS if flags & ACK == 0 => {
                 write_frame_header(output, 0, SETTINGS, ACK, 0);
+                for setting in body.chunks_exact(6) {
+                    // SETTINGS_MAX_CONCURRENT_STREAMS.
+                    if let [0, 3, a, b, c, d] = *setting {
+                        self.streams_max = u32::from_be_bytes([a, b, c, d]) as usize;
+                    }
+                }
             }
             PING if flags & ACK == 0 => {
                 write_frame_header(output, 8, PING, ACK, 0);

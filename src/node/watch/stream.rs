@@ -167,8 +167,8 @@ impl StreamResponses {
         }
     }
 
-    /// Sends a watcher's last response, and drops those that it has queued. The last one goes first:
-    /// a progress response in the backlog must not reach a watcher that lacks events.
+    /// Sends a watcher's last response, and drops those that it has queued. The last one goes
+    /// first: a progress response in the backlog must not reach a watcher that lacks events.
     pub(super) fn end_watcher(&mut self, id: WatcherId, last: Bytes, outbox: &mut Outbox) {
         self.send_reply(id.0, last, outbox);
         self.change_backlog(id.0, outbox, |backlog| backlog.remove_watcher(id.1));

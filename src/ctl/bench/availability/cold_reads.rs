@@ -17,6 +17,8 @@ use crate::wire::GrpcConnection;
 const READ_LATENCY: Duration = Duration::from_millis(20);
 /// Pause between two reads, and between two overwrites. It keeps the load similar in both runs.
 const PAUSE: Duration = Duration::from_millis(50);
+/// Distance between consecutive keys. Neighbours share a block of the server's own cache.
+const STRIDE: usize = 7;
 const KEYS: usize = 4_000;
 const VALUE_BYTES: usize = 4_000;
 
@@ -63,8 +65,9 @@ fn run_traced(target: &Target<'_>, options: Vec<String>) -> Result<(Latencies, L
     let half = target.plan.scaled(KEYS / 2);
     block_on(async {
         fill(endpoint, 2 * half, usize::MAX, VALUE_BYTES).await?;
-        let read = |number| (RANGE, get_request(&data_key(number % half)));
-        let overwrite = |number| (PUT, put_request(&data_key(half + number % half), VALUE_BYTES));
+        let read = |number| (RANGE, get_request(&data_key(number * STRIDE % half)));
+        let overwrite =
+            |number| (PUT, put_request(&data_key(half + number * STRIDE % half), VALUE_BYTES));
         let (puts, reads, ..) = tokio::try_join!(
             quiet_client(endpoint, duration, false),
             call_in_turn(endpoint, (duration, PAUSE), read),

@@ -94,7 +94,7 @@ fn measure(target: &Target<'_>, case: Case, count: usize) -> Result<Cell> {
     if target.is_norn && !has_budget {
         text += &format!("; this build has no `{BUDGET_FLAG}`");
     }
-    let is_met = megabytes * 2 <= BUDGET_MB * 3 && elections == 0 && errors.is_ok();
+    let is_met = megabytes * 2 <= BUDGET_MB * 3 && elections == 0 && matches!(errors, Ok(0));
     Ok(Cell { text, verdict: Verdict::Met(is_met) })
 }
 

@@ -102,7 +102,8 @@ impl Pipeline {
 
     /// Sends calls until `total` have been sent, as far as flow control allows, and reads once.
     pub async fn advance(&mut self, total: usize) -> Result<()> {
-        let until = total.min(self.sent + BURST_MAX);
+        let allowed = self.ended.saturating_add(self.connection.streams_max);
+        let until = total.min(self.sent + BURST_MAX).min(allowed);
         while self.sent < until && self.connection.has_window(self.request.len() + 5) {
             self.connection.open_stream(self.path, &self.request, true);
             self.sent += 1;
