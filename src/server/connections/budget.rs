@@ -28,6 +28,8 @@ const SORT_DIVISOR: usize = 16;
 /// When the budget is exceeded by a quarter, a connection that holds this fraction of it gets
 /// rejections.
 const REJECTION_DIVISOR: usize = 16;
+/// Streams that are read never hold this fraction of the budget together.
+const STALLED_STREAMS_DIVISOR: usize = 16;
 /// Size from which a buffer is charged by itself, which costs an allocation. The estimate for a
 /// stream covers smaller ones.
 const CHARGED_BYTES_MIN: usize = 1 << 10;
@@ -111,6 +113,11 @@ impl MemoryBudget {
     /// Whether memory must be taken from clients that make no progress.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.used.sum() >= self.limit || self.starved.load(Relaxed) > 0
+    }
+
+    /// Whether so much streamed data is unsent that streams must buffer less.
+    pub(crate) fn has_many_stalled_streams(&self) -> bool {
+        self.used(Use::Streaming) > self.limit / STALLED_STREAMS_DIVISOR
     }
 
     fn free(&self) -> usize {

@@ -28,6 +28,8 @@ const COPIED_MAX: usize = 16 << 10;
 /// Response bytes that may be in flight to another thread, so that the client's windows stay full
 /// while capacity notifications travel back.
 pub const IN_FLIGHT_BYTES_MAX: usize = 64 << 10;
+/// The same while memory is short: one frame. Thousands of stalled streams would each hold the rest.
+pub(super) const IN_FLIGHT_BYTES_MIN: usize = 16 << 10;
 
 /// A handle to a connection. Clones refer to the same connection.
 #[derive(Clone, Debug)]
@@ -363,7 +365,10 @@ impl ConnectionHandle {
         let has_capacity = match &mut state.location {
             Location::Local(connection) => connection.has_send_capacity(stream),
             Location::Remote(remote) => {
-                remote.streams.get(&stream).map(|mirror| mirror.in_flight < IN_FLIGHT_BYTES_MAX)
+                let is_short =
+                    self.account().is_some_and(|of| of.budget().has_many_stalled_streams());
+                let bytes_max = if is_short { IN_FLIGHT_BYTES_MIN } else { IN_FLIGHT_BYTES_MAX };
+                remote.streams.get(&stream).map(|mirror| mirror.in_flight < bytes_max)
             }
             Location::Closed => None,
         };

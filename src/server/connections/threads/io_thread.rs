@@ -28,9 +28,9 @@ use crate::machine::runtime::time::Instant;
 #[doc(hidden)]
 pub use crate::compat::in_connections_threads_io_thread::*;
 
-/// Response bytes after which the node thread is notified of free capacity. It may send twice as
-/// much without a notification.
-const NOTIFY_AFTER_BYTES: usize = http2_link::IN_FLIGHT_BYTES_MAX / 2;
+/// Response bytes after which the node thread is notified of free capacity. It may always send
+/// that much without a notification.
+const NOTIFY_AFTER_BYTES: usize = http2_link::IN_FLIGHT_BYTES_MIN;
 /// Request body bytes per stream that may be in flight to the node thread. Flow control holds back
 /// the rest.
 const BODY_IN_FLIGHT_BYTES_MAX: usize = 256 << 10;
