@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use norn_flight::{TurnInput, TurnOutcome};
 use norn_node::{Input, NodeEvent};
-use norn_raft::Message;
+use norn_raft::{Message, NodeId};
 
 use super::client_history::{HistoryRecorder, Timestamp};
 use super::digest_check::DigestCheck;
@@ -200,19 +200,21 @@ impl Replay {
     fn next_member(&self) -> Option<usize> {
         let end = self.zero_us.saturating_add(self.window.until_us);
         let due = |(node, member): (usize, &RecordedMember)| Some((member.next_step_time()?, node));
-        let (at, mut node) = self.members.iter().enumerate().filter_map(due).min()?;
+        let (at, earliest) = self.members.iter().enumerate().filter_map(due).min()?;
         if at > end {
             return None;
         }
         // The sender of a message must come before its receiver, and may itself wait for another
         // sender.
+        let mut node = earliest;
         for _ in 0..self.members.len() {
             match self.waits_for(node) {
                 Some(sender) => node = sender,
-                None => break,
+                None => return Some(node),
             }
         }
-        Some(node)
+        // Members wait for each other if one has a message whose sending was not recorded.
+        Some(earliest)
     }
 
     /// The member whose step must come first, because it sends a message that `node` gets in its
@@ -220,7 +222,8 @@ impl Replay {
     fn waits_for(&self, node: usize) -> Option<usize> {
         let at = self.members[node].next_step_time()?;
         let unsent = |input: &Input| match input {
-            Input::Peer(message) => {
+            // Notices of the transport are addressed to no member, and none has sent them.
+            Input::Peer(message) if message.to != NodeId::NONE => {
                 let is_sent =
                     self.messages.get(&message_key(message)).is_some_and(|sent| !sent.is_empty());
                 self.by_id.get(&message.from.0).copied().filter(|_| !is_sent)
