@@ -21,7 +21,7 @@ use super::weak_map::WeakMap;
 /// Bytes that cost as much time as a request.
 const BYTES_PER_UNIT: usize = 4 << 10;
 /// Units that a connection or a user may spend before the next one's turn.
-const QUANTUM: i64 = 8;
+const QUANTUM: i64 = 32;
 /// Limit of a debt, which bounds the rounds that one very large response costs.
 const DEBT_MAX: i64 = 4_096;
 /// Units per turn. Together with the connections' work between turns, this takes about a tenth of a
