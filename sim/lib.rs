@@ -17,6 +17,7 @@ pub mod checking;
 #[cfg(madsim)]
 pub mod cluster;
 mod compat;
+mod driving;
 #[cfg(not(target_family = "wasm"))]
 pub mod flight;
 #[cfg(not(target_family = "wasm"))]

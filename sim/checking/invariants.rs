@@ -8,6 +8,7 @@ pub mod hash;
 pub mod inspection;
 pub mod lease;
 pub mod linearizable;
+pub(crate) mod outcomes;
 pub mod permissions;
 pub mod raft;
 pub mod rejections;

@@ -5,7 +5,8 @@ use crate::checking::invariants::linearizable::{self, SearchStats};
 use crate::checking::invariants::permissions::AuthAttempt;
 use crate::checking::invariants::raft::RaftCheck;
 use crate::checking::invariants::{
-    durability, lease, permissions, rejections, revision, watch, watch_visibility, workloads,
+    durability, lease, outcomes, permissions, rejections, revision, watch, watch_visibility,
+    workloads,
 };
 use crate::tracing::history::{CheckResult, Op};
 use crate::tracing::watch_history::WatchHistory;
@@ -39,6 +40,7 @@ pub fn check_history(record: &RunHistory<'_>, effort: &mut SearchStats) -> Check
     revision::check(record.ops, model)?;
     watch_visibility::check(record.ops, record.spans)?;
     rejections::check(record.ops, model, record.times)?;
+    outcomes::check(record.ops, model, record.times)?;
     lease::check(record.ops, model, record.times, record.drift_ppm)?;
     workloads::check(record.ops, model)?;
     for (at, span) in record.spans.iter().enumerate() {

@@ -3,10 +3,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use madsim::task::spawn_local;
 use norn_server::runtime::simulated as world;
 
+use super::driven::DrivenCluster;
 use super::members;
 use super::state::{Event, State};
+use crate::driving::rules;
 use crate::rng::Rng;
 
 /// Advances time until `until_us` or a failure, handling the machines' events meanwhile.
@@ -29,6 +32,18 @@ pub async fn run_until(state: &Rc<State>, rng: &mut Rng, until_us: u64) {
                 Event::Joined { host } => members::start_later(host, 100_000),
                 Event::SendsDatabase { from, to } => members::maybe_break_snapshot(state, from, to),
                 Event::Moment { fault } => members::inject_triggered(state, rng, fault),
+                Event::RuleFired(due) if due.step.after_us > 0 => {
+                    let state = Rc::clone(state);
+                    spawn_local(async move {
+                        madsim::time::sleep(Duration::from_micros(due.step.after_us)).await;
+                        state.push_event(Event::RuleStep(due));
+                    });
+                }
+                Event::RuleFired(due) | Event::RuleStep(due) => {
+                    if !state.is_healed.get() {
+                        rules::execute(&mut DrivenCluster { state, rng }, due);
+                    }
+                }
             }
         }
         // This also frees finished tasks.

@@ -238,6 +238,7 @@ impl Channel {
                 Method::Alarm => unary!(MaintenanceClient, alarm),
                 Method::Defragment => unary!(MaintenanceClient, defragment),
                 Method::Downgrade => unary!(MaintenanceClient, downgrade),
+                Method::MoveLeader => unary!(MaintenanceClient, move_leader),
                 Method::HashKv => unary!(MaintenanceClient, hash_kv),
                 Method::MemberList => unary!(ClusterClient, member_list),
                 Method::MemberAdd => unary!(ClusterClient, member_add),

@@ -228,7 +228,7 @@ pub async fn run_slow_turns(state: Rc<State>) {
 }
 
 /// Pauses a member. It resumes when the last of its overlapping pauses ends.
-fn pause(state: &Rc<State>, host: usize, for_us: u64) {
+pub(super) fn pause(state: &Rc<State>, host: usize, for_us: u64) {
     let until = State::now_us() + for_us;
     let mut members = state.members.borrow_mut();
     if members[host].still_until_us >= until {

@@ -11,7 +11,7 @@ use prost::Message;
 
 use super::grpc::{CallError, Channel};
 use super::state::{State, state};
-use super::{address_changes, backups, cert_rotation, operator, users, versions};
+use super::{address_changes, backups, cert_rotation, operator, relay, users, versions};
 use crate::checking::invariants::hash::HashCheck;
 use crate::rng::Rng;
 use crate::tracing::history::{Failure, OpRequest};
@@ -31,6 +31,7 @@ pub fn start(host: usize, rng: Rng) {
         spawn_local(cert_rotation::run(Rng::new(state.options.seed ^ 0x0052_656e_6577)));
         spawn_local(address_changes::run(Rng::new(state.options.seed ^ 0x004d_6f76_6573)));
         spawn_local(versions::run(Rng::new(state.options.seed ^ 0x0042_6163_6b77)));
+        spawn_local(relay::run());
         spawn_local(operator::run(rng));
         spawn_local(operator::clear_alarms_loop());
         for node in 0..state.options.machines() {

@@ -105,6 +105,7 @@ impl Environment for SeededEnvironment {
             delay += self.disk.heavy_tailed(300_000);
         }
         let mut members = self.state.members.borrow_mut();
+        delay += members[host].hung_until_us.saturating_sub(State::now_us());
         if let Some(point) = &mut members[host].crash_in {
             point.batches = point.batches.saturating_sub(1);
             if point.batches == 0
@@ -176,6 +177,11 @@ impl Environment for SeededEnvironment {
         {
             state.in_turns.borrow_mut().push((host, for_us));
             state.turn_bell.notify_one();
+        }
+        if !state.is_healed.get() {
+            let member = (host, members[host].incarnation);
+            let due_steps = state.rules.borrow_mut().observe(State::now_us(), member, node);
+            due_steps.into_iter().for_each(|due| state.push_event(Event::RuleFired(due)));
         }
         drop(members);
         operator::observe(state, node);

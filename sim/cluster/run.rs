@@ -7,6 +7,7 @@ use std::time::Duration;
 use madsim::task::spawn_local;
 use norn_server::runtime::simulated::{self as world, Clock};
 
+use super::driven::DrivenCluster;
 use super::events::run_until;
 use super::fault::{self, ClusterFault};
 use super::randomness::SeededEnvironment;
@@ -16,8 +17,11 @@ use crate::checking::invariants::convergence::{self, ClusterStatus};
 use crate::checking::invariants::linearizable::SearchStats;
 use crate::checking::invariants::{lease, watch};
 use crate::checking::verdict::{self, RunHistory};
+use crate::driving::outage;
+use crate::driving::rules::ArmedRules;
 use crate::planning::options::Options;
 use crate::planning::profile::Profile;
+use crate::planning::rules;
 use crate::rng::Rng;
 use crate::running::panics;
 use crate::running::run::LEASE_EXPIRY_TIMEOUT_US;
@@ -91,7 +95,9 @@ async fn simulate(state: &Rc<State>) {
     world::begin(Box::new(environment));
     let mut clocks = rng.fork(3);
     let (faults, drawn) = fault::draw(options, &mut rng.fork(1), &mut rng.fork(2));
-    state.counts.borrow_mut().faults = drawn;
+    let (rules, rule_count) = rules::draw(options, drawn);
+    state.rules.replace(ArmedRules::new(rules));
+    state.counts.borrow_mut().faults = drawn + rule_count;
     let machines = options.machines() + options.clients + options.watchers + 1;
     for host in 0..machines {
         let ppm =
@@ -187,12 +193,16 @@ async fn run_recovery_phase(state: &Rc<State>, rng: &mut Rng, client_host: usize
             return state.fail(failure);
         }
     }
+    if let Err(failure) = outage::run_all(&mut DrivenCluster { state, rng }, from).await {
+        return state.fail(failure);
+    }
     scenarios::run_on_same_cluster(state, rng, client_host).await;
     wait_for_leases_to_expire(state, rng).await;
     state.quiet_revision.set(Some(state.raft.borrow().model.revision));
-    // Watchers get the rest of the convergence bound; the final check reports what one still
+    // Watchers get as long as the members had; the final check reports what one still
     // misses. A watcher whose machine vanished silently notices only when it requests progress in
     // the quiet period, and then reconnects.
+    let from = State::now_us();
     let has_time = || State::now_us() < from + CONVERGENCE_US && !state.has_failed();
     loop {
         while !are_watchers_caught_up(state) && has_time() {

@@ -8,7 +8,6 @@ mod long_idle;
 mod new_cluster;
 mod paused_member;
 mod rebuild_faults;
-mod rejected_follower;
 mod replaced_in_place;
 mod restored_backup;
 mod shared_connection;
@@ -43,7 +42,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs the scenarios that use the checked cluster. `client_host`: the machine of their client.
 pub async fn run_on_same_cluster(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
-    rejected_follower::reject_one_follower(state).await;
     paused_member::write_to_paused_member(state, client_host).await;
     locks::contend_for_locks(state, client_host).await;
     json_gateway::check_json_round_trip(state, client_host).await;

@@ -14,10 +14,12 @@ use super::certificates::Certificates;
 use super::credentials::ROOT;
 use super::holders::LockHolders;
 use super::membership::{Membership, PEER_PORT};
+use super::relay::Relay;
 use crate::checking::invariants::convergence::MemberProgress;
 use crate::checking::invariants::hash::HashCheck;
 use crate::checking::invariants::lease::ApplyTimes;
 use crate::checking::invariants::raft::RaftCheck;
+use crate::driving::rules::{ArmedRules, DueStep};
 use crate::planning::fault::{Fault, TargetedFault};
 use crate::planning::options::Options;
 use crate::planning::setting::Deployment;
@@ -72,6 +74,8 @@ pub struct Member {
     pub crash_in: Option<CrashPoint>,
     /// The next startup crashes after this many syncs.
     pub boot_syncs: u64,
+    /// Time until which its disk completes no write.
+    pub hung_until_us: u64,
     pub peer_port: u16,
     pub log: Vec<String>,
 }
@@ -111,17 +115,36 @@ pub struct Counts {
 #[derive(Clone, Debug)]
 pub enum Event {
     /// Its process ended by itself.
-    Ended { host: usize, incarnation: u64, how: norn_server::serve::ProcessExit },
+    Ended {
+        host: usize,
+        incarnation: u64,
+        how: norn_server::serve::ProcessExit,
+    },
     /// It is in the middle of a disk batch, where it was to crash.
-    CrashPoint { host: usize, point: CrashPoint },
+    CrashPoint {
+        host: usize,
+        point: CrashPoint,
+    },
     /// It is the first leader of its term.
-    Elected { host: usize },
+    Elected {
+        host: usize,
+    },
     /// It became a member.
-    Joined { host: usize },
+    Joined {
+        host: usize,
+    },
     /// A member starts sending a snapshot to another.
-    SendsDatabase { from: usize, to: usize },
+    SendsDatabase {
+        from: usize,
+        to: usize,
+    },
     /// A fault whose trigger has fired.
-    Moment { fault: Fault },
+    Moment {
+        fault: Fault,
+    },
+    /// A rule has fired, and this step follows after its delay.
+    RuleFired(DueStep),
+    RuleStep(DueStep),
 }
 
 pub struct State {
@@ -152,6 +175,8 @@ pub struct State {
     pub is_over: Cell<bool>,
     /// The fault for the next elected leader, with its delay and duration.
     pub at_election: RefCell<Option<(TargetedFault, u64, u64)>>,
+    pub(super) rules: RefCell<ArmedRules>,
+    pub(super) relay: Relay,
     /// By how much links are slower, and until when.
     pub slow_links: RefCell<BTreeMap<(usize, usize), (u64, u64)>>,
     /// Members whose turn takes time, and how long.
@@ -241,6 +266,8 @@ impl State {
             is_visited: Cell::new(false),
             is_over: Cell::new(false),
             at_election: RefCell::default(),
+            rules: RefCell::default(),
+            relay: Relay::default(),
             slow_links: RefCell::default(),
             in_turns: RefCell::default(),
             turn_bell: Notify::new(),

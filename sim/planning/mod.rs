@@ -4,12 +4,15 @@
 pub mod action;
 pub mod case;
 pub mod description;
+pub(crate) mod disruption;
 pub mod fault;
 pub mod fault_rates;
 pub mod options;
+pub(crate) mod outage;
 pub mod profile;
 pub mod reduction_syntax;
 pub mod reductions;
+pub(crate) mod rules;
 pub mod setting;
 
 #[doc(hidden)]

@@ -15,6 +15,8 @@ use super::wire::{compare_equal, txn};
 use crate::rng::Rng;
 use crate::tracing::history::OpRequest;
 
+/// The reason in the history of an operation that was denied.
+pub const PERMISSION_DENIED: &str = "permission denied";
 pub const ROOT: &str = "root";
 const ROLES: u64 = 3;
 /// Number of keys that only guests use.

@@ -93,7 +93,16 @@ pub fn check<R: Reader>(
             let keys: BTreeSet<Bytes> = r.keys.iter().cloned().collect();
             let is_correct = match model.leases.get(id) {
                 None => r.ttl == -1 && keys.is_empty(),
-                Some(attached) => r.granted_ttl > 0 && r.ttl <= r.granted_ttl && keys == *attached,
+                Some(attached) => {
+                    let config = node.config();
+                    let election_ms =
+                        (config.tick_ms * u64::from(config.election_ticks)).cast_signed();
+                    // A lease lasts at least one and a half election timeouts, and a new leader adds one.
+                    let ttl_min = (election_ms * 3 / 2 + 999) / 1_000;
+                    Some(r.granted_ttl) == model.requested_ttl(*id).map(|ttl| ttl.max(ttl_min))
+                        && r.ttl * 1_000 <= r.granted_ttl * 1_000 + election_ms
+                        && keys == *attached
+                }
             };
             if !is_correct {
                 return mismatch(request, &r, &model.leases.get(id));

@@ -1,6 +1,7 @@
 //! The reference model: a naive implementation that applies the committed log. The members'
 //! responses are compared with it.
 
+mod decisions;
 pub mod users;
 pub mod view;
 
@@ -8,14 +9,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included};
 
 use bytes::Bytes;
-use norn_node::{AuthRequest, Command, CommandHeader};
+use decisions::Decisions;
+use norn_node::{AuthRequest, Command, CommandHeader, Error};
 use norn_proto::etcdserverpb as pb;
 use norn_proto::mvccpb::KeyValue;
 use norn_raft::{Entry, EntryKind};
 use pb::alarm_request::AlarmAction;
 use pb::request_op::Request;
 use users::AuthModel;
-use view::ModelView;
+use view::{ModelView, Rejection};
 
 #[doc(hidden)]
 pub use crate::compat::in_checking_model::*;
@@ -48,6 +50,9 @@ pub struct Model {
     pub version_at: BTreeMap<u64, String>,
     /// The revision and compacted revision after each log index.
     pub at_index: BTreeMap<u64, (i64, i64)>,
+    decisions: Decisions,
+    /// The TTL that was requested for each lease, at its last grant.
+    requested_ttls: BTreeMap<i64, i64>,
 }
 
 /// A lease's lifetime, as the log indexes of its grant and its revocation.
@@ -63,6 +68,14 @@ impl Model {
     pub fn new() -> Model {
         let users_at = BTreeMap::from([(0, AuthModel::default())]);
         Model { revision: 1, compacted: -1, users_at, ..Model::default() }
+    }
+
+    pub(crate) fn decisions(&self) -> &Decisions {
+        &self.decisions
+    }
+
+    pub(crate) fn requested_ttl(&self, lease: i64) -> Option<i64> {
+        self.requested_ttls.get(&lease).copied()
     }
 
     /// All keys as of a revision.
@@ -107,31 +120,36 @@ impl Model {
             return;
         }
         let mut view = ModelView::now(self);
-        let is_accepted = match &command {
-            Command::Put(r) => view.put(r).is_ok(),
+        let result = match &command {
+            Command::Put(r) => view.put(r).map(drop).map_err(Rejection::error),
             Command::DeleteRange(r) => {
                 view.delete(r);
-                true
+                Ok(())
             }
-            Command::Txn(r) => view.txn(r).is_ok(),
-            _ => false,
+            Command::Txn(r) => view.txn(r).map(drop).map_err(Rejection::error),
+            Command::Compaction(r) if r.revision <= self.compacted => Err(Error::Compacted),
+            Command::Compaction(r) if r.revision > self.revision => Err(Error::FutureRevision),
+            Command::LeaseGrant(r) if r.id == 0 => Err(Error::LeaseNotFound),
+            Command::LeaseGrant(r) if r.ttl > TTL_MAX => Err(Error::LeaseTtlTooLarge),
+            Command::LeaseGrant(r) if self.leases.contains_key(&r.id) => Err(Error::LeaseExists),
+            Command::LeaseRevoke(r) if !self.leases.contains_key(&r.id) => {
+                Err(Error::LeaseNotFound)
+            }
+            _ => Ok(()),
         };
-        if is_accepted {
-            let changes = view.changes;
-            return self.commit(changes);
+        let (changes, is_accepted) = (view.changes, result.is_ok());
+        self.decisions.record(&command, (self.applied, result));
+        if !is_accepted {
+            return;
         }
+        self.commit(changes);
         match command {
-            Command::Compaction(r)
-                if r.revision > self.compacted && r.revision <= self.revision =>
-            {
-                self.compacted = r.revision;
-            }
-            Command::LeaseGrant(r) if r.id != 0 && r.ttl <= TTL_MAX => {
-                let is_new = !self.leases.contains_key(&r.id);
-                self.leases.entry(r.id).or_default();
+            Command::Compaction(r) => self.compacted = r.revision,
+            Command::LeaseGrant(r) => {
+                self.leases.insert(r.id, BTreeSet::new());
+                self.requested_ttls.insert(r.id, r.ttl);
                 let life = LeaseLifetime { granted: self.applied, ended: None, is_again: false };
-                let lives = self.lives.entry(r.id);
-                lives.and_modify(|life| life.is_again |= is_new).or_insert(life);
+                self.lives.entry(r.id).and_modify(|life| life.is_again = true).or_insert(life);
             }
             Command::LeaseRevoke(r) => self.revoke(r.id),
             Command::ClusterVersionSet(r) => {

@@ -3,9 +3,7 @@
 use bytes::Bytes;
 use norn_node::{CallId, Error, Input, Method};
 
-use super::{
-    CallPurpose, InFlightOp, PendingCall, SLOW_THINK_US, ScheduledEvent, World, long_ranges,
-};
+use super::{CallPurpose, InFlightOp, PendingCall, SLOW_THINK_US, ScheduledEvent, World};
 use crate::planning::options::HarnessMutant;
 use crate::rng::mix;
 use crate::tracing::api_coverage;
@@ -153,6 +151,7 @@ impl World {
             }
             PendingCall::BackgroundOp { op } => {
                 self.number += 1;
+                self.errors.extend(result.as_ref().err().map(|error| (op, error.clone())));
                 self.ops[op].outcome = workload::decode_outcome(&self.ops[op].ask, result);
                 self.ops[op].returned = Some((self.now, self.number));
             }
@@ -202,8 +201,7 @@ impl World {
                 PendingCall::Inspector { question: request } => request.may_be_lost(),
                 _ => false,
             };
-            let is_patient = long_ranges::is_slow(CallId(*token));
-            if member.host.is_some() && member.is_member && !may_be_lost && !is_patient {
+            if member.host.is_some() && member.is_member && !may_be_lost {
                 let detail = format!("n{}, token {token}: {waiting:?}", node + 1);
                 return Err(Failure::new(
                     "Every request to a running member gets a response.",

@@ -2,16 +2,17 @@
 //! no later fault can mask its consequences.
 
 use bytes::Bytes;
-use norn_node::{CallId, Input, Method};
+use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use norn_storage::DiskOp;
 use prost::Message as _;
 
-use super::{CallPurpose, PendingCall, World};
+use super::traffic::LAG_US;
+use super::{CallPurpose, World};
+use crate::driving::outage;
 use crate::rng::mix;
 use crate::tracing::history::{Failure, OpRequest, Outcome};
 use crate::workload;
-use crate::workload::inspection::{InspectorRequest, encode};
 
 /// Share of seeds that have a given drill: one in this many.
 const SEEDS_PER_DRILL: u64 = 4;
@@ -19,9 +20,6 @@ const SEEDS_PER_DRILL: u64 = 4;
 const RECOVERY_TIMEOUT_US: u64 = 30_000_000;
 /// Time between two checks.
 const POLL_INTERVAL_US: u64 = 200_000;
-/// Writes while a member is down. With the settings that this drill requires, the leader's log does
-/// not reach back that far.
-const MISSED_WRITES: u64 = 200;
 /// Number of compactions during garbage collection, writes to the key before each one, and the
 /// sequence number of the first write.
 const ROUNDS: u64 = 8;
@@ -50,8 +48,6 @@ const STALLED_WRITES: usize = 25;
 const STALLED_VALUE_BYTES: usize = 4_000;
 /// Number of points during a removal at which `--force-new-cluster` is tried on a copy.
 const RECOVERY_ATTEMPTS: usize = 3;
-/// Delay of late messages: longer than the half second after which a ReadIndex request is retried.
-const LAG_US: u64 = 700_000;
 
 impl World {
     pub fn run_drills(&mut self) {
@@ -61,10 +57,6 @@ impl World {
         if mix(self.options.seed ^ 0x4c61_7465).is_multiple_of(SEEDS_PER_DRILL) {
             self.compact_during_gc();
         }
-        if mix(self.options.seed ^ 0x4875_6e67).is_multiple_of(SEEDS_PER_DRILL) {
-            self.renew_with_hung_leader_disk();
-        }
-        self.run_failover_drill();
         match mix(self.options.seed ^ 0x526f_6f6d) % SEEDS_PER_DRILL {
             0 => self.isolate_leader_with_learners(),
             _ if self.options.full_every_us > 0
@@ -79,10 +71,7 @@ impl World {
             return;
         }
         match self.options.seed % SEEDS_PER_DRILL {
-            1 => self.transfer_to_paused_member(),
-            2 if self.options.snapshot_count <= 60 && self.options.catch_up_entries <= 20 => {
-                self.force_snapshot_catch_up();
-            }
+            1 => {}
             2 => self.shrink_to_one_member(),
             3 => self.regrant_lease_id(),
             _ => self.renew_expired_lease(),
@@ -90,7 +79,7 @@ impl World {
     }
 
     /// The leader and another voter. `None` for clusters with fewer than three running voters.
-    pub(super) fn leader_and_follower(&self) -> Option<(usize, usize)> {
+    fn leader_and_follower(&self) -> Option<(usize, usize)> {
         let leader = self.leader()?;
         let voters = self.current_members().filter(|(_, votes)| *votes).map(|(node, _)| node);
         let runs = |node: &usize| *node != leader && self.members[*node].host.is_some();
@@ -103,46 +92,10 @@ impl World {
         self.put(node, format!("drill-{number}"));
     }
 
-    pub(super) fn put(&mut self, node: usize, value: String) {
+    fn put(&mut self, node: usize, value: String) {
         let value = Bytes::from(value);
         let body = workload::put(&Bytes::from_static(b"probe"), &value, 0).encode_to_vec();
         self.call(node, CallPurpose::Probe, Method::Put, body.into());
-    }
-
-    /// Transfers leadership to a paused member. The leader must keep serving.
-    fn transfer_to_paused_member(&mut self) {
-        let Some((leader, other)) = self.leader_and_follower() else { return };
-        let members: Vec<_> = self.current_members().collect();
-        let request = InspectorRequest::Move { to: self.members[other].id };
-        self.pause(other, RECOVERY_TIMEOUT_US * 2);
-        self.next_token += 1;
-        let token = self.next_token;
-        let (method, body) = encode(&request);
-        self.waiting
-            .insert(token, (leader, PendingCall::Inspector { question: Box::new(request) }));
-        let by = self.root_credentials();
-        self.turn(leader, Input::Call { token: CallId(token), method, body, by });
-        self.run_until(self.now + 3 * self.options.election_us());
-        let from = self.now;
-        self.served[leader] = false;
-        let mut number = 0;
-        // An in-flight membership change may remove a member that the drill needs.
-        let is_intact = |world: &World| world.current_members().eq(members.iter().copied());
-        while !self.served[leader] && self.failure.is_none() && is_intact(self) {
-            if self.now - from > RECOVERY_TIMEOUT_US {
-                let detail =
-                    format!("n{} leads, n{} is the paused transfer target", leader + 1, other + 1);
-                return self.fail(Failure::new(
-                    "A leader resumes serving after a failed leadership transfer.",
-                    detail,
-                ));
-            }
-            self.put_numbered(leader, number);
-            number += 1;
-            self.run_until(self.now + POLL_INTERVAL_US);
-        }
-        self.members[other].paused_until = self.now;
-        self.resume(other);
     }
 
     /// Partitions the leader and the learners from all other voters. Responses from learners must
@@ -211,22 +164,9 @@ impl World {
 
     /// Runs until all members follow the same leader, have the same applied index, and have no
     /// alarm.
-    pub(super) fn run_until_converged(&mut self) {
-        let from = self.now;
-        while self.failure.is_none() {
-            self.run_until(self.now + POLL_INTERVAL_US);
-            let state = |(node, _): (usize, bool)| {
-                let node = self.members[node].host.as_ref()?.node();
-                let is_well = node.has_leader() && node.alarms().next().is_none();
-                is_well.then(|| (node.raft().leader(), node.applied()))
-            };
-            let states: Vec<_> = self.current_members().map(state).collect();
-            if states.iter().all(|state| state.is_some() && *state == states[0]) {
-                return;
-            }
-            if self.now - from > 2 * RECOVERY_TIMEOUT_US {
-                self.fail(Failure::new("A lagging member catches up.", format!("{states:?}")));
-            }
+    fn run_until_converged(&mut self) {
+        if let Err(failure) = super::driven::complete(outage::converge(self)) {
+            self.fail(failure);
         }
     }
 
@@ -280,7 +220,7 @@ impl World {
     /// read that arrived in the meantime.
     fn read_after_late_read_index(&mut self) {
         let Some((leader, other)) = self.leader_and_follower() else { return };
-        self.lagging = Some((other, LAG_US));
+        self.lagging = Some((other, u64::MAX));
         let key = Bytes::from_static(b"late");
         let get = OpRequest::Get { key: key.clone(), serializable: false };
         let put = OpRequest::Put { key, value: Bytes::from_static(b"between two reads"), lease: 0 };
@@ -427,33 +367,5 @@ impl World {
         while !is_due(self) && self.failure.is_none() {
             self.run_until(self.now + 2_000);
         }
-    }
-
-    /// Makes a member miss more entries than the leader's log retains. The first snapshot sent to
-    /// it is lost.
-    fn force_snapshot_catch_up(&mut self) {
-        let Some((leader, other)) = self.leader_and_follower() else { return };
-        self.crash(other, false, RECOVERY_TIMEOUT_US * 2);
-        for number in 0..MISSED_WRITES {
-            self.put_numbered(leader, number);
-            self.run_until(self.now + 10_000);
-        }
-        self.loses_next_snapshot = true;
-        self.start(other);
-        let from = self.now;
-        let applied = |world: &World, node: usize| {
-            world.members[node].host.as_ref().map_or(0, |host| host.node().applied())
-        };
-        let wanted = applied(self, leader);
-        let is_intact =
-            |world: &World| world.members[leader].is_member && world.members[other].is_member;
-        while applied(self, other) < wanted && self.failure.is_none() && is_intact(self) {
-            if self.now - from > RECOVERY_TIMEOUT_US {
-                let detail = format!("n{}: {} of {wanted}", other + 1, applied(self, other));
-                return self.fail(Failure::new("A lagging member catches up.", detail));
-            }
-            self.run_until(self.now + POLL_INTERVAL_US);
-        }
-        self.loses_next_snapshot = false;
     }
 }

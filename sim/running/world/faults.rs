@@ -120,6 +120,23 @@ impl World {
         }
     }
 
+    /// The disk's writes neither complete nor fail, while the process keeps running.
+    pub(super) fn hang_disk(&mut self, node: usize, for_us: u64) {
+        self.trace.record_with_detail(self.now, EventKind::Log { node }, || {
+            format!("disk hangs for {for_us} us")
+        });
+        self.hung.insert(node, self.now + for_us);
+    }
+
+    /// Tells `observer` that its connections from `peer` were reset, and a new one refused.
+    pub(super) fn report_down(&mut self, observer: usize, peer: usize) {
+        let latency_us = self.options.latency_us;
+        let delay = latency_us + mix(self.now + observer as u64) % (4 * latency_us + 1);
+        let input = Input::peer_down(self.members[peer].id);
+        let incarnation = self.members[observer].incarnation;
+        self.schedule(delay, ScheduledEvent::Input { node: observer, incarnation, input });
+    }
+
     /// Schedules the fault that is waiting for a leader election.
     pub(super) fn on_elected(&mut self, node: usize) {
         let Some((act, after_us, for_us)) = self.at_election.take() else { return };
@@ -175,7 +192,9 @@ impl World {
 
     /// Ends all faults. From now on, the cluster has to recover.
     pub fn heal(&mut self) {
-        (self.is_healed, self.hung) = (true, None);
+        (self.is_healed, self.lagging, self.stalled) = (true, None, None);
+        self.hung.clear();
+        self.losing_appends.clear();
         self.trace.record(self.now, EventKind::Heal);
         self.partitions += 1;
         self.network.heal();

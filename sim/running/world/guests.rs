@@ -228,7 +228,7 @@ impl World {
         self.number += 1;
         self.ops[op].outcome = match result {
             // The permission was checked before the write, so it will not happen.
-            Err(Error::PermissionDenied) => Outcome::Refused("permission denied".into()),
+            Err(Error::PermissionDenied) => Outcome::Refused(guests::PERMISSION_DENIED.into()),
             result => workload::decode_outcome(&self.ops[op].ask, result),
         };
         self.ops[op].returned = Some((self.now, self.number));

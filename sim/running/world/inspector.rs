@@ -46,7 +46,7 @@ pub(super) struct StreamedRange {
 
 impl World {
     pub(super) fn send_inspector_request(&mut self) {
-        let pause = self.inspector.rng.heavy_tailed(REQUEST_INTERVAL_US);
+        let pause = self.inspector.rng.heavy_tailed(REQUEST_INTERVAL_US) * self.slowdown();
         self.schedule(pause, ScheduledEvent::Inspect);
         let node = self.inspector.rng.below(self.members.len() as u64) as usize;
         if self.members[node].host.is_none() || self.members[node].is_retired {

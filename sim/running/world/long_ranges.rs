@@ -22,8 +22,8 @@ pub(super) struct LongRange {
     pub(super) read: Vec<u8>,
 }
 
-/// Whether the client of a call reads slowly.
-pub(super) fn is_slow(token: CallId) -> bool {
+/// Whether the client of a call reads slowly during the fault phase.
+fn is_slow(token: CallId) -> bool {
     token.0.is_multiple_of(SLOW_ONE_IN)
 }
 
@@ -31,7 +31,7 @@ impl World {
     pub(super) fn schedule_range_chunk(&mut self, node: usize, range: LongRange) {
         let incarnation = self.members[node].incarnation;
         let range = Box::new(range);
-        let is_slow = is_slow(range.token);
+        let is_slow = is_slow(range.token) && !self.is_healed;
         let pause = self.rng.heavy_tailed(if is_slow { SLOW_PAUSE_US } else { PAUSE_US });
         self.schedule(pause, ScheduledEvent::Read { node, incarnation, range });
     }

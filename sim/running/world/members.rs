@@ -273,6 +273,10 @@ impl World {
         }
         self.times.observe(self.now, self.raft.model.applied);
         self.trace.record_status(self.now, node, NodeStatus::from_node(host.node()));
+        let due_steps = match self.is_healed {
+            false => self.rules.observe(self.now, (node, member.incarnation), host.node()),
+            true => Vec::new(),
+        };
         let stored = member.disk.take_snapshot_completions();
         let submitted = queued(&member.disk).saturating_sub(before) as u64;
         let incarnation = member.incarnation;
@@ -283,6 +287,9 @@ impl World {
                 wake_at - self.now,
                 ScheduledEvent::Wake { node, incarnation, at: wake_at },
             );
+        }
+        for due in due_steps {
+            self.schedule(due.step.after_us, ScheduledEvent::RuleStep(due));
         }
         for (number, result) in stored {
             self.schedule(0, ScheduledEvent::Stored { number, result });
@@ -338,7 +345,7 @@ impl World {
             return self
                 .schedule(until - self.now, ScheduledEvent::DiskDone { node, incarnation, queue });
         }
-        if let Some((_, until)) = self.hung.filter(|(of, until)| *of == node && *until > self.now) {
+        if let Some(until) = self.hung.get(&node).filter(|until| **until > self.now) {
             return self
                 .schedule(until - self.now, ScheduledEvent::DiskDone { node, incarnation, queue });
         }

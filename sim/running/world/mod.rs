@@ -6,10 +6,9 @@ mod clients;
 mod comparison;
 mod disk_corruption;
 mod drills;
-mod failover;
+mod driven;
 mod faults;
 mod guests;
-mod hung_disk;
 mod images;
 mod inspector;
 mod long_ranges;
@@ -38,10 +37,12 @@ use crate::checking::invariants::hash::HashCheck;
 use crate::checking::invariants::lease::ApplyTimes;
 use crate::checking::invariants::raft::RaftCheck;
 use crate::checking::invariants::versions::OLDER;
-use crate::planning::fault;
+use crate::driving;
+use crate::driving::rules::{ArmedRules, DueStep};
 use crate::planning::fault::{Fault, TargetedFault};
 use crate::planning::options::Options;
 use crate::planning::reductions::Reductions;
+use crate::planning::{fault, rules};
 use crate::rng::Rng;
 use crate::running::disaster_recovery;
 use crate::running::member::Member;
@@ -62,6 +63,8 @@ const COMPARE_INTERVAL_US: u64 = 700_000;
 /// Maximum number of events in a run: twenty times as many as in the longest run that passed.
 /// Beyond that, messages are probably triggering each other endlessly.
 const EVENTS_MAX: u64 = 40_000_000;
+/// After the fault phase, the members' state changes little, and is inspected this much less often.
+const HEALED_SLOWDOWN: u64 = 10;
 const SLOW_THINK_US: u64 = 400_000;
 
 enum ScheduledEvent {
@@ -155,6 +158,7 @@ enum ScheduledEvent {
         node: usize,
     },
     ScrubRandomMember,
+    RuleStep(DueStep),
 }
 
 /// Who is waiting for a reply.
@@ -317,14 +321,17 @@ pub struct World {
     transfers: BTreeMap<u64, SnapshotTransfer>,
     /// Whether the next snapshot that a leader sends is lost.
     loses_next_snapshot: bool,
-    /// A member that receives all messages but heartbeats late, and the delay in microseconds.
+    /// A member that receives all messages but heartbeats late, and until when.
     lagging: Option<(usize, u64)>,
     /// A member whose disk completes no bulk I/O, and until when.
     stalled: Option<(usize, u64)>,
-    /// A member whose disk completes no I/O at all, and until when.
-    hung: Option<(usize, u64)>,
-    /// A member whose appends are lost if they have entries.
-    black_hole: Option<usize>,
+    /// Members whose disk completes no I/O at all, and until when.
+    hung: BTreeMap<usize, u64>,
+    /// Members whose appends are lost if they have entries, and until when.
+    losing_appends: BTreeMap<usize, u64>,
+    rules: ArmedRules,
+    /// Errors of the operations that belong to no client.
+    errors: BTreeMap<usize, norn_node::Error>,
     /// Members whose WAL was damaged. Only they may refuse to start.
     damaged_wals: BTreeSet<usize>,
     corruption_rng: Rng,
@@ -387,8 +394,10 @@ impl World {
             loses_next_snapshot: false,
             lagging: None,
             stalled: None,
-            hung: None,
-            black_hole: None,
+            hung: BTreeMap::new(),
+            losing_appends: BTreeMap::new(),
+            rules: ArmedRules::default(),
+            errors: BTreeMap::new(),
             damaged_wals: BTreeSet::new(),
             corruption_rng: Rng::new(options.seed ^ 0x6761_7262_6c65),
             guests: GuestClients::new(Rng::new(options.seed ^ 0x0047_7565_7374)),
@@ -421,7 +430,8 @@ impl World {
             }
         }
         let faults = fault::draw(&whole, &mut fault_rng);
-        world.counts.faults = faults.len();
+        let (rules, rule_count) = rules::draw(&world.options, faults.len());
+        (world.rules, world.counts.faults) = (ArmedRules::new(rules), faults.len() + rule_count);
         for (at, fault) in Reductions::filter_faults(&world.options, faults, Fault::node) {
             if let Fault::Upgrade { node, .. } = fault {
                 world.members[node].version = OLDER;
@@ -460,6 +470,11 @@ impl World {
     /// copy.
     pub fn check_disaster_recovery(&self) -> CheckResult {
         disaster_recovery::drill(self.options.seed, self.now, &self.members, &self.raft)
+    }
+
+    /// Factor for the intervals of comparisons and of the inspector.
+    fn slowdown(&self) -> u64 {
+        if self.is_healed { HEALED_SLOWDOWN } else { 1 }
     }
 
     fn schedule(&mut self, us: u64, event: ScheduledEvent) {
@@ -541,6 +556,8 @@ impl World {
             ScheduledEvent::Replace { node } => self.replace_member(node),
             ScheduledEvent::Scrub { node } => self.scrub(node),
             ScheduledEvent::ScrubRandomMember => self.scrub_random_member(),
+            ScheduledEvent::RuleStep(due) if !self.is_healed => driving::rules::execute(self, due),
+            ScheduledEvent::RuleStep(_) => {}
             ScheduledEvent::ClearAlarms => self.clear_alarms(),
             ScheduledEvent::FreeDiskSpace { node } => {
                 self.members[node].disk.inner.limit_bytes(None);
@@ -552,7 +569,7 @@ impl World {
             ScheduledEvent::Retire { node } => self.retire(node),
             ScheduledEvent::Compare => {
                 self.compare_members();
-                self.schedule(COMPARE_INTERVAL_US, ScheduledEvent::Compare);
+                self.schedule(COMPARE_INTERVAL_US * self.slowdown(), ScheduledEvent::Compare);
             }
         }
     }

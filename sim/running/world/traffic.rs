@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use norn_node::Input;
-use norn_raft::Message;
+use norn_raft::{Message, MessageKind};
 use norn_storage::{DiskError, DiskRead, FileName};
 
 use super::{ScheduledEvent, SnapshotTransfer, World};
@@ -10,12 +10,15 @@ use crate::running::member::CrashPoint;
 use crate::tracing::history::Failure;
 use crate::tracing::record::EventKind;
 
+/// Delay of late messages: longer than the half second after which a ReadIndex request is retried.
+pub(super) const LAG_US: u64 = 700_000;
+
 impl World {
     pub(super) fn send(&mut self, from: usize, message: Message) {
         let Some(&to) = self.by_id.get(&message.to.0) else { return };
         self.counts.messages += 1;
         let id = self.counts.messages;
-        let is_cut = self.network.is_cut(from, to) || self.is_black_holed(from, &message);
+        let is_cut = self.network.is_cut(from, to) || self.is_lost_append(from, &message);
         let is_running = self.members[to].host.is_some();
         let is_blocked = is_cut || !is_running || self.rejects_removed_sender(from, to);
         let mut delays = if is_blocked { Vec::new() } else { self.network.delays(&message) };
@@ -34,15 +37,20 @@ impl World {
                 self.deliver_input_later(from, Input::Unreachable { id });
             }
         }
-        let is_heartbeat = message.kind == norn_raft::MessageKind::Heartbeat;
-        let lag =
-            self.lagging.filter(|(node, _)| *node == to && !is_heartbeat).map_or(0, |(_, us)| us);
+        let lags = self.lagging.is_some_and(|(node, until)| node == to && self.now < until);
+        let lag = if lags && message.kind != MessageKind::Heartbeat { LAG_US } else { 0 };
         for delay in delays {
             self.schedule(
                 delay + lag,
                 ScheduledEvent::Deliver { to, id, message: message.clone() },
             );
         }
+    }
+
+    /// Whether this message is lost because it is large, and its sender's large packets are lost.
+    fn is_lost_append(&self, from: usize, message: &Message) -> bool {
+        let has_entries = message.kind == MessageKind::App && !message.entries.is_empty();
+        has_entries && self.losing_appends.get(&from).is_some_and(|until| self.now < *until)
     }
 
     pub(super) fn restore_links(&mut self) {

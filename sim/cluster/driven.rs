@@ -1,0 +1,189 @@
+//! The cluster tier as a [`Cluster`] for rules and outages.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use norn_node::Method;
+use norn_server::runtime::simulated::{self as world, CrashKind};
+
+use super::events::run_until;
+use super::members;
+use super::relay::Request;
+use super::state::{Member, State};
+use crate::checking::model::Model;
+use crate::driving::{Cluster, MemberStatus, MemberView};
+use crate::planning::disruption::Disruption;
+use crate::planning::fault::Direction;
+use crate::planning::options::Options;
+use crate::rng::Rng;
+use crate::tracing::history::{Op, OpRequest, Outcome};
+use crate::tracing::record::EventKind;
+
+/// Longer than the read timeout of peer streams, and the delay of a retransmission.
+const SETTLING_US: u64 = 7_000_000;
+/// Extra latency towards a lagging member: a ReadIndex request is retried meanwhile.
+const LAG_US: u64 = 1_000_000;
+
+pub(super) struct DrivenCluster<'a> {
+    pub state: &'a Rc<State>,
+    pub rng: &'a mut Rng,
+}
+
+impl DrivenCluster<'_> {
+    fn reject(&self, links: Vec<(usize, usize)>, for_us: u64) {
+        world::reject(links.iter().copied());
+        members::partition(self.state, links, for_us);
+    }
+}
+
+impl Cluster for DrivenCluster<'_> {
+    fn options(&self) -> &Options {
+        &self.state.options
+    }
+
+    fn now_us(&self) -> u64 {
+        State::now_us()
+    }
+
+    fn has_failed(&self) -> bool {
+        self.state.has_failed()
+    }
+
+    fn members(&self) -> Vec<MemberView> {
+        let membership = self.state.membership.borrow();
+        let view = |(node, member): (usize, &Member)| MemberView {
+            node,
+            id: membership.member_on(node).map_or(0, |member| member.id),
+            is_voter: !member.is_learner,
+            incarnation: member.incarnation,
+            status: member.place.map(|(applied, term, leader)| MemberStatus {
+                applied,
+                term,
+                leader,
+            }),
+        };
+        let members = self.state.members.borrow();
+        members.iter().enumerate().filter(|(_, member)| member.is_member).map(view).collect()
+    }
+
+    fn leader(&self) -> Option<usize> {
+        self.state.leader()
+    }
+
+    fn with_model<T>(&self, read: impl FnOnce(&Model) -> T) -> T {
+        read(&self.state.raft.borrow().model)
+    }
+
+    /// Connections carry bytes, not messages, and a disk's queues are not told apart.
+    fn supports(&self, how: Disruption) -> bool {
+        !matches!(how, Disruption::LoseAppends | Disruption::HangBackgroundWrites)
+    }
+
+    fn has_resigned(&self, _: usize) -> bool {
+        unreachable!("this tier loses no appends")
+    }
+
+    async fn settle(&mut self, since_us: u64) {
+        run_until(self.state, self.rng, since_us + SETTLING_US).await;
+    }
+
+    async fn run_for(&mut self, us: u64) {
+        run_until(self.state, self.rng, State::now_us() + us).await;
+    }
+
+    fn note(&mut self, node: usize, text: impl FnOnce() -> String) {
+        self.state.record_with_detail(EventKind::Log { node }, text);
+    }
+
+    fn disrupt(&mut self, node: usize, how: Disruption, for_us: u64) {
+        let (state, until) = (self.state, State::now_us() + for_us);
+        let machines = state.options.machines();
+        match how {
+            Disruption::Kill | Disruption::PowerLoss => {
+                if world::is_running(node) {
+                    let kind = members::crash_kind(matches!(how, Disruption::PowerLoss));
+                    members::crash(state, self.rng, node, kind, for_us);
+                }
+            }
+            Disruption::Pause => members::pause(state, node, for_us),
+            Disruption::HangDisk => state.members.borrow_mut()[node].hung_until_us = until,
+            Disruption::Isolate(direction) => {
+                members::partition(state, direction.links(node, machines), for_us);
+            }
+            Disruption::Reject => self.reject(Direction::Both.links(node, machines), for_us),
+            Disruption::RejectLeader => {
+                if let Some(leader) = state.leader().filter(|leader| *leader != node) {
+                    self.reject(vec![(leader, node), (node, leader)], for_us);
+                }
+            }
+            Disruption::Lag => {
+                let links = Direction::In.links(node, machines).into_iter();
+                state.slow_links.borrow_mut().extend(links.map(|link| (link, (LAG_US, until))));
+            }
+            Disruption::LoseAppends | Disruption::HangBackgroundWrites => {
+                unreachable!("unsupported")
+            }
+        }
+    }
+
+    fn end_disruption(&mut self, node: usize, how: Disruption) {
+        let state = self.state;
+        match how {
+            Disruption::Kill | Disruption::PowerLoss => members::start(state, node),
+            Disruption::Pause => {
+                state.members.borrow_mut()[node].still_until_us = 0;
+                world::resume(node);
+            }
+            // The write in flight has its delay already, so the operator power-cycles the machine.
+            Disruption::HangDisk => {
+                state.members.borrow_mut()[node].hung_until_us = 0;
+                members::crash(state, self.rng, node, CrashKind::Power, 1_000);
+            }
+            Disruption::Isolate(_) | Disruption::Reject | Disruption::RejectLeader => {
+                state.record(EventKind::Mend);
+                world::heal_links();
+            }
+            Disruption::Lag => state.slow_links.borrow_mut().clear(),
+            Disruption::LoseAppends | Disruption::HangBackgroundWrites => {
+                unreachable!("unsupported")
+            }
+        }
+    }
+
+    fn lose_next_snapshot(&mut self, is_lost: bool) {
+        self.state.loses_databases.set(is_lost.into());
+    }
+
+    fn change_membership(&mut self, node: usize) {
+        self.state.relay.push(node, Request::ChangeMembership);
+    }
+
+    fn submit(&mut self, node: usize, request: OpRequest) -> usize {
+        let state = self.state;
+        let mut ops = state.ops.borrow_mut();
+        ops.push(Op {
+            client: state.options.clients,
+            node,
+            incarnation: 0,
+            ask: request,
+            called: state.timestamp(),
+            returned: None,
+            outcome: Outcome::Unknown,
+        });
+        state.relay.push(node, Request::Op(ops.len() - 1));
+        ops.len() - 1
+    }
+
+    fn outcome(&self, op: usize) -> Option<Outcome> {
+        let op = &self.state.ops.borrow()[op];
+        op.returned.map(|_| op.outcome.clone())
+    }
+
+    fn describe(&self, op: usize) -> String {
+        format!("{:?}\nerror: {:?}", self.state.ops.borrow()[op], self.state.relay.error_of(op))
+    }
+
+    fn administer(&mut self, node: usize, method: Method, body: Bytes) {
+        self.state.relay.push(node, Request::Call(method, body));
+    }
+}
