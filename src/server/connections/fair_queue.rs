@@ -290,6 +290,7 @@ impl FairQueue {
                 blocked.push(client);
             } else {
                 let most = if is_heavy { left.min(heavy_left) } else { left };
+                let most = if is_flood { most.min(self.flood_units) } else { most };
                 let most = most.min(client.credit.get()).min(group.credit.get());
                 let spent = take_from(&client, most, inputs, &is_wanted);
                 left -= spent;
