@@ -46,6 +46,7 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
     // Create the runtime first: it seeds this thread's hash maps, which is impossible once one
     // exists.
     let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, madsim::Config::default());
+    let _knobs = options.randomize_knobs();
     let state = State::begin(options, keeps_records);
     let (inner, mut effort, mut simulated_us) = (Rc::clone(&state), SearchStats::default(), 0);
     let outcome = catch_unwind(AssertUnwindSafe(|| {

@@ -11,7 +11,7 @@ use crate::hunting::runner::CaseResult;
 use crate::planning::case::Case;
 use crate::planning::options::Options;
 use crate::planning::reduction_syntax::RATES;
-use crate::planning::reductions::Reductions;
+use crate::planning::reductions::{KNOBS, Reductions};
 
 #[doc(hidden)]
 pub use crate::compat::in_hunting_shrink::*;
@@ -144,6 +144,9 @@ impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
                 if !self.best.less.off.contains(&name) && self.has_rate(off) {
                     self.attempt(name, |less| less.off.push(name))?;
                 }
+            }
+            if self.best.options().tiny_knobs() > 0 {
+                self.attempt(KNOBS, |less| less.off.push(KNOBS))?;
             }
             self.shrink_list("clients", |less| &mut less.clients, drawn.clients)?;
             self.shrink_list("watchers", |less| &mut less.watchers, drawn.watchers)?;

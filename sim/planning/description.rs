@@ -71,6 +71,7 @@ impl Display for CaseDescription<'_> {
         )?;
         line(f, "operations", &format_shares(&CALLS, &o.weights))?;
         line(f, "workloads", &format_shares(&WORKLOADS, &o.stories))?;
+        line(f, "knobs", &format!("{} % are tiny", u32::from(o.tiny_knobs()) * 100 / 256))?;
         let faults = describe_faults(options, self.0.tier);
         let (first, others) = faults.split_first().map_or(("none", &[][..]), |(a, b)| (a, b));
         line(f, "faults", first)?;

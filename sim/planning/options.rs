@@ -5,7 +5,7 @@ use norn_node::{Limits, WatchLimits};
 
 use crate::planning::fault_rates::FaultRates;
 use crate::planning::profile::Profile;
-use crate::planning::reductions::Reductions;
+use crate::planning::reductions::{KNOBS, Reductions};
 use crate::planning::setting::Deployment;
 use crate::rng::{Rng, mix};
 
@@ -352,6 +352,19 @@ impl Options {
             options.saturate();
         }
         options
+    }
+
+    /// How many of 256 knobs are tiny. With all of them, many paths for large batches would not run.
+    pub(crate) fn tiny_knobs(&self) -> u8 {
+        if self.profile == Profile::Busy || self.less.off.contains(&KNOBS) {
+            return 0;
+        }
+        *Rng::new(self.seed ^ 0x004b_6e6f_6273).pick(&[0, 64, 128, 192])
+    }
+
+    /// Sets this thread's knobs for the run.
+    pub(crate) fn randomize_knobs(&self) -> norn_knobs::Randomized {
+        norn_knobs::randomize(mix(self.seed), self.tiny_knobs())
     }
 
     /// Whether a cluster-tier run ends with a member that must catch up from a snapshot.

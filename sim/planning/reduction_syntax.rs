@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::planning::options::Options;
-use crate::planning::reductions::{Reductions, keeps};
+use crate::planning::reductions::{KNOBS, Reductions, keeps};
 
 type DisableRate = fn(&mut Options);
 
@@ -96,8 +96,8 @@ impl Reductions {
                 "watchers" => less.watchers = Some(list()?),
                 "off" => {
                     for word in value.split(',') {
-                        let known = RATES.iter().find(|(name, _)| *name == word);
-                        less.off.push(known.ok_or_else(wrong)?.0);
+                        let mut names = RATES.into_iter().map(|(name, _)| name).chain([KNOBS]);
+                        less.off.push(names.find(|name| *name == word).ok_or_else(wrong)?);
                     }
                 }
                 _ => return Err(wrong()),

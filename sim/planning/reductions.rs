@@ -4,6 +4,9 @@
 #[doc(hidden)]
 pub use crate::compat::in_planning_reductions::*;
 
+/// In [`Reductions::off`]: all knobs keep their production values.
+pub(crate) const KNOBS: &str = "knobs";
+
 /// What a run omits; by default nothing. Lists name the parts that are kept, by their index in draw
 /// order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -6,6 +6,8 @@ mod responses;
 
 use std::collections::VecDeque;
 
+use norn_knobs::Knob;
+
 use crate::Time;
 use crate::frame::{self, FrameDecoder, FrameHead};
 use crate::hpack::{Decoder, Encoder};
@@ -25,7 +27,7 @@ pub use crate::compat::in_connection::*;
 
 /// DATA frames are only produced while the send buffer is below this size, so that a small response
 /// does not queue after much of a large one.
-const OUTPUT_BYTES_MAX: usize = 64 << 10;
+const OUTPUT_BYTES_MAX: Knob<usize> = Knob::new(64 << 10, 16..=512);
 /// Backpressure: input is not read while the send buffer exceeds this size. Only a client that
 /// sends without reading gets here. It would fill the memory with PING and SETTINGS
 /// acknowledgements.

@@ -4,14 +4,15 @@ use std::collections::VecDeque;
 use std::io::IoSlice;
 
 use bytes::{Buf as _, Bytes};
+use norn_knobs::Knob;
 
 /// Data above this size is not copied. A separate I/O slice costs about as much as copying this
 /// many bytes.
-const COPIED_MAX: usize = 4 << 10;
+const COPIED_MAX: Knob<usize> = Knob::new(4 << 10, 1..=64);
 /// Capacity that an idle connection keeps.
 const IDLE_CAPACITY: usize = 1 << 10;
 /// Written bytes from which they are removed, although unwritten ones follow.
-const WRITTEN_BYTES_MAX: usize = 64 << 10;
+const WRITTEN_BYTES_MAX: Knob<usize> = Knob::new(64 << 10, 16..=512);
 
 /// A send buffer that coalesces small chunks and keeps large ones without copying.
 #[derive(Debug, Default)]
@@ -36,7 +37,7 @@ impl Output {
     }
 
     pub(crate) fn push(&mut self, data: Bytes) {
-        if data.len() <= COPIED_MAX {
+        if data.len() <= COPIED_MAX.get() {
             return self.tail.extend_from_slice(&data);
         }
         if !self.tail.is_empty() {
@@ -81,7 +82,7 @@ impl Output {
             self.written = 0;
             self.tail.clear();
             self.tail.shrink_to(IDLE_CAPACITY);
-        } else if self.written >= WRITTEN_BYTES_MAX.max(self.tail.len() / 2) {
+        } else if self.written >= WRITTEN_BYTES_MAX.get().max(self.tail.len() / 2) {
             // On a slow link the buffer is never empty. This moves fewer bytes than were written.
             self.tail.drain(..std::mem::take(&mut self.written));
         }
@@ -109,14 +110,15 @@ mod tests {
         for round in 0..1_000_usize {
             output.push(vec![(round + 1) as u8; 1_000].into());
             assert_eq!(write(&mut output, 1_000), [round as u8; 1_000]);
-            assert!(output.tail.len() <= 2 * WRITTEN_BYTES_MAX);
+            assert!(output.tail.len() <= 2 * WRITTEN_BYTES_MAX.get());
         }
     }
 
     #[test]
     fn partial_writes_preserve_order() {
-        let lengths = [3, COPIED_MAX + 1, 5, 5, 2 * COPIED_MAX, COPIED_MAX + 9, 1];
-        for step in [1, 7, COPIED_MAX, 100_000] {
+        let lengths =
+            [3, COPIED_MAX.get() + 1, 5, 5, 2 * COPIED_MAX.get(), COPIED_MAX.get() + 9, 1];
+        for step in [1, 7, COPIED_MAX.get(), 100_000] {
             let (mut output, mut wanted, mut got) = (Output::default(), Vec::new(), Vec::new());
             for (at, len) in lengths.into_iter().enumerate() {
                 let data = vec![at as u8; len];

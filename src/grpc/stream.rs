@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 
 use crate::frame::{DATA, HEADERS, PRIORITY, RST_STREAM, WINDOW_UPDATE};
 use crate::head::RequestHead;
@@ -100,7 +101,7 @@ pub struct RecvBuffer {
 }
 
 /// Size up to which frames are coalesced. Lease keep-alives arrive as thousands of 15-byte frames.
-const COALESCE_BYTES_MAX: usize = 4 << 10;
+const COALESCE_BYTES_MAX: Knob<usize> = Knob::new(4 << 10, 1..=64);
 
 impl RecvBuffer {
     /// Number of buffered bytes.
@@ -116,10 +117,10 @@ impl RecvBuffer {
     /// Appends a copy of `data`.
     pub fn push(&mut self, data: &[u8]) {
         self.len += data.len();
-        if self.tail.len() + data.len() > COALESCE_BYTES_MAX && !self.tail.is_empty() {
+        if self.tail.len() + data.len() > COALESCE_BYTES_MAX.get() && !self.tail.is_empty() {
             self.chunks.push_back(std::mem::take(&mut self.tail).into());
         }
-        match data.len() > COALESCE_BYTES_MAX {
+        match data.len() > COALESCE_BYTES_MAX.get() {
             true => self.chunks.push_back(Bytes::copy_from_slice(data)),
             false => self.tail.extend_from_slice(data),
         }

@@ -10,12 +10,14 @@
 
 use std::cmp::Ordering;
 
+use norn_knobs::Knob;
+
 use crate::branch::LiveCount;
 use crate::history::KeyHistory;
 
 /// Keys per block. Larger blocks save memory (fewer prefixes, fuller vectors) but slow down
 /// inserts. For keys of 16 to 60 bytes, 128 measured best among 32 to 512.
-pub(crate) const KEYS_MAX: usize = 128;
+pub(crate) const KEYS_MAX: Knob<usize> = Knob::new(128, 4..=12);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Block {
@@ -87,7 +89,7 @@ impl Block {
 
     /// Inserts at the position that [`Block::find`] gave.
     pub(crate) fn insert(&mut self, i: usize, key: &[u8], history: KeyHistory) {
-        assert!(self.len() < KEYS_MAX, "a key is added to a block of {}", self.len());
+        assert!(self.len() < KEYS_MAX.get(), "a key is added to a block of {}", self.len());
         debug_assert_eq!(self.find(key), Err(i), "position of the new key {}", key.escape_ascii());
         let common = common_prefix(&self.prefix, key);
         if common < self.prefix.len() {

@@ -4,14 +4,16 @@
 
 use std::collections::VecDeque;
 
+use norn_knobs::Knob;
+
 use crate::KeyRange;
 
 /// Maximum number of changes kept. A Kubernetes cluster with 100,000 nodes creates and deletes a
 /// thousand objects a second, so this covers half a minute, in which kube-apiserver lists a million
 /// objects. Scanning all changes takes a third of a millisecond.
-const CHANGES_MAX: usize = 32_768;
+const CHANGES_MAX: Knob<usize> = Knob::new(32_768, 1..=40);
 /// Maximum total size of the keys kept.
-const KEY_BYTES_MAX: usize = 4 << 20;
+const KEY_BYTES_MAX: Knob<usize> = Knob::new(4 << 20, 8..=200);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KeyCountDeltas {
@@ -40,7 +42,7 @@ impl KeyCountDeltas {
         assert!(main >= newest, "a change at {main} is noted after {newest}");
         self.key_bytes += key.len();
         self.changes.push_back(Change { main, key: key.to_vec(), is_create });
-        while self.changes.len() > CHANGES_MAX || self.key_bytes > KEY_BYTES_MAX {
+        while self.changes.len() > CHANGES_MAX.get() || self.key_bytes > KEY_BYTES_MAX.get() {
             let Some(oldest) = self.changes.pop_front() else { break };
             self.key_bytes -= oldest.key.len();
             self.since = oldest.main;
@@ -76,14 +78,14 @@ mod tests {
         let mut deltas = KeyCountDeltas::starting_after(7);
         assert_eq!(deltas.delta_since(&KeyRange::all(), 6), None);
         assert_eq!(deltas.delta_since(&KeyRange::all(), 7), Some(0));
-        for main in 8..8 + CHANGES_MAX as i64 {
+        for main in 8..8 + CHANGES_MAX.get() as i64 {
             deltas.record(main, b"k", true);
         }
-        assert_eq!(deltas.delta_since(&KeyRange::all(), 7), Some(CHANGES_MAX as i64));
+        assert_eq!(deltas.delta_since(&KeyRange::all(), 7), Some(CHANGES_MAX.get() as i64));
         deltas.record(1 << 40, b"k", false);
         assert_eq!(deltas.delta_since(&KeyRange::all(), 7), None);
-        assert_eq!(deltas.delta_since(&KeyRange::all(), 8), Some(CHANGES_MAX as i64 - 2));
-        deltas.record((1 << 40) + 1, &vec![0; KEY_BYTES_MAX + 1], true);
+        assert_eq!(deltas.delta_since(&KeyRange::all(), 8), Some(CHANGES_MAX.get() as i64 - 2));
+        deltas.record((1 << 40) + 1, &vec![0; KEY_BYTES_MAX.get() + 1], true);
         assert_eq!(deltas.delta_since(&KeyRange::all(), 1 << 40), None);
         assert_eq!(deltas.delta_since(&KeyRange::all(), (1 << 40) + 1), Some(0));
     }

@@ -11,11 +11,13 @@
 
 use std::ops::ControlFlow;
 
+use norn_knobs::Knob;
+
 use crate::history::TombstonePolicy;
 use crate::{Error, KeyIndex, KeyRange, KeyValue, Revision, Values};
 
 /// Every this many bytes of a record count as one more record against a step's budget.
-const BYTES_PER_RECORD_COST: usize = 1 << 10;
+const BYTES_PER_RECORD_COST: Knob<usize> = Knob::new(1 << 10, 16..=128);
 
 /// A hash, with the two revisions it depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +81,7 @@ impl HashScan {
                     return ControlFlow::Break(());
                 }
                 // A long record takes more time, so it counts as several.
-                seen = seen.saturating_add(1 + record.len() / BYTES_PER_RECORD_COST);
+                seen = seen.saturating_add(1 + record.len() / BYTES_PER_RECORD_COST.get());
                 if revision.main <= self.compacted {
                     if revision.main == self.compacted && tombstone {
                         return ControlFlow::Continue(());

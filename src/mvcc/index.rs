@@ -7,15 +7,20 @@
 
 use std::ops::ControlFlow;
 
+use norn_knobs::Knob;
+
 use crate::block::{Block, KEYS_MAX};
 use crate::branch::{Branch, LiveCount as _};
 use crate::history::{KeyHistory, KeyMeta};
 use crate::{KeyRange, Revision};
 
 /// Blocks per group: the square root of 16 thousand, the blocks that a million keys need.
-const BLOCKS_MAX: usize = 128;
+const BLOCKS_MAX: Knob<usize> = Knob::new(128, 2..=6);
+
 /// A block with fewer keys than this is merged with its neighbour if both fit into one.
-const MERGE_THRESHOLD: usize = KEYS_MAX / 4;
+fn merge_threshold() -> usize {
+    KEYS_MAX.get().div_ceil(4).max(2)
+}
 
 /// An ordered map from keys to their histories. Clones are cheap, copy-on-write snapshots.
 #[derive(Clone, Debug, Default)]
@@ -344,9 +349,9 @@ impl KeyIndex {
         let group = self.groups.get_mut(position.group);
         let block = group.get_mut(position.block);
         let next = position.block + 1;
-        if block.len() < KEYS_MAX {
+        if block.len() < KEYS_MAX.get() {
             block.insert(position.slot, key, history);
-        } else if position.slot == KEYS_MAX {
+        } else if position.slot == KEYS_MAX.get() {
             // Ascending inserts fill blocks completely instead of leaving them half full.
             block.shrink_to_fit();
             group.insert(next, key, Block::new(key, history));
@@ -363,7 +368,7 @@ impl KeyIndex {
             group.insert(next, &first, upper);
         }
         group.recount(position.block);
-        if group.len() > BLOCKS_MAX {
+        if group.len() > BLOCKS_MAX.get() {
             let appended = next + 1 == group.len();
             let at = if appended { group.len() - 1 } else { group.len() / 2 };
             let (fence, upper) = group.split_off(at);
@@ -404,7 +409,7 @@ impl KeyIndex {
             return Position { slot: 0, ..position };
         }
         let next = position.block + 1;
-        let fits = |next: &Block| len < MERGE_THRESHOLD && next.len() + len <= KEYS_MAX;
+        let fits = |next: &Block| len < merge_threshold() && next.len() + len <= KEYS_MAX.get();
         if group.get(next).is_some_and(fits) {
             let absorbed = group.remove(next);
             group.get_mut(position.block).append(absorbed);
@@ -485,8 +490,8 @@ mod tests {
         assert_eq!(seen, want);
         let mut ends = Vec::new();
         for (i, group) in index.groups.iter().enumerate() {
-            assert!(!group.is_empty() && group.len() <= BLOCKS_MAX, "group {i}");
-            assert!(group.iter().all(|b| b.len() > 0 && b.len() <= KEYS_MAX));
+            assert!(!group.is_empty() && group.len() <= BLOCKS_MAX.get(), "group {i}");
+            assert!(group.iter().all(|b| b.len() > 0 && b.len() <= KEYS_MAX.get()));
             group.check(block_ends);
             let all: Vec<_> = group.iter().map(block_ends).collect();
             ends.push((all[0].0.clone(), all[all.len() - 1].1.clone()));
@@ -563,7 +568,7 @@ mod tests {
             let before = died;
             next = index.compact(40_002, next.as_deref(), 1000, &mut |_| died += 1);
             // Blocks are compacted whole, so a step may exceed the limit.
-            assert!(died - before < 1000 + KEYS_MAX * 100);
+            assert!(died - before < 1000 + KEYS_MAX.get() * 100);
             steps += 1;
             if next.is_none() {
                 break;

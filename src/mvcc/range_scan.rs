@@ -10,6 +10,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 
 use crate::merge::{Merge, SortSpec, drop_runs};
 use crate::range::{MatchedKey, View};
@@ -19,11 +20,11 @@ use crate::{
 };
 
 /// Every this many bytes of a record count as one more record against a step's budget.
-const BYTES_PER_RECORD_COST: usize = 1 << 10;
+const BYTES_PER_RECORD_COST: Knob<usize> = Knob::new(1 << 10, 16..=128);
 /// Initial and maximum number of values read at once. The first batch is small because value sizes
 /// are still unknown.
-const BATCH_INITIAL: usize = 16;
-const BATCH_MAX: usize = 64;
+const BATCH_INITIAL: Knob<usize> = Knob::new(16, 1..=3);
+const BATCH_MAX: Knob<usize> = Knob::new(64, 1..=6);
 
 /// A range read in progress. Until it is done, no record visible at [`RangeScan::oldest_main`] may
 /// be removed: see [`Store::purged`]. A step that fails to read a value can be repeated.
@@ -216,7 +217,7 @@ impl RangeScan {
             returned: 0,
             more: false,
             counted,
-            batch: BATCH_INITIAL,
+            batch: BATCH_INITIAL.get(),
         })
     }
 
@@ -309,7 +310,7 @@ impl RangeScan {
         let view = store.view(fetch);
         let mut budget = Budget(records_max);
         while !self.is_done() && !budget.is_spent() {
-            let keys_max = budget.keys(BATCH_MAX);
+            let keys_max = budget.keys(BATCH_MAX.get());
             self.next(store.index(), keys_max, |request, found| {
                 if request.keys_only {
                     let mut records = Vec::new();
@@ -357,7 +358,7 @@ impl RangeScan {
             self.next(view.index, keys_max, |request, found| view.encode(request, found, out))
                 .inspect_err(|_| out.truncate(before))?;
             let long: usize =
-                out[before..].iter().map(|record| record.len() / BYTES_PER_RECORD_COST).sum();
+                out[before..].iter().map(|record| record.len() / BYTES_PER_RECORD_COST.get()).sum();
             self.adapt_batch_size(keys_max, long);
             budget.spend(keys_max.saturating_add(long));
         }
@@ -367,7 +368,8 @@ impl RangeScan {
     /// Adapts the batch size: smaller while values are large.
     fn adapt_batch_size(&mut self, keys: usize, long: usize) {
         let is_long = long > keys;
-        self.batch = if is_long { self.batch.div_ceil(2) } else { BATCH_MAX.min(self.batch * 2) };
+        self.batch =
+            if is_long { self.batch.div_ceil(2) } else { BATCH_MAX.get().min(self.batch * 2) };
     }
 
     /// Frees about `runs_max` sorted runs. Returns `true` when the rest is cheap to drop. Dropping
@@ -469,7 +471,7 @@ impl RangeScan {
                     let mut run = advanced.next(view.index, &self.request, last, keys_max);
                     let mut long = 0;
                     if is_read {
-                        long = read_values(view, &mut run)? / BYTES_PER_RECORD_COST;
+                        long = read_values(view, &mut run)? / BYTES_PER_RECORD_COST.get();
                     }
                     *walk = advanced;
                     // The walk's last run may be short. The rest of the budget then goes to the
@@ -490,7 +492,7 @@ impl RangeScan {
                     self.adapt_batch_size(keys_max, long);
                 }
                 ScanPhase::Merging(merge, visited) => {
-                    let keys_max = budget.keys(BATCH_MAX);
+                    let keys_max = budget.keys(BATCH_MAX.get());
                     if let Some(runs) = merge.step(order, keys_max) {
                         self.phase = sorted_phase(runs, *visited);
                     }

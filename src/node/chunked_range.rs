@@ -12,6 +12,7 @@ mod layout;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_mvcc::{RangeScan, SortTarget};
 
 use self::layout::{Item, Pairs};
@@ -25,7 +26,7 @@ const KEYS_PER_RECORD: usize = 4;
 /// Maximum length of a gRPC message.
 const REPLY_BYTES_MAX: u64 = i32::MAX as u64;
 /// Bytes of values that one step reads. A larger value is a step of its own.
-const STEP_BYTES_MAX: usize = 256 << 10;
+const STEP_BYTES_MAX: Knob<usize> = Knob::new(256 << 10, 30..=1_000);
 /// Memory that sorting takes per key, including the copy that a merge makes.
 const SORTED_KEY_BYTES: usize = 128;
 
@@ -249,7 +250,7 @@ pub(crate) fn read_step<R: Reader>(
 ) -> Result<Option<bool>, Error> {
     let before = kvs.len();
     loop {
-        let bytes = if records > 1 { STEP_BYTES_MAX } else { usize::MAX };
+        let bytes = if records > 1 { STEP_BYTES_MAX.get() } else { usize::MAX };
         let values =
             LimitedValues::new(view.values, ReadLimits { bytes, ..ReadLimits::NON_BLOCKING });
         match Unread::split(scan.read(view.store, &values, records, kvs))? {

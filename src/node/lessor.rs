@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 
 use crate::Time;
 
@@ -16,18 +17,18 @@ use crate::Time;
 /// nanoseconds.
 pub(crate) const TTL_MAX: i64 = 9_000_000_000;
 /// Maximum number of leases revoked per scan, as in etcd. It bounds bursts of revocations.
-pub(crate) const EXPIRED_MAX: usize = 500;
+pub(crate) const EXPIRED_MAX: Knob<usize> = Knob::new(500, 1..=4);
 /// Maximum number of expired leases that one scan adds to the backlog. It takes a few milliseconds.
-const BACKLOG_STEP_MAX: usize = 20_000;
+const BACKLOG_STEP_MAX: Knob<usize> = Knob::new(20_000, 1..=4);
 /// Number of leases from which a new leader spreads out simultaneous expiries.
-const SPREAD_THRESHOLD: usize = 1000;
+const SPREAD_THRESHOLD: Knob<usize> = Knob::new(1000, 1..=4);
 /// Expiries per second after a change of leader, as in etcd. Here it applies to each TTL by itself,
 /// so that many leases of one TTL do not prolong those of another.
-const SPREAD_PER_SECOND: usize = 750;
+const SPREAD_PER_SECOND: Knob<usize> = Knob::new(750, 3..=8);
 /// Interval between checkpoints of a lease. Leases that are not longer than this have none.
-pub(crate) const CHECKPOINT_INTERVAL_MS: u64 = 300_000;
+pub(crate) const CHECKPOINT_INTERVAL_MS: Knob<u64> = Knob::new(300_000, 500..=3_000);
 /// Maximum number of checkpoints per proposal.
-pub(crate) const CHECKPOINTS_MAX: usize = 1000;
+pub(crate) const CHECKPOINTS_MAX: Knob<usize> = Knob::new(1000, 1..=4);
 
 #[derive(Clone, Debug)]
 struct Lease {
@@ -221,7 +222,7 @@ impl Lessor {
         let mut order: Vec<(u64, i64)> =
             self.leases.iter().map(|(id, lease)| (lease.remaining_ms(), *id)).collect();
         order.sort_unstable();
-        let spread = order.len() >= SPREAD_THRESHOLD;
+        let spread = order.len() >= SPREAD_THRESHOLD.get();
         let (mut unspread, mut second, mut in_second) = (0, 0, 0);
         for (left_ms, id) in order {
             let mut left_ms = left_ms;
@@ -230,7 +231,7 @@ impl Lessor {
                 if wanted > unspread {
                     (unspread, second, in_second) = (wanted, wanted, 0);
                 }
-                if in_second == SPREAD_PER_SECOND {
+                if in_second == SPREAD_PER_SECOND.get() {
                     (second, in_second) = (second + 1, 0);
                 }
                 in_second += 1;
@@ -319,7 +320,7 @@ impl Lessor {
             self.due.len()
         );
         let due = self.due.iter().take_while(|(time, _)| *time <= now);
-        let due: Vec<i64> = due.take(BACKLOG_STEP_MAX).map(|(_, id)| *id).collect();
+        let due: Vec<i64> = due.take(BACKLOG_STEP_MAX.get()).map(|(_, id)| *id).collect();
         for id in due {
             let Some(lease) = self.leases.get_mut(&id) else { continue };
             schedule(&mut self.due, &mut lease.due, id, None);
@@ -339,7 +340,7 @@ impl Lessor {
     fn take_from_backlog(&mut self) -> Vec<i64> {
         let first_of = |ttl: i64| (ttl, Time::default(), i64::MIN);
         let (mut taken, mut from_ttl, mut takes_oldest) = (Vec::new(), i64::MIN, true);
-        while taken.len() < EXPIRED_MAX && !self.backlog.is_empty() {
+        while taken.len() < EXPIRED_MAX.get() && !self.backlog.is_empty() {
             let Some(&oldest) = self.backlog.range(first_of(from_ttl)..).next() else {
                 (from_ttl, takes_oldest) = (i64::MIN, !takes_oldest);
                 continue;
@@ -362,12 +363,13 @@ impl Lessor {
             "{count} checkpoints on a member that does not lead"
         );
         let due = self.checkpoints_due.iter().take_while(|(time, _)| *time <= now);
-        let due: Vec<i64> = due.take(CHECKPOINTS_MAX).map(|(_, id)| *id).collect();
+        let due: Vec<i64> = due.take(CHECKPOINTS_MAX.get()).map(|(_, id)| *id).collect();
         let mut taken = Vec::new();
         for id in due {
             let Some(lease) = self.leases.get_mut(&id) else { continue };
             let left_ms = lease.expires.map_or(0, |expires| expires.since(now));
-            let next = (left_ms > CHECKPOINT_INTERVAL_MS).then_some(now + CHECKPOINT_INTERVAL_MS);
+            let next = (left_ms > CHECKPOINT_INTERVAL_MS.get())
+                .then_some(now + CHECKPOINT_INTERVAL_MS.get());
             schedule(&mut self.checkpoints_due, &mut lease.checkpoint_due, id, next);
             taken.push((id, left_ms.div_ceil(1000).cast_signed()));
         }
@@ -381,7 +383,7 @@ impl Lessor {
         lease.remaining_ttl = remaining_ttl;
         let stored = (lease.ttl, remaining_ttl);
         if self.is_primary && remaining_ttl > 0 {
-            let due = Some(now + CHECKPOINT_INTERVAL_MS);
+            let due = Some(now + CHECKPOINT_INTERVAL_MS.get());
             schedule(&mut self.checkpoints_due, &mut lease.checkpoint_due, id, due);
         }
         Some(stored)
@@ -399,8 +401,8 @@ impl Lessor {
         let Some(lease) = self.leases.get_mut(&id) else { return };
         lease.expires = Some(expires);
         schedule(&mut self.due, &mut lease.due, id, Some(expires));
-        if expires.since(now) > CHECKPOINT_INTERVAL_MS {
-            let due = Some(now + CHECKPOINT_INTERVAL_MS);
+        if expires.since(now) > CHECKPOINT_INTERVAL_MS.get() {
+            let due = Some(now + CHECKPOINT_INTERVAL_MS.get());
             schedule(&mut self.checkpoints_due, &mut lease.checkpoint_due, id, due);
         }
     }
@@ -547,7 +549,7 @@ mod tests {
         let now = Time::from_ms(0);
         lessor.promote(now, 0);
         lessor.grant(1, 1000, now);
-        let later = now + CHECKPOINT_INTERVAL_MS;
+        let later = now + CHECKPOINT_INTERVAL_MS.get();
         assert_eq!(lessor.take_checkpoints(later), [(1, 700)]);
         lessor.checkpoint(1, 700, later);
         lessor.demote();

@@ -18,6 +18,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use norn_knobs::Knob;
 use norn_raft::{Index, Message, MessageKind, NodeId, RawNode};
 
 use crate::Time;
@@ -27,18 +28,18 @@ use crate::turn::Turn;
 /// Maximum delay of messages to a learner. Its election timeout is a hundred times as long.
 const LEARNER_BATCH_DELAY_MS: u64 = 5;
 /// Payload bytes at which a batch to a learner is sent without further delay.
-const LEARNER_BATCH_BYTES: u64 = 64 << 10;
+const LEARNER_BATCH_BYTES: Knob<u64> = Knob::new(64 << 10, 100..=1_000);
 /// Pause between two sends to a learner that is catching up, while clients are active.
 const CATCH_UP_PAUSE_MS: u64 = 2;
 /// Minimum bytes per send to a learner in addition to the log's growth: 8 MB/s. It gets twice the
 /// growth if that is more.
-const CATCH_UP_BYTES_MIN: u64 = 16 << 10;
+const CATCH_UP_BYTES_MIN: Knob<u64> = Knob::new(16 << 10, 100..=1_000);
 /// Maximum payload bytes per send to a learner. No log grows by 250 MB/s for long.
-const LEARNER_BYTES_MAX: u64 = 1 << 20;
+const LEARNER_BYTES_MAX: Knob<u64> = Knob::new(1 << 20, 200..=4_000);
 
 /// Payload bytes from which an append is repeated with a backoff. Ten smaller ones per second need
 /// less than 1 Mbit/s.
-const LARGE_APPEND_BYTES: u64 = 8 << 10;
+const LARGE_APPEND_BYTES: Knob<u64> = Knob::new(8 << 10, 100..=1_000);
 /// Longest backoff, in election timeouts. It bounds the delay if the append was really lost.
 const REPEAT_TIMEOUTS_MAX: u64 = 8;
 
@@ -74,7 +75,7 @@ struct PeerQueue {
 impl PeerQueue {
     /// Whether to send an append. The answer is no for a large one that is probably in flight.
     fn admit(&mut self, turn: &Turn, append: &Message) -> bool {
-        if payload_bytes(append) < LARGE_APPEND_BYTES {
+        if payload_bytes(append) < LARGE_APPEND_BYTES.get() {
             return true;
         }
         let timeout_ms = turn.config.election_ms();
@@ -121,8 +122,11 @@ impl PeerQueue {
         if !is_learner {
             return Some(since);
         }
-        let due =
-            if self.bytes >= LEARNER_BATCH_BYTES { since } else { since + LEARNER_BATCH_DELAY_MS };
+        let due = if self.bytes >= LEARNER_BATCH_BYTES.get() {
+            since
+        } else {
+            since + LEARNER_BATCH_DELAY_MS
+        };
         let pause_ms = if turn.has_recent_requests() { CATCH_UP_PAUSE_MS } else { 0 };
         Some(due.max(self.sent_at + pause_ms))
     }
@@ -253,7 +257,8 @@ impl Outbox {
             let (grown, before) = (self.log_bytes, queue.log_bytes_at_send);
             assert!(before <= grown, "the log grew by {before} bytes, and then by {grown}");
             let growth = grown - before;
-            let allowed = (growth + CATCH_UP_BYTES_MIN.max(growth)).min(LEARNER_BYTES_MAX);
+            let allowed =
+                (growth + CATCH_UP_BYTES_MIN.get().max(growth)).min(LEARNER_BYTES_MAX.get());
             let bytes = allowed.saturating_sub(queue.overshoot);
             let sent = queue.send(bytes, turn.now, &mut turn.out.messages);
             queue.overshoot = (queue.overshoot + sent).saturating_sub(allowed);

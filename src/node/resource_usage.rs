@@ -51,7 +51,7 @@ impl<R: Reader> Node<R> {
                 "uncommitted proposals",
                 to_usize(self.log.raft.uncommitted_bytes()),
                 // One proposal message is always accepted if there are no others.
-                to_usize(limits.uncommitted_bytes).max(crate::calls::PROPOSAL_BYTES),
+                to_usize(limits.uncommitted_bytes).max(crate::calls::PROPOSAL_BYTES.get()),
             ),
             bytes(
                 "entries on their way to a member",

@@ -9,10 +9,11 @@ use std::collections::{VecDeque, vec_deque};
 use std::ops::Range;
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_words::{Codec, DecodeError};
 
 /// Elements per block: the most that are copied at once while a block grows, or freed at once.
-const BLOCK_LEN: usize = 1024;
+const BLOCK_LEN: Knob<usize> = Knob::new(1024, 1..=8);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct BlockDeque<T> {
@@ -45,7 +46,7 @@ impl<T> BlockDeque<T> {
     fn locate(&self, at: usize) -> (usize, usize) {
         let first = self.blocks.front().map_or(0, VecDeque::len);
         match at.checked_sub(first) {
-            Some(behind) => (1 + behind / BLOCK_LEN, behind % BLOCK_LEN),
+            Some(behind) => (1 + behind / BLOCK_LEN.get(), behind % BLOCK_LEN.get()),
             None => (0, at),
         }
     }
@@ -106,7 +107,10 @@ impl<T> BlockDeque<T> {
         let lens = self.blocks.iter().map(VecDeque::len);
         debug_assert_eq!(lens.clone().sum::<usize>(), self.len, "elements in all blocks");
         let between = lens.skip(1).take(self.blocks.len().saturating_sub(2));
-        debug_assert!(between.clone().all(|len| len == BLOCK_LEN), "a short block between others");
+        debug_assert!(
+            between.clone().all(|len| len == BLOCK_LEN.get()),
+            "a short block between others"
+        );
     }
 
     pub(crate) fn clear(&mut self) {
@@ -132,12 +136,12 @@ impl<T> Extend<T> for BlockDeque<T> {
     fn extend<I: IntoIterator<Item = T>>(&mut self, elements: I) {
         let mut elements = elements.into_iter().peekable();
         while elements.peek().is_some() {
-            if self.blocks.back().is_none_or(|last| last.len() == BLOCK_LEN) {
+            if self.blocks.back().is_none_or(|last| last.len() == BLOCK_LEN.get()) {
                 self.blocks.push_back(VecDeque::new());
             }
             let Some(last) = self.blocks.back_mut() else { return };
             let before = last.len();
-            last.extend(elements.by_ref().take(BLOCK_LEN - before));
+            last.extend(elements.by_ref().take(BLOCK_LEN.get() - before));
             self.len += last.len() - before;
         }
         self.assert_shape();
@@ -251,8 +255,8 @@ mod tests {
                 // The queue is cheap because no block is empty, or larger than allowed, and the
                 // blocks in between are full.
                 let sizes: Vec<usize> = blocks.blocks.iter().map(VecDeque::len).collect();
-                prop_assert!(sizes.iter().all(|size| (1..=BLOCK_LEN).contains(size)));
-                prop_assert!(sizes.iter().rev().skip(1).rev().skip(1).all(|size| *size == BLOCK_LEN));
+                prop_assert!(sizes.iter().all(|size| (1..=BLOCK_LEN.get()).contains(size)));
+                prop_assert!(sizes.iter().rev().skip(1).rev().skip(1).all(|size| *size == BLOCK_LEN.get()));
             }
         }
     }

@@ -9,6 +9,8 @@
 //! `committed` may lie beyond what is durable *here*: the quorum that holds the entries may be
 //! elsewhere.
 
+use norn_knobs::Knob;
+
 use crate::sink::{LogSink, note};
 use crate::storage::{self, MemStorage, StorageError};
 use crate::types::{Entry, EntryKind, Index, Snapshot, Term};
@@ -262,10 +264,10 @@ impl Log {
     /// Whether a membership change is committed and not yet applied.
     pub(crate) fn has_unapplied_conf_change(&self) -> bool {
         // Scan in batches, so that a node far behind does not copy its whole backlog.
-        const BATCH_BYTES: u64 = 1 << 20;
+        const BATCH_BYTES: Knob<u64> = Knob::new(1 << 20, 1..=200);
         let mut low = self.applied.next();
         while low <= self.committed {
-            let Ok(batch) = self.slice(low, self.committed.next(), BATCH_BYTES) else {
+            let Ok(batch) = self.slice(low, self.committed.next(), BATCH_BYTES.get()) else {
                 // These entries are compacted, though not applied: a snapshot is pending.
                 // Campaigning must wait.
                 return true;

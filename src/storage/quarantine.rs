@@ -4,6 +4,8 @@
 //! Copies of WAL segments stay beside the WAL, which may be on another file system. They end in
 //! `.broken`, as in etcd.
 
+use norn_knobs::Knob;
+
 use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
 
 #[doc(hidden)]
@@ -17,7 +19,7 @@ pub const ENTRIES_MAX: usize = 32;
 /// Maximum number of WAL segment copies. Each has up to 64 MB, on a disk that may be small.
 pub const WAL_COPIES_MAX: usize = 4;
 
-const COPY_CHUNK_BYTES: usize = 1 << 20;
+const COPY_CHUNK_BYTES: Knob<usize> = Knob::new(1 << 20, 500..=4_000);
 
 /// Returns the name in `dir` for a file or directory called `name`. Emits the creation of `dir`,
 /// and the removal of the oldest entries beyond the limits.
@@ -109,7 +111,7 @@ fn copy_bytes(
     disk.execute(&DiskOp::Create { file: to.clone() })?;
     let mut offset = 0;
     loop {
-        let data = disk.read_at(from, start + offset, COPY_CHUNK_BYTES)?;
+        let data = disk.read_at(from, start + offset, COPY_CHUNK_BYTES.get())?;
         if data.is_empty() {
             break;
         }

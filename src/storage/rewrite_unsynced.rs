@@ -6,10 +6,12 @@
 
 use std::ops::Range;
 
+use norn_knobs::Knob;
+
 use crate::disk::{Disk, DiskError, DiskOp, FileName};
 
 /// Bytes that are read and written again in one step.
-const STEP_BYTES: u64 = 1 << 20;
+const STEP_BYTES: Knob<u64> = Knob::new(1 << 20, 512..=4_096);
 
 /// Reads a range of a file and writes the same bytes again. They are durable after the next sync of
 /// the file.
@@ -21,7 +23,8 @@ pub(crate) fn rewrite_range(
     assert!(range.start <= range.end, "{file}: the range {range:?} is reversed");
     let mut offset = range.start;
     while offset < range.end {
-        let data = disk.read_at(file, offset, (range.end - offset).min(STEP_BYTES) as usize)?;
+        let data =
+            disk.read_at(file, offset, (range.end - offset).min(STEP_BYTES.get()) as usize)?;
         let len = data.len() as u64;
         if len == 0 {
             break;

@@ -25,7 +25,7 @@ impl Connection {
         let len = data[0].len() + data[1].len();
         let capacity =
             stream.sending.available().min(self.send_window.available()).min(PAYLOAD_BYTES_MAX);
-        let is_first = self.queue.is_empty() && self.output.len() < OUTPUT_BYTES_MAX;
+        let is_first = self.queue.is_empty() && self.output.len() < OUTPUT_BYTES_MAX.get();
         if len > capacity || !is_first {
             self.send_headers(id, 200, fields, false);
             self.send(id, data.concat().into());
@@ -120,7 +120,8 @@ impl Connection {
     /// Whether data on this stream would be sent at once. If not, [`StreamEvent::Writable`] signals
     /// when to try again. `None` if the stream is closed.
     pub fn has_send_capacity(&mut self, id: u32) -> Option<bool> {
-        let is_free = self.send_window.available() > 0 && self.output.len() < OUTPUT_BYTES_MAX;
+        let is_free =
+            self.send_window.available() > 0 && self.output.len() < OUTPUT_BYTES_MAX.get();
         let stream = self.streams.get_mut(&id)?;
         if !stream.outbound.is_empty() || stream.sending.available() == 0 {
             stream.wants_room = true;
@@ -158,7 +159,7 @@ impl Connection {
 
     /// Frames queued data round-robin until the send buffer is full.
     pub(super) fn fill_output(&mut self) {
-        while self.output.len() < OUTPUT_BYTES_MAX
+        while self.output.len() < OUTPUT_BYTES_MAX.get()
             && let Some(id) = self.queue.pop_front()
         {
             let Some(stream) = self.streams.get_mut(&id) else { continue };
@@ -211,7 +212,7 @@ impl Connection {
             self.output.push(chunk);
             self.schedule_send(id);
         }
-        if self.output.len() < OUTPUT_BYTES_MAX && self.send_window.available() > 0 {
+        if self.output.len() < OUTPUT_BYTES_MAX.get() && self.send_window.available() > 0 {
             self.events.extend(self.awaiting_capacity.drain(..).map(StreamEvent::Writable));
         }
     }

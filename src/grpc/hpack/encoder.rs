@@ -1,5 +1,7 @@
 //! Encodes response header blocks.
 
+use norn_knobs::Knob;
+
 use super::{FIELD_OVERHEAD_BYTES, TABLE_BYTES, static_table};
 
 /// Fields that nearly every response has, with few distinct values. They are indexed, so that
@@ -7,7 +9,7 @@ use super::{FIELD_OVERHEAD_BYTES, TABLE_BYTES, static_table};
 const INDEXED_NAMES: [&[u8]; 2] = [b"content-type", b"grpc-status"];
 /// Limit on the total size of indexed fields. Below it nothing is evicted, which keeps indexes
 /// simple.
-const INDEXED_BYTES_MAX: usize = TABLE_BYTES;
+const INDEXED_BYTES_MAX: Knob<usize> = Knob::new(TABLE_BYTES, 40..=200);
 
 /// An HPACK encoder. It indexes only a few common fields and does not use Huffman coding.
 #[derive(Debug, Default)]
@@ -66,7 +68,7 @@ impl Encoder {
                 return write_integer(out, 0x80, 7, index);
             }
             let size = name.len() + value.len() + FIELD_OVERHEAD_BYTES;
-            if self.indexed_bytes + size <= INDEXED_BYTES_MAX {
+            if self.indexed_bytes + size <= INDEXED_BYTES_MAX.get() {
                 self.indexed_bytes += size;
                 self.indexed.push((name.into(), value.into()));
                 out.push(0x40);

@@ -5,6 +5,7 @@
 //!     -> older segments and snapshots are removed
 //! ```
 
+use norn_knobs::Knob;
 use norn_raft::{Index, RawNode, codec};
 use norn_storage::snap_file::{self, SnapName};
 use norn_storage::wal::WalSnapshot;
@@ -18,7 +19,7 @@ use crate::{Reader, Time};
 
 /// Bytes appended to the revision log after which a checkpoint is taken even if the entries were
 /// few. A restart reads these bytes again, and the WAL is kept for them.
-const CHECKPOINT_BYTES: u64 = 64 << 20;
+const CHECKPOINT_BYTES: Knob<u64> = Knob::new(64 << 20, 2_000..=50_000);
 /// A checkpoint may be delayed up to this many times `Config::snapshot_count` entries, if it would
 /// follow the last one too soon or write more than was appended since. Each checkpoint writes all
 /// leases, and a busy server would do little but sync them.
@@ -28,7 +29,7 @@ const CHECKPOINT_DELAY_FACTOR: u64 = 10;
 const COMPACTING_BYTES_PER_REVISION: u64 = 80;
 /// Number of revisions from which that rule applies. The `.live` files of fewer are written
 /// quickly.
-const MANY_REVISIONS: u64 = 50_000;
+const MANY_REVISIONS: Knob<u64> = Knob::new(50_000, 10..=200);
 
 #[derive(Debug, Default)]
 pub(crate) struct Checkpoints {
@@ -82,7 +83,9 @@ impl Checkpoints {
         // progress.
         if state.store.is_compacting() && !is_wanted {
             let revisions = log.live_revisions();
-            if revisions >= MANY_REVISIONS && appended < revisions * COMPACTING_BYTES_PER_REVISION {
+            if revisions >= MANY_REVISIONS.get()
+                && appended < revisions * COMPACTING_BYTES_PER_REVISION
+            {
                 return false;
             }
         }
@@ -99,7 +102,7 @@ impl Checkpoints {
             )
         };
         let is_due = is_wanted
-            || (appended >= CHECKPOINT_BYTES && entries > 0)
+            || (appended >= CHECKPOINT_BYTES.get() && entries > 0)
             || (is_worth_it && entries >= count)
             || (is_own_slot() && entries >= count);
         is_due && state.applied > Index::ZERO

@@ -1,6 +1,7 @@
 //! Garbage collection of the revision log: copies live records out of old segments and removes
 //! those segments.
 
+use norn_knobs::Knob;
 use norn_storage::revlog::GcProgress;
 
 use crate::log::writes::{BulkPart, WriteQueues};
@@ -11,7 +12,7 @@ use crate::{Reader, Time};
 
 /// Bytes that the collector reads per step, on the node's thread: about a millisecond of a fast
 /// disk.
-const COLLECT_BYTES: u64 = 512 << 10;
+const COLLECT_BYTES: Knob<u64> = Knob::new(512 << 10, 200..=4_000);
 
 #[derive(Debug, Default)]
 pub(crate) struct GarbageCollector {
@@ -57,7 +58,7 @@ impl GarbageCollector {
         if !self.can_step(state, is_exclusive) || due > turn.now {
             return false;
         }
-        let progress = state.backend.log.collect_garbage(COLLECT_BYTES, work.next_bulk.ops());
+        let progress = state.backend.log.collect_garbage(COLLECT_BYTES.get(), work.next_bulk.ops());
         let is_idle = matches!(progress, Ok(GcProgress::Idle));
         match progress {
             Ok(GcProgress::Step(ticket)) => {

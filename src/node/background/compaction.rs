@@ -2,6 +2,7 @@
 //! start, so only callers of a physical compaction wait for the removal.
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_mvcc::CompactProgress;
 use norn_storage::revlog::Table;
 
@@ -15,7 +16,7 @@ use crate::{Error, Reader, Time};
 /// Time after which a compaction shortens its pauses, and the divisor. kube-apiserver compacts
 /// every five minutes, and space is only freed between two compactions. With full pauses, ten
 /// million keys take longer than that.
-const SPEED_UP_AFTER_MS: u64 = 120_000;
+const SPEED_UP_AFTER_MS: Knob<u64> = Knob::new(120_000, 50..=1_000);
 const PAUSE_DIVISOR: u64 = 5;
 
 #[derive(Debug, Default)]
@@ -44,7 +45,7 @@ impl CompactionTask {
     /// When the next step may run.
     pub(super) fn due(&self, turn: &Turn) -> Time {
         let is_late =
-            self.started.is_some_and(|(since, _)| turn.now.since(since) >= SPEED_UP_AFTER_MS);
+            self.started.is_some_and(|(since, _)| turn.now.since(since) >= SPEED_UP_AFTER_MS.get());
         self.pace.due(
             turn,
             turn.config.compact_pause_ms.div_ceil(if is_late { PAUSE_DIVISOR } else { 1 }),

@@ -9,6 +9,7 @@
 use std::ops::ControlFlow;
 
 use bytes::{BufMut, Bytes};
+use norn_knobs::Knob;
 use norn_mvcc::{IndexEncoder, Revision, Values};
 use norn_storage::revlog::IndexWriter;
 
@@ -21,14 +22,14 @@ use crate::turn::Turn;
 use crate::{Reader, Time};
 
 /// Bytes of history verified per turn. A slow disk delivers them in a millisecond.
-const VERIFY_BYTES: usize = 256 << 10;
+const VERIFY_BYTES: Knob<usize> = Knob::new(256 << 10, 200..=4_000);
 /// An image is rewritten after this many times its size was appended, so that images are a small
 /// share of all writes. One that a compaction has invalidated is rewritten after once its size.
 const REWRITE_FACTOR: u64 = 4;
 /// Target number of steps per image. Steps shrink accordingly, down to a quarter of
 /// `Config::image_step_bytes`. With three members on one machine at half load, the p99 put latency
 /// was 7 ms with full steps and 5 ms with quarter steps.
-const TARGET_STEPS: usize = 1_000;
+const TARGET_STEPS: Knob<usize> = Knob::new(1_000, 2..=20);
 
 #[derive(Debug, Default)]
 pub(crate) struct IndexImages {
@@ -116,7 +117,7 @@ impl IndexImages {
         let mut bytes = 0;
         let mut next = None;
         let result = backend.try_scan(from, to_main, &mut |revision, _, record| {
-            if bytes >= VERIFY_BYTES {
+            if bytes >= VERIFY_BYTES.get() {
                 next = Some(revision);
                 return ControlFlow::Break(());
             }
@@ -176,7 +177,7 @@ impl IndexImages {
         let image_bytes =
             usize::try_from(state.backend.log.last_index_bytes()).unwrap_or(usize::MAX);
         let step_bytes =
-            (image_bytes / TARGET_STEPS).clamp(step_bytes_max.div_ceil(4), step_bytes_max);
+            (image_bytes / TARGET_STEPS.get()).clamp(step_bytes_max.div_ceil(4), step_bytes_max);
         let mut out = Vec::with_capacity(step_bytes + (4 << 10));
         match &mut job.part {
             ImageSection::Index { encoder, bytes } => {

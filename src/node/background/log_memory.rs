@@ -2,6 +2,7 @@
 //! reachable member needs them.
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_raft::{Index, ProgressState};
 
 use crate::liveness::PeerLiveness;
@@ -11,10 +12,10 @@ use crate::turn::Turn;
 use crate::{Reader, Time};
 
 /// Entries trimmed per turn, unless more were applied: a quarter of a millisecond.
-const TRIM_ENTRIES_PER_TURN: u64 = 8_192;
+const TRIM_ENTRIES_PER_TURN: Knob<u64> = Knob::new(8_192, 1..=16);
 /// How long the log is retained after a member was sent a snapshot, so that it can continue from
 /// there.
-const SNAPSHOT_GRACE_MS: u64 = 30_000;
+const SNAPSHOT_GRACE_MS: Knob<u64> = Knob::new(30_000, 500..=3_000);
 /// That time grows by one second per this many bytes of the database. A member imports its database
 /// ten times as fast, and must then catch up with everything written since the export began.
 const GRACE_BYTES_PER_S: u64 = 5 << 20;
@@ -61,7 +62,7 @@ impl LogRetention {
         // Trims at least twice as many entries as were applied, or the in-memory log would grow.
         let trimmed_at = std::mem::replace(&mut self.trimmed_at, state.applied);
         let newly_applied = state.applied.since(trimmed_at);
-        let count = TRIM_ENTRIES_PER_TURN.max(2 * newly_applied);
+        let count = TRIM_ENTRIES_PER_TURN.get().max(2 * newly_applied);
         let storage = log.raft.storage_mut();
         let base = storage.first_index().prev();
         if self.trim_to > base {
@@ -144,7 +145,8 @@ impl LogRetention {
     pub(crate) fn snapshot_sent(&mut self, now: Time, ok: bool, database_bytes: u64) {
         self.sending = self.sending.saturating_sub(1);
         if ok {
-            self.keep_until = now + SNAPSHOT_GRACE_MS + database_bytes / GRACE_BYTES_PER_S * 1_000;
+            self.keep_until =
+                now + SNAPSHOT_GRACE_MS.get() + database_bytes / GRACE_BYTES_PER_S * 1_000;
         }
     }
 }

@@ -11,6 +11,7 @@
 //! ```
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_raft::Index;
 
 use crate::Reader;
@@ -20,7 +21,7 @@ use crate::state::State;
 use crate::turn::Turn;
 
 /// Dead bytes that trigger a round without a Defragment call.
-const DEAD_BYTES_MIN: u64 = 1 << 20;
+const DEAD_BYTES_MIN: Knob<u64> = Knob::new(1 << 20, 100..=10_000);
 
 #[derive(Debug, Default)]
 pub(crate) struct SpaceReclaimer {
@@ -140,7 +141,7 @@ impl SpaceReclaimer {
         }
         let log = &state.backend.log;
         let (dead, all) = (log.dead_bytes(), log.size_on_disk());
-        if self.dead_record_count == Some(log.dead_record_count()) || dead < DEAD_BYTES_MIN {
+        if self.dead_record_count == Some(log.dead_record_count()) || dead < DEAD_BYTES_MIN.get() {
             return false;
         }
         // A busy server reclaims space through its own writes, and with fewer files.

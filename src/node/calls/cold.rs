@@ -5,6 +5,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_mvcc::{KeyRange, Values};
 use norn_proto::etcdserverpb as pb;
 
@@ -17,13 +18,13 @@ use crate::turn::Turn;
 use crate::{Error, Reader, Time};
 
 /// Number of keys of one comparison that are prefetched. Few compare more than one.
-const KEYS_MAX: usize = 1_000;
+const KEYS_MAX: Knob<usize> = Knob::new(1_000, 1..=8);
 /// Number of retries in consecutive turns, before the backoff begins. On an idle member, the next
 /// turn is the one that the completed prefetch causes.
 const IMMEDIATE_RETRIES: u32 = 3;
 /// Time for which applying waits for a prefetch. It then blocks, because a comparison of more than
 /// the page cache holds would never find all of its values there.
-const APPLY_WAIT_MS_MAX: u64 = 500;
+const APPLY_WAIT_MS_MAX: Knob<u64> = Knob::new(500, 1..=50);
 
 #[derive(Debug)]
 pub(crate) struct ColdCall {
@@ -102,7 +103,7 @@ impl ColdCalls {
         command: &Command,
     ) -> Result<bool, Error> {
         let since = since.unwrap_or(now);
-        let must_wait = now.since(since) < APPLY_WAIT_MS_MAX
+        let must_wait = now.since(since) < APPLY_WAIT_MS_MAX.get()
             && match command {
                 Command::Put(r) => put_would_block(state, r)?,
                 Command::Txn(r) => txn_would_block(state, r)?,
@@ -148,7 +149,11 @@ fn would_block<R: Reader>(state: &State<R>, range: &KeyRange) -> Result<bool, Er
     let mut revisions = Vec::new();
     state.store.index().visit_versions(range, i64::MAX, |at| {
         revisions.push(at.modified);
-        if revisions.len() < KEYS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        if revisions.len() < KEYS_MAX.get() {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
     });
     let mut has_missed = false;
     for revision in revisions {

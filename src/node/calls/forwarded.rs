@@ -15,7 +15,7 @@ use crate::turn::Turn;
 
 /// Maximum payload bytes of queued proposals; further ones are dropped. A leadership transfer takes
 /// milliseconds, in which no member forwards that much.
-const QUEUED_BYTES_MAX: u64 = 16 * PROPOSAL_BYTES as u64;
+const QUEUED_BYTES_MAX: u64 = 16 * PROPOSAL_BYTES.production() as u64;
 
 /// Queued forwarded proposals, oldest first, and their payload bytes.
 #[derive(Debug, Default)]

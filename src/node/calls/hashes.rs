@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_mvcc::{HashScan, KvHash};
 use norn_proto::etcdserverpb as pb;
 
@@ -21,7 +22,7 @@ use crate::{Error, Reader, Time};
 const WAITING_MAX: usize = 100;
 /// Maximum number of records hashed per turn: about 0.2 ms of work. `Config::compact_records` can
 /// lower it.
-const RECORDS_MAX: usize = 200;
+const RECORDS_MAX: Knob<usize> = Knob::new(200, 5..=30);
 
 #[derive(Debug, Default)]
 pub(crate) struct HashQueue {
@@ -116,7 +117,7 @@ impl HashQueue {
         let Some(mut running) = self.running.take().or_else(|| self.start_next(turn, state)) else {
             return;
         };
-        let records = turn.config.compact_records.min(RECORDS_MAX);
+        let records = turn.config.compact_records.min(RECORDS_MAX.get());
         let header = &running.header;
         let reply = match &mut running.scan {
             Scan::All(scan) => {

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_raft::{EntryKind, Message, ProposeError, RawNode, Term};
 
 use crate::auth::{AuthRequest, AuthStore, Caller};
@@ -20,7 +21,7 @@ use crate::{Error, Reader, Time};
 
 /// Maximum payload bytes in one proposal message; a single larger request is sent alone. A follower
 /// forwards each message to its leader unchanged.
-pub(crate) const PROPOSAL_BYTES: usize = 1 << 20;
+pub(crate) const PROPOSAL_BYTES: Knob<usize> = Knob::new(1 << 20, 100..=4_000);
 /// Maximum bytes of submitted requests that are kept for a retry. A healthy cluster has a few
 /// megabytes in flight. Requests beyond the limit fail if they are lost with their leader.
 const RETAINED_BYTES_MAX: usize = 16 << 20;
@@ -209,15 +210,18 @@ impl Proposals {
         let mut rest = all.into_iter().peekable();
         while rest.peek().is_some() {
             let (mut ids, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
-            while let Some((id, data)) =
-                rest.next_if(|(_, data)| batch.is_empty() || bytes + data.len() <= PROPOSAL_BYTES)
+            while let Some((id, data)) = rest
+                .next_if(|(_, data)| batch.is_empty() || bytes + data.len() <= PROPOSAL_BYTES.get())
             {
                 bytes += data.len();
                 self.record_submitted(id, raft.term(), &data);
                 ids.push(id);
                 batch.push(data);
             }
-            assert!(bytes <= PROPOSAL_BYTES || ids.len() == 1, "{bytes} bytes in one message");
+            assert!(
+                bytes <= PROPOSAL_BYTES.get() || ids.len() == 1,
+                "{bytes} bytes in one message"
+            );
             if let Err(ProposeError(_)) = raft.propose_batch(batch) {
                 for id in ids {
                     self.fail(turn, id, Error::ProposalDropped);

@@ -4,6 +4,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_mvcc::{Revision, Values};
 use norn_storage::revlog::{Rows, Table};
 
@@ -19,7 +20,7 @@ const TABLES_AFTER_KEYS: [Table; 3] = [Table::Members, Table::MembersRemoved, Ta
 const SKIPPED_META_KEYS: [&[u8]; 4] =
     [b"term", b"consistent_index", b"storageVersion", ORIGINAL_VERSION_KEY.as_bytes()];
 /// Every this many bytes of a record count as one more record against the budget of a step.
-const BYTES_PER_WORK_UNIT: usize = 1 << 10;
+const BYTES_PER_WORK_UNIT: Knob<usize> = Knob::new(1 << 10, 16..=128);
 
 /// An incremental hash of the state as of its start. No history may be removed until it is done.
 #[derive(Debug)]
@@ -64,7 +65,7 @@ impl StateHash {
                     next = Some(revision);
                     return ControlFlow::Break(());
                 }
-                seen += 1 + record.len() / BYTES_PER_WORK_UNIT;
+                seen += 1 + record.len() / BYTES_PER_WORK_UNIT.get();
                 let (key, len) = revision.to_bytes(tombstone);
                 self.crc = crc32c::crc32c_append(self.crc, &key[..len]);
                 self.crc = crc32c::crc32c_append(self.crc, record);

@@ -1,6 +1,7 @@
 //! Reads a short response in one pass.
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 
 use super::layout::Layout;
 use crate::backend::{LimitedValues, ReadLimits, ReadView, Unread};
@@ -59,9 +60,10 @@ impl Layout {
         }
         // One more key shows whether there are more than the client's limit.
         keys > limits.keys + 1
-            || (values > FEW_VALUES && values * view.values.mean_record_bytes() > 2 * limits.bytes)
+            || (values > FEW_VALUES.get()
+                && values * view.values.mean_record_bytes() > 2 * limits.bytes)
     }
 }
 
 /// Number of values up to which an attempt costs less than an estimate of their size.
-const FEW_VALUES: usize = 32;
+const FEW_VALUES: Knob<usize> = Knob::new(32, 1..=4);

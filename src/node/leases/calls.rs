@@ -65,7 +65,7 @@ impl Leases {
         let leads = raft.is_leader();
         // A backlog is worked off on every tick, but only as fast as the log absorbs it.
         let unapplied = raft.last_index().since(state.applied);
-        let continues = state.lessor.has_backlog() && unapplied < EXPIRED_MAX as u64;
+        let continues = state.lessor.has_backlog() && unapplied < EXPIRED_MAX.get() as u64;
         let is_due = (turn.now >= self.next_scan || continues) && contact.can_propose(raft);
         if !state.lessor.is_primary() || !leads || !is_due {
             return;

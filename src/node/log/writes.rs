@@ -19,6 +19,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_raft::{Entry, HardState, Index, Message, MessageKind, Snapshot, codec};
 use norn_storage::identity::Identity;
 use norn_storage::revlog::{AppendId, CheckpointTicket, GcTicket};
@@ -36,7 +37,7 @@ const RETRY_MS: u64 = 500;
 /// Bytes of applied changes that trigger a bulk batch before the next tick. No client waits for
 /// these changes, since the write-ahead log has them, and a small write costs as much as a large
 /// one. Until then they are read from memory.
-const BULK_BYTES_MIN: usize = 256 << 10;
+const BULK_BYTES_MIN: Knob<usize> = Knob::new(256 << 10, 200..=4_000);
 
 #[derive(Debug)]
 pub(crate) struct WriteQueues {
@@ -139,7 +140,7 @@ impl PendingBulkBatch {
     /// changes, or there is a part that should not wait.
     fn is_due(&self, unwritten_bytes: usize) -> bool {
         let may_wait = |part: &BulkPart| matches!(part, BulkPart::Appended(_));
-        let enough = BULK_BYTES_MIN.min(unwritten_bytes / 2);
+        let enough = BULK_BYTES_MIN.get().min(unwritten_bytes / 2);
         self.is_due || self.bytes >= enough || !self.parts.iter().all(may_wait)
     }
 }

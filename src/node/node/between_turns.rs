@@ -4,6 +4,7 @@
 //! [`Method::Barrier`]: crate::Method::Barrier
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_mvcc::{KeyRange, RangeRequest};
 use norn_proto::etcdserverpb as pb;
 
@@ -13,7 +14,7 @@ use crate::reads::long::{Read, at_once_limits, read_range};
 use crate::{Error, Reader};
 
 /// Bytes of values that [`ShortRange::try_serve`] reads at most.
-const BYTES_MAX: usize = 1 << 20;
+const BYTES_MAX: Knob<usize> = Knob::new(1 << 20, 100..=4_000);
 
 /// A range that needs no turn of its own.
 #[derive(Clone, Debug)]
@@ -44,7 +45,7 @@ impl ShortRange {
     /// value is not in the page cache, permissions must be checked, or this member is a learner or
     /// has failed.
     pub fn try_serve<R: Reader>(&self, node: &Node<R>) -> Option<Result<Bytes, Error>> {
-        self.try_serve_within(node, if self.is_single_key() { usize::MAX } else { BYTES_MAX })
+        self.try_serve_within(node, if self.is_single_key() { usize::MAX } else { BYTES_MAX.get() })
     }
 
     /// Like [`ShortRange::try_serve`], but also `None` if the values exceed `bytes_max`.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_mvcc::{KeyRange, OpResult, RangeRequest, RangeResult, TxnRequest, TxnResult};
 
 use crate::backend::{LimitedValues, ReadLimits, ReadView, Unread};
@@ -18,17 +19,17 @@ use crate::{Error, Reader, Time, convert};
 
 /// Limits of a response that a turn reads: a few hundredths of a millisecond, and little enough
 /// memory that the host need not admit it.
-const IN_TURN_KEYS: usize = 128;
-const IN_TURN_BYTES: usize = 64 << 10;
+const IN_TURN_KEYS: Knob<usize> = Knob::new(128, 1..=6);
+const IN_TURN_BYTES: Knob<usize> = Knob::new(64 << 10, 128..=1_000);
 /// Bytes of all responses that one turn reads. Thousands of reads can be released at once.
-const TURN_BYTES_MAX: usize = 4 << 20;
+const TURN_BYTES_MAX: Knob<usize> = Knob::new(4 << 20, 100..=4_000);
 /// Number of readers up to which each turn checks which have finished. More are checked per tick.
-const POLLED_EACH_TURN_MAX: usize = 256;
+const POLLED_EACH_TURN_MAX: Knob<usize> = Knob::new(256, 1..=3);
 /// Keys that the host reads in one pass: twice kube-apiserver's page size. They take a quarter of a
 /// millisecond.
-const AT_ONCE_KEYS: usize = 1_000;
+const AT_ONCE_KEYS: Knob<usize> = Knob::new(1_000, 1..=8);
 /// Records read per step: 0.05 ms, during which all other requests wait.
-pub(crate) const RECORDS_PER_STEP: usize = 200;
+pub(crate) const RECORDS_PER_STEP: Knob<usize> = Knob::new(200, 2..=10);
 /// How long a compaction waits for a reader: enough for 2 GB at 4 MB/s. The reader then gets an
 /// error.
 const COMPACTION_WAIT_MS_MAX: u64 = 600_000;
@@ -64,7 +65,7 @@ impl LongRanges {
     pub(crate) fn begin_turn(&mut self, is_tick: bool) {
         self.turn_bytes = 0;
         self.finished.clear();
-        if self.active.len() > POLLED_EACH_TURN_MAX && !is_tick {
+        if self.active.len() > POLLED_EACH_TURN_MAX.get() && !is_tick {
             return;
         }
         let finished = self.active.extract_if(.., |held| held.guard.strong_count() == 0);
@@ -92,8 +93,9 @@ impl LongRanges {
     }
 
     fn register_reader(&mut self, call: CallId, main: i64, since: Time) -> Arc<()> {
-        let is_read =
-            || self.active.iter().rev().take(POLLED_EACH_TURN_MAX).any(|held| held.call == call);
+        let is_read = || {
+            self.active.iter().rev().take(POLLED_EACH_TURN_MAX.get()).any(|held| held.call == call)
+        };
         debug_assert!(!is_read(), "{call:?} has two responses");
         let held = Arc::new(());
         self.active.push(ActiveReader {
@@ -173,9 +175,9 @@ impl LongRanges {
         if !self.is_chunking_enabled {
             return ReadLimits::NONE;
         }
-        let keys = turn.config.compact_records.min(IN_TURN_KEYS);
-        let bytes = IN_TURN_BYTES / IN_TURN_KEYS * keys;
-        let bytes = bytes.min(TURN_BYTES_MAX.saturating_sub(self.turn_bytes));
+        let keys = turn.config.compact_records.min(IN_TURN_KEYS.get());
+        let bytes = IN_TURN_BYTES.get() / IN_TURN_KEYS.get() * keys;
+        let bytes = bytes.min(TURN_BYTES_MAX.get().saturating_sub(self.turn_bytes));
         ReadLimits { keys, bytes, may_block: false }
     }
 
@@ -189,7 +191,7 @@ impl LongRanges {
         };
         assert!(self.is_chunking_enabled, "the host would not read the response to {token:?}");
         let guard = self.register_reader(token, layout.oldest_main(), turn.now);
-        let records = turn.config.compact_records.min(RECORDS_PER_STEP);
+        let records = turn.config.compact_records.min(RECORDS_PER_STEP.get());
         turn.out.ranges.push((token, ChunkedRange::new(layout, records, is_write, guard)));
         Dispatch::Deferred
     }
@@ -197,7 +199,7 @@ impl LongRanges {
 
 /// What the host may read in one pass, given its limit on the bytes of values.
 pub(crate) fn at_once_limits(bytes: usize) -> ReadLimits {
-    ReadLimits { keys: AT_ONCE_KEYS, bytes, may_block: false }
+    ReadLimits { keys: AT_ONCE_KEYS.get(), bytes, may_block: false }
 }
 
 /// The result of an attempt to read a response within limits.

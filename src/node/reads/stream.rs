@@ -2,6 +2,7 @@
 //! steps.
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_mvcc::{RangeRequest, RangeScan, SortOrder, SortTarget};
 use norn_proto::etcdserverpb as pb;
 
@@ -13,12 +14,12 @@ use crate::{Error, Reader, convert};
 
 /// Keys of the first chunk. The next one has twice as many if this one was short, and half as many
 /// if it was long, as in etcd.
-const FIRST_KEYS: usize = 10;
+const FIRST_KEYS: Knob<usize> = Knob::new(10, 1..=3);
 /// Target size of a chunk, or `Config::request_bytes_max` if that is less. Larger chunks would be
 /// allocated from the system each time, which takes longer than reading the keys.
-const CHUNK_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: Knob<usize> = Knob::new(64 << 10, 30..=500);
 /// Size at which a chunk ends regardless of its key limit, since values can grow within a range.
-const CHUNK_BYTES_MAX: usize = 1 << 20;
+const CHUNK_BYTES_MAX: Knob<usize> = Knob::new(1 << 20, 500..=2_000);
 
 /// A stream of the keys of a range. Each call of [`RangeStream::next`] runs one step.
 #[derive(Debug)]
@@ -73,7 +74,7 @@ impl RangeStream {
             chunk: Vec::new(),
             chunk_bytes: 0,
             // A negative limit asks for everything in one chunk, as in etcd.
-            chunk_keys_max: if request.limit < 0 { usize::MAX } else { FIRST_KEYS },
+            chunk_keys_max: if request.limit < 0 { usize::MAX } else { FIRST_KEYS.get() },
             is_first_chunk: true,
             is_done: false,
             would_block: false,
@@ -118,7 +119,7 @@ impl RangeStream {
         debug_assert_eq!(self.chunk_bytes, bytes(), "bytes counted, and bytes of the chunk");
         let (before, max) = (self.chunk.len(), self.chunk_keys_max);
         assert!(before < max, "a chunk of at most {max} keys has {before}, and was not sent");
-        let records = RECORDS_PER_STEP.min(max - before);
+        let records = RECORDS_PER_STEP.get().min(max - before);
         let read = read_step(scan, view, records, &mut self.chunk)?;
         self.would_block = read.is_none();
         let is_last = read == Some(true);
@@ -142,9 +143,9 @@ impl RangeStream {
         // etcd's limit applies.
         let target = match self.sort_target {
             Some(_) => chunk_bytes_max,
-            None => chunk_bytes_max.min(CHUNK_BYTES),
+            None => chunk_bytes_max.min(CHUNK_BYTES.get()),
         };
-        let is_long = self.chunk_bytes >= target.max(CHUNK_BYTES_MAX);
+        let is_long = self.chunk_bytes >= target.max(CHUNK_BYTES_MAX.get());
         let is_whole = self.chunk.len() >= self.chunk_keys_max
             || (is_long && self.chunk_keys_max < usize::MAX);
         if !is_whole {

@@ -10,6 +10,7 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_mvcc::{Revision, Values};
 use norn_raft::{ConfState, Message};
 use norn_storage::bbolt::{BoltError, BoltWriter, PageSink};
@@ -31,10 +32,10 @@ use crate::{Error, Reader, Time};
 pub(crate) const QUEUE_MAX: usize = 16;
 /// Revisions per step, and a byte limit since one record may be a megabyte: half a millisecond of
 /// work.
-const STEP_RECORDS: usize = 1_024;
-const STEP_BYTES: usize = 256 << 10;
+const STEP_RECORDS: Knob<usize> = Knob::new(1_024, 8..=50);
+const STEP_BYTES: Knob<usize> = Knob::new(256 << 10, 2_000..=20_000);
 /// Bytes of a large export that are synced at a time.
-const SYNC_BYTES: usize = 1 << 20;
+const SYNC_BYTES: Knob<usize> = Knob::new(1 << 20, 4_000..=40_000);
 const PAGE_BYTES: u32 = 4096;
 
 #[derive(Debug)]
@@ -83,14 +84,14 @@ impl ExportJob {
         }
         let writer = self.writer.as_mut().ok_or("export stepped after it finished")?;
         // `Config::compact_records` can lower the number, for shorter pauses.
-        let step_records = turn.config.compact_records.min(STEP_RECORDS);
+        let step_records = turn.config.compact_records.min(STEP_RECORDS.get());
         let (mut count, mut bytes) = (0, 0);
         let mut failed = None;
         let mut next = None;
         let blocked_at = state
             .backend
             .try_scan(self.next, self.to_main, &mut |revision, tombstone, record| {
-                if count == step_records || bytes >= STEP_BYTES {
+                if count == step_records || bytes >= STEP_BYTES.get() {
                     next = Some(revision);
                     return ControlFlow::Break(());
                 }
@@ -141,7 +142,7 @@ impl ExportJob {
     fn write_leases(&mut self, leases: Rows) -> Result<(), BoltError> {
         let Some(writer) = &mut self.writer else { return Ok(()) };
         let mut rows = leases.iter_from(&self.next_lease);
-        for (key, value) in rows.by_ref().take(STEP_RECORDS) {
+        for (key, value) in rows.by_ref().take(STEP_RECORDS.get()) {
             writer.put(&key, &value)?;
         }
         let next = rows.next();
@@ -248,7 +249,7 @@ impl Exports {
             }
             let mut ops = std::mem::take(&mut *job.ops.lock().expect("the mutex is not poisoned"));
             job.unsynced += ops.iter().map(DiskOp::data_len).sum::<usize>();
-            if job.is_large && job.unsynced >= SYNC_BYTES {
+            if job.is_large && job.unsynced >= SYNC_BYTES.get() {
                 job.unsynced = 0;
                 ops.push(DiskOp::Sync { file: job.file.clone() });
             }

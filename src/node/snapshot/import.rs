@@ -7,6 +7,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_mvcc::Revision;
 use norn_proto::mvccpb;
 use norn_storage::bbolt::{BoltReader, FileSource, PageSource};
@@ -25,8 +26,8 @@ use crate::state::buckets::{KEY_BUCKET, TABLES, bucket_name};
 
 /// Revisions and value bytes per batch. A batch needs little memory beyond one value and takes half
 /// a millisecond, after which the thread can yield.
-const BATCH_RECORDS: usize = 256;
-const BATCH_BYTES: usize = 128 << 10;
+const BATCH_RECORDS: Knob<usize> = Knob::new(256, 1..=16);
+const BATCH_BYTES: Knob<usize> = Knob::new(128 << 10, 100..=4_000);
 
 /// What startup needs to know about a database.
 pub(crate) struct DatabaseSummary {
@@ -44,7 +45,7 @@ pub(crate) fn check<R: Reader>(reader: &R, file: &FileName) -> Result<DatabaseSu
     let (index, term, tables) = read_small_tables(&db, file)?;
     let mut next = Some(Bytes::new());
     while let Some(from) = next {
-        next = read_rows(&db, file, Table::Lease, &from, BATCH_RECORDS)?.1;
+        next = read_rows(&db, file, Table::Lease, &from, BATCH_RECORDS.get())?.1;
     }
     let (mut next, mut last, mut revisions) = (Some(Bytes::new()), (0, -1), 0);
     while let Some(from) = next {
@@ -150,7 +151,8 @@ impl<R: Reader> Import<R> {
         let next = match &self.stage {
             ImportStage::Complete => return Ok(None),
             ImportStage::Leases(from) => {
-                let (rows, next) = read_rows(&db, &self.file, Table::Lease, from, BATCH_RECORDS)?;
+                let (rows, next) =
+                    read_rows(&db, &self.file, Table::Lease, from, BATCH_RECORDS.get())?;
                 leases = rows;
                 next.map_or(ImportStage::Revisions(Bytes::new()), ImportStage::Leases)
             }
@@ -244,7 +246,7 @@ fn read_revisions<S: PageSource>(
     let Some(bucket) = db.bucket(KEY_BUCKET.as_bytes())? else { return Ok((records, next)) };
     let mut bytes = 0;
     db.scan(&bucket, from, &mut |key, value| {
-        if records.len() >= BATCH_RECORDS || bytes >= BATCH_BYTES {
+        if records.len() >= BATCH_RECORDS.get() || bytes >= BATCH_BYTES.get() {
             next = Some(Bytes::copy_from_slice(key));
             return ControlFlow::Break(());
         }

@@ -1,6 +1,7 @@
 //! Delivers a batch of events to several watchers. Each event is encoded only once.
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_mvcc::{KeyRange, Store, Values};
 
 use super::backlog::QueuedResponse;
@@ -14,7 +15,7 @@ use crate::Error;
 /// step. By default that is 125, about the most that a transaction may put.
 const READS_DIVISOR: usize = 8;
 /// Number of later previous values that are prefetched when one misses the page cache.
-const PREFETCHES_MAX: usize = 128;
+const PREFETCHES_MAX: Knob<usize> = Knob::new(128, 1..=4);
 
 pub(super) struct Delivery<'a, V> {
     /// In order of revision.
@@ -77,7 +78,7 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
         let found = self.find(&to.watcher.filter.range);
         let main_at = |at: usize| self.events[at].event.revision.main;
         if self.may_stream
-            && found.len() > CATCH_UP_RECORDS_MAX
+            && found.len() > CATCH_UP_RECORDS_MAX.get()
             && main_at(0) == main_at(self.events.len() - 1)
         {
             self.stream(to, main_at(0));
@@ -116,7 +117,7 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
             }
         }
         if obstacle == Some(Obstacle::WouldBlock) {
-            for at in rest.iter().take(PREFETCHES_MAX) {
+            for at in rest.iter().take(PREFETCHES_MAX.get()) {
                 self.events[*at].encoded(true, self.source, false)?;
             }
         }

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_mvcc::{Event, KeyRange, KeyValue, Revision, Store, Values};
 
 use crate::Error;
@@ -11,7 +12,7 @@ use crate::wire::{Writer, field_bytes};
 
 /// Maximum number of history records read per catch-up step. A byte limit alone is not enough: this
 /// many small records also take a millisecond. A revision with more is read in a step of its own.
-pub(super) const CATCH_UP_RECORDS_MAX: usize = 4096;
+pub(super) const CATCH_UP_RECORDS_MAX: Knob<usize> = Knob::new(4096, 1..=16);
 
 /// The events that a watcher wants.
 #[derive(Clone, Debug)]
@@ -105,14 +106,14 @@ pub(crate) fn read_history<V: Values<Error: std::fmt::Display>>(
     let mut visit = |revision: Revision, tombstone, record: &Bytes| {
         if revision.main != last {
             let is_over_limit =
-                events.len() >= CATCH_UP_RECORDS_MAX || bytes >= limits.catch_up_bytes;
+                events.len() >= CATCH_UP_RECORDS_MAX.get() || bytes >= limits.catch_up_bytes;
             if revisions == limits.catch_up_revisions || is_over_limit {
                 upto = last;
                 return ControlFlow::Break(());
             }
             last = revision.main;
             revisions += 1;
-        } else if revisions > 1 && revision.sub as usize >= CATCH_UP_RECORDS_MAX {
+        } else if revisions > 1 && revision.sub as usize >= CATCH_UP_RECORDS_MAX.get() {
             upto = last - 1;
             return ControlFlow::Break(());
         }

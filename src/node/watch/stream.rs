@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 
 use super::backlog::{Backlog, QueuedResponse};
 use super::events::EventFilter;
@@ -17,7 +18,7 @@ use crate::ids::StreamId;
 /// Size of the pool, in times [`WatchLimits::bytes_in_flight`].
 const POOL_FACTOR: usize = 8;
 /// Bytes that a stream may hold although the pool is exhausted: one HTTP/2 frame.
-const STREAM_BYTES_MIN: usize = 16 << 10;
+const STREAM_BYTES_MIN: Knob<usize> = Knob::new(16 << 10, 100..=1_000);
 /// Time without progress after which a streamed response no longer delays compactions. Parts are at
 /// most a few hundred kilobytes, so a client on a link of 200 kbit/s makes progress in time.
 const STALL_MS_MAX: u64 = 15_000;
@@ -97,12 +98,12 @@ impl Outbox {
     fn stream_bytes_max(&self) -> usize {
         let most = self.limits.bytes_in_flight;
         let free = most.saturating_mul(POOL_FACTOR).saturating_sub(self.bytes);
-        (free / (POOL_FACTOR - 1)).max(STREAM_BYTES_MIN).min(most)
+        (free / (POOL_FACTOR - 1)).max(STREAM_BYTES_MIN.get()).min(most)
     }
 
     /// Bytes by which one response may exceed its stream's limit.
     pub(super) fn overshoot_max(&self) -> usize {
-        STREAM_BYTES_MIN.min(self.limits.bytes_in_flight)
+        STREAM_BYTES_MIN.get().min(self.limits.bytes_in_flight)
     }
 
     /// Whether a response that makes progress reads revisions that this compaction removes.

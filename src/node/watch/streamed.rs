@@ -7,6 +7,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_mvcc::{Event, Revision, Store, Values};
 
 use super::events::{EventFilter, encode_event, encoded_len, previous_revision, storage_error};
@@ -16,7 +17,7 @@ use crate::Error;
 use crate::wire::{Writer, field_bytes};
 
 /// Number of history records that one step visits: a quarter of a millisecond.
-const STEP_RECORDS_MAX: usize = 1_000;
+const STEP_RECORDS_MAX: Knob<usize> = Knob::new(1_000, 1..=8);
 /// An event is split into at most this many parts, because each reads all of it again.
 const PARTS_PER_EVENT_MAX: usize = 16;
 
@@ -123,7 +124,7 @@ impl StreamedResponse {
         let blocked_at = values.try_scan(from, self.main, &mut |revision, tombstone, record| {
             self.next = revision.sub;
             records += 1;
-            if records > STEP_RECORDS_MAX {
+            if records > STEP_RECORDS_MAX.get() {
                 end = Ok(ScanEnd::Paused);
                 return ControlFlow::Break(());
             }

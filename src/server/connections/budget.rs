@@ -12,14 +12,15 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 
 use crate::machine::runtime::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use crate::machine::runtime::{self, time};
 
 /// Bytes that a connection may always hold. Its small calls therefore never wait for memory.
-pub(crate) const SHARE_MIN: usize = 128 << 10;
+pub(crate) const SHARE_MIN: Knob<usize> = Knob::new(128 << 10, 200..=2_000);
 /// Upper limit of a share. More would not make a client faster, even at 10 Gbit/s and 200 ms.
-const SHARE_MAX: usize = 256 << 20;
+const SHARE_MAX: Knob<usize> = Knob::new(256 << 20, 2_000..=20_000);
 /// The reserve for each use is this fraction of the budget.
 const RESERVE_DIVISOR: usize = 6;
 /// A sort counts for at most this fraction, which leaves some of the reserve for requests. Larger
@@ -32,7 +33,7 @@ const REJECTION_DIVISOR: usize = 16;
 const STALLED_STREAMS_DIVISOR: usize = 16;
 /// Size from which a buffer is charged by itself, which costs an allocation. The estimate for a
 /// stream covers smaller ones.
-const CHARGED_BYTES_MIN: usize = 1 << 10;
+const CHARGED_BYTES_MIN: Knob<usize> = Knob::new(1 << 10, 1..=64);
 /// Backoff between two checks whether other connections have released memory. Waking all that wait
 /// at each release would cost more than the requests that release it.
 const POLL_MIN: Duration = Duration::from_millis(2);
@@ -125,7 +126,7 @@ impl MemoryBudget {
     }
 
     fn share(&self) -> usize {
-        (self.free() / 2).clamp(SHARE_MIN, SHARE_MAX)
+        (self.free() / 2).min(SHARE_MAX.get()).max(SHARE_MIN.get())
     }
 
     pub(crate) fn open_account(self: &Arc<MemoryBudget>) -> Arc<Account> {
@@ -179,13 +180,13 @@ impl Account {
     /// Whether the connection is within its share, with this many more bytes.
     pub(crate) fn fits(&self, bytes: usize) -> bool {
         let held = self.held().saturating_add(bytes);
-        held <= SHARE_MIN || held <= self.budget.share()
+        held <= SHARE_MIN.get() || held <= self.budget.share()
     }
 
     /// Like [`fits`](Self::fits), for one use.
     pub(crate) fn fits_as(&self, what: Use, bytes: usize) -> bool {
         let held = self.held.of(what).saturating_add(bytes);
-        held <= SHARE_MIN || held <= self.budget.share()
+        held <= SHARE_MIN.get() || held <= self.budget.share()
     }
 
     /// Whether the connection may start a call, whose response is small or waits for memory itself.
@@ -198,7 +199,7 @@ impl Account {
         let has_reserve = || self.budget.used(what) < self.budget.limit / RESERVE_DIVISOR;
         let fits = self.held.of(what).saturating_add(bytes) <= self.budget.free() / 2
             && self.fits_as(what, bytes);
-        fits || (self.held.of(what) < SHARE_MIN && has_reserve())
+        fits || (self.held.of(what) < SHARE_MIN.get() && has_reserve())
     }
 
     /// Whether backpressure has failed, so that more of this must be rejected.
@@ -217,21 +218,21 @@ impl Account {
     /// permit is dropped, by when what was read must be charged.
     pub(crate) async fn admit_response(&self) -> SemaphorePermit<'_> {
         let permit = self.response_queue.acquire().await.expect("it is never closed");
-        self.wait_to_take(Use::Responses, SHARE_MIN).await;
+        self.wait_to_take(Use::Responses, SHARE_MIN.get()).await;
         permit
     }
 
     /// Whether [`admit_response`](Self::admit_response) would not wait for memory now.
     pub(crate) fn may_read_response(&self) -> bool {
-        self.may_take(Use::Responses, SHARE_MIN)
+        self.may_take(Use::Responses, SHARE_MIN.get())
     }
 
     /// Waits until the connection may begin a long response, and charges the memory that lets it
     /// continue one chunk at a time, however many others are stalled.
     pub(crate) async fn admit_stream(self: &Arc<Account>) -> Charge {
         let _permit = self.stream_queue.acquire().await.expect("it is never closed");
-        self.wait_to_take(Use::Streaming, SHARE_MIN).await;
-        self.charge(Use::Streaming, SHARE_MIN / 2)
+        self.wait_to_take(Use::Streaming, SHARE_MIN.get()).await;
+        self.charge(Use::Streaming, SHARE_MIN.get() / 2)
     }
 
     /// Whether a long response may read a chunk while earlier ones are unsent.
@@ -243,7 +244,7 @@ impl Account {
     pub(crate) fn may_continue_stream(&self) -> bool {
         let budget = &self.budget;
         // Only chunks count, or responses that wait for theirs could keep each other waiting.
-        let is_light = self.held.of(Use::Streaming) <= SHARE_MIN && budget.free() > 0;
+        let is_light = self.held.of(Use::Streaming) <= SHARE_MIN.get() && budget.free() > 0;
         is_light || budget.chunk_bytes.load(Relaxed) < budget.limit / 3
     }
 
@@ -270,7 +271,8 @@ impl Account {
     }
 
     async fn wait_to_take(&self, what: Use, bytes: usize) {
-        self.wait_until(|| self.may_take(what, bytes), || self.held.of(what) < SHARE_MIN).await;
+        self.wait_until(|| self.may_take(what, bytes), || self.held.of(what) < SHARE_MIN.get())
+            .await;
     }
 
     async fn wait_until(&self, may_proceed: impl Fn() -> bool, is_starved: impl Fn() -> bool) {
@@ -303,7 +305,7 @@ impl Account {
 
     /// Charges a buffer until its last slice is dropped.
     pub(crate) fn charge_buffer(self: &Arc<Account>, what: Use, buffer: Bytes) -> Bytes {
-        if buffer.len() < CHARGED_BYTES_MIN {
+        if buffer.len() < CHARGED_BYTES_MIN.get() {
             return buffer;
         }
         self.charge(what, buffer.len()).attach(buffer)

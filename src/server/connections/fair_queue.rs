@@ -13,30 +13,31 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use norn_knobs::Knob;
 use norn_node::{CallId, Credentials, Input, Time};
 
 use super::budget::{Account, Use};
 use super::weak_map::WeakMap;
 
 /// Bytes that cost as much time as a request.
-const BYTES_PER_UNIT: usize = 4 << 10;
+const BYTES_PER_UNIT: Knob<usize> = Knob::new(4 << 10, 64..=512);
 /// Units that a connection or a user may spend before the next one's turn.
-const QUANTUM: i64 = 32;
+const QUANTUM: Knob<i64> = Knob::new(32, 1..=3);
 /// Limit of a debt, which bounds the rounds that one very large response costs.
 const DEBT_MAX: i64 = 4_096;
 /// Units per turn. Together with the connections' work between turns, this takes about a tenth of a
 /// heartbeat interval. With 250, the throughput of a thousand clients dropped by 10%.
-const TURN_UNITS: i64 = 1_000;
+const TURN_UNITS: Knob<i64> = Knob::new(1_000, 1..=8);
 /// The same for connections that are not light, while one is: less than an fsync takes.
-const CONTENDED_TURN_UNITS: i64 = 32;
+const CONTENDED_TURN_UNITS: Knob<i64> = Knob::new(32, 1..=3);
 /// Number of concurrent calls from which a connection is not light.
 const HEAVY_CALLS: usize = 4;
 /// Number of concurrent calls from which a connection floods the member. kube-apiserver has half as
 /// many with 100,000 nodes.
-const FLOOD_CALLS: usize = 512;
+const FLOOD_CALLS: Knob<usize> = Knob::new(512, 4..=8);
 /// Units per millisecond for all floods together, while a connection is light. That is about the
 /// peak write throughput of etcd.
-const FLOOD_UNITS_PER_MS: i64 = 24;
+const FLOOD_UNITS_PER_MS: Knob<i64> = Knob::new(24, 1..=3);
 /// How long a connection stays heavy, and how long a light one keeps the batches small.
 const CLASS_MS: u64 = 250;
 /// Number of calls of one connection that the node works on at a time. With an fsync of 10 ms, that
@@ -123,7 +124,7 @@ impl Client {
 
     /// Charges work that was not known when its request was taken.
     pub(crate) fn charge_bytes(&self, bytes: usize) {
-        if bytes >= BYTES_PER_UNIT {
+        if bytes >= BYTES_PER_UNIT.get() {
             self.spend(units(bytes));
         }
     }
@@ -157,7 +158,7 @@ impl Client {
 }
 
 fn units(bytes: usize) -> i64 {
-    (bytes / BYTES_PER_UNIT) as i64
+    (bytes / BYTES_PER_UNIT.get()) as i64
 }
 
 #[derive(Debug, Default)]
@@ -241,7 +242,8 @@ impl FairQueue {
 
     /// Lets a connection with queued inputs compete again. It keeps its debt, but saves no credit.
     pub(crate) fn activate(&mut self, client: Rc<Client>) {
-        let refill = |credit: &Cell<i64>| credit.set((credit.get() + QUANTUM).min(QUANTUM));
+        let refill =
+            |credit: &Cell<i64>| credit.set((credit.get() + QUANTUM.get()).min(QUANTUM.get()));
         refill(&client.credit);
         self.has_light |= client.heavy_until.get() <= self.now;
         if let Some(group) = self.append(client) {
@@ -265,20 +267,20 @@ impl FairQueue {
         let is_contended = queued_at < self.contended_until;
         // Timers fire up to a millisecond late.
         if let elapsed @ 1.. = now.since(queued_at).min(2) {
-            self.flood_units = self.flood_units.min(0) + FLOOD_UNITS_PER_MS * elapsed as i64;
+            self.flood_units = self.flood_units.min(0) + FLOOD_UNITS_PER_MS.get() * elapsed as i64;
             std::mem::take(&mut self.paced)
                 .into_iter()
                 .for_each(|client| drop(self.append(client)));
         }
-        let mut left = TURN_UNITS;
-        let mut heavy_left = if is_contended { CONTENDED_TURN_UNITS } else { left };
+        let mut left = TURN_UNITS.get();
+        let mut heavy_left = if is_contended { CONTENDED_TURN_UNITS.get() } else { left };
         let (mut blocked, mut passed_over) = (Vec::new(), Vec::new());
         while left > 0
             && (heavy_left > 0 || self.has_light)
             && let Some((group, client)) = self.next_client()
         {
             let is_heavy = client.heavy_until.get() > queued_at;
-            let is_flood = is_contended && is_heavy && client.calls.get() >= FLOOD_CALLS;
+            let is_flood = is_contended && is_heavy && client.calls.get() >= FLOOD_CALLS.get();
             let mut has_more = false;
             if is_flood && self.flood_units <= 0 {
                 self.paced.push(client);
@@ -337,7 +339,7 @@ fn rotate_to_credit<T>(
         if first.get() > 0 {
             return round.front();
         }
-        first.set(first.get() + QUANTUM);
+        first.set(first.get() + QUANTUM.get());
         round.rotate_left(1);
     }
 }
@@ -442,14 +444,17 @@ mod tests {
         bench.push(&one, 1, 1_000, 0);
         bench.end_contention();
         let ([many, one], _) = bench.turn();
-        assert!(many + one == 1_000 && many.abs_diff(one) <= QUANTUM as usize, "{many} and {one}");
+        assert!(
+            many + one == 1_000 && many.abs_diff(one) <= QUANTUM.get() as usize,
+            "{many} and {one}"
+        );
     }
 
     #[test]
     fn connections_of_a_user_share_by_cost() {
         let mut bench = Bench::new();
         let (events, leases) = (bench.connect("apiserver"), bench.connect("apiserver"));
-        bench.push(&events, 0, 1_000, 9 * BYTES_PER_UNIT);
+        bench.push(&events, 0, 1_000, 9 * BYTES_PER_UNIT.get());
         bench.push(&leases, 1, 1_000, 0);
         bench.end_contention();
         let ([events, leases], _) = bench.turn();
@@ -460,12 +465,12 @@ mod tests {
     fn large_response_delays_only_its_connection() {
         let mut bench = Bench::new();
         let (lists, gets) = (bench.connect("a"), bench.connect("a"));
-        lists.charge_bytes(1_000 * BYTES_PER_UNIT);
+        lists.charge_bytes(1_000 * BYTES_PER_UNIT.get());
         bench.push(&lists, 0, 1_000, 0);
         bench.push(&gets, 1, 1_000, 0);
         bench.end_contention();
         let ([lists, gets], _) = bench.turn();
-        assert!(lists <= QUANTUM as usize && gets >= 990, "{lists} and {gets}");
+        assert!(lists <= QUANTUM.get() as usize && gets >= 990, "{lists} and {gets}");
     }
 
     #[test]
@@ -477,25 +482,25 @@ mod tests {
         }
         let quiet = bench.connect("a");
         bench.push(&quiet, 1, 1, 0);
-        let small = CONTENDED_TURN_UNITS as usize;
+        let small = CONTENDED_TURN_UNITS.get() as usize;
         assert_eq!(bench.turn().0, [small, 1]);
         assert_eq!(bench.turn().0, [small, 0]);
         bench.now = bench.now + CLASS_MS;
         bench.turn::<2>();
-        assert_eq!(bench.turn().0, [TURN_UNITS as usize, 0]);
+        assert_eq!(bench.turn().0, [TURN_UNITS.get() as usize, 0]);
     }
 
     #[test]
     fn flood_is_limited_in_rate_only_beside_a_light_connection() {
         let mut bench = Bench::new();
         let (flood, quiet) = (bench.connect("a"), bench.connect("a"));
-        bench.push(&flood, 0, 3 * FLOOD_CALLS, 0);
+        bench.push(&flood, 0, 3 * FLOOD_CALLS.get(), 0);
         bench.push(&quiet, 1, 1, 0);
-        assert_eq!(bench.turn().0, [FLOOD_UNITS_PER_MS as usize, 1]);
+        assert_eq!(bench.turn().0, [FLOOD_UNITS_PER_MS.get() as usize, 1]);
         assert!(!bench.queue.has_runnable());
         assert_eq!(bench.queue.deadline(), Some(bench.now + 1));
         bench.end_contention();
-        assert_eq!(bench.turn().0, [TURN_UNITS as usize, 0]);
+        assert_eq!(bench.turn().0, [TURN_UNITS.get() as usize, 0]);
     }
 
     #[test]
@@ -513,6 +518,6 @@ mod tests {
         assert!(taken == 0 && blocked.len() == 1 && !bench.queue.has_runnable());
         drop(unread);
         bench.queue.activate(blocked.remove(0));
-        assert_eq!(bench.turn().0, [TURN_UNITS as usize]);
+        assert_eq!(bench.turn().0, [TURN_UNITS.get() as usize]);
     }
 }

@@ -11,6 +11,7 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use norn_grpc::Connection;
+use norn_knobs::Knob;
 
 use self::meter::{CHECK_INTERVAL, Meter};
 use crate::connections::budget::Account;
@@ -22,9 +23,9 @@ use crate::machine::runtime::time::{Instant, sleep};
 pub use crate::compat::in_connections_http2_driver::*;
 
 /// Bytes that are read at a time.
-const READ_BYTES: usize = 16 << 10;
+const READ_BYTES: Knob<usize> = Knob::new(16 << 10, 16..=500);
 /// Number of reads before yielding to other connections.
-const READS_MAX: usize = 16;
+const READS_MAX: Knob<usize> = Knob::new(16, 1..=3);
 /// Maximum number of slices in one vectored write.
 const IO_SLICES_MAX: usize = 16;
 
@@ -113,7 +114,7 @@ pub(crate) async fn drive_metered(
                 let _ = ready!(written);
                 return Pin::new(&mut *wire).poll_shutdown(cx).map(|_| DriveOutcome::Closed);
             }
-            if reads == READS_MAX {
+            if reads == READS_MAX.get() {
                 cx.waker().wake_by_ref();
                 break;
             }
@@ -155,8 +156,8 @@ fn poll_read(
         // The client must read first. Then this task is woken to write.
         return Poll::Pending;
     }
-    let mut bytes = [const { MaybeUninit::uninit() }; READ_BYTES];
-    let mut bytes = ReadBuf::uninit(&mut bytes);
+    let mut bytes = [const { MaybeUninit::uninit() }; READ_BYTES.production()];
+    let mut bytes = ReadBuf::uninit(&mut bytes[..READ_BYTES.get()]);
     ready!(Pin::new(wire).poll_read(cx, &mut bytes))?;
     owner.with(|connection| connection.receive(bytes.filled(), began.elapsed()));
     Poll::Ready(Ok(bytes.filled().len()))

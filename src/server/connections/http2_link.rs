@@ -10,6 +10,7 @@ use std::task::{Poll, Waker};
 use bytes::Bytes;
 use norn_grpc::connection::Field;
 use norn_grpc::{Connection, Inbound, Reason, StreamEvent, Time};
+use norn_knobs::Knob;
 
 use super::budget::{Account, Use};
 use super::fair_queue::Client;
@@ -24,7 +25,7 @@ pub use crate::compat::in_connections_http2_link::*;
 const GRPC: Field<'static> = (b"content-type", b"application/grpc");
 const STATUS_OK: Field<'static> = (b"grpc-status", b"0");
 /// Size from which a message is sent without being copied after its prefix.
-const COPIED_MAX: usize = 16 << 10;
+const COPIED_MAX: Knob<usize> = Knob::new(16 << 10, 16..=500);
 /// Response bytes that may be in flight to another thread, so that the client's windows stay full
 /// while capacity notifications travel back.
 pub const IN_FLIGHT_BYTES_MAX: usize = 64 << 10;
@@ -152,7 +153,7 @@ fn borrow_fields(fields: &Fields) -> Vec<Field<'_>> {
 /// Sends the only message of a call, and the status OK.
 pub fn send_unary(connection: &mut Connection, stream: u32, message: Bytes) {
     let head = frame_head(message.len());
-    if message.len() < COPIED_MAX {
+    if message.len() < COPIED_MAX.get() {
         return connection.send_unary_response(stream, &[GRPC], [&head, &message], &[STATUS_OK]);
     }
     connection.send_headers(stream, 200, &[GRPC], false);
@@ -164,7 +165,7 @@ pub fn send_unary(connection: &mut Connection, stream: u32, message: Bytes) {
 /// Charges a response that the connection does not copy, and therefore does not count itself.
 pub(super) fn charge_unary(account: Option<&Arc<Account>>, message: Bytes) -> Bytes {
     match account {
-        Some(account) if message.len() >= COPIED_MAX => {
+        Some(account) if message.len() >= COPIED_MAX.get() => {
             account.charge_buffer(Use::Responses, message)
         }
         _ => message,

@@ -15,6 +15,7 @@ use http::{HeaderMap, Response, StatusCode};
 use http_body::{Body as _, Frame};
 use norn_grpc::connection::{self, Field};
 use norn_grpc::{Reason, RequestHead};
+use norn_knobs::Knob;
 
 use super::fair_queue::Client;
 use super::http2_link::ConnectionHandle;
@@ -28,7 +29,7 @@ pub use crate::compat::in_connections_http2_stream::*;
 /// Ready messages of a stream are coalesced into frames of up to the default maximum frame size. A
 /// message larger than a quarter of that is not worth copying.
 const FRAME_BYTES: usize = 16 << 10;
-const COALESCE_BYTES_MAX: usize = FRAME_BYTES / 4;
+const COALESCE_BYTES_MAX: Knob<usize> = Knob::new(FRAME_BYTES / 4, 16..=500);
 
 /// Time for a removed member to send GOAWAY on all its connections.
 const GOAWAY_DELAY: Duration = Duration::from_millis(20);
@@ -300,14 +301,14 @@ enum SendTiming {
 async fn coalesce(body: &mut Pin<&mut Body>, first: Bytes) -> (Bytes, Lookahead) {
     let mut all = BytesMut::new();
     let mut lookahead = Lookahead::Unknown;
-    while first.len().max(all.len()) + COALESCE_BYTES_MAX <= FRAME_BYTES {
+    while first.len().max(all.len()) + COALESCE_BYTES_MAX.get() <= FRAME_BYTES {
         let next = poll_fn(|cx| Poll::Ready(body.as_mut().poll_frame(cx))).await;
         let Poll::Ready(next) = next else {
             lookahead = Lookahead::Pending;
             break;
         };
         let data = next.as_ref().and_then(|next| next.as_ref().ok()?.data_ref());
-        let Some(data) = data.filter(|data| data.len() <= COALESCE_BYTES_MAX) else {
+        let Some(data) = data.filter(|data| data.len() <= COALESCE_BYTES_MAX.get()) else {
             lookahead = Lookahead::Next(next);
             break;
         };

@@ -7,11 +7,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 
 use super::budget::{Account, Charge, Use, hold_with};
 
 /// Size up to which a message needs no reservation. A throttled client may send as much anyway.
-const UNRESERVED_BYTES_MAX: usize = 16 << 10;
+const UNRESERVED_BYTES_MAX: Knob<usize> = Knob::new(16 << 10, 16..=500);
 
 /// Copies of a large write that exist at once: the request, its log entry, and the WAL or store
 /// record.
@@ -55,7 +56,7 @@ impl Upload {
         bytes: usize,
         cx: &mut Context<'_>,
     ) -> Poll<()> {
-        if matches!(self, Upload::Unreserved) && bytes > UNRESERVED_BYTES_MAX {
+        if matches!(self, Upload::Unreserved) && bytes > UNRESERVED_BYTES_MAX.get() {
             *self = Upload::Waiting(Box::pin(Arc::clone(account).reserve(COPIES * bytes)));
         }
         if let Upload::Waiting(reserving) = self {
@@ -69,7 +70,9 @@ impl Upload {
     /// Charges a complete message in place of its reservation.
     pub(super) fn finish(&mut self, account: &Arc<Account>, message: Bytes) -> Bytes {
         let message = match message.len() {
-            ..=UNRESERVED_BYTES_MAX => account.charge_buffer(Use::Requests, message),
+            len if len <= UNRESERVED_BYTES_MAX.get() => {
+                account.charge_buffer(Use::Requests, message)
+            }
             bytes => hold_with(message, account.charge(Use::Requests, COPIES * bytes)),
         };
         *self = Upload::Unreserved;

@@ -2,6 +2,7 @@
 //! database size, because each tree level buffers only the page being filled.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use norn_knobs::Knob;
 
 use super::{
     BUCKET_BYTES, BoltError, ELEMENT_BYTES, KIND_BRANCH, KIND_LEAF, KIND_META, LEAF_IS_BUCKET,
@@ -17,7 +18,7 @@ const ELEMENTS_MAX: usize = 65534;
 
 /// Maximum pages per leaf. A multi-page leaf wastes less space, but bbolt reads a whole leaf to
 /// change one element.
-const PAGES_MAX: usize = 8;
+const PAGES_MAX: Knob<usize> = Knob::new(8, 1..=2);
 
 /// Writes a bbolt file. The page size is that of the machine the file is for: 4096 nearly
 /// everywhere.
@@ -88,7 +89,7 @@ impl Level {
         let used = self.page_len();
         let room = used.next_multiple_of(page_bytes);
         let fits = used + ELEMENT_BYTES + len <= room - room / 10;
-        let is_well_filled = room - used <= room / 8 || room >= PAGES_MAX * page_bytes;
+        let is_well_filled = room - used <= room / 8 || room >= PAGES_MAX.get() * page_bytes;
         self.elements.len() >= ELEMENTS_MAX || (!fits && is_well_filled)
     }
 }

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 
 use super::record::RECORD_HEADER_BYTES;
 
-pub(super) const BLOCK_BYTES: u64 = 8192;
+pub(super) const BLOCK_BYTES: Knob<u64> = Knob::new(8192, 64..=512);
 
 /// The CPU's cache line size.
 pub(super) const CACHE_LINE_BYTES: usize = 64;
@@ -25,7 +26,9 @@ struct Frame {
 /// A bitmap of the records verified since the block was read. One bit per 24 bytes suffices,
 /// because no record is shorter.
 #[derive(Default)]
-struct VerifiedRecords([u64; (BLOCK_BYTES as usize / RECORD_HEADER_BYTES).div_ceil(64)]);
+struct VerifiedRecords(
+    [u64; (BLOCK_BYTES.production() as usize / RECORD_HEADER_BYTES).div_ceil(64)],
+);
 
 impl VerifiedRecords {
     fn bit(start: usize) -> (usize, u64) {
@@ -54,13 +57,13 @@ pub(super) struct BlockCache {
 
 impl BlockCache {
     pub(super) fn new(cache_bytes: usize) -> BlockCache {
-        let frames_max = (cache_bytes / BLOCK_BYTES as usize).max(1);
+        let frames_max = (cache_bytes / BLOCK_BYTES.get() as usize).max(1);
         BlockCache { frames: Vec::new(), frame_indexes: BTreeMap::new(), hand: 0, frames_max }
     }
 
     /// An upper bound on the memory that cached blocks use now.
     pub(super) fn bytes(&self) -> usize {
-        self.frames.len() * BLOCK_BYTES as usize
+        self.frames.len() * BLOCK_BYTES.get() as usize
     }
 
     /// The block, if at least its first `len` bytes are cached: the last block of a growing segment
@@ -87,7 +90,7 @@ impl BlockCache {
         end: usize,
     ) -> Option<(Bytes, bool)> {
         debug_assert!(
-            start + RECORD_HEADER_BYTES <= end && end <= BLOCK_BYTES as usize,
+            start + RECORD_HEADER_BYTES <= end && end <= BLOCK_BYTES.get() as usize,
             "{start}..{end} is not a record within block {key:?}"
         );
         let place = self.frame_index(key)?;
@@ -105,7 +108,11 @@ impl BlockCache {
     }
 
     pub(super) fn insert(&mut self, key: BlockKey, bytes: Bytes) {
-        assert!(bytes.len() <= BLOCK_BYTES as usize, "block {key:?} has {} bytes", bytes.len());
+        assert!(
+            bytes.len() <= BLOCK_BYTES.get() as usize,
+            "block {key:?} has {} bytes",
+            bytes.len()
+        );
         let frame = Frame { key, bytes, verified: VerifiedRecords::default(), referenced: false };
         if let Some(place) = self.frame_index(key) {
             self.frames[place] = Frame { referenced: true, ..frame };

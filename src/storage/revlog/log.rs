@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use norn_knobs::Knob;
 use norn_words::{Codec, DecodeError, Image};
 
 use crate::disk::{DiskOp, DiskRead, FileName};
@@ -20,7 +21,7 @@ use super::{AppendId, Batch, OnMiss, RevLogError, RevLogOptions, Rows, Table, Ta
 
 /// Records that [`RevisionLog::read_all`] prefetches at a time: about as many loads as a CPU keeps
 /// in flight, and few enough that the first is still cached when it is read.
-const PREFETCH_BATCH: usize = 32;
+const PREFETCH_BATCH: Knob<usize> = Knob::new(32, 1..=4);
 
 /// The revision log. `R` is a handle of the disk for reads.
 ///
@@ -104,12 +105,12 @@ struct PendingWrite {
 
 /// Longer records are read straight from the file: they would push everything else out of the
 /// cache.
-const CACHED_RECORD_BYTES_MAX: usize = 64 << 10;
+const CACHED_RECORD_BYTES_MAX: Knob<usize> = Knob::new(64 << 10, 40..=400);
 
 /// Bytes that a scan reads at a time. Callers that scan in steps want about as much for each step.
-const SCAN_CHUNK_BYTES: usize = 256 << 10;
+const SCAN_CHUNK_BYTES: Knob<usize> = Knob::new(256 << 10, 64..=1_000);
 /// Assumed length of a record, until a full segment has shown how many fit.
-const RECORD_BYTES_GUESS: u64 = 256;
+const RECORD_BYTES_GUESS: Knob<u64> = Knob::new(256, 24..=64);
 
 impl<R: DiskRead> RevisionLog<R> {
     pub(super) fn empty(reader: R, dir: FileName, opts: RevLogOptions) -> RevisionLog<R> {
@@ -397,11 +398,11 @@ impl<R: DiskRead> RevisionLog<R> {
     ) -> Result<ReadOutcome, RevLogError> {
         let mut outcome = ReadOutcome::Complete;
         let mut revisions = revisions.into_iter();
-        let mut asked: Vec<((i64, i64), &Segment)> = Vec::with_capacity(PREFETCH_BATCH);
-        let mut found: Vec<(&Segment, &Slot)> = Vec::with_capacity(PREFETCH_BATCH);
+        let mut asked: Vec<((i64, i64), &Segment)> = Vec::with_capacity(PREFETCH_BATCH.get());
+        let mut found: Vec<(&Segment, &Slot)> = Vec::with_capacity(PREFETCH_BATCH.get());
         loop {
             let mut touched = 0;
-            for revision in revisions.by_ref().take(PREFETCH_BATCH) {
+            for revision in revisions.by_ref().take(PREFETCH_BATCH.get()) {
                 let Some(segment) = self.segment_of(revision) else {
                     return Ok(ReadOutcome::Missing(revision));
                 };
@@ -422,11 +423,11 @@ impl<R: DiskRead> RevisionLog<R> {
                 found.push((segment, &segment.slots[at]));
             }
             let cache = self.cache();
-            let mut records: [&[u8]; PREFETCH_BATCH] = [&[]; PREFETCH_BATCH];
+            let mut records: [&[u8]; _] = [&[]; PREFETCH_BATCH.production()];
             for (record, (segment, slot)) in records.iter_mut().zip(&found) {
                 let offset = u64::from(slot.offset);
-                let key = (segment.uid, (offset / BLOCK_BYTES) as u32);
-                *record = cache.peek(key, (offset % BLOCK_BYTES) as usize, slot.record_len());
+                let key = (segment.uid, (offset / BLOCK_BYTES.get()) as u32);
+                *record = cache.peek(key, (offset % BLOCK_BYTES.get()) as usize, slot.record_len());
             }
             for byte in records.iter().flat_map(|record| record.iter().step_by(CACHE_LINE_BYTES)) {
                 touched ^= u32::from(*byte);
@@ -521,7 +522,9 @@ impl<R: DiskRead> RevisionLog<R> {
         let full = self.segments.last().filter(|before| before.bytes >= self.opts.segment_bytes);
         let slots = match full {
             Some(before) => before.slots.len() + before.slots.len() / 8,
-            None => usize::try_from(self.opts.segment_bytes / RECORD_BYTES_GUESS).unwrap_or(0),
+            None => {
+                usize::try_from(self.opts.segment_bytes / RECORD_BYTES_GUESS.get()).unwrap_or(0)
+            }
         };
         Arc::make_mut(&mut segment.slots).reserve_exact(slots);
         segment
@@ -584,11 +587,11 @@ impl<R: DiskRead> RevisionLog<R> {
                 self.read_from_tail(segment, offset, len).slice(RECORD_HEADER_BYTES..),
             ));
         }
-        let block = offset / BLOCK_BYTES;
-        let start = (offset % BLOCK_BYTES) as usize;
+        let block = offset / BLOCK_BYTES.get();
+        let start = (offset % BLOCK_BYTES.get()) as usize;
         let end = start + len;
-        if end > BLOCK_BYTES as usize {
-            let record = match len > CACHED_RECORD_BYTES_MAX {
+        if end > BLOCK_BYTES.get() as usize {
+            let record = match len > CACHED_RECORD_BYTES_MAX.get() {
                 true => self.read_exact(segment, offset, len, on_miss)?,
                 false => self.read_across_blocks(segment, block, start, len, on_miss)?,
             };
@@ -623,7 +626,7 @@ impl<R: DiskRead> RevisionLog<R> {
     ) -> Result<Option<Bytes>, RevLogError> {
         let (mut record, mut left) = (BytesMut::with_capacity(len), len);
         while left > 0 {
-            let end = (start + left).min(BLOCK_BYTES as usize);
+            let end = (start + left).min(BLOCK_BYTES.get() as usize);
             // After a miss the loop continues, so that the other blocks are prefetched too.
             if let Some(bytes) = self.block(segment, block, end, on_miss)? {
                 record.put_slice(&bytes[start..end]);
@@ -648,9 +651,9 @@ impl<R: DiskRead> RevisionLog<R> {
         }
         // Read no further than `written`: bytes that are being written may be read in any state,
         // and must not be cached.
-        let offset = block * BLOCK_BYTES;
+        let offset = block * BLOCK_BYTES.get();
         let end = segment.written;
-        let available = (end - offset).min(BLOCK_BYTES) as usize;
+        let available = (end - offset).min(BLOCK_BYTES.get()) as usize;
         assert!(len <= available, "{}: {len} bytes at {offset} reach beyond {end}", segment.file);
         let bytes = self.read_exact(segment, offset, available, on_miss)?;
         Ok(bytes.inspect(|bytes| self.cache().insert(key, bytes.clone())))
@@ -715,7 +718,7 @@ impl<R: DiskRead> RevisionLog<R> {
         let ends = chunk.offset + chunk.bytes.len() as u64;
         if offset < chunk.offset || offset + len as u64 > ends {
             let available = usize::try_from(segment.written - offset).unwrap_or(usize::MAX);
-            let bytes = SCAN_CHUNK_BYTES.max(len).min(available);
+            let bytes = SCAN_CHUNK_BYTES.get().max(len).min(available);
             let Some(bytes) = self.read_exact(segment, offset, bytes, on_miss)? else {
                 return Ok(None);
             };

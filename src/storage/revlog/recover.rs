@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::{Buf, Bytes};
+use norn_knobs::Knob;
 
 use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
 use crate::quarantine;
@@ -548,7 +549,7 @@ struct BatchReader {
     chunk_at: u64,
 }
 
-const CHUNK_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: Knob<usize> = Knob::new(1 << 20, 64..=1_000);
 
 impl BatchReader {
     /// Begins at the end of the known part of the segment.
@@ -584,7 +585,7 @@ impl BatchReader {
         let len = len as usize;
         let start = self.offset.saturating_sub(self.chunk_at) as usize;
         if self.offset < self.chunk_at || start + len > self.chunk.len() {
-            self.chunk = disk.read_at(&self.file, self.offset, len.max(CHUNK_BYTES))?;
+            self.chunk = disk.read_at(&self.file, self.offset, len.max(CHUNK_BYTES.get()))?;
             self.chunk_at = self.offset;
             return Ok((self.chunk.len() >= len).then(|| self.chunk.slice(..len)));
         }

@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::{Bytes, BytesMut};
+use norn_knobs::Knob;
 
 use super::Table;
 use super::record::{TABLE_HEADER_BYTES, decode_table_record, encode_table_record};
 
 /// A chunk with at least two rows is split above this size.
-const CHUNK_BYTES: usize = 4096;
+const CHUNK_BYTES: Knob<usize> = Knob::new(4096, 64..=256);
 
 /// The contents of one table: an ordered map that is cheap to clone.
 #[derive(Clone, Debug)]
@@ -123,7 +124,7 @@ impl Rows {
         if chunk.is_empty() && !fence.is_empty() {
             let fence = fence.clone();
             self.chunks.remove(&fence);
-        } else if chunk.len() > CHUNK_BYTES
+        } else if chunk.len() > CHUNK_BYTES.get()
             && let Some(middle) = split_offset(chunk)
         {
             // Copy both halves, so that neither keeps the whole chunk alive.
@@ -216,7 +217,7 @@ mod tests {
             let bytes = model.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
             prop_assert_eq!(rows.bytes(), bytes as u64);
             for chunk in rows.encoded() {
-                prop_assert!(chunk.len() <= CHUNK_BYTES || split_offset(chunk).is_none());
+                prop_assert!(chunk.len() <= CHUNK_BYTES.get() || split_offset(chunk).is_none());
             }
             // Rows decoded from a checkpoint are the rows of the table.
             let mut again = Rows::new(Table::Lease);

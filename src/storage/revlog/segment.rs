@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use norn_knobs::Knob;
 
 use crate::disk::FileName;
 
@@ -79,7 +80,7 @@ impl SegmentName {
 
 /// Slots per 60 kB buffer of a `.live` file. The allocator reuses buffers of this size, whereas
 /// megabytes at once would be fresh pages that the kernel must zero.
-const LIVE_CHUNK_SLOTS: usize = 3_000;
+const LIVE_CHUNK_SLOTS: Knob<usize> = Knob::new(3_000, 1..=16);
 
 /// The version that means that no `.live` file has been written.
 pub(super) const NO_VERSION: u32 = u32::MAX;
@@ -271,8 +272,8 @@ impl Segment {
     pub(super) fn live_body(&mut self, version: u32) -> Vec<Bytes> {
         let head = self.live_head(version);
         let count = self.slots.len();
-        let parts = (0..count).step_by(LIVE_CHUNK_SLOTS);
-        let slots = parts.map(|at| self.live_slots(at..count.min(at + LIVE_CHUNK_SLOTS)));
+        let parts = (0..count).step_by(LIVE_CHUNK_SLOTS.get());
+        let slots = parts.map(|at| self.live_slots(at..count.min(at + LIVE_CHUNK_SLOTS.get())));
         std::iter::once(head).chain(slots).collect()
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 
 use crate::disk::{DiskOp, DiskRead, FileName};
 
@@ -14,7 +15,7 @@ use super::segment::{LIVE_MAGIC, NO_VERSION, SEGMENT_HEADER_BYTES, Segment, Segm
 use super::{RevLogError, sealed};
 
 /// Bytes per read. A sync of the WAL waits for at most one such read.
-const CHUNK_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: Knob<usize> = Knob::new(256 << 10, 200..=4_000);
 
 /// What a file of the log must contain.
 #[derive(Clone)]
@@ -87,7 +88,7 @@ impl FileCheck {
     pub(crate) fn verify(&self, disk: &impl DiskRead, file: &FileName) -> Result<(), RevLogError> {
         let (name, written, last_chain) = match self.0 {
             Content::Sealed { magic } => {
-                return sealed::visit_body(disk, file, magic, CHUNK_BYTES, &mut drop);
+                return sealed::visit_body(disk, file, magic, CHUNK_BYTES.get(), &mut drop);
             }
             Content::Segment { name, written, chain, .. } => (name, written, chain),
         };
@@ -147,7 +148,7 @@ impl<'a, D: DiskRead> ChunkedReader<'a, D> {
             return Err(corrupt(self.file, at, "a length reaches beyond what was written"));
         }
         if at + len > self.chunk_at + self.chunk.len() as u64 {
-            let wanted = len.max(CHUNK_BYTES as u64).min(self.end - at);
+            let wanted = len.max(CHUNK_BYTES.get() as u64).min(self.end - at);
             (self.chunk, self.chunk_at) = (self.disk.read_at(self.file, at, wanted as usize)?, at);
             if (self.chunk.len() as u64) < len {
                 return Err(corrupt(self.file, at, "the file ends before its records"));

@@ -1,6 +1,7 @@
 //! The running WAL: decides what to write where, and emits operations for the host to run.
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 
 use crate::disk::{Disk, DiskError, DiskOp, DiskRead, FileName};
 use crate::quarantine;
@@ -69,7 +70,7 @@ enum SpareSegment {
 const FIRST_SEGMENT_ZEROED_DIVISOR: u64 = 16;
 
 /// A single zeroing must not hold up the queue for long.
-const ZERO_CHUNK_BYTES: u64 = 4 << 20;
+const ZERO_CHUNK_BYTES: Knob<u64> = Knob::new(4 << 20, 1_000..=8_000);
 
 impl Wal {
     /// Whether there is any segment.
@@ -575,7 +576,7 @@ impl Wal {
 
 fn emit_zeroes(file: &FileName, mut offset: u64, to: u64, ops: &mut Vec<DiskOp>) {
     while offset < to {
-        let len = (to - offset).min(ZERO_CHUNK_BYTES);
+        let len = (to - offset).min(ZERO_CHUNK_BYTES.get());
         ops.push(DiskOp::Zero { file: file.clone(), offset, len });
         offset += len;
     }

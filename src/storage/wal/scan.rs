@@ -1,6 +1,7 @@
 //! Reads segments: frames, checksums, and distinguishing a torn tail from corruption.
 
 use bytes::{Buf, Bytes};
+use norn_knobs::Knob;
 
 use crate::disk::{DiskRead, FileName};
 
@@ -324,7 +325,7 @@ struct Reader<'a, D> {
 
 /// Entries are slices of their chunk, which is small enough that one long-lived entry pins little
 /// memory.
-const CHUNK_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: Knob<usize> = Knob::new(256 << 10, 64..=1_000);
 
 const SECTOR_BYTES: u64 = 512;
 
@@ -497,7 +498,7 @@ impl<'a, D: DiskRead> Reader<'a, D> {
         if let Some(bytes) = inside(&self.chunk, self.chunk_at) {
             return Ok(Some(bytes));
         }
-        self.chunk = self.disk.read_at(&self.file, at, len.max(CHUNK_BYTES))?;
+        self.chunk = self.disk.read_at(&self.file, at, len.max(CHUNK_BYTES.get()))?;
         self.chunk_at = at;
         Ok(inside(&self.chunk, self.chunk_at))
     }
@@ -513,7 +514,7 @@ pub(super) fn is_zero(
     // Comparing slices is a `memcmp`, which is fast in unoptimized builds, too.
     const ZEROS: &[u8] = &[0; 4096];
     while at < to {
-        let bytes = disk.read_at(file, at, (to - at).min(CHUNK_BYTES as u64) as usize)?;
+        let bytes = disk.read_at(file, at, (to - at).min(CHUNK_BYTES.get() as u64) as usize)?;
         if bytes.chunks(ZEROS.len()).any(|chunk| chunk != &ZEROS[..chunk.len()]) {
             return Ok(false);
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_mvcc::{Event, Store, Values};
 
 use super::Watchers;
@@ -18,15 +19,15 @@ use crate::wire::Header;
 
 /// Number of matches of a watcher and an event that are collected through the index. Beyond it, a
 /// search in the sorted events for each watcher takes less time and memory.
-const MATCHES_MAX: usize = 1 << 16;
+const MATCHES_MAX: Knob<usize> = Knob::new(1 << 16, 1..=16);
 /// Limits of a catch-up step: the watchers that it visits, and the bytes after which it sends no
 /// more. Each takes about a quarter of a millisecond.
-const CATCH_UP_WATCHERS: usize = 1_024;
-const CATCH_UP_BYTES: usize = 256 << 10;
+const CATCH_UP_WATCHERS: Knob<usize> = Knob::new(1_024, 1..=3);
+const CATCH_UP_BYTES: Knob<usize> = Knob::new(256 << 10, 100..=2_000);
 /// Size of a part of a streamed response.
-const PART_BYTES_MAX: usize = 256 << 10;
+const PART_BYTES_MAX: Knob<usize> = Knob::new(256 << 10, 100..=2_000);
 /// Steps of streamed responses per turn, each of up to a quarter of a millisecond.
-const STREAMED_STEPS: usize = 4;
+const STREAMED_STEPS: Knob<usize> = Knob::new(4, 1..=2);
 
 /// The stream that follows `last` in round-robin order.
 fn next_stream(streams: &BTreeSet<StreamId>, last: StreamId) -> Option<StreamId> {
@@ -55,7 +56,7 @@ impl Watchers {
         // has only one range, so no pair comes twice.
         let mut wanted: Vec<(WatcherId, usize)> = Vec::new();
         let is_complete = events.iter().enumerate().all(|(i, event)| {
-            let has_capacity = wanted.len() < MATCHES_MAX;
+            let has_capacity = wanted.len() < MATCHES_MAX.get();
             if has_capacity {
                 self.synced.for_each_match(&event.key, &mut |watcher| wanted.push((*watcher, i)));
             }
@@ -135,7 +136,7 @@ impl Watchers {
         let mut limits = self.outbox.limits;
         if self.may_stream {
             let capacity = self.streams[&first].responses.capacity(&self.outbox);
-            limits.catch_up_bytes = limits.catch_up_bytes.min(capacity.max(CATCH_UP_BYTES));
+            limits.catch_up_bytes = limits.catch_up_bytes.min(capacity.max(CATCH_UP_BYTES.get()));
         }
         let (events, upto) = read_history(values, (from, current), &limits, !self.may_stream)?;
         assert!(upto <= current, "history up to {upto}, and {current} is current");
@@ -148,12 +149,12 @@ impl Watchers {
             let state = self.streams.get_mut(&stream).expect("a listed stream exists");
             let mut rest = (Included((stream, i64::MIN)), Included((stream, i64::MAX)));
             visits += 1;
-            while visits <= CATCH_UP_WATCHERS
+            while visits <= CATCH_UP_WATCHERS.get()
                 && let Some(id) = self.catching_up.range(rest).next().copied()
             {
                 rest.0 = Excluded(id);
                 let (responses, outbox) = (&mut state.responses, &mut self.outbox);
-                if !responses.has_capacity(outbox) || delivery.sent.1 >= CATCH_UP_BYTES {
+                if !responses.has_capacity(outbox) || delivery.sent.1 >= CATCH_UP_BYTES.get() {
                     break;
                 }
                 visits += 1;
@@ -173,7 +174,8 @@ impl Watchers {
                     self.synced.insert(watcher.filter.range.clone(), id);
                 }
             }
-            let is_spent = visits >= CATCH_UP_WATCHERS || delivery.sent.1 >= CATCH_UP_BYTES;
+            let is_spent =
+                visits >= CATCH_UP_WATCHERS.get() || delivery.sent.1 >= CATCH_UP_BYTES.get();
             match next_stream(&self.can_catch_up, stream) {
                 Some(next) if !is_spent => stream = next,
                 _ => break,
@@ -194,7 +196,7 @@ impl Watchers {
     /// Returns the next stream that can catch up, and the oldest revision that it needs. Watchers
     /// whose revisions are compacted are told so on the way.
     fn choose_history(&mut self, header: &Header, compacted: i64) -> Option<(StreamId, i64)> {
-        for _ in 0..CATCH_UP_WATCHERS {
+        for _ in 0..CATCH_UP_WATCHERS.get() {
             let stream = next_stream(&self.can_catch_up, self.last_caught_up)?;
             self.last_caught_up = stream;
             if self.unlist_if_idle(stream) {
@@ -202,7 +204,7 @@ impl Watchers {
             }
             let (mut from, mut overtaken) = (None, Vec::new());
             let watchers = &self.streams[&stream].watchers;
-            for id in self.lagging(stream).take(CATCH_UP_WATCHERS) {
+            for id in self.lagging(stream).take(CATCH_UP_WATCHERS.get()) {
                 let next = watchers[&id.1].next;
                 if next < compacted {
                     overtaken.push(id);
@@ -242,7 +244,7 @@ impl Watchers {
         values: &V,
     ) -> Result<(), Error> {
         let mut steps = 0;
-        while steps < STREAMED_STEPS
+        while steps < STREAMED_STEPS.get()
             && let Some(stream) = next_stream(&self.outbox.runnable, self.last_streamed)
         {
             self.last_streamed = stream;
@@ -266,7 +268,7 @@ impl Watchers {
                 }
                 continue;
             }
-            let bytes_max = capacity.max(self.outbox.overshoot_max()).min(PART_BYTES_MAX);
+            let bytes_max = capacity.max(self.outbox.overshoot_max()).min(PART_BYTES_MAX.get());
             let step = first.step(id, (store, values), bytes_max)?;
             self.event_count += step.events;
             if let Some(backlog) = self.outbox.backlogged.get_mut(&stream) {

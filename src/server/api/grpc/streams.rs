@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::stream::{iter, poll_fn};
 use futures_util::{Stream, StreamExt as _};
+use norn_knobs::Knob;
 use norn_node::{Code, Credentials, Error, Input, Method, RangeStream, StreamId, StreamStep};
 use norn_proto::etcdserverpb as pb;
 use norn_storage::{DiskRead, FileName};
@@ -39,27 +40,27 @@ pub use crate::compat::health_watch;
 pub use crate::compat::in_api_grpc_streams::*;
 
 /// Number of parts buffered for the connection before the producer pauses.
-const PARTS_MAX: usize = 4;
+const PARTS_MAX: Knob<usize> = Knob::new(4, 1..=2);
 /// Bytes of a range that are read on this thread before another thread reads the rest. Most ranges
 /// are smaller, and waking another thread costs as much as reading a hundred keys.
-const INLINE_RANGE_BYTES: usize = 512 << 10;
+const INLINE_RANGE_BYTES: Knob<usize> = Knob::new(512 << 10, 30..=1_000);
 /// How long a later chunk of those may take. It may be waiting for the memory that the earlier ones
 /// hold until they are sent.
 const INLINE_WAIT_MAX: Duration = Duration::from_millis(10);
 /// Size of the slices in which a connection takes a large watch response: one HTTP/2 frame.
-const SLICE_BYTES: usize = 16 << 10;
+const SLICE_BYTES: Knob<usize> = Knob::new(16 << 10, 30..=1_000);
 /// Bytes per message of a snapshot, as etcd sends them.
-const BLOB_BYTES: usize = 32 << 10;
+const BLOB_BYTES: Knob<usize> = Knob::new(32 << 10, 1_000..=8_000);
 /// Number of consecutive checks without a leader after which a stream that requires one ends.
 /// Checks are one election timeout apart.
 const LEADERLESS_CHECKS_MAX: u32 = 3;
 /// Number of watch requests passed to the node between checks for backpressure. Each has at most
 /// one response, so this and `RESPONSES_IN_FLIGHT_MAX` bound what a client that never reads can
 /// leave buffered.
-const WATCH_REQUESTS_MAX: usize = 64;
+const WATCH_REQUESTS_MAX: Knob<usize> = Knob::new(64, 1..=3);
 /// Number of concurrent renewals per stream. A follower forwards each to the leader in a separate
 /// request.
-const RENEWALS_MAX: usize = 32;
+const RENEWALS_MAX: Knob<usize> = Knob::new(32, 1..=3);
 
 pub fn watch(requests_in: RequestStream, needs_leader: bool) -> Body {
     let core = Rc::clone(&requests_in.caller.core);
@@ -110,7 +111,7 @@ impl Stream for WatchResponses {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<BodyPart>> {
         if !self.rest.is_empty() {
-            let len = self.rest.len().min(SLICE_BYTES);
+            let len = self.rest.len().min(SLICE_BYTES.get());
             return Poll::Ready(Some(BodyPart::Raw(self.rest.split_to(len))));
         }
         if let count @ 1.. = std::mem::take(&mut self.unreported) {
@@ -123,8 +124,8 @@ impl Stream for WatchResponses {
             _ => return Poll::Ready(part),
         };
         if self.may_slice {
-            if bytes.len() > SLICE_BYTES {
-                self.rest = bytes.split_off(SLICE_BYTES);
+            if bytes.len() > SLICE_BYTES.get() {
+                self.rest = bytes.split_off(SLICE_BYTES.get());
             }
             self.unreported = count;
         } else {
@@ -170,7 +171,7 @@ async fn read_watch_requests(core: &Rc<Core>, mut requests_in: RequestStream, st
         }
         core.input(Input::WatchRequest { stream, body });
         submitted += 1;
-        if submitted == WATCH_REQUESTS_MAX {
+        if submitted == WATCH_REQUESTS_MAX.get() {
             core.wait_for_watch_capacity(stream).await;
             submitted = 0;
         }
@@ -282,7 +283,8 @@ impl<L: Future<Output = ()>> KeepAliveStream<L> {
                         break;
                     }
                 }
-                next = if renewals.len() < RENEWALS_MAX { requests_in.try_next() } else { None };
+                next =
+                    if renewals.len() < RENEWALS_MAX.get() { requests_in.try_next() } else { None };
             }
             *is_answering = !renewals.is_empty();
             let span = requests_in.span.as_ref();
@@ -343,7 +345,7 @@ pub(super) async fn range_from(
     let (core, account) = (Rc::clone(&caller.core), Arc::clone(&caller.client_at(remote).account));
     let mut reader = ResponseReader::new(caller.shared_node(), account);
     let (mut first_parts, mut bytes) = (Vec::new(), 0);
-    while bytes < INLINE_RANGE_BYTES {
+    while bytes < INLINE_RANGE_BYTES.get() {
         let next = next_chunk(&mut reader, &mut stream);
         let next = match bytes {
             0 => next.await,
@@ -367,7 +369,7 @@ pub(super) async fn range_from(
         first_parts.push(BodyPart::End(end));
         return Ok(Body::from_stream(iter(first_parts)));
     }
-    let (sender, mut parts) = mpsc::channel(PARTS_MAX);
+    let (sender, mut parts) = mpsc::channel(PARTS_MAX.get());
     task::spawn_local(async move {
         // `send_chunks` also reports an error to the client.
         let _ = core
@@ -429,7 +431,7 @@ pub async fn snapshot(caller: &Caller) -> Result<Body, Status> {
     let name = exported.inspect_err(|error| caller.core.export_failed(error))?;
     let file = FileName::new(String::from_utf8_lossy(&name));
     let version = caller.with_node(|node| node.storage_version()).unwrap_or_default();
-    let (sender, parts) = mpsc::channel(PARTS_MAX);
+    let (sender, parts) = mpsc::channel(PARTS_MAX.get());
     let core = Rc::clone(&caller.core);
     task::spawn_local(async move {
         runtime::run_on_helper(send_file(core.reader(), file.clone(), version, sender)).await;
@@ -458,7 +460,7 @@ async fn send_blobs(
     while sent < len {
         // Lets other tasks run first.
         task::yield_now().await;
-        let blob = reader.read_at(file, sent, BLOB_BYTES).map_err(failed)?;
+        let blob = reader.read_at(file, sent, BLOB_BYTES.get()).map_err(failed)?;
         hash.update(&blob);
         if blob.is_empty() {
             return Err(Status::new(Code::Internal, format!("{file} ends early")));

@@ -23,7 +23,7 @@ pub(super) async fn stalled_request(core: &Core, remote: Option<SocketAddr>) {
 /// Resolves when an HTTP/1.1 connection must be closed. Drop it when the client reads.
 pub(crate) async fn stalled_connection(core: &Core, remote: Option<SocketAddr>) {
     let text = "closed a stalled connection because --memory-budget is exhausted";
-    evict(core, remote, SHARE_MIN, text).await;
+    evict(core, remote, SHARE_MIN.get(), text).await;
 }
 
 async fn evict(core: &Core, remote: Option<SocketAddr>, held_min: usize, text: &'static str) {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::header::CONTENT_LENGTH;
 use http_body_util::BodyExt as _;
+use norn_knobs::Knob;
 use norn_node::Code;
 use prost_reflect::MessageDescriptor;
 
@@ -23,9 +24,9 @@ use crate::machine::runtime::{self, run_on_helper};
 use crate::members::core::Core;
 
 /// Size up to which a request needs no reservation, as over gRPC.
-pub(super) const UNRESERVED_BYTES_MAX: usize = 16 << 10;
+pub(super) const UNRESERVED_BYTES_MAX: Knob<usize> = Knob::new(16 << 10, 16..=200);
 /// Size up to which JSON is parsed on the node's thread, which takes about 0.2 ms at most.
-const INLINE_BYTES_MAX: usize = 4 << 10;
+const INLINE_BYTES_MAX: Knob<usize> = Knob::new(4 << 10, 16..=200);
 
 /// In a request's extensions: the transport admits the body, so the reader must not wait again.
 #[derive(Clone, Copy, Debug)]
@@ -81,7 +82,7 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
     /// Reads the requests of a stream one by one, until the body ends or a request is invalid.
     pub(super) async fn forward_stream(mut self, to: mpsc::Sender<Bytes>) {
         while let Ok(Some(request)) = self.next_request().await {
-            if self.values.buffered_len() <= UNRESERVED_BYTES_MAX {
+            if self.values.buffered_len() <= UNRESERVED_BYTES_MAX.get() {
                 self.reserved = None;
             }
             if to.send(request).await.is_err() {
@@ -110,7 +111,7 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
 
     /// Reserves memory for the whole request, if it is known to have at least `bytes`.
     async fn reserve_for(&mut self, bytes: usize) {
-        if bytes <= UNRESERVED_BYTES_MAX {
+        if bytes <= UNRESERVED_BYTES_MAX.get() {
             return;
         }
         let account = &self.client.account;
@@ -139,7 +140,7 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
 
     /// Adds data, and returns the next request if it is complete.
     async fn parse(&mut self, data: Bytes) -> Result<Option<Bytes>, Status> {
-        let is_small = self.values.buffered_len() + data.len() <= INLINE_BYTES_MAX;
+        let is_small = self.values.buffered_len() + data.len() <= INLINE_BYTES_MAX.get();
         let (mut values, descriptor) = (std::mem::take(&mut self.values), self.descriptor.clone());
         let has_ended = self.has_ended;
         let parsing = async move {

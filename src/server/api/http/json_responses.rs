@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes};
 use futures_util::{Stream, stream};
+use norn_knobs::Knob;
 use norn_node::Code;
 use prost_reflect::MessageDescriptor;
 use serde_json::json;
@@ -19,15 +20,15 @@ use crate::machine::runtime::run_on_helper;
 use crate::machine::runtime::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Size at which a chunk of JSON ends. A shorter response is never divided.
-const CHUNK_BYTES: usize = 32 << 10;
+const CHUNK_BYTES: Knob<usize> = Knob::new(32 << 10, 16..=200);
 /// Number of chunks that the connection may hold: one is written while the next is converted. The
 /// HTTP/1.1 library would queue 400 KB.
 const UNSENT_CHUNKS_MAX: usize = 2;
 /// Size from which a chunk counts toward that limit.
-const COUNTED_BYTES_MIN: usize = 4 << 10;
+const COUNTED_BYTES_MIN: Knob<usize> = Knob::new(4 << 10, 16..=200);
 /// Size up to which input is converted on the node's thread, which takes about 0.2 ms at most, and
 /// up to which a message is converted as a whole.
-const INLINE_BYTES_MAX: usize = 4 << 10;
+const INLINE_BYTES_MAX: Knob<usize> = Knob::new(4 << 10, 16..=200);
 
 /// The JSON text of one call.
 pub(super) struct JsonResponses {
@@ -96,7 +97,7 @@ impl JsonResponses {
         loop {
             let mut converter =
                 self.converter.take().expect("no call is cancelled or follows an end");
-            let is_ready = if converter.input.len() <= INLINE_BYTES_MAX {
+            let is_ready = if converter.input.len() <= INLINE_BYTES_MAX.get() {
                 converter.fill_chunk()
             } else {
                 let is_ready;
@@ -110,7 +111,7 @@ impl JsonResponses {
                 converter.response_start = 0;
                 let mut text = std::mem::take(&mut converter.out);
                 self.buffered.resize(0);
-                if text.len() < COUNTED_BYTES_MIN {
+                if text.len() < COUNTED_BYTES_MIN.get() {
                     return Ok(Some(
                         self.client.account.charge_buffer(Use::Responses, text.into()),
                     ));
@@ -208,7 +209,7 @@ impl Converter {
             match &mut self.state {
                 State::Prefix => {
                     let prefix =
-                        (self.out.len() < CHUNK_BYTES).then(|| self.take(FRAME_HEAD_BYTES));
+                        (self.out.len() < CHUNK_BYTES.get()).then(|| self.take(FRAME_HEAD_BYTES));
                     let Some(prefix) = prefix.flatten() else { return Ok(!self.out.is_empty()) };
                     self.begin_response(prefix.slice(1..).get_u32() as usize);
                     continue;
@@ -220,7 +221,7 @@ impl Converter {
                     self.out.extend_from_slice(text.as_bytes());
                 }
                 State::Large(transcoder) => {
-                    let out_max = self.response_start + CHUNK_BYTES;
+                    let out_max = self.response_start + CHUNK_BYTES.get();
                     let has_ended = transcoder.convert(&mut self.input, &mut self.out, out_max);
                     if !has_ended.map_err(|error| error.to_string())? {
                         return Ok(self.out.len() >= out_max);
@@ -239,7 +240,7 @@ impl Converter {
         if self.is_stream {
             self.out.extend_from_slice(b"{\"result\":");
         }
-        self.state = if length <= INLINE_BYTES_MAX {
+        self.state = if length <= INLINE_BYTES_MAX.get() {
             State::Small(length)
         } else {
             let descriptor = self.descriptor.clone();

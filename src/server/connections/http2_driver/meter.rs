@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use norn_grpc::{Backpressure, Connection};
+use norn_knobs::Knob;
 
 use crate::connections::budget::{Account, Charge, SHARE_MIN, Use};
 
@@ -15,7 +16,7 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// memory. TCP retransmits after a pause of a few seconds at most.
 const STALLED_CHECKS_MAX: u32 = 10;
 /// Charges are rounded down to this, so that most requests do not write to the shared counters.
-const GRANULARITY: usize = 32 << 10;
+const GRANULARITY: Knob<usize> = Knob::new(32 << 10, 16..=500);
 
 pub(super) struct Meter {
     streams: Charge,
@@ -36,8 +37,8 @@ impl Meter {
     /// Returns whether the backpressure has changed, so that there may be frames to write.
     pub(super) fn update(&mut self, connection: &mut Connection) -> bool {
         let usage = connection.memory_usage();
-        self.streams.resize(usage.streams / GRANULARITY * GRANULARITY);
-        self.unsent.resize(usage.unsent / GRANULARITY * GRANULARITY);
+        self.streams.resize(usage.streams / GRANULARITY.get() * GRANULARITY.get());
+        self.unsent.resize(usage.unsent / GRANULARITY.get() * GRANULARITY.get());
         let account = self.streams.account();
         let (before, window) =
             (connection.backpressure(), connection.limits().connection_window as usize);
@@ -65,7 +66,7 @@ impl Meter {
             || connection.backpressure() != Backpressure::Off
             || self.streams.account().stalled_seconds.load(Relaxed) > 0
             || connection.memory_usage().unsent > 0
-            || self.streams.account().held() >= SHARE_MIN
+            || self.streams.account().held() >= SHARE_MIN.get()
     }
 
     /// Returns whether the connection must be closed: its client holds memory that others wait for,
@@ -81,7 +82,7 @@ impl Meter {
             if is_stalled { account.stalled_seconds.load(Relaxed).saturating_add(1) } else { 0 };
         account.stalled_seconds.store(stalled, Relaxed);
         let must_close = stalled >= STALLED_CHECKS_MAX
-            && account.held() >= SHARE_MIN
+            && account.held() >= SHARE_MIN.get()
             && account.budget().is_exhausted();
         if must_close {
             account.is_evicted.store(true, Relaxed);

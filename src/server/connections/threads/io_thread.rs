@@ -9,6 +9,7 @@ use std::task::Waker;
 
 use bytes::Bytes;
 use norn_grpc::{Backpressure, Connection, Inbound, RequestHead, StreamEvent};
+use norn_knobs::Knob;
 use norn_node::Error;
 
 use super::reads::{LocalReads, ReadResponder, ReceivedCall};
@@ -30,10 +31,10 @@ pub use crate::compat::in_connections_threads_io_thread::*;
 
 /// Response bytes after which the node thread is notified of free capacity. It may always send
 /// that much without a notification.
-const NOTIFY_AFTER_BYTES: usize = http2_link::IN_FLIGHT_BYTES_MIN;
+const NOTIFY_AFTER_BYTES: Knob<usize> = Knob::new(http2_link::IN_FLIGHT_BYTES_MIN, 16..=500);
 /// Request body bytes per stream that may be in flight to the node thread. Flow control holds back
 /// the rest.
-const BODY_IN_FLIGHT_BYTES_MAX: usize = 256 << 10;
+const BODY_IN_FLIGHT_BYTES_MAX: Knob<usize> = Knob::new(256 << 10, 16..=500);
 /// The same under backpressure: one frame.
 const THROTTLED_BODY_BYTES_MAX: usize = 16 << 10;
 
@@ -269,7 +270,7 @@ impl HostedConnection {
         let mut all = self.body_in_flight.borrow_mut();
         let Some(in_flight) = all.get_mut(&stream) else { return };
         let bytes_max = match connection.backpressure() {
-            Backpressure::Off => BODY_IN_FLIGHT_BYTES_MAX,
+            Backpressure::Off => BODY_IN_FLIGHT_BYTES_MAX.get(),
             _ => THROTTLED_BODY_BYTES_MAX,
         };
         while *in_flight < bytes_max {
@@ -317,7 +318,7 @@ impl HostedConnection {
                     *bytes += data.len();
                     connection.send(stream, data);
                     // Without capacity, a stream event reports it later.
-                    if *bytes >= NOTIFY_AFTER_BYTES
+                    if *bytes >= NOTIFY_AFTER_BYTES.get()
                         && connection.has_send_capacity(stream) == Some(true)
                     {
                         *bytes = 0;

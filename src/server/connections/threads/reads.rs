@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use norn_grpc::RequestHead;
+use norn_knobs::Knob;
 use norn_node::{Error, ShortRange};
 
 use super::shared_node::SharedNode;
@@ -46,11 +47,11 @@ const WAITING_MAX: usize = 50_000;
 /// that fit into it. A short range can take longer. Clients served together tend to return
 /// together, and then share a barrier again.
 const LOCK_HOLD_MAX: Duration = Duration::from_micros(30);
-const READS_MAX: usize = 32;
+const READS_MAX: Knob<usize> = Knob::new(32, 1..=3);
 /// Bytes of values in one response, and those after which a batch ends. The node thread admits
 /// larger responses.
-const RESPONSE_BYTES_MAX: usize = 1 << 20;
-const BATCH_BYTES_MAX: usize = 128 << 10;
+const RESPONSE_BYTES_MAX: Knob<usize> = Knob::new(1 << 20, 100..=2_000);
+const BATCH_BYTES_MAX: Knob<usize> = Knob::new(128 << 10, 100..=2_000);
 /// Interval between scans for expired reads. It is also the longest delay before the node thread
 /// learns of served reads.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
@@ -135,9 +136,9 @@ impl ReadyReads {
         }
         let (&id, reads) = self.by_connection.range_mut(self.next..).next()?;
         let read = reads.pop_front().expect("empty queues are removed");
-        self.served += if read.range.is_single_key() { 1 } else { READS_MAX };
+        self.served += if read.range.is_single_key() { 1 } else { READS_MAX.get() };
         self.next = id;
-        if reads.is_empty() || self.served >= READS_MAX {
+        if reads.is_empty() || self.served >= READS_MAX.get() {
             (self.next, self.served) = (id + 1, 0);
         }
         if reads.is_empty() {
@@ -236,8 +237,8 @@ impl LocalReads {
                     let began = Instant::now();
                     let (mut ready, mut responses) = (self.ready.borrow_mut(), Vec::new());
                     let mut bytes = 0;
-                    while responses.len() < READS_MAX
-                        && bytes < BATCH_BYTES_MAX
+                    while responses.len() < READS_MAX.get()
+                        && bytes < BATCH_BYTES_MAX.get()
                         && let Some(read) = ready.pop_front()
                     {
                         // A connection without memory waits on the node thread.
@@ -245,9 +246,9 @@ impl LocalReads {
                             .call
                             .from
                             .account()
-                            .is_none_or(|account| account.fits(RESPONSE_BYTES_MAX));
+                            .is_none_or(|account| account.fits(RESPONSE_BYTES_MAX.get()));
                         let response = has_memory
-                            .then(|| read.range.try_serve_within(node, RESPONSE_BYTES_MAX))
+                            .then(|| read.range.try_serve_within(node, RESPONSE_BYTES_MAX.get()))
                             .flatten();
                         bytes += response.iter().flatten().map(Bytes::len).sum::<usize>();
                         let is_quick = read.range.is_single_key();

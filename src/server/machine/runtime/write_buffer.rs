@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use norn_knobs::Knob;
 use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
@@ -18,10 +19,10 @@ use super::time;
 pub use crate::compat::in_machine_runtime_write_buffer::*;
 
 /// Bytes that one connection may collect before it has to write.
-const BUFFERED_MAX: usize = 32 << 10;
+const BUFFERED_MAX: Knob<usize> = Knob::new(32 << 10, 100..=1_000);
 /// Size from which data is written directly. Copying it into the buffer would cost more than a
 /// system call.
-const DIRECT_WRITE_BYTES_MIN: usize = 8 << 10;
+const DIRECT_WRITE_BYTES_MIN: Knob<usize> = Knob::new(8 << 10, 16..=100);
 /// Maximum number of slices in one vectored write. HTTP/2 passes two per frame: header and payload.
 const IO_SLICES_MAX: usize = 8;
 
@@ -133,10 +134,10 @@ impl<S: CorkableStream> BufferedStream<S> {
         slices: &[IoSlice<'_>],
     ) -> Poll<std::io::Result<usize>> {
         let len: usize = slices.iter().map(|slice| slice.len()).sum();
-        if len >= DIRECT_WRITE_BYTES_MIN {
+        if len >= DIRECT_WRITE_BYTES_MIN.get() {
             return self.poll_write_direct(cx, slices);
         }
-        if self.buffer.len() + len > BUFFERED_MAX {
+        if self.buffer.len() + len > BUFFERED_MAX.get() {
             ready!(self.poll_drain(cx))?;
         }
         slices.iter().for_each(|slice| self.buffer.extend_from_slice(slice));
@@ -445,16 +446,22 @@ mod tests {
         assert_eq!(drain(&flush), Poll::Ready(()));
         assert_eq!(calls(&flush), ["write 80"]);
 
-        let large = vec![7; DIRECT_WRITE_BYTES_MIN];
+        let large = vec![7; DIRECT_WRITE_BYTES_MIN.get()];
         assert_eq!(write(&mut stream, &[b"head"]), Poll::Ready(4));
-        assert_eq!(write(&mut stream, &[b"head", &large]), Poll::Ready(4 + DIRECT_WRITE_BYTES_MIN));
-        assert_eq!(calls(&flush), [format!("more {}", 8 + DIRECT_WRITE_BYTES_MIN)]);
+        assert_eq!(
+            write(&mut stream, &[b"head", &large]),
+            Poll::Ready(4 + DIRECT_WRITE_BYTES_MIN.get())
+        );
+        assert_eq!(calls(&flush), [format!("more {}", 8 + DIRECT_WRITE_BYTES_MIN.get())]);
         assert_eq!(drain(&flush), Poll::Ready(()));
         assert_eq!(calls(&flush), ["push"], "nothing stays buffered");
-        assert_eq!(write(&mut stream, &[&large]), Poll::Ready(DIRECT_WRITE_BYTES_MIN));
+        assert_eq!(write(&mut stream, &[&large]), Poll::Ready(DIRECT_WRITE_BYTES_MIN.get()));
         assert_eq!(write(&mut stream, &[b"tail"]), Poll::Ready(4));
         assert_eq!(drain(&flush), Poll::Ready(()));
-        assert_eq!(calls(&flush), [format!("more {DIRECT_WRITE_BYTES_MIN}"), "write 4".to_owned()]);
+        assert_eq!(
+            calls(&flush),
+            [format!("more {}", DIRECT_WRITE_BYTES_MIN.get()), "write 4".to_owned()]
+        );
     }
 
     #[test]
@@ -464,19 +471,21 @@ mod tests {
             1,
             3,
             100,
-            DIRECT_WRITE_BYTES_MIN - 1,
-            DIRECT_WRITE_BYTES_MIN,
-            DIRECT_WRITE_BYTES_MIN + 5,
-            BUFFERED_MAX,
+            DIRECT_WRITE_BYTES_MIN.get() - 1,
+            DIRECT_WRITE_BYTES_MIN.get(),
+            DIRECT_WRITE_BYTES_MIN.get() + 5,
+            BUFFERED_MAX.get(),
         ] {
             let (mut stream, flush) =
                 WriteBuffer::new(FakeSocket { capacity: Some(0), ..FakeSocket::default() });
-            let input: Vec<u8> =
-                (0..BUFFERED_MAX + DIRECT_WRITE_BYTES_MIN).map(|n| (n % 251) as u8).collect();
+            let input: Vec<u8> = (0..BUFFERED_MAX.get() + DIRECT_WRITE_BYTES_MIN.get())
+                .map(|n| (n % 251) as u8)
+                .collect();
             let mut rest = &input[..];
-            let mut lengths = [5, 700, DIRECT_WRITE_BYTES_MIN + 10, 40, DIRECT_WRITE_BYTES_MIN]
-                .into_iter()
-                .cycle();
+            let mut lengths =
+                [5, 700, DIRECT_WRITE_BYTES_MIN.get() + 10, 40, DIRECT_WRITE_BYTES_MIN.get()]
+                    .into_iter()
+                    .cycle();
             while !rest.is_empty() {
                 let mut slice = &rest[..lengths.next().unwrap().min(rest.len())];
                 rest = &rest[slice.len()..];

@@ -5,13 +5,14 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use norn_knobs::Knob;
 use norn_node::{CallId, Input, Method, StreamId, Time};
 
 use crate::connections::fair_queue::{Client, FairQueue};
 
 /// Number of consumed watch responses that a turn reports while a light connection is active. Each
 /// lets the node send another, so this bounds the turn's work for watchers to about 0.1 ms.
-const CONTENDED_DRAINS_MAX: usize = 128;
+const CONTENDED_DRAINS_MAX: Knob<usize> = Knob::new(128, 1..=3);
 
 #[derive(Default)]
 pub struct Inbox {
@@ -60,7 +61,8 @@ impl Inbox {
         is_wanted: impl Fn(CallId) -> bool,
     ) -> (Vec<Input>, Vec<Rc<Client>>) {
         let mut inputs = std::mem::take(&mut self.urgent);
-        let mut left = if self.requests.is_contended() { CONTENDED_DRAINS_MAX } else { usize::MAX };
+        let mut left =
+            if self.requests.is_contended() { CONTENDED_DRAINS_MAX.get() } else { usize::MAX };
         while left > 0
             && let Some((stream, count)) = self.drained.pop_front()
         {

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_node::{CallId, ChunkedRange, Code, Error, Input, Method, RangeStep};
 
 use super::pending_calls::Waiter;
@@ -28,7 +29,7 @@ use crate::telemetry::metrics::RequestInfo;
 /// Maximum number of chunks queued for the connection, per response.
 const QUEUED_CHUNKS_MAX: usize = 2;
 /// Bytes of values that are read on this thread: the largest value of the default configuration.
-const AT_ONCE_BYTES_MAX: usize = 2 << 20;
+const AT_ONCE_BYTES_MAX: Knob<usize> = Knob::new(2 << 20, 100..=2_000);
 /// Estimated memory of a response that waits, and of the tasks and the channel of a long one.
 const WAITING_BYTES: usize = 2 << 10;
 const RUNNING_BYTES: usize = 8 << 10;
@@ -155,7 +156,7 @@ async fn read_if_short(
         if !client.account.may_read_response() {
             continue;
         }
-        let response = core.with_node(|node| range.try_read_all(node, AT_ONCE_BYTES_MAX))?;
+        let response = core.with_node(|node| range.try_read_all(node, AT_ONCE_BYTES_MAX.get()))?;
         if !range.would_block() {
             client.charge_bytes(response.as_ref().map_or(0, Bytes::len));
             return Ok(response);

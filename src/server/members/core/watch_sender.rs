@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_node::{Code, WatchAssembler, WatchPart};
 
 use crate::connections::budget::Use;
@@ -13,7 +14,7 @@ use crate::machine::runtime::sync::mpsc;
 
 /// Maximum size of a body part shared by several responses of a turn: the default HTTP/2 frame
 /// size. Sending a part costs about as much as copying a few hundred bytes.
-const BATCH_BYTES_MAX: usize = 16 << 10;
+const BATCH_BYTES_MAX: Knob<usize> = Knob::new(16 << 10, 30..=500);
 
 pub struct WatchSender {
     pub(super) client: Rc<Client>,
@@ -118,7 +119,7 @@ impl WatchSender {
         self.pushed += 1;
         let bytes = FRAME_HEAD_BYTES + response.len();
         // One byte more would need another HTTP/2 frame.
-        if matches!(&self.delivery, Delivery::Framed { batch, .. } if batch.len() + bytes > BATCH_BYTES_MAX)
+        if matches!(&self.delivery, Delivery::Framed { batch, .. } if batch.len() + bytes > BATCH_BYTES_MAX.get())
         {
             self.flush();
         }
@@ -170,7 +171,7 @@ impl WatchSender {
         if let Delivery::Framed { batch, last_batch_bytes, .. } = &mut self.delivery
             && !batch.is_empty()
         {
-            *last_batch_bytes = batch.len().min(BATCH_BYTES_MAX);
+            *last_batch_bytes = batch.len().min(BATCH_BYTES_MAX.get());
             let batch = std::mem::take(batch);
             self.send(BodyPart::Message, batch.into());
         }

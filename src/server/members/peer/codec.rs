@@ -9,6 +9,7 @@
 //! ```
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use norn_knobs::Knob;
 use norn_raft::{Index, Message, MessageKind, NodeId, Term, codec};
 
 #[doc(hidden)]
@@ -21,7 +22,7 @@ const KEEP_ALIVE: [u8; 2] = [0x08, 0x08];
 
 /// Size at which a new chunk is started. A member that catches up is sent megabytes at once. In a
 /// single buffer, they were copied on every reallocation, which took half of the leader's time.
-const CHUNK_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: Knob<usize> = Knob::new(64 << 10, 30..=500);
 
 /// Maximum size of the message that precedes a snapshot's database. Many times what a cluster with
 /// very many members and a large v2 store needs.
@@ -170,8 +171,8 @@ pub struct ChunkedBuffer {
 impl ChunkedBuffer {
     /// Returns a buffer with capacity for `len` more bytes.
     fn reserve(&mut self, len: usize) -> &mut Vec<u8> {
-        if !self.current.is_empty() && self.current.len() + len > CHUNK_BYTES {
-            let next = Vec::with_capacity(CHUNK_BYTES.max(len));
+        if !self.current.is_empty() && self.current.len() + len > CHUNK_BYTES.get() {
+            let next = Vec::with_capacity(CHUNK_BYTES.get().max(len));
             self.finished.push(std::mem::replace(&mut self.current, next).into());
         }
         self.current.reserve(len);
@@ -389,14 +390,15 @@ mod tests {
     #[test]
     fn large_append_is_split_into_chunks() {
         let mut large = append(3, 3, 12, 2_000, 10);
-        large.entries[7].data = Bytes::from(vec![8; 3 * CHUNK_BYTES]);
+        large.entries[7].data = Bytes::from(vec![8; 3 * CHUNK_BYTES.get()]);
         for (kind, first) in [(StreamKind::MsgApp, 12), (StreamKind::Message, 0)] {
             let mut encoder = Encoder::new(kind);
             encoder.at = AppendPosition { term: 3, index: first };
             let chunks = encoded(&mut encoder, &large);
             if kind == StreamKind::MsgApp {
                 let sizes: Vec<usize> = chunks.iter().map(Bytes::len).collect();
-                let (longest, others) = (3 * CHUNK_BYTES, CHUNK_BYTES - 2_100..=CHUNK_BYTES);
+                let (longest, others) =
+                    (3 * CHUNK_BYTES.get(), CHUNK_BYTES.get() - 2_100..=CHUNK_BYTES.get());
                 assert_eq!(sizes.iter().filter(|len| **len > longest).count(), 1, "{sizes:?}");
                 let like_others = sizes.iter().filter(|len| others.contains(*len)).count();
                 assert!(like_others > 25 && like_others + 3 >= sizes.len(), "{sizes:?}");

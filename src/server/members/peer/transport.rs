@@ -12,6 +12,7 @@ use http::{HeaderValue, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
+use norn_knobs::Knob;
 use norn_node::{Input, Member, SERVER_VERSION, parse_version};
 use norn_raft::{Message, MessageKind, NodeId, codec};
 use norn_storage::{DiskRead, FileName};
@@ -76,7 +77,7 @@ const VERSION_POLL_INTERVAL: Duration = Duration::from_secs(4);
 /// Time between two probes: a second less than [`READ_TIMEOUT`], as in etcd.
 const PROBE_INTERVAL: Duration = Duration::from_secs(4);
 /// Size of the chunks in which a snapshot is read and sent.
-const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
+const SNAPSHOT_CHUNK_BYTES: Knob<usize> = Knob::new(256 << 10, 1_000..=8_000);
 /// Delay between chunks while clients are active. It limits a snapshot to 200 MB/s, a small share
 /// of this thread's capacity.
 const SNAPSHOT_PAUSE: Duration = Duration::from_millis(1);
@@ -496,7 +497,7 @@ impl Transport {
                 return;
             }
             let mut at = 0;
-            while let Ok(chunk) = reader.read_at(&file, at, SNAPSHOT_CHUNK_BYTES) {
+            while let Ok(chunk) = reader.read_at(&file, at, SNAPSHOT_CHUNK_BYTES.get()) {
                 at += chunk.len() as u64;
                 if chunk.is_empty() || parts.send(BodyPart::Raw(chunk)).await.is_err() {
                     return;

@@ -21,6 +21,7 @@ use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, Response};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
+use norn_knobs::Knob;
 use norn_node::{Input, Members, Method};
 use norn_proto::etcdserverpb::AlarmType;
 use norn_storage::{DiskRead, FileName};
@@ -40,7 +41,7 @@ const FROM: &str = "X-Server-From";
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// Time without progress after which either side gives up.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-const CHUNK_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: Knob<usize> = Knob::new(64 << 10, 1_000..=8_000);
 /// Maximum number of chunks queued for the connection.
 const CHUNKS_MAX: usize = 4;
 const HASH_BYTES: usize = 32;
@@ -106,7 +107,7 @@ async fn send_file(reader: Reader, file: &FileName, parts: &mpsc::Sender<BodyPar
     loop {
         let (reader, file) = (reader.clone(), file.clone());
         let read = async move {
-            let chunk = reader.read_at(&file, offset, CHUNK_BYTES).ok()?;
+            let chunk = reader.read_at(&file, offset, CHUNK_BYTES.get()).ok()?;
             hash.update(&chunk);
             Some((chunk, hash))
         };

@@ -3,12 +3,13 @@
 //! A watch that the proxy paused or moved catches up from the history, where a member puts many
 //! revisions into one response. Its client did not ask for history, and may not expect that size.
 
+use norn_knobs::Knob;
 use norn_proto::mvccpb::Event;
 use prost::Message;
 
 /// Size of the events in a response, unless they cannot be split. It is a quarter of gRPC's default
 /// receive limit.
-const BATCH_BYTES: usize = 1 << 20;
+const BATCH_BYTES: Knob<usize> = Knob::new(1 << 20, 50..=1_000);
 
 /// The events of one response.
 pub struct EventBatch {
@@ -27,11 +28,11 @@ pub fn split(events: Vec<Event>, may_fragment: bool) -> Vec<EventBatch> {
     let size = |events: &[Event]| events.iter().map(Event::encoded_len).sum::<usize>();
     let (mut lengths, mut bytes) = (Vec::new(), 0);
     for revision in events.chunk_by(together) {
-        let is_split = may_fragment && size(revision) > BATCH_BYTES;
+        let is_split = may_fragment && size(revision) > BATCH_BYTES.get();
         for part in revision.chunks(if is_split { 1 } else { revision.len() }) {
             let part_bytes = size(part);
             match lengths.last_mut() {
-                Some(length) if bytes + part_bytes <= BATCH_BYTES => *length += part.len(),
+                Some(length) if bytes + part_bytes <= BATCH_BYTES.get() => *length += part.len(),
                 _ => {
                     lengths.push(part.len());
                     bytes = 0;

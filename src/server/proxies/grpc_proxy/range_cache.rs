@@ -4,10 +4,11 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use http::HeaderValue;
+use norn_knobs::Knob;
 
 /// Cache limits in entries and bytes. The entry count matches etcd's proxy, and the byte limit is
 /// what a small machine can spare.
-const ENTRIES_MAX: usize = 2048;
+const ENTRIES_MAX: Knob<usize> = Knob::new(2048, 1..=4);
 const BYTES_MAX: usize = 64 << 20;
 
 /// The key of a cached response.
@@ -83,7 +84,7 @@ impl RangeCache {
         if let Some(old) = self.entries.insert(cache_key, entry) {
             self.bytes -= old.response.len();
         }
-        while self.entries.len() > ENTRIES_MAX || self.bytes > BYTES_MAX {
+        while self.entries.len() > ENTRIES_MAX.get() || self.bytes > BYTES_MAX {
             let oldest = self.entries.iter().min_by_key(|(_, entry)| entry.last_used);
             let Some(oldest) = oldest.map(|(cache_key, _)| cache_key.clone()) else { return };
             self.remove(&oldest);
@@ -159,11 +160,11 @@ mod tests {
     fn evicts_least_recently_used() {
         let mut cache = RangeCache::default();
         let ask = |number: usize| CacheKey { token: None, request: number.to_string().into() };
-        for number in 0..=ENTRIES_MAX {
+        for number in 0..=ENTRIES_MAX.get() {
             cache.put(ask(number), (bytes("a"), bytes("")), bytes("x"), 1);
             cache.get(&ask(0));
         }
-        assert_eq!(cache.len(), ENTRIES_MAX);
+        assert_eq!(cache.len(), ENTRIES_MAX.get());
         assert!(cache.get(&ask(0)).is_some() && cache.get(&ask(1)).is_none());
     }
 }

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::task::{Poll, ready};
 
 use futures_util::stream::poll_fn;
+use norn_knobs::Knob;
 
 use crate::connections::reply::{Body, BodyPart, Status, framed};
 use crate::machine::runtime::sync::{Notify, mpsc};
@@ -15,11 +16,15 @@ use crate::machine::runtime::{select, task};
 
 /// Size from which a queue is full. It is twice the window of an upstream stream, so that one burst
 /// does not fill the queue of a client that keeps up.
-const FULL_BYTES: usize = 8 << 20;
-/// Size up to which producers may start again.
-const DRAINED_BYTES: usize = FULL_BYTES / 2;
+const FULL_BYTES: Knob<usize> = Knob::new(8 << 20, 200..=4_000);
+
 /// Memory that a queued response takes in addition to its bytes.
 const OVERHEAD_BYTES: usize = 64;
+
+/// Size up to which producers may start again.
+fn drained_bytes() -> usize {
+    FULL_BYTES.get() / 2
+}
 
 /// The producers' handle to a queue.
 #[derive(Clone)]
@@ -58,7 +63,7 @@ impl ResponseQueue {
             let part = ready!(parts.poll_recv(cx));
             if let Some(BodyPart::Message(frame)) = &part {
                 let before = state.bytes.replace(state.bytes.get() - frame.len() - OVERHEAD_BYTES);
-                if before > DRAINED_BYTES && state.bytes.get() <= DRAINED_BYTES {
+                if before > drained_bytes() && state.bytes.get() <= drained_bytes() {
                     state.drained.notify_one();
                 }
             }
@@ -85,11 +90,11 @@ impl ResponseQueue {
     }
 
     pub fn is_full(&self) -> bool {
-        self.state.bytes.get() >= FULL_BYTES
+        self.state.bytes.get() >= FULL_BYTES.get()
     }
 
     pub fn is_drained(&self) -> bool {
-        self.state.bytes.get() <= DRAINED_BYTES
+        self.state.bytes.get() <= drained_bytes()
     }
 
     /// Waits until [`is_drained`](Self::is_drained) holds. Only the producer's task may wait.

@@ -14,6 +14,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesOrdered;
 use http::{HeaderMap, HeaderValue};
+use norn_knobs::Knob;
 use norn_node::Error;
 use norn_proto::etcdserverpb::watch_request::RequestUnion;
 use norn_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
@@ -37,7 +38,7 @@ use crate::machine::runtime::{select, task, time};
 const WATCHES_MAX: usize = 1_000_000;
 /// Maximum number of steps in flight. It hides the round trip to the member, and bounds the events
 /// that are fetched in vain when the client's queue fills up again.
-const STEPS_MAX: usize = 64;
+const STEPS_MAX: Knob<usize> = Knob::new(64, 2..=4);
 /// How long a progress request waits for the one in flight, which may never get a response. All
 /// that arrive meanwhile are served together, because each costs a request for every watch.
 const PROGRESS_DELAY: Duration = Duration::from_millis(500);
@@ -100,12 +101,12 @@ impl WatchStream {
             let is_drained = self.out.responses.is_drained();
             // Half of the steps are left for requests.
             while is_drained
-                && self.steps.len() < STEPS_MAX / 2
+                && self.steps.len() < STEPS_MAX.get() / 2
                 && let Some(id) = to_resume.pop_front()
             {
                 self.start_resume(id);
             }
-            let may_start = is_drained && self.steps.len() < STEPS_MAX;
+            let may_start = is_drained && self.steps.len() < STEPS_MAX.get();
             let round_end = async {
                 let Some(round) = &self.round else { return pending().await };
                 round.wait().await;

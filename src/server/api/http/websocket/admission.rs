@@ -63,7 +63,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for AdmittedStream<S> {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if matches!(this.reservation, Reservation::None) && this.received > UNRESERVED_BYTES_MAX {
+        if matches!(this.reservation, Reservation::None)
+            && this.received > UNRESERVED_BYTES_MAX.get()
+        {
             let reserving = Arc::clone(&this.client.account).reserve(this.message_bytes_max);
             this.reservation = Reservation::Waiting(Box::pin(reserving));
         }
