@@ -21,7 +21,14 @@ const DEPENDENCY: &str =
 /// # Errors
 /// A patch no longer applies, `dir` has other content, or a file cannot be read or written.
 pub fn write_copy(dir: &Path) -> Result<(), Error> {
-    let mut mutated = apply_all(&load()?)?;
+    write_copy_with(dir, apply_all(&load()?)?)
+}
+
+/// Like [`write_copy`], but with other content for the files in `mutated`, instead of the patches.
+///
+/// # Errors
+/// `dir` has other content, or a file cannot be read or written.
+pub fn write_copy_with(dir: &Path, mut mutated: BTreeMap<PathBuf, String>) -> Result<(), Error> {
     add_dependencies(&mut mutated)?;
     let _lock = lock(dir)?;
     for input in INPUTS {
@@ -48,7 +55,9 @@ fn add_dependencies(mutated: &mut BTreeMap<PathBuf, String>) -> Result<(), Error
         let mut manifests = file.ancestors().map(|dir| dir.join("Cargo.toml"));
         manifests.find(|manifest| workspace().join(manifest).is_file())
     };
-    for manifest in BTreeSet::from_iter(mutated.keys().filter_map(manifest_of)) {
+    let mut manifests = BTreeSet::from_iter(mutated.keys().filter_map(manifest_of));
+    manifests.remove(Path::new("sim/planted/Cargo.toml"));
+    for manifest in manifests {
         let text = fs::read_to_string(workspace().join(&manifest)).map_err(io_error(&manifest))?;
         mutated.insert(manifest, text + DEPENDENCY);
     }

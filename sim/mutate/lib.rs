@@ -10,7 +10,7 @@ mod patch;
 use std::io;
 use std::path::{Path, PathBuf};
 
-pub use copy::write_copy;
+pub use copy::{write_copy, write_copy_with};
 pub use patch::{Patch, load};
 
 /// Why the mutants could not be applied.

@@ -39,7 +39,7 @@ const SOURCES: [CrateSource; 19] = [
     CrateSource { root: "src/grpc", excluded: &["tests"], state: "Connection" },
     CrateSource {
         root: "sim",
-        excluded: &["tests", "browser", "examples", "mutate", "planted"],
+        excluded: &["tests", "browser", "examples", "mutate", "planted", "score"],
         state: "",
     },
 ];

@@ -1,0 +1,128 @@
+//! `cargo score`: measures how many mechanically generated mutants the simulator finds.
+
+mod build_copy;
+mod candidates;
+mod sample;
+mod trial;
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use anyhow::{Context as _, bail};
+
+use crate::sample::{CRATES, DRAWN_PER_CRATE, Mutant};
+use crate::trial::{Trials, Verdict};
+
+const USAGE: &str = "\
+usage: cargo score [OPTIONS]
+
+  --sample N      selects the mutants and the seeds (1); another sample needs another build
+  --ranks A..B    which mutants of each crate to try, of the 200 that a build has (0..20)
+  --only ID,...   try these mutants instead
+  --budget-s N    CPU seconds per mutant (40)
+  --jobs N        number of concurrent trials (2)";
+
+/// Distance between the first seeds of two samples.
+const SEEDS_PER_SAMPLE: u64 = 1_000_000;
+
+struct Args {
+    sample: u32,
+    ranks: Range<usize>,
+    only: Option<Vec<usize>>,
+    budget_s: u32,
+    jobs: usize,
+}
+
+fn parse_args() -> anyhow::Result<Option<Args>> {
+    let mut parsed = Args { sample: 1, ranks: 0..20, only: None, budget_s: 40, jobs: 2 };
+    let mut args = std::env::args().skip(1);
+    while let Some(flag) = args.next() {
+        if flag == "--help" || flag == "-h" {
+            return Ok(None);
+        }
+        let value = args.next().unwrap_or_default();
+        let invalid = || format!("{flag} {value}: invalid value\n{USAGE}");
+        match flag.as_str() {
+            "--sample" => parsed.sample = value.parse().with_context(invalid)?,
+            "--budget-s" => parsed.budget_s = value.parse().with_context(invalid)?,
+            "--jobs" => parsed.jobs = value.parse::<usize>().with_context(invalid)?.max(1),
+            "--only" => {
+                let ids: Result<_, _> = value.split(',').map(str::parse).collect();
+                parsed.only = Some(ids.with_context(invalid)?);
+            }
+            "--ranks" => {
+                let (from, to) = value.split_once("..").with_context(invalid)?;
+                parsed.ranks =
+                    from.parse().with_context(invalid)?..to.parse().with_context(invalid)?;
+            }
+            _ => bail!("unknown flag {flag}\n{USAGE}"),
+        }
+    }
+    Ok(Some(parsed))
+}
+
+/// Root of the checkout that this program was built from.
+fn workspace() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the crate is in sim/score")
+}
+
+fn main() -> anyhow::Result<()> {
+    let Some(args) = parse_args()? else {
+        println!("{USAGE}");
+        return Ok(());
+    };
+    let target =
+        std::env::var_os("CARGO_TARGET_DIR").map_or(workspace().join("target"), PathBuf::from);
+    let mut mutants = sample::draw(workspace(), args.sample.into())?;
+    eprintln!("building the simulator with {} mutants", mutants.len());
+    let programs = build_copy::build(&std::path::absolute(target.join("score"))?, &mut mutants)?;
+    mutants.retain(|mutant| match &args.only {
+        Some(ids) => ids.contains(&mutant.id),
+        None => args.ranks.contains(&(mutant.id % DRAWN_PER_CRATE)),
+    });
+    let trials =
+        Trials::new(programs, u64::from(args.sample) * SEEDS_PER_SAMPLE, args.budget_s.into());
+    let next = AtomicUsize::new(0);
+    let work = || {
+        let mut verdicts = Vec::new();
+        while let Some(mutant) = mutants.get(next.fetch_add(1, Ordering::Relaxed)) {
+            let (verdict, cpu_us) = trials.run(mutant)?;
+            print_verdict(mutant, &verdict, cpu_us);
+            verdicts.push((mutant.krate, verdict));
+        }
+        anyhow::Ok(verdicts)
+    };
+    let verdicts = std::thread::scope(|scope| {
+        let jobs: Vec<_> = (0..args.jobs).map(|_| scope.spawn(work)).collect();
+        jobs.into_iter()
+            .map(|job| job.join().expect("no panic"))
+            .collect::<anyhow::Result<Vec<_>>>()
+    })?;
+    print_totals(&verdicts.concat());
+    Ok(())
+}
+
+fn print_verdict(mutant: &Mutant, verdict: &Verdict, cpu_us: u64) {
+    let result = match verdict {
+        Verdict::Found { invariant, case } => {
+            format!("found after {:.1} s ({case}): {invariant}", cpu_us as f64 / 1e6)
+        }
+        Verdict::NotReached => "NOT REACHED".to_owned(),
+        Verdict::Survived { reached, changed } => {
+            format!("SURVIVED {reached} runs, and changed {changed}")
+        }
+    };
+    println!("{} {} | {result}", mutant.id, mutant.describe());
+}
+
+fn print_totals(verdicts: &[(&str, Verdict)]) {
+    println!("\n| crate | mutants | found | not reached | survived |\n|---|---|---|---|---|");
+    for name in CRATES.into_iter().chain(["all"]) {
+        let own = || verdicts.iter().filter(|(krate, _)| [*krate, "all"].contains(&name));
+        let found = own().filter(|(_, verdict)| matches!(verdict, Verdict::Found { .. })).count();
+        let unreached = own().filter(|(_, verdict)| *verdict == Verdict::NotReached).count();
+        let all = own().count();
+        println!("| {name} | {all} | {found} | {unreached} | {} |", all - found - unreached);
+    }
+}
