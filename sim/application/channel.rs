@@ -12,7 +12,8 @@ use std::time::Duration;
 use http::{Request, Response, Uri};
 use tower_service::Service;
 
-use crate::cluster::grpc::{self, ResponseBody};
+use super::connection::{self, ResponseBody};
+use crate::cluster::channel;
 
 /// Timeout for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,7 +23,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct Channel {
     member: usize,
-    connection: Rc<RefCell<Option<grpc::Channel>>>,
+    connection: Rc<RefCell<Option<h2::client::SendRequest<bytes::Bytes>>>>,
 }
 
 /// The member with this index does not accept connections.
@@ -56,7 +57,7 @@ impl Service<Request<tonic::body::Body>> for Channel {
 
     fn call(&mut self, mut request: Request<tonic::body::Body>) -> Self::Future {
         // The request of a generated client has only a path, without scheme and host.
-        let mut parts = grpc::origin().into_parts();
+        let mut parts = Uri::from_static("http://norn").into_parts();
         parts.path_and_query = request.uri().path_and_query().cloned();
         if let Ok(uri) = Uri::from_parts(parts) {
             *request.uri_mut() = uri;
@@ -64,15 +65,15 @@ impl Service<Request<tonic::body::Body>> for Channel {
         let Channel { member, connection } = self.clone();
         Box::pin(async move {
             let there = connection.borrow().clone();
-            let mut channel = match there {
+            let channel = match there {
                 Some(channel) => channel,
                 None => {
-                    let opened = grpc::Channel::open(member, CONNECT_TIMEOUT).await;
+                    let opened = channel::connect_http2(member, CONNECT_TIMEOUT).await;
                     let channel = opened.map_err(|_| Unreachable(member))?;
                     connection.borrow_mut().insert(channel).clone()
                 }
             };
-            Service::call(&mut channel, request).await.map_err(|error| {
+            connection::send(channel, request).await.map_err(|error| {
                 // The next call opens a new connection.
                 *connection.borrow_mut() = None;
                 error.into()

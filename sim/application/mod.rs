@@ -9,6 +9,7 @@
 
 mod channel;
 mod cluster;
+mod connection;
 mod environment;
 
 use std::any::Any;

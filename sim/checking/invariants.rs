@@ -10,6 +10,8 @@ pub mod lease;
 pub mod linearizable;
 pub(crate) mod outcomes;
 pub mod permissions;
+#[cfg(madsim)]
+pub(crate) mod queues;
 pub mod raft;
 pub mod rejections;
 pub mod revision;

@@ -9,7 +9,7 @@ use norn_server::runtime::simulated::{self as world, CrashKind};
 use prost::Message;
 
 use super::addresses::url;
-use super::grpc::Channel;
+use super::channel::Channel;
 use super::members;
 use super::membership::PEER_PORT;
 use super::state::state;

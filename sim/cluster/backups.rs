@@ -5,7 +5,6 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use norn_proto::etcdserverpb as pb;
 use norn_server::runtime::simulated as world;
 use norn_server::runtime::time::timeout;
 use norn_storage::{Disk, DiskOp, FileName};
@@ -15,7 +14,7 @@ use norn_utl::layered_disk::DataDirPaths;
 use norn_utl::restore::RestoreOptions;
 
 use super::addresses::peer_url;
-use super::grpc::{CallError, Channel};
+use super::channel::Channel;
 use super::state::{Backup, State, state};
 use crate::rng::Rng;
 use crate::tracing::history::{CheckResult, Failure};
@@ -98,17 +97,4 @@ fn copy(from: &Path, to: &str, disk: &mut impl Disk) -> Result<(), Box<dyn std::
         disk.execute(&DiskOp::Sync { file })?;
     }
     Ok(disk.execute(&DiskOp::SyncDir { dir: FileName::new(to) })?)
-}
-
-impl Channel {
-    /// Downloads a whole snapshot.
-    async fn snapshot(&self) -> Result<Vec<u8>, CallError> {
-        let mut client = self.maintenance();
-        let mut parts = client.snapshot(pb::SnapshotRequest {}).await?.into_inner();
-        let mut saved = Vec::new();
-        while let Some(part) = parts.message().await? {
-            saved.extend_from_slice(&part.blob);
-        }
-        Ok(saved)
-    }
 }

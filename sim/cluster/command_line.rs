@@ -50,7 +50,7 @@ pub fn for_member(state: &State, host: usize) -> Vec<String> {
     args.extend(state.certificates.borrow().iter().flat_map(Certificates::flags));
     let setting = &options.setting;
     if setting.has_users {
-        args.extend(users::flags());
+        args.extend(users::flags(state));
     }
     if setting.has_recorder {
         args.extend(recordings::flags(state));

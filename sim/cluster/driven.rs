@@ -7,16 +7,17 @@ use norn_node::Method;
 use norn_server::runtime::simulated::{self as world, CrashKind};
 
 use super::events::run_until;
-use super::members;
-use super::relay::Request;
-use super::state::{Member, State};
+use super::relay_queue::Request;
+use super::state::State;
+use super::{calls, members};
 use crate::checking::model::Model;
-use crate::driving::{Cluster, MemberStatus, MemberView};
+use crate::driving::calls::CallGenerator;
+use crate::driving::{Cluster, MemberView};
 use crate::planning::disruption::Disruption;
 use crate::planning::fault::Direction;
 use crate::planning::options::Options;
 use crate::rng::Rng;
-use crate::tracing::history::{Op, OpRequest, Outcome};
+use crate::tracing::history::{OpRequest, Outcome};
 use crate::tracing::record::EventKind;
 
 /// Longer than the read timeout of peer streams, and the delay of a retransmission.
@@ -50,20 +51,7 @@ impl Cluster for DrivenCluster<'_> {
     }
 
     fn members(&self) -> Vec<MemberView> {
-        let membership = self.state.membership.borrow();
-        let view = |(node, member): (usize, &Member)| MemberView {
-            node,
-            id: membership.member_on(node).map_or(0, |member| member.id),
-            is_voter: !member.is_learner,
-            incarnation: member.incarnation,
-            status: member.place.map(|(applied, term, leader)| MemberStatus {
-                applied,
-                term,
-                leader,
-            }),
-        };
-        let members = self.state.members.borrow();
-        members.iter().enumerate().filter(|(_, member)| member.is_member).map(view).collect()
+        self.state.member_views()
     }
 
     fn leader(&self) -> Option<usize> {
@@ -84,6 +72,8 @@ impl Cluster for DrivenCluster<'_> {
     }
 
     async fn settle(&mut self, since_us: u64) {
+        // The faults may have broken them.
+        self.state.idle_channels.take();
         run_until(self.state, self.rng, since_us + SETTLING_US).await;
     }
 
@@ -159,19 +149,21 @@ impl Cluster for DrivenCluster<'_> {
     }
 
     fn submit(&mut self, node: usize, request: OpRequest) -> usize {
-        let state = self.state;
-        let mut ops = state.ops.borrow_mut();
-        ops.push(Op {
-            client: state.options.clients,
-            node,
-            incarnation: 0,
-            ask: request,
-            called: state.timestamp(),
-            returned: None,
-            outcome: Outcome::Unknown,
-        });
-        state.relay.push(node, Request::Op(ops.len() - 1));
-        ops.len() - 1
+        let op = self.state.begin_op(node, request);
+        self.state.relay.push(node, Request::Op(op));
+        op
+    }
+
+    fn inspect(&mut self, node: usize) {
+        if let Some(call) =
+            calls::with_scene(self.state, |calls, scene| calls.draw_required(scene, node))
+        {
+            self.state.relay.push(node, Request::Generated(Box::new(call)));
+        }
+    }
+
+    fn with_calls<T>(&self, read: impl FnOnce(&CallGenerator) -> T) -> T {
+        read(&self.state.calls.borrow())
     }
 
     fn outcome(&self, op: usize) -> Option<Outcome> {

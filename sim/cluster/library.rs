@@ -4,6 +4,8 @@
 //! call reported as having no effect must have none, and a watch neither misses nor repeats events,
 //! however often members die. Other machines use it for locks and elections.
 
+mod typed;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,8 +19,11 @@ use norn_server::runtime::net::address;
 use norn_server::runtime::simulated as world;
 use prost::Message;
 
-use super::grpc::CLIENT_PORT;
+use super::channel::CLIENT_PORT;
+use super::credentials::{PASSWORD, ROOT};
 use super::state::{State, state};
+use super::watchers;
+use crate::checking::invariants::queues;
 use crate::rng::Rng;
 use crate::tracing::history::{Failure, OpRequest, Outcome};
 use crate::tracing::record::EventKind;
@@ -38,6 +43,8 @@ pub fn new_client(state: &State, rng: &mut Rng) -> Client {
     let endpoints = machines.map(|host| format!("http://{}:{CLIENT_PORT}", address(host)));
     let options = Options::new(endpoints.collect::<Vec<_>>());
     let options = options.runtime(Arc::new(LocalClientRuntime::new(rng.next()))).timeout(None);
+    let options =
+        if state.options.setting.has_users { options.user(ROOT, PASSWORD) } else { options };
     options.client().expect("there are endpoints")
 }
 
@@ -45,13 +52,15 @@ pub fn new_client(state: &State, rng: &mut Rng) -> Client {
 pub async fn run_op(client: &Client, ask: &OpRequest, within: Duration) -> Outcome {
     let client = client.with_timeout(within);
     let (method, body) = workload::encode(ask);
+    if let Some(response) = typed::run(&client, ask).await {
+        return outcome(ask, response);
+    }
     let response = match method {
         Asked::Range if ask.is_serializable() => {
             call(&client, &method::RANGE.without_leader(), body).await
         }
         Asked::Range => call(&client, &method::RANGE, body).await,
-        Asked::Put => call(&client, &method::PUT, body).await,
-        Asked::DeleteRange => call(&client, &method::DELETE, body).await,
+
         Asked::Txn => call(&client, &method::TXN, body).await,
         Asked::Compact => call(&client, &method::COMPACT, body).await,
         Asked::LeaseGrant => call(&client, &method::LEASE_GRANT, body).await,
@@ -59,6 +68,10 @@ pub async fn run_op(client: &Client, ask: &OpRequest, within: Duration) -> Outco
         Asked::LeaseKeepAlive => call(&client, &method::LEASE_KEEP_ALIVE, body).await,
         other => panic!("no client sends {other:?}"),
     };
+    outcome(ask, response)
+}
+
+fn outcome(ask: &OpRequest, response: Result<Bytes, Error>) -> Outcome {
     match response {
         Ok(response) => workload::decode_outcome(ask, Ok(response)),
         Err(error) if error.may_have_happened() => Outcome::Unknown,
@@ -81,15 +94,12 @@ pub async fn run_watcher(number: usize, mut rng: Rng) {
     let state = state();
     madsim::time::sleep(Duration::from_micros(rng.below(5_000_000))).await;
     let client = new_client(&state, &mut rng);
-    let key = Bytes::from(format!("k{}", rng.below(state.options.keys)));
-    let key = rng.chance_permille(500).then_some(key);
-    let mut start = *rng.pick(&[0, 1, 1, 5]);
+    let mut next = watchers::draw_watch(&state, &mut rng);
     while !state.has_failed() {
         let incarnation = u64::MAX - state.spans.borrow().len() as u64;
         let node = 0;
-        let span =
-            WatchHistory { node, incarnation, key: key.clone(), start, ..WatchHistory::default() };
-        let request = workload::watch(&span, rng.chance_permille(500), 0, false);
+        let (start, span) = (next.start, WatchHistory { node, incarnation, ..next });
+        let request = workload::watch(&span, rng.chance_permille(500), 0, rng.chance_permille(500));
         let request = pb::WatchRequest::decode(request).expect("a valid request");
         let Some(pb::watch_request::RequestUnion::CreateRequest(request)) = request.request_union
         else {
@@ -102,7 +112,7 @@ pub async fn run_watcher(number: usize, mut rng: Rng) {
         let ended = receive_events(&state, (number, at), &client, request, &mut rng).await;
         state.record(EventKind::Unwatch { watcher: number });
         state.open.borrow_mut()[number] = None;
-        start = state.spans.borrow()[at].resume_revision();
+        next = watchers::resume(&state.spans.borrow()[at]);
         if let Err(error) = ended
             && !matches!(error, Error::Compacted { .. })
         {
@@ -186,20 +196,24 @@ async fn acquire_and_release(
     let left = || state.holders.borrow_mut().release(lock, host);
     // Half of them are elections, which use the same queue.
     if lock < LOCKS {
-        let Ok(held) = madsim::time::timeout(timeout, session.lock(name)).await else {
+        let Ok(held) = madsim::time::timeout(timeout, session.lock(&name)).await else {
             return Ok(());
         };
         let held = held?;
         taken(held.fencing_token());
+        state.check_with_model(|model| {
+            queues::check_first(model, name.as_bytes(), held.revision(), held.key())
+        });
         tokio::select! {
             biased;
             () = held.lost() => {}
             () = madsim::time::sleep(time) => {}
         }
         left();
-        return held.unlock().await;
+        // Dropping a lock releases it too.
+        return if rng.chance_permille(500) { held.unlock().await } else { Ok(()) };
     }
-    let campaign = session.campaign(name, host.to_string());
+    let campaign = session.campaign(&name, host.to_string());
     let Ok(won) = madsim::time::timeout(timeout, campaign).await else { return Ok(()) };
     let won = won?;
     taken(won.fencing_token());
@@ -209,5 +223,21 @@ async fn acquire_and_release(
         () = madsim::time::sleep(time) => {}
     }
     left();
-    won.resign().await
+    let value = Bytes::from(format!("{host} at {}", won.fencing_token()));
+    won.proclaim(&value).await?;
+    state.check_with_model(|model| {
+        queues::check_elected(model, name.as_bytes(), (won.key(), won.fencing_token()), &value)
+    });
+    let mut leaders = session.client().observe(&name);
+    let mut last = None;
+    let resigned = won.resign();
+    let observed = async {
+        while let Ok(kv) = leaders.next().await.map(typed::key_value) {
+            state.check_with_model(|model| {
+                queues::check_observed(model, name.as_bytes(), last.as_ref(), &kv)
+            });
+            last = Some(kv);
+        }
+    };
+    tokio::join!(biased; madsim::time::timeout(time / 4, observed), resigned).1
 }

@@ -3,7 +3,7 @@
 //! ```text
 //!   seed ──> options ──> faults, clients, watchers ──> machines ──> history, log, hashes ──> checks
 //!                                                        │
-//!            members: nornd's own assembly (norn-server) ┴─ clients: gRPC over HTTP/2
+//!            members: nornd's own assembly (norn-server) ┴─ clients: gRPC, JSON, WebSockets
 //!                       └ runtime::simulated: clocks, connections, MemDisk
 //! ```
 //!
@@ -12,17 +12,19 @@
 mod address_changes;
 mod addresses;
 mod backups;
+mod calls;
 mod cert_rotation;
 mod certificates;
+pub(crate) mod channel;
 mod clients;
 mod command_line;
 mod credentials;
 mod driven;
 mod events;
 mod fault;
-pub(crate) mod grpc;
+
 mod holders;
-mod json;
+
 mod library;
 pub(crate) mod members;
 mod membership;
@@ -31,8 +33,10 @@ mod prober;
 mod program;
 mod proxy;
 mod randomness;
+mod recipes;
 mod recordings;
 mod relay;
+mod relay_queue;
 mod rot;
 mod run;
 mod scenarios;

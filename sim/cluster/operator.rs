@@ -10,7 +10,7 @@ use norn_server::runtime::disk::Reader;
 use prost::Message;
 
 use super::addresses::peer_url;
-use super::grpc::{CallError, Channel};
+use super::channel::{CallError, Channel};
 use super::state::{Event, State, state};
 use crate::planning::fault::FaultKind;
 use crate::rng::Rng;

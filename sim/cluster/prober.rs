@@ -9,9 +9,9 @@ use norn_proto::etcdserverpb as pb;
 use norn_server::runtime::simulated as world;
 use prost::Message;
 
-use super::grpc::{CallError, Channel};
+use super::channel::{CallError, Channel};
 use super::state::{State, state};
-use super::{address_changes, backups, cert_rotation, operator, relay, users, versions};
+use super::{address_changes, backups, calls, cert_rotation, operator, recipes, relay, versions};
 use crate::checking::invariants::hash::HashCheck;
 use crate::rng::Rng;
 use crate::tracing::history::{Failure, OpRequest};
@@ -26,7 +26,8 @@ const IDLE_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 pub fn start(host: usize, rng: Rng) {
     world::start(host, "prober", || async {
         let state = state();
-        spawn_local(users::enable_auth_later(Rng::new(state.options.seed ^ 0x0055_7365_7273)));
+        spawn_local(calls::run());
+        recipes::start(Rng::new(state.options.seed ^ 0x5265_6369_7065));
         spawn_local(backups::save(Rng::new(state.options.seed ^ 0x4261_636b_7570)));
         spawn_local(cert_rotation::run(Rng::new(state.options.seed ^ 0x0052_656e_6577)));
         spawn_local(address_changes::run(Rng::new(state.options.seed ^ 0x004d_6f76_6573)));

@@ -9,7 +9,7 @@ use norn_server::runtime::simulated as world;
 
 use super::addresses::url;
 use super::certificates::Certificates;
-use super::grpc::CLIENT_PORT;
+use super::channel::CLIENT_PORT;
 use super::state::{State, state};
 use crate::tracing::history::Failure;
 

@@ -11,7 +11,7 @@ use norn_server::runtime::simulated as world;
 use prost::Message;
 
 use super::addresses::peer_url;
-use super::grpc::Channel;
+use super::channel::Channel;
 use super::state::{State, state};
 use crate::planning::profile::Profile;
 use crate::running::damage;

@@ -71,10 +71,11 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
     state.files.take();
     if !state.has_failed() {
         let open: Vec<usize> = state.open.borrow().iter().copied().flatten().collect();
+        let calls = state.calls.borrow();
         let record = RunHistory {
             ops: &state.ops.borrow(),
             spans: &state.spans.borrow(),
-            visits: &[],
+            visits: calls.auth_attempts(),
             open: &open,
             raft: &state.raft.borrow(),
             times: &state.times.borrow(),

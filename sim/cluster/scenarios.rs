@@ -2,7 +2,6 @@
 //!
 //! During the fault phase, a client's request may fail. Here it must not.
 
-mod json_gateway;
 mod locks;
 mod long_idle;
 mod new_cluster;
@@ -24,7 +23,7 @@ use norn_node::Method;
 use norn_server::runtime::simulated::{self as world, CrashKind};
 use prost::Message;
 
-use super::grpc::{CallError, Channel};
+use super::channel::{CallError, Channel};
 use super::state::{Event, Member, State, state};
 use super::versions;
 use crate::planning::options::Options;
@@ -44,7 +43,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub async fn run_on_same_cluster(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
     paused_member::write_to_paused_member(state, client_host).await;
     locks::contend_for_locks(state, client_host).await;
-    json_gateway::check_json_round_trip(state, client_host).await;
+
     shared_connection::share_one_connection(state, client_host).await;
     slow_reader::read_slowly(state, client_host).await;
     snapshot_catch_up::catch_up(state, rng, client_host).await;

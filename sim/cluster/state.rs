@@ -11,20 +11,25 @@ use tempfile::TempDir;
 use tokio::sync::Notify;
 
 use super::certificates::Certificates;
+use super::channel::{Channel, Style};
 use super::credentials::ROOT;
 use super::holders::LockHolders;
 use super::membership::{Membership, PEER_PORT};
-use super::relay::Relay;
+use super::relay_queue::Relay;
 use crate::checking::invariants::convergence::MemberProgress;
 use crate::checking::invariants::hash::HashCheck;
 use crate::checking::invariants::lease::ApplyTimes;
 use crate::checking::invariants::raft::RaftCheck;
+use crate::checking::model::Model;
+use crate::driving::calls::{Abilities, CallGenerator};
 use crate::driving::rules::{ArmedRules, DueStep};
+use crate::driving::{MemberStatus, MemberView};
 use crate::planning::fault::{Fault, TargetedFault};
 use crate::planning::options::Options;
 use crate::planning::setting::Deployment;
+use crate::rng::Rng;
 use crate::running::member::CrashPoint;
-use crate::tracing::history::{Failure, Op};
+use crate::tracing::history::{CheckResult, Failure, Op, OpRequest, Outcome};
 use crate::tracing::record::EventKind;
 use crate::tracing::trace::Trace;
 use crate::tracing::watch_history::WatchHistory;
@@ -167,8 +172,7 @@ pub struct State {
     pub is_healed: Cell<bool>,
     /// A long idle period is in progress.
     pub is_unhurried: Cell<bool>,
-    /// The operator has enabled authentication.
-    pub is_auth_enabled: Cell<bool>,
+
     /// A client is running one of the scenarios after the fault phase.
     pub is_visited: Cell<bool>,
     /// The running members are no longer the checked cluster.
@@ -177,6 +181,10 @@ pub struct State {
     pub at_election: RefCell<Option<(TargetedFault, u64, u64)>>,
     pub(super) rules: RefCell<ArmedRules>,
     pub(super) relay: Relay,
+    /// Connections of the prober's machine without a call, by machine and incarnation.
+    pub(super) idle_channels: RefCell<BTreeMap<(usize, u64), Vec<Channel>>>,
+    styles: RefCell<Rng>,
+    pub(super) calls: RefCell<CallGenerator>,
     /// By how much links are slower, and until when.
     pub slow_links: RefCell<BTreeMap<(usize, usize), (u64, u64)>>,
     /// Members whose turn takes time, and how long.
@@ -240,6 +248,12 @@ impl State {
         let files = TempDir::new().expect("a directory for temporary files");
         let certificates =
             options.setting.has_tls.then(|| Certificates::new(files.path(), machines, user));
+        let abilities = Abilities {
+            guests: if options.setting.has_users { options.guests.max(1) } else { 0 },
+            has_guest_certificates: false,
+            allows_anonymous: !options.setting.has_tls,
+            has_fixed_urls: !options.setting.moves_members,
+        };
         let state = Rc::new(State {
             dialling: certificates.as_ref().map(Certificates::client_tls),
             certificates: RefCell::new(certificates),
@@ -262,12 +276,15 @@ impl State {
             bell: Notify::new(),
             is_healed: Cell::new(false),
             is_unhurried: Cell::new(false),
-            is_auth_enabled: Cell::new(false),
+
             is_visited: Cell::new(false),
             is_over: Cell::new(false),
             at_election: RefCell::default(),
             rules: RefCell::default(),
             relay: Relay::default(),
+            idle_channels: RefCell::default(),
+            styles: RefCell::new(Rng::new(options.seed ^ 0x0053_7479_6c65)),
+            calls: RefCell::new(CallGenerator::new(&options, abilities)),
             slow_links: RefCell::default(),
             in_turns: RefCell::default(),
             turn_bell: Notify::new(),
@@ -323,6 +340,54 @@ impl State {
     pub fn fail(&self, failure: Failure) {
         self.failure.borrow_mut().get_or_insert(failure);
         self.bell.notify_one();
+    }
+
+    /// Draws the style of a client's connection to a machine.
+    pub(super) fn draw_style(&self, host: usize) -> Style {
+        Style::draw(&self.options, self.proxy.get() == Some(host), &mut self.styles.borrow_mut())
+    }
+
+    /// Runs a check, unless the model does not describe the running cluster.
+    pub(super) fn check_with_model(&self, check: impl FnOnce(&Model) -> CheckResult) {
+        let raft = self.raft.borrow();
+        if raft.lost_at.is_none()
+            && !self.is_over.get()
+            && let Err(failure) = check(&raft.model)
+        {
+            self.fail(failure);
+        }
+    }
+
+    pub(super) fn member_views(&self) -> Vec<MemberView> {
+        let membership = self.membership.borrow();
+        let view = |(node, member): (usize, &Member)| MemberView {
+            node,
+            id: membership.member_on(node).map_or(0, |member| member.id),
+            is_voter: !member.is_learner,
+            incarnation: member.incarnation,
+            status: member.place.map(|(applied, term, leader)| MemberStatus {
+                applied,
+                term,
+                leader,
+            }),
+        };
+        let members = self.members.borrow();
+        members.iter().enumerate().filter(|(_, member)| member.is_member).map(view).collect()
+    }
+
+    /// Adds an operation that belongs to no client, and returns its index in the history.
+    pub(super) fn begin_op(&self, node: usize, ask: OpRequest) -> usize {
+        let (client, called, outcome) = (self.options.clients, self.timestamp(), Outcome::Unknown);
+        let mut ops = self.ops.borrow_mut();
+        ops.push(Op { client, node, incarnation: 0, ask, called, returned: None, outcome });
+        ops.len() - 1
+    }
+
+    /// `incarnation`: the one that has responded, if that is known.
+    pub(super) fn end_op(&self, at: usize, incarnation: Option<u64>, outcome: Outcome) {
+        let op = &mut self.ops.borrow_mut()[at];
+        op.incarnation = incarnation.unwrap_or(u64::MAX - at as u64);
+        (op.outcome, op.returned) = (outcome, Some(self.timestamp()));
     }
 
     pub fn has_failed(&self) -> bool {

@@ -8,8 +8,8 @@ use norn_proto::etcdserverpb as pb;
 use pb::downgrade_request::DowngradeAction;
 use prost::Message;
 
+use super::channel::Channel;
 use super::events::run_until;
-use super::grpc::Channel;
 use super::state::{State, state};
 use crate::checking::invariants::versions::{self, OLDER};
 use crate::rng::Rng;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use norn_server::runtime::simulated as world;
 
-use super::grpc::{CallError, Channel, WatchStream};
+use super::channel::{CallError, Channel, WatchStream};
 use super::state::{State, state};
 use super::{library, proxy};
 use crate::planning::profile::Profile;
@@ -33,13 +33,48 @@ async fn run(number: usize, mut rng: Rng) {
     while !state.has_failed() {
         let node = state.pick_member(rng.below(state.options.machines() as u64) as usize);
         let place = proxy::host_for_client(&state, number).unwrap_or(node);
-        if let Ok(channel) = Channel::open(place, REQUEST_TIMEOUT).await {
+        if let Ok(channel) =
+            Channel::open_in_style(place, REQUEST_TIMEOUT, state.draw_style(place)).await
+        {
             // Why a stream ended does not matter, only what it delivered.
             let _ = watch(&state, number, node, &channel, &mut last, &mut rng).await;
             state.record(EventKind::Unwatch { watcher: number });
             state.open.borrow_mut()[number] = None;
         }
         madsim::time::sleep(Duration::from_micros(rng.heavy_tailed(50_000))).await;
+    }
+}
+
+/// A watch of one key, a range or all keys, perhaps with a filter.
+pub(super) fn draw_watch(state: &State, rng: &mut Rng) -> WatchHistory {
+    let key = |rng: &mut Rng| Bytes::from(format!("k{}", rng.below(state.options.keys)));
+    let (key, end) = match rng.below(4) {
+        0 => (Some(key(rng)), Bytes::new()),
+        1 => (Some(key(rng)), Bytes::from_static(rng.pick::<&[u8]>(&[b"l", b"u", b"\0"]))),
+        _ => (None, Bytes::new()),
+    };
+    let filter = rng.below(6);
+    WatchHistory {
+        key,
+        end,
+        start: *rng.pick(&[0, 1, 1, 5]),
+        no_put: filter == 0,
+        no_delete: filter == 1,
+        ..WatchHistory::default()
+    }
+}
+
+/// The watch that continues this one.
+pub(super) fn resume(before: &WatchHistory) -> WatchHistory {
+    let (key, end, no_put, no_delete) =
+        (before.key.clone(), before.end.clone(), before.no_put, before.no_delete);
+    WatchHistory {
+        key,
+        end,
+        start: before.resume_revision(),
+        no_put,
+        no_delete,
+        ..WatchHistory::default()
     }
 }
 
@@ -52,25 +87,17 @@ async fn watch(
     last: &mut Option<usize>,
     rng: &mut Rng,
 ) -> Result<(), CallError> {
-    let (key, start) = match *last {
-        Some(span) => {
-            let spans = state.spans.borrow();
-            (spans[span].key.clone(), spans[span].resume_revision())
-        }
-        None => {
-            let key = rng.below(state.options.keys);
-            let key = rng.chance_permille(500).then(|| Bytes::from(format!("k{key}")));
-            (key, *rng.pick(&[0, 1, 1, 5]))
-        }
-    };
+    let resumed = last.map(|span| resume(&state.spans.borrow()[span]));
+    let span = resumed.unwrap_or_else(|| draw_watch(state, rng));
+    let start = span.start;
     let incarnation = match proxy::host_for_client(state, number) {
         None => state.members.borrow()[node].incarnation,
         // It is unknown which member responds.
         Some(_) => u64::MAX - state.spans.borrow().len() as u64,
     };
     let mut stream = channel.watch();
-    let span = WatchHistory { node, incarnation, key, start, ..WatchHistory::default() };
-    stream.send(&workload::watch(&span, rng.chance_permille(500), 0, false))?;
+    let span = WatchHistory { node, incarnation, ..span };
+    stream.send(&workload::watch(&span, rng.chance_permille(500), 0, rng.chance_permille(500)));
     state.record(EventKind::Watch { watcher: number, node, start });
     let at = state.spans.borrow().len();
     state.spans.borrow_mut().push(span);
@@ -99,13 +126,22 @@ async fn receive_one(
         // A quiet watch is normal, but its machine may have vanished silently: request progress.
         None => {
             if !is_new {
-                stream.send(&workload::watch_progress())?;
+                stream.send(&workload::watch_progress());
             }
             let result = madsim::time::timeout(REQUEST_TIMEOUT, stream.recv()).await;
             result.map_err(|_| CallError::Silence)??
         }
     };
-    let Some(response) = received else { return Ok(true) };
+    let Some(mut response) = received else { return Ok(true) };
+    while response.fragment {
+        let next = madsim::time::timeout(REQUEST_TIMEOUT, stream.recv()).await;
+        let mut next = next.map_err(|_| CallError::Silence)??.ok_or(CallError::Silence)?;
+        response.events.append(&mut next.events);
+        response.fragment = next.fragment;
+    }
+    if !response.events.is_empty() && !state.is_healed.get() && rng.chance_permille(20) {
+        stream.send(&workload::watch_cancel(response.watch_id));
+    }
     let revision = response.header.as_ref().map_or(0, |header| header.revision);
     let (node, events) = (state.spans.borrow()[at].node, response.events.len());
     let event = EventKind::Told { watcher: number, node, revision, events };
@@ -120,7 +156,7 @@ async fn receive_one(
         madsim::time::sleep(Duration::from_micros(rng.heavy_tailed(400_000))).await;
     }
     if asks_progress {
-        stream.send(&workload::watch_progress())?;
+        stream.send(&workload::watch_progress());
     }
     Ok(is_over)
 }

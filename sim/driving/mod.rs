@@ -1,5 +1,6 @@
-//! Drives a cluster of either tier: rules during the fault phase, and outages after it.
+//! Drives a cluster of either tier: rules and generated calls during the fault phase, and outages after it.
 
+pub(crate) mod calls;
 pub(crate) mod outage;
 mod outage_clients;
 pub(crate) mod rules;
@@ -8,6 +9,7 @@ mod triggers;
 use bytes::Bytes;
 use norn_node::Method;
 
+use self::calls::CallGenerator;
 use crate::checking::model::Model;
 use crate::planning::disruption::Disruption;
 use crate::planning::options::Options;
@@ -66,6 +68,9 @@ pub(crate) trait Cluster {
     fn outcome(&self, op: usize) -> Option<Outcome>;
     /// The operation, and its error if it had one.
     fn describe(&self, op: usize) -> String;
+    /// Sends a generated inspection that the member must serve.
+    fn inspect(&mut self, node: usize);
+    fn with_calls<T>(&self, read: impl FnOnce(&CallGenerator) -> T) -> T;
     /// Sends a request that is not part of the history, and ignores its response.
     fn administer(&mut self, node: usize, method: Method, body: Bytes);
 }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use norn_node::Limits;
 use norn_proto::etcdserverpb as pb;
 
+use super::calls::CallGenerator;
 use super::outage_clients::OutageClients;
 use super::{Cluster, MemberStatus, MemberView, rules};
 use crate::planning::disruption::Disruption;
@@ -301,9 +302,16 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
 
     /// Checks for a while that the leader of `term` stays, and that every request gets a result.
     async fn check_stable(&mut self, term: u64, for_us: u64) -> Checked {
+        let first_call = self.cluster.with_calls(CallGenerator::next_number);
         let ops = self.run_for(for_us).await?;
+        let calls = first_call..self.cluster.with_calls(CallGenerator::next_number);
+        let unserved = |cluster: &C| cluster.with_calls(|all| all.first_unserved(calls.clone()));
+        let may_reject = has_small_limits(self.cluster.options());
         let from_us = self.cluster.now_us();
-        let is_waiting = |cluster: &C| ops.iter().any(|op| cluster.outcome(*op).is_none());
+        let is_waiting = |cluster: &C| {
+            ops.iter().any(|op| cluster.outcome(*op).is_none())
+                || (!may_reject && unserved(cluster).is_some())
+        };
         while is_waiting(self.cluster) && self.cluster.now_us() - from_us < RESPONSE_TIMEOUT_US {
             self.step().await?;
         }
@@ -311,15 +319,13 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
             let detail = format!("after term {term}: {:?}", self.cluster.members());
             return violation("A minority does not depose a healthy leader.", detail);
         }
-        let may_reject = has_small_limits(self.cluster.options());
         let has_failed = |op: &usize| match self.cluster.outcome(*op) {
             None => true,
             Some(outcome) => matches!(outcome, Outcome::Unknown) && !may_reject,
         };
-        match ops.into_iter().find(has_failed) {
-            Some(op) => {
-                violation("A healthy majority serves every request.", self.cluster.describe(op))
-            }
+        let failed = ops.into_iter().find(has_failed).map(|op| self.cluster.describe(op));
+        match failed.or_else(|| unserved(self.cluster).filter(|_| !may_reject)) {
+            Some(detail) => violation("A healthy majority serves every request.", detail),
             None => Ok(()),
         }
     }
@@ -344,6 +350,7 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
             let node = *self.rng.pick(&self.healthy);
             ops.push(self.cluster.submit(node, OpRequest::KeepAlive { id: self.lease }));
         }
+        self.cluster.inspect(*self.rng.pick(&self.healthy));
         // A deposed leader learns of its successor late, or never.
         if !self.healthy.contains(&self.leader)
             && now_us < self.disrupted_us + DEPOSED_ELECTIONS * election_us

@@ -42,9 +42,7 @@ impl Deployment {
         match profile {
             // Its clients use `norn-client`, which connects directly, and without TLS in the
             // simulation.
-            Profile::Client => {
-                Deployment { has_tls: false, has_users: false, has_proxy: false, ..drawn }
-            }
+            Profile::Client => Deployment { has_tls: false, has_proxy: false, ..drawn },
             _ => drawn,
         }
     }

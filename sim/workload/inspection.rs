@@ -111,8 +111,8 @@ pub fn encode(request: &InspectorRequest) -> (Method, Bytes) {
             (Method::MemberPromote, pb::MemberPromoteRequest { id }.encode_to_vec())
         }
         InspectorRequest::Blunder(number) => {
-            let (method, body, _) = invalid_requests::all().swap_remove(number);
-            return (method, body);
+            let (method, body, _) = &invalid_requests::all()[number];
+            return (*method, body.clone());
         }
         InspectorRequest::Move { to } => {
             (Method::MoveLeader, pb::MoveLeaderRequest { target_id: to }.encode_to_vec())

@@ -1,5 +1,7 @@
 //! Requests that are invalid in every state, each with the error that must be returned.
 
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 use norn_node::{AuthCall, Error, Method};
 use norn_proto::etcdserverpb as pb;
@@ -14,7 +16,7 @@ const UNKNOWN_LEASE: i64 = 0x7bad_0000_0000;
 /// One more operation than a transaction may have.
 const TOO_MANY_OPS: usize = 129;
 /// Length of a value that makes a request too large.
-const OVERSIZED_VALUE_BYTES: usize = 2 << 20;
+const OVERSIZED_VALUE_BYTES: usize = 1_600_000;
 
 /// Whether an error is caused by the state of the cluster. Any request may get such an error.
 pub fn is_caused_by_cluster_state(error: &Error) -> bool {
@@ -43,11 +45,17 @@ pub fn is_caused_by_cluster_state(error: &Error) -> bool {
             | Error::PermissionDenied
             | Error::UserEmpty
             | Error::AuthOldRevision
+            | Error::InvalidAuthToken
     )
 }
 
 /// All invalid requests: method, request, and the only correct error.
-pub fn all() -> Vec<(Method, Bytes, Error)> {
+pub fn all() -> &'static [(Method, Bytes, Error)] {
+    static ALL: LazyLock<Vec<(Method, Bytes, Error)>> = LazyLock::new(build);
+    &ALL
+}
+
+fn build() -> Vec<(Method, Bytes, Error)> {
     let (key, value) = (Bytes::from_static(b"blunder"), Bytes::from_static(b"x"));
     let range = pb::RangeRequest { key: key.clone(), ..Default::default() };
     let put = pb::PutRequest { key: key.clone(), ..Default::default() };

@@ -162,6 +162,20 @@ impl Client {
         }
     }
 
+    /// A request of the transaction workload, which depends on no earlier response.
+    pub(crate) fn next_transaction(&mut self, options: &Options, revision_seen: i64) -> OpRequest {
+        self.requests_sent += 1;
+        let (client, request_number) = (self.number, self.requests_sent);
+        txns::next_request(&mut GeneratorContext {
+            rng: &mut self.rng,
+            options,
+            client,
+            request_number,
+            revision_seen,
+            lease: 0,
+        })
+    }
+
     /// Records a response, on which later requests depend.
     pub fn observe(&mut self, request: &OpRequest, outcome: &Outcome) {
         if let Outcome::Ok { revision, .. } = outcome {
@@ -180,7 +194,7 @@ impl Client {
 }
 
 /// Draws an index with a probability proportional to its weight.
-fn weighted_index(rng: &mut Rng, weights: &[u64]) -> usize {
+pub(crate) fn weighted_index(rng: &mut Rng, weights: &[u64]) -> usize {
     let mut at = rng.below(weights.iter().sum());
     let mut kind = 0;
     while at >= weights[kind] {

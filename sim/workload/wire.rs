@@ -136,6 +136,14 @@ fn encode_swap(key: &Bytes, expect: &Option<Bytes>, value: &Bytes) -> Vec<u8> {
     txn(vec![compare_equal(key, union)], vec![put], vec![]).encode_to_vec()
 }
 
+/// Adds a message of a streamed range to the response so far. The last one has the header.
+pub fn append_chunk(whole: &mut pb::RangeResponse, message: Bytes) {
+    let message = pb::RangeStreamResponse::decode(message).expect("a chunk");
+    let mut chunk = message.range_response.unwrap_or_default();
+    whole.kvs.append(&mut chunk.kvs);
+    *whole = pb::RangeResponse { kvs: std::mem::take(&mut whole.kvs), ..chunk };
+}
+
 pub fn decode_outcome(request: &OpRequest, result: Result<Bytes, Error>) -> Outcome {
     match result {
         Ok(body) => decode_response(request, body),

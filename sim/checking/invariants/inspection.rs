@@ -29,10 +29,30 @@ const REVISION_BYTES: usize = 17;
 /// The member's applied index before the request and after the response.
 pub type AppliedRange = (u64, u64);
 
+/// What is known about the member that has responded.
+pub(crate) struct MemberFacts<'a> {
+    pub is_learner: Option<bool>,
+    pub election_ms: u64,
+    /// The membership at the model's applied index.
+    pub members: Option<&'a [norn_node::Member]>,
+}
+
 pub fn check<R: Reader>(
     request: &InspectorRequest,
     response: &Result<Bytes, Error>,
     node: &Node<R>,
+    applied: AppliedRange,
+    model: &Model,
+) -> CheckResult {
+    let election_ms = node.config().tick_ms * u64::from(node.config().election_ticks);
+    let facts = MemberFacts { is_learner: Some(node.is_learner()), election_ms, members: None };
+    check_with(request, response, &facts, applied, model)
+}
+
+pub(crate) fn check_with(
+    request: &InspectorRequest,
+    response: &Result<Bytes, Error>,
+    facts: &MemberFacts<'_>,
     (before, after): AppliedRange,
     model: &Model,
 ) -> CheckResult {
@@ -42,10 +62,10 @@ pub fn check<R: Reader>(
         model.users_between(before, after).any(|users| users.users.contains_key(name))
     };
     if let InspectorRequest::Blunder(number) = request {
-        let (_, _, wanted) = invalid_requests::all().swap_remove(*number);
+        let (_, _, wanted) = &invalid_requests::all()[*number];
         let is_correct = match response {
             Ok(_) => false,
-            Err(error) => *error == wanted || invalid_requests::is_caused_by_cluster_state(error),
+            Err(error) => error == wanted || invalid_requests::is_caused_by_cluster_state(error),
         };
         return if is_correct { Ok(()) } else { mismatch(request, response, &wanted) };
     }
@@ -76,9 +96,9 @@ pub fn check<R: Reader>(
             let is_correct = (before..=after).contains(&applied)
                 && r.raft_index >= applied
                 && r.db_size >= r.db_size_in_use
-                && r.is_learner == node.is_learner();
+                && facts.is_learner.is_none_or(|is_learner| r.is_learner == is_learner);
             if !is_correct {
-                return mismatch(request, &r, &(before, after, node.is_learner()));
+                return mismatch(request, &r, &(before, after, facts.is_learner));
             }
         }
         InspectorRequest::Leases if is_newest => {
@@ -94,9 +114,7 @@ pub fn check<R: Reader>(
             let is_correct = match model.leases.get(id) {
                 None => r.ttl == -1 && keys.is_empty(),
                 Some(attached) => {
-                    let config = node.config();
-                    let election_ms =
-                        (config.tick_ms * u64::from(config.election_ticks)).cast_signed();
+                    let election_ms = facts.election_ms.cast_signed();
                     // A lease lasts at least one and a half election timeouts, and a new leader adds one.
                     let ttl_min = (election_ms * 3 / 2 + 999) / 1_000;
                     Some(r.granted_ttl) == model.requested_ttl(*id).map(|ttl| ttl.max(ttl_min))
@@ -106,6 +124,15 @@ pub fn check<R: Reader>(
             };
             if !is_correct {
                 return mismatch(request, &r, &model.leases.get(id));
+            }
+        }
+        InspectorRequest::Members { .. } if is_newest => {
+            let r = decode::<pb::MemberListResponse>(body);
+            let reported = r.members.iter().map(|m| (m.id, m.is_learner, &m.peer_ur_ls));
+            let wanted =
+                facts.members.into_iter().flatten().map(|m| (m.id, m.is_learner, &m.peer_urls));
+            if facts.members.is_some() && BTreeSet::from_iter(reported) != wanted.collect() {
+                return mismatch(request, &r, &facts.members);
             }
         }
         InspectorRequest::Alarms if is_newest => {

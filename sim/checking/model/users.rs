@@ -4,10 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use norn_node::AuthRequest;
+use norn_node::{AuthCall, AuthRequest, Method};
 use norn_proto::authpb::{Permission, permission};
 use norn_proto::etcdserverpb as pb;
 use pb::request_op::Request;
+use prost::Message as _;
 
 use super::view::range_contains;
 
@@ -45,6 +46,36 @@ impl Default for AuthModel {
 impl AuthModel {
     fn is_root(&self, name: &str) -> bool {
         self.users.get(name).is_some_and(|roles| roles.contains(ROOT))
+    }
+
+    /// Whether a user may call a method. `None`: that depends on keys.
+    pub(crate) fn may_call(&self, name: &str, method: Method, body: &Bytes) -> Option<bool> {
+        if !self.is_enabled || self.is_root(name) {
+            return Some(true);
+        }
+        let is_user = !name.is_empty();
+        match method {
+            Method::Range
+            | Method::Put
+            | Method::DeleteRange
+            | Method::Txn
+            | Method::Auth(AuthCall::Status) => None,
+            Method::LeaseRevoke
+            | Method::LeaseKeepAlive
+            | Method::LeaseTimeToLive
+            | Method::LeaseLeases => (!is_user).then_some(false),
+            Method::LeaseGrant | Method::MemberList | Method::Status => Some(is_user),
+            // Only listing alarms has an empty request.
+            Method::Alarm => Some(is_user && body.is_empty()),
+            Method::Auth(AuthCall::UserGet) => {
+                Some(pb::AuthUserGetRequest::decode(body.clone()).ok()?.name == name)
+            }
+            Method::Auth(AuthCall::RoleGet) => {
+                let role = pb::AuthRoleGetRequest::decode(body.clone()).ok()?.role;
+                Some(self.users.get(name).is_some_and(|roles| roles.contains(&role)))
+            }
+            _ => Some(false),
+        }
     }
 
     /// Whether a user has a permission now, regardless of when the request was made.

@@ -6,15 +6,15 @@ use bytes::Bytes;
 use madsim::task::spawn_local;
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
-use norn_proto::v3lockpb::lock_client::LockClient;
-use norn_proto::v3lockpb::{LockRequest, UnlockRequest};
+
+use norn_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use norn_server::runtime::time::timeout;
 use prost::Message;
 
 use super::{
     REQUEST_TIMEOUT, fail_if_all_run, has_default_limits, is_selected, run_client, running_voters,
 };
-use crate::cluster::grpc::{CallError, Channel, origin};
+use crate::cluster::channel::{CallError, Channel, Rpc};
 use crate::cluster::state::State;
 use crate::workload::lock::CLIENT_LOCK_PREFIX;
 
@@ -70,12 +70,13 @@ async fn lock_repeatedly(member: usize, lock: usize) -> Result<(), CallError> {
         let lease = channel.call(Method::LeaseGrant, lease, REQUEST_TIMEOUT, false).await?;
         leases.push(pb::LeaseGrantResponse::decode(lease).expect("a lease").id);
     }
-    let mut client = LockClient::with_origin(channel.clone(), origin());
+
     for lease in &leases {
         let name = Bytes::from(format!("{CLIENT_LOCK_PREFIX}turns/{lock}"));
-        let taken = client.lock(LockRequest { name, lease: *lease });
+        let request = LockRequest { name, lease: *lease };
+        let taken = channel.request::<LockResponse>(Rpc::LOCK, &request);
         let taken = timeout(REQUEST_TIMEOUT, taken).await.map_err(|_| CallError::Silence)??;
-        client.unlock(UnlockRequest { key: taken.into_inner().key }).await?;
+        channel.request::<UnlockResponse>(Rpc::UNLOCK, &UnlockRequest { key: taken.key }).await?;
     }
     for id in leases {
         let revoke = pb::LeaseRevokeRequest { id }.encode_to_vec().into();

@@ -13,8 +13,8 @@ use prost::Message;
 use super::{
     REQUEST_TIMEOUT, fail_if_all_run, has_default_limits, is_selected, run_client, running_voters,
 };
+use crate::cluster::channel::{CallError, Channel, WatchStream};
 use crate::cluster::events::run_until;
-use crate::cluster::grpc::{CallError, Channel, WatchStream};
 use crate::cluster::members;
 use crate::cluster::state::{State, state};
 use crate::rng::Rng;
@@ -69,7 +69,7 @@ async fn check_long_leases(first: usize, last: usize) -> Result<(), String> {
     let mut stream = idle.watch();
     let forgotten =
         WatchHistory { key: Some(Bytes::from_static(b"forgotten")), ..WatchHistory::default() };
-    stream.send(&workload::watch(&forgotten, false, 0, false)).map_err(describe)?;
+    stream.send(&workload::watch(&forgotten, false, 0, false));
     stream.recv().await.map_err(describe)?;
     grant(&channel, UNRENEWED_TTL_S, "forgotten").await.map_err(describe)?;
     let from = State::now_us();

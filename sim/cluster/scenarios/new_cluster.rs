@@ -12,7 +12,7 @@ use prost::Message;
 use super::{POLL_INTERVAL, REQUEST_TIMEOUT};
 use crate::checking::invariants::hash::HashCheck;
 use crate::cluster::addresses::peer_url;
-use crate::cluster::grpc::{CallError, Channel};
+use crate::cluster::channel::{CallError, Channel};
 use crate::cluster::state::{Event, State, state};
 use crate::cluster::{command_line, members};
 use crate::rng::Rng;

@@ -7,7 +7,7 @@ use madsim::task::spawn_local;
 use norn_server::runtime::simulated as world;
 
 use super::{REQUEST_TIMEOUT, fail, has_default_limits, is_selected, put_probe, run_client};
-use crate::cluster::grpc::Channel;
+use crate::cluster::channel::Channel;
 use crate::cluster::state::State;
 
 /// How long the member is paused: longer than the idle timeout of peer streams.

@@ -17,7 +17,7 @@ use super::POLL_INTERVAL;
 use super::new_cluster::{
     NEW_INCARNATION, check_writable, read_all, start_member, unexpected_exit_failure,
 };
-use crate::cluster::grpc::Channel;
+use crate::cluster::channel::Channel;
 use crate::cluster::members;
 use crate::cluster::state::{Event, state};
 use crate::rng::Rng;

@@ -12,7 +12,7 @@ use super::new_cluster::{
 use super::rebuild_faults::{RebuildFaults, crash};
 use super::{REQUEST_TIMEOUT, is_selected};
 use crate::cluster::backups;
-use crate::cluster::grpc::Channel;
+use crate::cluster::channel::Channel;
 use crate::cluster::state::{Backup, State};
 use crate::rng::Rng;
 use crate::tracing::history::{CheckResult, Failure};
@@ -73,7 +73,7 @@ async fn watch_delivers_events(host: usize, revision: i64) -> bool {
     let first_event = async {
         let mut stream = Channel::open(host, REQUEST_TIMEOUT).await.ok()?.watch();
         let span = WatchHistory { start: revision, ..WatchHistory::default() };
-        stream.send(&workload::watch(&span, false, 0, false)).ok()?;
+        stream.send(&workload::watch(&span, false, 0, false));
         while stream.recv().await.ok()?.filter(|response| !response.canceled)?.events.is_empty() {}
         Some(())
     };

@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use madsim::task::spawn_local;
 use norn_node::{Error, Method};
@@ -16,14 +14,13 @@ use pb::compare::TargetUnion;
 use pb::request_op::Request;
 use pb::response_op::Response;
 use prost::Message;
-use serde_json::json;
 
 use super::{
     DEFAULT_WATCH_RESPONSES, POLL_INTERVAL, REQUEST_TIMEOUT, fail, fail_if_all_run,
     has_default_limits, is_selected, run_client, running_voters,
 };
-use crate::cluster::grpc::{CallError, Channel, WatchStream};
-use crate::cluster::json::post;
+use crate::cluster::channel::{CallError, Channel, WatchStream};
+
 use crate::cluster::state::{State, state};
 use crate::rng::Rng;
 use crate::tracing::watch_history::WatchHistory;
@@ -110,7 +107,7 @@ async fn run_clients(member: usize, seed: u64) -> Result<(), ScenarioError> {
         ..WatchHistory::default()
     };
     for _ in 0..WATCHES {
-        stream.send(&workload::watch(&all, false, 0, false))?;
+        stream.send(&workload::watch(&all, false, 0, false));
         // Events after the creation response are delivered.
         let created = stream.recv().await?.unwrap_or_default();
         // The operator may have turned authentication on since the stream was opened without a
@@ -124,7 +121,7 @@ async fn run_clients(member: usize, seed: u64) -> Result<(), ScenarioError> {
     let watcher = spawn_local(receive_all_events(stream));
     let clients = (0..CLIENTS).map(|number| {
         let rng = Rng::new(seed ^ ((number as u64) << 32));
-        spawn_local(write_and_read_back((channel.clone(), member), number, rng))
+        spawn_local(write_and_read_back(channel.clone(), number, rng))
     });
     for client in clients.collect::<Vec<_>>() {
         client.await.map_err(|_| CallError::Silence)??;
@@ -152,7 +149,7 @@ async fn run_clients(member: usize, seed: u64) -> Result<(), ScenarioError> {
 }
 
 async fn write_and_read_back(
-    (channel, member): (Channel, usize),
+    channel: Channel,
     number: usize,
     mut rng: Rng,
 ) -> Result<(), ScenarioError> {
@@ -172,7 +169,9 @@ async fn write_and_read_back(
         if rng.chance_permille(700) {
             let cancel_after = Duration::from_micros(rng.below(response_us));
             let value = format!("{number} gave up the {change}. time");
-            let _ = timeout(cancel_after, put_ignoring_result(&channel, member, value)).await;
+            let put =
+                workload::put(&Bytes::from_static(CANCELED_KEY), &value.into(), 0).encode_to_vec();
+            let _ = channel.call(Method::Put, put.into(), cancel_after, false).await;
         }
         let seen = channel.call(Method::Txn, read_own.clone(), REQUEST_TIMEOUT, false).await?;
         let seen = pb::TxnResponse::decode(seen);
@@ -187,18 +186,6 @@ async fn write_and_read_back(
         }
     }
     Ok(())
-}
-
-/// Writes over gRPC or, without TLS, through the JSON gateway.
-async fn put_ignoring_result(channel: &Channel, member: usize, value: String) {
-    let _ = if state().options.setting.has_tls {
-        let put =
-            workload::put(&Bytes::from_static(CANCELED_KEY), &value.into(), 0).encode_to_vec();
-        channel.call(Method::Put, put.into(), REQUEST_TIMEOUT, false).await.is_ok()
-    } else {
-        let (key, value) = (BASE64_STANDARD.encode(CANCELED_KEY), BASE64_STANDARD.encode(value));
-        post(member, "/v3/kv/put", "", &json!({"key": key, "value": value})).await.is_ok()
-    };
 }
 
 /// Receives every change of every client, in order. Returns the open stream.

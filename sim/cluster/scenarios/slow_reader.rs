@@ -15,7 +15,7 @@ use super::{
     DEFAULT_WATCH_RESPONSES, REQUEST_TIMEOUT, fail_if_all_run, has_default_limits, is_selected,
     run_client, running_voters,
 };
-use crate::cluster::grpc::{CallError, Channel};
+use crate::cluster::channel::{CallError, Channel};
 use crate::cluster::state::{State, state};
 use crate::rng::Rng;
 use crate::tracing::watch_history::WatchHistory;
@@ -75,7 +75,7 @@ async fn write_and_read_back(member: usize, step_bytes: usize) -> Result<bool, C
     let mut stream = Channel::open(member, REQUEST_TIMEOUT).await?.watch();
     let span =
         WatchHistory { key: Some(key.clone()), end: range_end.clone(), ..WatchHistory::default() };
-    stream.send(&workload::watch(&span, false, 0, false))?;
+    stream.send(&workload::watch(&span, false, 0, false));
     stream.recv().await?;
     let mut values = Vec::new();
     for number in 1..=VALUES {

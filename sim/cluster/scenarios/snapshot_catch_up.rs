@@ -11,8 +11,8 @@ use prost::Message;
 
 use super::{REQUEST_TIMEOUT, fail, has_default_limits, put_probe, run_client, running_voters};
 use crate::cluster::address_changes::update_peer_url;
+use crate::cluster::channel::Channel;
 use crate::cluster::events::run_until;
-use crate::cluster::grpc::Channel;
 use crate::cluster::members;
 use crate::cluster::state::{State, state};
 use crate::rng::Rng;

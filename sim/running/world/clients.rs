@@ -4,6 +4,7 @@ use bytes::Bytes;
 use norn_node::{CallId, Error, Input, Method};
 
 use super::{CallPurpose, InFlightOp, PendingCall, SLOW_THINK_US, ScheduledEvent, World};
+use crate::driving::calls::Request;
 use crate::planning::options::HarnessMutant;
 use crate::rng::mix;
 use crate::tracing::api_coverage;
@@ -155,18 +156,13 @@ impl World {
                 self.ops[op].outcome = workload::decode_outcome(&self.ops[op].ask, result);
                 self.ops[op].returned = Some((self.now, self.number));
             }
-            PendingCall::Inspector { question: request } => {
-                self.on_inspector_response(node, &request, &result);
-            }
+            PendingCall::Generated(sent) => self.on_generated_reply(sent, result),
             PendingCall::Hash => self.on_hash_response(node, result),
             PendingCall::Content => self.on_content_response(node, result),
             PendingCall::Probe => self.served[node] |= result.is_ok(),
             // The result shows in the state of the cluster.
             PendingCall::Change => {}
             PendingCall::Donor { to } => self.on_state_fetched(node, to, result),
-            PendingCall::Steward { order } => self.on_admin_response(order, &result),
-            PendingCall::Password { guest } => self.on_authenticate_response(guest, result),
-            PendingCall::GuestOp { visit, op } => self.on_guest_response(node, visit, op, result),
         }
     }
 
@@ -198,7 +194,9 @@ impl World {
             let member = &self.members[*node];
             let may_be_lost = match waiting {
                 PendingCall::Change => true,
-                PendingCall::Inspector { question: request } => request.may_be_lost(),
+                PendingCall::Generated(sent) => {
+                    matches!(&sent.call.request, Request::Inspect(request) if request.may_be_lost())
+                }
                 _ => false,
             };
             if member.host.is_some() && member.is_member && !may_be_lost {

@@ -8,6 +8,7 @@ use norn_node::Method;
 
 use super::{CallPurpose, ScheduledEvent, World};
 use crate::checking::model::Model;
+use crate::driving::calls::CallGenerator;
 use crate::driving::{Cluster, MemberStatus, MemberView, outage};
 use crate::planning::disruption::Disruption;
 use crate::planning::fault::Direction;
@@ -171,6 +172,16 @@ impl Cluster for World {
 
     fn describe(&self, op: usize) -> String {
         format!("{:?}\nerror: {:?}", self.ops[op], self.errors.get(&op))
+    }
+
+    fn inspect(&mut self, node: usize) {
+        if let Some(call) = self.with_scene(|calls, scene| calls.draw_required(scene, node)) {
+            self.send_call(call);
+        }
+    }
+
+    fn with_calls<T>(&self, read: impl FnOnce(&CallGenerator) -> T) -> T {
+        read(&self.calls)
     }
 
     fn administer(&mut self, node: usize, method: Method, body: Bytes) {

@@ -2,15 +2,16 @@
 //! event queue ordered by (time, sequence number).
 
 mod actions;
+mod calls;
 mod clients;
 mod comparison;
 mod disk_corruption;
 mod drills;
 mod driven;
 mod faults;
-mod guests;
+
 mod images;
-mod inspector;
+
 mod long_ranges;
 mod members;
 mod message_corruption;
@@ -29,8 +30,7 @@ use norn_proto::mvccpb;
 use norn_raft::Message;
 use norn_storage::{DiskError, DiskQueue, FileName};
 
-use self::guests::GuestClients;
-use self::inspector::{Inspector, StreamedRange};
+use self::calls::{SentCall, StreamedRange};
 use self::long_ranges::LongRange;
 use self::operator::Membership;
 use crate::checking::invariants::hash::HashCheck;
@@ -38,6 +38,7 @@ use crate::checking::invariants::lease::ApplyTimes;
 use crate::checking::invariants::raft::RaftCheck;
 use crate::checking::invariants::versions::OLDER;
 use crate::driving;
+use crate::driving::calls::CallGenerator;
 use crate::driving::rules::{ArmedRules, DueStep};
 use crate::planning::fault::{Fault, TargetedFault};
 use crate::planning::options::Options;
@@ -52,7 +53,6 @@ use crate::tracing::record::EventKind;
 use crate::tracing::trace::Trace;
 use crate::tracing::watch_history::WatchHistory;
 use crate::workload::Client;
-use crate::workload::inspection::InspectorRequest;
 
 #[doc(hidden)]
 pub use crate::compat::in_running_world::*;
@@ -63,7 +63,7 @@ const COMPARE_INTERVAL_US: u64 = 700_000;
 /// Maximum number of events in a run: twenty times as many as in the longest run that passed.
 /// Beyond that, messages are probably triggering each other endlessly.
 const EVENTS_MAX: u64 = 40_000_000;
-/// After the fault phase, the members' state changes little, and is inspected this much less often.
+/// After the fault phase, the members' state changes little, and is compared this much less often.
 const HEALED_SLOWDOWN: u64 = 10;
 const SLOW_THINK_US: u64 = 400_000;
 
@@ -93,12 +93,11 @@ enum ScheduledEvent {
         range: Box<LongRange>,
     },
     /// The next chunk of a streamed range response.
-    Chunk {
-        node: usize,
-        incarnation: u64,
-        streamed: Box<StreamedRange>,
+    Chunk(Box<StreamedRange>),
+    GenerateCall,
+    CancelCall {
+        token: u64,
     },
-    Inspect,
     DiskDone {
         node: usize,
         incarnation: u64,
@@ -138,10 +137,7 @@ enum ScheduledEvent {
         watcher: usize,
     },
     Compare,
-    AdminRequest,
-    GuestRequest {
-        guest: usize,
-    },
+
     Operator,
     Version,
     ClearAlarms,
@@ -179,22 +175,7 @@ enum PendingCall {
     Donor {
         to: usize,
     },
-    /// A request of the steward. `order` is its position in the setup sequence.
-    Steward {
-        order: usize,
-    },
-    /// A guest that authenticates with a password.
-    Password {
-        guest: usize,
-    },
-    Inspector {
-        question: Box<InspectorRequest>,
-    },
-    /// An operation of a guest.
-    GuestOp {
-        visit: usize,
-        op: usize,
-    },
+    Generated(Box<SentCall>),
 }
 
 /// Retry state of an operation that has no response yet.
@@ -335,8 +316,9 @@ pub struct World {
     /// Members whose WAL was damaged. Only they may refuse to start.
     damaged_wals: BTreeSet<usize>,
     corruption_rng: Rng,
-    guests: GuestClients,
-    inspector: Inspector,
+    calls: CallGenerator,
+    /// Generated watches that have no response yet.
+    generated_watches: BTreeMap<StreamId, SentCall>,
     pub raft: RaftCheck,
     pub times: ApplyTimes,
     pub hashes: HashCheck,
@@ -400,8 +382,8 @@ impl World {
             errors: BTreeMap::new(),
             damaged_wals: BTreeSet::new(),
             corruption_rng: Rng::new(options.seed ^ 0x6761_7262_6c65),
-            guests: GuestClients::new(Rng::new(options.seed ^ 0x0047_7565_7374)),
-            inspector: Inspector::new(Rng::new(options.seed ^ 0x496e_7370_6563)),
+            calls: calls::generator(&options),
+            generated_watches: BTreeMap::new(),
             raft: RaftCheck::new(),
             times: ApplyTimes::default(),
             hashes: HashCheck::default(),
@@ -438,14 +420,7 @@ impl World {
             }
             world.schedule(at, ScheduledEvent::Fault { fault });
         }
-        if world.options.guests > 0 {
-            world.schedule(0, ScheduledEvent::AdminRequest);
-            (0..world.options.guests)
-                .for_each(|guest| world.schedule(0, ScheduledEvent::GuestRequest { guest }));
-        }
-        if world.options.has_inspector {
-            world.schedule(COMPARE_INTERVAL_US, ScheduledEvent::Inspect);
-        }
+        world.schedule(0, ScheduledEvent::GenerateCall);
         world.schedule(COMPARE_INTERVAL_US, ScheduledEvent::Compare);
         world.schedule(repair::SCRUB_INTERVAL_US, ScheduledEvent::ScrubRandomMember);
         if world.options.quota_bytes > 0 || world.options.full_every_us > 0 {
@@ -470,11 +445,6 @@ impl World {
     /// copy.
     pub fn check_disaster_recovery(&self) -> CheckResult {
         disaster_recovery::drill(self.options.seed, self.now, &self.members, &self.raft)
-    }
-
-    /// Factor for the intervals of comparisons and of the inspector.
-    fn slowdown(&self) -> u64 {
-        if self.is_healed { HEALED_SLOWDOWN } else { 1 }
     }
 
     fn schedule(&mut self, us: u64, event: ScheduledEvent) {
@@ -529,12 +499,9 @@ impl World {
                     self.read_range_chunk(node, *range);
                 }
             }
-            ScheduledEvent::Chunk { node, incarnation, streamed } => {
-                if self.members[node].incarnation == incarnation {
-                    self.next_chunk(node, *streamed);
-                }
-            }
-            ScheduledEvent::Inspect => self.send_inspector_request(),
+            ScheduledEvent::Chunk(streamed) => self.next_chunk(*streamed),
+            ScheduledEvent::GenerateCall => self.generate_call(),
+            ScheduledEvent::CancelCall { token } => self.cancel_call(token),
             ScheduledEvent::DiskDone { node, incarnation, queue } => {
                 self.on_disk_completion(node, incarnation, queue);
             }
@@ -562,14 +529,14 @@ impl World {
             ScheduledEvent::FreeDiskSpace { node } => {
                 self.members[node].disk.inner.limit_bytes(None);
             }
-            ScheduledEvent::AdminRequest => self.send_admin_request(),
-            ScheduledEvent::GuestRequest { guest } => self.send_guest_request(guest),
+
             ScheduledEvent::Operator => self.run_operator_step(),
             ScheduledEvent::Version => self.toggle_downgrade(),
             ScheduledEvent::Retire { node } => self.retire(node),
             ScheduledEvent::Compare => {
                 self.compare_members();
-                self.schedule(COMPARE_INTERVAL_US * self.slowdown(), ScheduledEvent::Compare);
+                let slowdown = if self.is_healed { HEALED_SLOWDOWN } else { 1 };
+                self.schedule(COMPARE_INTERVAL_US * slowdown, ScheduledEvent::Compare);
             }
         }
     }

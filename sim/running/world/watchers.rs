@@ -150,10 +150,10 @@ impl World {
     }
 
     fn on_watch_response(&mut self, node: usize, stream: StreamId, response: Bytes) {
-        let response = pb::WatchResponse::decode(response).expect("a watch response");
-        if self.on_guest_watch_response(node, stream, &response) {
+        if self.on_generated_watch_response(stream, &response) {
             return;
         }
+        let response = pb::WatchResponse::decode(response).expect("a watch response");
         let incarnation = self.members[node].incarnation;
         let has_stream = |w: &Watcher| {
             w.stream == stream && w.on == Some((node, incarnation)) && w.span.is_some()

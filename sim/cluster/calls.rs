@@ -1,0 +1,181 @@
+//! Sends the generated calls to the members of the cluster tier, each through a random entry point.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use madsim::task::spawn_local;
+use norn_node::{AuthCall, Method};
+use norn_proto::etcdserverpb as pb;
+use norn_server::runtime::time::timeout;
+use prost::Message as _;
+
+use super::channel::{CallError, Channel, Rpc, SNAPSHOT_CHECKSUM_BYTES, decode};
+use super::credentials::PASSWORD;
+use super::state::{State, state};
+use crate::driving::calls::{Call, CallGenerator, Caller, Request, Responder, Scene};
+use crate::tracing::record::EventKind;
+use crate::tracing::watch_history::WatchHistory;
+use crate::workload::inspection::InspectorRequest;
+use crate::workload::{self, wire};
+
+/// Longer than a member's own request timeout.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// Calls cost more in this tier than in the core tier, so there are this many times fewer.
+const SLOWDOWN: u64 = 2;
+
+pub(super) fn with_scene<T>(
+    state: &State,
+    act: impl FnOnce(&mut CallGenerator, &Scene<'_>) -> T,
+) -> T {
+    let mut targets = state.member_views();
+    targets.retain(|member| member.status.is_some());
+    let (raft, membership) = (state.raft.borrow(), state.membership.borrow());
+    let scene =
+        Scene { options: &state.options, raft: &raft, targets, members: &membership.members };
+    act(&mut state.calls.borrow_mut(), &scene)
+}
+
+/// Makes calls during the fault phase. Run it on a client's machine.
+pub(super) async fn run() {
+    let state = state();
+    loop {
+        let Some(pause_us) = state.calls.borrow_mut().pause_us(&state.options) else { return };
+        madsim::time::sleep(Duration::from_micros(SLOWDOWN * pause_us)).await;
+        if state.is_healed.get() || state.is_over.get() || state.has_failed() {
+            return;
+        }
+        if let Some(call) = with_scene(&state, CallGenerator::draw) {
+            spawn_local(send(Rc::clone(&state), call));
+        }
+    }
+}
+
+pub(super) async fn send(state: Rc<State>, call: Call) {
+    let node = call.target.node;
+    state.record_with_detail(EventKind::Log { node }, || format!("{call:?}"));
+    let op = call.op().map(|ask| state.begin_op(node, ask));
+    let within = call.cancel_after_us.map_or(REQUEST_TIMEOUT, Duration::from_micros);
+    let needs_grpc = matches!(call.request, Request::StreamedRange(_));
+    // A WebSocket takes its connection over.
+    let is_reusable = !matches!(call.request, Request::Watch(_));
+    let sent = with_channel(&state, node, (needs_grpc, is_reusable), async |channel| {
+        timeout(within, exchange(channel, &call)).await.unwrap_or(Err(CallError::Silence))
+    });
+    let result = sent.await.map_err(|broken| broken.error());
+    if state.is_over.get() {
+        return;
+    }
+    let now = state.member_views().into_iter().find(|member| member.node == node);
+    let now = now
+        .filter(|member| member.incarnation == call.target.incarnation)
+        .and_then(|member| member.status);
+    let responder = call.target.status.zip(now).map(|(before, after)| Responder {
+        applied_before: before.applied,
+        applied_after: after.applied,
+        is_learner: None,
+    });
+    match with_scene(&state, |calls, scene| {
+        calls.on_response(scene, (&call, op), result, responder)
+    }) {
+        Ok(outcome) => {
+            if let (Some(op), Some(outcome)) = (op, outcome) {
+                state.end_op(op, responder.map(|_| call.target.incarnation), outcome);
+            }
+        }
+        Err(failure) => state.fail(failure),
+    }
+}
+
+/// Runs a call on a connection that no other call uses meanwhile, because each replaces the
+/// connection's token when that has expired.
+pub(super) async fn with_channel(
+    state: &State,
+    node: usize,
+    (needs_grpc, is_reusable): (bool, bool),
+    call: impl AsyncFnOnce(&Channel) -> Result<Bytes, CallError>,
+) -> Result<Bytes, CallError> {
+    let member = (node, state.members.borrow()[node].incarnation);
+    let fits = |channel: &mut Channel| channel.is_grpc() || !needs_grpc;
+    let idle = state.idle_channels.borrow_mut().get_mut(&member).and_then(|idle| idle.pop_if(fits));
+    let channel = match idle {
+        Some(channel) => channel,
+        None => {
+            let style = state.draw_style(node);
+            Channel::open_in_style(
+                node,
+                REQUEST_TIMEOUT,
+                if needs_grpc { style.over_grpc() } else { style },
+            )
+            .await?
+        }
+    };
+    let result = call(&channel).await;
+    if is_reusable && !matches!(result, Err(CallError::Silence | CallError::Untouched)) {
+        state.idle_channels.borrow_mut().entry(member).or_default().push(channel);
+    }
+    result
+}
+
+async fn exchange(channel: &Channel, call: &Call) -> Result<Bytes, CallError> {
+    let channel = match &call.caller {
+        Caller::Root => channel.clone(),
+        Caller::Token { token, .. } => channel.with_token(Some(token)),
+        Caller::Anonymous => channel.with_token(None),
+        Caller::Certificate { .. } => unreachable!("all machines share one certificate"),
+    };
+    match &call.request {
+        Request::StreamedRange(range) => {
+            let mut chunks = channel.stream(Rpc::RANGE_STREAM, range.encode_to_vec().into(), None);
+            let mut whole = pb::RangeResponse::default();
+            while let Some(chunk) = chunks.recv().await? {
+                wire::append_chunk(&mut whole, chunk);
+            }
+            Ok(whole.encode_to_vec().into())
+        }
+        Request::Watch(range) => {
+            let span = WatchHistory {
+                key: Some(range.key.clone()),
+                end: range.range_end.clone(),
+                ..WatchHistory::default()
+            };
+            let mut stream = channel.watch();
+            stream.send(&workload::watch(&span, false, 0, false));
+            Ok(stream.recv().await?.ok_or(CallError::Silence)?.encode_to_vec().into())
+        }
+        Request::Authenticate { name, has_right_password } => {
+            let password = if *has_right_password { PASSWORD } else { "guess" }.to_owned();
+            let request = pb::AuthenticateRequest { name: name.clone(), password };
+            channel
+                .with_token(None)
+                .call_rpc(Rpc::AUTHENTICATE, request.encode_to_vec().into(), None)
+                .await
+        }
+        Request::Inspect(InspectorRequest::Export) => {
+            let saved = Bytes::from(channel.snapshot().await?);
+            Ok(saved.slice(..saved.len() - SNAPSHOT_CHECKSUM_BYTES))
+        }
+        _ => {
+            let (method, body) = call.encode().expect("the other requests are unary");
+            channel.call_rpc(Rpc::of(method), with_password(method, body), None).await
+        }
+    }
+}
+
+/// The generator writes requests as they appear in the log, with a hash. Clients send the password.
+fn with_password(method: Method, body: Bytes) -> Bytes {
+    let (password, hashed_password) = (PASSWORD.to_owned(), String::new());
+    match method {
+        Method::Auth(AuthCall::UserAdd) => {
+            pb::AuthUserAddRequest { password, hashed_password, ..decode(body) }
+                .encode_to_vec()
+                .into()
+        }
+        Method::Auth(AuthCall::UserChangePassword) => {
+            pb::AuthUserChangePasswordRequest { password, hashed_password, ..decode(body) }
+                .encode_to_vec()
+                .into()
+        }
+        _ => body,
+    }
+}

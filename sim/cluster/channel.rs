@@ -1,0 +1,313 @@
+//! A client's connection to one member or proxy. It carries encoded messages over gRPC, the JSON
+//! gateway or a WebSocket, and fails the run if the server violates the protocol.
+
+mod error;
+mod gateway;
+mod grpc;
+mod rpc;
+mod style;
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use madsim::task::spawn_local;
+use norn_node::{Error, Method};
+use norn_proto::etcdserverpb as pb;
+use norn_server::runtime::net::{Stream, address};
+use norn_server::runtime::time::timeout;
+use norn_server::tls::MaybeTlsStream;
+use prost::Message;
+use tokio::sync::mpsc;
+
+pub use self::error::CallError;
+pub use self::rpc::Rpc;
+pub use self::style::Style;
+use self::style::{CallStyle, Entry};
+use super::credentials::{PASSWORD, ROOT};
+use super::state::try_state;
+use crate::rng::Rng;
+
+pub const CLIENT_PORT: u16 = 2379;
+/// Length of the SHA-256 at the end of a snapshot.
+pub const SNAPSHOT_CHECKSUM_BYTES: usize = 32;
+
+#[derive(Clone)]
+enum Transport {
+    Http2(h2::client::SendRequest<Bytes>),
+    Http1(gateway::Connection),
+}
+
+#[derive(Clone)]
+pub struct Channel {
+    transport: Transport,
+    style: Style,
+    rng: Rc<RefCell<Rng>>,
+    token: Rc<RefCell<Option<String>>>,
+    /// Whether it authenticates as root when it needs a token.
+    fetches_tokens: bool,
+}
+
+/// What a transport needs to run one call.
+struct Exchange {
+    rpc: Rpc,
+    token: Option<String>,
+    deadline: Option<Duration>,
+    style: CallStyle,
+    requests: mpsc::UnboundedReceiver<Bytes>,
+    /// It holds one response, so a client that does not read applies backpressure.
+    responses: mpsc::Sender<Result<Bytes, CallError>>,
+}
+
+impl Exchange {
+    async fn deliver(
+        responses: &mpsc::Sender<Result<Bytes, CallError>>,
+        message: Bytes,
+    ) -> Result<(), CallError> {
+        responses.send(Ok(message)).await.map_err(|_| CallError::Silence)
+    }
+}
+
+async fn connect(host: usize) -> Result<MaybeTlsStream, CallError> {
+    let address = address(host).to_string();
+    let stream = Stream::connect(&format!("{address}:{CLIENT_PORT}")).await;
+    let stream = stream.map_err(|_| CallError::Silence)?;
+    match try_state().as_ref().and_then(|state| state.dialling.as_ref()) {
+        None => Ok(MaybeTlsStream::plain(stream)),
+        Some(dialling) => dialling.connect(&address, stream).await.map_err(|_| CallError::Silence),
+    }
+}
+
+/// A plain HTTP/2 connection, for clients that make their own requests.
+pub(crate) async fn connect_http2(
+    host: usize,
+    within: Duration,
+) -> Result<h2::client::SendRequest<Bytes>, CallError> {
+    let connected = async { grpc::handshake(connect(host).await?, &Style::PLAIN).await };
+    timeout(within, connected).await.map_err(|_| CallError::Silence)?
+}
+
+impl Channel {
+    /// Connects as root, with gRPC's default settings.
+    ///
+    /// # Errors
+    /// The member is unreachable.
+    pub async fn open(host: usize, within: Duration) -> Result<Channel, CallError> {
+        Channel::open_in_style(host, within, Style::PLAIN).await
+    }
+
+    pub async fn open_in_style(
+        host: usize,
+        within: Duration,
+        style: Style,
+    ) -> Result<Channel, CallError> {
+        let opened = async {
+            let mut channel = Channel::connect(host, style).await?;
+            channel.fetches_tokens = try_state().is_some_and(|state| state.uses_tokens());
+            if channel.fetches_tokens {
+                channel.renew_token().await?;
+            }
+            Ok(channel)
+        };
+        timeout(within, opened).await.map_err(|_| CallError::Silence)?
+    }
+
+    /// Connects without credentials, and without a timeout.
+    pub async fn connect(host: usize, style: Style) -> Result<Channel, CallError> {
+        let wire = connect(host).await?;
+        let transport = match style.entry {
+            Entry::Grpc => Transport::Http2(grpc::handshake(wire, &style).await?),
+            Entry::Json | Entry::WebSocket => Transport::Http1(gateway::handshake(wire).await?),
+        };
+        let rng = Rc::new(RefCell::new(Rng::new(style.seed)));
+        Ok(Channel { transport, style, rng, token: Rc::default(), fetches_tokens: false })
+    }
+
+    pub fn is_grpc(&self) -> bool {
+        self.style.entry == Entry::Grpc
+    }
+
+    /// The same connection, with another caller's token or none.
+    pub fn with_token(&self, token: Option<&str>) -> Channel {
+        let token = Rc::new(RefCell::new(token.map(str::to_owned)));
+        Channel { token, fetches_tokens: false, ..self.clone() }
+    }
+
+    async fn renew_token(&self) -> Result<(), CallError> {
+        self.token.replace(None);
+        let request = pb::AuthenticateRequest { name: ROOT.into(), password: PASSWORD.into() };
+        match self.unary(Rpc::AUTHENTICATE, request.encode_to_vec().into(), None).await {
+            Ok(response) => {
+                self.token.replace(Some(decode::<pb::AuthenticateResponse>(response).token));
+                Ok(())
+            }
+            // Authentication is not enabled yet.
+            Err(broken) if broken.error() == Error::NotEnabledAuth => Ok(()),
+            Err(broken) => Err(broken),
+        }
+    }
+
+    /// Makes a unary call with encoded messages.
+    ///
+    /// # Errors
+    /// There is no successful response.
+    pub async fn call(
+        &self,
+        method: Method,
+        body: Bytes,
+        within: Duration,
+        sends_deadline: bool,
+    ) -> Result<Bytes, CallError> {
+        let pending = self.call_rpc(Rpc::of(method), body, sends_deadline.then_some(within));
+        timeout(within, pending).await.map_err(|_| CallError::Silence)?
+    }
+
+    /// Makes a unary call with typed messages, and without a timeout.
+    pub async fn request<R: Message + Default>(
+        &self,
+        rpc: Rpc,
+        request: &impl Message,
+    ) -> Result<R, CallError> {
+        self.call_rpc(rpc, request.encode_to_vec().into(), None).await.map(decode)
+    }
+
+    /// If the token is rejected, this fetches a new one and retries once.
+    pub async fn call_rpc(
+        &self,
+        rpc: Rpc,
+        body: Bytes,
+        deadline: Option<Duration>,
+    ) -> Result<Bytes, CallError> {
+        match self.unary(rpc, body.clone(), deadline).await {
+            Err(broken) if self.fetches_tokens && broken.needs_new_token() => {
+                self.renew_token().await?;
+                self.unary(rpc, body, deadline).await
+            }
+            response => response,
+        }
+    }
+
+    async fn unary(
+        &self,
+        rpc: Rpc,
+        body: Bytes,
+        deadline: Option<Duration>,
+    ) -> Result<Bytes, CallError> {
+        let mut responses = self.stream(rpc, body, deadline);
+        match (responses.recv().await?, responses.recv().await?) {
+            (Some(response), None) => Ok(response),
+            // A member that shuts down ends its streams.
+            (None, _) if rpc == Rpc::of(Method::LeaseKeepAlive) => Err(CallError::Silence),
+            other => Err(error::violation(
+                "A unary call has one response.",
+                format!("{rpc:?}: {other:?}"),
+            )),
+        }
+    }
+
+    /// Starts a call with one request.
+    pub fn stream(&self, rpc: Rpc, body: Bytes, deadline: Option<Duration>) -> Responses {
+        let (requests, responses) = self.start(rpc, deadline);
+        requests.send(body).expect("the call has not run yet");
+        responses
+    }
+
+    fn start(
+        &self,
+        rpc: Rpc,
+        deadline: Option<Duration>,
+    ) -> (mpsc::UnboundedSender<Bytes>, Responses) {
+        let ((sender, requests), (responses, receiver)) =
+            (mpsc::unbounded_channel(), mpsc::channel(1));
+        let style = self.style.draw_call(&mut self.rng.borrow_mut());
+        let token = self.token.borrow().clone();
+        let exchange =
+            Exchange { rpc, token, deadline, style, requests, responses: responses.clone() };
+        let (transport, is_websocket) =
+            (self.transport.clone(), self.style.entry == Entry::WebSocket && rpc == Rpc::WATCH);
+        spawn_local(async move {
+            let run = async {
+                match transport {
+                    Transport::Http2(connection) => grpc::run(connection, exchange).await,
+                    Transport::Http1(connection) if is_websocket => {
+                        gateway::run_websocket(connection, exchange).await
+                    }
+                    Transport::Http1(connection) => gateway::run(connection, exchange).await,
+                }
+            };
+            tokio::select! {
+                biased;
+                // Dropping the transport's future cancels the call.
+                () = responses.closed() => {}
+                ended = run => if let Err(broken) = ended {
+                    let _ = responses.send(Err(broken)).await;
+                },
+            }
+        });
+        (sender, Responses(receiver))
+    }
+
+    /// Creates a watch stream.
+    pub fn watch(&self) -> WatchStream {
+        let (requests, responses) = self.start(Rpc::WATCH, None);
+        WatchStream { requests, responses }
+    }
+
+    /// Downloads a whole snapshot.
+    pub async fn snapshot(&self) -> Result<Vec<u8>, CallError> {
+        let (mut parts, mut saved) =
+            (self.stream(Rpc::of(Method::Export), Bytes::new(), None), Vec::new());
+        let mut announced = None;
+        while let Some(part) = parts.recv().await? {
+            let part: pb::SnapshotResponse = decode(part);
+            saved.extend_from_slice(&part.blob);
+            announced.get_or_insert(
+                saved.len() + part.remaining_bytes as usize + SNAPSHOT_CHECKSUM_BYTES,
+            );
+        }
+        match announced == Some(saved.len()) {
+            true => Ok(saved),
+            false => Err(error::violation(
+                "A saved snapshot is complete.",
+                format!("{} of {announced:?} bytes", saved.len()),
+            )),
+        }
+    }
+}
+
+/// Decodes a response. One that is malformed fails the run.
+pub fn decode<M: Message + Default>(body: Bytes) -> M {
+    M::decode(body).expect("a response has the type of its method")
+}
+
+/// The responses of a call. Dropping them cancels it.
+pub struct Responses(mpsc::Receiver<Result<Bytes, CallError>>);
+
+impl Responses {
+    /// Receives the next response, or `None` if the server ended the call with status OK.
+    ///
+    /// # Errors
+    /// The server ended it with another status, or the connection broke.
+    pub async fn recv(&mut self) -> Result<Option<Bytes>, CallError> {
+        self.0.recv().await.transpose()
+    }
+}
+
+/// A bidirectional watch stream.
+pub struct WatchStream {
+    requests: mpsc::UnboundedSender<Bytes>,
+    responses: Responses,
+}
+
+impl WatchStream {
+    /// A stream that has ended reports why in [`WatchStream::recv`].
+    pub fn send(&self, message: &Bytes) {
+        let _ = self.requests.send(message.clone());
+    }
+
+    /// See [`Responses::recv`].
+    pub async fn recv(&mut self) -> Result<Option<pb::WatchResponse>, CallError> {
+        Ok(self.responses.recv().await?.map(decode))
+    }
+}

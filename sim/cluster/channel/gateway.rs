@@ -1,0 +1,213 @@
+//! Calls as JSON over HTTP/1.1 and over WebSockets. `prost-reflect` converts the messages, which
+//! shares no code with the server's transcoder.
+
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::sync::LazyLock;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::{SinkExt as _, StreamExt as _};
+use http::{Request, Response, StatusCode};
+use http_body::Frame;
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::Incoming;
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper_util::rt::TokioIo;
+use madsim::task::spawn_local;
+use norn_server::tls::MaybeTlsStream;
+use prost::Message as _;
+use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, SerializeOptions};
+use serde_json::Value;
+use tokio::sync::{Mutex, mpsc};
+use tokio_stream::wrappers::UnboundedReceiverStream;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::protocol::Role;
+
+use super::error::{CallError, violation};
+use super::{Exchange, Rpc};
+
+const INVARIANT: &str = "The JSON gateway's responses are those of gRPC, in JSON.";
+
+type Upload = StreamBody<UnboundedReceiverStream<Result<Frame<Bytes>, Infallible>>>;
+/// It carries one call at a time.
+pub(super) type Connection = Rc<Mutex<SendRequest<Upload>>>;
+
+pub(super) async fn handshake(wire: MaybeTlsStream) -> Result<Connection, CallError> {
+    let (sender, connection) = http1::handshake(TokioIo::new(wire)).await.map_err(broken)?;
+    spawn_local(connection.with_upgrades());
+    Ok(Rc::new(Mutex::new(sender)))
+}
+
+fn broken(error: hyper::Error) -> CallError {
+    if error.is_parse() { violation(INVARIANT, error.to_string()) } else { CallError::Silence }
+}
+
+pub(super) async fn run(connection: Connection, exchange: Exchange) -> Result<(), CallError> {
+    let Exchange { rpc, token, deadline, style, mut requests, responses } = exchange;
+    let method = descriptor(rpc);
+    let prefix = if style.variant % 5 == 1 { "v3beta" } else { "v3" };
+    let mut head = Request::post(format!("/{prefix}/{}", rpc.path)).header("host", "norn");
+    let optional = [
+        ("authorization", token),
+        ("grpc-timeout", deadline.map(|time| format!("{}u", time.as_micros().max(1)))),
+        ("grpc-metadata-hasleader", style.requires_leader.then(|| "true".to_owned())),
+        ("grpc-metadata-x-trace", style.metadata()),
+    ];
+    for (name, value) in optional.into_iter().filter_map(|(name, value)| Some((name, value?))) {
+        head = head.header(name, value);
+    }
+    let (parts, body) = mpsc::unbounded_channel();
+    let request = head
+        .body(StreamBody::new(UnboundedReceiverStream::new(body)))
+        .expect("the headers are valid");
+    let upload = async {
+        while let Some(message) = requests.recv().await {
+            for part in style.split(to_json(&method, message, style.variant).into()) {
+                let _ = parts.send(Ok(Frame::data(part)));
+                style.pause_between_parts().await;
+            }
+        }
+        drop(parts);
+        std::future::pending().await
+    };
+    let mut sender = connection.lock().await;
+    sender.ready().await.map_err(|_| CallError::Untouched)?;
+    tokio::select! {
+        biased;
+        () = upload => unreachable!(),
+        ended = async { download(&method, sender.send_request(request).await.map_err(broken)?, &responses).await } => ended,
+    }
+}
+
+async fn download(
+    method: &MethodDescriptor,
+    response: Response<Incoming>,
+    responses: &mpsc::Sender<Result<Bytes, CallError>>,
+) -> Result<(), CallError> {
+    let (head, mut body) = response.into_parts();
+    let mut buffer = BytesMut::new();
+    while let Some(frame) = body.frame().await {
+        let data = frame.map_err(broken)?.into_data().unwrap_or_default();
+        for part in data.split_inclusive(|byte| *byte == b'\n') {
+            buffer.extend_from_slice(part);
+            if method.is_server_streaming() && head.status.is_success() && part.ends_with(b"\n") {
+                Exchange::deliver(responses, from_line(method, &buffer.split())?).await?;
+            }
+        }
+    }
+    match head.status.is_success() {
+        true if !method.is_server_streaming() => {
+            Exchange::deliver(responses, from_json(method, parse(&buffer)?)?).await
+        }
+        true if buffer.is_empty() => Ok(()),
+        true => Err(violation(INVARIANT, format!("an incomplete line: {buffer:?}"))),
+        false => parse(&buffer).and_then(|body| Err(status(body.get("error").unwrap_or(&body)))),
+    }
+}
+
+pub(super) async fn run_websocket(
+    connection: Connection,
+    exchange: Exchange,
+) -> Result<(), CallError> {
+    let Exchange { rpc, token, style, mut requests, responses, .. } = exchange;
+    let method = descriptor(rpc);
+    let mut head = Request::get(format!("/v3/{}", rpc.path))
+        .header("host", "norn")
+        .header("connection", "Upgrade")
+        .header("upgrade", "websocket")
+        .header("sec-websocket-version", "13")
+        .header("sec-websocket-key", "bm9ybidzIHNpbXVsYXRvcg==");
+    head = match token {
+        Some(token) if style.variant.is_multiple_of(2) => {
+            head.header("sec-websocket-protocol", format!("Bearer, {token}"))
+        }
+        Some(token) => head.header("cookie", format!("theme=dark; token={token}")),
+        None => head,
+    };
+    let empty = UnboundedReceiverStream::new(mpsc::unbounded_channel().1);
+    let mut sender = connection.lock().await;
+    sender.ready().await.map_err(|_| CallError::Untouched)?;
+    let response = sender
+        .send_request(head.body(StreamBody::new(empty)).expect("the headers are valid"))
+        .await
+        .map_err(broken)?;
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        return Err(violation(INVARIANT, format!("{response:?}")));
+    }
+    let upgraded = TokioIo::new(hyper::upgrade::on(response).await.map_err(broken)?);
+    let mut socket = WebSocketStream::from_raw_socket(upgraded, Role::Client, None).await;
+    loop {
+        tokio::select! {
+            biased;
+            Some(message) = requests.recv() => {
+                if style.pauses {
+                    socket.send(Message::Ping(Bytes::new())).await.map_err(|_| CallError::Silence)?;
+                }
+                let text = Message::text(to_json(&method, message, style.variant));
+                socket.send(text).await.map_err(|_| CallError::Silence)?;
+            }
+            received = socket.next() => match received {
+                Some(Ok(Message::Text(line))) => Exchange::deliver(&responses, from_line(&method, line.as_bytes())?).await?,
+                Some(Ok(Message::Pong(_))) => {}
+                Some(Ok(Message::Close(Some(reason)))) => return Err(violation(INVARIANT, format!("{reason:?}"))),
+                _ => return Err(CallError::Silence),
+            },
+        }
+    }
+}
+
+fn descriptor(rpc: Rpc) -> MethodDescriptor {
+    static POOL: LazyLock<DescriptorPool> =
+        LazyLock::new(|| DescriptorPool::decode(norn_proto::DESCRIPTORS).expect("they are valid"));
+    let service = POOL.get_service_by_name(&format!("{}.{}", rpc.package, rpc.service));
+    let method =
+        service.and_then(|service| service.methods().find(|method| method.name() == rpc.method));
+    method.expect("the RPC exists")
+}
+
+/// Each bit of `variant` selects one of two equivalent forms.
+fn to_json(method: &MethodDescriptor, message: Bytes, variant: u64) -> String {
+    let bit = |number: u32| variant >> number & 1 == 1;
+    let options = SerializeOptions::new()
+        .use_proto_field_name(!bit(8))
+        .stringify_64_bit_integers(!bit(9))
+        .use_enum_numbers(bit(10))
+        .skip_default_fields(!bit(11));
+    let message = DynamicMessage::decode(method.input(), message).expect("a valid request");
+    let value = message
+        .serialize_with_options(serde_json::value::Serializer, &options)
+        .expect("it has a JSON form");
+    let text = if bit(12) { format!("{value:#}") } else { value.to_string() };
+    if bit(13) { text.replace('/', "\\/").replace('A', "\\u0041") } else { text }
+}
+
+fn parse(text: &[u8]) -> Result<Value, CallError> {
+    let invalid =
+        |error| violation(INVARIANT, format!("{error}: {}", String::from_utf8_lossy(text)));
+    serde_json::from_slice(text).map_err(invalid)
+}
+
+fn from_json(method: &MethodDescriptor, value: Value) -> Result<Bytes, CallError> {
+    let message = DynamicMessage::deserialize(method.output(), &value);
+    Ok(message
+        .map_err(|error| violation(INVARIANT, format!("{error}: {value}")))?
+        .encode_to_vec()
+        .into())
+}
+
+/// A line of a stream has a response or the final status.
+fn from_line(method: &MethodDescriptor, line: &[u8]) -> Result<Bytes, CallError> {
+    let mut value = parse(line)?;
+    match value.get_mut("result") {
+        Some(result) => from_json(method, result.take()),
+        None => Err(status(&value["error"])),
+    }
+}
+
+fn status(error: &Value) -> CallError {
+    match (error["code"].as_u64(), error["message"].as_str()) {
+        (Some(code), Some(message)) => CallError::from_status(code, message.to_owned()),
+        _ => violation(INVARIANT, error.to_string()),
+    }
+}

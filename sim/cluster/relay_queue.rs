@@ -1,0 +1,47 @@
+//! The requests that wait for the [relay](super::relay), and the errors of those it has sent.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use norn_node::Method;
+use tokio::sync::Notify;
+
+use super::channel::CallError;
+use crate::driving::calls::Call;
+
+pub(super) enum Request {
+    /// An operation, by its index in the history.
+    Op(usize),
+    Generated(Box<Call>),
+    Call(Method, Bytes),
+    ChangeMembership,
+}
+
+#[derive(Default)]
+pub(super) struct Relay {
+    queue: RefCell<Vec<(usize, Request)>>,
+    queued: Notify,
+    errors: RefCell<BTreeMap<usize, CallError>>,
+}
+
+impl Relay {
+    pub(super) fn push(&self, node: usize, request: Request) {
+        self.queue.borrow_mut().push((node, request));
+        self.queued.notify_one();
+    }
+
+    /// Waits for requests, and returns them with their machines.
+    pub(super) async fn take(&self) -> Vec<(usize, Request)> {
+        self.queued.notified().await;
+        self.queue.take()
+    }
+
+    pub(super) fn set_error(&self, op: usize, error: CallError) {
+        self.errors.borrow_mut().insert(op, error);
+    }
+
+    pub(super) fn error_of(&self, op: usize) -> Option<CallError> {
+        self.errors.borrow().get(&op).cloned()
+    }
+}
