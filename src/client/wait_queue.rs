@@ -30,6 +30,8 @@ pub(crate) struct Waiter {
     pub fencing_token: i64,
     /// Revision at which the key was last seen.
     pub revision: i64,
+    /// Revision at which no earlier waiter was left.
+    pub first_since: i64,
     prefix: Bytes,
     /// Whether the key may exist, so that it must be deleted on drop.
     needs_cleanup: bool,
@@ -57,6 +59,7 @@ impl Waiter {
             key,
             fencing_token: 0,
             revision: 0,
+            first_since: 0,
             prefix: queue,
             needs_cleanup: true,
             is_lost: AtomicBool::new(false),
@@ -82,7 +85,12 @@ impl Waiter {
     pub async fn wait(&mut self) -> Result<(), Error> {
         let client = self.session.client().without_timeout();
         let mut has_waited = false;
-        while let Some((before, revision)) = self.unless_lost(self.predecessor(&client)).await? {
+        loop {
+            let (before, revision) = self.unless_lost(self.predecessor(&client)).await?;
+            let Some(before) = before else {
+                self.first_since = revision;
+                break;
+            };
             self.unless_lost(wait_for_delete(&client, &before, revision)).await?;
             has_waited = true;
         }
@@ -92,18 +100,18 @@ impl Waiter {
             if found.kvs.first().is_none_or(|kv| kv.create_revision != self.fencing_token) {
                 return Err(Error::SessionLost);
             }
-            self.revision = found.revision;
+            (self.revision, self.first_since) = (found.revision, found.revision);
         }
         Ok(())
     }
 
     /// Returns the preceding waiter's key, and the revision of the read.
-    async fn predecessor(&self, client: &Client) -> Result<Option<(KeyValue, i64)>, Error> {
+    async fn predecessor(&self, client: &Client) -> Result<(Option<KeyValue>, i64), Error> {
         let mut range = client.range(prefix(&self.prefix)).limit(1);
         range = range.descending(crate::kv::SortBy::CreateRevision);
         range.request.max_create_revision = self.fencing_token.saturating_sub(1);
         let mut found = range.await?;
-        Ok(found.kvs.pop().map(|kv| (kv, found.revision)))
+        Ok((found.kvs.pop(), found.revision))
     }
 
     async fn unless_lost<T>(
