@@ -13,7 +13,7 @@ use norn_server::machine::runtime::simulated::{self as world, Clock, CrashKind};
 use super::channel::Channel;
 use super::environment::{MemberStatus, Observations, SeededEnvironment};
 use super::{Instant, sleep};
-use crate::cluster::{grpc, members};
+use crate::cluster::{channel, members};
 use crate::rng::Rng;
 
 /// Timeout of [`Cluster::wait_for`] in simulated time, long enough for many elections.
@@ -67,8 +67,8 @@ impl Cluster {
         let args = vec![
             format!("--name=n{member}"),
             format!("--data-dir=n{member}"),
-            format!("--listen-client-urls={}", url(member, grpc::CLIENT_PORT)),
-            format!("--advertise-client-urls={}", url(member, grpc::CLIENT_PORT)),
+            format!("--listen-client-urls={}", url(member, channel::CLIENT_PORT)),
+            format!("--advertise-client-urls={}", url(member, channel::CLIENT_PORT)),
             format!("--listen-peer-urls={}", url(member, 2380)),
             format!("--initial-advertise-peer-urls={}", url(member, 2380)),
             format!("--initial-cluster={}", all.join(",")),

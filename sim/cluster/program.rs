@@ -42,6 +42,7 @@ fn run_case() -> Result<RunStatus, String> {
         }
         norn_planted::only(case.plant);
     }
+    crate::hunting::launch::limit_cpu_time()?;
     let report = run(case.options(), file.is_some());
     let ran = summarize(&report);
     let state = &report.state;

@@ -1,12 +1,16 @@
 //! Launcher: runs cases in processes of their own. The cluster tier needs a program built with
 //! `--cfg madsim`, in a directory beside the others. For the core tier, this program starts itself.
 
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
+
 use crate::hunting::case_result::CaseResult;
 use crate::planning::case::Case;
-use crate::tracing::report::{RunStatus, Stats, parse_invariant};
+use crate::tracing::history::Failure;
+use crate::tracing::report::{RunStatus, Stats, describe_failure, parse_invariant};
 use crate::tracing::tally::EventCounts;
 
 const CLUSTER: &str = "norn-sim-cluster";
@@ -20,6 +24,18 @@ const TRACED_DIR: &str = "traced";
 
 /// Command that makes `norn-sim` run one case for another `norn-sim`.
 pub const ONE: &str = "one";
+
+/// CPU time after which a run counts as hung: several times that of the longest seed in a debug
+/// build.
+const CPU_SECONDS_MAX: u64 = 600;
+
+/// Makes this process end if its case hangs, so that its [`Launcher`] gets a verdict.
+pub(crate) fn limit_cpu_time() -> Result<(), String> {
+    let limits = getrlimit(Resource::Cpu);
+    let current = Some(limits.current.map_or(CPU_SECONDS_MAX, |limit| limit.min(CPU_SECONDS_MAX)));
+    setrlimit(Resource::Cpu, Rlimit { current, ..limits })
+        .map_err(|error| format!("cannot limit the CPU time: {error}"))
+}
 
 /// A program that runs one case.
 #[derive(Debug)]
@@ -98,6 +114,21 @@ impl Launcher {
                 text += line;
                 text.push('\n');
             }
+        }
+        if output.status.signal() == Some(Signal::XCPU.as_raw()) {
+            let failure = Failure::new(
+                "Every run terminates.",
+                format!("no verdict after {CPU_SECONDS_MAX} CPU seconds"),
+            );
+            let exit = describe_failure(case.seed, Some(&failure), &mut text);
+            let (stats, tally) = Default::default();
+            return Ok(CaseResult {
+                exit,
+                stats,
+                tally,
+                promise: Some(failure.promise.to_owned()),
+                text,
+            });
         }
         let (Some(stats), Some(tally)) = (stats, tally) else {
             let errors = String::from_utf8_lossy(&output.stderr);

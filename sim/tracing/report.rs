@@ -46,6 +46,10 @@ pub fn exit_status_for(failure: &Failure) -> RunStatus {
     match failure.promise {
         "A healed cluster serves through every member and converges."
         | "A lease that is not renewed expires."
+        | "A healthy majority elects a leader and accepts writes."
+        | "A healthy majority serves every request."
+        | "A lagging member catches up."
+        | "A leader resumes serving after a failed leadership transfer."
         | "Every run terminates."
         | "A watch eventually delivers every event." => RunStatus::Liveness,
         "A node never panics." | "A member never panics." => RunStatus::Panic,

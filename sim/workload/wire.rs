@@ -144,19 +144,21 @@ pub fn append_chunk(whole: &mut pb::RangeResponse, message: Bytes) {
     *whole = pb::RangeResponse { kvs: std::mem::take(&mut whole.kvs), ..chunk };
 }
 
+/// The rejections that depend only on the request and the store. After any other error, a write may
+/// still take effect.
+pub(crate) const DECIDED_BY_MODEL: [Error; 6] = [
+    Error::LeaseNotFound,
+    Error::LeaseExists,
+    Error::Compacted,
+    Error::DuplicateKey,
+    Error::KeyNotFound,
+    Error::FutureRevision,
+];
+
 pub fn decode_outcome(request: &OpRequest, result: Result<Bytes, Error>) -> Outcome {
     match result {
         Ok(body) => decode_response(request, body),
-        // Only these errors come from the apply step. After any other error, the write may still
-        // take effect.
-        Err(
-            error @ (Error::LeaseNotFound
-            | Error::LeaseExists
-            | Error::Compacted
-            | Error::DuplicateKey
-            | Error::KeyNotFound
-            | Error::FutureRevision),
-        ) => Outcome::Refused(error.to_string()),
+        Err(error) if DECIDED_BY_MODEL.contains(&error) => Outcome::Refused(error.to_string()),
         Err(_) => Outcome::Unknown,
     }
 }

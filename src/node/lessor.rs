@@ -17,9 +17,9 @@ use crate::Time;
 /// nanoseconds.
 pub(crate) const TTL_MAX: i64 = 9_000_000_000;
 /// Maximum number of leases revoked per scan, as in etcd. It bounds bursts of revocations.
-pub(crate) const EXPIRED_MAX: Knob<usize> = Knob::new(500, 1..=4);
+pub(crate) const EXPIRED_MAX: Knob<usize> = Knob::new(500, 4..=8);
 /// Maximum number of expired leases that one scan adds to the backlog. It takes a few milliseconds.
-const BACKLOG_STEP_MAX: Knob<usize> = Knob::new(20_000, 1..=4);
+const BACKLOG_STEP_MAX: Knob<usize> = Knob::new(20_000, 20..=40);
 /// Number of leases from which a new leader spreads out simultaneous expiries.
 const SPREAD_THRESHOLD: Knob<usize> = Knob::new(1000, 1..=4);
 /// Expiries per second after a change of leader, as in etcd. Here it applies to each TTL by itself,

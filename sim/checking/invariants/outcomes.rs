@@ -12,13 +12,15 @@ use crate::checking::model::Model;
 use crate::checking::model::view::range_contains;
 use crate::tracing::history::{CheckResult, Failure, Op, OpRequest, Outcome};
 use crate::workload;
-use crate::workload::guests::PERMISSION_DENIED;
+use crate::workload::wire::DECIDED_BY_MODEL;
 
 pub(crate) fn check(ops: &[Op], model: &Model, times: &ApplyTimes) -> CheckResult {
     let is_decided = |op: &&Op| match &op.outcome {
         Outcome::Ok { .. } => true,
-        // The checker of permissions judges these.
-        Outcome::Refused(reason) => reason != PERMISSION_DENIED,
+        // Other rejections need no log entry, or are judged by the checker of permissions.
+        Outcome::Refused(reason) => {
+            DECIDED_BY_MODEL.iter().any(|error| *reason == error.to_string())
+        }
         Outcome::Unknown => false,
     };
     let mut ops: Vec<&Op> = ops.iter().filter(is_decided).collect();

@@ -5,6 +5,7 @@ use norn_proto::etcdserverpb as pb;
 use pb::request_op::Request as TxnOp;
 
 use super::{CallGenerator, Caller, Request, Scene};
+use crate::checking::model::users::needed_for_txn;
 use crate::rng::Rng;
 use crate::tracing::history::OpRequest;
 use crate::workload::inspection::InspectorRequest;
@@ -40,6 +41,10 @@ impl CallGenerator {
             3 => self.draw_bulk_op(scene),
             _ => return self.draw_inspection(scene, caller).map(Request::Inspect),
         };
+        // The permission for a range that ends before it starts is not modelled.
+        if *caller != Caller::Root && has_empty_range(&op) {
+            return None;
+        }
         Some(match op {
             OpRequest::Query(range) => self.vary_read(range),
             op => Request::Op(op),
@@ -50,7 +55,7 @@ impl CallGenerator {
     fn vary_read(&mut self, range: pb::RangeRequest) -> Request {
         let pb::RangeRequest { key, range_end, limit, revision, keys_only, serializable, .. } =
             range.clone();
-        let is_empty = !matches!(range_end[..], [] | [0]) && range_end <= key;
+        let is_empty = is_empty_range(&key, &range_end);
         let plain = pb::RangeRequest {
             key,
             range_end,
@@ -176,6 +181,21 @@ impl CallGenerator {
                 })
             }
         }
+    }
+}
+
+fn is_empty_range(key: &Bytes, end: &Bytes) -> bool {
+    !matches!(end[..], [] | [0]) && end <= key
+}
+
+fn has_empty_range(op: &OpRequest) -> bool {
+    match op {
+        OpRequest::Query(r) => is_empty_range(&r.key, &r.range_end),
+        OpRequest::DeleteRange(r) => is_empty_range(&r.key, &r.range_end),
+        OpRequest::Txn(r) => needed_for_txn(r, &Default::default())
+            .iter()
+            .any(|(_, key, end)| is_empty_range(key, end)),
+        _ => false,
     }
 }
 

@@ -13,6 +13,7 @@ pub fn run_one(args: &Args) -> Result<RunStatus, String> {
     if case.plant.is_some() {
         norn_planted::only(case.plant);
     }
+    crate::hunting::launch::limit_cpu_time()?;
     let (ran, recording) = runner::run_core(case, args.recording.is_some());
     if let (Some(file), Some(recording)) = (&args.recording, recording) {
         recording.write(file.as_ref())?;

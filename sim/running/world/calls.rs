@@ -111,8 +111,10 @@ impl World {
         };
         self.next_token += 1;
         let token = self.next_token;
-        // The node would keep the file of a cancelled export for a server to release.
-        if let Some(after_us) = call.cancel_after_us.filter(|_| method != Method::Export) {
+        // Only a server releases the file of a cancelled export. A physical compaction keeps its
+        // caller until it ends.
+        let can_cancel = !matches!(method, Method::Export | Method::Compact);
+        if let Some(after_us) = call.cancel_after_us.filter(|_| can_cancel) {
             self.schedule(after_us, ScheduledEvent::CancelCall { token });
         }
         self.waiting.insert(token, (node, PendingCall::Generated(Box::new(SentCall { call, op }))));

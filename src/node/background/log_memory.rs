@@ -12,7 +12,7 @@ use crate::turn::Turn;
 use crate::{Reader, Time};
 
 /// Entries trimmed per turn, unless more were applied: a quarter of a millisecond.
-const TRIM_ENTRIES_PER_TURN: Knob<u64> = Knob::new(8_192, 1..=16);
+const TRIM_ENTRIES_PER_TURN: u64 = 8_192;
 /// How long the log is retained after a member was sent a snapshot, so that it can continue from
 /// there.
 const SNAPSHOT_GRACE_MS: Knob<u64> = Knob::new(30_000, 500..=3_000);
@@ -62,7 +62,7 @@ impl LogRetention {
         // Trims at least twice as many entries as were applied, or the in-memory log would grow.
         let trimmed_at = std::mem::replace(&mut self.trimmed_at, state.applied);
         let newly_applied = state.applied.since(trimmed_at);
-        let count = TRIM_ENTRIES_PER_TURN.get().max(2 * newly_applied);
+        let count = TRIM_ENTRIES_PER_TURN.max(2 * newly_applied);
         let storage = log.raft.storage_mut();
         let base = storage.first_index().prev();
         if self.trim_to > base {

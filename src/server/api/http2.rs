@@ -37,7 +37,7 @@ pub use crate::compat::in_api_http2::*;
 
 /// Receive windows of a stream and of the connection. Requests are at most two megabytes, so larger
 /// windows only cost memory.
-const STREAM_WINDOW: Knob<u32> = Knob::new(1 << 20, 1_000..=8_000);
+const STREAM_WINDOW: Knob<u32> = Knob::new(1 << 20, 65_536..=70_000);
 const CONNECTION_WINDOW: u32 = 4 << 20;
 /// With a smaller budget than 1 GB, the windows of 256 connections add up to it, and the small
 /// requests of one connection can at most fill it.
@@ -89,14 +89,12 @@ impl Http2Limits {
 /// Lowers the limits for a small budget. A client can use them up before it learns of backpressure.
 fn scale_to_budget(limits: Limits, budget: usize) -> Limits {
     let per = |bytes: usize| u32::try_from(budget / bytes).unwrap_or(u32::MAX);
-    let stream_window =
-        per(BUDGET_PER_WINDOW_BYTE).max(STREAM_WINDOW_MIN).min(limits.stream_window);
+    let stream_window = per(BUDGET_PER_WINDOW_BYTE).clamp(STREAM_WINDOW_MIN, limits.stream_window);
     let streams = Some(per(BUDGET_PER_STREAM)).filter(|streams| *streams < STREAMS_UNLIMITED_FROM);
     Limits {
         streams_max: limits.streams_max.min(streams.unwrap_or(u32::MAX)),
         stream_window,
-        connection_window: (stream_window * (CONNECTION_WINDOW / STREAM_WINDOW.production()))
-            .max(STREAM_WINDOW_MIN),
+        connection_window: stream_window * (CONNECTION_WINDOW / STREAM_WINDOW.production()),
         ..limits
     }
 }
