@@ -82,6 +82,8 @@ pub(crate) struct MemoryBudget {
     /// Number of connections that wait although they have nothing in progress.
     starved: AtomicUsize,
     large_sort: Arc<Semaphore>,
+    /// Bytes that are charged for sorts.
+    sort_bytes: AtomicUsize,
     /// Bytes of the unsent chunks of long responses.
     pub(crate) chunk_bytes: AtomicUsize,
     pub(crate) waits: AtomicU64,
@@ -96,6 +98,7 @@ impl MemoryBudget {
             used: Totals::default(),
             starved: AtomicUsize::new(0),
             chunk_bytes: AtomicUsize::new(0),
+            sort_bytes: AtomicUsize::new(0),
             large_sort: Arc::new(Semaphore::new(1)),
             waits: AtomicU64::new(0),
             throttles: AtomicU64::new(0),
@@ -138,6 +141,7 @@ impl MemoryBudget {
             request_queue: Semaphore::new(1),
             response_queue: Semaphore::new(1),
             stream_queue: Semaphore::new(1),
+            sort_queue: Semaphore::new(1),
             reading: Semaphore::new(1),
             stalled_seconds: AtomicU32::new(0),
             uploads: AtomicUsize::new(0),
@@ -158,6 +162,7 @@ pub(crate) struct Account {
     request_queue: Semaphore,
     response_queue: Semaphore,
     stream_queue: Semaphore,
+    sort_queue: Semaphore,
     /// Lets one of its long responses be read at a time.
     pub(crate) reading: Semaphore,
     /// For how long the client has neither read nor sent what it should.
@@ -260,7 +265,21 @@ impl Account {
             let _starved = Counted::new(&budget.starved);
             permit = Arc::clone(&budget.large_sort).acquire_owned().await.ok();
         }
-        SortMemory { _charge: self.reserve(bytes.min(bytes_max)).await, _permit: permit }
+        let (bytes, _turn) = (bytes.min(bytes_max), self.sort_queue.acquire().await);
+        // The requests that wait here hold memory themselves, and may have used up the share. So
+        // only other sorts, which will end, may keep one waiting.
+        let may_sort =
+            || self.may_take(Use::Requests, bytes) || budget.sort_bytes.load(Relaxed) < bytes_max;
+        self.wait_until(may_sort, || true).await;
+        budget.sort_bytes.fetch_add(bytes, Relaxed);
+        SortMemory { charge: self.charge(Use::Requests, bytes), _permit: permit }
+    }
+
+    /// Waits until the connection may hold a whole response, and charges it.
+    pub(crate) async fn reserve_response(self: Arc<Account>, bytes: usize) -> Charge {
+        let _permit = self.response_queue.acquire().await.expect("it is never closed");
+        self.wait_to_take(Use::Responses, bytes).await;
+        self.charge(Use::Responses, bytes)
     }
 
     /// Waits until the connection may take memory for a request, and charges it.
@@ -314,8 +333,14 @@ impl Account {
 
 /// Memory for sorting a range, until this is dropped.
 pub(crate) struct SortMemory {
-    _charge: Charge,
+    charge: Charge,
     _permit: Option<OwnedSemaphorePermit>,
+}
+
+impl Drop for SortMemory {
+    fn drop(&mut self) {
+        self.charge.account.budget.sort_bytes.fetch_sub(self.charge.bytes, Relaxed);
+    }
 }
 
 /// Increments a counter until it is dropped.
@@ -397,6 +422,17 @@ mod tests {
     use super::*;
 
     const MIB: usize = 1 << 20;
+
+    #[test]
+    fn request_that_fills_its_share_can_be_sorted_and_answered() {
+        let account = MemoryBudget::new(16 * MIB).open_account();
+        let _request = account.charge(Use::Requests, 8 * MIB);
+        let sort = Arc::clone(&account).reserve_sort(MIB).now_or_never();
+        let response = Arc::clone(&account).reserve_response(8 * MIB).now_or_never();
+        assert!(sort.is_some() && response.is_some());
+        drop(sort);
+        assert_eq!(account.budget.sort_bytes.load(Relaxed), 0);
+    }
 
     /// Takes responses of a mebibyte for as long as that is allowed.
     fn fill(account: &Arc<Account>) -> Vec<Charge> {

@@ -313,7 +313,8 @@ async fn collect_response(
         match next_step(&mut reader, &mut range).await? {
             RangeStep::Later => {}
             RangeStep::Length(length) => {
-                reserved = Some(Arc::clone(reader.account()).reserve(length as usize).await);
+                reserved =
+                    Some(Arc::clone(reader.account()).reserve_response(length as usize).await);
                 all.reserve_exact(length as usize);
             }
             RangeStep::Bytes(bytes) => all.extend_from_slice(&bytes),
