@@ -8,6 +8,7 @@ pub mod hash;
 pub mod inspection;
 pub mod lease;
 pub mod linearizable;
+pub(crate) mod messages;
 pub(crate) mod outcomes;
 pub mod permissions;
 #[cfg(madsim)]

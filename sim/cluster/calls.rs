@@ -14,6 +14,7 @@ use super::channel::{CallError, Channel, Rpc, SNAPSHOT_CHECKSUM_BYTES, decode};
 use super::credentials::PASSWORD;
 use super::state::{State, state};
 use crate::driving::calls::{Call, CallGenerator, Caller, Request, Responder, Scene};
+use crate::tracing::history::Failure;
 use crate::tracing::record::EventKind;
 use crate::tracing::watch_history::WatchHistory;
 use crate::workload::inspection::InspectorRequest;
@@ -23,6 +24,8 @@ use crate::workload::{self, wire};
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// Calls cost more in this tier than in the core tier, so there are this many times fewer.
 const SLOWDOWN: u64 = 2;
+/// Time within which a member that has dropped its connections is seen to exit.
+const EXIT_DELAY: Duration = Duration::from_secs(2);
 
 pub(super) fn with_scene<T>(
     state: &State,
@@ -60,7 +63,11 @@ pub(super) async fn send(state: Rc<State>, call: Call) {
     // A WebSocket takes its connection over.
     let is_reusable = !matches!(call.request, Request::Watch(_));
     let sent = with_channel(&state, node, (needs_grpc, is_reusable), async |channel| {
-        timeout(within, exchange(channel, &call)).await.unwrap_or(Err(CallError::Silence))
+        let result = timeout(within, exchange(channel, &call)).await;
+        if let Ok(Err(broken @ (CallError::Silence | CallError::Canceled))) = &result {
+            spawn_local(check_member_has_exited(call.clone(), broken.clone()));
+        }
+        result.unwrap_or(Err(CallError::Silence))
     });
     let result = sent.await.map_err(|broken| broken.error());
     if state.is_over.get() {
@@ -84,6 +91,21 @@ pub(super) async fn send(state: Rc<State>, call: Call) {
             }
         }
         Err(failure) => state.fail(failure),
+    }
+}
+
+/// No fault touches the connections of this machine, so only a member's exit may break a call.
+async fn check_member_has_exited(call: Call, broken: CallError) {
+    madsim::time::sleep(EXIT_DELAY).await;
+    let state = state();
+    let member = &state.members.borrow()[call.target.node];
+    let is_intact =
+        member.is_member && !member.may_end && !member.is_rotten && member.place.is_some();
+    if is_intact && member.incarnation == call.target.incarnation && !state.is_over.get() {
+        state.fail(Failure::new(
+            "A running member ends every call with a status.",
+            format!("{broken:?}: {call:?}"),
+        ));
     }
 }
 

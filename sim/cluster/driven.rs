@@ -1,6 +1,7 @@
 //! The cluster tier as a [`Cluster`] for rules and outages.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use norn_node::Method;
@@ -16,6 +17,7 @@ use crate::driving::{Cluster, MemberView};
 use crate::planning::disruption::Disruption;
 use crate::planning::fault::Direction;
 use crate::planning::options::Options;
+use crate::planning::profile::Profile;
 use crate::rng::Rng;
 use crate::tracing::history::{OpRequest, Outcome};
 use crate::tracing::record::EventKind;
@@ -160,6 +162,19 @@ impl Cluster for DrivenCluster<'_> {
         {
             self.state.relay.push(node, Request::Generated(Box::new(call)));
         }
+    }
+
+    fn start_session(&mut self, ttl_us: u64) {
+        if self.state.options.profile == Profile::Client {
+            let (number, _) = self.state.session.get();
+            self.state.relay.push(0, Request::Session(Duration::from_micros(ttl_us), number));
+        }
+    }
+
+    fn end_session(&mut self) -> bool {
+        let (number, was_lost) = self.state.session.get();
+        self.state.session.set((number + 1, false));
+        was_lost
     }
 
     fn with_calls<T>(&self, read: impl FnOnce(&CallGenerator) -> T) -> T {

@@ -36,6 +36,7 @@ pub const HOLDERS: usize = 4;
 const LOCKS: u64 = 2;
 /// The session TTL. Members round short TTLs up, according to their election timeout.
 const SESSION_TTL: Duration = Duration::from_secs(4);
+const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A client that knows every machine on which a member may run.
 pub fn new_client(state: &State, rng: &mut Rng) -> Client {
@@ -156,6 +157,32 @@ async fn receive_events(
     Ok(())
 }
 
+/// Keeps a session for as long as it is the one with this number, and records its loss.
+pub(super) async fn keep_session(state: &State, ttl: Duration, number: u64) {
+    let client = new_client(state, &mut Rng::new(state.options.seed ^ number));
+    let Ok(session) = client.with_timeout(ttl / 3).session(ttl).await else { return };
+    while state.session.get().0 == number {
+        if !session.is_alive() {
+            return state.session.set((number, true));
+        }
+        madsim::time::sleep(SESSION_POLL_INTERVAL).await;
+    }
+}
+
+/// Checks that the lease exists whenever its client is certain of that.
+async fn check_session(state: &State, session: &Session) {
+    while session.is_alive() {
+        state.check_with_model(|model| match model.leases.contains_key(&session.lease()) {
+            true => Ok(()),
+            false => Err(Failure::new(
+                "A session that is reported alive has its lease.",
+                format!("{session:?}"),
+            )),
+        });
+        madsim::time::sleep(SESSION_POLL_INTERVAL).await;
+    }
+}
+
 /// Starts a machine that takes locks, one after the other.
 pub fn start_lock_holder(host: usize, rng: Rng) {
     world::start(host, &format!("holder {host}"), move || run(host, rng));
@@ -169,10 +196,21 @@ async fn run(host: usize, mut rng: Rng) {
         let Ok(session) = client.with_timeout(SESSION_TTL).session(SESSION_TTL).await else {
             continue;
         };
-        while session.is_alive() && !state.is_healed.get() && !state.has_failed() {
-            if acquire_and_release(&state, host, &session, &mut rng).await.is_err() {
-                break;
-            }
+        let work = async {
+            while session.is_alive()
+                && !state.is_healed.get()
+                && acquire_and_release(&state, host, &session, &mut rng).await.is_ok()
+            {}
+        };
+
+        let checked = async {
+            check_session(&state, &session).await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            () = work => {}
+            () = checked => {}
         }
         let _ = session.close().await;
     }

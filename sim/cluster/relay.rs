@@ -11,7 +11,7 @@ use super::calls::REQUEST_TIMEOUT;
 use super::channel::CallError;
 use super::relay_queue::Request;
 use super::state::{State, state};
-use super::{calls, operator};
+use super::{calls, library, operator};
 use crate::workload;
 
 /// Sends the queued requests. Run it on a client's machine.
@@ -45,6 +45,7 @@ async fn send(state: Rc<State>, node: usize, request: Request) {
         }
         Request::Generated(call) => calls::send(state, *call).await,
         Request::Call(method, body) => drop(call(&state, node, method, body).await),
+        Request::Session(ttl, number) => library::keep_session(&state, ttl, number).await,
         Request::ChangeMembership => operator::change_at(node, 0).await,
     }
 }

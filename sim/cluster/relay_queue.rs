@@ -3,6 +3,8 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use norn_node::Method;
 use tokio::sync::Notify;
@@ -16,6 +18,8 @@ pub(super) enum Request {
     Generated(Box<Call>),
     Call(Method, Bytes),
     ChangeMembership,
+    /// Keeps a session with this TTL, which has this number.
+    Session(Duration, u64),
 }
 
 #[derive(Default)]

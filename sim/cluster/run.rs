@@ -199,7 +199,9 @@ async fn run_recovery_phase(state: &Rc<State>, rng: &mut Rng, client_host: usize
         return state.fail(failure);
     }
     scenarios::run_on_same_cluster(state, rng, client_host).await;
-    wait_for_leases_to_expire(state, rng).await;
+    if state.options.waits_for_expiry() {
+        wait_for_leases_to_expire(state, rng).await;
+    }
     state.quiet_revision.set(Some(state.raft.borrow().model.revision));
     // Watchers get as long as the members had; the final check reports what one still
     // misses. A watcher whose machine vanished silently notices only when it requests progress in

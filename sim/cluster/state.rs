@@ -197,6 +197,8 @@ pub struct State {
     /// Number of upcoming snapshot transfers to break.
     pub loses_databases: Cell<u32>,
     pub holders: RefCell<LockHolders>,
+    /// The number of the outage's session, and whether it was lost.
+    pub(super) session: Cell<(u64, bool)>,
     /// The machine of the `grpc-proxy`.
     pub proxy: Cell<Option<usize>>,
     /// Real files of the run: certificates and snapshots. They are removed at its end.
@@ -292,6 +294,7 @@ impl State {
             slow_reader: Cell::new(None),
             loses_databases: Cell::new(0),
             holders: RefCell::default(),
+            session: Cell::default(),
             proxy: Cell::new(None),
             quiet_revision: Cell::new(None),
             sequence: Cell::new(0),

@@ -70,6 +70,12 @@ pub(crate) trait Cluster {
     fn describe(&self, op: usize) -> String;
     /// Sends a generated inspection that the member must serve.
     fn inspect(&mut self, node: usize);
+    /// Starts a session of `norn-client` with all members as endpoints, if the run uses that client.
+    fn start_session(&mut self, _ttl_us: u64) {}
+    /// Ends the session, and returns whether it was lost meanwhile.
+    fn end_session(&mut self) -> bool {
+        false
+    }
     fn with_calls<T>(&self, read: impl FnOnce(&CallGenerator) -> T) -> T;
     /// Sends a request that is not part of the history, and ignores its response.
     fn administer(&mut self, node: usize, method: Method, body: Bytes);

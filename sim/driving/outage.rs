@@ -69,6 +69,7 @@ pub(crate) async fn run_all(cluster: &mut impl Cluster, mut healed_us: u64) -> C
         let mut run = OutageRun::new(cluster, &mut clients, &plan, leader, lease);
         let checked = run.check().await;
         let victims = run.victims;
+        cluster.end_session();
         if let Err(Abort::Violation(mut failure)) = checked {
             failure.detail += &format!("\nvictims, counted from 0: {victims:?}");
             return Err(failure);
@@ -187,10 +188,12 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
         for id in [self.lease, self.lease + 1] {
             self.cluster.submit(self.leader, OpRequest::Grant { id, ttl });
         }
+        self.cluster.start_session(self.ttl_us);
         let Some((_, mut term)) = self.healthy_leader() else { return Err(Abort::Disturbed) };
         self.check_stable(term, election_us).await?;
         let had_lease = self.has_lease();
         self.disrupted_us = self.cluster.now_us();
+        let first_term = term;
         if self.disrupt_minority() {
             term = self.check_failover(term).await?;
         }
@@ -213,7 +216,31 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
                 format!("lease {}", self.lease),
             );
         }
-        Ok(())
+        // An election may take longer than a client can be certain of its lease.
+        if self.cluster.end_session() && term == first_term && !self.plan.moves_leader_to_victim {
+            return violation("A session outlives the failure of a follower.", String::new());
+        }
+        if self.plan.moves_leader { self.check_transfer().await } else { Ok(()) }
+    }
+
+    /// Checks that a transfer to a healthy member needs no election timeout.
+    async fn check_transfer(&mut self) -> Checked {
+        let options = self.cluster.options();
+        let within_us = fast_failover_us(options).filter(|_| !has_small_limits(options));
+        let (target, leader) = (*self.rng.pick(&self.healthy), self.healthy_leader());
+        let Some(within_us) = within_us.filter(|_| leader.is_some_and(|(node, _)| node != target))
+        else {
+            return Ok(());
+        };
+        rules::move_leader(self.cluster, target);
+        self.run_for(within_us).await?;
+        match self.healthy_leader() {
+            Some((node, _)) if node == target => Ok(()),
+            _ => violation(
+                "A transfer to a healthy member succeeds.",
+                format!("to n{}: {:?}", target + 1, self.cluster.members()),
+            ),
+        }
     }
 
     /// Disrupts the victims. Returns whether the leader is one of them.

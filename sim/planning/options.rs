@@ -225,7 +225,7 @@ impl Options {
             bug,
             nodes: *r.pick(&[1, 3, 3, 3, 5]),
             safety_us: r.between(4, 18) * seconds,
-            tick_ms: *r.pick(&[10, 30, 100]),
+            tick_ms: *r.pick(&[10, 30, 30, 30, 30, 100, 100, 100]),
             election_ticks: *r.pick(&[5, 10, 10]) as u32,
             pre_vote: r.chance_permille(750),
             snapshot_count,
@@ -352,6 +352,12 @@ impl Options {
             options.saturate();
         }
         options
+    }
+
+    /// Whether the run waits until all leases have expired. An idle cluster finds few bugs, and its
+    /// heartbeats take time to simulate.
+    pub(crate) fn waits_for_expiry(&self) -> bool {
+        self.last_pause_us > 0 || mix(self.seed ^ 0x4578_7069_7279).is_multiple_of(8)
     }
 
     /// How many of 256 knobs are tiny. With all of them, many paths for large batches would not run.

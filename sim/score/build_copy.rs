@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, bail};
 use serde_json::Value;
+use tempfile::TempDir;
 
 use crate::sample::Mutant;
 
@@ -18,7 +19,7 @@ const SWITCH_HOST: &str = "sim/planted/lib.rs";
 type Positions = BTreeMap<PathBuf, Vec<(usize, usize)>>;
 
 /// Builds in `dir`, and removes the mutants that do not compile. Returns the programs' directory.
-pub(crate) fn build(dir: &Path, mutants: &mut Vec<Mutant>) -> anyhow::Result<PathBuf> {
+pub(crate) fn build(dir: &Path, mutants: &mut Vec<Mutant>) -> anyhow::Result<TempDir> {
     let (copy, rejected_file) = (dir.join("source"), dir.join(REJECTED_FILE));
     let mut rejected = fs::read_to_string(&rejected_file).unwrap_or_default();
     loop {
@@ -30,7 +31,7 @@ pub(crate) fn build(dir: &Path, mutants: &mut Vec<Mutant>) -> anyhow::Result<Pat
         norn_mutate::write_copy_with(&copy, files)?;
         let errors = compile(&copy, dir)?;
         if errors.is_empty() {
-            return Ok(dir.join("sim"));
+            return keep_programs(&dir.join("sim"));
         }
         let culprits =
             BTreeSet::from_iter(errors.iter().filter_map(|error| blame(error, &positions)));
@@ -46,6 +47,15 @@ pub(crate) fn build(dir: &Path, mutants: &mut Vec<Mutant>) -> anyhow::Result<Pat
         fs::write(&rejected_file, &rejected)
             .with_context(|| rejected_file.display().to_string())?;
     }
+}
+
+/// Links the programs into a directory of their own, so that another build cannot replace them.
+fn keep_programs(built: &Path) -> anyhow::Result<TempDir> {
+    let kept = TempDir::new_in(built).with_context(|| built.display().to_string())?;
+    for name in ["norn-sim", "norn-sim-cluster"] {
+        fs::hard_link(built.join(name), kept.path().join(name)).context(name)?;
+    }
+    Ok(kept)
 }
 
 fn identity(mutant: &Mutant) -> String {

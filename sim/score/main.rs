@@ -81,8 +81,11 @@ fn main() -> anyhow::Result<()> {
         Some(ids) => ids.contains(&mutant.id),
         None => args.ranks.contains(&(mutant.id % DRAWN_PER_CRATE)),
     });
-    let trials =
-        Trials::new(programs, u64::from(args.sample) * SEEDS_PER_SAMPLE, args.budget_s.into());
+    let trials = Trials::new(
+        programs.path().to_owned(),
+        u64::from(args.sample) * SEEDS_PER_SAMPLE,
+        args.budget_s.into(),
+    );
     let next = AtomicUsize::new(0);
     let work = || {
         let mut verdicts = Vec::new();

@@ -19,7 +19,9 @@ const NOT_THE_PRODUCT: [&str; 6] =
     ["tests", "tests.rs", "examples", "compat.rs", "build.rs", "main.rs"];
 /// Prefixes of the paths under `src` that no simulation runs, or that are part of the simulator.
 /// docs/simulator.md lists them under "Limitations".
-const NOT_SIMULATED: [&str; 34] = [
+const NOT_SIMULATED: [&str; 35] = [
+    // Compiled only for TLA+ traces.
+    "raft/trace.rs",
     // The simulator's own disk, network and clock.
     "storage/contract.rs",
     "storage/mem_disk",

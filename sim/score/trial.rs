@@ -25,7 +25,8 @@ const CORE_LANES: &[(Lane, u64)] = &[
     (("cluster", "swarm"), 2),
 ];
 const SERVER_LANES: &[(Lane, u64)] = &[(("cluster", "swarm"), 1), (("cluster", "storm"), 1)];
-const CLIENT_LANES: &[(Lane, u64)] = &[(("cluster", "client"), 1)];
+/// The gRPC proxy uses the client, too.
+const CLIENT_LANES: &[(Lane, u64)] = &[(("cluster", "client"), 3), (("cluster", "swarm"), 1)];
 /// A run hangs if it takes this many times as long as without the mutant, plus the margin.
 const HANG_FACTOR: u64 = 5;
 const HANG_MARGIN_S: u64 = 8;

@@ -51,7 +51,8 @@ fn random_key_range(rng: &mut Rng) -> (Bytes, Bytes) {
 }
 
 fn old_revision(ctx: &mut GeneratorContext<'_>, permille: u64) -> i64 {
-    let back = ctx.rng.below(20).cast_signed();
+    // Some are in the future.
+    let back = ctx.rng.below(22).cast_signed() - 2;
     if ctx.rng.chance_permille(permille) { (ctx.revision_seen - back).max(1) } else { 0 }
 }
 

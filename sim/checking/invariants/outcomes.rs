@@ -10,7 +10,7 @@ use pb::request_op::Request;
 use crate::checking::invariants::lease::ApplyTimes;
 use crate::checking::model::Model;
 use crate::checking::model::view::range_contains;
-use crate::tracing::history::{CheckResult, Failure, Op, OpRequest, Outcome};
+use crate::tracing::history::{CheckResult, Failure, Op, OpRequest, OpResponse, Outcome};
 use crate::workload;
 use crate::workload::wire::DECIDED_BY_MODEL;
 
@@ -33,7 +33,17 @@ pub(crate) fn check(ops: &[Op], model: &Model, times: &ApplyTimes) -> CheckResul
         match &op.ask {
             OpRequest::Range { revision, .. } => check_read(op, *revision, model, from)?,
             OpRequest::Query(r) => check_read(op, r.revision, model, from)?,
-            OpRequest::Txn(r) if !check_duplicate_keys(op, r)? || is_read_only(r) => {}
+            OpRequest::Txn(r) if !check_duplicate_keys(op, r)? => {}
+            OpRequest::Txn(r) if is_read_only(r) => {
+                let Outcome::Ok { answer: OpResponse::Txn(response), .. } = &op.outcome else {
+                    continue;
+                };
+                for step in if response.succeeded { &r.success } else { &r.failure } {
+                    if let Some(Request::RequestRange(range)) = &step.request {
+                        check_read(op, range.revision, model, from)?;
+                    }
+                }
+            }
             ask if ask.is_write() => {
                 check_write(op, model, (from, times.applied_index_at(returned_us)), &mut taken)?;
             }

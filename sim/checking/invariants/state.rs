@@ -14,6 +14,7 @@ const ROOT: &str = "root";
 
 /// Checks a member, if it has applied exactly as much as the model.
 pub fn check<R: norn_node::Reader>(host: usize, node: &Node<R>, model: &Model) -> CheckResult {
+    check_log_bytes(host, node)?;
     if node.applied() != model.applied {
         return Ok(());
     }
@@ -46,6 +47,20 @@ pub fn check<R: norn_node::Reader>(host: usize, node: &Node<R>, model: &Model) -
         .map(|(name, all)| (name.as_str(), sorted(all.clone())))
         .collect();
     check_equal(host, "roles", &own_roles, &roles)
+}
+
+/// The limits on memory rely on a running sum of the entries' sizes.
+fn check_log_bytes<R: norn_node::Reader>(host: usize, node: &Node<R>) -> CheckResult {
+    let log = node.raft().storage();
+    let entries =
+        log.entries(log.first_index(), log.last_index().next(), u64::MAX).unwrap_or_default();
+    let bytes: u64 = entries.iter().map(|entry| entry.data.len() as u64).sum();
+    check_equal(
+        host,
+        "the bytes of the log",
+        &log.payload_bytes(log.first_index().prev(), log.last_index()),
+        &bytes,
+    )
 }
 
 /// Sorts permissions by key and range. Members and the model keep them in different orders.

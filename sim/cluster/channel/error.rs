@@ -61,6 +61,8 @@ impl CallError {
         let is_valid = match Error::FIXED.iter().find(|error| error.to_string() == message) {
             // Locks and elections lose the code.
             Some(error) => is(error.code()) || is(Code::Unknown),
+            // Storage errors name their file.
+            None if is(Code::Internal) => message.contains("member/"),
             None => {
                 !(is(Code::InvalidArgument)
                     || is(Code::NotFound)

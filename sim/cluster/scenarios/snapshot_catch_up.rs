@@ -57,7 +57,7 @@ pub async fn catch_up(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
     }
     // A recorded member receives two snapshots in one incarnation, in different parts of its
     // recording.
-    let is_recorded = state.options.setting.has_recorder && state.options.seed.is_multiple_of(2);
+    let is_recorded = state.options.setting.has_recorder && state.options.seed.is_multiple_of(4);
     for _ in 0..if is_recorded { 2 } else { 0 } {
         run_until(state, rng, State::now_us() + LOG_KEPT_US).await;
         run_client(client_host, move || write_many(leader, PART_WRITES, PART_VALUE_BYTES)).await;

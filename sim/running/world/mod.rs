@@ -17,6 +17,7 @@ mod members;
 mod message_corruption;
 mod operator;
 mod repair;
+mod space;
 mod traffic;
 mod unreadable;
 mod versions;
@@ -35,6 +36,7 @@ use self::long_ranges::LongRange;
 use self::operator::Membership;
 use crate::checking::invariants::hash::HashCheck;
 use crate::checking::invariants::lease::ApplyTimes;
+use crate::checking::invariants::messages::MessageCheck;
 use crate::checking::invariants::raft::RaftCheck;
 use crate::checking::invariants::versions::OLDER;
 use crate::driving;
@@ -319,6 +321,7 @@ pub struct World {
     calls: CallGenerator,
     /// Generated watches that have no response yet.
     generated_watches: BTreeMap<StreamId, SentCall>,
+    messages: MessageCheck,
     pub raft: RaftCheck,
     pub times: ApplyTimes,
     pub hashes: HashCheck,
@@ -384,6 +387,7 @@ impl World {
             corruption_rng: Rng::new(options.seed ^ 0x6761_7262_6c65),
             calls: calls::generator(&options),
             generated_watches: BTreeMap::new(),
+            messages: MessageCheck::default(),
             raft: RaftCheck::new(),
             times: ApplyTimes::default(),
             hashes: HashCheck::default(),

@@ -15,6 +15,9 @@ pub(super) const LAG_US: u64 = 700_000;
 
 impl World {
     pub(super) fn send(&mut self, from: usize, message: Message) {
+        if let Err(failure) = self.messages.observe(&message, &self.members[from].config) {
+            return self.fail(failure);
+        }
         let Some(&to) = self.by_id.get(&message.to.0) else { return };
         self.counts.messages += 1;
         let id = self.counts.messages;
