@@ -234,7 +234,8 @@ impl<R: DiskRead> RevisionLog<R> {
                 .take_while(|segment| sparse(segment) || small(segment))
                 .take_while(|segment| {
                     live += segment.live_bytes;
-                    live <= most || (segment.needs_rewrite && segment.uid == first.uid)
+                    // One large batch can make a segment longer than the limit.
+                    live <= most || segment.uid == first.uid
                 })
                 .collect();
             // The copy must be worth it: space to gain, or files to join.
