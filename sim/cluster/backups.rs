@@ -24,6 +24,8 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Token of the restored cluster.
 pub const TOKEN: &str = "restored";
 pub const MEMBERS: usize = 3;
+/// Bytes of a restored WAL's preallocated space that are copied, at least.
+const KEPT_ZEROS: usize = 4_096;
 
 /// Saves a snapshot of some member every few seconds, as long as there are faults.
 pub async fn save(mut rng: Rng) {
@@ -92,7 +94,13 @@ fn copy(from: &Path, to: &str, disk: &mut impl Disk) -> Result<(), Box<dyn std::
         }
         let file = FileName::new(name);
         disk.execute(&DiskOp::Create { file: file.clone() })?;
-        let data = fs::read(&path)?.into();
+        let mut data = fs::read(&path)?;
+        if path.extension().is_some_and(|extension| extension == "wal") {
+            // Every start would read the 64 MB of preallocated zeros.
+            let used = data.chunks(KEPT_ZEROS).rposition(|chunk| chunk != [0; KEPT_ZEROS]);
+            data.truncate((used.unwrap_or(0) + 2) * KEPT_ZEROS);
+        }
+        let data = data.into();
         disk.execute(&DiskOp::Write { file: file.clone(), offset: 0, data })?;
         disk.execute(&DiskOp::Sync { file })?;
     }

@@ -425,11 +425,10 @@ impl State {
         counts.drawn = counts.drawn.max(number + 1);
     }
 
-    /// The leader of the highest term that any member is in.
+    /// The leader of the highest term in which any member has one.
     pub fn leader(&self) -> Option<usize> {
         let members = self.members.borrow();
-        let (_, term, _) =
-            members.iter().filter_map(|m| m.place).max_by_key(|(_, term, _)| *term)?;
-        self.raft.borrow().leader_of(term)
+        let led = members.iter().filter_map(|m| m.place).filter(|(.., leader)| *leader != 0);
+        self.raft.borrow().leader_of(led.map(|(_, term, _)| term).max()?)
     }
 }

@@ -128,6 +128,12 @@ fn fast_failover_us(options: &Options) -> Option<u64> {
     (needed_us < options.election_us() * 3 / 4).then_some(needed_us)
 }
 
+/// Time after which a client sends its next request. With a shorter one, the clients would overload
+/// members that replicate one entry per round trip.
+fn client_timeout_us(options: &Options) -> u64 {
+    options.election_us().max(2 * FAILOVER_DELAYS * (options.latency_us + options.disk_us))
+}
+
 /// Whether members may reject valid requests, because their limits are small enough to be reached.
 fn has_small_limits(options: &Options) -> bool {
     options.limits != Limits::default()
@@ -149,6 +155,7 @@ struct OutageRun<'a, C> {
     lease: i64,
     ttl_us: u64,
     renewed_us: u64,
+    inspected_us: u64,
     disrupted_us: u64,
 }
 
@@ -178,6 +185,7 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
             lease,
             ttl_us,
             renewed_us: 0,
+            inspected_us: 0,
             disrupted_us: 0,
         }
     }
@@ -308,7 +316,7 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
         let from_us = self.cluster.now_us();
         loop {
             let (leader, op) = (self.healthy_leader(), self.submit_write());
-            let retry_us = self.cluster.now_us() + self.cluster.options().election_us();
+            let retry_us = self.cluster.now_us() + client_timeout_us(self.cluster.options());
             while self.cluster.outcome(op).is_none() && self.cluster.now_us() < retry_us {
                 self.step().await?;
             }
@@ -370,14 +378,18 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
     /// members.
     async fn step(&mut self) -> Checked<Vec<usize>> {
         let (now_us, election_us) = (self.cluster.now_us(), self.cluster.options().election_us());
+        let timeout_us = client_timeout_us(self.cluster.options());
         let mut ops =
-            self.clients.step(self.cluster, &self.healthy, now_us.saturating_sub(election_us));
+            self.clients.step(self.cluster, &self.healthy, now_us.saturating_sub(timeout_us));
         if now_us >= self.renewed_us + self.ttl_us / RENEWALS_PER_TTL && self.has_lease() {
             self.renewed_us = now_us;
             let node = *self.rng.pick(&self.healthy);
             ops.push(self.cluster.submit(node, OpRequest::KeepAlive { id: self.lease }));
         }
-        self.cluster.inspect(*self.rng.pick(&self.healthy));
+        if now_us >= self.inspected_us + timeout_us / STEPS_PER_ELECTION {
+            self.inspected_us = now_us;
+            self.cluster.inspect(*self.rng.pick(&self.healthy));
+        }
         // A deposed leader learns of its successor late, or never.
         if !self.healthy.contains(&self.leader)
             && now_us < self.disrupted_us + DEPOSED_ELECTIONS * election_us

@@ -17,6 +17,7 @@ use crate::cluster::channel::{CallError, Channel, WatchStream};
 use crate::cluster::events::run_until;
 use crate::cluster::members;
 use crate::cluster::state::{State, state};
+use crate::planning::setting::Deployment;
 use crate::rng::Rng;
 use crate::tracing::watch_history::WatchHistory;
 use crate::workload;
@@ -84,8 +85,15 @@ async fn check_long_leases(first: usize, last: usize) -> Result<(), String> {
     if !(least..=most).contains(&lasted_s) {
         return Err(format!("a lease of {UNRENEWED_TTL_S} s ended after {lasted_s} s"));
     }
-    let renewals =
-        if is_selected(&state().options, 128, 71) { RENEWALS_FOR_HOURS } else { RENEWALS };
+    // Hours of work every second would take minutes to simulate.
+    let Deployment { compares_data, has_recorder, has_proxy, has_tls, compacts_after_s, .. } =
+        state().options.setting;
+    let is_idle = !(compares_data || has_recorder || has_proxy || has_tls) && compacts_after_s == 0;
+    let renewals = if is_idle && is_selected(&state().options, 128, 71) {
+        RENEWALS_FOR_HOURS
+    } else {
+        RENEWALS
+    };
     for _ in 0..renewals {
         madsim::time::sleep(RENEW_INTERVAL).await;
         let renew = pb::LeaseKeepAliveRequest { id: kept }.encode_to_vec();

@@ -89,11 +89,15 @@ async fn rebuild(rng: &mut Rng, hosts: [usize; 3], revision: i64) -> CheckResult
 /// Adds a member on this machine to the cluster. Returns its id.
 async fn add_member(survivor: usize, host: usize, is_learner: bool) -> Result<u64, Failure> {
     let add = pb::MemberAddRequest { peer_ur_ls: vec![peer_url(host)], is_learner };
-    call_with_retries::<()>(survivor, Method::MemberAdd, &add, Some(Error::PeerUrlExists)).await?;
+    // If an attempt has timed out and taken effect, its retries get one of several errors.
+    let result =
+        call_with_retries::<()>(survivor, Method::MemberAdd, &add, Some(Error::PeerUrlExists))
+            .await;
     let list = pb::MemberListRequest { linearizable: true };
     let list: pb::MemberListResponse =
         call_with_retries(survivor, Method::MemberList, &list, None).await?.unwrap_or_default();
     let added = list.members.iter().find(|member| member.peer_ur_ls == add.peer_ur_ls);
-    let missing = || Failure::new("Members can join a forced new cluster.", format!("{list:?}"));
+    let missing =
+        || Failure::new("Members can join a forced new cluster.", format!("{result:?}\n{list:?}"));
     added.map(|member| member.id).ok_or_else(missing)
 }

@@ -19,6 +19,8 @@ const BULK_PUTS_MAX: u64 = 100;
 const LONG_BYTES: usize = 4_000;
 /// A lease that no client grants.
 const UNKNOWN_LEASE: i64 = 7;
+/// Lease IDs from here on belong to sessions, which no other client may revoke.
+const CHOSEN_BY_SERVER: i64 = 1 << 40;
 
 impl CallGenerator {
     /// `None`: the cluster has nothing for the drawn kind of request to act on.
@@ -73,9 +75,12 @@ impl CallGenerator {
     }
 
     fn pick_lease(&mut self, scene: &Scene<'_>) -> i64 {
-        let leases = &scene.raft.model.leases;
-        let nth = self.rng.below(leases.len() as u64 + 1) as usize;
-        leases.keys().nth(nth).copied().unwrap_or(UNKNOWN_LEASE)
+        let leases: Vec<i64> =
+            scene.raft.model.leases.range(..CHOSEN_BY_SERVER).map(|(id, _)| *id).collect();
+        leases
+            .get(self.rng.below(leases.len() as u64 + 1) as usize)
+            .copied()
+            .unwrap_or(UNKNOWN_LEASE)
     }
 
     fn draw_change_to_users(&mut self, scene: &Scene<'_>) -> Request {

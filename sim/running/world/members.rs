@@ -391,6 +391,7 @@ impl World {
                 });
                 if FALLBACKS.iter().any(|start| text.starts_with(start))
                     && !self.members[node].is_rotten
+                    && !fields.iter().any(|(_, value)| value.ends_with("injected"))
                 {
                     let detail = format!("n{}: {text} {fields:?}", node + 1);
                     self.fail(Failure::new(

@@ -150,7 +150,7 @@ fn removing_parts_of_a_case_keeps_the_other_faults() {
     let left = faults(Reductions { faults: Some(vec![0, 1]), ..Reductions::default() });
     assert_eq!(left.len(), 2);
     assert!(left.iter().all(|fault| all.contains(fault)), "{left:?}");
-    let less = Reductions::parse("ops=5:off=inspector,drills").unwrap();
+    let less = Reductions::parse("ops=5:off=inspector,guests,drills").unwrap();
     let case = Case { seed: 2, profile: Profile::Storm, less, ..Case::default() };
     assert_eq!(runner::run_core(&case, false).0.stats.ops, 5);
 }
