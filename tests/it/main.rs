@@ -42,6 +42,7 @@ mod gateway;
 mod gateway_budget;
 mod gray_failures;
 mod grpc_requests;
+mod guarantees;
 mod headers;
 mod http;
 mod http2_limits;
