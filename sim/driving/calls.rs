@@ -172,7 +172,7 @@ impl CallGenerator {
             Some(step) => (step, Caller::Root),
             None => match self.draw_caller() {
                 Ok(caller) => (self.draw_request(scene, &caller)?, caller),
-                Err(login) => (login, Caller::Root),
+                Err(login) => (*login, Caller::Root),
             },
         };
         let delays_us = 4 * (scene.options.latency_us + scene.options.disk_us);
@@ -230,7 +230,7 @@ impl CallGenerator {
     }
 
     /// The error is the request with which a guest must fetch a token first.
-    fn draw_caller(&mut self) -> Result<Caller, Request> {
+    fn draw_caller(&mut self) -> Result<Caller, Box<Request>> {
         let Abilities { guests, has_guest_certificates, allows_anonymous, .. } = self.abilities;
         match self.rng.below(10) {
             _ if guests == 0 => return Ok(Caller::Root),
@@ -248,7 +248,7 @@ impl CallGenerator {
             None => {
                 let has_right_password =
                     has_guest_certificates || !mix(self.drawn).is_multiple_of(5);
-                Err(Request::Authenticate { name, has_right_password })
+                Err(Request::Authenticate { name, has_right_password }.into())
             }
         }
     }

@@ -67,7 +67,7 @@ impl Lock {
 
     /// The revision at which ownership was confirmed.
     pub fn revision(&self) -> i64 {
-        self.0.first_since
+        self.0.revision
     }
 
     /// Whether the lock is certainly held now. If another client deletes the lock's key, only

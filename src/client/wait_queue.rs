@@ -29,9 +29,9 @@ pub(crate) struct Waiter {
     /// The key's create revision. Later holders have a higher one.
     pub fencing_token: i64,
     /// Revision at which the key was last seen.
-    pub revision: i64,
+    seen_at: i64,
     /// Revision at which no earlier waiter was left.
-    pub first_since: i64,
+    pub revision: i64,
     prefix: Bytes,
     /// Whether the key may exist, so that it must be deleted on drop.
     needs_cleanup: bool,
@@ -58,8 +58,8 @@ impl Waiter {
             session,
             key,
             fencing_token: 0,
+            seen_at: 0,
             revision: 0,
-            first_since: 0,
             prefix: queue,
             needs_cleanup: true,
             is_lost: AtomicBool::new(false),
@@ -71,7 +71,7 @@ impl Waiter {
             .or_else(client.get(&waiter.key))
             .idempotent();
         let entered = waiter.unless_lost(async { enter.await }).await?;
-        waiter.revision = entered.revision;
+        waiter.seen_at = entered.revision;
         waiter.fencing_token = match entered.answers.first() {
             Some(OpResponse::Found(found)) => {
                 found.kvs.first().map_or(entered.revision, |kv| kv.create_revision)
@@ -88,7 +88,7 @@ impl Waiter {
         loop {
             let (before, revision) = self.unless_lost(self.predecessor(&client)).await?;
             let Some(before) = before else {
-                self.first_since = revision;
+                self.revision = revision;
                 break;
             };
             self.unless_lost(wait_for_delete(&client, &before, revision)).await?;
@@ -100,7 +100,7 @@ impl Waiter {
             if found.kvs.first().is_none_or(|kv| kv.create_revision != self.fencing_token) {
                 return Err(Error::SessionLost);
             }
-            (self.revision, self.first_since) = (found.revision, found.revision);
+            (self.seen_at, self.revision) = (found.revision, found.revision);
         }
         Ok(())
     }
@@ -146,7 +146,7 @@ impl Waiter {
             biased;
             () = self.session.lost() => {}
             // Return on an error, too: after it we would miss the deletion.
-            _ = wait_for_delete(&client, &own, self.revision) => self.mark_lost(),
+            _ = wait_for_delete(&client, &own, self.seen_at) => self.mark_lost(),
         }
     }
 

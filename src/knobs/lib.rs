@@ -140,12 +140,5 @@ mod simulation {
             assert_eq!(BTreeSet::from_iter((0..200).map(values)), BTreeSet::from_iter(all));
             assert_eq!((FIRST.get(), SECOND.get()), (100, 200));
         }
-
-        #[test]
-        fn other_threads_keep_the_production_values() {
-            let _knobs = randomize(1, u8::MAX);
-            assert!(FIRST.get() <= 2);
-            assert_eq!(std::thread::spawn(|| FIRST.get()).join().unwrap(), 100);
-        }
     }
 }

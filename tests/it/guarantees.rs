@@ -22,7 +22,10 @@ fn rust_sources(dir: &Path) -> String {
         Some(extension) if extension == "rs" => fs::read_to_string(path).expect("a source file"),
         _ => String::new(),
     };
-    fs::read_dir(dir).expect("a directory").map(|entry| read(&entry.expect("an entry").path())).collect()
+    fs::read_dir(dir)
+        .expect("a directory")
+        .map(|entry| read(&entry.expect("an entry").path()))
+        .collect()
 }
 
 #[test]

@@ -15,8 +15,8 @@ use crate::driving::Cluster as _;
 use crate::driving::calls::{Abilities, Call, CallGenerator, Caller, Request, Responder, Scene};
 use crate::planning::options::Options;
 use crate::tracing::record::EventKind;
-use crate::workload::guests;
 use crate::workload::inspection::InspectorRequest;
+use crate::workload::{guests, wire};
 
 const CHUNK_PAUSE_US: u64 = 500;
 
@@ -216,7 +216,7 @@ impl World {
         match streamed.stream.next(host.node()) {
             Ok(StreamStep::Later) => {}
             Ok(StreamStep::Message(bytes)) => {
-                crate::workload::wire::append_chunk(&mut streamed.read, bytes)
+                wire::append_chunk(&mut streamed.read, bytes);
             }
             Ok(StreamStep::Over) => {
                 return self
