@@ -91,6 +91,12 @@ pub fn nornutl_path() -> &'static Path {
     PATH.get_or_init(|| build_binary("nornutl"))
 }
 
+/// `nornbackup` of the same build.
+pub fn nornbackup_path() -> &'static Path {
+    static PATH: OnceLock<PathBuf> = OnceLock::new();
+    PATH.get_or_init(|| build_binary("nornbackup"))
+}
+
 /// `nornbench` of the same build.
 pub fn nornbench_path() -> &'static Path {
     static PATH: OnceLock<PathBuf> = OnceLock::new();

@@ -18,13 +18,15 @@ struct CrateSource {
     state: &'static str,
 }
 
-const SOURCES: [CrateSource; 19] = [
+const SOURCES: [CrateSource; 21] = [
     CrateSource { root: "src/server", excluded: &[], state: "" },
     CrateSource { root: "src/node", excluded: &["tests"], state: "" },
     CrateSource { root: "src/command", excluded: &[], state: "" },
     CrateSource { root: "src/ctl", excluded: &["bench", "tests"], state: "" },
     CrateSource { root: "src/ctl/bench", excluded: &[], state: "" },
     CrateSource { root: "src/utl", excluded: &[], state: "" },
+    CrateSource { root: "src/archive", excluded: &["tests"], state: "" },
+    CrateSource { root: "src/backup", excluded: &["tests"], state: "" },
     CrateSource { root: "src/testing", excluded: &[], state: "" },
     CrateSource { root: "src/dns", excluded: &[], state: "" },
     CrateSource { root: "src/dial", excluded: &[], state: "" },

@@ -1,0 +1,127 @@
+//! The errors of all operations.
+
+use std::{fmt, io};
+
+use crate::format::{Defect, Name};
+use crate::point::{Point, RestorableRange, Target};
+use crate::ports::ClusterError;
+
+/// Maximum number of objects, and of ranges, that one message lists.
+const LISTED_MAX: usize = 20;
+
+/// Why an operation failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The object store failed.
+    #[error("cannot {operation}: {source}")]
+    Store {
+        /// The operation and its object, such as `read NAME`.
+        operation: String,
+        /// The store's error.
+        source: io::Error,
+    },
+    /// A temporary file or the output failed.
+    #[error(transparent)]
+    File(#[from] io::Error),
+    /// A request to the cluster failed.
+    #[error("request to the cluster failed: {0}")]
+    Cluster(#[from] ClusterError),
+    /// An object cannot be used.
+    #[error(transparent)]
+    Object(#[from] ObjectError),
+    /// A snapshot has the right checksums, but is not a valid database.
+    #[error("the snapshot is invalid: {0}")]
+    Snapshot(String),
+    /// The target is outside of the restorable ranges.
+    #[error("{0}")]
+    Unrestorable(Box<Unrestorable>),
+    /// The target does not identify a timeline.
+    #[error("the backup has several timelines: choose one with --timeline{}", indented(.0))]
+    AmbiguousTimeline(Vec<RestorableRange>),
+    /// The requested compaction is outside of the restored history.
+    #[error("--compact-revision must be between {oldest} and {newest} for this restore")]
+    CompactRevision {
+        /// The revision at which the snapshot is compacted.
+        oldest: i64,
+        /// The restored revision.
+        newest: i64,
+    },
+    /// The keys under a prefix do not fit into memory.
+    #[error("the keys under the prefix take more than {0} bytes: use a longer prefix, or restore")]
+    PrefixTooLarge(usize),
+    /// The revision on which an undo plan is based is gone.
+    #[error("revision {0}, on which the plan is based, is compacted: make a new plan")]
+    PlanCompacted(i64),
+}
+
+/// An object that cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{name} {defect}")]
+#[non_exhaustive]
+pub struct ObjectError {
+    /// The object.
+    pub name: Name,
+    /// The problem.
+    pub defect: Defect,
+}
+
+impl ObjectError {
+    pub(crate) fn new(name: Name, defect: Defect) -> ObjectError {
+        ObjectError { name, defect }
+    }
+}
+
+/// A target that cannot be restored, with the alternatives.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Unrestorable {
+    /// The request.
+    pub target: Target,
+    /// Unusable objects, which may be the cause.
+    pub problems: Vec<ObjectError>,
+    /// The nearest restorable point before the target.
+    pub before: Option<Point>,
+    /// The nearest restorable point after the target.
+    pub after: Option<Point>,
+    /// All that can be restored.
+    pub ranges: Vec<RestorableRange>,
+}
+
+impl fmt::Display for Unrestorable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} cannot be restored", self.target)?;
+        let is_intact = self.problems.is_empty();
+        f.write_str(match (self.before, self.after, self.target) {
+            (Some(_), Some(_), _) => ": it is in a gap of the backup",
+            (Some(_), None, Target::Latest) if is_intact => {
+                ": no snapshot was saved after the last gap"
+            }
+            (Some(_), None, Target::Time(_)) if is_intact => {
+                ": the backup ends earlier. Since then the cluster was idle, or was not followed"
+            }
+            (Some(_), None, _) => ": the restorable history ends earlier",
+            (None, Some(_), _) => ": the restorable history begins later",
+            (None, None, _) => "",
+        })?;
+        if !is_intact {
+            write!(f, "\nUnusable objects:{}", indented(&self.problems))?;
+        }
+        for (side, point) in [("earlier", self.before), ("later", self.after)] {
+            if let Some(Point { revision, time }) = point {
+                write!(f, "\nNearest {side} point: --to {revision} ({time})")?;
+            }
+        }
+        match self.ranges.is_empty() {
+            true => f.write_str("\nNothing is restorable: the backup has no usable snapshot."),
+            false => write!(f, "\nRestorable:{}", indented(&self.ranges)),
+        }
+    }
+}
+
+/// One line for each item, each preceded by a line break.
+fn indented(items: &[impl fmt::Display]) -> String {
+    let lines = items.iter().take(LISTED_MAX).map(|item| format!("\n  {item}"));
+    let rest = items.len().saturating_sub(LISTED_MAX);
+    lines.chain((rest > 0).then(|| format!("\n  and {rest} more"))).collect()
+}

@@ -1,0 +1,178 @@
+//! Follows a cluster, and appends its history to an archive.
+//!
+//! A *session* lasts as long as one watch. It begins with a comparison of the cluster and the log
+//! (`resume`), and then runs these concurrently:
+//!
+//! ```text
+//!   capture ──> buffer ──> writer ──> segments
+//!   snapshots ──────────────────────> chunks, then a manifest
+//!   housekeeping ───────────────────> deletions
+//! ```
+//!
+//! When the watch ends, the writer drains the buffer, and the next session begins. When another
+//! instance has created the next segment, this one stands by.
+
+mod buffer;
+mod capture;
+mod context;
+mod housekeeping;
+mod options;
+mod resume;
+mod revisions;
+mod snapshots;
+mod standby;
+mod sync;
+mod writer;
+
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::{Either, select, select_all};
+
+use self::buffer::Buffer;
+use self::capture::Interruption;
+use self::context::{BACKOFF_MAX, Context, Session, random_id};
+pub use self::options::{FollowOptions, FollowerStatus};
+use self::resume::Start;
+use self::sync::{Backoff, Shared, unless};
+use self::writer::Displaced;
+use crate::archive::Archive;
+use crate::catalog::Head;
+use crate::error::Error;
+use crate::ports::{Cluster, Level};
+
+/// A session that lasted this long resets the backoff.
+const STABLE_SESSION: Duration = Duration::from_secs(5);
+
+/// Continuously saves a cluster's history.
+pub struct Follower {
+    cx: Context,
+    is_stopping: Shared<bool>,
+}
+
+impl Follower {
+    /// Creates a follower, which does nothing until it is run.
+    pub fn new(archive: Archive, cluster: Rc<dyn Cluster>, options: FollowOptions) -> Follower {
+        let writer_id = random_id(&*archive.host);
+        let (status, schedule) = Default::default();
+        let cx = Context { archive, cluster, options, writer_id, status, schedule };
+        Follower { cx, is_stopping: Shared::new(false) }
+    }
+
+    /// The current state.
+    pub fn status(&self) -> FollowerStatus {
+        self.cx.status.borrow().clone()
+    }
+
+    /// Makes [`Follower::run`] save the buffered changes and return.
+    pub fn stop(&self) {
+        self.is_stopping.update(|is_stopping| *is_stopping = true);
+    }
+
+    /// Follows the cluster until it is stopped. Failures of the cluster and the store are retried
+    /// without limit. Dropping the future is as safe as a crash.
+    ///
+    /// # Errors
+    /// The archive has another key, or a newer format.
+    pub async fn run(&self) -> Result<(), Error> {
+        let (cx, host) = (&self.cx, self.cx.host());
+        cx.schedule.borrow_mut().retention_due = host.monotonic() + housekeeping::first_delay(cx);
+        let mut backoff = Backoff::up_to(BACKOFF_MAX);
+        // The segment that the last session ended with, and whether the next revision is skipped.
+        let mut known: Option<(Head, bool)> = None;
+        while !*self.is_stopping.read() {
+            let start = match &known {
+                Some((head, skip)) => resume::from_head(cx, head, *skip).boxed_local(),
+                None => resume::from_store(cx).boxed_local(),
+            };
+            match unless(self.stopped(), start).await {
+                None => break,
+                Some(Ok(start)) => {
+                    let began = host.monotonic();
+                    known = self.follow(start).await;
+                    if host.monotonic() - began >= STABLE_SESSION {
+                        backoff.reset();
+                    }
+                }
+                Some(Err(Error::Object(error))) => return Err(error.into()),
+                Some(Err(error)) => {
+                    cx.report("cannot start following, and will retry", &error);
+                    cx.cluster.switch_member();
+                }
+            }
+            unless(self.stopped(), backoff.wait(host)).await;
+        }
+        Ok(())
+    }
+
+    async fn stopped(&self) {
+        self.is_stopping.wait(|is_stopping| *is_stopping).await;
+    }
+
+    /// Runs a session, and stands by if it is displaced. Returns where to resume, if that is known.
+    async fn follow(&self, start: Start) -> Option<(Head, bool)> {
+        let (cx, host) = (&self.cx, self.cx.host());
+        let timeline = start.head.timeline;
+        let (number, revision) = (timeline.to_string(), start.header.last_revision.to_string());
+        host.log(Level::Info, "following", &[("timeline", &number), ("revision", &revision)]);
+        match self.session(start).await {
+            Ok(resumption) => return Some(resumption),
+            Err(Displaced::HeadDeleted) => {
+                host.log(Level::Warning, "the last segment of the log was deleted", &[]);
+            }
+            Err(Displaced::Conflict(sequence)) => {
+                host.log(Level::Info, "another instance writes the log: standing by", &[]);
+                cx.status.borrow_mut().buffered_bytes = 0;
+                cx.status.borrow_mut().is_standby = true;
+                unless(self.stopped(), standby::stand_by(cx, timeline, sequence)).await;
+                cx.status.borrow_mut().is_standby = false;
+            }
+        }
+        None
+    }
+
+    async fn session(&self, start: Start) -> Result<(Head, bool), Displaced> {
+        let cx = &self.cx;
+        let Start { head, header, is_new_run, reader, position } = start;
+        let mut buffer = Buffer::new(header, is_new_run, cx.options.segment_bytes);
+        buffer.confirm(position.revision, position.time);
+        let session = &Shared::new(Session {
+            buffer,
+            durable: (!is_new_run).then(|| head.clone()),
+            deliveries: 0,
+            known_leases: Default::default(),
+            lookups: Default::default(),
+            is_closed: false,
+        });
+        let tasks = select_all([
+            self.stopped().map(|()| None).boxed_local(),
+            capture::watch(cx, session, reader).map(Some).boxed_local(),
+            capture::confirm(cx, session).map(Some).boxed_local(),
+            capture::look_up_leases(cx, session).map(|never| match never {}).boxed_local(),
+            snapshots::run(cx, session).map(|never| match never {}).boxed_local(),
+            housekeeping::run(cx, session).map(|never| match never {}).boxed_local(),
+        ]);
+        let mut writer = pin!(writer::write(cx, session, head));
+        let interruption = match select(tasks, writer.as_mut()).await {
+            Either::Left(((interruption, ..), _)) => interruption,
+            Either::Right((displaced, _)) => return displaced.map(|head| (head, false)),
+        };
+        match &interruption {
+            Some(Interruption::Failed(error)) => {
+                cx.report("the watch has ended", &error.clone().into());
+                cx.cluster.switch_member();
+            }
+            Some(Interruption::Skip(reason)) => {
+                cx.host().log(Level::Warning, "a revision cannot be saved", &[("reason", reason)]);
+            }
+            None => {}
+        }
+        session.update(|session| {
+            session.buffer.close();
+            session.is_closed = true;
+        });
+        Ok((writer.await?, matches!(interruption, Some(Interruption::Skip(_)))))
+    }
+}

@@ -1,0 +1,147 @@
+//! Turns the responses of a watch into whole revisions, with records as the server stores them.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use norn_mvcc::KeyValue;
+use norn_proto::etcdserverpb as pb;
+use norn_proto::mvccpb::Event;
+use norn_proto::mvccpb::event::EventType;
+
+use super::sync::unless;
+use crate::format::put_change;
+use crate::ports::{ClusterError, Host, WatchStream};
+
+/// A progress notification is requested after this much silence. etcd before 3.5.13 responds even
+/// while it catches up, which it does every 100 ms, so the request must come later than that.
+const SILENCE: Duration = Duration::from_millis(500);
+/// Number of silences without progress after which the member counts as stalled: five seconds.
+const SILENCES_MAX: u32 = 10;
+/// A revision is held in memory as a whole. A larger one is skipped, which leaves a gap.
+pub(super) const REVISION_BYTES_MAX: usize = 256 << 20;
+
+/// All changes of one revision.
+#[derive(Default)]
+pub(super) struct Transaction {
+    pub revision: i64,
+    /// The records, encoded for a segment. Incomplete if `is_too_large`.
+    pub changes: Vec<u8>,
+    pub is_too_large: bool,
+    /// The CRC-32C of the complete `changes`.
+    pub checksum: u32,
+    /// The leases that the puts attach.
+    pub leases: Vec<i64>,
+}
+
+pub(super) enum Item {
+    Transaction(Transaction),
+    /// The watch has delivered everything up to this revision.
+    Progress(i64),
+}
+
+pub(super) struct RevisionReader {
+    watch: Box<dyn WatchStream>,
+    ready: VecDeque<Item>,
+    /// The revision that the next fragment may continue.
+    partial: Option<Transaction>,
+    silences: u32,
+}
+
+impl RevisionReader {
+    pub fn new(watch: Box<dyn WatchStream>) -> RevisionReader {
+        RevisionReader { watch, ready: VecDeque::new(), partial: None, silences: 0 }
+    }
+
+    /// The next item. A member that sends no event, or no progress up to `expected`, is stalled.
+    pub async fn next(&mut self, host: &dyn Host, expected: i64) -> Result<Item, ClusterError> {
+        loop {
+            if let Some(item) = self.ready.pop_front() {
+                return Ok(item);
+            }
+            match unless(host.sleep(SILENCE), self.watch.next()).await {
+                Some(response) => self.receive(response?, expected)?,
+                None if self.silences < SILENCES_MAX => {
+                    self.silences += 1;
+                    self.watch.request_progress();
+                }
+                None => return Err(ClusterError::Unavailable("the watch has stalled".to_owned())),
+            }
+        }
+    }
+
+    /// The checksum of `revision`, which is the next one of the watch. It is 0 if the revision has
+    /// no changes, as after `--bump-revision`.
+    pub async fn checksum(&mut self, host: &dyn Host, revision: i64) -> Result<u32, ClusterError> {
+        // The first change has revision 2.
+        if revision == 1 {
+            return Ok(0);
+        }
+        loop {
+            match self.next(host, revision).await? {
+                Item::Transaction(next) if next.revision == revision => return Ok(next.checksum),
+                Item::Transaction(Transaction { revision: other, .. }) | Item::Progress(other)
+                    if other < revision => {}
+                later => {
+                    self.ready.push_front(later);
+                    return Ok(0);
+                }
+            }
+        }
+    }
+
+    fn receive(&mut self, response: pb::WatchResponse, expected: i64) -> Result<(), ClusterError> {
+        if response.canceled {
+            return Err(match response.compact_revision {
+                0 => ClusterError::Rejected(response.cancel_reason),
+                _ => ClusterError::Compacted,
+            });
+        }
+        if response.created {
+            return Ok(());
+        }
+        if response.events.is_empty() {
+            let revision = response.header.map_or(0, |header| header.revision);
+            if revision >= expected {
+                self.silences = 0;
+            }
+            self.ready.push_back(Item::Progress(revision));
+            return Ok(());
+        }
+        self.silences = 0;
+        response.events.into_iter().for_each(|event| self.add(event));
+        if !response.fragment {
+            self.ready.extend(self.partial.take().map(Item::Transaction));
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, event: Event) {
+        let is_tombstone = event.r#type() == EventType::Delete;
+        let kv = event.kv.unwrap_or_default();
+        let revision = kv.mod_revision;
+        self.ready.extend(self.partial.take_if(|t| t.revision != revision).map(Item::Transaction));
+        let is_first = self.partial.is_none();
+        let transaction =
+            self.partial.get_or_insert(Transaction { revision, ..Default::default() });
+        let record = match is_tombstone {
+            true => KeyValue { key: kv.key, ..KeyValue::default() },
+            false => KeyValue {
+                key: kv.key,
+                create_revision: kv.create_revision,
+                mod_revision: revision,
+                version: kv.version,
+                value: kv.value,
+                lease: kv.lease,
+            },
+        };
+        let start = transaction.changes.len();
+        put_change(&mut transaction.changes, is_first, is_tombstone, &record.encode());
+        transaction.checksum =
+            crc32c::crc32c_append(transaction.checksum, &transaction.changes[start..]);
+        transaction.leases.extend((record.lease != 0).then_some(record.lease));
+        if transaction.changes.len() > REVISION_BYTES_MAX {
+            (transaction.changes, transaction.leases) = Default::default();
+            transaction.is_too_large = true;
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Takes snapshots and records hashes, while the watch goes on.
+
+use std::convert::Infallible;
+use std::io;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use prost::Message as _;
+
+use super::context::{Context, Session};
+use super::sync::{Backoff, Shared};
+use crate::archive::Snapshot;
+use crate::catalog::Head;
+use crate::error::Error;
+use crate::format::{Digest, Manifest, Name, RecordedHash, SnapshotId, digest_of};
+use crate::point::Timestamp;
+use crate::ports::{ClusterError, Level};
+use crate::snapshot_file::{ChecksumVerifier, Database, Spool};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest pause after a failed snapshot or hash. Each attempt is expensive for a member.
+const RETRY_MAX: Duration = Duration::from_secs(60);
+/// Concurrent uploads of chunks. More would compete with the segments for bandwidth.
+const UPLOADS_MAX: usize = 2;
+
+pub(super) async fn run(cx: &Context, session: &Shared<Session>) -> Infallible {
+    let host = cx.host();
+    let mut backoff = Backoff::up_to(RETRY_MAX);
+    session.wait(|session| session.durable.is_some()).await;
+    loop {
+        if let Some(reason) = reason_for_snapshot(cx, &durable(session)).await {
+            match take_snapshot(cx, session, reason).await {
+                Ok(revision) => {
+                    backoff.reset();
+                    record_hash(cx, session, revision).await;
+                }
+                Err(error) => {
+                    cx.report("a snapshot failed, and is retried", &error);
+                    backoff.wait(host).await;
+                    continue;
+                }
+            }
+        }
+        let log = durable(session).header;
+        let hashed = session.read().buffer.header().hash.map(|hash| hash.revision);
+        if host.monotonic() >= cx.schedule.borrow().hash_due && hashed != Some(log.last_revision) {
+            record_hash(cx, session, log.last_revision).await;
+        }
+        host.sleep(CHECK_INTERVAL).await;
+    }
+}
+
+fn durable(session: &Shared<Session>) -> Head {
+    session.read().durable.clone().expect("the run has a segment")
+}
+
+async fn reason_for_snapshot(cx: &Context, head: &Head) -> Option<&'static str> {
+    let (host, options) = (cx.host(), &cx.options);
+    let Some(Snapshot { manifest: last, .. }) = cx.schedule.borrow().snapshot.clone() else {
+        return Some("the end of the log has no snapshot");
+    };
+    if host.now().since(Timestamp(last.time_ms)) >= options.snapshot_interval {
+        return Some("the snapshot interval has passed");
+    }
+    let replayed = head.header.log_bytes.saturating_sub(last.log_bytes);
+    if replayed >= last.bytes.max(options.replay_bytes_min) {
+        return Some("the changes outweigh the last snapshot");
+    }
+    if host.monotonic() < cx.schedule.borrow().auth_due {
+        return None;
+    }
+    match cx.cluster.auth_status().await {
+        // Only a snapshot has the passwords. The check stays due until one has succeeded.
+        Ok(auth)
+            if (auth.enabled, auth.auth_revision) != (last.auth_enabled, last.auth_revision) =>
+        {
+            return Some("users or roles have changed");
+        }
+        Ok(_) => {}
+        Err(error) => cx.report("cannot check for changed users and roles", &error.into()),
+    }
+    cx.schedule.borrow_mut().auth_due = host.monotonic().saturating_add(options.auth_interval);
+    None
+}
+
+/// Returns the snapshot's revision.
+async fn take_snapshot(
+    cx: &Context,
+    session: &Shared<Session>,
+    reason: &str,
+) -> Result<i64, Error> {
+    let host = cx.host();
+    host.log(Level::Info, "taking a snapshot", &[("reason", reason)]);
+    let anchor = durable(session);
+    let id = SnapshotId { anchor: anchor.sequence, requested_ms: host.now().0 };
+    // A linearizable read makes the member catch up with the anchor.
+    cx.position().await?;
+    let (spool, time) = download(cx).await?;
+    let deliveries = session.read().deliveries;
+    // The stream names no revision, and the member may have been behind or ahead.
+    let database = Database::open(&spool)?;
+    let (revision, (auth_enabled, auth_revision)) = (database.revision()?, database.auth_status()?);
+    if revision < anchor.header.last_revision {
+        cx.cluster.switch_member();
+        return Err(Error::Snapshot(format!("its revision {revision} is behind the log")));
+    }
+    let chunk_digests = upload(cx, anchor.timeline, id, &spool).await?;
+    let manifest = Manifest {
+        timeline_id: anchor.header.timeline_id,
+        cluster_id: anchor.header.cluster_id,
+        revision,
+        time_ms: time.0,
+        anchor_digest: anchor.digest.to_vec().into(),
+        log_bytes: anchor.header.log_bytes,
+        bytes: spool.len(),
+        chunk_digests: chunk_digests.concat().into(),
+        auth_enabled,
+        auth_revision,
+    };
+    wait_for_log(session, deliveries, revision).await;
+    let snapshot = Snapshot { timeline: anchor.timeline, id, manifest };
+    create(cx, snapshot.name(), &snapshot.manifest.encode_to_vec()).await?;
+    cx.set_snapshot(Some(snapshot));
+    cx.status.borrow_mut().snapshots += 1;
+    cx.schedule.borrow_mut().auth_due = host.monotonic().saturating_add(cx.options.auth_interval);
+    // A lease ID may be used again with another TTL.
+    session.update(|session| session.known_leases.clear());
+    let (revision_text, size) = (revision.to_string(), norn_go::format_size(spool.len()));
+    host.log(Level::Info, "saved a snapshot", &[("revision", &revision_text), ("size", &size)]);
+    Ok(revision)
+}
+
+/// Waits until the log has `revision`, and the watch has delivered more than `deliveries`. A watch
+/// that outlives a response proves that the response did not come from a restored cluster.
+async fn wait_for_log(session: &Shared<Session>, deliveries: u64, revision: i64) {
+    let has_revision = |head: &Head| head.header.last_revision >= revision;
+    session
+        .wait(|s| s.deliveries > deliveries && s.durable.as_ref().is_some_and(has_revision))
+        .await;
+}
+
+/// Downloads to a file, so that a slow store does not keep the member's snapshot open. Also returns
+/// a time at which the snapshot's revision had been committed.
+async fn download(cx: &Context) -> Result<(Spool, Timestamp), Error> {
+    let (mut spool, mut checksum) = (Spool::new(cx.host())?, ChecksumVerifier::new());
+    let mut stream = cx.cluster.snapshot().await?;
+    let mut time = None;
+    while let Some(bytes) = stream.next().await? {
+        time.get_or_insert_with(|| cx.host().now().rounded_up());
+        checksum.update(&bytes);
+        spool.append(&bytes)?;
+    }
+    checksum.finish()?;
+    Ok((spool, time.unwrap_or_default()))
+}
+
+async fn upload(
+    cx: &Context,
+    timeline: u32,
+    id: SnapshotId,
+    spool: &Spool,
+) -> Result<Vec<Digest>, Error> {
+    let chunk_bytes = cx.options.chunk_bytes;
+    let offsets = (0..spool.len()).step_by(chunk_bytes).zip(0..);
+    let uploads = stream::iter(offsets).map(|(offset, index)| async move {
+        create(cx, Name::Chunk(timeline, id, index), &spool.read(offset, chunk_bytes)?).await
+    });
+    let (mut uploads, mut digests) = (pin!(uploads.buffered(UPLOADS_MAX)), Vec::new());
+    while let Some(digest) = uploads.next().await {
+        digests.push(digest?);
+    }
+    Ok(digests)
+}
+
+async fn create(cx: &Context, name: Name, payload: &[u8]) -> Result<Digest, Error> {
+    let object = cx.archive.seal(name, payload);
+    match cx.create(name, &object).await {
+        true => Ok(digest_of(&object)),
+        false => Err(Error::Store {
+            operation: format!("create {name}"),
+            source: io::ErrorKind::AlreadyExists.into(),
+        }),
+    }
+}
+
+async fn record_hash(cx: &Context, session: &Shared<Session>, revision: i64) {
+    let interval = cx.options.hash_interval;
+    // If the session ends first, the next one records a hash.
+    cx.schedule.borrow_mut().hash_due = Duration::ZERO;
+    let pause = match cx.cluster.hash_kv(revision).await {
+        Ok(response) => {
+            let deliveries = session.read().deliveries;
+            wait_for_log(session, deliveries, revision).await;
+            let (compact_revision, hash) = (response.compact_revision, response.hash);
+            let hash = RecordedHash { revision, compact_revision, hash };
+            session.update(|session| session.buffer.set_hash(hash));
+            interval
+        }
+        Err(error) => {
+            if error != ClusterError::Compacted {
+                cx.report("cannot read the cluster's hash", &error.into());
+            }
+            interval.min(RETRY_MAX)
+        }
+    };
+    cx.schedule.borrow_mut().hash_due = cx.host().monotonic().saturating_add(pause);
+}

@@ -1,0 +1,86 @@
+//! The encryption key, and the file that holds it.
+
+use aws_lc_rs::aead::{AES_256_GCM_SIV, LessSafeKey, UnboundKey};
+use aws_lc_rs::hmac;
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+
+const SECRET_BYTES: usize = 32;
+pub(super) const KEY_ID_BYTES: usize = 8;
+
+/// The key of an archive. AES-GCM-SIV tolerates random nonces for any number of objects.
+pub struct Key {
+    pub(super) cipher: LessSafeKey,
+    /// A public fingerprint, which tells a wrong key from a forged object.
+    pub(super) id: [u8; KEY_ID_BYTES],
+}
+
+/// The content of a key file is not a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "expected 32 random bytes, as 64 hex digits or in base64: `openssl rand -hex 32` makes them"
+)]
+#[non_exhaustive]
+pub struct InvalidKey;
+
+impl Key {
+    /// Parses a key file: hex or base64, in UTF-8 or UTF-16. White space is ignored.
+    ///
+    /// # Errors
+    /// The content is anything else. A passphrase is rejected, because it could be guessed.
+    pub fn parse(file: &[u8]) -> Result<Key, InvalidKey> {
+        let text = decode_text(file).ok_or(InvalidKey)?;
+        let text: String =
+            text.chars().filter(|c| !c.is_whitespace() && *c != '\u{feff}').collect();
+        let digits: Option<Vec<u32>> = text.chars().map(|c| c.to_digit(16)).collect();
+        let secret = match digits.filter(|digits| digits.len() == 2 * SECRET_BYTES) {
+            Some(digits) => digits.chunks(2).map(|pair| (pair[0] * 16 + pair[1]) as u8).collect(),
+            None => BASE64_STANDARD.decode(&text).map_err(|_| InvalidKey)?,
+        };
+        if secret.len() != SECRET_BYTES {
+            return Err(InvalidKey);
+        }
+        let secret = hmac::Key::new(hmac::HMAC_SHA256, &secret);
+        let cipher = hmac::sign(&secret, b"nornbackup 1 cipher");
+        let cipher = UnboundKey::new(&AES_256_GCM_SIV, cipher.as_ref()).expect("a 256-bit key");
+        let id = hmac::sign(&secret, b"nornbackup 1 id");
+        let id = *id.as_ref().first_chunk().expect("a tag has 32 bytes");
+        Ok(Key { cipher: LessSafeKey::new(cipher), id })
+    }
+}
+
+fn decode_text(file: &[u8]) -> Option<String> {
+    let unit: fn([u8; 2]) -> u16 = match file {
+        [0xff, 0xfe, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] => u16::from_be_bytes,
+        _ => return String::from_utf8(file.to_vec()).ok(),
+    };
+    let units: Vec<u16> = file.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
+    String::from_utf16(&units).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_file_spellings_give_the_same_key() {
+        let id = |file: &[u8]| Key::parse(file).map(|key| key.id);
+        let hex = "ab".repeat(32);
+        let utf16 =
+            format!("\u{feff}{hex}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let expected = id(hex.as_bytes()).unwrap();
+        for file in [
+            format!("\u{feff} {}\r\n\n", hex.to_uppercase()).into_bytes(),
+            format!("{}\n{}\n", &hex[..60], &hex[60..]).into_bytes(),
+            BASE64_STANDARD.encode([0xab; 32]).into_bytes(),
+            utf16,
+        ] {
+            assert_eq!(id(&file), Ok(expected), "{file:?}");
+        }
+        assert_ne!(id("ac".repeat(32).as_bytes()).unwrap(), expected);
+        for file in ["", "correct horse battery staple", &hex[..32], &hex[1..], &hex.repeat(2)] {
+            assert_eq!(id(file.as_bytes()), Err(InvalidKey), "{file}");
+        }
+    }
+}

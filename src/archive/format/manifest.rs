@@ -1,0 +1,62 @@
+//! The manifest of a snapshot. It is written after the chunks, and makes the snapshot usable.
+
+use bytes::Bytes;
+use norn_mvcc::Revision;
+use prost::Message;
+
+use super::defect::Defect;
+use super::envelope::Digest;
+
+/// The payload of a manifest.
+#[derive(Clone, PartialEq, Message)]
+pub struct Manifest {
+    /// The random ID of the timeline.
+    #[prost(fixed64, tag = "1")]
+    pub(crate) timeline_id: u64,
+    #[prost(fixed64, tag = "2")]
+    pub(crate) cluster_id: u64,
+    /// The revision of the snapshot, as read from its content.
+    #[prost(int64, tag = "3")]
+    pub(crate) revision: i64,
+    /// A time at which `revision` had been committed.
+    #[prost(uint64, tag = "4")]
+    pub(crate) time_ms: u64,
+    /// The checksum of the anchor segment.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub(crate) anchor_digest: Bytes,
+    /// `log_bytes` of the anchor segment.
+    #[prost(uint64, tag = "6")]
+    pub(crate) log_bytes: u64,
+    /// The length of the snapshot: the sum of the chunks' payloads.
+    #[prost(uint64, tag = "7")]
+    pub(crate) bytes: u64,
+    /// The checksums of the chunks, concatenated.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub(crate) chunk_digests: Bytes,
+    #[prost(bool, tag = "9")]
+    pub(crate) auth_enabled: bool,
+    #[prost(uint64, tag = "10")]
+    pub(crate) auth_revision: u64,
+}
+
+impl Manifest {
+    /// Decodes and validates a payload.
+    ///
+    /// # Errors
+    /// The payload is not a manifest.
+    pub fn parse(payload: Bytes) -> Result<Manifest, Defect> {
+        let is_valid = |manifest: &Manifest| {
+            (1..=Revision::MAIN_MAX).contains(&manifest.revision)
+                && manifest.anchor_digest.len() == size_of::<Digest>()
+                && !manifest.chunk_digests.is_empty()
+                && manifest.chunk_digests.len().is_multiple_of(size_of::<Digest>())
+        };
+        let manifest = Manifest::decode(payload).ok().filter(is_valid);
+        manifest.ok_or(Defect::Corrupt("it is not a valid manifest"))
+    }
+
+    /// The index and checksum of each chunk.
+    pub(crate) fn chunks(&self) -> impl Iterator<Item = (u32, &[u8])> {
+        (0..).zip(self.chunk_digests.chunks(size_of::<Digest>()))
+    }
+}

@@ -1,0 +1,18 @@
+//! Format 1 of an archive: the names of its objects, and their bytes. `docs/file-formats.md`
+//! specifies it. Every parser here accepts arbitrary input.
+
+mod defect;
+mod envelope;
+mod key;
+mod manifest;
+mod name;
+mod segment;
+
+pub use defect::Defect;
+pub(crate) use envelope::digest_of;
+pub use envelope::{Digest, NONCE_BYTES, OBJECT_BYTES_MAX, open, seal};
+pub use key::{InvalidKey, Key};
+pub use manifest::Manifest;
+pub use name::{Name, SnapshotId};
+pub use segment::Segment;
+pub(crate) use segment::{Changes, Header, Lease, Mark, RecordedHash, put_change};

@@ -1,0 +1,164 @@
+//! etcd's snapshot in a temporary file: a bbolt database, followed by its SHA-256.
+
+use std::io;
+use std::ops::ControlFlow;
+
+use aws_lc_rs::digest::{Context, SHA256};
+use bytes::Bytes;
+use norn_mvcc::Revision;
+use norn_storage::bbolt::{BoltError, BoltReader, PageSource};
+
+use crate::error::Error;
+use crate::ports::{Host, RandomAccessFile};
+
+pub(crate) const CHECKSUM_BYTES: u64 = 32;
+pub(crate) const KEY_BUCKET: &[u8] = b"key";
+pub(crate) const META_BUCKET: &[u8] = b"meta";
+/// The keys in the bucket `meta` that hold the last accepted and the last finished compaction.
+pub(crate) const COMPACTION_KEYS: [&[u8]; 2] = [b"scheduledCompactRev", b"finishedCompactRev"];
+
+/// A temporary file that is written sequentially.
+pub(crate) struct Spool {
+    file: Box<dyn RandomAccessFile>,
+    len: u64,
+}
+
+impl Spool {
+    pub fn new(host: &dyn Host) -> io::Result<Spool> {
+        Ok(Spool { file: host.temporary_file()?, len: 0 })
+    }
+
+    pub fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_at(self.len, bytes)?;
+        self.len += bytes.len() as u64;
+        Ok(())
+    }
+
+    pub fn len(&self) -> u64 {
+        self.len
+    }
+
+    /// Reads up to `len` bytes; fewer only at the end.
+    pub fn read(&self, offset: u64, len: usize) -> io::Result<Bytes> {
+        let len = self.len.saturating_sub(offset).min(len as u64);
+        self.file.read_at(offset.min(self.len), len as usize)
+    }
+}
+
+impl PageSource for &Spool {
+    fn length(&self) -> Result<u64, BoltError> {
+        Ok(self.len)
+    }
+
+    fn read_at(&self, offset: u64, len: usize) -> Result<Bytes, BoltError> {
+        self.read(offset, len).map_err(|error| BoltError::Sink(error.to_string()))
+    }
+}
+
+impl From<BoltError> for Error {
+    fn from(error: BoltError) -> Error {
+        match error {
+            BoltError::Sink(reason) => Error::File(io::Error::other(reason)),
+            other => Error::Snapshot(other.to_string()),
+        }
+    }
+}
+
+/// Verifies a snapshot's checksum while its bytes pass.
+pub(crate) struct ChecksumVerifier {
+    hash: Context,
+    /// The last bytes so far, which are the checksum if no more follow.
+    held: Vec<u8>,
+}
+
+impl ChecksumVerifier {
+    pub fn new() -> ChecksumVerifier {
+        ChecksumVerifier { hash: Context::new(&SHA256), held: Vec::new() }
+    }
+
+    pub fn update(&mut self, bytes: &[u8]) {
+        self.held.extend_from_slice(bytes);
+        let content = self.held.len().saturating_sub(CHECKSUM_BYTES as usize);
+        self.hash.update(&self.held[..content]);
+        self.held.drain(..content);
+    }
+
+    pub fn finish(self) -> Result<(), Error> {
+        match self.hash.finish().as_ref() == self.held {
+            true => Ok(()),
+            false => Err(Error::Snapshot("its SHA-256 does not match".to_owned())),
+        }
+    }
+}
+
+/// The database in a snapshot.
+pub(crate) struct Database<'a> {
+    pub reader: BoltReader<&'a Spool>,
+}
+
+impl Database<'_> {
+    pub fn open(spool: &Spool) -> Result<Database<'_>, Error> {
+        Ok(Database { reader: BoltReader::open(spool)? })
+    }
+
+    /// Visits the rows of a bucket in order. A missing bucket has none.
+    pub fn scan(
+        &self,
+        bucket: &[u8],
+        visit: &mut dyn FnMut(&Bytes, &Bytes) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let Some(bucket) = self.reader.bucket(bucket)? else { return Ok(()) };
+        let (mut result, mut previous) = (Ok(()), Vec::new());
+        self.reader.scan(&bucket, &[], &mut |key, value| {
+            result = match previous[..] < key[..] {
+                true => visit(key, value),
+                false => Err(Error::Snapshot("its keys are out of order".to_owned())),
+            };
+            previous.clear();
+            previous.extend_from_slice(key);
+            if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        result
+    }
+
+    fn value(&self, bucket: &[u8], key: &[u8]) -> Result<Bytes, Error> {
+        let Some(bucket) = self.reader.bucket(bucket)? else { return Ok(Bytes::new()) };
+        Ok(self.reader.value(&bucket, key)?.unwrap_or_default())
+    }
+
+    /// The revision of the last compaction, finished or not. 0: none.
+    pub fn compacted(&self) -> Result<i64, Error> {
+        let mut compacted = 0;
+        for key in COMPACTION_KEYS {
+            let revision = Revision::from_bytes(&self.value(META_BUCKET, key)?);
+            compacted = compacted.max(revision.map_or(0, |(revision, _)| revision.main));
+        }
+        Ok(compacted)
+    }
+
+    /// The revision at which a server would start. A binary search finds the last record, because
+    /// a scan would block the follower for seconds.
+    pub fn revision(&self) -> Result<i64, Error> {
+        let missing = || Error::Snapshot("the bucket \"key\" is missing".to_owned());
+        let bucket = self.reader.bucket(KEY_BUCKET)?.ok_or_else(missing)?;
+        let (mut present, mut absent) = (1, Revision::MAIN_MAX);
+        while absent - present > 1 {
+            let middle = present + (absent - present) / 2;
+            let (key, len) = Revision::new(middle, 0).to_bytes(false);
+            let mut has_later = false;
+            self.reader.scan(&bucket, &key[..len], &mut |_, _| {
+                has_later = true;
+                ControlFlow::Break(())
+            })?;
+            *(if has_later { &mut present } else { &mut absent }) = middle;
+        }
+        Ok(present.max(self.compacted()?))
+    }
+
+    /// Whether authentication is enabled, and the revision of the users and roles.
+    pub fn auth_status(&self) -> Result<(bool, u64), Error> {
+        let is_enabled = self.value(b"auth", b"authEnabled")?[..] == [1];
+        let revision = <[u8; 8]>::try_from(&self.value(b"auth", b"authRevision")?[..]);
+        Ok((is_enabled, revision.map_or(0, u64::from_be_bytes)))
+    }
+}

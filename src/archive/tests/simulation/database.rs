@@ -1,0 +1,177 @@
+//! The data of a simulated cluster: Norn's real key space, and a list of all that ever happened.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+
+use aws_lc_rs::digest::{SHA256, digest};
+use bytes::Bytes;
+use norn_archive::Timestamp;
+use norn_archive::ports::Host as _;
+use norn_mvcc::{CompactProgress, KeyIndex, KeyRange, KeyValue, KvHash, Revision, Store, Values};
+use norn_proto::leasepb::Lease;
+use norn_storage::bbolt::BoltWriter;
+use prost::Message as _;
+
+use crate::executor::Sim;
+
+/// Records by revision: whether each is a tombstone, and its bytes.
+#[derive(Clone, Default, PartialEq)]
+pub struct Records(pub BTreeMap<Revision, (bool, Bytes)>);
+
+impl Records {
+    /// The live keys at a revision.
+    pub fn keys_at(&self, main: i64) -> BTreeMap<Bytes, KeyValue> {
+        let mut keys = BTreeMap::new();
+        for (_, (is_tombstone, record)) in self.0.range(..Revision::new(main + 1, 0)) {
+            let kv = KeyValue::decode(record).unwrap();
+            let _ =
+                if *is_tombstone { keys.remove(&kv.key) } else { keys.insert(kv.key.clone(), kv) };
+        }
+        keys
+    }
+
+    /// A key space with these records.
+    pub fn store(&self, current: i64, compacted: i64) -> Store {
+        let mut index = KeyIndex::new();
+        for (revision, (is_tombstone, record)) in &self.0 {
+            let kv = KeyValue::decode(record).unwrap();
+            index.restore(&kv.key, *revision, *is_tombstone, kv.create_revision, kv.version);
+        }
+        Store::restore(index, current, compacted, compacted)
+    }
+
+    pub fn hash(&self, store: &Store, main: i64) -> Result<KvHash, norn_mvcc::Error<Infallible>> {
+        store.hash(main)?.or_else(|scan| scan.run(store.index(), self))
+    }
+}
+
+impl Values for Records {
+    type Error = Infallible;
+
+    fn read(&self, revision: Revision) -> Result<Bytes, Infallible> {
+        Ok(self.0[&revision].1.clone())
+    }
+
+    fn scan(
+        &self,
+        from: Revision,
+        to_main: i64,
+        visit: &mut dyn FnMut(Revision, bool, &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), Infallible> {
+        let mut records = self.0.range(from..).take_while(|(at, _)| at.main <= to_main);
+        let _ =
+            records.try_for_each(|(at, (is_tombstone, record))| visit(*at, *is_tombstone, record));
+        Ok(())
+    }
+}
+
+#[derive(Clone, Default)]
+pub struct Database {
+    pub cluster_id: u64,
+    pub raft_index: u64,
+    pub store: Store,
+    /// The records that compactions have left.
+    pub kept: Records,
+    /// All records, and the commit time of each revision.
+    pub all: Records,
+    pub times: BTreeMap<i64, Timestamp>,
+    /// The TTLs of the live leases.
+    pub leases: BTreeMap<i64, i64>,
+    pub auth_revision: u64,
+}
+
+impl Database {
+    /// Commits a random transaction, grant or revocation.
+    pub fn write(&mut self, sim: &Sim) {
+        let key = || Bytes::from(format!("key/{:02}", sim.draw(0..24)));
+        let lease = self.leases.keys().nth(sim.draw(0..8) as usize).copied();
+        let mut txn = self.store.write();
+        match (sim.draw(0..20), lease) {
+            (0 | 1, _) => {
+                let id = sim.draw(1..u64::MAX) as i64;
+                self.leases.insert(id, ttl_of(id));
+            }
+            (2 | 3, Some(id)) => {
+                self.leases.remove(&id);
+                let keys = self.kept.keys_at(txn.revision());
+                for kv in keys.values().filter(|kv| kv.lease == id) {
+                    txn.delete_range(&KeyRange::Key(kv.key.clone()));
+                }
+            }
+            (4, _) => drop(txn.delete_range(&KeyRange::new(key(), key()))),
+            (5, _) if sim.chance(20) => drop(txn.delete_range(&KeyRange::all())),
+            _ => {
+                let keys: std::collections::BTreeSet<Bytes> =
+                    (0..sim.draw(1..5)).map(|_| key()).collect();
+                for key in keys {
+                    let value = format!("{}.", sim.id()).repeat(sim.draw(1..8) as usize);
+                    txn.put(key, value.into(), lease.unwrap_or(0));
+                }
+            }
+        }
+        for change in txn.finish() {
+            self.times.insert(change.revision.main, sim.now());
+            self.all.0.insert(change.revision, (change.tombstone, change.record.clone()));
+            self.kept.0.insert(change.revision, (change.tombstone, change.record));
+        }
+        self.raft_index += 1;
+    }
+
+    pub fn compact(&mut self, main: i64) {
+        if main > 1 && self.store.compact(main).is_ok() {
+            self.finish_compaction();
+        }
+    }
+
+    fn finish_compaction(&mut self) {
+        let mut dead = Vec::new();
+        let mut step = || self.store.compact_step(&self.kept, usize::MAX, &mut |at| dead.push(at));
+        while step().unwrap() != CompactProgress::Idle {}
+        dead.iter().for_each(|revision| drop(self.kept.0.remove(revision)));
+    }
+
+    /// The cluster that `snapshot restore` makes from a snapshot at `main`.
+    pub fn restored(&self, main: i64, bump: i64) -> Database {
+        let mut restored = Database { raft_index: 1, ..self.clone() };
+        restored.all.0.retain(|revision, _| revision.main <= main);
+        restored.times.retain(|revision, _| *revision <= main);
+        restored.kept = restored.all.clone();
+        let compacted = if bump > 0 { main + bump } else { -1 };
+        restored.store = restored.kept.store(main + bump, compacted);
+        restored.finish_compaction();
+        let leases = restored.kept.keys_at(main).into_values().map(|kv| kv.lease);
+        restored.leases = leases.filter(|id| *id != 0).map(|id| (id, ttl_of(id))).collect();
+        restored
+    }
+
+    /// etcd's snapshot file.
+    pub fn snapshot(&self) -> Bytes {
+        let mut writer = BoltWriter::new(Vec::new(), 1024, 1);
+        writer.bucket(b"key").unwrap();
+        for (revision, (is_tombstone, record)) in &self.kept.0 {
+            let (key, len) = revision.to_bytes(*is_tombstone);
+            writer.put(&key[..len], record).unwrap();
+        }
+        writer.bucket(b"lease").unwrap();
+        let leases = self.leases.iter().map(|(id, ttl)| (id.to_be_bytes(), (*id, *ttl)));
+        for (key, (id, ttl)) in leases.collect::<BTreeMap<_, _>>() {
+            writer.put(&key, &Lease { id, ttl, remaining_ttl: 0 }.encode_to_vec()).unwrap();
+        }
+        writer.bucket(b"meta").unwrap();
+        if self.store.compacted() > 0 {
+            let (value, len) = Revision::new(self.store.compacted(), 0).to_bytes(false);
+            writer.put(b"finishedCompactRev", &value[..len]).unwrap();
+            writer.put(b"scheduledCompactRev", &value[..len]).unwrap();
+        }
+        writer.bucket(b"auth").unwrap();
+        writer.put(b"authRevision", &self.auth_revision.to_be_bytes()).unwrap();
+        let (file, _) = writer.finish().unwrap();
+        [&file, digest(&SHA256, &file).as_ref()].concat().into()
+    }
+}
+
+/// The TTL that a lease is granted with. It is never the one that a restore makes up.
+pub fn ttl_of(lease: i64) -> i64 {
+    1000 + lease.rem_euclid(1000)
+}

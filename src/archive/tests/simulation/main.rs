@@ -1,0 +1,11 @@
+//! The follower, retention and restores against a simulated cluster and object store. Every run is
+//! a function of its seed.
+
+mod cluster;
+mod damage;
+mod database;
+mod executor;
+mod scenarios;
+mod seeds;
+mod store;
+mod world;

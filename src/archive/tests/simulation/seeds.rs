@@ -1,0 +1,156 @@
+//! Runs with random faults. `NORN_BACKUP_SEEDS=A..B` chooses other seeds.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use norn_archive::ports::Host as _;
+use norn_archive::{Target, Timestamp};
+
+use crate::world::{Process, World};
+
+fn seeds() -> Range<u64> {
+    let Some(text) = std::env::var_os("NORN_BACKUP_SEEDS") else { return 0..500 };
+    let (first, end) = text.to_str().and_then(|text| text.split_once("..")).expect("A..B");
+    first.parse().expect("a number")..end.parse().expect("a number")
+}
+
+#[test]
+fn disaster_loses_at_most_two_seconds_and_no_part_of_a_transaction() {
+    let mut worst_ms = 0;
+    for seed in seeds() {
+        let mut world = World::new(seed);
+        world.options.replay_bytes_min = world.sim.draw(5000..100_000);
+        let sim = world.sim.clone();
+        world.load(1..sim.draw(40..400));
+        sim.run(sim.draw(0..2000));
+        let process = world.follow();
+        while process.follower.status().snapshot.is_none() {
+            assert!(sim.now_ms() < 10_000, "the first snapshot is late");
+            sim.run(100);
+        }
+        sim.run(sim.draw(0..4000));
+        world.compact(world.revision() - 100);
+        sim.run(sim.draw(0..4000));
+        sim.shut_down();
+
+        let restored = world.restore(Target::Latest, None).unwrap();
+        let cluster = world.cluster.database.borrow();
+        assert!(restored.matches(&cluster));
+        let lost = cluster.times.get(&(restored.revision + 1));
+        worst_ms = worst_ms.max(lost.map_or(0, |time| sim.now().0 - time.0));
+        assert!(worst_ms <= 2000, "the last {worst_ms} ms are lost");
+
+        // While the follower keeps up, a time selects a revision that was current just before.
+        let range = world.ranges()[0];
+        let time = Timestamp(sim.draw(range.first.time.0..range.last.time.0 + 1));
+        let history = world.history(Target::Time(time), None).unwrap();
+        let revision = history.point().revision;
+        assert!(cluster.times.get(&revision).is_none_or(|committed| *committed <= time));
+        let next = cluster.times.get(&(revision + 1));
+        assert!(next.is_none_or(|next| time.since(*next) < Duration::from_secs(2)));
+        assert_eq!(history.uncertain_since(), None);
+    }
+    println!("the worst loss was {worst_ms} ms");
+}
+
+/// Injects one random fault.
+fn inject(world: &mut World, processes: &mut [Process]) {
+    let sim = world.sim.clone();
+    let process = &mut processes[sim.draw(0..processes.len() as u64) as usize];
+    match sim.draw(0..24) {
+        0..3 => {
+            sim.kill(process.task);
+            *process = world.follow();
+        }
+        3 => {
+            process.follower.stop();
+            *process = world.follow();
+        }
+        4 => sim.pause(process.task, sim.draw(100..15_000)),
+        5..8 => world.cluster.fail(sim.draw(0..3000)),
+        8 => world.cluster.stalled_before.set(sim.now_ms()),
+        9 | 10 => world.store.down_until.set(sim.now_ms() + sim.draw(0..8000)),
+        11 | 12 => world.store.failure_percent.set(sim.draw(0..20)),
+        13 | 14 => world.compact(world.revision()),
+        15..19 => world.compact(world.revision() - sim.draw(0..60) as i64),
+        19 => {
+            let snapshot = world.cluster.database.borrow().snapshot();
+            world.cluster.stale_snapshot.replace(Some(snapshot));
+        }
+        20 => world.cluster.database.borrow_mut().auth_revision += 1,
+        21 => {
+            let times = world.cluster.database.borrow().times.clone();
+            let revision = times.keys().nth_back(sim.draw(0..40) as usize).copied().unwrap_or(1);
+            // A bump lifts the cluster above all earlier ones.
+            let bump = 1_000_000_000 * (world.former.len() as i64 + 1) * i64::from(sim.chance(50));
+            world.cluster.stale_snapshot.take();
+            world.restore_cluster(revision, bump, sim.chance(30));
+        }
+        _ => {}
+    }
+}
+
+/// Runs with faults, heals everything, and checks the backup.
+fn run_with_faults(seed: u64) -> World {
+    let mut world = World::new(seed);
+    let sim = world.sim.clone();
+    let seconds = |range| Duration::from_secs(sim.draw(range));
+    world.options.snapshot_interval = seconds(5..40);
+    world.options.hash_interval = seconds(1..10);
+    world.options.auth_interval = seconds(1..10);
+    world.options.retention = seconds(4..30);
+    world.options.replay_bytes_min = sim.draw(5000..100_000);
+    let load = world.load(1..sim.draw(100..1000));
+    let mut processes: Vec<Process> = (0..sim.draw(1..3)).map(|_| world.follow()).collect();
+    let mut newest = Timestamp(0);
+    for _ in 0..sim.draw(5..25) {
+        sim.run(sim.draw(0..3000));
+        inject(&mut world, &mut processes);
+        // The limit is checked between revisions, which are below 2 kB here.
+        let limit = world.options.buffer_bytes as u64 + 2000;
+        assert!(processes.iter().all(|process| process.follower.status().buffered_bytes < limit));
+        let now = world.ranges().iter().map(|range| range.last.time).max().unwrap_or_default();
+        assert!(now >= newest, "the newest restorable time fell from {newest} to {now}");
+        newest = now;
+    }
+    world.store.failure_percent.set(0);
+    sim.run(15_000);
+    sim.kill(load);
+    sim.run(20_000);
+
+    let statuses = processes.iter().map(|process| process.follower.status());
+    let status = statuses.max_by_key(|status| status.confirmed).unwrap();
+    assert!(sim.now().since(status.confirmed) < Duration::from_secs(2), "{status:?}");
+    world.assert_caught_up(Some(status.timeline));
+    let found = world.verify();
+    assert!(found.is_ok(), "{:?} {:?}", found.catalog.problems(), found.wrong_hashes);
+    let ranges = found.catalog.ranges();
+    ranges.iter().for_each(|range| world.check_range(*range));
+    world
+}
+
+#[test]
+fn followers_survive_faults_and_every_restore_is_a_state_of_the_cluster() {
+    let mut unseen = vec![
+        "the backup has a gap",
+        "beginning a new one",
+        "standing by",
+        "deleted expired objects",
+        "the watch has stalled",
+        "is behind the log",
+        "users or roles have changed",
+        "the changes outweigh",
+    ];
+    for seed in seeds() {
+        let world = run_with_faults(seed);
+        unseen.retain(|event| !world.has_logged(event));
+    }
+    assert!(unseen.is_empty() || seeds().count() < 100, "no seed reached {unseen:?}");
+}
+
+#[test]
+fn the_same_seed_gives_the_same_objects() {
+    for seed in 0..5 {
+        assert!(run_with_faults(seed).store.objects == run_with_faults(seed).store.objects);
+    }
+}

@@ -1,0 +1,250 @@
+//! One run: a cluster, a store and followers, and the comparison of restores with the truth.
+
+use std::collections::BTreeMap;
+use std::ops::{ControlFlow, Range};
+use std::rc::Rc;
+
+use aws_lc_rs::digest::{SHA256, digest};
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use norn_archive::format::Key;
+use norn_archive::{Archive, Catalog, Error, FollowOptions, Follower, History};
+use norn_archive::{RestorableRange, RestoreSummary, Selection, Target, Timestamp, Verification};
+use norn_mvcc::Revision;
+use norn_proto::leasepb::Lease;
+use norn_storage::bbolt::BoltReader;
+use prost::Message as _;
+
+use crate::cluster::SimCluster;
+use crate::database::{Database, Records, ttl_of};
+use crate::executor::{MemoryFile, Sim};
+use crate::store::SimStore;
+
+pub struct World {
+    pub seed: u64,
+    pub sim: Rc<Sim>,
+    pub cluster: SimCluster,
+    pub store: Rc<SimStore>,
+    pub options: FollowOptions,
+    /// The hex digit that the key consists of.
+    pub key: Option<char>,
+    /// The clusters that restores have replaced.
+    pub former: Vec<Database>,
+}
+
+pub struct Process {
+    pub task: u64,
+    pub follower: Rc<Follower>,
+}
+
+/// The content of a restored snapshot.
+pub struct Restored {
+    pub revision: i64,
+    pub summary: RestoreSummary,
+    pub records: Records,
+    pub leases: BTreeMap<i64, i64>,
+}
+
+/// Completes a future that never waits.
+pub fn instantly<T>(future: impl Future<Output = T>) -> T {
+    future.now_or_never().expect("an instant store never waits")
+}
+
+impl World {
+    /// Sizes are tiny, so that a short run has full segments, full buffers and many chunks.
+    pub fn new(seed: u64) -> World {
+        let sim = Sim::new(seed);
+        let mut options = FollowOptions::default();
+        options.segment_bytes = sim.draw(2000..8000) as usize;
+        options.buffer_bytes = options.segment_bytes * sim.draw(2..6) as usize;
+        options.chunk_bytes = sim.draw(3000..30_000) as usize;
+        let database = Database { cluster_id: 1, ..Database::default() };
+        let (cluster, store) = (SimCluster::new(&sim, database), Rc::new(SimStore::new(&sim)));
+        let key = sim.chance(30).then_some('7');
+        World { seed, sim, cluster, store, options, key, former: Vec::new() }
+    }
+
+    fn archive_on(&self, store: Rc<SimStore>) -> Archive {
+        let key =
+            self.key.map(|digit| Key::parse(digit.to_string().repeat(64).as_bytes()).unwrap());
+        Archive::new(store, self.sim.clone(), key)
+    }
+
+    /// A view of the backup without latency or faults.
+    pub fn archive(&self) -> Archive {
+        self.archive_on(Rc::new(SimStore::instant(self.store.objects.clone())))
+    }
+
+    pub fn slow_archive(&self) -> Archive {
+        self.archive_on(self.store.clone())
+    }
+
+    pub fn follow(&self) -> Process {
+        self.follow_cluster(&self.cluster)
+    }
+
+    pub fn follow_cluster(&self, cluster: &SimCluster) -> Process {
+        let cluster = Rc::new(cluster.clone());
+        let follower = Rc::new(Follower::new(self.slow_archive(), cluster, self.options.clone()));
+        let running = follower.clone();
+        Process { task: self.sim.spawn(async move { running.run().await.unwrap() }), follower }
+    }
+
+    /// Starts a client that pauses for `pause_ms` between writes. Returns its task.
+    pub fn load(&self, pause_ms: Range<u64>) -> u64 {
+        let (sim, cluster) = (self.sim.clone(), self.cluster.clone());
+        self.sim.spawn(async move {
+            loop {
+                sim.delay(pause_ms.clone()).await;
+                if !cluster.is_down() {
+                    cluster.database.borrow_mut().write(&sim);
+                }
+            }
+        })
+    }
+
+    /// Writes for `ms`, and then lets the followers catch up.
+    pub fn write_for(&self, ms: u64) {
+        let load = self.load(20..200);
+        self.sim.run(ms);
+        self.sim.kill(load);
+        self.sim.run(3000);
+    }
+
+    pub fn revision(&self) -> i64 {
+        self.cluster.database.borrow().store.current()
+    }
+
+    pub fn compact(&self, revision: i64) {
+        self.cluster.database.borrow_mut().compact(revision);
+    }
+
+    /// Replaces the cluster with one that was restored to `revision`.
+    pub fn restore_cluster(&mut self, revision: i64, bump: i64, has_new_id: bool) {
+        let mut restored = self.cluster.database.borrow().restored(revision, bump);
+        restored.cluster_id += u64::from(has_new_id);
+        self.former.push(self.cluster.database.replace(restored));
+        self.cluster.fail(self.sim.draw(0..3000));
+    }
+
+    pub fn ranges(&self) -> Vec<RestorableRange> {
+        instantly(Catalog::load(&self.archive())).unwrap().ranges()
+    }
+
+    pub fn verify(&self) -> Verification {
+        instantly(self.archive().verify()).unwrap()
+    }
+
+    pub fn names(&self) -> Vec<String> {
+        self.store.objects.borrow().keys().cloned().collect()
+    }
+
+    pub fn has_logged(&self, text: &str) -> bool {
+        self.sim.log.borrow().iter().any(|line| line.contains(text))
+    }
+
+    pub fn history(&self, target: Target, timeline: Option<u32>) -> Result<History, Error> {
+        instantly(History::load(&self.archive(), Selection::new(target, timeline)))
+    }
+
+    pub fn restore(&self, target: Target, timeline: Option<u32>) -> Result<Restored, Error> {
+        self.history(target, timeline).map(|history| Restored::from(&history))
+    }
+
+    /// Checks that the latest restore is the present cluster.
+    #[track_caller]
+    pub fn assert_caught_up(&self, timeline: Option<u32>) {
+        let restored = self.restore(Target::Latest, timeline).unwrap_or_else(|e| panic!("{e}"));
+        assert_eq!(restored.revision, self.revision());
+        assert!(restored.matches(&self.cluster.database.borrow()), "the latest restore differs");
+    }
+
+    /// Restores the ends of a range, and random revisions and times in it. All must be states of
+    /// one cluster, and none may be later than its time.
+    pub fn check_range(&self, range: RestorableRange) {
+        let (first, last) = (range.first, range.last);
+        let revision = self.sim.draw(first.revision as u64..last.revision as u64 + 1) as i64;
+        let time = Timestamp(self.sim.draw(first.time.0..last.time.0 + 1));
+        let restore = |target| {
+            self.restore(target, Some(range.timeline)).unwrap_or_else(|error| panic!("{error}"))
+        };
+        let restores = [first.revision, revision, last.revision].map(|revision| {
+            let restored = restore(Target::Revision(revision));
+            assert_eq!(restored.revision, revision);
+            restored
+        });
+        let by_time = restore(Target::Time(time));
+        let current = self.cluster.database.borrow();
+        let clusters = || self.former.iter().chain([&*current]);
+        let is_source =
+            |cluster: &Database| restores.iter().all(|restored| restored.matches(cluster));
+        assert!(clusters().any(is_source), "no cluster had {range}, with revision {revision}");
+        let had_it_then = |cluster: &Database| {
+            let committed = cluster.times.get(&by_time.revision);
+            by_time.matches(cluster) && committed.is_none_or(|committed| *committed <= time)
+        };
+        assert!(
+            clusters().any(had_it_then),
+            "no cluster had revision {} by {time}",
+            by_time.revision
+        );
+    }
+}
+
+impl Drop for World {
+    fn drop(&mut self) {
+        self.sim.shut_down();
+        if std::thread::panicking() {
+            eprintln!("{}\nseed {}", self.sim.log.borrow().join("\n"), self.seed);
+        }
+    }
+}
+
+impl From<&History> for Restored {
+    fn from(history: &History) -> Restored {
+        let file = MemoryFile::default();
+        let summary = history.write_snapshot(&file, None).unwrap();
+        let file = Bytes::from(file.0.take());
+        let (content, checksum) = file.split_at(file.len() - 32);
+        assert_eq!((digest(&SHA256, content).as_ref(), content.len() % 512), (checksum, 0));
+        let reader = BoltReader::open(file.clone()).unwrap();
+        let rows = |name: &[u8]| {
+            let (bucket, mut rows) = (reader.bucket(name).unwrap().unwrap(), Vec::new());
+            let mut visit = |key: &Bytes, value: &Bytes| {
+                rows.push((key.clone(), value.clone()));
+                ControlFlow::Continue(())
+            };
+            reader.scan(&bucket, &[], &mut visit).unwrap();
+            rows.into_iter()
+        };
+        let records = rows(b"key").map(|(key, record)| {
+            let (revision, is_tombstone) = Revision::from_bytes(&key).unwrap();
+            (revision, (is_tombstone, record))
+        });
+        let leases = rows(b"lease").map(|(_, row)| Lease::decode(row).unwrap());
+        let mut compactions = rows(b"meta").map(|(_, value)| Revision::from_bytes(&value).unwrap());
+        assert!(compactions.all(|(revision, _)| revision.main == summary.compacted));
+        Restored {
+            revision: history.point().revision,
+            summary,
+            records: Records(records.collect()),
+            leases: leases.map(|lease| (lease.id, lease.ttl)).collect(),
+        }
+    }
+}
+
+impl Restored {
+    /// Whether this has exactly the records that `cluster` had at the revision, after the same
+    /// compaction, and the lease of every key. Equal records give an equal HashKV.
+    pub fn matches(&self, cluster: &Database) -> bool {
+        if self.revision > cluster.store.current() {
+            return false;
+        }
+        let compacted = self.summary.compacted;
+        let mut expected = cluster.restored(self.revision, 0);
+        expected.store = expected.kept.store(self.revision, -1);
+        expected.compact(compacted);
+        let has_lease = |id: &i64| [Some(&ttl_of(*id)), Some(&60)].contains(&self.leases.get(id));
+        expected.kept == self.records && expected.leases.keys().all(has_lease)
+    }
+}

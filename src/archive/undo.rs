@@ -1,0 +1,266 @@
+//! Puts the keys under a prefix back to an earlier state, in a running cluster.
+//!
+//! A plan is the difference between the cluster at one revision and the backup. Each write is
+//! conditional on the key's `mod_revision` at that revision. So a later change is never
+//! overwritten, and applying a plan twice is idempotent.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use norn_mvcc::KeyValue;
+use norn_proto::etcdserverpb as pb;
+use pb::compare::{CompareResult, CompareTarget, TargetUnion};
+use pb::request_op::Request;
+use pb::response_op::Response;
+
+use crate::diff::{Difference, KeySet};
+use crate::error::Error;
+use crate::ports::{Cluster, ClusterError, Host};
+
+/// Keys in one read of the cluster.
+const PAGE_KEYS: i64 = 500;
+/// Limits of one transaction: half of the default `--max-txn-ops`, since nested operations count
+/// too, and a third of the default `--max-request-bytes`.
+const BATCH_KEYS_MAX: usize = 64;
+const BATCH_BYTES_MAX: usize = 512 << 10;
+/// Attempts of a transaction whose outcome is unknown. They outlast an election.
+const ATTEMPTS_MAX: u32 = 5;
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The treatment of keys whose lease has expired since the target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ExpiredLeases {
+    /// The keys are not put back, because their owner is gone.
+    Skip,
+    /// The keys are put back without a lease, and never expire.
+    Detach,
+}
+
+/// The writes that put a prefix back.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct UndoPlan {
+    /// The revision at which the cluster was read.
+    pub revision: i64,
+    /// The ID of that cluster.
+    pub cluster_id: u64,
+    /// The writes, in key order.
+    pub steps: Vec<Difference>,
+    /// The keys that are skipped or detached, because their lease has expired.
+    pub expired: Vec<Bytes>,
+}
+
+/// The result of applying a plan.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UndoOutcome {
+    /// The number of keys that are as planned now.
+    pub done: usize,
+    /// The keys that were left alone, because they changed after the plan was made.
+    pub changed: Vec<Bytes>,
+    /// The keys that were left alone, because their lease expired after the plan was made.
+    pub expired: Vec<Bytes>,
+}
+
+impl UndoPlan {
+    /// Compares `wanted` with the keys under `prefix` at the cluster's `revision`. `None` is the
+    /// current revision, and that of an earlier plan resumes it.
+    ///
+    /// # Errors
+    /// The cluster failed, `revision` is compacted, or the keys do not fit into memory.
+    pub async fn new(
+        cluster: &dyn Cluster,
+        prefix: &[u8],
+        mut wanted: KeySet,
+        revision: Option<i64>,
+        expired_leases: ExpiredLeases,
+    ) -> Result<UndoPlan, Error> {
+        let (current, header) = read_prefix(cluster, prefix, revision).await?;
+        let mut steps = current.differences(&wanted);
+        let leases: BTreeSet<i64> = steps.iter().map(lease).filter(|lease| *lease != 0).collect();
+        let mut is_expired = BTreeMap::from([(0, false)]);
+        for lease in leases {
+            is_expired.insert(lease, cluster.granted_ttl(lease).await?.is_none());
+        }
+        let expired = steps.iter().filter(|step| is_expired[&lease(step)]);
+        let expired: Vec<Bytes> = expired.map(|step| step.key.clone()).collect();
+        match expired_leases {
+            ExpiredLeases::Skip => steps.retain(|step| !is_expired[&lease(step)]),
+            ExpiredLeases::Detach => {
+                for key in &expired {
+                    wanted.keys.entry(key.clone()).and_modify(|kv| kv.lease = 0);
+                }
+                steps = current.differences(&wanted);
+            }
+        }
+        Ok(UndoPlan { revision: header.revision, cluster_id: header.cluster_id, steps, expired })
+    }
+
+    /// Applies the plan, in several transactions.
+    ///
+    /// # Errors
+    /// The cluster failed. Some of the keys may have been written.
+    pub async fn apply(
+        &self,
+        cluster: &dyn Cluster,
+        host: &dyn Host,
+    ) -> Result<UndoOutcome, Error> {
+        let mut outcome = UndoOutcome::default();
+        let mut rest = &self.steps[..];
+        while !rest.is_empty() {
+            let (batch, later) = rest.split_at(batch_len(rest));
+            match apply_batch(cluster, host, batch, &mut outcome).await {
+                // One expired lease fails the whole transaction.
+                Err(ClusterError::LeaseNotFound) => {
+                    for step in batch.chunks(1) {
+                        match apply_batch(cluster, host, step, &mut outcome).await {
+                            Err(ClusterError::LeaseNotFound) => {
+                                outcome.expired.push(step[0].key.clone());
+                            }
+                            other => other?,
+                        }
+                    }
+                }
+                other => other?,
+            }
+            rest = later;
+            let total = self.steps.len();
+            host.progress("writing", (total - rest.len()) as u64, total as u64);
+        }
+        Ok(outcome)
+    }
+}
+
+/// The lease that a step attaches. 0: none.
+fn lease(step: &Difference) -> i64 {
+    step.after.as_ref().map_or(0, |kv| kv.lease)
+}
+
+/// Reads a prefix at one revision, which the returned header has.
+async fn read_prefix(
+    cluster: &dyn Cluster,
+    prefix: &[u8],
+    mut revision: Option<i64>,
+) -> Result<(KeySet, pb::ResponseHeader), Error> {
+    let mut set = KeySet::default();
+    let mut key = Bytes::copy_from_slice(if prefix.is_empty() { &[0] } else { prefix });
+    loop {
+        let request = pb::RangeRequest {
+            key,
+            range_end: prefix_end(prefix),
+            limit: PAGE_KEYS,
+            revision: revision.unwrap_or(0),
+            ..Default::default()
+        };
+        let page = cluster.range(request).await.map_err(|error| match (error, revision) {
+            (ClusterError::Compacted, Some(revision)) => Error::PlanCompacted(revision),
+            (error, _) => error.into(),
+        })?;
+        let header = page.header.unwrap_or_default();
+        let revision = *revision.get_or_insert(header.revision);
+        let next = page.kvs.last().filter(|_| page.more).map(|kv| [&kv.key[..], &[0]].concat());
+        for kv in page.kvs {
+            set.insert(KeyValue {
+                key: kv.key,
+                create_revision: kv.create_revision,
+                mod_revision: kv.mod_revision,
+                version: kv.version,
+                value: kv.value,
+                lease: kv.lease,
+            })?;
+        }
+        match next {
+            Some(next) => key = next.into(),
+            None => return Ok((set, pb::ResponseHeader { revision, ..header })),
+        }
+    }
+}
+
+/// The `range_end` for all keys that start with `prefix`.
+fn prefix_end(prefix: &[u8]) -> Bytes {
+    match prefix.iter().rposition(|byte| *byte < u8::MAX) {
+        Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat().into(),
+        None => Bytes::from_static(&[0]),
+    }
+}
+
+/// The number of steps that fit into one transaction, and at least one.
+fn batch_len(steps: &[Difference]) -> usize {
+    let mut bytes = 0;
+    let fitting = steps.iter().take(BATCH_KEYS_MAX).take_while(|step| {
+        bytes += 3 * step.key.len() + step.after.as_ref().map_or(0, |kv| kv.value.len());
+        bytes <= BATCH_BYTES_MAX
+    });
+    fitting.count().max(1)
+}
+
+async fn apply_batch(
+    cluster: &dyn Cluster,
+    host: &dyn Host,
+    batch: &[Difference],
+    outcome: &mut UndoOutcome,
+) -> Result<(), ClusterError> {
+    let success = batch.iter().map(conditional_write).collect();
+    let request = pb::TxnRequest { success, ..Default::default() };
+    let mut attempts = 1;
+    let response = loop {
+        match cluster.txn(request.clone()).await {
+            Err(ClusterError::Unavailable(_)) if attempts < ATTEMPTS_MAX => attempts += 1,
+            other => break other?,
+        }
+        host.sleep(RETRY_DELAY).await;
+    };
+    for (index, step) in batch.iter().enumerate() {
+        match response.responses.get(index).and_then(|op| op.response.as_ref()) {
+            Some(Response::ResponseTxn(txn)) if txn.succeeded || is_as_planned(step, txn) => {
+                outcome.done += 1;
+            }
+            _ => outcome.changed.push(step.key.clone()),
+        }
+    }
+    Ok(())
+}
+
+/// A nested transaction that writes the key if it is unchanged, and otherwise reads it.
+fn conditional_write(step: &Difference) -> pb::RequestOp {
+    let key = || step.key.clone();
+    let operation = |request| pb::RequestOp { request: Some(request) };
+    let planned = step.before.as_ref().map_or(0, |kv| kv.mod_revision);
+    let unchanged = pb::Compare {
+        key: key(),
+        result: CompareResult::Equal.into(),
+        target: CompareTarget::Mod.into(),
+        target_union: Some(TargetUnion::ModRevision(planned)),
+        ..Default::default()
+    };
+    let write = match &step.after {
+        Some(kv) => Request::RequestPut(pb::PutRequest {
+            key: key(),
+            value: kv.value.clone(),
+            lease: kv.lease,
+            ..Default::default()
+        }),
+        None => {
+            Request::RequestDeleteRange(pb::DeleteRangeRequest { key: key(), ..Default::default() })
+        }
+    };
+    let read = Request::RequestRange(pb::RangeRequest { key: key(), ..Default::default() });
+    operation(Request::RequestTxn(pb::TxnRequest {
+        compare: vec![unchanged],
+        success: vec![operation(write)],
+        failure: vec![operation(read)],
+    }))
+}
+
+/// Whether the key that a failed comparison read is as planned, as it is after an earlier attempt.
+fn is_as_planned(step: &Difference, txn: &pb::TxnResponse) -> bool {
+    let Some(Response::ResponseRange(read)) =
+        txn.responses.first().and_then(|op| op.response.as_ref())
+    else {
+        return false;
+    };
+    read.kvs.first().map(|kv| (&kv.value, kv.lease))
+        == step.after.as_ref().map(|kv| (&kv.value, kv.lease))
+}

@@ -1,0 +1,34 @@
+//! `diff`: the keys that differ between two points. Only they go to stdout.
+
+use std::io::{BufWriter, Write as _};
+
+use norn_archive::History;
+use norn_command::exit::CommandResult;
+
+use super::print;
+use crate::arguments::{Arguments, failure};
+use crate::store::Access;
+
+pub async fn run(args: &Arguments) -> CommandResult {
+    let (from, to) = (args.selection("from")?, args.selection("to")?);
+    let (archive, host) = args.archive(Access::Read)?;
+    let mut sets = Vec::new();
+    for (label, selection) in [("From", from), ("To", to)] {
+        let history = History::load(&archive, selection).await.map_err(failure)?;
+        sets.push(history.keys(&args.prefix).map_err(failure)?);
+        host.end_progress();
+        eprintln!("{label} {}", print::chosen(&history, selection.target));
+    }
+    let differences = sets[0].differences(&sets[1]);
+    let mut out = BufWriter::new(std::io::stdout().lock());
+    let written = (differences.iter())
+        .try_for_each(|d| writeln!(out, "{}", print::difference(d, args.line.bool("values"))));
+    match written.and_then(|()| out.flush()) {
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {
+            norn_go::exit_with_sigpipe_status()
+        }
+        other => other.map_err(failure)?,
+    }
+    eprintln!("{}", print::counts(&differences));
+    Ok(())
+}

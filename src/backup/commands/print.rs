@@ -1,0 +1,99 @@
+//! Output that several commands share. Keys and values are quoted, so that they cannot control the
+//! terminal.
+
+use norn_archive::{Catalog, Difference, History, Point, RestorableRange, Target};
+use norn_command::table;
+use norn_go as go;
+
+/// The point that a target selected.
+pub fn chosen(history: &History, target: Target) -> String {
+    let (Point { revision, time, .. }, timeline) = (history.point(), history.timeline());
+    let mut text = match target {
+        Target::Time(instant) => {
+            format!("revision {revision} of timeline {timeline}, the state at {instant}")
+        }
+        _ => format!("revision {revision} of timeline {timeline}, committed by {time}"),
+    };
+    if let Some(since) = history.uncertain_since() {
+        text += &format!(
+            "\nWarning: the backup was stopped or behind from {since} on. Later revisions are left \
+             out, because their times are unknown; select them by number."
+        );
+    }
+    text
+}
+
+/// The restorable ranges as a table, with a row for each gap between them.
+pub fn ranges(catalog: &Catalog) -> String {
+    let mut rows = Vec::new();
+    let mut previous: Option<RestorableRange> = None;
+    for range in catalog.ranges() {
+        let mut row = |from: Point, to: Point, revisions: String, snapshots: String| {
+            let (timeline, cluster) =
+                (range.timeline.to_string(), format!("{:x}", range.cluster_id));
+            let (from, to) = (from.time.to_string(), to.time.to_string());
+            rows.push(vec![timeline, cluster, from, to, revisions, snapshots]);
+        };
+        if let Some(before) = previous.filter(|before| before.timeline == range.timeline) {
+            row(before.last, range.first, "gap".to_owned(), String::new());
+        }
+        let revisions = format!("{} to {}", range.first.revision, range.last.revision);
+        row(range.first, range.last, revisions, range.snapshots.to_string());
+        previous = Some(range);
+    }
+    if rows.is_empty() {
+        return "Nothing is restorable: the backup has no usable snapshot.\n".to_owned();
+    }
+    table::render(&["TIMELINE", "CLUSTER", "FROM", "TO", "REVISIONS", "SNAPSHOTS"], &rows)
+}
+
+/// One line for each object that is unusable, incomplete or unknown.
+pub fn findings(catalog: &Catalog) -> String {
+    let problems = catalog.problems().into_iter().map(|problem| format!("Unusable: {problem}\n"));
+    let incomplete = catalog.missing_manifests().into_iter().map(|name| {
+        format!("Note: {name} is missing: that snapshot is in progress, or was interrupted\n")
+    });
+    let unknown = (catalog.unknown_names().iter())
+        .map(|name| format!("Note: {} is not part of the backup\n", go::quote(name.as_bytes())));
+    problems.chain(incomplete).chain(unknown).collect()
+}
+
+/// A difference on one line: `+` for a new key, `-` for a deleted one, `~` for a changed one.
+pub fn difference(difference: &Difference, with_values: bool) -> String {
+    let Difference { key, before, after, .. } = difference;
+    let sign = match (before, after) {
+        (None, _) => '+',
+        (_, None) => '-',
+        _ => '~',
+    };
+    let mut line = format!("{sign} {}", go::quote(key));
+    if with_values {
+        let values: Vec<String> =
+            before.iter().chain(after).map(|kv| go::quote(&kv.value)).collect();
+        line += &format!(": {}", values.join(" -> "));
+    }
+    let lease = |id: i64| if id == 0 { "none".to_owned() } else { format!("{id:x}") };
+    match [before, after].map(|kv| kv.as_ref().map(|kv| kv.lease)) {
+        [Some(old), Some(new)] if old != new => {
+            format!("{line} (lease {} -> {})", lease(old), lease(new))
+        }
+        [_, Some(id)] | [Some(id), None] if id != 0 => format!("{line} (lease {})", lease(id)),
+        _ => line,
+    }
+}
+
+pub fn counts(differences: &[Difference]) -> String {
+    let created = differences.iter().filter(|d| d.before.is_none()).count();
+    let deleted = differences.iter().filter(|d| d.after.is_none()).count();
+    let changed = differences.len() - created - deleted;
+    format!("{created} created, {changed} changed, {deleted} deleted")
+}
+
+/// Quotes a word of a command that the user will paste into a shell.
+pub fn shell_word(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-:+=@".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}

@@ -1,0 +1,65 @@
+//! `restore`: writes the snapshot of a point in history. The file appears only when it is complete
+//! and durable.
+
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use norn_archive::History;
+use norn_command::exit::CommandResult;
+use norn_go as go;
+
+use super::print;
+use crate::arguments::{Arguments, failure};
+use crate::host::{self, LocalFile, parent_dir, sync_dir};
+use crate::store::Access;
+
+pub async fn run(args: &Arguments) -> CommandResult {
+    let selection = args.selection("to")?;
+    let compact_revision = args.positive("compact-revision")?;
+    let name = args.required("output")?;
+    let (output, dir) = (Path::new(name), parent_dir(Path::new(name)));
+    let invalid = |error: io::Error| match error.kind() {
+        ErrorKind::AlreadyExists => args.invalid("output", "it exists, and is never overwritten"),
+        _ => args.invalid("output", error),
+    };
+    if output.symlink_metadata().is_ok() {
+        return Err(invalid(ErrorKind::AlreadyExists.into()));
+    }
+    if name.is_empty() || name.ends_with('/') || !dir.is_dir() {
+        return Err(args.invalid("output", "expected a new file in an existing directory"));
+    }
+    // The output's file system has space for a database, whereas TMPDIR may be in memory.
+    let (archive, host) = args.archive_with(Access::Read, dir.to_owned())?;
+    let history = History::load(&archive, selection).await.map_err(failure)?;
+
+    let partial = tempfile::Builder::new().prefix("nornbackup-").suffix(".part").tempfile_in(dir);
+    let (file, partial) = partial.map_err(invalid)?.into_parts();
+    let file = LocalFile { file, description: name.to_owned() };
+    let summary = history.write_snapshot(&file, compact_revision).map_err(failure)?;
+    file.file.sync_all().map_err(invalid)?;
+    partial.persist_noclobber(output).map_err(|failure| invalid(failure.error))?;
+    sync_dir(dir).map_err(invalid)?;
+    host.end_progress();
+
+    println!("Restored {}", print::chosen(&history, selection.target));
+    let compaction = match summary.compacted {
+        0 => "not compacted".to_owned(),
+        revision => format!("compacted at revision {revision}"),
+    };
+    let name = print::shell_word(name);
+    println!("Wrote {name}: {}, {compaction}", go::format_size(summary.bytes));
+    if summary.unknown_ttls > 0 {
+        println!(
+            "Leases that got a short TTL, because theirs is unknown: {}",
+            summary.unknown_ttls
+        );
+    }
+    println!(
+        "Next, for each member, with its --name, --initial-cluster and \
+         --initial-advertise-peer-urls:\n  nornutl snapshot restore {name} --data-dir restored.etcd \
+         --initial-cluster-token restore-{} --bump-revision {} --mark-compacted",
+        host::now().0,
+        summary.revision_bump,
+    );
+    Ok(())
+}

@@ -1,0 +1,109 @@
+//! `undo`: shows a plan that puts a prefix back, asks, and applies it.
+
+use std::io::Write as _;
+
+use bytes::Bytes;
+use norn_archive::{ExpiredLeases, History, UndoPlan};
+use norn_command::exit::{self, CommandResult};
+use norn_go as go;
+
+use super::print;
+use crate::arguments::{Arguments, failure};
+use crate::store::Access;
+
+/// Keys of each list that are shown before the prompt. `--dry-run` shows all.
+const SHOWN_MAX: usize = 50;
+
+pub async fn run(args: &Arguments) -> CommandResult {
+    let (selection, resume) = (args.selection("to")?, args.positive("resume")?);
+    args.required("prefix")?;
+    let expired_leases = match args.line.bool("detach-expired-leases") {
+        true => ExpiredLeases::Detach,
+        false => ExpiredLeases::Skip,
+    };
+    let (archive, host) = args.archive(Access::Read)?;
+    let cluster = args.cluster().await?;
+    let history = History::load(&archive, selection).await.map_err(failure)?;
+    let wanted = history.keys(&args.prefix).map_err(failure)?;
+    let plan = UndoPlan::new(&cluster, &args.prefix, wanted, resume, expired_leases).await;
+    let plan = plan.map_err(failure)?;
+    host.end_progress();
+
+    let is_dry_run = args.line.bool("dry-run");
+    println!(
+        "Putting {} back to {}",
+        go::quote(&args.prefix),
+        print::chosen(&history, selection.target)
+    );
+    if plan.cluster_id != history.cluster_id() {
+        let (backup, cluster) = (history.cluster_id(), plan.cluster_id);
+        println!("Warning: the backup is of cluster {backup:x}, and this is cluster {cluster:x}.");
+    }
+    show(&plan, expired_leases, if is_dry_run { usize::MAX } else { SHOWN_MAX });
+    if plan.steps.is_empty() || is_dry_run {
+        println!("Nothing was changed.");
+        return Ok(());
+    }
+    let resume = format!(
+        "--timeline {} --to {} --resume {}",
+        history.timeline(),
+        history.point().revision,
+        plan.revision
+    );
+    println!("If this is interrupted, repeat the command with: {resume}");
+    if !args.line.bool("yes") && !confirm().map_err(failure)? {
+        return exit::failed("not confirmed, and nothing was changed: --yes skips the question");
+    }
+
+    let outcome = plan.apply(&cluster, &*host).await;
+    let outcome = outcome.map_err(|error| failure(format!("{error}\nContinue with: {resume}")))?;
+    host.end_progress();
+    show_keys("Left alone, because they changed after the plan:", &outcome.changed, usize::MAX);
+    show_keys("Left alone, because their lease expired meanwhile:", &outcome.expired, usize::MAX);
+    println!("Keys put back: {} of {}.", outcome.done, plan.steps.len());
+    if outcome.done == plan.steps.len() {
+        Ok(())
+    } else {
+        exit::failed("some keys were left alone")
+    }
+}
+
+fn show(plan: &UndoPlan, expired_leases: ExpiredLeases, shown_max: usize) {
+    println!(
+        "Plan, against the cluster's revision {}: {}",
+        plan.revision,
+        print::counts(&plan.steps)
+    );
+    show_lines(plan.steps.iter().map(|step| print::difference(step, false)), shown_max);
+    if plan.steps.iter().any(|step| step.after.as_ref().is_some_and(|kv| kv.lease != 0)) {
+        println!("A key with a lease is attached to it again, and expires with it.");
+    }
+    let heading = match expired_leases {
+        ExpiredLeases::Detach => "Their lease has expired. They get none, and never expire:",
+        _ => "Not put back, because their lease has expired (see --detach-expired-leases):",
+    };
+    show_keys(heading, &plan.expired, shown_max);
+}
+
+fn show_keys(heading: &str, keys: &[Bytes], shown_max: usize) {
+    if !keys.is_empty() {
+        println!("{heading}");
+        show_lines(keys.iter().map(|key| go::quote(key)), shown_max);
+    }
+}
+
+fn show_lines(lines: impl ExactSizeIterator<Item = String>, shown_max: usize) {
+    let hidden = lines.len().saturating_sub(shown_max);
+    lines.take(shown_max).for_each(|line| println!("  {line}"));
+    if hidden > 0 {
+        println!("  and {hidden} more, which --dry-run shows");
+    }
+}
+
+fn confirm() -> std::io::Result<bool> {
+    print!("Apply this plan? [y/N] ");
+    std::io::stdout().flush()?;
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer)?;
+    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
+}

@@ -1,0 +1,90 @@
+//! The commands of `nornbackup` and their flags, as data.
+
+use norn_command::flags::FlagKind::{Bool, Int, Text};
+use norn_command::flags::{CliSpec, CommandSpec, Flag, flag, with_short};
+
+const BACKUP: &str = "Commands (TARGET is a directory, or s3://BUCKET/PREFIX)";
+const UTILITY: &str = "Utility commands";
+
+pub fn cli_spec(program: &str) -> CliSpec {
+    // The connection flags of `nornctl` precede its output flags.
+    let mut globals = norn_ctl::flag_defaults::GLOBALS.split(|flag| flag.name == "write-out");
+    CliSpec {
+        program: program.to_owned(),
+        commands: COMMANDS,
+        globals: globals.next().unwrap_or_default(),
+        env_prefix: "ETCDCTL_",
+        groups: &[BACKUP, UTILITY],
+    }
+}
+
+const fn command(name: &'static str, about: &'static str, flags: &'static [Flag]) -> CommandSpec {
+    CommandSpec { name, usage: "TARGET", about, group: BACKUP, flags, subs: &[] }
+}
+
+const fn utility(name: &'static str, usage: &'static str, about: &'static str) -> CommandSpec {
+    CommandSpec { name, usage, about, group: UTILITY, flags: &[], subs: &[] }
+}
+
+const KEY_FILE: Flag =
+    flag("encryption-key-file", Text, "", "file with the backup's key: `openssl rand -hex 32`");
+const TIMELINE: Flag = flag("timeline", Int, "0", "timeline, if the backup has several");
+const POINT: &str = "revision, `latest`, RFC 3339, local `2026-12-25 14:05`, or `10m ago`";
+
+static COMMANDS: &[CommandSpec] = &[
+    command(
+        "follow",
+        "Saves a snapshot of a cluster, and then all its changes",
+        &[
+            KEY_FILE,
+            flag("retention", Text, "7d", "how far back a restore must be possible"),
+            flag("interval", Text, "1s", "time between two uploads of changes"),
+            flag("snapshot-interval", Text, "24h", "maximum time between two snapshots"),
+            flag("hash-interval", Text, "1h", "time between two recordings of HashKV"),
+            flag("listen-metrics", Text, "", "HOST:PORT that serves /metrics"),
+        ],
+    ),
+    command("list", "Shows the restorable ranges", &[KEY_FILE]),
+    command(
+        "restore",
+        "Builds the snapshot of a time or revision, without a cluster",
+        &[
+            KEY_FILE,
+            TIMELINE,
+            flag("to", Text, "", POINT),
+            with_short('o', flag("output", Text, "", "snapshot file to create")),
+            flag("compact-revision", Int, "0", "compact here, instead of where the cluster did"),
+        ],
+    ),
+    command("verify", "Checks every checksum and every recorded HashKV", &[KEY_FILE]),
+    command(
+        "diff",
+        "Shows the keys that differ between two points",
+        &[
+            KEY_FILE,
+            TIMELINE,
+            flag("from", Text, "", POINT),
+            flag("to", Text, "latest", POINT),
+            flag("prefix", Text, "", "compare only the keys with this prefix"),
+            flag("values", Bool, "false", "also show the values"),
+        ],
+    ),
+    command(
+        "undo",
+        "Puts the keys under a prefix back, in the running cluster",
+        &[
+            KEY_FILE,
+            TIMELINE,
+            flag("to", Text, "", POINT),
+            flag("prefix", Text, "", "prefix of the keys; '' for all"),
+            flag("detach-expired-leases", Bool, "false", "put keys back whose lease has expired"),
+            flag("resume", Int, "0", "continue the plan that was made at this revision"),
+            flag("dry-run", Bool, "false", "show the whole plan, and change nothing"),
+            with_short('y', flag("yes", Bool, "false", "do not ask for confirmation")),
+        ],
+    ),
+    utility("completion", "bash|fish|powershell|zsh", "Prints a shell completion script"),
+    utility("help", "[COMMAND]", "Shows the help of a command"),
+    utility("options", "", "Shows the flags for connecting to a cluster"),
+    utility("version", "", "Prints the version"),
+];

@@ -1,0 +1,84 @@
+//! Serves a follower's status in the Prometheus text format.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use http::{Response, StatusCode, header};
+use http_body_util::Full;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use norn_archive::{Follower, FollowerStatus, Timestamp};
+use tokio::net::{TcpListener, TcpStream};
+
+/// Limits of connections, so that idle ones can neither use up descriptors nor block a scrape long.
+const CONNECTIONS_MAX: usize = 64;
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause after a failed accept, whose cause is usually a lack of descriptors.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+
+/// Serves until it is dropped.
+pub async fn serve(listener: TcpListener, follower: &Follower) {
+    let accepted = stream::repeat(()).then(|()| listener.accept());
+    let serve = |accepted: std::io::Result<(TcpStream, _)>| async move {
+        match accepted {
+            Ok((socket, _)) => respond(socket, follower).await,
+            Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
+        }
+    };
+    accepted.for_each_concurrent(CONNECTIONS_MAX, serve).await;
+}
+
+async fn respond(socket: TcpStream, follower: &Follower) {
+    let service = service_fn(|request| async move {
+        let (status, body) = match request.uri().path() {
+            "/metrics" => (StatusCode::OK, render(&follower.status())),
+            _ => (StatusCode::NOT_FOUND, "only /metrics is served\n".to_owned()),
+        };
+        let response = Response::builder()
+            .status(status)
+            .header(header::CONTENT_TYPE, "text/plain; version=0.0.4")
+            .body(Full::new(Bytes::from(body)));
+        Ok::<_, Infallible>(response.expect("the header is valid"))
+    });
+    let connection =
+        http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(socket), service);
+    // A failed scrape is the scraper's to report.
+    let _ = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await;
+}
+
+fn render(status: &FollowerStatus) -> String {
+    let seconds = |time: Timestamp| format!("{}.{:03}", time.0 / 1000, time.0 % 1000);
+    let metrics: [(&str, &dyn ToString, &str); 14] = [
+        (
+            "confirmed_timestamp_seconds",
+            &seconds(status.confirmed),
+            "The store has every revision from before this time.",
+        ),
+        (
+            "snapshot_timestamp_seconds",
+            &seconds(status.snapshot.unwrap_or_default()),
+            "Time of the snapshot that makes the end of the log restorable, or 0.",
+        ),
+        ("revision", &status.revision, "Last revision in the store."),
+        ("timeline", &status.timeline, "Number of the timeline that is followed."),
+        ("standby", &u8::from(status.is_standby), "Whether another instance writes the log."),
+        ("buffered_bytes", &status.buffered_bytes, "Changes that wait for the store."),
+        ("segments_total", &status.segments, "Segments written."),
+        ("snapshots_total", &status.snapshots, "Snapshots written."),
+        ("uploaded_bytes_total", &status.uploaded_bytes, "Bytes written, after compression."),
+        ("gaps_total", &status.gaps, "Gaps in the log."),
+        ("deleted_objects_total", &status.deleted_objects, "Objects that retention deleted."),
+        ("cluster_failures_total", &status.cluster_failures, "Failed requests and watches."),
+        ("store_failures_total", &status.store_failures, "Failed store and file operations."),
+        ("retention_failures_total", &status.retention_failures, "Failed retention passes."),
+    ];
+    let lines = metrics.map(|(name, value, help)| {
+        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+        let name = format!("norn_backup_{name}");
+        format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {}\n", value.to_string())
+    });
+    lines.concat()
+}

@@ -1,0 +1,152 @@
+//! A directory as an object store. Operations run on other threads, so that an fsync does not delay
+//! the watch.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytes::Bytes;
+use norn_archive::format::OBJECT_BYTES_MAX;
+use norn_archive::ports::{ObjectStore, StoreFuture};
+use walkdir::WalkDir;
+
+use crate::host::{parent_dir, sync_dir};
+
+/// An object is written under a name with this prefix in the root, and then renamed.
+const UPLOAD_PREFIX: &str = ".nornbackup-upload-";
+/// An upload that is older than this was left by a killed process.
+const UPLOAD_AGE_MAX: Duration = Duration::from_secs(3600);
+/// The depth of an object's name. Deeper files are not listed.
+const DEPTH_MAX: usize = 4;
+
+pub struct Directory {
+    root: PathBuf,
+}
+
+impl Directory {
+    pub fn open(root: PathBuf, is_writable: bool) -> io::Result<Directory> {
+        if is_writable {
+            create_dir(&root)?;
+        }
+        for entry in fs::read_dir(&root)?.flatten().filter(|_| is_writable) {
+            let age = entry.metadata().and_then(|file| file.modified()).map(|time| time.elapsed());
+            if entry.file_name().to_string_lossy().starts_with(UPLOAD_PREFIX)
+                && matches!(age, Ok(Ok(age)) if age > UPLOAD_AGE_MAX)
+            {
+                ignore_not_found(fs::remove_file(entry.path()))?;
+            }
+        }
+        Ok(Directory { root })
+    }
+
+    /// Runs `operation` with the root and the object's path.
+    fn spawn<T: Send + 'static>(
+        &self,
+        name: &str,
+        operation: impl FnOnce(&Path, &Path) -> io::Result<T> + Send + 'static,
+    ) -> StoreFuture<'static, T> {
+        let (root, path) = (self.root.clone(), self.root.join(name));
+        Box::pin(async move {
+            let run = move || {
+                let describe = |error| io::Error::other(format!("{}: {error}", root.display()));
+                operation(&root, &path).map_err(describe)
+            };
+            tokio::task::spawn_blocking(run).await?
+        })
+    }
+}
+
+impl ObjectStore for Directory {
+    fn create<'a>(&'a self, name: &'a str, content: Bytes) -> StoreFuture<'a, bool> {
+        self.spawn(name, move |root, path| {
+            // This comes first: if the root is gone, as after an unmount, it is not created again.
+            let mut upload = tempfile::Builder::new().prefix(UPLOAD_PREFIX).tempfile_in(root)?;
+            upload.write_all(&content)?;
+            upload.as_file().sync_all()?;
+            create_dir(parent_dir(path))?;
+            let is_created = match upload.persist_noclobber(path) {
+                Ok(_) => true,
+                Err(failure) if failure.error.kind() == ErrorKind::AlreadyExists => false,
+                Err(failure) => return Err(failure.error),
+            };
+            // An existing object may be from an attempt that failed before this sync.
+            sync_dir(parent_dir(path))?;
+            Ok(is_created)
+        })
+    }
+
+    fn read<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<Bytes>> {
+        self.spawn(name, |_, path| {
+            let Some(file) = ignore_not_found(File::open(path))? else { return Ok(None) };
+            let len = file.metadata()?.len().min(OBJECT_BYTES_MAX as u64);
+            let mut content = Vec::with_capacity(len as usize);
+            file.take(len).read_to_end(&mut content)?;
+            Ok(Some(content.into()))
+        })
+    }
+
+    fn list<'a>(&'a self, visit: &'a mut dyn FnMut(&str)) -> StoreFuture<'a, ()> {
+        let names = self.spawn("", |root, _| list_files(root));
+        Box::pin(async move {
+            names.await?.iter().for_each(|name| visit(name));
+            Ok(())
+        })
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> StoreFuture<'a, ()> {
+        self.spawn(name, |_, path| {
+            ignore_not_found(fs::remove_file(path))?;
+            // This fails unless the directory is empty.
+            let _ = fs::remove_dir(parent_dir(path));
+            Ok(())
+        })
+    }
+}
+
+fn list_files(root: &Path) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    // The root of a volume has `lost+found`, which only root may read.
+    let walk = WalkDir::new(root).follow_links(true).min_depth(1).max_depth(DEPTH_MAX).into_iter();
+    for entry in walk.filter_entry(|entry| entry.file_name() != "lost+found") {
+        let entry = match entry {
+            Ok(entry) => entry,
+            // Retention has removed a directory meanwhile.
+            Err(error) if error.depth() > 0 && error.io_error().is_some_and(is_not_found) => {
+                continue;
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let name = entry.path().strip_prefix(root).unwrap_or(entry.path()).to_string_lossy();
+        if !entry.file_type().is_dir() && !name.starts_with(UPLOAD_PREFIX) {
+            names.push(name.into_owned());
+        }
+    }
+    Ok(names)
+}
+
+/// Durably creates a directory and its parents, which only their owner may read.
+fn create_dir(dir: &Path) -> io::Result<()> {
+    if dir.is_dir() {
+        return Ok(());
+    }
+    if dir != parent_dir(dir) {
+        create_dir(parent_dir(dir))?;
+    }
+    match DirBuilder::new().mode(0o700).create(dir) {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
+        _ => sync_dir(parent_dir(dir)),
+    }
+}
+
+fn is_not_found(error: &io::Error) -> bool {
+    error.kind() == ErrorKind::NotFound
+}
+
+fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if is_not_found(&error) => Ok(None),
+        other => other.map(Some),
+    }
+}

@@ -1,0 +1,36 @@
+//! The object stores that a `TARGET` can name.
+
+mod directory;
+mod s3;
+
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use norn_archive::ports::ObjectStore;
+
+/// Whether a command writes to the store.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    Read,
+    Write,
+}
+
+/// Opens a directory, or `s3://BUCKET/PREFIX`. The error does not repeat the target.
+pub fn open(target: &str, access: Access) -> Result<Rc<dyn ObjectStore>, String> {
+    let directory = |path: &str| -> Result<Rc<dyn ObjectStore>, String> {
+        let opened = directory::Directory::open(PathBuf::from(path), access == Access::Write);
+        Ok(Rc::new(opened.map_err(|error| error.to_string())?))
+    };
+    match target.split_once(':').map(|(scheme, rest)| (scheme.to_lowercase(), rest)) {
+        Some((scheme, rest)) if scheme == "s3" => {
+            Ok(Rc::new(s3::Bucket::open(rest.strip_prefix("//").unwrap_or_default())?))
+        }
+        Some((scheme, rest)) if scheme == "file" && rest.starts_with("///") => {
+            directory(&rest[2..])
+        }
+        Some((_, rest)) if rest.starts_with("//") => {
+            Err("expected a directory, or s3://BUCKET/PREFIX".to_owned())
+        }
+        _ => directory(target),
+    }
+}
