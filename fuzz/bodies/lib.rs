@@ -5,6 +5,7 @@
 //! Structured bodies decode their operations from the bytes with [`choices::FuzzInput`], so a
 //! corpus is plain files and no input is wasted.
 
+pub mod backup_object;
 pub mod bbolt;
 pub mod canary;
 pub mod choices;
@@ -37,8 +38,8 @@ use norn_planted::Mutant;
 pub struct FuzzTarget {
     pub name: &'static str,
     pub body: fn(&[u8]),
-    /// The mutant that this target must detect from an empty corpus. `None` for the canary,
-    /// which is a bug itself.
+    /// The mutant that this target must detect from an empty corpus. `None` if it has none, like
+    /// the canary, which is a bug itself.
     pub bug: Option<Mutant>,
     /// Length limit of the random inputs of the stable test.
     pub bytes_max: usize,
@@ -160,6 +161,13 @@ pub const TARGETS: &[FuzzTarget] = &[
         bug: Some(Mutant::PathLengthOffByOne),
         bytes_max: 40,
         cases: 1000,
+    },
+    FuzzTarget {
+        name: "backup_object",
+        body: backup_object::body,
+        bug: None,
+        bytes_max: 200,
+        cases: 2000,
     },
 ];
 

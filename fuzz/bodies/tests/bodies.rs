@@ -78,6 +78,7 @@ targets! {
     gateway_json
     config
     x509
+    backup_object
 }
 
 #[test]

@@ -1,0 +1,3 @@
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(init: norn_fuzz::init(), |bytes: &[u8]| norn_fuzz::backup_object::body(bytes));
