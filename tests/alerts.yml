@@ -30,3 +30,20 @@ tests:
           - {labels: '{alertname="NornCertificateExpiresSoon",flag="hour"}', value: 1}
           - {labels: '{alertname="NornCertificateExpiresSoon",flag="week"}', value: 1}
           - {labels: '{alertname="NornTlsReloadFails",flag="invalid"}', value: 1}
+
+  - name: backups are healthy, stuck, stopped and without a snapshot
+    interval: 1m
+    input_series:
+      - {series: 'norn_backup_confirmed_timestamp_seconds{job="healthy",instance="a"}', values: 0+60x1700}
+      - {series: 'norn_backup_confirmed_timestamp_seconds{job="healthy",instance="b"}', values: 0x1700}
+      - {series: 'norn_backup_confirmed_timestamp_seconds{job="stuck"}', values: 90000x1700}
+      - {series: 'norn_backup_confirmed_timestamp_seconds{job="stopped"}', values: 0+60x1600 stale}
+      - {series: 'norn_backup_snapshot_timestamp_seconds{job="healthy"}', values: 0x1439 86400x260}
+      - {series: 'norn_backup_snapshot_timestamp_seconds{job="stuck"}', values: 0x1700}
+    promql_expr_test:
+      - eval_time: 27h
+        expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="NornBackupLags",job="stuck"}', value: 1}
+          - {labels: '{alertname="NornBackupLags",job="stopped"}', value: 1}
+          - {labels: '{alertname="NornBackupHasNoRecentSnapshot",job="stuck"}', value: 1}

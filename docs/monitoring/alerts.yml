@@ -196,3 +196,25 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reload {{ $labels.file }} (--{{ $labels.flag }}) or its key"
           description: "With an invalid CRL, the member rejects all connections. For other files it uses the previous contents, and would fail to restart. Its log has the reason."
+
+  # These assume one scrape job for the instances of nornbackup that follow a cluster.
+  - name: norn-backup
+    rules:
+      - alert: NornBackupLags
+        # It also fires for up to a day after the last instance has stopped.
+        expr: time() - max by (job) (max_over_time(norn_backup_confirmed_timestamp_seconds[1d])) > 120
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }}: the backup is {{ $value | humanizeDuration }} behind the cluster"
+          description: "A disaster would lose the changes since then. Check that nornbackup runs; its log says whether the cluster or the store fails."
+
+      - alert: NornBackupHasNoRecentSnapshot
+        expr: time() - max by (job) (norn_backup_snapshot_timestamp_seconds) > 26 * 3600
+        for: 30m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }}: the backup has no recent snapshot"
+          description: "Changes cannot be restored without a snapshot before them. The log of nornbackup has the reason. If --snapshot-interval is above a day, raise this threshold."

@@ -7,9 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use norn_tests::command::{etcdctl, nornctl_path, run, server_is_etcd, server_path};
+use norn_tests::command::{
+    etcdctl, nornbackup_path, nornctl_path, run, server_is_etcd, server_path,
+};
 use norn_tests::http::get;
-use norn_tests::page::read as read_doc;
+use norn_tests::page::{Page, read as read_doc};
 use norn_tests::pb::alarm_request::AlarmAction;
 use norn_tests::pb::{AlarmRequest, AlarmType};
 use norn_tests::poll::within;
@@ -186,11 +188,11 @@ fn dashboard_queries() -> Vec<String> {
     targets.map(|target| target["expr"].as_str().expect("a query").to_owned()).collect()
 }
 
-/// Names of all metrics on these servers' pages.
-fn exported_metrics(servers: &[Server]) -> BTreeSet<String> {
+/// Names of all metrics that are served at these addresses.
+fn exported_metrics(addresses: &[String]) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    for server in servers {
-        let page = get(&server.client_address(), "/metrics").text();
+    for address in addresses {
+        let page = get(address, "/metrics").text();
         let samples = page.lines().filter(|line| !line.starts_with('#'));
         names.extend(samples.filter_map(|line| Some(line.split(['{', ' ']).next()?.to_owned())));
     }
@@ -220,10 +222,19 @@ async fn alerts_and_dashboard_read_metrics_that_exist() {
     let action = AlarmAction::Activate.into();
     let alarm = AlarmRequest { action, member_id: 1, alarm: AlarmType::Nospace.into() };
     client.alarm(alarm).await.expect("an alarm");
+    let mut addresses: Vec<String> = cluster.servers.iter().map(Server::client_address).collect();
+    let mut page = Page::open("continuous-backup.md");
+    page.install("nornbackup", nornbackup_path());
+    let metrics = page.replace_address("METRICS");
+    let follow =
+        format!("nornbackup follow backup --listen-metrics METRICS --endpoints {}", addresses[0]);
+    let backup = page.spawn(&follow);
+    backup.wait_for("following");
+    addresses.push(metrics);
     // Round trips between members are measured only every few seconds.
     let mut missing = Vec::new();
     let found = within(Duration::from_secs(60), || {
-        let shown = exported_metrics(&cluster.servers);
+        let shown = exported_metrics(&addresses);
         missing = read.difference(&shown).cloned().collect();
         missing.is_empty().then_some(())
     });
