@@ -1,0 +1,140 @@
+//! Restores have the cluster's HashKV, and both servers start on them.
+
+use std::path::Path;
+
+use norn_client::method;
+use norn_proto::etcdserverpb as pb;
+use norn_tests::command::{etcdutl, find_tool, nornutl_path, server_path};
+use norn_tests::req;
+
+use crate::support::{Backup, Kv, restore_server, start};
+
+/// Makes random changes. Returns some of the revisions, each with its HashKV.
+fn write(kv: &Kv, seed: u64) -> Vec<(i64, u32)> {
+    let mut state = seed;
+    let mut draw = |below: u64| norn_words::splitmix64(&mut state) % below;
+    let mut hashes = Vec::new();
+    for step in 0..60 {
+        let (key, lease) = (format!("key/{}", draw(30)), (100 * seed + step) as i64);
+        match draw(8) {
+            0 => drop(kv.delete_prefix(&key)),
+            1 => {
+                kv.grant(lease, 1000);
+                kv.put_with_lease(&key, "leased", lease);
+                kv.put_with_lease(&format!("{key}/more"), "leased", lease);
+                if draw(2) == 0 {
+                    kv.revoke(lease);
+                }
+            }
+            2 => {
+                let ops =
+                    vec![req::op_del(req::del_prefix("key/")), req::op_put(req::put("txn", &key))];
+                kv.wait(kv.client.call(&method::TXN, &req::txn(vec![], ops, vec![]))).unwrap();
+            }
+            _ => drop(kv.put(&key, &"v".repeat(draw(300) as usize))),
+        }
+        if step % 12 == 11 {
+            let revision = kv.state().0;
+            hashes.push((revision, kv.hash(revision)));
+        }
+    }
+    hashes
+}
+
+fn restores_equal_the_cluster(program: &Path, tool: &Path) {
+    let mut server = start(program);
+    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    write(&kv, 1);
+    let follower = backup.follow("");
+    follower.wait_saved(1);
+    let before_compaction = write(&kv, 2);
+    follower.wait_saved(kv.state().0);
+    follower.stop();
+
+    // The watch catches up with these, in fragments.
+    for key in ["large/1", "large/2", "large/3"] {
+        kv.put(key, &"x".repeat(1 << 20));
+    }
+    let compacted = before_compaction[2].0;
+    kv.compact(compacted);
+    let follower = backup.follow("--hash-interval=1s");
+    let after_compaction = write(&kv, 3);
+    kv.grant(7, 1234);
+    kv.delete_prefix("large/");
+    let last = kv.put_with_lease("session", "alive", 7);
+    follower.wait_saved(last);
+    // A confirmation that begins now comes after the lookup of the lease.
+    follower.wait_for(
+        "confirmed_timestamp_seconds",
+        follower.metric("confirmed_timestamp_seconds") + 1.5,
+    );
+    assert_eq!((follower.metric("snapshots_total"), follower.metric("gaps_total")), (0.0, 0.0));
+    follower.stop();
+
+    for (revision, hash) in &before_compaction[..2] {
+        assert_eq!(backup.hash(&format!("--to={revision}")), *hash, "{revision}");
+    }
+    for (revision, hash) in after_compaction {
+        let flags = format!("--to={revision} --compact-revision={compacted}");
+        assert_eq!(backup.hash(&flags), hash, "{revision}");
+    }
+    let verified = backup.run("verify").ok();
+    assert!(!verified.contains("Matching hashes: 0"), "{verified}");
+
+    // Without a flag, the restore is compacted as the cluster was.
+    let (state, hash) = (kv.state(), kv.hash(last));
+    restore_server(&mut server, tool, &backup.restore("--to=latest"));
+    assert_eq!((kv.state(), kv.hash(last)), (state, hash));
+    let request = pb::LeaseTimeToLiveRequest { id: 7, keys: true };
+    let lease = kv.wait(kv.client.call(&method::LEASE_TIME_TO_LIVE, &request)).unwrap();
+    assert_eq!((lease.granted_ttl, lease.keys), (1234, vec![req::bytes("session")]));
+}
+
+#[test]
+fn restores_of_norn_have_its_hash() {
+    restores_equal_the_cluster(server_path(), nornutl_path());
+}
+
+#[test]
+fn etcdutl_restores_a_backup_of_norn() {
+    let Some(tool) = etcdutl() else { return };
+    restores_equal_the_cluster(server_path(), &tool);
+}
+
+#[test]
+fn restores_of_etcd_3_7_have_its_hash() {
+    let (Some(etcd), Some(tool)) = (find_tool("NORN_TEST_ETCD", "etcd"), etcdutl()) else { return };
+    restores_equal_the_cluster(&etcd, &tool);
+}
+
+#[test]
+fn restores_of_etcd_3_6_have_its_hash() {
+    let Some(etcd) = find_tool("NORN_TEST_ETCD_3_6", "etcd-3.6") else { return };
+    restores_equal_the_cluster(&etcd, nornutl_path());
+}
+
+#[test]
+fn restores_of_etcd_3_5_have_its_hash() {
+    let etcd = find_tool("NORN_TEST_ETCD_3_5", "etcd-3.5");
+    let (Some(etcd), Some(tool)) = (etcd, find_tool("NORN_TEST_ETCDCTL_3_5", "etcdctl-3.5")) else {
+        return;
+    };
+    restores_equal_the_cluster(&etcd, &tool);
+}
+
+/// The fixtures were written by the first release with format 1, and must never be regenerated.
+#[test]
+fn format_1_stays_readable() {
+    let data = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/format-1");
+    let mut backup = Backup::new("");
+    std::fs::copy(format!("{data}/key"), backup.path("key")).unwrap();
+    for (name, key) in [("plain", ""), ("encrypted", " --encryption-key-file=key")] {
+        backup.target = format!("{data}/{name}");
+        assert!(backup.run(&format!("verify{key}")).ok().contains("Matching hashes: 2"));
+        assert_eq!(backup.hash(&format!("--to=latest{key}")), 3_740_158_876);
+        assert_eq!(
+            backup.run(&format!("diff --from=3 --values{key}")).ok(),
+            "~ \"a\": \"1\" -> \"3\"\n- \"b\": \"2\"\n+ \"c\": \"4\" (lease 390de237dc755c3f)\n"
+        );
+    }
+}

@@ -1,0 +1,176 @@
+//! S3 targets: MinIO on loopback, behind a proxy that disturbs uploads. Every command has an empty
+//! environment except for a loopback endpoint and made-up keys.
+
+use std::collections::VecDeque;
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, Mutex};
+
+use norn_tests::port::Port;
+use norn_tests::{Server, poll};
+
+use crate::support::{Backup, Kv, TIMEOUT};
+
+const MINIO: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/minio/bin/minio");
+const USER: &str = "tester";
+const PASSWORD: &str = "tester-secret";
+
+struct Minio {
+    child: Child,
+    port: Port,
+}
+
+impl Minio {
+    fn start(dir: &Path) -> Minio {
+        std::fs::create_dir_all(dir.join("data/bucket")).unwrap();
+        let port = Port::reserve().unwrap();
+        let mut command = Command::new(MINIO);
+        command.arg("server").arg(dir.join("data")).args(["--address", &port.address()]);
+        command
+            .env_clear()
+            .env("HOME", dir)
+            .envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")]);
+        command.envs([("MINIO_ROOT_USER", USER), ("MINIO_ROOT_PASSWORD", PASSWORD)]);
+        let child =
+            command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+        let minio = Minio { child: child.unwrap(), port };
+        poll::until("MinIO to be ready", TIMEOUT, || {
+            let address = minio.port.address();
+            let request = format!("GET /minio/health/cluster HTTP/1.0\r\nhost: {address}\r\n\r\n");
+            let response = exchange(&address, request.as_bytes());
+            response.ok().filter(|response| response.get(9..12) == Some(b"200"))
+        });
+        minio
+    }
+}
+
+impl Drop for Minio {
+    fn drop(&mut self) {
+        drop(self.child.kill());
+        drop(self.child.wait());
+    }
+}
+
+fn exchange(address: &str, request: &[u8]) -> io::Result<Vec<u8>> {
+    let (mut server, mut response) = (TcpStream::connect(address)?, Vec::new());
+    server.write_all(request)?;
+    server.read_to_end(&mut response)?;
+    Ok(response)
+}
+
+#[derive(Clone, Copy)]
+enum Fault {
+    Refused(&'static str),
+    /// The upload arrives after the client has given up on it.
+    Slow,
+    /// The upload arrives twice, and the client gets the second response.
+    Duplicated,
+    /// Half of the body arrives.
+    Interrupted,
+    ResponseLost,
+}
+
+/// The faults of the next uploads.
+type Faults = Arc<Mutex<VecDeque<Fault>>>;
+
+/// Relays one request.
+fn relay(mut client: TcpStream, server: &str, faults: &Faults) -> io::Result<()> {
+    let (mut reader, mut head) = (BufReader::new(client.try_clone()?), String::new());
+    while reader.read_line(&mut head)? > 2 {}
+    let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+    let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
+    reader.read_exact(&mut body)?;
+    let request = [head.trim_end().as_bytes(), b"\r\nconnection: close\r\n\r\n", &body].concat();
+    match head.starts_with("PUT ").then(|| faults.lock().unwrap().pop_front()).flatten() {
+        None => client.write_all(&exchange(server, &request)?),
+        Some(Fault::Refused(status)) => {
+            write!(client, "HTTP/1.1 {status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
+        }
+        Some(Fault::Slow) => {
+            drop(reader.read_to_end(&mut body));
+            exchange(server, &request).map(drop)
+        }
+        Some(Fault::Duplicated) => {
+            exchange(server, &request)?;
+            client.write_all(&exchange(server, &request)?)
+        }
+        Some(Fault::Interrupted) => {
+            TcpStream::connect(server)?.write_all(&request[..request.len() - body.len() / 2])
+        }
+        Some(Fault::ResponseLost) => exchange(server, &request).map(drop),
+    }
+}
+
+/// Starts a proxy, and returns its URL.
+fn proxy(server: String, faults: Faults) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let (server, faults) = (server.clone(), faults.clone());
+            std::thread::spawn(move || relay(client, &server, &faults));
+        }
+    });
+    url
+}
+
+#[test]
+fn s3_backup_survives_refused_slow_duplicated_and_interrupted_uploads() {
+    use Fault::{Duplicated, Interrupted, Refused, ResponseLost, Slow};
+    if !Path::new(MINIO).exists() {
+        return norn_tests::skip::skip("MinIO is missing: run .ci/minio");
+    }
+    let server = Server::start();
+    let (kv, mut backup) =
+        (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    let (minio, faults) = (Minio::start(&backup.path("minio")), Faults::default());
+    std::fs::write(backup.path("key"), "5".repeat(64)).unwrap();
+    backup.target = "s3://bucket/some prefix/".to_owned();
+    backup.env.extend([
+        ("AWS_ENDPOINT_URL", proxy(minio.port.address(), faults.clone())),
+        ("AWS_ACCESS_KEY_ID", USER.to_owned()),
+        ("AWS_SECRET_ACCESS_KEY", PASSWORD.to_owned()),
+    ]);
+    let refusals = [Refused("503 Slow Down"), Refused("403 Forbidden"), Refused("409 Conflict")];
+    // The first faults hit the first segment and the first snapshot.
+    faults.lock().unwrap().extend([Interrupted, Duplicated, Duplicated, Interrupted, ResponseLost]);
+    let follower = backup.follow("--encryption-key-file=key --snapshot-interval=2s --retention=2s");
+    follower.wait_saved(1);
+    for fault in refusals.into_iter().chain([Slow, Duplicated, Interrupted, ResponseLost]) {
+        faults.lock().unwrap().push_back(fault);
+        poll::until("the fault", TIMEOUT, || {
+            follower.wait_saved(kv.put("key", "value"));
+            faults.lock().unwrap().is_empty().then_some(())
+        });
+    }
+    follower.wait_for("deleted_objects_total", 1.0);
+    follower.wait_saved(kv.put("key", "last"));
+    let log = follower.log();
+    assert!(log.contains("403 Forbidden"), "{log}");
+    assert!(!log.contains("standing by") && !log.contains("ignores conditional"), "{log}");
+    follower.stop();
+    backup.run("verify --encryption-key-file=key").ok();
+    assert_eq!(backup.hash("--to=latest --encryption-key-file=key"), kv.hash(0));
+
+    backup.target = "s3://absent".to_owned();
+    backup.assert_fails("list", &["cannot list the backup", "NoSuchBucket"]);
+}
+
+#[test]
+fn disabled_metadata_service_is_not_asked() {
+    let mock = TcpListener::bind("127.0.0.1:0").unwrap();
+    mock.set_nonblocking(true).unwrap();
+    let url = format!("http://{}", mock.local_addr().unwrap());
+    for variable in [("AWS_EC2_METADATA_DISABLED", "true"), ("AWS_PROFILE", "backup")] {
+        let mut backup = Backup::new("");
+        backup.target = "s3://bucket".to_owned();
+        backup
+            .env
+            .extend(["AWS_ENDPOINT_URL", "AWS_METADATA_ENDPOINT"].map(|name| (name, url.clone())));
+        backup.env.push((variable.0, variable.1.to_owned()));
+        backup.assert_fails("list", &["no credentials: set AWS_ACCESS_KEY_ID"]);
+    }
+    assert_eq!(mock.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
+}

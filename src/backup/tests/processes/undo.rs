@@ -1,0 +1,116 @@
+//! `undo` and `diff` on a running cluster.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::path::Path;
+use std::process::Stdio;
+
+use norn_tests::command::{find_tool, server_path};
+
+use crate::support::{Backup, Kv, start};
+
+/// Runs `undo`, and calls `meanwhile` between its plan and the confirmation. Returns whether it
+/// succeeded, and its output.
+fn undo(backup: &Backup, flags: &str, meanwhile: impl FnOnce()) -> (bool, String) {
+    let mut command = backup.command(&format!("undo {flags}"));
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let (mut stdout, mut output) = (BufReader::new(child.stdout.take().unwrap()), String::new());
+    while !output.contains("If this is interrupted") {
+        assert!(stdout.read_line(&mut output).unwrap() > 0, "{output}");
+    }
+    meanwhile();
+    child.stdin.take().unwrap().write_all(b"yes\r\n").unwrap();
+    stdout.read_to_string(&mut output).unwrap();
+    (child.wait().unwrap().success(), output)
+}
+
+fn undo_puts_a_prefix_back(program: &Path) {
+    let server = start(program);
+    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    let follower = backup.follow("");
+    follower.wait_saved(1);
+    for (lease, key) in [(1, "app/alive"), (2, "app/expired"), (3, "app/expiring")] {
+        kv.grant(lease, 1000);
+        kv.put_with_lease(key, "old", lease);
+    }
+    for key in ["app/changed", "app/contended", "app/\x1b[2J", "app0"] {
+        kv.put(key, "old");
+    }
+    // These need several transactions, by count and by size.
+    (0..150).for_each(|n| _ = kv.put(&format!("app/many/{n}"), "old"));
+    (0..3).for_each(|n| _ = kv.put(&format!("app/large/{n}"), &"x".repeat(700_000)));
+    let (good, mut expected) = kv.state();
+    kv.delete_prefix("app/");
+    kv.revoke(2);
+    ["app/changed", "app/created", "app0"].iter().for_each(|key| _ = kv.put(key, "new"));
+    follower.wait_saved(kv.state().0);
+
+    let diff = backup.run(&format!("diff --from={good} --prefix=app/c --values")).ok();
+    let lines = [
+        "~ \"app/changed\": \"old\" -> \"new\"",
+        "- \"app/contended\": \"old\"",
+        "+ \"app/created\": \"new\"",
+    ];
+    assert_eq!(diff.lines().collect::<Vec<_>>(), lines);
+
+    let (flags, damaged) = (format!("--prefix=app/ --to={good}"), kv.state());
+    backup.assert_fails(
+        &format!("undo {flags}"),
+        &["157 created, 1 changed, 1 deleted", "not confirmed"],
+    );
+    let plan = backup.run(&format!("undo {flags} --dry-run --yes")).ok();
+    assert!(plan.contains(r#"+ "app/\x1b[2J""#) && plan.contains("+ \"app/many/99\""), "{plan}");
+    assert!(
+        plan.contains("lease has expired (see --detach-expired-leases):\n  \"app/expired\""),
+        "{plan}"
+    );
+    assert!(kv.state() == damaged);
+
+    let (succeeded, output) = undo(&backup, &flags, || {
+        kv.put("app/contended", "newer");
+        kv.put("app/created", "newer");
+        kv.revoke(3);
+    });
+    assert!(!succeeded, "{output}");
+    assert!(
+        output.contains("after the plan:\n  \"app/contended\"\n  \"app/created\"\n"),
+        "{output}"
+    );
+    assert!(
+        output.contains("meanwhile:\n  \"app/expiring\"\nKeys put back: 156 of 159."),
+        "{output}"
+    );
+    let is_replaced =
+        |kv: &String| ["app/contended", "app/expir", "app0"].iter().any(|key| kv.starts_with(key));
+    expected.retain(|kv| !is_replaced(kv));
+    expected
+        .extend(["app/contended=newer@0", "app/created=newer@0", "app0=new@0"].map(String::from));
+    expected.sort();
+    let (revision, mut keys) = kv.state();
+    keys.sort();
+    assert!(keys == expected);
+
+    // Resuming writes nothing twice, and still protects what changed after the first plan.
+    let resume = output.split_once("the command with: ").unwrap().1.lines().next().unwrap();
+    kv.put("app/many/0", "newer");
+    backup.assert_fails(
+        &format!("undo --prefix=app/ --yes {resume}"),
+        &["Keys put back: 155 of 158."],
+    );
+    assert_eq!(kv.state().0, revision + 1);
+    kv.compact(revision);
+    backup.assert_fails(&format!("undo --prefix=app/ --yes {resume}"), &["make a new plan"]);
+
+    backup.run(&format!("undo --prefix=app/expir --to={good} --detach-expired-leases --yes")).ok();
+    assert!(kv.state().1.contains(&"app/expired=old@0".to_owned()));
+}
+
+#[test]
+fn undo_on_norn() {
+    undo_puts_a_prefix_back(server_path());
+}
+
+#[test]
+fn undo_on_etcd_3_5() {
+    let Some(etcd) = find_tool("NORN_TEST_ETCD_3_5", "etcd-3.5") else { return };
+    undo_puts_a_prefix_back(&etcd);
+}
