@@ -11,6 +11,7 @@ use norn_server::runtime::time::timeout;
 use prost::Message as _;
 
 use super::channel::{CallError, Channel, Rpc, SNAPSHOT_CHECKSUM_BYTES, decode};
+use super::channel_pool::{ChannelPool, REQUEST_TIMEOUT};
 use super::credentials::PASSWORD;
 use super::state::{State, state};
 use crate::driving::calls::{Call, CallGenerator, Caller, Request, Responder, Scene};
@@ -20,8 +21,6 @@ use crate::tracing::watch_history::WatchHistory;
 use crate::workload::inspection::InspectorRequest;
 use crate::workload::{self, wire};
 
-/// Longer than a member's own request timeout.
-pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// Calls cost more in this tier than in the core tier, so there are this many times fewer.
 const SLOWDOWN: u64 = 2;
 /// Time within which a member that has dropped its connections is seen to exit.
@@ -40,7 +39,7 @@ pub(super) fn with_scene<T>(
 }
 
 /// Makes calls during the fault phase. Run it on a client's machine.
-pub(super) async fn run() {
+pub(super) async fn run(pool: Rc<ChannelPool>) {
     let state = state();
     loop {
         let Some(pause_us) = state.calls.borrow_mut().pause_us(&state.options) else { return };
@@ -49,12 +48,12 @@ pub(super) async fn run() {
             return;
         }
         if let Some(call) = with_scene(&state, CallGenerator::draw) {
-            spawn_local(send(Rc::clone(&state), call));
+            spawn_local(send(Rc::clone(&state), Rc::clone(&pool), call));
         }
     }
 }
 
-pub(super) async fn send(state: Rc<State>, call: Call) {
+pub(super) async fn send(state: Rc<State>, pool: Rc<ChannelPool>, call: Call) {
     let node = call.target.node;
     state.record_with_detail(EventKind::Log { node }, || format!("{call:?}"));
     let op = call.op().map(|ask| state.begin_op(node, ask));
@@ -62,7 +61,7 @@ pub(super) async fn send(state: Rc<State>, call: Call) {
     let needs_grpc = matches!(call.request, Request::StreamedRange(_));
     // A WebSocket takes its connection over.
     let is_reusable = !matches!(call.request, Request::Watch(_));
-    let sent = with_channel(&state, node, (needs_grpc, is_reusable), async |channel| {
+    let sent = pool.with_channel(&state, node, (needs_grpc, is_reusable), async |channel| {
         let result = timeout(within, exchange(channel, &call)).await;
         if let Ok(Err(broken @ (CallError::Silence | CallError::Canceled))) = &result {
             spawn_local(check_member_has_exited(call.clone(), broken.clone()));
@@ -107,36 +106,6 @@ async fn check_member_has_exited(call: Call, broken: CallError) {
             format!("{broken:?}: {call:?}"),
         ));
     }
-}
-
-/// Runs a call on a connection that no other call uses meanwhile, because each replaces the
-/// connection's token when that has expired.
-pub(super) async fn with_channel(
-    state: &State,
-    node: usize,
-    (needs_grpc, is_reusable): (bool, bool),
-    call: impl AsyncFnOnce(&Channel) -> Result<Bytes, CallError>,
-) -> Result<Bytes, CallError> {
-    let member = (node, state.members.borrow()[node].incarnation);
-    let fits = |channel: &mut Channel| channel.is_grpc() || !needs_grpc;
-    let idle = state.idle_channels.borrow_mut().get_mut(&member).and_then(|idle| idle.pop_if(fits));
-    let channel = match idle {
-        Some(channel) => channel,
-        None => {
-            let style = state.draw_style(node);
-            Channel::open_in_style(
-                node,
-                REQUEST_TIMEOUT,
-                if needs_grpc { style.over_grpc() } else { style },
-            )
-            .await?
-        }
-    };
-    let result = call(&channel).await;
-    if is_reusable && !matches!(result, Err(CallError::Silence | CallError::Untouched)) {
-        state.idle_channels.borrow_mut().entry(member).or_default().push(channel);
-    }
-    result
 }
 
 async fn exchange(channel: &Channel, call: &Call) -> Result<Bytes, CallError> {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use norn_server::runtime::simulated as world;
 use norn_server::runtime::time::Instant;
 
-use super::channel::{CallError, Channel};
+use super::channel::{CallError, Channel, Style};
 use super::state::{State, state};
 use super::{library, proxy};
 use crate::planning::profile::Profile;
@@ -75,7 +75,7 @@ async fn connect(
     if let Some(reached) = channels.get(&host) {
         return Some(reached.clone());
     }
-    let channel = Channel::open_in_style(host, within, state.draw_style(host)).await.ok()?;
+    let channel = Channel::open_in_style(host, within, Style::draw(state, host)).await.ok()?;
     let incarnation = state.members.borrow().get(host).map_or(0, |member| member.incarnation);
     channels.insert(host, (channel.clone(), incarnation));
     Some((channel, incarnation))

@@ -75,7 +75,7 @@ impl Cluster for DrivenCluster<'_> {
 
     async fn settle(&mut self, since_us: u64) {
         // The faults may have broken them.
-        self.state.idle_channels.take();
+        self.state.relay.push(0, Request::CloseIdleConnections);
         run_until(self.state, self.rng, since_us + SETTLING_US).await;
     }
 

@@ -16,6 +16,7 @@ mod calls;
 mod cert_rotation;
 mod certificates;
 pub(crate) mod channel;
+mod channel_pool;
 mod clients;
 mod command_line;
 mod credentials;

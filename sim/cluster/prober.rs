@@ -1,5 +1,6 @@
 //! An external prober: does every member serve, and do all have the same data?
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,13 +27,14 @@ const IDLE_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 pub fn start(host: usize, rng: Rng) {
     world::start(host, "prober", || async {
         let state = state();
-        spawn_local(calls::run());
+        let pool = Rc::default();
+        spawn_local(calls::run(Rc::clone(&pool)));
         recipes::start(Rng::new(state.options.seed ^ 0x5265_6369_7065));
         spawn_local(backups::save(Rng::new(state.options.seed ^ 0x4261_636b_7570)));
         spawn_local(cert_rotation::run(Rng::new(state.options.seed ^ 0x0052_656e_6577)));
         spawn_local(address_changes::run(Rng::new(state.options.seed ^ 0x004d_6f76_6573)));
         spawn_local(versions::run(Rng::new(state.options.seed ^ 0x0042_6163_6b77)));
-        spawn_local(relay::run());
+        spawn_local(relay::run(pool));
         spawn_local(operator::run(rng));
         spawn_local(operator::clear_alarms_loop());
         for node in 0..state.options.machines() {

@@ -11,7 +11,7 @@ use norn_proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock}
 use norn_server::runtime::time::timeout;
 use prost::Message as _;
 
-use super::channel::{CallError, Channel, Rpc, decode};
+use super::channel::{CallError, Channel, Rpc, Style, decode};
 use super::state::{State, state};
 use crate::checking::invariants::queues;
 use crate::rng::Rng;
@@ -42,7 +42,7 @@ async fn run(mut rng: Rng) {
         let member = state.pick_member(rng.next() as usize);
         let host = state.proxy.get().filter(|_| rng.chance_permille(300)).unwrap_or(member);
         let (style, within) =
-            (state.draw_style(host), Duration::from_micros(rng.heavy_tailed(TIMEOUT_US)));
+            (Style::draw(&state, host), Duration::from_micros(rng.heavy_tailed(TIMEOUT_US)));
         let Ok(channel) = Channel::open_in_style(host, within, style).await else { continue };
         // Any call may fail during the faults.
         let _ = match rng.below(5) {

@@ -7,32 +7,32 @@ use bytes::Bytes;
 use madsim::task::spawn_local;
 use norn_node::Method;
 
-use super::calls::REQUEST_TIMEOUT;
 use super::channel::CallError;
+use super::channel_pool::{ChannelPool, REQUEST_TIMEOUT};
 use super::relay_queue::Request;
 use super::state::{State, state};
 use super::{calls, library, operator};
 use crate::workload;
 
 /// Sends the queued requests. Run it on a client's machine.
-pub(super) async fn run() {
+pub(super) async fn run(pool: Rc<ChannelPool>) {
     let state = state();
     loop {
         for (node, request) in state.relay.take().await {
-            spawn_local(send(Rc::clone(&state), node, request));
+            spawn_local(send(Rc::clone(&state), Rc::clone(&pool), node, request));
         }
     }
 }
 
-async fn send(state: Rc<State>, node: usize, request: Request) {
+async fn send(state: Rc<State>, pool: Rc<ChannelPool>, node: usize, request: Request) {
     match request {
         Request::Op(at) => {
             let ask = state.ops.borrow()[at].ask.clone();
             let (method, body) = workload::encode(&ask);
             let before = state.members.borrow()[node].incarnation;
-            let result = call(&state, node, method, body).await;
+            let result = call(&state, &pool, node, method, body).await;
             if let Err(error) = &result {
-                state.relay.set_error(at, error.clone());
+                state.relay.set_error(at, format!("{error:?}"));
             }
             // After a restart it is unknown which incarnation has responded.
             let incarnation =
@@ -43,15 +43,22 @@ async fn send(state: Rc<State>, node: usize, request: Request) {
                 workload::decode_outcome(&ask, result.map_err(|error| error.error())),
             );
         }
-        Request::Generated(call) => calls::send(state, *call).await,
-        Request::Call(method, body) => drop(call(&state, node, method, body).await),
+        Request::Generated(call) => calls::send(state, pool, *call).await,
+        Request::Call(method, body) => drop(call(&state, &pool, node, method, body).await),
         Request::Session(ttl, number) => library::keep_session(&state, ttl, number).await,
+        Request::CloseIdleConnections => pool.clear(),
         Request::ChangeMembership => operator::change_at(node, 0).await,
     }
 }
 
-async fn call(state: &State, node: usize, method: Method, body: Bytes) -> Result<Bytes, CallError> {
-    calls::with_channel(state, node, (false, true), async |channel| {
+async fn call(
+    state: &State,
+    pool: &ChannelPool,
+    node: usize,
+    method: Method,
+    body: Bytes,
+) -> Result<Bytes, CallError> {
+    pool.with_channel(state, node, (false, true), async |channel| {
         channel.call(method, body, REQUEST_TIMEOUT, false).await
     })
     .await

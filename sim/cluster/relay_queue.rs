@@ -9,7 +9,6 @@ use bytes::Bytes;
 use norn_node::Method;
 use tokio::sync::Notify;
 
-use super::channel::CallError;
 use crate::driving::calls::Call;
 
 pub(super) enum Request {
@@ -18,6 +17,7 @@ pub(super) enum Request {
     Generated(Box<Call>),
     Call(Method, Bytes),
     ChangeMembership,
+    CloseIdleConnections,
     /// Keeps a session with this TTL, which has this number.
     Session(Duration, u64),
 }
@@ -26,7 +26,7 @@ pub(super) enum Request {
 pub(super) struct Relay {
     queue: RefCell<Vec<(usize, Request)>>,
     queued: Notify,
-    errors: RefCell<BTreeMap<usize, CallError>>,
+    errors: RefCell<BTreeMap<usize, String>>,
 }
 
 impl Relay {
@@ -41,11 +41,11 @@ impl Relay {
         self.queue.take()
     }
 
-    pub(super) fn set_error(&self, op: usize, error: CallError) {
+    pub(super) fn set_error(&self, op: usize, error: String) {
         self.errors.borrow_mut().insert(op, error);
     }
 
-    pub(super) fn error_of(&self, op: usize) -> Option<CallError> {
+    pub(super) fn error_of(&self, op: usize) -> Option<String> {
         self.errors.borrow().get(&op).cloned()
     }
 }

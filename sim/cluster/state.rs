@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use tokio::sync::Notify;
 
 use super::certificates::Certificates;
-use super::channel::{Channel, Style};
+
 use super::credentials::ROOT;
 use super::holders::LockHolders;
 use super::membership::{Membership, PEER_PORT};
@@ -181,9 +181,9 @@ pub struct State {
     pub at_election: RefCell<Option<(TargetedFault, u64, u64)>>,
     pub(super) rules: RefCell<ArmedRules>,
     pub(super) relay: Relay,
-    /// Connections of the prober's machine without a call, by machine and incarnation.
-    pub(super) idle_channels: RefCell<BTreeMap<(usize, u64), Vec<Channel>>>,
-    styles: RefCell<Rng>,
+
+    /// Draws the styles of clients' connections.
+    pub(super) styles: RefCell<Rng>,
     pub(super) calls: RefCell<CallGenerator>,
     /// By how much links are slower, and until when.
     pub slow_links: RefCell<BTreeMap<(usize, usize), (u64, u64)>>,
@@ -284,7 +284,7 @@ impl State {
             at_election: RefCell::default(),
             rules: RefCell::default(),
             relay: Relay::default(),
-            idle_channels: RefCell::default(),
+
             styles: RefCell::new(Rng::new(options.seed ^ 0x0053_7479_6c65)),
             calls: RefCell::new(CallGenerator::new(&options, abilities)),
             slow_links: RefCell::default(),
@@ -343,11 +343,6 @@ impl State {
     pub fn fail(&self, failure: Failure) {
         self.failure.borrow_mut().get_or_insert(failure);
         self.bell.notify_one();
-    }
-
-    /// Draws the style of a client's connection to a machine.
-    pub(super) fn draw_style(&self, host: usize) -> Style {
-        Style::draw(&self.options, self.proxy.get() == Some(host), &mut self.styles.borrow_mut())
     }
 
     /// Runs a check, unless the model does not describe the running cluster.

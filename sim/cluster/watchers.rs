@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use norn_server::runtime::simulated as world;
 
-use super::channel::{CallError, Channel, WatchStream};
+use super::channel::{CallError, Channel, Style, WatchStream};
 use super::state::{State, state};
 use super::{library, proxy};
 use crate::planning::profile::Profile;
@@ -34,7 +34,7 @@ async fn run(number: usize, mut rng: Rng) {
         let node = state.pick_member(rng.below(state.options.machines() as u64) as usize);
         let place = proxy::host_for_client(&state, number).unwrap_or(node);
         if let Ok(channel) =
-            Channel::open_in_style(place, REQUEST_TIMEOUT, state.draw_style(place)).await
+            Channel::open_in_style(place, REQUEST_TIMEOUT, Style::draw(&state, place)).await
         {
             // Why a stream ended does not matter, only what it delivered.
             let _ = watch(&state, number, node, &channel, &mut last, &mut rng).await;

@@ -1,4 +1,5 @@
-//! Drives a cluster of either tier: rules and generated calls during the fault phase, and outages after it.
+//! Drives a cluster of either tier: rules and generated calls during the fault phase, and outages
+//! after it.
 
 pub(crate) mod calls;
 pub(crate) mod outage;
@@ -70,7 +71,8 @@ pub(crate) trait Cluster {
     fn describe(&self, op: usize) -> String;
     /// Sends a generated inspection that the member must serve.
     fn inspect(&mut self, node: usize);
-    /// Starts a session of `norn-client` with all members as endpoints, if the run uses that client.
+    /// Starts a session of `norn-client` with all members as endpoints, if the run uses that
+    /// client.
     fn start_session(&mut self, _ttl_us: u64) {}
     /// Ends the session, and returns whether it was lost meanwhile.
     fn end_session(&mut self) -> bool {

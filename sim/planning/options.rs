@@ -360,7 +360,8 @@ impl Options {
         self.last_pause_us > 0 || mix(self.seed ^ 0x4578_7069_7279).is_multiple_of(8)
     }
 
-    /// How many of 256 knobs are tiny. With all of them, many paths for large batches would not run.
+    /// How many of 256 knobs are tiny. With all of them, many paths for large batches would not
+    /// run.
     pub(crate) fn tiny_knobs(&self) -> u8 {
         if self.profile == Profile::Busy || self.less.off.contains(&KNOBS) {
             return 0;

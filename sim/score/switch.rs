@@ -1,4 +1,4 @@
-// The switches of generated mutants. This file becomes a module of `norn-planted` in the mutated copy.
+// The switches of generated mutants: a module of `norn-planted` in the mutated copy.
 
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 

@@ -115,9 +115,11 @@ pub(crate) fn check_with(
                 None => r.ttl == -1 && keys.is_empty(),
                 Some(attached) => {
                     let election_ms = facts.election_ms.cast_signed();
-                    // A lease lasts at least one and a half election timeouts, and a new leader adds one.
+                    // A lease lasts at least one and a half election timeouts, and a new leader
+                    // adds one.
                     let ttl_min = (election_ms * 3 / 2 + 999) / 1_000;
-                    // A new leader also spreads out simultaneous expiries, a few per second at least.
+                    // A new leader also spreads out simultaneous expiries, a few per second at
+                    // least.
                     let spread_s = (model.lives.len() as i64 - 1) / 3;
                     Some(r.granted_ttl) == model.requested_ttl(*id).map(|ttl| ttl.max(ttl_min))
                         && r.ttl * 1_000 <= (r.granted_ttl + spread_s) * 1_000 + election_ms

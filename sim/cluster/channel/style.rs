@@ -1,6 +1,6 @@
 //! The many correct ways in which a client may use a connection.
 
-use crate::planning::options::Options;
+use crate::cluster::state::State;
 use crate::rng::Rng;
 
 /// Latency up to which a window of a few hundred bytes still carries the workloads.
@@ -52,9 +52,11 @@ impl Style {
         seed: 0,
     };
 
-    pub fn draw(options: &Options, is_proxy: bool, rng: &mut Rng) -> Style {
+    /// Draws the style of a connection to a machine.
+    pub fn draw(state: &State, host: usize) -> Style {
+        let (options, mut rng) = (&state.options, state.styles.borrow_mut());
         // The gateway rejects certificates that name a user, and these clients offer only HTTP/2.
-        let has_gateway = !options.setting.has_tls && !is_proxy;
+        let has_gateway = !options.setting.has_tls && state.proxy.get() != Some(host);
         let small = if options.latency_us <= TINY_WINDOW_LATENCY_US { 500 } else { 16_000 };
         Style {
             entry: match rng.below(8) {

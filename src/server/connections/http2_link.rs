@@ -29,7 +29,8 @@ const COPIED_MAX: Knob<usize> = Knob::new(16 << 10, 16..=500);
 /// Response bytes that may be in flight to another thread, so that the client's windows stay full
 /// while capacity notifications travel back.
 pub const IN_FLIGHT_BYTES_MAX: usize = 64 << 10;
-/// The same while memory is short: one frame. Thousands of stalled streams would each hold the rest.
+/// The same while memory is short: one frame. Thousands of stalled streams would each hold the
+/// rest.
 pub(super) const IN_FLIGHT_BYTES_MIN: usize = 16 << 10;
 
 /// A handle to a connection. Clones refer to the same connection.

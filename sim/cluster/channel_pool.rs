@@ -1,0 +1,54 @@
+//! The connections of the machine that sends generated calls and the requests of rules and outages.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::channel::{CallError, Channel, Style};
+use super::state::State;
+
+/// Longer than a member's own request timeout.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Connections without a call, by machine and incarnation.
+#[derive(Default)]
+pub(super) struct ChannelPool(RefCell<BTreeMap<(usize, u64), Vec<Channel>>>);
+
+impl ChannelPool {
+    pub(super) fn clear(&self) {
+        self.0.take();
+    }
+
+    /// Runs a call on a connection that no other call uses meanwhile, because each replaces the
+    /// connection's token when that has expired.
+    pub(super) async fn with_channel(
+        &self,
+        state: &State,
+        node: usize,
+        (needs_grpc, is_reusable): (bool, bool),
+        call: impl AsyncFnOnce(&Channel) -> Result<Bytes, CallError>,
+    ) -> Result<Bytes, CallError> {
+        let member = (node, state.members.borrow()[node].incarnation);
+        let fits = |channel: &mut Channel| channel.is_grpc() || !needs_grpc;
+        let idle = self.0.borrow_mut().get_mut(&member).and_then(|idle| idle.pop_if(fits));
+        let channel = match idle {
+            Some(channel) => channel,
+            None => {
+                let style = Style::draw(state, node);
+                Channel::open_in_style(
+                    node,
+                    REQUEST_TIMEOUT,
+                    if needs_grpc { style.over_grpc() } else { style },
+                )
+                .await?
+            }
+        };
+        let result = call(&channel).await;
+        if is_reusable && !matches!(result, Err(CallError::Silence | CallError::Untouched)) {
+            self.0.borrow_mut().entry(member).or_default().push(channel);
+        }
+        result
+    }
+}
