@@ -205,7 +205,7 @@ async fn run(host: usize, mut rng: Rng) {
 
         let checked = async {
             check_session(&state, &session).await;
-            std::future::pending().await
+            std::future::pending::<()>().await;
         };
         tokio::select! {
             biased;

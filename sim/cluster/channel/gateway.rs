@@ -69,7 +69,7 @@ pub(super) async fn run(connection: Connection, exchange: Exchange) -> Result<()
             }
         }
         drop(parts);
-        std::future::pending().await
+        std::future::pending::<()>().await;
     };
     let mut sender = connection.lock().await;
     sender.ready().await.map_err(|_| CallError::Untouched)?;
