@@ -44,6 +44,7 @@ mod scenarios;
 mod state;
 mod users;
 mod versions;
+mod watch_ranges;
 mod watchers;
 
 pub use program::main;

@@ -120,12 +120,12 @@ fn common_leader(members: &[MemberView]) -> Option<(usize, u64)> {
     members.iter().all(follows).then_some((leader.node, term))
 }
 
-/// The time that a failover needs once the failure is known, if that is clearly less than an
-/// election timeout.
+/// A time that is clearly less than an election timeout, if a failover needs no more than that once
+/// the failure is known.
 fn fast_failover_us(options: &Options) -> Option<u64> {
     let delays_us = FAILOVER_DELAYS * (options.latency_us + options.disk_us);
     let needed_us = delays_us + 3_000 * options.tick_ms;
-    (needed_us < options.election_us() * 3 / 4).then_some(needed_us)
+    Some(options.election_us() * 3 / 4).filter(|within_us| needed_us < *within_us)
 }
 
 /// Time after which a client sends its next request. With a shorter one, the clients would overload

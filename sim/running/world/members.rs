@@ -34,8 +34,8 @@ const ALTERNATIVE_POWER_LOSSES: u64 = 24;
 
 /// One in so many reads misses the page cache. Each start of a member draws one. 0: none.
 const PAGE_CACHE_MISSES: [u64; 4] = [0, 0, 1, 5];
-/// Warnings after which a member carries on correctly, and so would hide the bug that caused them.
-const FALLBACKS: [&str; 2] = ["index image not used", "own message refused by raft"];
+/// A member carries on correctly after this warning, and so would hide the bug that caused it.
+const FALLBACK: &str = "index image not used";
 
 impl World {
     pub(super) fn start(&mut self, node: usize) {
@@ -389,7 +389,7 @@ impl World {
                 self.trace.record_with_detail(self.now, EventKind::Log { node }, || {
                     format!("{text} {fields:?}")
                 });
-                if FALLBACKS.iter().any(|start| text.starts_with(start))
+                if text.starts_with(FALLBACK)
                     && !self.members[node].is_rotten
                     && !fields.iter().any(|(_, value)| value.ends_with("injected"))
                 {

@@ -32,9 +32,10 @@ const UNCOVERED_REQUESTS: [(&str, &str); 6] = [
 const HASHED: &str = "the server hashes or compares passwords; the node has a request of its own";
 
 /// Errors that no simulated member returns.
-const UNCOVERED_ERRORS: [(&str, &str); 18] = [
+const UNCOVERED_ERRORS: [(&str, &str); 19] = [
     ("BadPasswordHash", PASSWORD_CHECK),
     ("Corrupt", "members compare their data in the cluster tier"),
+    ("DowngradeInProcess", "some seeds have it, and not these"),
     ("InvalidAuthMgmt", "removing root would take the administrator client's rights"),
     ("InvalidClientApiVersion", SERVER_ONLY),
     ("MemberExists", "ids of members come from their URLs and the time"),

@@ -56,12 +56,12 @@ fn violated_invariant(output: &Output) -> String {
 fn failure_is_saved_shrunk_replayed_and_reported() {
     let dir = test_dir("story");
     let sweep =
-        ["sweep", "--seeds", "4..8", "--bug", "stale-read", "--quiet", "--keep", "failures"];
+        ["sweep", "--seeds", "7..11", "--bug", "stale-read", "--quiet", "--keep", "failures"];
     let swept = run_sim(&sweep, &dir);
-    assert_output(&swept, 2, "replay: cargo sim run --seed 4 --bug stale-read");
+    assert_output(&swept, 2, "replay: cargo sim run --seed 7 --bug stale-read");
     assert_eq!(last_line(&swept), "passed 0 of 1");
 
-    let kept = "failures/core-swarm-4-stale-read.case";
+    let kept = "failures/core-swarm-7-stale-read.case";
     let shrunk = run_sim(&["shrink", kept, "--out", "small.case", "--quiet"], &dir);
     assert_output(&shrunk, 0, "replay: cargo sim replay small.case");
     assert_eq!(violated_invariant(&shrunk), violated_invariant(&swept));
