@@ -1,13 +1,12 @@
 //! The cluster tier as a [`Cluster`] for rules and outages.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use norn_node::Method;
 use norn_server::runtime::simulated::{self as world, CrashKind};
 
-use super::events::run_until;
+use super::events::{DrivenCluster, run_until};
 use super::relay_queue::Request;
 use super::state::State;
 use super::{calls, members};
@@ -18,7 +17,7 @@ use crate::planning::disruption::Disruption;
 use crate::planning::fault::Direction;
 use crate::planning::options::Options;
 use crate::planning::profile::Profile;
-use crate::rng::Rng;
+
 use crate::tracing::history::{OpRequest, Outcome};
 use crate::tracing::record::EventKind;
 
@@ -26,11 +25,6 @@ use crate::tracing::record::EventKind;
 const SETTLING_US: u64 = 7_000_000;
 /// Extra latency towards a lagging member: a ReadIndex request is retried meanwhile.
 const LAG_US: u64 = 1_000_000;
-
-pub(super) struct DrivenCluster<'a> {
-    pub state: &'a Rc<State>,
-    pub rng: &'a mut Rng,
-}
 
 impl DrivenCluster<'_> {
     fn reject(&self, links: Vec<(usize, usize)>, for_us: u64) {

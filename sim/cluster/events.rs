@@ -6,11 +6,16 @@ use std::time::Duration;
 use madsim::task::spawn_local;
 use norn_server::runtime::simulated as world;
 
-use super::driven::DrivenCluster;
 use super::members;
 use super::state::{Event, State};
 use crate::driving::rules;
 use crate::rng::Rng;
+
+/// What rules and outages act on.
+pub(super) struct DrivenCluster<'a> {
+    pub state: &'a Rc<State>,
+    pub rng: &'a mut Rng,
+}
 
 /// Advances time until `until_us` or a failure, handling the machines' events meanwhile.
 pub async fn run_until(state: &Rc<State>, rng: &mut Rng, until_us: u64) {

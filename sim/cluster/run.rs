@@ -7,8 +7,7 @@ use std::time::Duration;
 use madsim::task::spawn_local;
 use norn_server::runtime::simulated::{self as world, Clock};
 
-use super::driven::DrivenCluster;
-use super::events::run_until;
+use super::events::{DrivenCluster, run_until};
 use super::fault::{self, ClusterFault};
 use super::randomness::SeededEnvironment;
 use super::state::State;
