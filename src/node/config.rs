@@ -77,7 +77,8 @@ pub struct Config {
     /// Pause between compaction steps while clients are active. Without it, compaction would take
     /// half of the thread's time.
     pub compact_pause_ms: u64,
-    /// Pause between steps of an export, an index image or garbage collection.
+    /// Pause between steps of an index image or garbage collection. The steps of a snapshot pause
+    /// for a part of it, depending on the load.
     pub work_pause_ms: u64,
     pub watch_progress_interval_ms: u64,
     pub watch_limits: WatchLimits,

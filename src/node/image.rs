@@ -96,7 +96,7 @@ impl<R: Reader> Node<R> {
         image.push(reclaim);
         image.push(full_disk);
         image.push(compaction);
-        image.push(asked_at);
+        image.push(&(*asked_at, turn.request_rate));
         image.push(received);
         image.push(vouchers);
         image.push(stall);
@@ -157,7 +157,7 @@ impl<R: Reader> Node<R> {
         let reclaim = Codec::take(from)?;
         let full_disk = Codec::take(from)?;
         let compaction = Codec::take(from)?;
-        let asked_at = Codec::take(from)?;
+        let (asked_at, request_rate) = Codec::take(from)?;
         let received = Codec::take(from)?;
         let vouchers = Codec::take(from)?;
         let stall = Codec::take(from)?;
@@ -200,6 +200,7 @@ impl<R: Reader> Node<R> {
                 config,
                 now,
                 last_request_at: asked_at,
+                request_rate,
                 ids,
                 credentials: asker,
                 out: Ready::default(),

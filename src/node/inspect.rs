@@ -85,6 +85,11 @@ impl<R: Reader> Node<R> {
         self.turn.has_recent_requests()
     }
 
+    /// Whether requests arrive at a rate that a snapshot transfer must leave CPU time for.
+    pub fn is_under_load(&self) -> bool {
+        self.turn.request_rate.is_under_load(self.turn.now)
+    }
+
     pub fn members(&self) -> &Members {
         &self.state.members
     }

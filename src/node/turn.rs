@@ -10,6 +10,7 @@ use crate::counters::Counters;
 use crate::ids::CallId;
 use crate::input::{Input, NodeEvent, Ready, Severity};
 use crate::journal::Journal;
+use crate::pacing::RequestRate;
 use crate::request_ids::RequestIds;
 use crate::{Error, Time};
 
@@ -23,6 +24,7 @@ pub(crate) struct Turn {
     pub(crate) now: Time,
     /// Time of the last input for which a client waits.
     pub(crate) last_request_at: Time,
+    pub(crate) request_rate: RequestRate,
     pub(crate) ids: RequestIds,
     /// Credentials of the current call.
     pub(crate) credentials: Credentials,
@@ -39,6 +41,7 @@ impl Turn {
         Turn {
             now,
             last_request_at: Time::default(),
+            request_rate: RequestRate::default(),
             ids: RequestIds::new(member, config.unix_ms_at_zero + now.ms, config.seed),
             credentials: Credentials::None,
             out: Ready::default(),
@@ -53,8 +56,9 @@ impl Turn {
     /// Records the time of an input, and whether it is client activity.
     pub(crate) fn record_input(&mut self, now: Time, input: &Input) {
         self.now = self.now.max(now);
-        if is_client_activity(input) {
+        if let requests @ 1.. = count_requests(input) {
             self.last_request_at = self.now;
+            self.request_rate.record(self.now, requests as u64);
         }
     }
 
@@ -96,11 +100,11 @@ impl Turn {
     }
 }
 
-/// Whether a client, of this member or of its leader, waits for the result of this input.
-fn is_client_activity(input: &Input) -> bool {
+/// Number of requests in an input, from clients of this member or of its leader.
+fn count_requests(input: &Input) -> usize {
     match input {
-        Input::Call { .. } => true,
-        Input::Peer(message) => message.kind == MessageKind::App && !message.entries.is_empty(),
-        _ => false,
+        Input::Call { .. } => 1,
+        Input::Peer(message) if message.kind == MessageKind::App => message.entries.len(),
+        _ => 0,
     }
 }

@@ -36,6 +36,10 @@ const STEP_RECORDS: Knob<usize> = Knob::new(1_024, 8..=50);
 const STEP_BYTES: Knob<usize> = Knob::new(256 << 10, 2_000..=20_000);
 /// Bytes of a large export that are synced at a time.
 const SYNC_BYTES: Knob<usize> = Knob::new(1 << 20, 4_000..=40_000);
+/// Steps that are encoded but not written yet. With two, the next is encoded during a write.
+const STEPS_IN_FLIGHT_MAX: usize = 2;
+/// Size of the buffers in which consecutive pages are collected: one system call each.
+const WRITE_BYTES: Knob<usize> = Knob::new(64 << 10, 4_000..=20_000);
 const PAGE_BYTES: u32 = 4096;
 
 #[derive(Debug)]
@@ -51,16 +55,18 @@ pub(crate) struct Exports {
     job: Option<ExportJob>,
     files: u64,
     pace: Pacer,
+    /// Steps whose writes are in flight. They may be of an export that has failed.
+    in_flight: usize,
 }
 
 struct ExportJob {
     purpose: ExportTarget,
     file: FileName,
-    writer: Option<BoltWriter<OpsSink>>,
+    writer: Option<BoltWriter<MemorySink>>,
     /// Leases left to write. They are written before the keys.
     leases: Option<Rows>,
     next_lease: Bytes,
-    ops: Arc<Mutex<Vec<DiskOp>>>,
+    pages: Arc<Mutex<PageRuns>>,
     next: Revision,
     to_main: i64,
     /// Whether the file is synced as it is written: see
@@ -68,8 +74,7 @@ struct ExportJob {
     /// synced yet.
     is_large: bool,
     unsynced: usize,
-    /// Whether a step's write is in flight.
-    is_writing: bool,
+
     is_complete: bool,
 }
 
@@ -158,17 +163,28 @@ impl ExportJob {
     }
 }
 
-/// A sink that turns pages into disk operations.
-struct OpsSink {
-    file: FileName,
-    ops: Arc<Mutex<Vec<DiskOp>>>,
-}
+/// Runs of consecutive pages, with their offsets.
+type PageRuns = Vec<(u64, Vec<u8>)>;
 
-impl PageSink for OpsSink {
+/// Collects the pages of a step.
+struct MemorySink(Arc<Mutex<PageRuns>>);
+
+impl PageSink for MemorySink {
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> Result<(), BoltError> {
-        let data = Bytes::copy_from_slice(bytes);
-        let op = DiskOp::Write { file: self.file.clone(), offset, data };
-        self.ops.lock().expect("no holder of this lock panics").push(op);
+        let mut runs = self.0.lock().expect("no holder of this lock panics");
+        match runs.last_mut() {
+            Some((start, run))
+                if *start + run.len() as u64 == offset
+                    && run.len() + bytes.len() <= WRITE_BYTES.get() =>
+            {
+                run.extend_from_slice(bytes);
+            }
+            _ => {
+                let mut run = Vec::with_capacity(WRITE_BYTES.get().max(bytes.len()));
+                run.extend_from_slice(bytes);
+                runs.push((offset, run));
+            }
+        }
         Ok(())
     }
 }
@@ -185,8 +201,9 @@ impl Exports {
 
     fn can_step(&self) -> bool {
         match &self.job {
-            Some(job) => !job.is_writing,
-            None => !self.queue.is_empty(),
+            Some(job) if !job.is_complete => self.in_flight < STEPS_IN_FLIGHT_MAX,
+            Some(_) => self.in_flight == 0,
+            None => !self.queue.is_empty() && self.in_flight == 0,
         }
     }
 
@@ -214,7 +231,7 @@ impl Exports {
     /// behind.
     pub(crate) fn due(&self, turn: &Turn) -> Option<Time> {
         let can_step = !turn.is_failed && self.can_step();
-        can_step.then(|| self.pace.due(turn, turn.config.work_pause_ms / 2))
+        can_step.then(|| self.pace.due_by_load(turn, turn.config.work_pause_ms / 2))
     }
 
     /// Runs the next step if it is due.
@@ -232,48 +249,52 @@ impl Exports {
             self.job = self.begin(turn, work, state);
         }
         let Some(mut job) = self.job.take() else { return };
-        if !job.is_writing {
-            if job.is_complete {
-                return job.finish(turn);
-            }
-            if let Err(reason) = job.step(turn, state) {
-                // A backup or a peer's repair reads revisions that clients may never need. The
-                // member keeps serving, so that its host can first look for a repair source.
-                if let ExportTarget::Client(token) = job.purpose
-                    && state.backend.log.take_damage().is_some()
-                {
-                    remove_export_file(work, &job.file);
-                    return turn.reply(token, Err(Error::Storage(reason)));
-                }
-                return turn.fail(&reason);
-            }
-            let mut ops = std::mem::take(&mut *job.ops.lock().expect("the mutex is not poisoned"));
-            job.unsynced += ops.iter().map(DiskOp::data_len).sum::<usize>();
-            if job.is_large && job.unsynced >= SYNC_BYTES.get() {
-                job.unsynced = 0;
-                ops.push(DiskOp::Sync { file: job.file.clone() });
-            }
-            if job.is_complete {
-                ops.push(DiskOp::Close { file: job.file.clone() });
-            }
-            work.next_bulk.ops().append(&mut ops);
-            work.next_bulk.end_part(BulkPart::ExportStep);
-            job.is_writing = true;
+        if job.is_complete {
+            return job.finish(turn);
         }
+        if let Err(reason) = job.step(turn, state) {
+            // A backup or a peer's repair reads revisions that clients may never need. The
+            // member keeps serving, so that its host can first look for a repair source.
+            if let ExportTarget::Client(token) = job.purpose
+                && state.backend.log.take_damage().is_some()
+            {
+                remove_export_file(work, &job.file);
+                return turn.reply(token, Err(Error::Storage(reason)));
+            }
+            return turn.fail(&reason);
+        }
+        let runs = std::mem::take(&mut *job.pages.lock().expect("the mutex is not poisoned"));
+        let write = |(offset, run): (u64, Vec<u8>)| DiskOp::Write {
+            file: job.file.clone(),
+            offset,
+            data: run.into(),
+        };
+        let mut ops: Vec<DiskOp> = runs.into_iter().map(write).collect();
+        job.unsynced += ops.iter().map(DiskOp::data_len).sum::<usize>();
+        if job.is_large && job.unsynced >= SYNC_BYTES.get() {
+            job.unsynced = 0;
+            ops.push(DiskOp::Sync { file: job.file.clone() });
+        }
+        if job.is_complete {
+            ops.push(DiskOp::Close { file: job.file.clone() });
+        }
+        work.next_bulk.ops().append(&mut ops);
+        work.next_bulk.end_part(BulkPart::ExportStep);
+        self.in_flight += 1;
         self.job = Some(job);
     }
 
-    /// Records that the last step is on disk.
+    /// Records that a step is on disk.
     pub(crate) fn on_step_written(&mut self) {
-        if let Some(job) = &mut self.job {
-            assert!(job.is_writing, "a step of {} completed but was not in flight", job.file);
-            job.is_writing = false;
-        }
+        assert!(self.in_flight > 0, "a step of an export completed but was not in flight");
+        self.in_flight -= 1;
     }
 
-    /// Restarts an unfinished export, because the state was replaced.
+    /// Restarts an unfinished export, because the state was replaced. Its unwritten steps were
+    /// discarded.
     pub(crate) fn restart(&mut self, work: &mut WriteQueues) {
-        if let Some(job) = self.job.take_if(|job| !job.is_complete || job.is_writing) {
+        let has_lost_steps = std::mem::take(&mut self.in_flight) > 0;
+        if let Some(job) = self.job.take_if(|job| !job.is_complete || has_lost_steps) {
             remove_export_file(work, &job.file);
             self.queue.push_front(job.purpose);
         }
@@ -298,25 +319,26 @@ impl Exports {
         self.files += 1;
         let name = format!("{}/tmp-export-{}", turn.config.snap_dir, self.files);
         let file = FileName::new(name);
-        let ops = Arc::new(Mutex::new(vec![DiskOp::Create { file: file.clone() }]));
-        let sink = OpsSink { file: file.clone(), ops: Arc::clone(&ops) };
+        let pages = Arc::default();
+        let sink = MemorySink(Arc::clone(&pages));
         let mut writer = BoltWriter::new(sink, PAGE_BYTES, state.applied.0.max(1));
         if let Err(error) = write_tables(&mut writer, state, &conf_state) {
             turn.fail(&format!("export: {error:?}"));
             return None;
         }
+        work.next_bulk.add(DiskOp::Create { file: file.clone() }, BulkPart::Other);
         Some(ExportJob {
             purpose,
             file,
             writer: Some(writer),
             leases: Some(state.backend.log.table(Table::Lease).clone()),
             next_lease: Bytes::new(),
-            ops,
+            pages,
             next: Revision::default(),
             to_main: state.store.current(),
             is_large: state.backend.log.size_in_use() >= turn.config.limits.export_unsynced_bytes,
             unsynced: 0,
-            is_writing: false,
+
             is_complete: false,
         })
     }
@@ -328,7 +350,7 @@ pub(crate) fn remove_export_file(work: &mut WriteQueues, file: &FileName) {
 }
 
 fn write_tables<R: Reader>(
-    writer: &mut BoltWriter<OpsSink>,
+    writer: &mut BoltWriter<MemorySink>,
     state: &State<R>,
     conf_state: &ConfState,
 ) -> Result<(), BoltError> {
@@ -372,4 +394,4 @@ fn conf_state_json(conf_state: &ConfState) -> String {
     json
 }
 
-norn_words::fields! { Exports { files, pace } else { queue = VecDeque::new(), job = None } }
+norn_words::fields! { Exports { files, pace, in_flight } else { queue = VecDeque::new(), job = None } }

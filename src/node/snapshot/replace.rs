@@ -128,7 +128,7 @@ impl<R: Reader> Snapshots<R> {
         let install = work.install.as_ref()?;
         let pace = self.replacement.as_ref().map(|new| new.pace).unwrap_or_default();
         let can_step = !install.is_ready && !work.bulk_is_busy() && !turn.is_failed;
-        can_step.then(|| pace.due(turn, turn.config.work_pause_ms / PAUSE_DIVISOR))
+        can_step.then(|| pace.due_by_load(turn, turn.config.work_pause_ms / PAUSE_DIVISOR))
     }
 
     /// Runs the next step of the replacement if it is due.

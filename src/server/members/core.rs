@@ -768,7 +768,7 @@ impl LocalMember for Core {
     }
 
     fn is_asked(&self) -> bool {
-        self.with_node(Node::has_recent_requests)
+        self.with_node(Node::is_under_load)
     }
 
     fn removed(&self) {

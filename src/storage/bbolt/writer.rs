@@ -46,7 +46,8 @@ struct PageWriter<K> {
 /// A B+tree built bottom-up from left to right. It has one unfinished page per level, leaves first.
 struct TreeBuilder {
     levels: Vec<Level>,
-    last_key: Option<Bytes>,
+    /// Empty at first, which no key is.
+    last_key: Vec<u8>,
 }
 
 #[derive(Default)]
@@ -156,7 +157,7 @@ impl<K: PageSink> BoltWriter<K> {
 
 impl TreeBuilder {
     fn new() -> TreeBuilder {
-        TreeBuilder { levels: vec![Level::default()], last_key: None }
+        TreeBuilder { levels: vec![Level::default()], last_key: Vec::new() }
     }
 
     fn put<K: PageSink>(
@@ -168,11 +169,8 @@ impl TreeBuilder {
     ) -> Result<(), BoltError> {
         assert!((1..=KEY_BYTES_MAX).contains(&key.len()), "a key of {} bytes", key.len());
         assert!(value.len() <= VALUE_BYTES_MAX, "a value of {} bytes", value.len());
-        assert!(
-            self.last_key.as_ref().is_none_or(|last| last < key),
-            "key {key:?} is not above the one before"
-        );
-        self.last_key = Some(Bytes::copy_from_slice(key));
+        assert!(self.last_key.as_slice() < key, "key {key:?} is not above the one before");
+        key.clone_into(&mut self.last_key);
         if self.levels[0].is_full_for(key.len() + value.len(), pages.page_bytes) {
             self.flush(pages, 0)?;
         }

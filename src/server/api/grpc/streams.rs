@@ -23,7 +23,9 @@ pub use super::leader_calls::{downgrade, promote, time_to_live};
 use super::leader_calls::{header, renew};
 use super::request_stream::RequestStream;
 use crate::api::auth::Caller;
-use crate::connections::reply::{Body, BodyPart, Status, frame_head, frame_lengths, framed};
+use crate::connections::reply::{
+    Body, BodyPart, FRAME_HEAD_BYTES, Status, frame_head, frame_lengths, framed,
+};
 use crate::connections::threads::response_reader::ResponseReader;
 use crate::machine::runtime::disk::Reader;
 use crate::machine::runtime::sync::mpsc;
@@ -473,7 +475,10 @@ async fn send_blobs(
             version: version.to_owned(),
             ..Default::default()
         };
-        if parts.send(BodyPart::Message(framed(&message.encode_to_vec()))).await.is_err() {
+        let mut frame = Vec::with_capacity(FRAME_HEAD_BYTES + message.encoded_len());
+        frame.extend_from_slice(&frame_head(message.encoded_len()));
+        message.encode(&mut frame).expect("a vector grows");
+        if parts.send(BodyPart::Message(frame.into())).await.is_err() {
             return Ok(());
         }
     }

@@ -78,7 +78,7 @@ const VERSION_POLL_INTERVAL: Duration = Duration::from_secs(4);
 const PROBE_INTERVAL: Duration = Duration::from_secs(4);
 /// Size of the chunks in which a snapshot is read and sent.
 const SNAPSHOT_CHUNK_BYTES: Knob<usize> = Knob::new(256 << 10, 1_000..=8_000);
-/// Delay between chunks while clients are active. It limits a snapshot to 200 MB/s, a small share
+/// Delay between chunks under client load. It limits a snapshot to 200 MB/s, a small share
 /// of this thread's capacity.
 const SNAPSHOT_PAUSE: Duration = Duration::from_millis(1);
 /// A snapshot transfer is aborted after this long without progress. The receiver may have lost
@@ -106,8 +106,8 @@ pub trait LocalMember {
     /// Returns another handle for reading the disk.
     fn reader(&self) -> Reader;
     fn knows_cluster_version(&self) -> bool;
-    /// Whether clients have sent requests recently.
-    #[doc(alias = "has_recent_requests")]
+    /// Whether clients send so many requests that a snapshot must be throttled.
+    #[doc(alias = "is_under_load")]
     fn is_asked(&self) -> bool {
         true
     }
@@ -505,6 +505,8 @@ impl Transport {
                 count.set(at);
                 if node.is_asked() {
                     time::sleep(SNAPSHOT_PAUSE).await;
+                } else {
+                    task::yield_now().await;
                 }
             }
         });
