@@ -51,6 +51,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: cargo sim mutants --starts 1 --budget-s 300 --jobs 4
+      - run: cargo sim mutants sim/seeds.txt && git diff --exit-code sim/seeds.txt
+        if: ${{ !cancelled() }}
       - run: fuzz/exam
         if: ${{ !cancelled() }}
 

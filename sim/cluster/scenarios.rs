@@ -2,6 +2,7 @@
 //!
 //! During the fault phase, a client's request may fail. Here it must not.
 
+mod client_library;
 mod locks;
 mod long_idle;
 mod new_cluster;
@@ -43,6 +44,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub async fn run_on_same_cluster(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
     paused_member::write_to_paused_member(state, client_host).await;
     locks::contend_for_locks(state, client_host).await;
+    client_library::use_client_library(state, rng, client_host).await;
 
     shared_connection::share_one_connection(state, client_host).await;
     slow_reader::read_slowly(state, client_host).await;

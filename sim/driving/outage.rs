@@ -6,7 +6,7 @@
 //! - leases that are renewed through it stay alive.
 
 use bytes::Bytes;
-use norn_node::Limits;
+use norn_node::{Error, Limits};
 use norn_proto::etcdserverpb as pb;
 
 use super::calls::CallGenerator;
@@ -285,7 +285,11 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
             ([(_, Disruption::Kill)], Some(within_us)) => {
                 let op = self.submit_write();
                 self.run_for(within_us).await?;
+                // A request that requires a leader is refused during the election.
+                let was_early = self.cluster.describe(op).contains(&Error::NoLeader.to_string())
+                    && self.healthy_leader().is_some();
                 if !matches!(self.cluster.outcome(op), Some(Outcome::Ok { .. }))
+                    && !was_early
                     && !has_small_limits(self.cluster.options())
                 {
                     return violation(

@@ -13,6 +13,8 @@ usage: norn-sim run --seed N             run one seed, and describe its setup an
                                          write a run's timeline as an HTML page
        norn-sim bugs [--file FILE]       rerun the regression seeds (sim/seeds.txt)
        norn-sim mutants [--plant NAME]   mutation testing: every mutant must be detected
+       norn-sim mutants FILE             replace the regression cases that no longer fail with their mutant
+
        norn-sim flight DIR...            replay `nornd --flight-recorder` recordings, one directory per member
 
 What to run:
@@ -204,7 +206,8 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
             let file = seed_file.unwrap_or_else(|| "sim/seeds.txt".to_owned());
             let text = std::fs::read_to_string(&file).map_err(|e| format!("{file}: {e}"))?;
             let all = parse_seed_file(&text)?;
-            all.into_iter().filter(|case| tier.is_none_or(|tier| tier == case.tier)).collect()
+            let cases = all.into_iter().filter(|case| tier.is_none_or(|tier| tier == case.tier));
+            cases.map(|case| Case { plant: None, ..case }).collect()
         }
         Command::Sweep => {
             let seeds = seeds.unwrap_or(if has_seed { case.seed..case.seed + 1 } else { 0..100 });
@@ -232,7 +235,10 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
         return Err("report requires --out FILE".to_owned());
     }
     if parsed.file.is_some()
-        && !matches!(parsed.command, Command::Replay | Command::Shrink | Command::Report)
+        && !matches!(
+            parsed.command,
+            Command::Replay | Command::Shrink | Command::Report | Command::Mutants
+        )
     {
         return Err(format!("{} takes no file", command_name(parsed.command)));
     }

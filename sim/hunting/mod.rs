@@ -7,6 +7,7 @@ pub mod failure_file;
 pub mod launch;
 pub mod mutants;
 pub mod progress;
+mod regressions;
 pub mod runner;
 pub mod shrink;
 

@@ -145,8 +145,8 @@ impl Case {
     }
 }
 
-/// Parses a file of regression seeds. Each line has a seed, `@` tags for tier and profile, and a
-/// description of the failure.
+/// Parses a file of regression seeds. Each line has a seed, `@` tags for tier, profile, mutant and
+/// reductions, and a description of the failure.
 ///
 /// # Errors
 /// A line is invalid. The error quotes it.
@@ -158,6 +158,11 @@ pub fn parse_seed_file(text: &str) -> Result<Vec<Case>, String> {
         let seed = seed.parse().map_err(|e| format!("{line}: {e}"))?;
         let mut case = Case { seed, ..Case::default() };
         for word in words.map_while(|word| word.strip_prefix('@')) {
+            if let Some((name @ ("plant" | "less"), value)) = word.split_once('=') {
+                case.apply_flag(&format!("--{name}"), || Ok(value.to_owned()))
+                    .map_err(|e| format!("{line}: {e}"))?;
+                continue;
+            }
             match (word, parse_profile(word)) {
                 ("cluster", _) => case.tier = Tier::Cluster,
                 (_, Some(profile)) => case.profile = profile,

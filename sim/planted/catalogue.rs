@@ -496,4 +496,12 @@ catalogue! {
     ProposalUnbound: "constructed", Core("storm");
     /// A write is retried although a received snapshot may include it.
     RetriedAfterSnapshot: "constructed", Core("storm");
+
+    // Bugs of regression cases.
+    /// A segment whose live records exceed the segment size is never collected.
+    LongSegmentKept: "found by this simulator", Core("storm");
+    /// A sort waits for memory that its own request holds.
+    SortWaitsForItself: "found by this simulator", Cluster("swarm");
+    /// A lock reports the revision at which it joined the queue, when another client may hold it.
+    LockRevisionEarly: "found by this simulator", Cluster("client");
 }

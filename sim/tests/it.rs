@@ -76,7 +76,7 @@ fn regression_seeds_pass() {
     // Past failures of the cluster tier run with `cargo sim bugs`.
     let cases = parse_seed_file(include_str!("../seeds.txt")).expect("seeds");
     for case in cases.into_iter().filter(|case| case.tier == Tier::Core) {
-        assert_passed(&run_seed(case.seed, case.profile, None));
+        assert_passed(&run(case.options(), false));
     }
 }
 

@@ -45,7 +45,7 @@ pub async fn read_slowly(state: &Rc<State>, client_host: usize) {
         options.limits == Limits::default() && options.watch_responses >= DEFAULT_WATCH_RESPONSES;
     let factor = if holds_much && is_selected(options, 8, 2) { LARGE_FACTOR } else { 1 };
     state.slow_reader.set(Some((client_host, rng.between(300, 1_500) as usize * factor)));
-    // A leader with a small uncommitted limit drops forwarded proposals.
+    // A leader with a small uncommitted limit drops proposals, and forwarded ones silently.
     let may_drop = options.limits.uncommitted_bytes < Limits::default().uncommitted_bytes;
     run_client(client_host, move || async move {
         let trouble =
@@ -54,7 +54,12 @@ pub async fn read_slowly(state: &Rc<State>, client_host: usize) {
                 Ok(Ok(true)) => return,
                 // Some members have small limits.
                 Ok(Err(broken)) if broken.error() == Error::TooManyRequests => return,
-                Ok(Err(broken)) if broken.is_timeout() && may_drop => return,
+                Ok(Err(broken))
+                    if may_drop
+                        && (broken.is_timeout() || broken.error() == Error::ProposalDropped) =>
+                {
+                    return;
+                }
                 Ok(Ok(false)) => "other values than were written".to_owned(),
                 other => format!("{other:?}"),
             };

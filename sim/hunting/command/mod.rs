@@ -10,8 +10,8 @@ mod sweep;
 mod tla;
 
 use crate::hunting::args::{Args, Command};
-use crate::hunting::mutants;
 use crate::hunting::runner::CaseResult;
+use crate::hunting::{mutants, regressions};
 use crate::planning::case::Case;
 use crate::tracing::report::RunStatus;
 
@@ -31,7 +31,10 @@ pub fn execute(args: &Args) -> Result<RunStatus, String> {
         Command::Shrink => shrink::shrink(args),
         Command::Replay => replay::replay(args),
         Command::Report => page::write_report(args),
-        Command::Mutants => mutants::exam(args),
+        Command::Mutants => match &args.file {
+            Some(file) => regressions::refresh(args, file),
+            None => mutants::exam(args),
+        },
         Command::Hunt => mutants::hunt(args),
         Command::Flight => flight::flight(args),
         Command::One => one::run_one(args),

@@ -300,6 +300,10 @@ impl Connection {
         self.unanswered = self.unanswered.saturating_sub(1);
         self.buffered_bytes -= stream.outbound.iter().map(Bytes::len).sum::<usize>();
         self.stream_bytes -= stream_bytes(&stream.head);
+        debug_assert!(
+            !self.streams.is_empty() || self.stream_bytes == 0,
+            "closed streams are charged"
+        );
         if !stream.inbound.is_empty() {
             self.consume_unread(stream.inbound.len());
         }

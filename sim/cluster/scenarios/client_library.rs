@@ -1,0 +1,194 @@
+//! A program uses the parts of `norn-client` that must make progress: lock handoffs, renewals,
+//! watches and administration. During faults, any of them may fail or wait.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use norn_client::{Access, Client, Error, EventKind, Keys, Permission, prefix};
+use norn_server::runtime::time::timeout;
+
+use super::{fail_if_all_run, has_default_limits, run_client, running_voters};
+use crate::cluster::library::new_client;
+use crate::cluster::state::{State, state};
+use crate::planning::profile::Profile;
+use crate::rng::Rng;
+use crate::workload::lock::CLIENT_LOCK_PREFIX;
+
+/// Time for one part. It waits for at most one renewal.
+const PART_TIMEOUT: Duration = Duration::from_secs(60);
+/// Above the minimum TTL of every member.
+const TTL: Duration = Duration::from_secs(6);
+/// Time for a waiter to join the queue.
+const ENQUEUE_TIME: Duration = Duration::from_secs(1);
+
+/// Why a part ends early.
+#[derive(Debug)]
+enum Stop {
+    Error(Error),
+    /// The source text of a condition that does not hold.
+    Wrong(&'static str),
+}
+
+impl From<Error> for Stop {
+    fn from(error: Error) -> Stop {
+        Stop::Error(error)
+    }
+}
+
+macro_rules! require {
+    ($condition:expr) => {
+        match $condition {
+            true => {}
+            false => return Err(Stop::Wrong(stringify!($condition))),
+        }
+    };
+}
+
+pub async fn use_client_library(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
+    let options = &state.options;
+    if options.profile != Profile::Client || !has_default_limits(options) || options.quota_bytes > 0
+    {
+        return;
+    }
+    let mut rng = rng.fork(0);
+    run_client(client_host, move || async move {
+        let client = new_client(&self::state(), &mut rng);
+        tokio::join!(
+            biased;
+            check(hand_over_lock(&client)),
+            check(keep_lease(&client)),
+            check(watch(&client, rng.below(3))),
+            check(inspect(&client)),
+        );
+        check(manage_users(&client)).await;
+    })
+    .await;
+}
+
+async fn check(part: impl Future<Output = Result<(), Stop>>) {
+    let detail = match timeout(PART_TIMEOUT, part).await {
+        // A connection between members may still be broken from the fault phase.
+        Ok(Ok(()) | Err(Stop::Error(Error::Unanswered(_)))) => return,
+        Ok(Err(Stop::Error(error))) => error.to_string(),
+        Ok(Err(Stop::Wrong(condition))) => format!("false: {condition}"),
+        Err(_) => format!("no result within {PART_TIMEOUT:?}"),
+    };
+    fail_if_all_run("norn-client works as documented on a healthy cluster.", detail);
+}
+
+async fn hand_over_lock(client: &Client) -> Result<(), Stop> {
+    let name = format!("{CLIENT_LOCK_PREFIX}handoff");
+    // Sessions that outlast the part, so that only a release can hand the lock over.
+    let (a, b) = (client.session(2 * PART_TIMEOUT).await?, client.session(2 * PART_TIMEOUT).await?);
+    let first = a.lock(&name).await?;
+    require!(first.is_held());
+    let token = first.fencing_token();
+    // A waiter that gives up must leave the queue.
+    require!(timeout(ENQUEUE_TIME, b.lock(&name)).await.is_err());
+    let release = async move {
+        madsim::time::sleep(ENQUEUE_TIME).await;
+        drop(first);
+    };
+    let second = tokio::join!(biased; b.lock(&name), release).0?;
+    require!(second.is_held() && second.fencing_token() > token);
+    client.delete(second.key()).await?;
+    second.lost().await;
+    require!(!second.is_held());
+    let won = a.campaign(&name, "a").await?;
+    require!(won.is_held() && client.leader(&name).await?.is_some_and(|kv| kv.value == "a"));
+    won.resign().await?;
+    require!(client.leader(&name).await?.is_none());
+    let leases = [a.lease(), b.lease()];
+    a.close().await?;
+    b.close().await?;
+    require!(!client.leases().await?.iter().any(|lease| leases.contains(lease)));
+    Ok(())
+}
+
+async fn keep_lease(client: &Client) -> Result<(), Stop> {
+    let lease = client.grant(TTL).await?;
+    let mut kept = client.keep_alive(lease);
+    require!(kept.renewed().await? == TTL && kept.is_alive());
+    let first_us = State::now_us();
+    client.put("library/leased", "").lease(lease).await?;
+    require!(kept.renewed().await? == TTL);
+    require!(Duration::from_micros(State::now_us() - first_us) >= TTL / 10);
+    let info = client.lease_info(lease).await?;
+    require!(info.is_some_and(|info| info.granted == TTL && info.keys == ["library/leased"]));
+    require!(client.renew(lease).await? == Some(TTL) && client.leases().await?.contains(&lease));
+    client.revoke(lease).await?;
+    require!(!kept.is_alive());
+    kept.lost().await;
+    require!(client.renew(lease).await?.is_none());
+    Ok(())
+}
+
+/// `filter` selects all events, only puts or only deletes.
+async fn watch(client: &Client, filter: u64) -> Result<(), Stop> {
+    let key = "library/watched";
+    let all = client.watch(prefix(key)).prev_kv();
+    let (request, kinds): (_, &[EventKind]) = match filter {
+        0 => (all, &[EventKind::Put, EventKind::Delete]),
+        1 => (all.without_deletes(), &[EventKind::Put]),
+        _ => (all.without_puts(), &[EventKind::Delete]),
+    };
+    let mut watch = request.await?;
+    let put = client.put(key, "value").await?.revision;
+    let deleted = client.delete(key).await?.revision;
+    let mut events = Vec::new();
+    while events.len() < kinds.len() {
+        match watch.next().await {
+            Some(Err(Error::Compacted { .. })) => return Ok(()),
+            next => events.extend(next.ok_or(Stop::Wrong("the watch continues"))??.events),
+        }
+    }
+    require!(events.iter().map(|event| &event.kind).eq(kinds));
+    require!(events.iter().all(|event| match event.kind {
+        EventKind::Put => event.kv.mod_revision == put && event.kv.value == "value",
+        EventKind::Delete => event.kv.mod_revision == deleted,
+    }));
+    Ok(())
+}
+
+async fn inspect(client: &Client) -> Result<(), Stop> {
+    let members = client.members().await?;
+    let voters = members.iter().filter(|member| !member.is_learner);
+    let urls: Vec<String> = voters.flat_map(|member| member.client_urls.clone()).collect();
+    require!(urls.len() == running_voters(&state()).len());
+    let client = client.with_all_members().await?;
+    require!(client.endpoints() == urls);
+    let status = client.status().await?;
+    require!(members.iter().any(|member| member.id == status.member_id));
+    require!(client.http_get("/version").await.is_ok_and(|body| body.contains("etcdserver")));
+    require!(client.http_get("/nothing").await.is_err());
+    let (mut snapshot, mut bytes) = (client.snapshot().await?, 0);
+    while let Some(chunk) = snapshot.next().await? {
+        bytes += chunk.len();
+    }
+    // Whole pages, and a SHA-256.
+    require!(bytes % 4096 == 32 && snapshot.remaining() == 0);
+    Ok(())
+}
+
+async fn manage_users(client: &Client) -> Result<(), Stop> {
+    let name = "library";
+    let keys = Keys::from(Bytes::from("a")..Bytes::from("b"));
+    client.add_role(name).await?;
+    client.add_user(name, "password").await?;
+    client.grant_role(name, name).await?;
+    require!(client.user_roles(name).await? == [name]);
+    for access in [Access::Read, Access::Write, Access::ReadWrite] {
+        client.grant_permission(name, access, keys.clone()).await?;
+        require!(client.permissions(name).await? == [Permission { access, keys: keys.clone() }]);
+    }
+    client.revoke_permission(name, keys).await?;
+    client.revoke_role(name, name).await?;
+    require!(
+        client.permissions(name).await?.is_empty() && client.user_roles(name).await?.is_empty()
+    );
+    client.delete_user(name).await?;
+    client.delete_role(name).await?;
+    require!(!client.users().await?.into_iter().chain(client.roles().await?).any(|it| it == name));
+    Ok(())
+}
