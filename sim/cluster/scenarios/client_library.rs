@@ -111,7 +111,7 @@ async fn keep_lease(client: &Client) -> Result<(), Stop> {
     let mut kept = client.keep_alive(lease);
     require!(kept.renewed().await? == TTL && kept.is_alive());
     let first_us = State::now_us();
-    client.put("library/leased", "").lease(lease).await?;
+    client.put("library/leased", "library-leased").lease(lease).await?;
     require!(kept.renewed().await? == TTL);
     require!(Duration::from_micros(State::now_us() - first_us) >= TTL / 10);
     let info = client.lease_info(lease).await?;

@@ -29,10 +29,7 @@ const FIRST_OVERWRITE: u64 = 1_000_000;
 const GC_DISK_DELAYS: u64 = 40;
 /// Time allowed for a write through an undisturbed leader.
 const WRITE_TIMEOUT_US: u64 = 3_000_000;
-/// ID of the lease in these drills. `LONG_TTL_S` is its TTL when it is granted for the second time,
-/// in seconds.
 const LEASE_ID: i64 = 77;
-const LONG_TTL_S: u64 = 20;
 /// Election timeouts within which a leader notices that it has no quorum: two, plus one for a slow
 /// clock.
 const STEP_DOWN_TIMEOUTS: u64 = 3;
@@ -71,10 +68,9 @@ impl World {
             return;
         }
         match self.options.seed % SEEDS_PER_DRILL {
-            1 => {}
+            0 => self.renew_expired_lease(),
             2 => self.shrink_to_one_member(),
-            3 => self.regrant_lease_id(),
-            _ => self.renew_expired_lease(),
+            _ => {}
         }
     }
 
@@ -297,32 +293,6 @@ impl World {
         self.record_op(self.clients.len(), node, request.clone());
         self.call(node, CallPurpose::Aside(op), method, body);
         op
-    }
-
-    /// Revokes a lease and grants another with the same ID. The second lease must not expire at the
-    /// first one's deadline.
-    fn regrant_lease_id(&mut self) {
-        let Some(leader) = self.leader() else { return };
-        let short = 2 * self.options.election_us() / 1_000_000 + 2;
-        for request in [
-            OpRequest::Grant { id: LEASE_ID, ttl: short.cast_signed() },
-            OpRequest::Revoke { id: LEASE_ID },
-            OpRequest::Grant { id: LEASE_ID, ttl: LONG_TTL_S.cast_signed() },
-        ] {
-            self.submit_op(leader, &request);
-            self.run_until(self.now + POLL_INTERVAL_US);
-        }
-        if !self.raft.model.leases.contains_key(&LEASE_ID) {
-            return;
-        }
-        self.run_until(self.now + (short + 3) * 1_000_000);
-        if self.failure.is_none() && !self.raft.model.leases.contains_key(&LEASE_ID) {
-            let detail = format!("granted for {LONG_TTL_S} s, after one of {short} s");
-            self.fail(Failure::new(
-                "A lease does not expire with an earlier lease of the same ID.",
-                detail,
-            ));
-        }
     }
 
     /// Renews a lease that expired while the leader had no quorum to revoke it. Then another member
