@@ -34,7 +34,10 @@ spec:
         # kubeadm's keys are owned by root.
         securityContext: {runAsUser: 0, readOnlyRootFilesystem: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
         volumeMounts:
-        - {name: pki, mountPath: /pki, readOnly: true}
+        # Not the whole directory, which has the CA's key.
+        - {name: pki, mountPath: /pki/ca.crt, subPath: ca.crt, readOnly: true}
+        - {name: pki, mountPath: /pki/healthcheck-client.crt, subPath: healthcheck-client.crt, readOnly: true}
+        - {name: pki, mountPath: /pki/healthcheck-client.key, subPath: healthcheck-client.key, readOnly: true}
         - {name: key, mountPath: /key, readOnly: true}
         - {name: tmp, mountPath: /tmp}
       volumes:

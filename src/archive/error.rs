@@ -39,6 +39,9 @@ pub enum Error {
     /// The target does not identify a timeline.
     #[error("the backup has several timelines: choose one with --timeline{}", indented(.0))]
     AmbiguousTimeline(Vec<RestorableRange>),
+    /// The requested timeline is not in the backup.
+    #[error("the backup has no timeline {}{}", .0, indented(.1))]
+    UnknownTimeline(u32, Vec<RestorableRange>),
     /// The requested compaction is outside of the restored history.
     #[error("--compact-revision must be between {oldest} and {newest} for this restore")]
     CompactRevision {
@@ -113,7 +116,9 @@ impl fmt::Display for Unrestorable {
             }
         }
         match self.ranges.is_empty() {
-            true => f.write_str("\nNothing is restorable: the backup has no usable snapshot."),
+            true => f.write_str(
+                "\nNothing is restorable: the backup has no usable snapshot. Is the target right?",
+            ),
             false => write!(f, "\nRestorable:{}", indented(&self.ranges)),
         }
     }

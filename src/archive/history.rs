@@ -23,7 +23,7 @@ use crate::snapshot_file::{Database, KEY_BUCKET, Spool};
 const PLANS_MAX: usize = 16;
 /// A follower that keeps up knows each commit time to about a second. More uncertainty than this
 /// is reported.
-const UNCERTAINTY_MAX: Duration = Duration::from_secs(5);
+const UNCERTAINTY_MAX: Duration = Duration::from_millis(2_500);
 
 /// A callback for records: revision, whether it is a tombstone, and the stored `KeyValue`.
 pub(crate) type Visit<'a> = &'a mut dyn FnMut(Revision, bool, &Bytes) -> Result<(), Error>;
@@ -173,11 +173,12 @@ impl History {
     fn append(&mut self, segment: &Segment, target: Target) -> Result<bool, Error> {
         self.add_metadata(segment);
         let first_new = self.point.revision + 1;
-        let mut confirmed_ms = segment.header.confirmed_ms;
+        // The next revision was committed after this time. `arrived`: when the follower received it.
+        let (mut confirmed_ms, mut arrived) = (segment.header.confirmed_ms, None);
         for mark in segment.marks.iter().filter(|mark| mark.revision >= first_new) {
             let revision = match target {
                 Target::Time(time) if mark.before_ms > time.0 => {
-                    confirmed_ms = mark.after_ms;
+                    (confirmed_ms, arrived) = (mark.after_ms, Some(Timestamp(mark.before_ms)));
                     break;
                 }
                 Target::Revision(revision) if revision <= self.point.revision => break,
@@ -194,8 +195,9 @@ impl History {
             Target::Time(time) => {
                 let known = Timestamp(confirmed_ms);
                 let is_replaying = segment.header.last_revision >= self.snapshot_revision;
-                self.uncertain_since =
-                    (is_replaying && time.since(known) > UNCERTAINTY_MAX).then_some(known);
+                let is_uncertain =
+                    known < time && arrived.unwrap_or(time).since(known) > UNCERTAINTY_MAX;
+                self.uncertain_since = (is_replaying && is_uncertain).then_some(known);
                 is_replaying && segment.header.end_ms > time.0
             }
             Target::Revision(revision) => self.point.revision == revision,

@@ -20,6 +20,9 @@ pub(crate) struct Plan<'a> {
 impl Catalog {
     pub(crate) fn plan(&self, selection: Selection) -> Result<Plan<'_>, Error> {
         let Selection { target, timeline } = selection;
+        if let Some(unknown) = timeline.filter(|timeline| !self.timelines.contains_key(timeline)) {
+            return Err(Error::UnknownTimeline(unknown, self.ranges()));
+        }
         let chains: Vec<&Chain> = self
             .chains()
             .filter(|chain| timeline.is_none_or(|timeline| chain.range.timeline == timeline))

@@ -72,6 +72,9 @@ pub enum ClusterError {
     /// A put names a lease that does not exist.
     #[error("the lease has expired")]
     LeaseNotFound,
+    /// The request exceeds the cluster's limit of bytes or of operations.
+    #[error("{0}")]
+    TooLarge(String),
     /// The cluster rejected the request, and a retry would not help.
     #[error("{0}")]
     Rejected(String),

@@ -62,6 +62,8 @@ pub struct UndoOutcome {
     pub changed: Vec<Bytes>,
     /// The keys that were left alone, because their lease expired after the plan was made.
     pub expired: Vec<Bytes>,
+    /// The keys that were left alone, because their write exceeds the cluster's request size.
+    pub too_large: Vec<Bytes>,
 }
 
 impl UndoPlan {
@@ -111,19 +113,22 @@ impl UndoPlan {
         let mut rest = &self.steps[..];
         while !rest.is_empty() {
             let (batch, later) = rest.split_at(batch_len(rest));
-            match apply_batch(cluster, host, batch, &mut outcome).await {
-                // One expired lease fails the whole transaction.
-                Err(ClusterError::LeaseNotFound) => {
-                    for step in batch.chunks(1) {
-                        match apply_batch(cluster, host, step, &mut outcome).await {
-                            Err(ClusterError::LeaseNotFound) => {
-                                outcome.expired.push(step[0].key.clone());
-                            }
-                            other => other?,
-                        }
+            // One key can fail a whole transaction, so a rejected batch is split.
+            let mut batches = vec![batch];
+            while let Some(batch) = batches.pop() {
+                match (apply_batch(cluster, host, batch, &mut outcome).await, batch) {
+                    (Err(ClusterError::LeaseNotFound), [step]) => {
+                        outcome.expired.push(step.key.clone());
                     }
+                    (Err(ClusterError::TooLarge(_)), [step]) => {
+                        outcome.too_large.push(step.key.clone());
+                    }
+                    (Err(ClusterError::LeaseNotFound | ClusterError::TooLarge(_)), _) => {
+                        let (first, second) = batch.split_at(batch.len() / 2);
+                        batches.extend([second, first]);
+                    }
+                    (other, _) => other?,
                 }
-                other => other?,
             }
             rest = later;
             let total = self.steps.len();

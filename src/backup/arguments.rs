@@ -12,7 +12,7 @@ use norn_archive::format::Key;
 use norn_archive::{Archive, Selection};
 use norn_command::exit::{self, CommandError, CommandResult};
 use norn_command::flags::CommandLine;
-use norn_ctl::connect::{Client, Config};
+use norn_ctl::connect::Config;
 use norn_go as go;
 
 use crate::cluster::RealCluster;
@@ -121,7 +121,12 @@ impl Arguments {
     }
 
     pub async fn cluster(&self) -> CommandResult<RealCluster> {
-        let client = Client::new(&Config::from_line(&self.line)?).await?;
-        Ok(RealCluster(norn_client::Client::clone(&client)))
+        let failed = |error| CommandError::new(exit::BAD_CONNECTION, error);
+        let client = Config::from_line(&self.line)?.options().client().map_err(failed)?;
+        // Wrong credentials are fatal. Later requests report, or outlast, an unreachable cluster.
+        match client.authenticate().await {
+            Err(error @ norn_client::Error::Refused(_)) => Err(failed(error)),
+            _ => Ok(RealCluster(client)),
+        }
     }
 }

@@ -10,6 +10,9 @@ use norn_proto::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use prost::Message;
 
+/// Parts of the errors for `--max-request-bytes`, `--max-txn-ops` and gRPC's message size.
+const TOO_LARGE: [&str; 3] = ["request is too large", "too many operations", "larger than max"];
+
 pub struct RealCluster(pub Client);
 
 fn convert(error: norn_client::Error) -> ClusterError {
@@ -22,6 +25,7 @@ fn convert(error: norn_client::Error) -> ClusterError {
         }
         // etcd 3.5 does not translate this error in HashKV.
         _ if text.contains("required revision has been compacted") => ClusterError::Compacted,
+        _ if TOO_LARGE.iter().any(|phrase| text.contains(phrase)) => ClusterError::TooLarge(text),
         (Some(EtcdError::NoSpace), _) | (_, norn_client::Error::Refused(_)) => {
             ClusterError::Rejected(text)
         }

@@ -87,7 +87,8 @@ impl Config {
         })
     }
 
-    fn options(&self) -> Options {
+    /// The options of a client with these settings.
+    pub fn options(&self) -> Options {
         // Zero disables the pings of an idle connection.
         let idle = if self.keepalive_time.is_zero() { Duration::MAX } else { self.keepalive_time };
         let mut options = Options::new(Endpoints::from(self.endpoints.as_slice()))

@@ -1,19 +1,26 @@
 //! Broken pipes on stdout, as in `nornctl get --prefix '' | head`. A Go program is killed by
 //! SIGPIPE. Rust programs ignore that signal for the sake of sockets, and `print!` panics instead.
 
+use std::io::Write as _;
 use std::panic::{PanicHookInfo, set_hook, take_hook};
 
 /// The status that a shell reports for a process killed by SIGPIPE: 128 + 13.
 const SIGPIPE_EXIT_STATUS: i32 = 141;
 
-/// Installs a panic hook that exits silently when printing fails with a broken pipe.
+/// Installs a panic hook that exits silently when printing fails with a broken pipe, and with an
+/// error when it fails otherwise.
 pub fn exit_on_broken_pipe() {
     let previous_hook = take_hook();
     set_hook(Box::new(move |panic| {
-        if is_broken_pipe_panic(panic) {
-            exit_with_sigpipe_status();
+        match print_failure(panic) {
+            Some(message) if message.ends_with("(os error 32)") => exit_with_sigpipe_status(),
+            Some(message) => {
+                // If stderr is what failed, only the exit status is left.
+                let _ = writeln!(std::io::stderr(), "Error: {message}");
+                std::process::exit(1)
+            }
+            None => previous_hook(panic),
         }
-        previous_hook(panic);
     }));
 }
 
@@ -22,11 +29,9 @@ pub fn exit_with_sigpipe_status() -> ! {
     std::process::exit(SIGPIPE_EXIT_STATUS)
 }
 
-/// Whether the panic comes from printing to a broken pipe. The standard library's message is
+/// The message of a panic that comes from printing, such as
 /// `failed printing to stdout: Broken pipe (os error 32)`.
-fn is_broken_pipe_panic(panic: &PanicHookInfo<'_>) -> bool {
+fn print_failure<'a>(panic: &'a PanicHookInfo<'_>) -> Option<&'a String> {
     let message = panic.payload().downcast_ref::<String>();
-    message.is_some_and(|message| {
-        message.starts_with("failed printing to std") && message.ends_with("(os error 32)")
-    })
+    message.filter(|message| message.starts_with("failed printing to std"))
 }

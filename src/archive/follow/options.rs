@@ -29,6 +29,8 @@ pub struct FollowOptions {
     /// A snapshot is taken when the changes outweigh both the last one and this size, so that
     /// neither a replay nor the uploads of a small database dominate.
     pub replay_bytes_min: u64,
+    /// Whether a snapshot is taken even if the store has a recent one, which may be corrupt.
+    pub starts_with_snapshot: bool,
 }
 
 impl Default for FollowOptions {
@@ -43,6 +45,7 @@ impl Default for FollowOptions {
             buffer_bytes: 64 << 20,
             chunk_bytes: 4 << 20,
             replay_bytes_min: 256 << 20,
+            starts_with_snapshot: false,
         }
     }
 }

@@ -60,6 +60,9 @@ async fn reason_for_snapshot(cx: &Context, head: &Head) -> Option<&'static str> 
     let Some(Snapshot { manifest: last, .. }) = cx.schedule.borrow().snapshot.clone() else {
         return Some("the end of the log has no snapshot");
     };
+    if options.starts_with_snapshot && cx.status.borrow().snapshots == 0 {
+        return Some("it was requested");
+    }
     if host.now().since(Timestamp(last.time_ms)) >= options.snapshot_interval {
         return Some("the snapshot interval has passed");
     }

@@ -14,7 +14,10 @@ pub async fn run(args: &Arguments) -> CommandResult {
     let (archive, host) = args.archive(Access::Read)?;
     let mut sets = Vec::new();
     for (label, selection) in [("From", from), ("To", to)] {
-        let history = History::load(&archive, selection).await.map_err(failure)?;
+        let flag = format!("point: --{}", label.to_lowercase());
+        let history = History::load(&archive, selection).await;
+        let history =
+            history.map_err(|error| failure(error.to_string().replace("point: --to", &flag)))?;
         sets.push(history.keys(&args.prefix).map_err(failure)?);
         host.end_progress();
         eprintln!("{label} {}", print::chosen(&history, selection.target));

@@ -23,6 +23,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
     options.interval = args.duration("interval")?;
     options.snapshot_interval = args.duration("snapshot-interval")?;
     options.hash_interval = args.duration("hash-interval")?;
+    options.starts_with_snapshot = args.line.bool("new-snapshot");
     let listener = listen(args).await?;
     let (archive, host) = args.archive(Access::Write)?;
     // Every snapshot needs one, so the problem should show now.

@@ -25,7 +25,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
     if output.symlink_metadata().is_ok() {
         return Err(invalid(ErrorKind::AlreadyExists.into()));
     }
-    if name.is_empty() || name.ends_with('/') || !dir.is_dir() {
+    if matches!(name, "" | "-") || name.ends_with('/') || !dir.is_dir() {
         return Err(args.invalid("output", "expected a new file in an existing directory"));
     }
     // The output's file system has space for a database, whereas TMPDIR may be in memory.

@@ -37,7 +37,14 @@ pub async fn run(args: &Arguments) -> CommandResult {
     );
     if plan.cluster_id != history.cluster_id() {
         let (backup, cluster) = (history.cluster_id(), plan.cluster_id);
-        println!("Warning: the backup is of cluster {backup:x}, and this is cluster {cluster:x}.");
+        let mismatch =
+            format!("the backup is of cluster {backup:x}, and this is cluster {cluster:x}");
+        if !is_dry_run && !args.line.bool("other-cluster") {
+            return exit::failed(format!(
+                "{mismatch}: check --endpoints, or pass --other-cluster if it was restored"
+            ));
+        }
+        println!("Warning: {mismatch}.");
     }
     show(&plan, expired_leases, if is_dry_run { usize::MAX } else { SHOWN_MAX });
     if plan.steps.is_empty() || is_dry_run {
@@ -60,6 +67,9 @@ pub async fn run(args: &Arguments) -> CommandResult {
     host.end_progress();
     show_keys("Left alone, because they changed after the plan:", &outcome.changed, usize::MAX);
     show_keys("Left alone, because their lease expired meanwhile:", &outcome.expired, usize::MAX);
+    let heading =
+        "Left alone, because their transaction exceeds the cluster's --max-request-bytes:";
+    show_keys(heading, &outcome.too_large, usize::MAX);
     println!("Keys put back: {} of {}.", outcome.done, plan.steps.len());
     if outcome.done == plan.steps.len() {
         Ok(())

@@ -19,5 +19,11 @@ pub async fn run(args: &Arguments) -> CommandResult {
         "Intact segments: {}. Replayed snapshots: {}. Matching hashes: {}.",
         found.segments, found.snapshots, found.matching_hashes
     );
-    if found.is_ok() { Ok(()) } else { exit::failed("the backup failed verification") }
+    if found.is_ok() {
+        Ok(())
+    } else {
+        exit::failed(
+            "the backup failed verification. If the newest changes are not restorable, restart `follow` with --new-snapshot",
+        )
+    }
 }

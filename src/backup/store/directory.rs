@@ -116,6 +116,7 @@ fn list_files(root: &Path) -> io::Result<Vec<String>> {
             Err(error) if error.depth() > 0 && error.io_error().is_some_and(is_not_found) => {
                 continue;
             }
+            Err(error) if error.loop_ancestor().is_some() => continue,
             Err(error) => return Err(error.into()),
         };
         let name = entry.path().strip_prefix(root).unwrap_or(entry.path()).to_string_lossy();

@@ -65,9 +65,11 @@ fn restart_needs_no_new_snapshot_and_reports_unknown_times() {
     world.sim.run(5000);
     world.assert_caught_up(None);
     assert_eq!((restarted.follower.status().snapshots, world.ranges().len()), (0, 1));
-    let history = world.history(Target::Time(Timestamp(stopped.0 + 15_000)), None).unwrap();
-    assert_eq!(history.point().revision, revision);
-    assert!(history.uncertain_since().is_some_and(|since| since <= stopped));
+    for after_ms in [1000, 15_000] {
+        let history = world.history(Target::Time(Timestamp(stopped.0 + after_ms)), None).unwrap();
+        assert_eq!(history.point().revision, revision);
+        assert!(history.uncertain_since().is_some_and(|since| since <= stopped));
+    }
 }
 
 #[test]

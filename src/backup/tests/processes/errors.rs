@@ -2,7 +2,9 @@
 
 use std::fs;
 
-use crate::support::Backup;
+use norn_tests::command::server_path;
+
+use crate::support::{Backup, Kv, start};
 
 const SEGMENT: &str = "timeline-1/log/00000000/000000000003";
 
@@ -73,7 +75,9 @@ fn invalid_arguments_are_named_and_nothing_is_overwritten() {
         ("restore --output=x --to=2001-01-01T00:00Z", "begins later"),
         ("restore --output=x --to=99", "ends earlier"),
         ("restore --output=x --to=4 --compact-revision=5", "between 0 and 4"),
-        ("restore --output=x --to=4 --timeline=2", "timeline 1: from"),
+        ("restore --output=x --to=4 --timeline=2", "no timeline 2\n  timeline 1: from"),
+        ("restore --to=latest --output=-", "expected a new file"),
+        ("diff --from=2001-01-01T00:00Z", "later point: --from 3"),
         ("undo --to=4", "--prefix is required"),
         ("follow --retention=7", "--retention \"7\": expected a positive duration"),
     ] {
@@ -85,4 +89,42 @@ fn invalid_arguments_are_named_and_nothing_is_overwritten() {
         backup.assert_fails("list", &[target, problem]);
     }
     assert!(!backup.path("absent").exists());
+}
+
+#[test]
+fn symlink_loop_is_ignored_and_full_stdout_is_an_error() {
+    let backup = fixture("plain");
+    std::os::unix::fs::symlink("..", backup.path("backup/timeline-1/loop")).unwrap();
+    backup.run("verify").ok();
+    let full = fs::File::options().write(true).open("/dev/full").unwrap();
+    let output = backup.command("list").stdout(full).output().unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    assert!(output.stderr.starts_with(b"Error: failed printing to stdout"), "{output:?}");
+}
+
+#[test]
+fn new_snapshot_makes_changes_after_a_corrupt_object_restorable() {
+    let server = start(server_path());
+    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    let follower = backup.follow("");
+    follower.wait_saved(1);
+    (0..4).for_each(|_| follower.wait_saved(kv.put("key", "value")));
+    follower.stop();
+    fs::write(backup.path("backup").join(SEGMENT), "rot").unwrap();
+    backup.assert_fails("verify", &["--new-snapshot"]);
+    let follower = backup.follow("--new-snapshot");
+    follower.wait_for("snapshots_total", 1.0);
+    let last = kv.put("key", "last");
+    follower.wait_saved(last);
+    assert_eq!(backup.hash("--to=latest"), kv.hash(last));
+}
+
+#[test]
+fn follow_with_a_user_waits_for_the_cluster() {
+    let mut server = start(server_path());
+    server.kill();
+    let backup = Backup::new(&server.client_address());
+    let follower = backup.follow("--user=root:password --command-timeout=100ms");
+    follower.wait_for("cluster_failures_total", 1.0);
+    assert!(follower.log().contains("refused"), "{}", follower.log());
 }

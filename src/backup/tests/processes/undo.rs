@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use norn_tests::command::{find_tool, server_path};
+use norn_tests::{Server, ServerSetup};
 
 use crate::support::{Backup, Kv, start};
 
@@ -113,4 +114,26 @@ fn undo_on_norn() {
 fn undo_on_etcd_3_5() {
     let Some(etcd) = find_tool("NORN_TEST_ETCD_3_5", "etcd-3.5") else { return };
     undo_puts_a_prefix_back(&etcd);
+}
+
+#[test]
+fn undo_needs_a_flag_for_another_cluster_and_adapts_to_its_limits() {
+    let server = start(server_path());
+    let kv = Kv::new(&server.client_address());
+    let mut backup = Backup::new(&server.client_address());
+    let follower = backup.follow("");
+    follower.wait_saved(1);
+    kv.put("app/large", &"x".repeat(50_000));
+    (0..70).for_each(|n| _ = kv.put(&format!("app/small/{n}"), "old"));
+    follower.wait_saved(kv.state().0);
+
+    let setup = ServerSetup::with_binary(server_path()).flag("--max-txn-ops=8");
+    let other = Server::start_with(setup.flag("--max-request-bytes=40000"));
+
+    backup.env = vec![("ETCDCTL_ENDPOINTS", other.client_address())];
+    let line = "undo --prefix=app/ --to=latest --yes";
+    backup.assert_fails(line, &["pass --other-cluster"]);
+    assert_eq!(Kv::new(&other.client_address()).state().0, 1);
+    let named = "--max-request-bytes:\n  \"app/large\"\nKeys put back: 70 of 71.";
+    backup.assert_fails(&format!("{line} --other-cluster"), &[named]);
 }
