@@ -66,8 +66,10 @@ pub async fn run_on_new_cluster(state: &Rc<State>, rng: &mut Rng, client_host: u
 /// recover. An address change or certificate rotation finishes first.
 pub fn is_cluster_abandoned(state: &State) -> bool {
     let options = &state.options;
-    // Holders of locks would go on in the new cluster, and a larger quota takes a restart.
-    let can_end = options.profile != Profile::Client && options.quota_bytes == 0;
+    // Holders of locks would go on in the new cluster, a larger quota takes a restart, and no
+    // member can join during a downgrade.
+    let can_end =
+        options.profile != Profile::Client && options.quota_bytes == 0 && !options.goes_back;
     (is_selected(options, 16, 11) || is_selected(options, 16, 12))
         && can_end
         && !state.is_operator_busy()

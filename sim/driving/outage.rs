@@ -406,9 +406,13 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
         }
         self.cluster.run_for(self.rng.between(1, 2 * election_us / STEPS_PER_ELECTION)).await;
         let is_same = |(before, now): (&MemberView, &MemberView)| {
-            let is_victim = self.victims.iter().any(|(node, _)| *node == now.node);
-            (before.node, before.is_voter) == (now.node, now.is_voter)
-                && (is_victim || (before.incarnation == now.incarnation && now.status.is_some()))
+            let is_as_planned = match self.victims.iter().find(|(node, _)| *node == now.node) {
+                // A restart that was scheduled earlier may revive it.
+                Some((_, Disruption::Kill | Disruption::PowerLoss)) => now.status.is_none(),
+                Some(_) => true,
+                None => before.incarnation == now.incarnation && now.status.is_some(),
+            };
+            (before.node, before.is_voter) == (now.node, now.is_voter) && is_as_planned
         };
         let members = self.cluster.members();
         let is_intact =

@@ -504,4 +504,6 @@ catalogue! {
     SortWaitsForItself: "found by this simulator", Cluster("swarm");
     /// A lock reports the revision at which it joined the queue, when another client may hold it.
     LockRevisionEarly: "found by this simulator", Cluster("client");
+    /// A scrub after a snapshot reports the identity file as missing while it is being created.
+    IdentityScrubbedEarly: "found by this simulator", Core("storm");
 }

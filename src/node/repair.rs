@@ -21,7 +21,7 @@ impl<R: Reader> Node<R> {
         let mut targets: Vec<_> =
             ScrubTarget::for_wal(&log.wal, log.work.identity.synced).collect();
         targets.extend(ScrubTarget::for_revision_log(&state.backend.log));
-        if log.work.has_identity_file() {
+        if log.work.has_identity_file(&config.rev_dir) {
             targets.push(ScrubTarget::for_identity(&config.rev_dir));
         }
         let (newest, is_writing) = (upkeep.checkpoints.index().0, upkeep.checkpoints.is_writing);
@@ -64,7 +64,7 @@ impl<R: Reader> Node<R> {
         let (work, checkpoints) = (&self.log.work, &self.tasks.checkpoints);
         work.rewrites_wal
             || work.is_recording_checkpoint()
-            || !work.has_identity_file()
+            || !work.has_identity_file(&self.turn.config.rev_dir)
             || checkpoints.is_wanted
             || self.state.backend.log.has_segment_to_rewrite()
     }

@@ -89,6 +89,9 @@ pub async fn share_one_connection(state: &Rc<State>, client_host: usize) {
             Ok(Err(ScenarioError::Broken(broken))) if broken.error() == Error::TooManyRequests => {
                 return;
             }
+            // The member's own timeout. For seconds after a power loss, its peers read from dead
+            // streams, and it drops the proposals that its queue of POSTs cannot hold.
+            Ok(Err(ScenarioError::Broken(broken))) if broken.is_timeout() => return,
             Ok(Err(ScenarioError::Broken(broken))) => format!("{broken:?}"),
             Err(_) => "timed out".to_owned(),
         };

@@ -21,7 +21,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use norn_knobs::Knob;
 use norn_raft::{Entry, HardState, Index, Message, MessageKind, Snapshot, codec};
-use norn_storage::identity::Identity;
+use norn_storage::identity::{self, Identity};
 use norn_storage::revlog::{AppendId, CheckpointTicket, GcTicket};
 use norn_storage::snap_file::{self, SnapName};
 use norn_storage::wal::{Save, WalEntry, WalHardState, WalMark, WalSnapshot};
@@ -270,8 +270,11 @@ impl WriteQueues {
         self.identity_on_disk = None;
     }
 
-    pub(crate) fn has_identity_file(&self) -> bool {
-        self.identity_on_disk.is_some()
+    /// Whether the identity file in `dir` is complete. After an emitted write, it is not yet.
+    pub(crate) fn has_identity_file(&self, dir: &FileName) -> bool {
+        let create = DiskOp::Create { file: dir.join(identity::FILE) };
+        let is_being_created = self.bulk.iter().any(|write| write.batch.ops.contains(&create));
+        self.identity_on_disk.is_some() && !is_being_created
     }
 }
 

@@ -19,8 +19,8 @@ struct LaggingCluster {
 fn configure(config: &mut Config) {
     (config.snapshot_count, config.catch_up_entries) = (50, 20);
     config.checkpoint_interval_ms = 0;
-    // The pause of an installation is a fifth of this.
-    config.work_pause_ms = 5 * PAUSE_MS;
+    // The pause of an installation is a fifth of this, and 1% of that at 100 requests per second.
+    config.work_pause_ms = 500 * PAUSE_MS;
 }
 
 /// A three-node cluster in which one member has started to install a multi-step snapshot.
@@ -128,7 +128,7 @@ fn old_state_is_removed_first_when_disk_space_is_short() {
 fn member_catches_up_despite_writes_during_snapshot_export() {
     const LOG_BYTES: usize = 20_000;
     let mut world = TestCluster::new(3, |config| {
-        (config.limits.log_bytes, config.work_pause_ms) = (LOG_BYTES, 200);
+        (config.limits.log_bytes, config.work_pause_ms) = (LOG_BYTES, 60_000);
     });
     let leader = world.run_until_serving();
     let lagging = world.nodes.keys().copied().find(|id| *id != leader).unwrap();
