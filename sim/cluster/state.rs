@@ -404,6 +404,10 @@ impl State {
             member.log.remove(0);
         }
         member.log.push(line.to_owned());
+        // Its process may take a while to exit.
+        if line.contains("server stopped") {
+            member.place = None;
+        }
     }
 
     /// Picks a current member by a random number.

@@ -235,7 +235,9 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
     async fn check_transfer(&mut self) -> Checked {
         let options = self.cluster.options();
         // Without pre-votes, a victim's term has grown, and deposes the first leader that reaches it.
-        let is_safe = options.pre_vote || self.victims.is_empty();
+        let has_pre_votes =
+            options.pre_vote && !options.is_mixed && !options.hardships.has_mixed_flags;
+        let is_safe = has_pre_votes || self.victims.is_empty();
         let within_us = fast_failover_us(options).filter(|_| is_safe && !has_small_limits(options));
         let (target, leader) = (*self.rng.pick(&self.healthy), self.healthy_leader());
         let Some(within_us) = within_us.filter(|_| leader.is_some_and(|(node, _)| node != target))
