@@ -17,8 +17,8 @@ pub(crate) enum Dispatch {
     /// Waits until the current commit index is applied, without confirming leadership. Used for
     /// leases, whose timers only the leader runs.
     WaitApplied(ReadKind),
-    /// Waits until the revocation of this lease is applied.
-    WaitRevoked(LeaseId),
+    /// Waits until the revocation of this lease, or the reset of its checkpoint, is applied.
+    HoldRenewal(LeaseId),
     /// The request, which is returned, needs values that are being prefetched.
     WouldBlock(Bytes),
     /// The subsystem has kept the call and responds later.

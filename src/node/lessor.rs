@@ -30,12 +30,23 @@ pub(crate) const CHECKPOINT_INTERVAL_MS: Knob<u64> = Knob::new(300_000, 500..=3_
 /// Maximum number of checkpoints per proposal.
 pub(crate) const CHECKPOINTS_MAX: Knob<usize> = Knob::new(1000, 1..=4);
 
+/// Whether a successor could restart a lease's timer with less than its TTL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum CheckpointState {
+    None,
+    /// A checkpoint was proposed or applied.
+    Set,
+    /// This leader has proposed to reset it, and has not applied that yet.
+    Resetting,
+}
+
 #[derive(Clone, Debug)]
 struct Lease {
     /// Time to live, in seconds.
     ttl: i64,
     /// Seconds left at the last checkpoint. 0: no checkpoint since the last renewal.
     remaining_ttl: i64,
+    checkpoint: CheckpointState,
     /// Expiry time. `None` unless this member leads.
     expires: Option<Time>,
     /// The lease's key in `Lessor::due`, so that it can be removed without a search.
@@ -144,6 +155,11 @@ impl Lessor {
         let lease = Lease {
             ttl: ttl.max(self.ttl_min),
             remaining_ttl,
+            checkpoint: if remaining_ttl > 0 {
+                CheckpointState::Set
+            } else {
+                CheckpointState::None
+            },
             expires: None,
             due: None,
             checkpoint_due: None,
@@ -255,11 +271,14 @@ impl Lessor {
         self.checkpoints_due.clear();
         for lease in self.leases.values_mut() {
             (lease.expires, lease.due, lease.checkpoint_due) = (None, None, None);
+            if lease.checkpoint == CheckpointState::Resetting {
+                lease.checkpoint = CheckpointState::Set;
+            }
         }
     }
 
     /// Restarts a lease's timer. Returns the full TTL in seconds, and whether a checkpoint must be
-    /// reset through the log.
+    /// reset through the log before the renewal is acknowledged.
     pub fn renew(&mut self, id: i64, now: Time) -> Result<(i64, bool), RenewError> {
         if !self.is_primary {
             return Err(RenewError::NotPrimary);
@@ -268,11 +287,19 @@ impl Lessor {
         if lease.expires.is_some_and(|expires| expires <= now) {
             return Err(RenewError::Expired);
         }
-        let checkpointed = lease.remaining_ttl > 0;
+        let checkpointed = lease.checkpoint != CheckpointState::None;
+        if checkpointed {
+            lease.checkpoint = CheckpointState::Resetting;
+        }
         lease.remaining_ttl = 0;
         let ttl = lease.ttl;
         self.start_timer(id, now);
         Ok((ttl, checkpointed))
+    }
+
+    /// Whether the reset of a checkpoint was proposed, and is not applied yet.
+    pub(crate) fn is_resetting(&self, id: i64) -> bool {
+        self.leases.get(&id).is_some_and(|lease| lease.checkpoint == CheckpointState::Resetting)
     }
 
     pub fn time_left(&self, id: i64, now: Time) -> Option<LeaseTime> {
@@ -371,7 +398,11 @@ impl Lessor {
             let next = (left_ms > CHECKPOINT_INTERVAL_MS.get())
                 .then_some(now + CHECKPOINT_INTERVAL_MS.get());
             schedule(&mut self.checkpoints_due, &mut lease.checkpoint_due, id, next);
-            taken.push((id, left_ms.div_ceil(1000).cast_signed()));
+            // The reset, once applied, would hide a checkpoint that follows it.
+            if lease.checkpoint != CheckpointState::Resetting {
+                lease.checkpoint = CheckpointState::Set;
+                taken.push((id, left_ms.div_ceil(1000).cast_signed()));
+            }
         }
         taken
     }
@@ -381,6 +412,13 @@ impl Lessor {
     pub fn checkpoint(&mut self, id: i64, remaining_ttl: i64, now: Time) -> Option<(i64, i64)> {
         let lease = self.leases.get_mut(&id)?;
         lease.remaining_ttl = remaining_ttl;
+        lease.checkpoint = match (lease.checkpoint, remaining_ttl) {
+            (CheckpointState::Resetting, 1..) => CheckpointState::Resetting,
+            (_, 1..) => CheckpointState::Set,
+            // A repeated reset, which a newer checkpoint may follow.
+            (CheckpointState::Set, _) if self.is_primary => CheckpointState::Set,
+            _ => CheckpointState::None,
+        };
         let stored = (lease.ttl, remaining_ttl);
         if self.is_primary && remaining_ttl > 0 {
             let due = Some(now + CHECKPOINT_INTERVAL_MS.get());
@@ -408,7 +446,8 @@ impl Lessor {
     }
 }
 
-norn_words::fields! { Lease { ttl, remaining_ttl, expires, due, checkpoint_due, keys } }
+norn_words::variants! { CheckpointState: 0 None; 1 Set; 2 Resetting; }
+norn_words::fields! { Lease { ttl, remaining_ttl, checkpoint, expires, due, checkpoint_due, keys } }
 norn_words::fields! { Lessor { ttl_min, leases, keys, is_primary, due, backlog, checkpoints_due } }
 
 #[cfg(test)]

@@ -27,7 +27,8 @@ const LEASE_SCAN_MS: u64 = 500;
 /// Pending renewals, and the time of the next expiry scan.
 pub(crate) struct Leases {
     pub(crate) next_scan: Time,
-    /// Renewals of expired leases. They get their response when the revocation is applied.
+    /// Renewals that get their response when an entry is applied: the revocation of an expired
+    /// lease, or the reset of a lease's checkpoint.
     pub(crate) waits: BTreeMap<LeaseId, Vec<CallId>>,
 }
 
@@ -36,8 +37,8 @@ impl Leases {
         Leases { next_scan: now, waits: BTreeMap::new() }
     }
 
-    /// Holds a call until the revocation of the lease is applied.
-    pub(crate) fn wait_for_revocation(&mut self, id: LeaseId, token: CallId) {
+    /// Holds a renewal until the lease is revoked, or its checkpoint is reset.
+    pub(crate) fn hold(&mut self, id: LeaseId, token: CallId) {
         self.waits.entry(id).or_default().push(token);
     }
 
@@ -74,6 +75,12 @@ impl Leases {
         for id in state.lessor.take_expired(turn.now, turn.config.request_timeout_ms()) {
             let revoke = Command::LeaseRevoke(pb::LeaseRevokeRequest { id });
             proposals.propose_internal(turn, &state.auth, &revoke);
+        }
+        // Raft may have dropped the first proposal.
+        for id in self.waits.iter().filter(|(_, tokens)| !tokens.is_empty()).map(|(id, _)| *id) {
+            if state.lessor.is_resetting(id.0) {
+                propose_reset(turn, state, proposals, id);
+            }
         }
         if !turn.config.lease_checkpoint {
             return;
@@ -180,6 +187,10 @@ pub(crate) fn renew<R: Reader>(
     let ttl = match extend(turn, state, proposals, id) {
         Ok(ttl) => {
             turn.counters.leases_renewed += 1;
+            // Until the reset is committed, a successor would expire the lease by its checkpoint.
+            if state.lessor.is_resetting(id.0) {
+                return Ok(Dispatch::HoldRenewal(id));
+            }
             ttl
         }
         // The lease may already be granted: members with faster disks may apply entries and respond
@@ -193,7 +204,7 @@ pub(crate) fn renew<R: Reader>(
         }
         Err(RenewError::NotFound) => 0,
         Err(RenewError::NotPrimary) => return Err(Error::NotPrimaryLessor),
-        Err(RenewError::Expired) => return Ok(Dispatch::WaitRevoked(id)),
+        Err(RenewError::Expired) => return Ok(Dispatch::HoldRenewal(id)),
     };
     Ok(Dispatch::Respond(keep_alive_reply(&header, id, ttl)))
 }
@@ -207,11 +218,20 @@ fn extend<R: Reader>(
 ) -> Result<i64, RenewError> {
     let (ttl, checkpointed) = state.lessor.renew(id.0, turn.now)?;
     if checkpointed {
-        let checkpoints = vec![pb::LeaseCheckpoint { id: id.0, remaining_ttl: 0 }];
-        let undo = pb::LeaseCheckpointRequest { checkpoints };
-        proposals.propose_internal(turn, &state.auth, &Command::LeaseCheckpoint(undo));
+        propose_reset(turn, state, proposals, id);
     }
     Ok(ttl)
+}
+
+fn propose_reset<R: Reader>(
+    turn: &mut Turn,
+    state: &State<R>,
+    proposals: &mut Proposals,
+    id: LeaseId,
+) {
+    let checkpoints = vec![pb::LeaseCheckpoint { id: id.0, remaining_ttl: 0 }];
+    let reset = pb::LeaseCheckpointRequest { checkpoints };
+    proposals.propose_internal(turn, &state.auth, &Command::LeaseCheckpoint(reset));
 }
 
 /// Responds after a ReadIndex round, because a successor may have granted or renewed the lease. A

@@ -80,20 +80,30 @@ impl Leases {
         }
         Ok(convert::header_reply(&header))
     }
-}
 
-/// Records how much time leases have left.
-pub(crate) fn checkpoint<R: Reader>(
-    turn: &Turn,
-    state: &mut State<R>,
-    r: &pb::LeaseCheckpointRequest,
-) -> Bytes {
-    for pb::LeaseCheckpoint { id, remaining_ttl } in &r.checkpoints {
-        if let Some((ttl, remaining)) = state.lessor.checkpoint(*id, *remaining_ttl, turn.now) {
-            store_lease(&mut state.backend, LeaseId(*id), ttl, remaining);
+    /// Records how much time leases have left, and responds to renewals that waited for a reset.
+    pub(crate) fn checkpoint<R: Reader>(
+        &mut self,
+        turn: &mut Turn,
+        state: &mut State<R>,
+        r: &pb::LeaseCheckpointRequest,
+    ) -> Bytes {
+        let header = state.header();
+        for &pb::LeaseCheckpoint { id, remaining_ttl } in &r.checkpoints {
+            let was_resetting = state.lessor.is_resetting(id);
+            let Some((ttl, remaining)) = state.lessor.checkpoint(id, remaining_ttl, turn.now)
+            else {
+                continue;
+            };
+            store_lease(&mut state.backend, LeaseId(id), ttl, remaining);
+            if was_resetting && remaining == 0 && !state.lessor.is_expired(id, turn.now) {
+                for token in self.waits.remove(&LeaseId(id)).unwrap_or_default() {
+                    turn.reply(token, Ok(keep_alive_reply(&header, LeaseId(id), ttl)));
+                }
+            }
         }
+        convert::header_reply(&header)
     }
-    convert::header_reply(&state.header())
 }
 
 fn store_lease<R: Reader>(backend: &mut Backend<R>, id: LeaseId, ttl: i64, remaining_ttl: i64) {

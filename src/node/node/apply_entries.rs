@@ -229,7 +229,7 @@ impl<R: Reader> Node<R> {
                 state.check_lease(caller, Access::Write, LeaseId(r.id))?;
                 self.leases.revoke(turn, state, watchers, LeaseId(r.id))
             }
-            Command::LeaseCheckpoint(r) => Ok(leases::checkpoint(turn, state, &r)),
+            Command::LeaseCheckpoint(r) => Ok(self.leases.checkpoint(turn, state, &r)),
             Command::Alarm(r) => {
                 let header = state.header();
                 Ok(state.alarms.apply(&mut state.backend, &header, &r))

@@ -166,9 +166,9 @@ impl<R: Reader> Node<R> {
             Ok(Dispatch::WaitApplied(kind)) => {
                 reads.wait_applied(log.raft.committed(), PendingRead::new(turn, token, kind));
             }
-            Ok(Dispatch::WaitRevoked(lease)) => {
+            Ok(Dispatch::HoldRenewal(lease)) => {
                 assert!(state.lessor.contains(lease.0), "{lease:?} is gone, and cannot be revoked");
-                self.leases.wait_for_revocation(lease, token);
+                self.leases.hold(lease, token);
             }
             Ok(Dispatch::Deferred) => {}
             Ok(Dispatch::WouldBlock(_)) => {

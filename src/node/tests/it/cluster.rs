@@ -446,3 +446,24 @@ fn late_heartbeats_and_slow_read_index_are_logged() {
     world.run(200);
     assert!(is_logged(&world, waits));
 }
+
+#[test]
+fn renewal_waits_until_the_reset_of_its_checkpoint_is_committed() {
+    let mut world = TestCluster::new(3, |config| config.lease_checkpoint = true);
+    let leader = world.run_until_serving();
+    let grant = pb::LeaseGrantRequest { id: 1, ttl: 1_000 };
+    world.call::<pb::LeaseGrantResponse>(leader, Method::LeaseGrant, &grant).unwrap();
+    let renew = pb::LeaseKeepAliveRequest { id: 1 };
+    // This confirms the leadership, so that the next renewal needs no round trip for that.
+    let other = pb::LeaseKeepAliveRequest { id: 2 };
+    world.run(302_000);
+    world.call::<pb::LeaseKeepAliveResponse>(leader, Method::LeaseKeepAlive, &other).unwrap();
+    let before = world.node(leader).applied();
+    let token = world.start_call(leader, Method::LeaseKeepAlive, &renew);
+    while !world.nodes[&leader].outputs.replies.contains_key(&token) {
+        assert!(world.deliver(), "the renewal gets no response");
+    }
+    assert_eq!(world.node(leader).applied(), before + 1);
+    let renewed: pb::LeaseKeepAliveResponse = world.wait_for_response(leader, token).unwrap();
+    assert_eq!(renewed.ttl, 1_000);
+}
