@@ -259,6 +259,11 @@ fn resume<D: Disk, R: Reader>(
             }
         }
     };
+    // A store that was rebuilt from the WAL has no checkpoint for a while. What it has applied may be
+    // only in the page cache, and a power loss then needs the older segments again.
+    if store.0.durable_index() < wal.start.index {
+        wal.wal.hold_all();
+    }
     let applied = store.0.applied_index();
     let text = match source {
         StateSource::Empty => Some("rebuilding the revision log from the write-ahead log"),

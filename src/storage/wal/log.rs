@@ -514,6 +514,12 @@ impl Wal {
         self.assert_tail_held();
     }
 
+    /// Takes back the release of segments, including that of [`Wal::open`], which releases those
+    /// before its start.
+    pub fn hold_all(&mut self) {
+        self.released = 0;
+    }
+
     /// Emits the removal of released segments beyond the newest `max_wals` (0: keep all). One of
     /// them is kept to become a spare. The operations must be run: a segment renamed in memory only
     /// could not be zeroed.

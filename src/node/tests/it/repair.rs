@@ -239,3 +239,31 @@ fn the_leader_stays_while_all_disks_stall() {
     world.wait_for_response::<pb::PutResponse>(leader, token).unwrap();
     assert_eq!((world.leader(), world.node(leader).raft().term()), (Some(leader), term));
 }
+
+#[test]
+fn wal_is_kept_until_a_rebuilt_store_has_a_checkpoint() {
+    let mut world = TestCluster::new(1, |config| {
+        small_segments(config);
+        (config.wals_max, config.revlog_segment_bytes) = (0, 1 << 20);
+    });
+    let id = world.run_until_serving();
+    put_keys(&mut world, id, 0..60);
+    let hash = world.hash(id);
+    world.crash(id, 1);
+    damage_checkpoint(&world, id);
+    let config = world.configs.get_mut(&id).unwrap();
+    (config.snapshot_count, config.wals_max) = (10_000, 1);
+    let oldest = files(&world.disks[&id], "member/wal").into_iter().min().unwrap();
+    // The second start finds the rebuilt store in the page cache.
+    for _ in 0..2 {
+        world.nodes.remove(&id);
+        world.start(id);
+        world.run_until_serving();
+        world.run(500);
+        assert!(files(&world.disks[&id], "member/wal").contains(&oldest));
+    }
+    world.crash(id, 2);
+    world.start(id);
+    world.run_until_serving();
+    assert_eq!(world.hash(id), hash);
+}
