@@ -25,7 +25,7 @@ pub(crate) struct Backend<R> {
     /// Revisions applied in this turn and not yet appended. They are readable.
     revisions: Vec<RevisionRecord>,
     tables: Vec<TableRecord>,
-    /// Bytes of `revisions`.
+    /// Bytes of `revisions` and `tables`.
     bytes: usize,
 }
 
@@ -95,8 +95,9 @@ impl<R: Reader> Backend<R> {
     }
 
     pub(crate) fn set(&mut self, table: Table, key: impl Into<Bytes>, value: impl Into<Bytes>) {
-        let value = Some(value.into());
-        self.tables.push(TableRecord { table, key: key.into(), value });
+        let (key, value): (Bytes, Bytes) = (key.into(), value.into());
+        self.bytes += key.len() + value.len();
+        self.tables.push(TableRecord { table, key, value: Some(value) });
     }
 
     pub(crate) fn unset(&mut self, table: Table, key: impl Into<Bytes>) {
@@ -107,8 +108,8 @@ impl<R: Reader> Backend<R> {
     pub(crate) fn commit(&mut self, index: u64, term: u64, ops: &mut Vec<DiskOp>) -> AppendId {
         let before = self.log.applied_index();
         assert!(index >= before, "entry {index} is recorded as applied after entry {before}");
-        let (bytes, count) = (self.bytes, self.revisions.len());
-        assert!(bytes == 0 || count > 0, "{bytes} bytes without a revision");
+        let (bytes, count) = (self.bytes, self.revisions.len() + self.tables.len());
+        assert!(bytes == 0 || count > 0, "{bytes} bytes without a change");
         let batch =
             Batch { applied_index: index, term, revisions: &self.revisions, tables: &self.tables };
         let id = self.log.append(&batch, ops);
