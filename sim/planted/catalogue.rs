@@ -506,4 +506,8 @@ catalogue! {
     LockRevisionEarly: "found by this simulator", Cluster("client");
     /// A scrub after a snapshot reports the identity file as missing while it is being created.
     IdentityScrubbedEarly: "found by this simulator", Core("storm");
+    /// A restart releases WAL segments that a rebuilt store without a checkpoint still needs.
+    WalReleasedEarly: "found by this simulator", Core("ruin");
+    /// A renewal is acknowledged before the reset of the lease's checkpoint is committed.
+    RenewedBeforeReset: "found by this simulator", Core("storm");
 }

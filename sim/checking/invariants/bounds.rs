@@ -12,9 +12,9 @@ pub use crate::compat::in_checking_invariants_bounds::*;
 /// longest values.
 const BYTES_SLACK: usize = 64 << 10;
 /// Responses by which a full stream may exceed its limit, for the simulator's clients. Responses to
-/// requests are always queued, but the server stops reading requests from a full stream. One
-/// event can also take 16 parts.
-pub const RESPONSE_SLACK: usize = 24;
+/// requests are always queued, and many watches may share a stream. One event can also take 16
+/// parts.
+pub const RESPONSE_SLACK: usize = 64;
 /// The same for real clients: the server checks the count only once per this many requests.
 pub const RESPONSE_SLACK_REAL: usize = 64;
 

@@ -9,7 +9,7 @@ use prost::Message as _;
 
 use super::traffic::LAG_US;
 use super::{CallPurpose, World};
-use crate::driving::outage;
+use crate::driving::{Cluster as _, outage};
 use crate::rng::mix;
 use crate::tracing::history::{Failure, OpRequest, Outcome};
 use crate::workload;
@@ -97,6 +97,9 @@ impl World {
     /// Partitions the leader and the learners from all other voters. Responses from learners must
     /// not count towards a quorum.
     fn isolate_leader_with_learners(&mut self) {
+        // A late message from a voter would count.
+        let now = self.now;
+        super::driven::complete(self.settle(now));
         let Some((leader, _)) = self.leader_and_follower() else { return };
         if self.current_members().all(|(_, votes)| votes) {
             let add = self.new_machine(true).encode_to_vec();
@@ -314,8 +317,12 @@ impl World {
             self.members[node].paused_until = self.now;
             self.resume(node);
         }
-        let from = self.now;
-        while self.ops[op].returned.is_none() && self.failure.is_none() {
+        // A sync failure from the fault phase may still restart the member.
+        let (from, incarnation) = (self.now, self.members[leader].incarnation);
+        while self.ops[op].returned.is_none()
+            && self.failure.is_none()
+            && self.members[leader].incarnation == incarnation
+        {
             if self.now - from > RECOVERY_TIMEOUT_US {
                 let detail = format!("n{}: {:?}", leader + 1, self.ops[op]);
                 return self.fail(Failure::new("A late lease renewal gets a response.", detail));

@@ -36,6 +36,8 @@ const ALTERNATIVE_POWER_LOSSES: u64 = 24;
 const PAGE_CACHE_MISSES: [u64; 4] = [0, 0, 1, 5];
 /// A member carries on correctly after this warning, and so would hide the bug that caused it.
 const FALLBACK: &str = "index image not used";
+/// Its valid causes: a failed read, and a power loss between an image and its checkpoint.
+const FALLBACK_CAUSES: [&str; 2] = ["injected", "newer than the revision log"];
 
 impl World {
     pub(super) fn start(&mut self, node: usize) {
@@ -391,7 +393,9 @@ impl World {
                 });
                 if text.starts_with(FALLBACK)
                     && !self.members[node].is_rotten
-                    && !fields.iter().any(|(_, value)| value.ends_with("injected"))
+                    && !fields
+                        .iter()
+                        .any(|(_, value)| FALLBACK_CAUSES.iter().any(|end| value.ends_with(end)))
                 {
                     let detail = format!("n{}: {text} {fields:?}", node + 1);
                     self.fail(Failure::new(

@@ -271,6 +271,8 @@ impl World {
 
     /// Indexes of the watch histories whose watch is still open.
     pub fn open_watches(&self) -> Vec<usize> {
-        self.watchers.iter().filter(|w| w.on.is_some()).filter_map(|w| w.span).collect()
+        // A removed member may still run, and gets no more entries.
+        let is_open = |w: &&Watcher| w.on.is_some_and(|(node, _)| self.members[node].is_member);
+        self.watchers.iter().filter(is_open).filter_map(|w| w.span).collect()
     }
 }
