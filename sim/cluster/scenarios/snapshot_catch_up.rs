@@ -2,8 +2,11 @@
 //! and the first transfers are lost.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use madsim::task::spawn_local;
+use madsim::time::timeout;
+
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use norn_server::runtime::simulated::{self as world, CrashKind};
@@ -28,6 +31,8 @@ const LOG_KEPT_US: u64 = 31_000_000;
 const LOST_SNAPSHOTS: u32 = 2;
 /// Timeout for the member to catch up, in microseconds.
 const CATCH_UP_TIMEOUT_US: u64 = 40_000_000;
+/// Timeout for a peer URL to be updated, with retries.
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL_US: u64 = 200_000;
 
 pub async fn catch_up(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
@@ -41,10 +46,7 @@ pub async fn catch_up(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
     if state.options.has_snapshot_catch_up() {
         world::kill(away, CrashKind::Process, 0);
         if state.options.seed % 16 <= 6 {
-            run_client(client_host, move || async move {
-                update_peer_url(away).await;
-            })
-            .await;
+            change_address(state, rng, client_host, away).await;
         }
         run_client(client_host, move || write_many(leader, MISSED_WRITES, 0)).await;
         if state.options.setting.compares_data {
@@ -67,6 +69,26 @@ pub async fn catch_up(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
         world::heal_links();
         wait_until_caught_up(state, rng, away).await;
     }
+}
+
+/// Updates the peer URL of the member that is down.
+///
+/// A fault of the first phase may still end another member, and leave no quorum. So a first
+/// timeout only lets that member restart.
+async fn change_address(state: &Rc<State>, rng: &mut Rng, client_host: usize, away: usize) {
+    let port = || state.members.borrow()[away].peer_port;
+    let old_port = port();
+    for _ in 0..2 {
+        run_client(client_host, move || async move {
+            let _ = timeout(UPDATE_TIMEOUT, update_peer_url(away)).await;
+        })
+        .await;
+        if port() != old_port || state.membership.borrow().member_on(away).is_none() {
+            return;
+        }
+        run_until(state, rng, State::now_us() + POLL_INTERVAL_US).await;
+    }
+    fail("A healthy majority serves every request.", format!("MemberUpdate of n{}", away + 1));
 }
 
 /// Makes `count` concurrent writes, with values of at least `bytes` bytes.
