@@ -23,9 +23,7 @@ mod credentials;
 mod driven;
 mod events;
 mod fault;
-
 mod holders;
-
 mod library;
 pub(crate) mod members;
 mod membership;

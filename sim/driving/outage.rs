@@ -234,7 +234,7 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
     /// Checks that a transfer to a healthy member needs no election timeout.
     async fn check_transfer(&mut self) -> Checked {
         let options = self.cluster.options();
-        // Without pre-votes, a victim's term has grown, and deposes the first leader that reaches it.
+        // Without pre-votes, a victim's higher term deposes the first leader that reaches it.
         let has_pre_votes =
             options.pre_vote && !options.is_mixed && !options.hardships.has_mixed_flags;
         let is_safe = has_pre_votes || self.victims.is_empty();

@@ -9,9 +9,7 @@ mod disk_corruption;
 mod drills;
 mod driven;
 mod faults;
-
 mod images;
-
 mod long_ranges;
 mod members;
 mod message_corruption;
