@@ -27,7 +27,7 @@ pub fn run_with(
     name_in_etcd: &'static str,
     start: impl FnOnce(&str, &[String]) -> CommandResult,
 ) -> ! {
-    go::exit_on_broken_pipe();
+    go::exit_on_print_failure();
     let (called, words) = words.split_first().map_or(("", &[][..]), |(name, rest)| (name, rest));
     let is_etcds = Path::new(called).file_name().is_some_and(|called| called == name_in_etcd);
     let ended = start(if is_etcds { name_in_etcd } else { name }, words);
