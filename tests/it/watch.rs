@@ -271,7 +271,10 @@ async fn large_response_is_fragmented_when_requested() {
     for i in 0..8 {
         client.put(put(&format!("k{i}"), &value)).await.unwrap();
     }
-    let create = WatchCreateRequest { fragment: true, ..from_revision(2, watch_prefix("k")) };
+    // One revision: history may be split between revisions, for example at a cold read.
+    let deleted = revision(&client.delete(del_prefix("k")).await.unwrap().header);
+    let deletes = WatchCreateRequest { prev_kv: true, ..from_revision(deleted, watch_prefix("k")) };
+    let create = WatchCreateRequest { fragment: true, ..deletes.clone() };
     assert!(stream.create(create).await.created);
     let (mut events, mut fragments) = (0, 0);
     while events < 8 {
@@ -281,7 +284,7 @@ async fn large_response_is_fragmented_when_requested() {
         assert_eq!(response.fragment, events < 8, "after {events} events");
     }
     assert!(fragments > 0);
-    let whole = client.watch(from_revision(2, watch_prefix("k"))).await.next().await;
+    let whole = client.watch(deletes).await.next().await;
     assert_eq!((whole.events.len(), whole.fragment), (8, false));
 }
 
