@@ -173,7 +173,7 @@ impl History {
     fn append(&mut self, segment: &Segment, target: Target) -> Result<bool, Error> {
         self.add_metadata(segment);
         let first_new = self.point.revision + 1;
-        // The next revision was committed after this time. `arrived`: when the follower received it.
+        // The next revision was committed after this time. `arrived`: when it was received.
         let (mut confirmed_ms, mut arrived) = (segment.header.confirmed_ms, None);
         for mark in segment.marks.iter().filter(|mark| mark.revision >= first_new) {
             let revision = match target {

@@ -259,8 +259,8 @@ fn resume<D: Disk, R: Reader>(
             }
         }
     };
-    // A store that was rebuilt from the WAL has no checkpoint for a while. What it has applied may be
-    // only in the page cache, and a power loss then needs the older segments again.
+    // A store that was rebuilt from the WAL has no checkpoint for a while. What it has applied may
+    // be only in the page cache, and a power loss then needs the older segments again.
     if store.0.durable_index() < wal.start.index {
         wal.wal.hold_all();
     }

@@ -66,6 +66,7 @@ mod readers;
 mod reads;
 mod repair;
 mod request_ids;
+mod request_rate;
 mod resource_usage;
 mod snapshot;
 mod stall;

@@ -10,8 +10,8 @@ use crate::counters::Counters;
 use crate::ids::CallId;
 use crate::input::{Input, NodeEvent, Ready, Severity};
 use crate::journal::Journal;
-use crate::pacing::RequestRate;
 use crate::request_ids::RequestIds;
+use crate::request_rate::RequestRate;
 use crate::{Error, Time};
 
 /// Time without requests after which clients count as idle. The time since the last step would not
