@@ -63,7 +63,12 @@ pub fn drill(seed: u64, now_us: u64, members: &[Member], raft: &RaftCheck) -> Ch
     if count != 1 {
         return Err(violation(place, &format!("it has {count} members")));
     }
-    if let Some((revision, _)) = raft.model.at_index.get(&index) {
+    // Entries after that index may be the member's own, and may compact the revision.
+    let has_own_entries = before.host.node().raft().last_index().0 > index;
+    let compacted = survivor.host.node().store().compacted();
+    if let Some((revision, _)) = raft.model.at_index.get(&index)
+        && !(has_own_entries && *revision < compacted)
+    {
         let all = Bytes::from_static(&[0]);
         let (key, range_end, revision) = (all.clone(), all, *revision);
         let r = pb::RangeRequest { key, range_end, revision, ..Default::default() };

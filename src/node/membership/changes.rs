@@ -226,7 +226,10 @@ impl PendingChanges {
         if result.is_ok() {
             notify_removed_member(turn, &log.raft, mail, &change);
         }
-        if let Err(error) = log.raft.apply_conf_change(&effective) {
+        // Raft has the membership of a snapshot as soon as it arrives. Older entries may still be
+        // applied after that, and must not change it.
+        let is_superseded = applied < log.raft.first_index();
+        if !is_superseded && let Err(error) = log.raft.apply_conf_change(&effective) {
             // raft and the database disagree about who the members are.
             return turn.fail(&format!("entry {applied}: {error}"));
         }
@@ -234,7 +237,8 @@ impl PendingChanges {
             record_member_change(turn, state, contact, &change, &context);
             let votes = state.members.member(id).is_some_and(|member| !member.is_learner);
             let raft = log.raft.conf_state();
-            assert_eq!(raft.voters.contains(&change.node_id), votes, "{id:x} votes: {raft:?}");
+            let agrees = raft.voters.contains(&change.node_id) == votes;
+            assert!(agrees || is_superseded, "{id:x} votes: {votes}, and raft has {raft:?}");
         }
         let token = self.proposed.remove(&change.id).map(|(token, _)| token);
         let is_add =
