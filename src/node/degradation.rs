@@ -19,7 +19,7 @@ use crate::liveness::PeerLiveness;
 use crate::log::Log;
 use crate::members::quorum;
 use crate::outbox::reports_busy;
-use crate::stall::best_successor;
+use crate::stall::{best_successor, most_advanced};
 use crate::turn::Turn;
 
 /// A write is slow if it takes this many times as long as the other members need to commit the
@@ -245,6 +245,7 @@ impl DegradationDetector {
         }
         let valid_ms = PROBE_VALID_TIMEOUTS * turn.config.election_ms();
         let lost = measured.probe.as_ref().filter(|probe| turn.now.since(probe.sent) <= valid_ms);
+        let connected = measured.connected(liveness).map(|(id, voter)| (id, voter.matched));
         if let Some(probe) = lost {
             let fields = vec![
                 ("local-member-id", raft.id().to_string()),
@@ -253,7 +254,7 @@ impl DegradationDetector {
             turn.warn("stepped down, because large messages to or from all peers are lost", fields);
             self.record_resignation(turn, failover, Reason::AppendsLost);
             raft.nominate(probe.silent_voter);
-        } else if let Some((id, _)) = measured.connected(liveness).max_by_key(|v| v.1.matched) {
+        } else if let Some(id) = most_advanced(raft.id(), connected) {
             raft.nominate(id);
         }
     }

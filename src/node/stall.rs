@@ -6,6 +6,8 @@
 //!
 //! Time is counted in ticks, so that a pause of the whole process does not count.
 
+use std::cmp::Reverse;
+
 use norn_raft::{Index, NodeId, RawNode};
 use norn_storage::BatchId;
 
@@ -99,7 +101,17 @@ pub(crate) fn best_successor(
     is_eligible: impl Fn(NodeId) -> bool,
 ) -> Option<NodeId> {
     let others = raft.progress().filter(|(id, progress)| *id != raft.id() && !progress.is_learner);
-    let best = others.filter(|(id, _)| is_eligible(*id)).max_by_key(|(_, other)| other.matched);
+    let eligible = others.filter(|(id, _)| is_eligible(*id));
+    most_advanced(raft.id(), eligible.map(|(id, progress)| (id, progress.matched)))
+}
+
+/// The voter with the highest matched index. Among equals it is the next ID after `own`, in a
+/// cycle: with a fixed order, two degraded members would pass the leadership back and forth.
+pub(crate) fn most_advanced(
+    own: NodeId,
+    voters: impl Iterator<Item = (NodeId, Index)>,
+) -> Option<NodeId> {
+    let best = voters.max_by_key(|(id, matched)| (*matched, Reverse(id.0.wrapping_sub(own.0))));
     best.map(|(id, _)| id)
 }
 
