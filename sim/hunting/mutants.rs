@@ -51,7 +51,10 @@ struct TrialRunner {
 /// A program cannot be built or run.
 pub fn exam(args: &Args) -> Result<RunStatus, String> {
     let only = args.cases.first().and_then(|case| case.plant);
-    let wanted = |mutant: &&Mutant| only.is_none_or(|only| **mutant == only);
+    // Some of these are too rare for a search. `mutants FILE` checks their regression cases.
+    let regressions = case::parse_seed_file(include_str!("../seeds.txt"))?;
+    let has_case = |mutant: Mutant| regressions.iter().any(|case| case.plant == Some(mutant));
+    let wanted = |mutant: &&Mutant| only.map_or(!has_case(**mutant), |only| **mutant == only);
     let mutants: Vec<Mutant> = Mutant::ALL
         .iter()
         .filter(wanted)
