@@ -141,6 +141,9 @@ impl World {
                 format!("fetched the state of n{}", donor + 1)
             });
             self.schedule(0, ScheduledEvent::Start { node: to });
+        } else if member.disk.inner.is_frozen() {
+            // The power loss that was armed for the startup has struck here.
+            self.crash(to, true, RESTART_US);
         }
     }
 }
