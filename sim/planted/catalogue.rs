@@ -508,8 +508,6 @@ catalogue! {
     IdentityScrubbedEarly: "found by this simulator", Core("storm");
     /// A restart releases WAL segments that a rebuilt store without a checkpoint still needs.
     WalReleasedEarly: "found by this simulator", Core("ruin");
-    /// A renewal is acknowledged before the reset of the lease's checkpoint is committed.
-    RenewedBeforeReset: "found by this simulator", Core("storm");
     /// A membership change from before a received snapshot is applied to the snapshot's membership.
     ChangeAfterSnapshot: "found by this simulator", Core("swarm");
 }
