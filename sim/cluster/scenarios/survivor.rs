@@ -68,13 +68,18 @@ async fn rebuild(rng: &mut Rng, hosts: [usize; 3], revision: i64) -> CheckResult
     // A second voter would be needed for the quorum before it runs, so it begins as a learner.
     let promote = pb::MemberPromoteRequest { id: add_member(survivor, second, true).await? };
     faults.run(second, command_line(2));
-    call_with_retries::<()>(
-        survivor,
-        Method::MemberPromote,
-        &promote,
-        Some(Error::MemberNotLearner),
-    )
-    .await?;
+    let promote_at = |host| {
+        let expected = Some(Error::MemberNotLearner);
+        call_with_retries::<()>(host, Method::MemberPromote, &promote, expected)
+    };
+    // If the response was lost, the promoted member may lead by now. A follower forwards only a
+    // token to it, not the user of a client certificate.
+    match promote_at(survivor).await {
+        Err(failure) if failure.detail.contains(&Error::UserEmpty.to_string()) => {
+            promote_at(second).await?
+        }
+        result => result?,
+    };
     add_member(survivor, third, false).await?;
     faults.run(third, command_line(3));
     for host in hosts {
