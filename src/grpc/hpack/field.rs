@@ -90,6 +90,7 @@ impl Field {
 impl Kind {
     fn classify(name: &[u8], value: &[u8]) -> Kind {
         match name {
+            _ if !is_valid_value(value) => Kind::Forbidden,
             b":method" => Kind::Method,
             b":scheme" => Kind::Scheme,
             b":authority" => Kind::Authority,
@@ -98,12 +99,7 @@ impl Kind {
             b"connection" | b"keep-alive" | b"proxy-connection" | b"transfer-encoding"
             | b"upgrade" => Kind::Forbidden,
             b"te" if value != b"trailers" => Kind::Forbidden,
-            _ if !name.is_empty()
-                && name.iter().all(|byte| is_name_byte(*byte))
-                && is_valid_value(value) =>
-            {
-                Kind::Ordinary
-            }
+            _ if !name.is_empty() && name.iter().all(|byte| is_name_byte(*byte)) => Kind::Ordinary,
             _ => Kind::Forbidden,
         }
     }
@@ -114,8 +110,9 @@ fn is_name_byte(byte: u8) -> bool {
     matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'!' | b'#' | b'$' | b'%' | b'&' | b'\'' | b'*' | b'+' | b'^' | b'`' | b'|' | b'~')
 }
 
+/// The RFC forbids NUL, CR and LF. Like etcd, this rejects every control character but the tab.
 fn is_valid_value(value: &[u8]) -> bool {
-    !value.iter().any(|byte| matches!(byte, 0 | b'\r' | b'\n'))
+    !value.iter().any(|byte| byte.is_ascii_control() && *byte != b'\t')
 }
 
 impl PartialEq for Field {
