@@ -116,8 +116,10 @@ impl Connection {
             None => true,
             Some(left) => left.checked_sub(data.len() as u64).map(|rest| *left = rest).is_some(),
         };
-        // Some clients still send a frame that they had prepared before the smaller window.
-        let exceeds_throttle = stream.inbound.len() > 2 * THROTTLED_WINDOW as usize;
+        // Some clients still send a frame that they had prepared before the smaller window. An
+        // empty frame, which may end the request, is allowed in any window (RFC, section 6.9.1).
+        let exceeds_throttle =
+            !data.is_empty() && stream.inbound.len() > 2 * THROTTLED_WINDOW as usize;
         self.unread_bytes += data.len();
         self.data_bytes += data.len() as u64;
         self.release_unread();
