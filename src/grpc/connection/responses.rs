@@ -182,6 +182,7 @@ impl Connection {
                         self.write_headers(id, frame::END_STREAM, None, &trailers);
                     }
                 }
+                self.on_send();
                 self.close(id);
                 continue;
             };
