@@ -156,7 +156,7 @@ pub(crate) struct Account {
     budget: Arc<MemoryBudget>,
     held: Totals,
     released: Notify,
-    /// Number of tasks that wait for `released`.
+    /// Not 0 while a task waits for `released`.
     waiting: AtomicUsize,
     /// These queue the connection's requests and responses that need memory, oldest first.
     request_queue: Semaphore,
@@ -180,6 +180,11 @@ impl Account {
 
     pub(crate) fn held(&self) -> usize {
         self.held.sum()
+    }
+
+    /// Whether one of the connection's calls waits for memory.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.waiting.load(Relaxed) > 0
     }
 
     /// Whether the connection is within its share, with this many more bytes.
@@ -284,6 +289,8 @@ impl Account {
 
     /// Waits until the connection may take memory for a request, and charges it.
     pub(crate) async fn reserve(self: Arc<Account>, bytes: usize) -> Charge {
+        // It counts as waiting until it is charged, so that its connection is checked throughout.
+        let _waiting = Counted::new(&self.waiting);
         let _permit = self.request_queue.acquire().await.expect("it is never closed");
         self.wait_to_take(Use::Requests, bytes).await;
         self.charge(Use::Requests, bytes)

@@ -74,7 +74,7 @@ pub(crate) async fn drive_metered(
     began: Instant,
     account: Option<&Arc<Account>>,
 ) -> DriveOutcome {
-    let mut meter = account.map(Meter::new);
+    let mut meter = account.map(|account| owner.with(|connection| Meter::new(account, connection)));
     let (mut check, mut is_check_due) = (pin!(sleep(Duration::ZERO)), false);
     let mut timer = pin!(sleep(Duration::ZERO));
     poll_fn(|cx| {

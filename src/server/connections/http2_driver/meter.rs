@@ -26,11 +26,12 @@ pub(super) struct Meter {
 }
 
 impl Meter {
-    pub(super) fn new(account: &Arc<Account>) -> Meter {
+    /// A connection gets a new meter when it migrates, which must not count as progress.
+    pub(super) fn new(account: &Arc<Account>, connection: &Connection) -> Meter {
         Meter {
             streams: account.charge(Use::Streams, 0),
             unsent: account.charge(Use::Responses, 0),
-            data_bytes: 0,
+            data_bytes: connection.data_bytes(),
         }
     }
 
@@ -66,6 +67,8 @@ impl Meter {
             || connection.backpressure() != Backpressure::Off
             || self.streams.account().stalled_seconds.load(Relaxed) > 0
             || connection.memory_usage().unsent > 0
+                        // Nothing wakes the connection when an upload is admitted.
+            || self.streams.account().is_waiting()
             || self.streams.account().held() >= SHARE_MIN.get()
     }
 
