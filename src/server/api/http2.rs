@@ -22,7 +22,7 @@ use crate::config::ServerConfig;
 use crate::connections::fair_queue::Client;
 use crate::connections::http2_driver::{ConnectionOwner, DriveOutcome, drive_metered};
 use crate::connections::http2_link::ConnectionHandle;
-use crate::connections::http2_stream::{Request, RequestBody, Responder, cancelled, send};
+use crate::connections::http2_stream::{Request, RequestBody, Responder, cancelled, send_page};
 use crate::connections::threads::{IoThreadPool, RequestHandler};
 use crate::connections::tls::{MaybeTlsStream, TlsPeerIdentity};
 use crate::connections::traffic::{ListenerKind, RemoteAddress};
@@ -231,11 +231,12 @@ fn accept(
     *request.extensions_mut() = extensions.clone();
     let (core, config) = (Rc::clone(core), Rc::clone(config));
     tokio::task::spawn_local(async move {
+        let method = request.method().clone();
         let page = client_api::serve(core, &config, request);
         let page = tokio::select! {
             page = page => page,
             () = cancelled(&mut respond) => return,
         };
-        send(respond, page).await;
+        send_page(respond, &method, page).await;
     });
 }

@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use http::header::{CONTENT_TYPE, HeaderValue};
+use http::header::{CONNECTION, CONTENT_TYPE, HeaderValue, UPGRADE};
 use http::{HeaderMap, Response, StatusCode};
 use http_body::{Body as _, Frame};
 use norn_grpc::connection::{self, Field};
@@ -178,6 +178,11 @@ impl Responder {
         self.link.finish(self.stream, &header_fields(trailers));
     }
 
+    /// Whether the client has cancelled the call, or has disconnected. No task may be waiting for that.
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.link.poll_closed(self.stream, std::task::Waker::noop()).is_ready()
+    }
+
     fn poll_closed(&self, cx: &Context<'_>) -> Poll<()> {
         self.link.poll_closed(self.stream, cx.waker())
     }
@@ -210,12 +215,20 @@ pub fn refuse_stream_after_goaway(respond: Responder) {
 }
 
 pub fn header_fields(headers: &HeaderMap) -> Vec<Field<'_>> {
-    headers.iter().map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes())).collect()
+    // Handlers also serve HTTP/1.1. In HTTP/2 these make a response malformed (RFC 9113, 8.2.2).
+    let allowed = headers.iter().filter(|(name, _)| *name != CONNECTION && *name != UPGRADE);
+    allowed.map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes())).collect()
 }
 
 /// Resolves when the client cancels its request.
 pub async fn cancelled(respond: &mut Responder) {
     poll_fn(|cx| respond.poll_closed(cx)).await;
+}
+
+/// Sends the response to an HTTP request. The response to HEAD has no body.
+pub(crate) async fn send_page(respond: Responder, method: &http::Method, page: Response<Body>) {
+    let is_head = method == http::Method::HEAD;
+    send(respond, if is_head { page.map(|_| Body::empty()) } else { page }).await;
 }
 
 /// Streams a response with backpressure until it is complete or the client cancels. Like Go's

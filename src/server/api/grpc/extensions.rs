@@ -40,8 +40,7 @@ impl Extension {
     ) {
         let served = async {
             let message = poll_fn(|cx| frames.poll_message(&mut body, cx)).await;
-            let message =
-                message.ok_or_else(|| Status::new(Code::Internal, "unexpected EOF"))??;
+            let message = message.ok_or_else(|| Status::new(Code::Unknown, "unexpected EOF"))??;
             match self {
                 Extension::Scrub => scrub::serve(caller, message).await,
                 Extension::Top => top::serve(caller, message).await,

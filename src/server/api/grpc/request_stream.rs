@@ -51,7 +51,7 @@ impl RequestStream {
     /// Reads the only message of a unary request.
     pub(super) fn poll_unary(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
         self.poll_next(cx)
-            .map(|next| next.unwrap_or_else(|| Err(Status::new(Code::Internal, "unexpected EOF"))))
+            .map(|next| next.unwrap_or_else(|| Err(Status::new(Code::Unknown, "unexpected EOF"))))
     }
 
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {

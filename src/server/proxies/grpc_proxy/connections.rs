@@ -29,7 +29,7 @@ use crate::connections::grpc_deadline::Deadline;
 use crate::connections::grpc_frames::MessageReader;
 use crate::connections::grpc_methods::{ROUTES, Route};
 use crate::connections::http2_stream::{
-    self, RequestBody, Responder, cancelled, send, send_status,
+    self, RequestBody, Responder, cancelled, send_page, send_status,
 };
 use crate::connections::reply::{Body, BodyPart, Status, framed};
 use crate::connections::tls::MaybeTlsStream;
@@ -113,7 +113,7 @@ async fn serve_connection(
 async fn serve_request(proxy: Rc<Proxy>, request: Request<RequestBody>, mut respond: Responder) {
     if !is_grpc(&request) {
         let page = http_endpoints::serve(&proxy, &request).await;
-        return send(respond, page).await;
+        return send_page(respond, request.method(), page).await;
     }
     let (head, body) = request.into_parts();
     let deadline = match grpc_timeout::read(&head.headers) {
@@ -166,7 +166,7 @@ async fn handle_grpc(
         _ => {}
     }
     let message = requests.next().await;
-    let message = message.unwrap_or_else(|| Err(Status::new(Code::Internal, "unexpected EOF")))?;
+    let message = message.unwrap_or_else(|| Err(Status::new(Code::Unknown, "unexpected EOF")))?;
     let upstream = &calls.upstream;
     match kind {
         Route::Snapshot | Route::HealthWatch => {
