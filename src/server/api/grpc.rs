@@ -26,7 +26,7 @@ use http::header::HeaderName;
 use http::{Extensions, HeaderMap, Request};
 use norn_node::{Code, Error, Method};
 
-use self::counted::MeteredStream;
+use self::counted::{CancelOnDrop, MeteredStream};
 use self::framing::MessageReader;
 use self::request_stream::MessageSource;
 pub use self::request_stream::RequestStream;
@@ -409,7 +409,10 @@ pub(crate) async fn call_from(
         }
         deadline.run(dispatch(stream_request, needs_leader)).await
     };
+    // The gateway drops this future when its client disconnects.
+    let pending = CancelOnDrop::new(core, call);
     let result = served.await;
+    pending.disarm();
     end_span(span.as_ref(), &result);
     let mut metrics = core.grpc_metrics.borrow_mut();
     match &result {

@@ -618,6 +618,7 @@ impl Core {
         });
         drop(node);
         self.node.notify_turn_end();
+        outbox.calls.expire_abandoned(now);
         while let Some(token) = outbox.calls.pop_overdue(self.now()) {
             self.input(Input::Overdue { token });
         }

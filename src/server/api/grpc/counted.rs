@@ -1,4 +1,4 @@
-//! Metrics of gRPC streams.
+//! Metrics of calls that may end by being dropped.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -10,6 +10,33 @@ use crate::connections::reply::{Body, BodyPart, frame_lengths};
 use crate::members::core::Core;
 use crate::telemetry::metrics::StartedCall;
 use crate::telemetry::spans::CallSpan;
+
+/// Counts a call as cancelled, unless it is disarmed first.
+pub(super) struct CancelOnDrop<'a> {
+    core: &'a Core,
+    call: Option<StartedCall>,
+}
+
+impl CancelOnDrop<'_> {
+    pub(super) fn new(core: &Core, call: StartedCall) -> CancelOnDrop<'_> {
+        CancelOnDrop { core, call: Some(call) }
+    }
+
+    pub(super) fn disarm(mut self) {
+        self.call = None;
+    }
+}
+
+impl Drop for CancelOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(call) = self.call {
+            self.core
+                .grpc_metrics
+                .borrow_mut()
+                .record_handled(call, norn_node::Code::Canceled as u8);
+        }
+    }
+}
 
 /// A response stream that records metrics for its messages and its end.
 pub struct MeteredStream {

@@ -20,6 +20,10 @@ pub use crate::compat::in_members_core_pending_calls::*;
 /// complete in time.
 const CALLS_MAX: usize = 200_000;
 
+/// Interval at which calls without a deadline are checked for a client that has gone. The node
+/// never times some calls out, such as a membership change that raft has ignored.
+const ABANDONED_CHECK_MS: u64 = 5_000;
+
 /// The time, measured from server start, by which a client with this timeout has certainly given
 /// up. Rounded up because it is compared with the node's clock, which is rounded down.
 pub fn client_deadline(now: Duration, timeout: Duration) -> Time {
@@ -68,6 +72,8 @@ pub struct PendingCalls {
     free: Vec<u32>,
     deadlines: BTreeSet<(Time, CallId)>,
     last_sequence: u64,
+    /// The time of the last check for abandoned calls, and `last_sequence` then.
+    checked: (Time, u64),
 }
 
 impl PendingCalls {
@@ -141,6 +147,24 @@ impl PendingCalls {
             self.deadlines.remove(&(deadline, token));
         }
         Some((call.waiter, call.info, call.client))
+    }
+
+    /// Makes the calls overdue whose client has gone. Calls since the last check are skipped,
+    /// because nearly all of them complete by themselves.
+    pub(super) fn expire_abandoned(&mut self, now: Time) {
+        if now.since(self.checked.0) < ABANDONED_CHECK_MS {
+            return;
+        }
+        let (_, sequence) = std::mem::replace(&mut self.checked, (now, self.last_sequence));
+        for call in self.slots.iter_mut().flatten() {
+            let is_old = call.deadline.is_none() && call.token.0 >> SLOT_BITS <= sequence;
+            if is_old
+                && matches!(&call.waiter, Waiter::Client(client) if client.respond.is_cancelled())
+            {
+                call.deadline = Some(now);
+                self.deadlines.insert((now, call.token));
+            }
+        }
     }
 
     /// Returns the next call whose deadline has passed, once. The call stays in the table until the
