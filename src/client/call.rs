@@ -602,7 +602,8 @@ impl ClientInner {
             send_request(self, connection, connection.reserve_unary(), &request, headers).await;
         // The call that needs the token has not been sent, so it cannot have taken effect.
         let (_, response) = response.map_err(|failure| {
-            if failure.outcome == AttemptOutcome::Lost || failure.is_transient() {
+            let is_overloaded = failure.status.etcd_error() == Some(EtcdError::TooManyRequests);
+            if failure.outcome == AttemptOutcome::Lost || failure.is_transient() || is_overloaded {
                 AttemptError { outcome: AttemptOutcome::NotSent, ..failure }
             } else {
                 failure

@@ -36,6 +36,8 @@ pub enum EtcdError {
     RootRoleNotGranted,
     /// A role with this name exists.
     RoleAlreadyExists,
+    /// The member is overloaded.
+    TooManyRequests,
 }
 
 impl Status {
@@ -63,6 +65,7 @@ impl Status {
             "authentication is not enabled" => EtcdError::AuthNotEnabled,
             "root user does not have root role" => EtcdError::RootRoleNotGranted,
             "role name already exists" => EtcdError::RoleAlreadyExists,
+            "too many requests" => EtcdError::TooManyRequests,
             _ => return None,
         })
     }
