@@ -56,6 +56,9 @@ pub mod task {
 
 pub(crate) use crate::machine::memory::memory_limit;
 
+/// Whether `/proc` describes this process.
+pub(crate) const HAS_PROCFS: bool = true;
+
 pub mod disk {
     #[deprecated(note = "renamed to `SnapshotReceiver`")]
     pub type Received = crate::runtime::disk::SnapshotReceiver;

@@ -359,6 +359,9 @@ pub async fn run_on_helper<T>(work: impl Future<Output = T>) -> T {
     work.await
 }
 
+/// `/proc` describes the simulator, and differs between two runs of one seed.
+pub(crate) const HAS_PROCFS: bool = false;
+
 /// The memory of a simulated machine.
 pub(crate) fn memory_limit() -> Option<u64> {
     Some(4 << 30)

@@ -1,8 +1,12 @@
 //! Process metrics, read from `/proc`.
 
 use crate::formats::prometheus::MetricsPage;
+use crate::machine::runtime::HAS_PROCFS;
 
 pub(super) fn write(page: &mut MetricsPage) {
+    if !HAS_PROCFS {
+        return;
+    }
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let bytes = |key: &str| {
         let line = status.lines().find_map(|line| line.strip_prefix(key))?;
