@@ -19,6 +19,7 @@ pub(crate) mod channel;
 mod channel_pool;
 mod clients;
 mod command_line;
+mod components;
 mod credentials;
 mod driven;
 mod events;

@@ -10,8 +10,10 @@ use norn_server::runtime::simulated::{self as world, Clock};
 use super::events::{DrivenCluster, run_until};
 use super::fault::{self, ClusterFault};
 use super::randomness::SeededEnvironment;
-use super::state::State;
-use super::{clients, library, members, prober, proxy, recordings, scenarios, watchers};
+use super::state::{State, WALL_CLOCK_START, add_exact_machine};
+use super::{
+    clients, components, library, members, prober, proxy, recordings, scenarios, watchers,
+};
 use crate::checking::invariants::convergence::{self, ClusterStatus};
 use crate::checking::invariants::linearizable::SearchStats;
 use crate::checking::invariants::{lease, watch};
@@ -30,8 +32,6 @@ use crate::tracing::history::Failure;
 const CONVERGENCE_US: u64 = 60_000_000;
 /// A quiet period afterwards, to check that nothing else happens.
 const QUIET_US: u64 = 1_500_000;
-/// The wall clocks begin here (2023-11-14), in seconds since 1970.
-const WALL_CLOCK_START_S: u64 = 1_700_000_000;
 
 pub struct Report {
     pub state: Rc<State>,
@@ -52,6 +52,11 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
         panics::capture(|| {
             runtime.block_on(async {
                 simulate(&inner).await;
+                if !inner.has_failed()
+                    && let Err(failure) = components::check(seed)
+                {
+                    inner.fail(failure);
+                }
                 State::now_us()
             })
         })
@@ -104,10 +109,9 @@ async fn simulate(state: &Rc<State>) {
         let ppm =
             clocks.below(2 * options.drift_ppm + 1).cast_signed() - options.drift_ppm.cast_signed();
         let shown = Duration::from_millis(1 + clocks.below(3_600_000));
-        let wall = Duration::from_secs(WALL_CLOCK_START_S);
         // Clients keep real time, by which their guarantees are checked.
         let ppm = if host < options.machines() { ppm } else { 0 };
-        world::add_machine(Clock::new(shown, ppm, wall));
+        world::add_machine(Clock::new(shown, ppm, WALL_CLOCK_START));
     }
     spawn_local(members::run_slow_turns(Rc::clone(state)));
     for host in 0..options.nodes {
@@ -131,14 +135,13 @@ async fn simulate(state: &Rc<State>) {
     let is_library = options.profile == Profile::Client;
     let mut crashes = rng.fork(6);
     prober::start(host, rng.fork(7));
-    let wall = Duration::from_secs(WALL_CLOCK_START_S);
-    let client_host = world::add_machine(Clock::new(Duration::from_millis(1), 0, wall));
+    let client_host = add_exact_machine();
     for _ in 0..if is_library { library::HOLDERS } else { 0 } {
-        let host = world::add_machine(Clock::new(Duration::from_millis(1), 0, wall));
+        let host = add_exact_machine();
         library::start_lock_holder(host, rng.fork(8));
     }
     if options.setting.has_proxy {
-        proxy::start(state, world::add_machine(Clock::new(Duration::from_millis(1), 0, wall)));
+        proxy::start(state, add_exact_machine());
     }
     run_fault_phase(state, &mut crashes, faults).await;
     if state.has_failed() || options.profile == Profile::Ruin {

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::time::Duration;
 
 use norn_server::runtime::simulated as world;
 use norn_server::tls::PeerTlsConnector;
@@ -11,7 +12,6 @@ use tempfile::TempDir;
 use tokio::sync::Notify;
 
 use super::certificates::Certificates;
-
 use super::credentials::ROOT;
 use super::holders::LockHolders;
 use super::membership::{Membership, PEER_PORT};
@@ -34,6 +34,8 @@ use crate::tracing::record::EventKind;
 use crate::tracing::trace::Trace;
 use crate::tracing::watch_history::WatchHistory;
 
+/// The wall clocks begin at this Unix time (2023-11-14).
+pub const WALL_CLOCK_START: Duration = Duration::from_secs(1_700_000_000);
 /// Lines of a member's log that are kept for a report.
 const LOG_LINES: usize = 40;
 /// Maximum number of machines that are neither members nor workload clients.
@@ -430,4 +432,9 @@ impl State {
         let led = members.iter().filter_map(|m| m.place).filter(|(.., leader)| *leader != 0);
         self.raft.borrow().leader_of(led.map(|(_, term, _)| term).max()?)
     }
+}
+
+/// Adds a machine whose clock keeps true time.
+pub fn add_exact_machine() -> usize {
+    world::add_machine(world::Clock::new(Duration::from_millis(1), 0, WALL_CLOCK_START))
 }

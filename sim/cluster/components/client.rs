@@ -1,0 +1,58 @@
+//! `norn-client` against generated members, which may respond to any request with any failure.
+//!
+//! The network has no latency, so the model can demand each request at an exact time and endpoint.
+
+mod calls;
+mod connections;
+mod executor;
+mod failures;
+mod leases;
+mod locks;
+mod members;
+mod operations;
+mod streams;
+mod watches;
+
+use std::time::Duration;
+
+use self::members::Members;
+use super::Check;
+use crate::rng::Rng;
+
+/// How long background tasks may outlive the client's last handle.
+const CLEANUP_TIME: Duration = Duration::from_secs(30);
+
+type Part = fn(&mut Members<'_>) -> Check;
+
+/// Each creates a client, and drops it. Repetitions are weights.
+const PARTS: [Part; 16] = [
+    calls::run,
+    calls::run,
+    calls::run,
+    calls::run,
+    watches::run,
+    watches::run,
+    leases::run,
+    leases::run,
+    locks::run,
+    locks::run,
+    connections::dial,
+    connections::keep_alive,
+    streams::paginate,
+    streams::download_snapshot,
+    streams::relay,
+    locks::observe,
+];
+
+pub(super) fn run(mut rng: Rng, steps: &mut Vec<String>) -> Check {
+    let part = *rng.pick(&PARTS);
+    let mut members = Members::new(rng, steps);
+    part(&mut members)?;
+    members.expect_silence(CLEANUP_TIME)?;
+    members.check_released()
+}
+
+/// The documented delay before a retry that follows `earlier` delayed retries.
+fn backoff(earlier: u32) -> Duration {
+    Duration::from_millis(25 << earlier.min(4))
+}

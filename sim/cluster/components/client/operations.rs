@@ -1,0 +1,171 @@
+//! The unary calls of the client's API, with the request that each must send.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use http::HeaderValue;
+use http::uri::PathAndQuery;
+use norn_client::method::Idempotency::{self, Harmless, Never, Read};
+use norn_client::{Client, Error, Keys, RelayedCall, prefix};
+use norn_proto::etcdserverpb as pb;
+use prost::Message;
+
+use crate::rng::Rng;
+
+/// The client's limit on a request.
+pub(super) const REQUEST_BYTES_MAX: usize = 70_000;
+pub(super) const FORWARDED_TOKEN: &str = "forwarded";
+
+pub(super) struct Operation {
+    pub method: &'static str,
+    pub request: Vec<u8>,
+    pub idempotency: Idempotency,
+    pub needs_leader: bool,
+    pub is_relayed: bool,
+    pub forwards_token: bool,
+    pub call: Pin<Box<dyn Future<Output = Result<(), Error>>>>,
+}
+
+fn operation<T>(
+    method: &'static str,
+    idempotency: Idempotency,
+    request: impl Message,
+    call: impl IntoFuture<Output = Result<T, Error>> + 'static,
+) -> Operation {
+    Operation {
+        method,
+        request: request.encode_to_vec(),
+        idempotency,
+        needs_leader: true,
+        is_relayed: false,
+        forwards_token: false,
+        call: Box::pin(async { call.await.map(drop) }),
+    }
+}
+
+pub(super) fn draw(rng: &mut Rng, client: Client) -> Operation {
+    match rng.below(12) {
+        0..3 => draw_range(rng, &client),
+        3 | 4 => {
+            // The key and the tags take 7 bytes.
+            let len = *rng.pick(&[1, 40_000, REQUEST_BYTES_MAX - 7, REQUEST_BYTES_MAX - 6]);
+            let put = client.put("k", vec![7; len]);
+            let request = pb::PutRequest {
+                key: "k".into(),
+                value: vec![7; len].into(),
+                ..Default::default()
+            };
+            if rng.chance_permille(500) || len > 40_000 {
+                return operation("KV/Put", Never, request, put);
+            }
+            let put_op = pb::request_op::Request::RequestPut(request);
+            let success = vec![pb::RequestOp { request: Some(put_op) }];
+            let request = pb::TxnRequest { success, ..Default::default() };
+            match rng.chance_permille(300) {
+                true => operation("KV/Txn", Never, request, client.txn().then(put)),
+                false => {
+                    operation("KV/Txn", Harmless, request, client.txn().then(put).idempotent())
+                }
+            }
+        }
+        5 | 6 => draw_relayed(rng, client),
+        7 => {
+            let call = async move { client.defragment().await };
+            Operation {
+                needs_leader: false,
+                ..operation("Maintenance/Defragment", Never, (), call)
+            }
+        }
+        _ => draw_administration(rng, client),
+    }
+}
+
+fn draw_range(rng: &mut Rng, client: &Client) -> Operation {
+    let ranges: [(Keys, &'static [u8], &'static [u8]); 7] = [
+        ("k".into(), b"k", b""),
+        (("a".."c").into(), b"a", b"c"),
+        (("a"..).into(), b"a", b"\0"),
+        (prefix(""), b"\0", b"\0"),
+        (prefix("ab"), b"ab", b"ac"),
+        (prefix(b"a\xfe\xff"), b"a\xfe\xff", b"a\xff"),
+        (prefix(b"\xff"), b"\xff", b"\0"),
+    ];
+    let (keys, key, end) = rng.pick(&ranges).clone();
+    let serializable = rng.chance_permille(400);
+    let (key, range_end) = (key.into(), end.into());
+    let request = pb::RangeRequest { key, range_end, serializable, ..Default::default() };
+    let range = if serializable { client.range(keys).serializable() } else { client.range(keys) };
+    Operation { needs_leader: !serializable, ..operation("KV/Range", Read, request, range) }
+}
+
+fn draw_relayed(rng: &mut Rng, client: Client) -> Operation {
+    let (needs_leader, forwards_token) = (rng.chance_permille(500), rng.chance_permille(500));
+    let mut headers = http::HeaderMap::new();
+    if needs_leader {
+        headers.insert("hasleader", HeaderValue::from_static("true"));
+    }
+    if forwards_token {
+        headers.insert("token", HeaderValue::from_static(FORWARDED_TOKEN));
+    }
+    let (path, repeat) = ("/etcdserverpb.KV/Txn", *rng.pick(&[Read, Harmless, Never]));
+    let relayed = RelayedCall { path: PathAndQuery::from_static(path), headers, repeat };
+    let request = "opaque".to_owned();
+    let message = request.encode_to_vec();
+    let call = async move { client.relay(&relayed, &message).await };
+    Operation {
+        needs_leader,
+        is_relayed: true,
+        forwards_token,
+        ..operation("KV/Txn", repeat, request, call)
+    }
+}
+
+fn draw_administration(rng: &mut Rng, c: Client) -> Operation {
+    let (id, peer_ur_ls) = (7, vec!["url".to_owned()]);
+    match rng.below(10) {
+        0 => {
+            let call = async move { c.grant(Duration::from_millis(2_001)).await };
+            operation("Lease/LeaseGrant", Harmless, pb::LeaseGrantRequest { ttl: 3, id: 0 }, call)
+        }
+        1 => {
+            let request = pb::CompactionRequest { revision: 7, physical: false };
+            operation("KV/Compact", Never, request, async move { c.compact(7).await })
+        }
+        2 => {
+            let request = pb::MemberAddRequest { peer_ur_ls, is_learner: true };
+            let call = async move { c.add_learner(&["url"]).await };
+            operation("Cluster/MemberAdd", Never, request, call)
+        }
+        3 => {
+            let call = async move { c.update_member(id, &["url"]).await };
+            operation(
+                "Cluster/MemberUpdate",
+                Never,
+                pb::MemberUpdateRequest { id, peer_ur_ls },
+                call,
+            )
+        }
+        4 => {
+            let call = async move { c.promote_member(id).await };
+            operation("Cluster/MemberPromote", Never, pb::MemberPromoteRequest { id }, call)
+        }
+        5 => {
+            let call = async move { c.remove_member(id).await };
+            operation("Cluster/MemberRemove", Never, pb::MemberRemoveRequest { id }, call)
+        }
+        6 => {
+            let (request, call) =
+                (pb::MoveLeaderRequest { target_id: id }, async move { c.move_leader(id).await });
+            operation("Maintenance/MoveLeader", Harmless, request, call)
+        }
+        7 => operation("Auth/AuthEnable", Never, (), async move { c.enable_auth().await }),
+        8 => {
+            let request = pb::MemberListRequest { linearizable: true };
+            operation("Cluster/MemberList", Read, request, async move { c.members().await })
+        }
+        _ => {
+            let call = async move { c.status().await };
+            Operation { needs_leader: false, ..operation("Maintenance/Status", Read, (), call) }
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! One connection of `norn-grpc` between a generated client and generated handlers.
+//!
+//! The model follows RFC 9113, and grpc-go's server for keepalives. It sees the server's frames as
+//! soon as they are queued, so it can demand an exact reaction to every step. Frames that would
+//! cross on a real network are steps of their own, such as data on a stream that was just reset.
+
+mod frames;
+mod handlers;
+mod hpack;
+mod output;
+mod requests;
+mod timers;
+mod violations;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use norn_grpc::keepalive::KeepaliveConfig;
+use norn_grpc::{Backpressure, Connection, Limits, Reason};
+
+use self::hpack::Fields;
+use self::timers::{Shutdown, Timers};
+use super::Check;
+use crate::rng::Rng;
+
+const STEPS: u64 = 250;
+/// Constants of the RFC. The model has its own, so that a wrong one in the server is noticed.
+const INITIAL_WINDOW: i64 = 65_535;
+const WINDOW_MAX: i64 = (1 << 31) - 1;
+const PAYLOAD_MAX: usize = 16_384;
+
+/// A frame that the server must send, other than a response or a window update.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Control {
+    Reset { stream: u32, code: u32 },
+    GoAway { last: u32, code: u32 },
+    Ping,
+    PingAck(Vec<u8>),
+    Settings,
+    SettingsAck,
+}
+
+/// How a response ends after its data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Ending {
+    EmptyData,
+    Trailers(Fields),
+}
+
+/// The model of an open stream.
+#[derive(Debug, Default)]
+struct Stream {
+    fields: Fields,
+    /// Whether the handler has been given the request.
+    is_dispatched: bool,
+    is_request_complete: bool,
+    /// The rest of `content-length`.
+    announced_bytes: Option<usize>,
+    unread: Vec<u8>,
+    /// What the client may send, if it ignores backpressure, and what the server may send.
+    recv_window: i64,
+    send_window: i64,
+    has_response: bool,
+    /// Response headers that are not on the wire yet, and whether they end the stream.
+    unsent_headers: Option<(Fields, bool)>,
+    unsent: Vec<u8>,
+    ending: Option<Ending>,
+    /// Which events the handler waits for.
+    awaits_readable: bool,
+    awaits_writable: bool,
+}
+
+struct Episode<'a> {
+    rng: Rng,
+    steps: &'a mut Vec<String>,
+    now: Duration,
+    limits: Limits,
+    server: Connection,
+    encoder: hpack::Encoder,
+    decoder: loona_hpack::Decoder<'static>,
+    /// The server's output that is checked, but not yet written to the socket.
+    unwritten: Vec<u8>,
+    expected: VecDeque<Control>,
+    /// Streams whose handlers must be told of a reset.
+    expected_resets: BTreeSet<u32>,
+    streams: BTreeMap<u32, Stream>,
+    last_stream: u32,
+    /// Closed streams, and whether the server has reset them.
+    closed: BTreeMap<u32, bool>,
+    /// Bytes of a header block that is not complete.
+    partial_block_bytes: usize,
+    recv_window: i64,
+    send_window: i64,
+    initial_send_window: i64,
+    /// The server's latest limit on streams.
+    announced_streams_max: u32,
+    /// Initial stream windows in the server's SETTINGS frames, until the client acknowledges them.
+    unacknowledged: VecDeque<i64>,
+    acknowledged_window: i64,
+    backpressure: Backpressure,
+    /// Whether some unread data may no longer count against the connection's window.
+    has_released_early: bool,
+    data_bytes: u64,
+    timers: Timers,
+    shutdown: Shutdown,
+    has_failed: bool,
+    has_timed_out: bool,
+}
+
+pub(super) fn run(mut rng: Rng, steps: &mut Vec<String>) -> Check {
+    let limits = Limits {
+        streams_max: *rng.pick(&[1, 3, 8, 100, u32::MAX]),
+        stream_window: *rng.pick(&[10, 300, 20_000, 40_000, 1 << 20]),
+        connection_window: *rng.pick(&[65_536, 70_000, 1 << 20]),
+        header_bytes_max: *rng.pick(&[600, 6_000, 40_000, 70_000]),
+        keepalive: KeepaliveConfig {
+            ping_min: Duration::from_secs(*rng.pick(&[0, 5, 5])),
+            interval: Duration::from_secs(*rng.pick(&[3, 7_200])),
+            timeout: Duration::from_secs(20),
+        },
+    };
+    steps.push(format!("{limits:?}"));
+    let mut episode = Episode::new(rng, steps, limits);
+    episode.handshake()?;
+    // Each episode favours other steps, so that some fill the windows and others keep them empty.
+    let weights = ACTIONS.map(|(weight, _)| weight * episode.rng.pick(&[0, 1, 1, 1, 4]));
+    for _ in 0..STEPS {
+        if episode.is_over() {
+            return Ok(());
+        }
+        let mut drawn = episode.rng.below(weights.iter().sum::<u64>() + 1);
+        let at = weights.iter().position(|weight| {
+            let is_drawn = drawn < *weight;
+            drawn = drawn.saturating_sub(*weight);
+            is_drawn
+        });
+        ACTIONS[at.unwrap_or(0)].1(&mut episode)?;
+        episode.observe()?;
+    }
+    if episode.is_over() { Ok(()) } else { episode.violate_protocol() }
+}
+
+type Action = fn(&mut Episode<'_>) -> Check;
+
+/// The steps, with their weights.
+const ACTIONS: [(u64, Action); 17] = [
+    (40, |e| e.open_stream()),
+    (60, |e| e.send_request_data()),
+    (6, |e| e.send_trailers()),
+    (6, |e| e.cancel_stream()),
+    (30, |e| e.grant_window()),
+    (10, |e| e.change_settings()),
+    (10, |e| e.acknowledge_settings()),
+    (10, |e| e.send_ignored_frame()),
+    (6, |e| e.violate_stream()),
+    (40, |e| e.dispatch()),
+    (40, |e| e.read_request()),
+    (60, |e| e.respond()),
+    (8, |e| e.change_backpressure()),
+    (50, |e| e.write_output()),
+    (6, |e| e.ping()),
+    (12, |e| e.pass_time()),
+    (1, |e| e.shut_down()),
+];
+
+impl<'a> Episode<'a> {
+    fn new(mut rng: Rng, steps: &'a mut Vec<String>, limits: Limits) -> Episode<'a> {
+        let now = Duration::from_secs(rng.below(10_000));
+        Episode {
+            rng,
+            steps,
+            now,
+            limits,
+            server: Connection::new(limits, now),
+            encoder: hpack::Encoder::default(),
+            decoder: loona_hpack::Decoder::new(),
+            unwritten: Vec::new(),
+            expected: VecDeque::from([Control::Settings]),
+            expected_resets: BTreeSet::new(),
+            streams: BTreeMap::new(),
+            last_stream: 0,
+            closed: BTreeMap::new(),
+            partial_block_bytes: 0,
+            recv_window: INITIAL_WINDOW,
+            send_window: INITIAL_WINDOW,
+            initial_send_window: INITIAL_WINDOW,
+            announced_streams_max: u32::MAX,
+            unacknowledged: VecDeque::new(),
+            acknowledged_window: limits.stream_window.into(),
+            backpressure: Backpressure::Off,
+            has_released_early: false,
+            data_bytes: 0,
+            timers: Timers::new(now),
+            shutdown: Shutdown::NotStarted,
+            has_failed: false,
+            has_timed_out: false,
+        }
+    }
+
+    fn is_over(&self) -> bool {
+        self.has_timed_out || self.should_close()
+    }
+
+    fn should_close(&self) -> bool {
+        self.has_failed || (self.shutdown == Shutdown::Draining && self.streams.is_empty())
+    }
+
+    /// Whether the client has acknowledged that it is throttled.
+    fn has_small_windows(&self) -> bool {
+        self.backpressure != Backpressure::Off && self.unacknowledged.is_empty()
+    }
+
+    fn pick_open(&mut self, filter: fn(&Stream) -> bool) -> Option<u32> {
+        let open = self.streams.iter().filter(|(_, stream)| filter(stream));
+        let ids: Vec<u32> = open.map(|(id, _)| *id).collect();
+        (!ids.is_empty()).then(|| *self.rng.pick(&ids))
+    }
+
+    /// Mostly a stream that passes the filter, and otherwise any that was ever opened.
+    fn pick_stream(&mut self, filter: fn(&Stream) -> bool) -> Option<u32> {
+        let ids: Vec<u32> = self.streams.keys().chain(self.closed.keys()).copied().collect();
+        match self.rng.chance_permille(100) && !ids.is_empty() {
+            true => Some(*self.rng.pick(&ids)),
+            false => self.pick_open(filter),
+        }
+    }
+
+    /// Expects a stream error.
+    fn expect_reset(&mut self, id: u32, reason: Reason) {
+        self.expected.push_back(Control::Reset { stream: id, code: reason as u32 });
+        if self.streams.remove(&id).is_some() {
+            self.expected_resets.insert(id);
+        }
+        self.closed.insert(id, true);
+    }
+
+    /// Expects a connection error.
+    fn expect_failure(&mut self, reason: Reason) {
+        self.expected.push_back(Control::GoAway { last: self.last_stream, code: reason as u32 });
+        self.expected_resets.extend(std::mem::take(&mut self.streams).into_keys());
+        self.has_failed = true;
+    }
+}
