@@ -69,7 +69,7 @@ impl Exchange {
     }
 }
 
-async fn connect(host: usize) -> Result<MaybeTlsStream, CallError> {
+pub(crate) async fn connect(host: usize) -> Result<MaybeTlsStream, CallError> {
     let address = address(host).to_string();
     let stream = Stream::connect(&format!("{address}:{CLIENT_PORT}")).await;
     let stream = stream.map_err(|_| CallError::Silence)?;
@@ -262,9 +262,11 @@ impl Channel {
         while let Some(part) = parts.recv().await? {
             let part: pb::SnapshotResponse = decode(part);
             saved.extend_from_slice(&part.blob);
-            announced.get_or_insert(
-                saved.len() + part.remaining_bytes as usize + SNAPSHOT_CHECKSUM_BYTES,
-            );
+            // The checksum follows the last remaining byte.
+            let total = saved.len() + part.remaining_bytes as usize + SNAPSHOT_CHECKSUM_BYTES;
+            if *announced.get_or_insert(total) != total && part.remaining_bytes > 0 {
+                break;
+            }
         }
         match announced == Some(saved.len()) {
             true => Ok(saved),

@@ -1,15 +1,32 @@
 //! The command line of a member.
 
+use std::time::Duration;
+
 use super::addresses::{peer_url, url};
 use super::certificates::Certificates;
 use super::state::State;
 use super::{recordings, users};
+use crate::planning::options::Options;
 use crate::rng::Rng;
 
 /// Log entries that members retain in runs where one of them must need a snapshot.
 const SHORT_LOG_ENTRIES: u64 = 20;
 /// Heartbeat interval during a long idle period, in milliseconds. It leaves less to simulate.
 const IDLE_TICK_MS: u64 = 500;
+
+/// The smallest `--memory-budget`.
+pub const SMALL_BUDGET_BYTES: usize = 16_000_000;
+/// A short keepalive interval and timeout.
+pub const KEEPALIVE_TIME: Duration = Duration::from_secs(4);
+
+pub fn has_small_budget(options: &Options) -> bool {
+    options.seed % 8 == 1
+}
+
+/// Never together with the small budget: pings would wake connections that must wake themselves.
+pub fn has_short_keepalive(options: &Options) -> bool {
+    options.seed % 8 == 5
+}
 
 /// The command line of a member.
 pub fn for_member(state: &State, host: usize) -> Vec<String> {
@@ -46,6 +63,15 @@ pub fn for_member(state: &State, host: usize) -> Vec<String> {
         // Once the faults have ended, the operator lifts the quota.
         let quota = if state.is_healed.get() { -1 } else { options.quota_bytes.cast_signed() };
         args.push(format!("--quota-backend-bytes={quota}"));
+    }
+    if has_small_budget(options) {
+        args.push(format!("--memory-budget={SMALL_BUDGET_BYTES}"));
+    }
+    if has_short_keepalive(options) {
+        args.extend(
+            ["interval", "timeout"]
+                .map(|name| format!("--grpc-keepalive-{name}={KEEPALIVE_TIME:?}")),
+        );
     }
     args.extend(state.certificates.borrow().iter().flat_map(Certificates::flags));
     let setting = &options.setting;

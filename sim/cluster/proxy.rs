@@ -1,5 +1,6 @@
 //! `nornd grpc-proxy` in front of the members. Every second client and watcher uses only the proxy.
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use norn_server::grpc_proxy;
@@ -15,17 +16,22 @@ use crate::tracing::history::Failure;
 
 /// Starts the proxy on its machine.
 pub fn start(state: &State, host: usize) {
+    state.proxy.set(Some(host));
     // Initial members may be removed, so the proxy syncs its endpoints periodically.
-    let members = (0..state.options.nodes).map(|member| url(member, CLIENT_PORT));
+    start_with(state, host, 0..state.options.nodes, "--endpoints-auto-sync-interval=2s".to_owned());
+}
+
+/// Starts a proxy for these members, with one more flag.
+pub fn start_with(state: &State, host: usize, members: Range<usize>, flag: String) {
+    let members = members.map(|member| url(member, CLIENT_PORT));
     let mut flags = vec![
         format!("--listen-addr={}:{CLIENT_PORT}", address(host)),
         format!("--endpoints={}", members.collect::<Vec<_>>().join(",")),
-        "--endpoints-auto-sync-interval=2s".to_owned(),
+        flag,
         "--dial-keepalive-time=1s".to_owned(),
         "--dial-keepalive-timeout=1s".to_owned(),
     ];
     flags.extend(state.certificates.borrow().iter().flat_map(Certificates::proxy_flags));
-    state.proxy.set(Some(host));
     world::start(host, "proxy", move || async move {
         let log = Log::new("info", "json", "default").expect("a level that there is");
         let ended = grpc_proxy::serve_with(&flags, Rc::new(log)).await;

@@ -2,18 +2,29 @@
 //!
 //! During the fault phase, a client's request may fail. Here it must not.
 
+#[macro_use]
+mod parts;
+
 mod client_library;
+mod latency;
 mod locks;
 mod long_idle;
+mod metrics;
+mod namespace;
 mod new_cluster;
 mod paused_member;
+mod quiet_log;
 mod rebuild_faults;
+mod repair;
 mod replaced_in_place;
 mod restored_backup;
 mod shared_connection;
 mod slow_reader;
 mod snapshot_catch_up;
+mod stalled_clients;
 mod survivor;
+mod top;
+mod unusual_requests;
 
 use std::future::Future;
 use std::rc::Rc;
@@ -24,6 +35,7 @@ use norn_node::Method;
 use norn_server::runtime::simulated::{self as world, CrashKind};
 use prost::Message;
 
+use self::parts::{Stop, check_part};
 use super::channel::{CallError, Channel};
 use super::state::{Event, Member, State, state};
 use super::versions;
@@ -45,12 +57,18 @@ pub async fn run_on_same_cluster(state: &Rc<State>, rng: &mut Rng, client_host: 
     paused_member::write_to_paused_member(state, client_host).await;
     locks::contend_for_locks(state, client_host).await;
     client_library::use_client_library(state, rng, client_host).await;
-
     shared_connection::share_one_connection(state, client_host).await;
     slow_reader::read_slowly(state, client_host).await;
     snapshot_catch_up::catch_up(state, rng, client_host).await;
     long_idle::run_idle_period(state, rng, client_host).await;
     versions::wait_for_newest_version(state, rng).await;
+    unusual_requests::send_unusual_requests(state, client_host).await;
+    quiet_log::check_log(state, rng).await;
+    latency::check_latency(state, client_host).await;
+    top::measure_load(state, client_host).await;
+    namespace::use_namespace(state, client_host).await;
+    stalled_clients::stall(state, client_host).await;
+    repair::corrupt_and_repair(state, rng, client_host).await;
 }
 
 /// Runs the scenarios that replace the cluster. Each ends its run.

@@ -22,12 +22,17 @@ use tokio::sync::{Mutex, mpsc};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
+
 use tokio_tungstenite::tungstenite::protocol::Role;
 
 use super::error::{CallError, violation};
 use super::{Exchange, Rpc};
 
 const INVARIANT: &str = "The JSON gateway's responses are those of gRPC, in JSON.";
+
+/// A handshake's key, and the response that RFC 6455 derives from it.
+const WEBSOCKET_KEY: &str = "bm9ybidzIHNpbXVsYXRvcg==";
+const WEBSOCKET_ACCEPT: &str = "bxiinZ46fNlS7zERrTyoWpAp/Sw=";
 
 type Upload = StreamBody<UnboundedReceiverStream<Result<Frame<Bytes>, Infallible>>>;
 /// It carries one call at a time.
@@ -117,7 +122,7 @@ pub(super) async fn run_websocket(
         .header("connection", "Upgrade")
         .header("upgrade", "websocket")
         .header("sec-websocket-version", "13")
-        .header("sec-websocket-key", "bm9ybidzIHNpbXVsYXRvcg==");
+        .header("sec-websocket-key", WEBSOCKET_KEY);
     head = match token {
         Some(token) if style.variant.is_multiple_of(2) => {
             head.header("sec-websocket-protocol", format!("Bearer, {token}"))
@@ -132,7 +137,12 @@ pub(super) async fn run_websocket(
         .send_request(head.body(StreamBody::new(empty)).expect("the headers are valid"))
         .await
         .map_err(broken)?;
-    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+    let header =
+        |name| response.headers().get(name).map(|value| value.as_bytes().to_ascii_lowercase());
+    let accept = WEBSOCKET_ACCEPT.to_ascii_lowercase();
+    let is_upgraded = ["connection", "upgrade", "sec-websocket-accept"].map(header)
+        == ["upgrade", "websocket", &accept].map(|value| Some(value.into()));
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS || !is_upgraded {
         return Err(violation(INVARIANT, format!("{response:?}")));
     }
     let upgraded = TokioIo::new(hyper::upgrade::on(response).await.map_err(broken)?);

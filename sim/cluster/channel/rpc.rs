@@ -14,8 +14,11 @@ pub struct Rpc {
 impl Rpc {
     pub const WATCH: Rpc = Rpc::etcd("Watch", "Watch", "watch");
     pub const AUTHENTICATE: Rpc = Rpc::etcd("Auth", "Authenticate", "auth/authenticate");
-    /// The gateway does not have it.
+    /// The gateway does not have these three.
     pub const RANGE_STREAM: Rpc = Rpc::etcd("KV", "RangeStream", "");
+    pub(crate) const SCRUB: Rpc =
+        Rpc { package: "nornpb", ..Rpc::etcd("Maintenance", "Scrub", "") };
+    pub(crate) const TOP: Rpc = Rpc { package: "nornpb", ..Rpc::etcd("Diagnostics", "Top", "") };
     pub const LOCK: Rpc = Rpc::lock("Lock", "lock/lock");
     pub const UNLOCK: Rpc = Rpc::lock("Unlock", "lock/unlock");
     pub const CAMPAIGN: Rpc = Rpc::election("Campaign", "election/campaign");

@@ -8,42 +8,18 @@ use bytes::Bytes;
 use norn_client::{Access, Client, Error, EventKind, Keys, Permission, prefix};
 use norn_server::runtime::time::timeout;
 
-use super::{fail_if_all_run, has_default_limits, run_client, running_voters};
+use super::parts::PART_TIMEOUT;
+use super::{Stop, check_part, has_default_limits, run_client, running_voters};
 use crate::cluster::library::new_client;
 use crate::cluster::state::{State, state};
 use crate::planning::profile::Profile;
 use crate::rng::Rng;
 use crate::workload::lock::CLIENT_LOCK_PREFIX;
 
-/// Time for one part. It waits for at most one renewal.
-const PART_TIMEOUT: Duration = Duration::from_secs(60);
 /// Above the minimum TTL of every member.
 const TTL: Duration = Duration::from_secs(6);
 /// Time for a waiter to join the queue.
 const ENQUEUE_TIME: Duration = Duration::from_secs(1);
-
-/// Why a part ends early.
-#[derive(Debug)]
-enum Stop {
-    Error(Error),
-    /// The source text of a condition that does not hold.
-    Wrong(&'static str),
-}
-
-impl From<Error> for Stop {
-    fn from(error: Error) -> Stop {
-        Stop::Error(error)
-    }
-}
-
-macro_rules! require {
-    ($condition:expr) => {
-        match $condition {
-            true => {}
-            false => return Err(Stop::Wrong(stringify!($condition))),
-        }
-    };
-}
 
 pub async fn use_client_library(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
     let options = &state.options;
@@ -67,14 +43,7 @@ pub async fn use_client_library(state: &Rc<State>, rng: &mut Rng, client_host: u
 }
 
 async fn check(part: impl Future<Output = Result<(), Stop>>) {
-    let detail = match timeout(PART_TIMEOUT, part).await {
-        // A connection between members may still be broken from the fault phase.
-        Ok(Ok(()) | Err(Stop::Error(Error::Unanswered(_)))) => return,
-        Ok(Err(Stop::Error(error))) => error.to_string(),
-        Ok(Err(Stop::Wrong(condition))) => format!("false: {condition}"),
-        Err(_) => format!("no result within {PART_TIMEOUT:?}"),
-    };
-    fail_if_all_run("norn-client works as documented on a healthy cluster.", detail);
+    check_part("norn-client works as documented on a healthy cluster.", part).await;
 }
 
 async fn hand_over_lock(client: &Client) -> Result<(), Stop> {
@@ -143,10 +112,12 @@ async fn watch(client: &Client, filter: u64) -> Result<(), Stop> {
             next => events.extend(next.ok_or(Stop::Wrong("the watch continues"))??.events),
         }
     }
+    let may_be_compacted = state().raft.borrow().model.compacted >= put;
     require!(events.iter().map(|event| &event.kind).eq(kinds));
     require!(events.iter().all(|event| match event.kind {
         EventKind::Put => event.kv.mod_revision == put && event.kv.value == "value",
-        EventKind::Delete => event.kv.mod_revision == deleted,
+        EventKind::Delete =>
+            event.kv.mod_revision == deleted && (event.previous.is_some() || may_be_compacted),
     }));
     Ok(())
 }

@@ -1,0 +1,71 @@
+//! On an idle cluster, a request takes only network and disk time. A lost wake-up or a message that
+//! is not sent loses no request, because the next tick repairs it, so only latency shows it.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use norn_node::Method;
+use norn_proto::etcdserverpb as pb;
+use prost::Message as _;
+
+use super::{
+    REQUEST_TIMEOUT, Stop, check_part, has_default_limits, put_probe, run_client, running_voters,
+};
+use crate::cluster::channel::{Channel, Rpc};
+use crate::cluster::state::State;
+use crate::rng::Rng;
+
+/// Network and disk latency up to which a request takes much less than a heartbeat interval.
+const DELAY_US_MAX: u64 = 1_000;
+const HEARTBEAT_MS_MIN: u64 = 100;
+/// Requests that wait for ticks are slow every time. Others may be slow once or twice, for example
+/// during a compaction.
+const ROUNDS: usize = 6;
+
+pub async fn check_latency(state: &Rc<State>, client_host: usize) {
+    let (options, members) = (&state.options, running_voters(state));
+    let is_fast = options.latency_us.max(options.disk_us) <= DELAY_US_MAX
+        && options.tick_ms >= HEARTBEAT_MS_MIN;
+    if !is_fast || !has_default_limits(options) || options.quota_bytes > 0 || members.is_empty() {
+        return;
+    }
+    let member = *Rng::new(options.seed).pick(&members);
+    let limit = Duration::from_millis(options.tick_ms / 2);
+    let invariant = "A request to an idle cluster waits for no timer.";
+    run_client(client_host, move || check_part(invariant, measure(member, limit))).await;
+}
+
+async fn measure(member: usize, limit: Duration) -> Result<(), Stop> {
+    let channel = Channel::open(member, REQUEST_TIMEOUT).await?;
+    let (key, mut watch) = (Bytes::from_static(b"probe"), channel.watch());
+    let create = pb::WatchCreateRequest { key: key.clone(), ..Default::default() };
+    let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+    watch.send(&pb::WatchRequest { request_union }.encode_to_vec().into());
+    // Its token may have expired.
+    watch.recv().await?.filter(|response| !response.canceled).ok_or(Stop::Unanswered)?;
+    let mut rounds = Vec::new();
+    for _ in 0..ROUNDS {
+        let start_us = State::now_us();
+        put_probe(&channel, &format!("timed at {start_us}")).await?;
+        while watch
+            .recv()
+            .await?
+            .filter(|it| !it.canceled)
+            .ok_or(Stop::Unanswered)?
+            .events
+            .is_empty()
+        {}
+        let written_us = State::now_us();
+        let read = pb::RangeRequest { key: key.clone(), ..Default::default() };
+        channel.request::<()>(Rpc::of(Method::Range), &read).await?;
+        rounds.push([written_us - start_us, State::now_us() - written_us]);
+    }
+    let fast_rounds = |step: usize| {
+        rounds.iter().filter(|round| Duration::from_micros(round[step]) < limit).count()
+    };
+    let (fast_writes, fast_reads) = (fast_rounds(0), fast_rounds(1));
+    require!(fast_writes >= ROUNDS / 2);
+    require!(fast_reads >= ROUNDS / 2);
+    Ok(())
+}

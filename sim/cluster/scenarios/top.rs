@@ -1,0 +1,57 @@
+//! `nornctl top` reports exactly the requests that a client makes during its measurement.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use norn_node::Method;
+use norn_proto::etcdserverpb as pb;
+use norn_proto::nornpb::{TopRequest, TopResponse};
+use prost::Message as _;
+
+use super::{
+    REQUEST_TIMEOUT, Stop, check_part, has_default_limits, is_selected, run_client, running_voters,
+};
+use crate::cluster::channel::{Channel, Rpc};
+use crate::cluster::state::State;
+
+/// The reads begin a quarter into the measurement, and take much less than the rest.
+const DURATION: Duration = Duration::from_secs(2);
+const PREFIX: &str = "top/";
+
+pub async fn measure_load(state: &Rc<State>, client_host: usize) {
+    let (options, members) = (&state.options, running_voters(state));
+    // A request whose token has expired is sent twice.
+    let is_wanted =
+        is_selected(options, 4, 2) && has_default_limits(options) && !options.setting.has_users;
+    let Some(member) = members.last().copied().filter(|_| is_wanted) else { return };
+    let invariant = "A load report counts each request once.";
+    run_client(client_host, move || check_part(invariant, measure(member))).await;
+}
+
+async fn measure(member: usize) -> Result<(), Stop> {
+    let channel = Channel::open(member, REQUEST_TIMEOUT).await?;
+    let duration_ms = DURATION.as_millis() as u32;
+    let request = TopRequest { duration_ms, depth: 1, limit: 100, order: 0 };
+    let reads = async {
+        madsim::time::sleep(DURATION / 4).await;
+        let key = format!("{PREFIX}key").into();
+        let read = pb::RangeRequest { key, serializable: true, ..Default::default() };
+        // An I/O thread serves the range, and the node's thread the transaction.
+        let op =
+            pb::RequestOp { request: Some(pb::request_op::Request::RequestRange(read.clone())) };
+        let txn = pb::TxnRequest { success: vec![op], ..Default::default() };
+        let (mut received, mut sent) = (0, 0);
+        for (method, body) in
+            [(Method::Range, read.encode_to_vec()), (Method::Txn, txn.encode_to_vec())]
+        {
+            received += body.len() as u64;
+            sent += channel.call_rpc(Rpc::of(method), body.into(), None).await?.len() as u64;
+        }
+        Ok::<_, Stop>((2, received, sent))
+    };
+    let (report, expected) =
+        tokio::join!(biased; channel.request::<TopResponse>(Rpc::TOP, &request), reads);
+    let row = report?.prefixes.into_iter().find(|row| row.name == PREFIX.as_bytes());
+    require!(row.map(|row| (row.requests, row.received_bytes, row.sent_bytes)) == Some(expected?));
+    Ok(())
+}
