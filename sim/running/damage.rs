@@ -13,6 +13,7 @@ use crate::tracing::history::{CheckResult, Failure};
 
 const WAL: &str = "member/wal";
 const STORE: &str = "member/rev";
+const QUARANTINE: &str = "member/quarantine";
 const SECTOR_BYTES: u64 = 512;
 
 /// The corruption that was injected.
@@ -117,4 +118,37 @@ pub(crate) fn check_start_without_wal(disk: &MemDisk, config: &Config) -> CheckR
     }
     let detail = format!("refused: {is_refused}; {} disk operations", copy.ops() - before);
     Err(Failure::new("A start without the WAL is refused, and leaves the disk unchanged.", detail))
+}
+
+/// Checks that the copies which a start has made of torn files have their original content.
+pub(crate) fn check_quarantine(before: &MemDisk, after: &MemDisk) -> CheckResult {
+    let read = |disk: &MemDisk, file: &FileName, offset| {
+        let len = disk.len(file).ok().flatten().unwrap_or(0).saturating_sub(offset);
+        disk.read_at(file, offset, len as usize).unwrap_or_default()
+    };
+    let new_files = |dir: &str| {
+        let dir = FileName::new(dir);
+        let (old, new) = (before.list(&dir).unwrap_or_default(), after.list(&dir));
+        let names = new.unwrap_or_default().into_iter().filter(|name| !old.contains(name));
+        Vec::from_iter(names.map(|name| dir.join(&name)))
+    };
+    for copy in [new_files(QUARANTINE), new_files(WAL)].concat() {
+        let original = match copy.base().split_once(".from-byte-") {
+            Some((name, offset)) => name
+                .split_once('-')
+                .map(|(_, name)| (FileName::new(STORE).join(name), offset.parse().unwrap_or(0))),
+            None => copy.as_str().strip_suffix(".broken").map(|name| (FileName::new(name), 0)),
+        };
+        // The start may have made the original itself, or only renamed an earlier copy.
+        let Some((file, offset)) =
+            original.filter(|(file, _)| before.len(file).is_ok_and(|len| len.is_some()))
+        else {
+            continue;
+        };
+        if read(after, &copy, 0) != read(before, &file, offset) {
+            let detail = format!("{copy} differs from {file}");
+            return Err(Failure::new("A quarantined file has its original content.", detail));
+        }
+    }
+    Ok(())
 }

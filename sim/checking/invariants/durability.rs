@@ -48,7 +48,7 @@ fn is_unique(kv: &KeyValue) -> bool {
         lock::CLIENT_LOCK_PREFIX.as_bytes(),
         rare_options::IGNORE_VALUE_PREFIX,
     ];
-    !returning.iter().any(|prefix| kv.key.starts_with(prefix))
+    !kv.value.is_empty() && !returning.iter().any(|prefix| kv.key.starts_with(prefix))
 }
 
 fn check_acknowledged(op: &Op, revision: i64, response: &OpResponse, model: &Model) -> CheckResult {

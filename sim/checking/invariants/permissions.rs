@@ -85,7 +85,8 @@ pub(crate) fn check_method(
 pub fn check(attempts: &[AuthAttempt], ops: &[Op], model: &Model) -> CheckResult {
     for attempt in attempts {
         let Some((until, is_permitted)) = attempt.end else { continue };
-        if is_permitted && let Some(issued) = attempt.token {
+        // An invalid token must be rejected as such, before any permission is checked.
+        if let Some(issued) = attempt.token {
             let is_its_end = |(at, name): &&(u64, Option<String>)| {
                 let concerns = name.as_ref().is_none_or(|name| *name == attempt.name);
                 concerns && issued < *at && *at <= attempt.here

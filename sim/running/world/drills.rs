@@ -261,6 +261,7 @@ impl World {
             }
         }
         let Some(last) = others(self).first().copied() else { return };
+        let incarnation = self.members[leader].incarnation;
         self.remove_member(leader, last);
         let pause = self.rng.below(2 * self.options.latency_us);
         self.run_until(self.now + pause);
@@ -279,7 +280,9 @@ impl World {
         self.run_until(self.now + WRITE_TIMEOUT_US);
         let is_alone = others(self).is_empty() && self.leader() == Some(leader);
         let is_done = matches!(self.ops[op].outcome, Outcome::Ok { .. });
-        if is_alone && !is_done && self.failure.is_none() {
+        // An injected fsync failure may still be pending from the fault phase.
+        let has_restarted = self.members[leader].incarnation != incarnation;
+        if is_alone && !is_done && !has_restarted && self.failure.is_none() {
             let detail = format!("n{}: {:?}", leader + 1, self.ops[op]);
             self.fail(Failure::new("A write completes even if a member is removed.", detail));
         }

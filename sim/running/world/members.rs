@@ -14,7 +14,7 @@ use crate::planning::options::{HarnessMutant, Options, checkpoint_interval_ms, w
 use crate::rng::{Rng, mix};
 use crate::running::disk::SimDisk;
 use crate::running::member::{Clock, CrashPoint, Member, TurnOutputs};
-use crate::running::panics;
+use crate::running::{damage, panics};
 use crate::tracing::api_coverage;
 use crate::tracing::history::{Failure, Outcome};
 use crate::tracing::record::{EventKind, NodeStatus};
@@ -67,7 +67,7 @@ impl World {
         let mut disk = member.disk.clone();
         let (config, clock) = (member.config.clone(), member.clock);
         let (reader, now) = (disk.clone(), clock.time_at(self.now));
-        let ops_before = disk.inner.ops();
+        let (ops_before, before) = (disk.inner.ops(), disk.inner.snapshot_image());
         let open = || {
             let inspection = Inspection::new(reader, &config)?;
             // An intact disk never has a missing store. If it seems to, `open` reports why.
@@ -78,6 +78,12 @@ impl World {
             inspection.open(&mut disk, config, now).map(Some)
         };
         let opened = catch_unwind(AssertUnwindSafe(|| panics::capture(open)));
+        if let Ok(Ok(Some(_))) = opened
+            && let Err(failure) =
+                damage::check_quarantine(&before, &member.disk.inner.snapshot_image())
+        {
+            return self.fail(failure);
+        }
         match opened {
             Ok(Ok(None)) => return self.fetch_state(node),
             Err(_) => return self.on_panic(node, "during startup"),
@@ -271,7 +277,13 @@ impl World {
         let is_excused = has_failed || member.is_waking || !member.inbox.is_empty();
         let waiting =
             if is_excused { Ok(()) } else { bounds::check_abandoned_calls(host.node(), calls) };
-        if let Err(failure) = waiting.and_then(|()| self.raft.observe(host.node())) {
+        let scrubbed = || match member.is_rotten || has_failed {
+            true => Ok(()),
+            false => super::repair::scrub_new_files(host.node(), &member.disk.inner),
+        };
+        if let Err(failure) =
+            waiting.and_then(|()| self.raft.observe(host.node())).and_then(|()| scrubbed())
+        {
             self.fail(failure);
             return;
         }

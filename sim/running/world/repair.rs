@@ -2,14 +2,14 @@
 //! a peer's state. The cluster tier runs the server's real code for this.
 
 use bytes::Bytes;
-use norn_node::{CallId, Credentials, Error, Host, Input, Method};
+use norn_node::{CallId, Credentials, Error, Host, Input, Method, Node, Reader};
 use norn_storage::scrub::ScrubTarget;
-use norn_storage::{Disk, DiskOp, DiskRead, FileName};
+use norn_storage::{Disk, DiskOp, DiskRead, FileName, MemDisk};
 
 use super::{PendingCall, ScheduledEvent, World};
 use crate::rng::{Rng, mix};
 use crate::running::member::CrashPoint;
-use crate::tracing::history::Failure;
+use crate::tracing::history::{CheckResult, Failure};
 use crate::tracing::record::EventKind;
 
 /// Time between two scrubs of some member.
@@ -22,6 +22,24 @@ const RESTART_US: u64 = 50_000;
 const NEEDLESS_REWRITE_PERMILLE: u64 = 400;
 /// Share of the repairs during which the power fails.
 const CRASH_PERMILLE: u64 = 400;
+
+const NO_FALSE_DAMAGE: &str = "A scrub finds no damage on an intact disk.";
+
+/// Scrubs the files that are being created or replaced. A periodic scrub rarely meets one.
+pub(super) fn scrub_new_files<R: Reader>(node: &Node<R>, disk: &MemDisk) -> CheckResult {
+    let ops = node.writes_in_flight().flat_map(|batch| &batch.ops);
+    let new = Vec::from_iter(ops.filter_map(|op| match op {
+        DiskOp::Create { file } | DiskOp::Rename { to: file, .. } => Some(file),
+        _ => None,
+    }));
+    let targets = if new.is_empty() { Vec::new() } else { node.scrub_targets() };
+    for target in targets.iter().filter(|target| new.contains(&target.file())) {
+        if let Some(error) = target.verify(&disk.snapshot_image()).err().filter(|e| e.is_damage()) {
+            return Err(Failure::new(NO_FALSE_DAMAGE, error.to_string()));
+        }
+    }
+    Ok(())
+}
 
 impl World {
     /// Scrubs one member, and schedules the next scrub.
@@ -43,7 +61,7 @@ impl World {
         let damaged: Vec<_> = damaged.filter(|(_, error)| error.is_damage()).collect();
         if let Some((_, error)) = damaged.first().filter(|_| !member.is_rotten) {
             let detail = format!("n{}: {error}", node + 1);
-            return self.fail(Failure::new("A scrub finds no damage on an intact disk.", detail));
+            return self.fail(Failure::new(NO_FALSE_DAMAGE, detail));
         }
         let mut rng = Rng::new(self.options.seed ^ self.now);
         let has_faults = !self.is_healed && self.options.crash_every_us > 0;
