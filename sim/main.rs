@@ -11,6 +11,7 @@ use norn_sim::report::RunStatus;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    norn_go::exit_on_broken_pipe();
     if std::env::args().skip(1).any(|arg| arg == "--help" || arg == "-h") {
         println!("{USAGE}");
         return ExitCode::SUCCESS;

@@ -25,8 +25,8 @@ What to run:
                               ruin: more faults than a cluster can survive
                               client: like storm, with requests made by norn-client
                               busy: no faults, and clients that never pause
-  --bug NAME                  inject a bug into the harness; the run must fail (core tier)
-  --plant NAME                enable a mutant (docs/simulator/mutants.md); the run must fail
+  --bug NAME                  inject a bug into the harness, so that some seeds fail (core tier)
+  --plant NAME                enable a mutant (docs/simulator/mutants.md), so that some seeds fail
   --less WHAT                 what to omit, in the syntax of a shrunk case
 How:
   --jobs N                    number of processes or threads (sweep, bugs)
@@ -190,6 +190,9 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
         }
     }
     if subcommand.is_none() {
+        if let Some(word) = &parsed.file {
+            return Err(format!("unknown subcommand {word}"));
+        }
         parsed.command = match (&seed_file, has_seed) {
             (Some(_), _) => Command::Bugs,
             (None, true) => Command::Run,
@@ -234,6 +237,9 @@ pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
     if parsed.out.is_none() && parsed.command == Command::Report {
         return Err("report requires --out FILE".to_owned());
     }
+    if parsed.command == Command::Report && parsed.out == parsed.file {
+        return Err("--out would overwrite the case; name an HTML file".to_owned());
+    }
     if parsed.file.is_some()
         && !matches!(
             parsed.command,
@@ -275,7 +281,16 @@ mod tests {
         let args = parsed("sweep --seeds 1..3 --tier cluster").unwrap();
         let case = |seed| Case { tier: Tier::Cluster, seed, ..Case::default() };
         assert_eq!(args.cases, [case(1), case(2)]);
-        for wrong in ["run", "replay", "shrink", "report --seed 1", "run x --seed 1", "--moon"] {
+        for wrong in [
+            "run",
+            "replay",
+            "shrink",
+            "report --seed 1",
+            "run x --seed 1",
+            "--moon",
+            "swep",
+            "report a --out a",
+        ] {
             assert!(parsed(wrong).is_err(), "{wrong}");
         }
         assert_eq!(parsed("replay x.case").unwrap().file.as_deref(), Some("x.case"));

@@ -95,7 +95,8 @@ impl Case {
             "--bug" => {
                 let name = value()?;
                 let found = BUGS.iter().find(|(n, _)| *n == name);
-                self.bug = Some(found.ok_or(format!("no bug {name}"))?.1);
+                let names = Vec::from_iter(BUGS.iter().map(|(name, _)| *name)).join(", ");
+                self.bug = Some(found.ok_or(format!("no bug {name}; choose one of {names}"))?.1);
             }
             "--plant" => {
                 let name = value()?;

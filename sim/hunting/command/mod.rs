@@ -25,6 +25,13 @@ pub fn execute(args: &Args) -> Result<RunStatus, String> {
     if let Some(dir) = &args.tla {
         return tla::write(args, dir);
     }
+    let is_sweep = matches!(args.command, Command::Sweep | Command::Bugs);
+    if is_sweep && args.trace.is_some() {
+        eprintln!("--trace has no effect on a sweep: use it with `run` or `replay`");
+    }
+    if !is_sweep && args.keep.is_some() {
+        eprintln!("--keep has no effect on a single run: use it with `sweep` or `bugs`");
+    }
     match args.command {
         Command::Run => run::run(args),
         Command::Sweep | Command::Bugs => sweep::sweep(args),

@@ -54,7 +54,7 @@ pub fn sweep(args: &Args) -> Result<RunStatus, String> {
     let progress = Progress::new(count);
     let is_late = || args.time.is_some_and(|time| started.elapsed() >= time);
     std::thread::scope(|scope| {
-        for _ in 0..args.jobs {
+        for _ in 0..args.jobs.min(count) {
             scope.spawn(|| {
                 while !stop.load(Ordering::Relaxed) && !is_late() {
                     let at = next.fetch_add(1, Ordering::Relaxed);
