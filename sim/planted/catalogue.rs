@@ -510,4 +510,18 @@ catalogue! {
     WalReleasedEarly: "found by this simulator", Core("ruin");
     /// A membership change from before a received snapshot is applied to the snapshot's membership.
     ChangeAfterSnapshot: "found by this simulator", Core("swarm");
+    /// A pseudo-header may contain NUL, CR and LF.
+    PseudoHeaderUnchecked: "found by this simulator", Cluster("swarm");
+    /// Under memory pressure, an empty DATA frame resets a stream that has unread data.
+    EmptyDataRefused: "found by this simulator", Cluster("swarm");
+    /// Trailers do not reset a client's ping strikes.
+    TrailersKeepStrikes: "found by this simulator", Cluster("swarm");
+    /// An HTTP/2 response has a `connection` header.
+    ConnectionHeaderSent: "found by this simulator", Cluster("swarm");
+    /// A gateway call whose client disconnects is never counted as handled.
+    GatewayCancelUncounted: "found by this simulator", Cluster("swarm");
+    /// A stalled connection that migrates to another thread counts as active.
+    MigrationIsProgress: "found by this simulator", Cluster("storm");
+    /// A stalled upload that has waited for memory is never closed.
+    WaitingUploadUnchecked: "found in a trial", Cluster("swarm");
 }
