@@ -2,17 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use norn_server::runtime::time::timeout;
+
 use super::REQUEST_TIMEOUT;
-use super::unusual_requests::{METRICS, send};
-use crate::cluster::channel::connect_http2;
+use crate::cluster::channel::{CallError, connect_http2};
 
 /// The value of each series that is not 0, by its name with its labels.
 pub(super) struct Metrics(BTreeMap<String, f64>);
 
 impl Metrics {
     pub async fn scrape(member: usize) -> Result<Metrics, String> {
-        let connection = connect_http2(member, REQUEST_TIMEOUT).await;
-        let page = send(&connection.map_err(|error| format!("{error:?}"))?, &METRICS).await?.body;
+        let page = timeout(REQUEST_TIMEOUT, fetch(member)).await;
+        let page = page.map_err(|_| "no metrics")?.map_err(|error| format!("{error:?}"))?;
+        let page = String::from_utf8_lossy(&page);
         let mut all = BTreeMap::new();
         for line in page.lines().filter(|line| !line.starts_with('#') && !line.ends_with(" 0")) {
             let sample =
@@ -43,4 +45,16 @@ impl Metrics {
     pub fn budget_used(&self, what: &str) -> usize {
         self.sum("norn_memory_budget_used_bytes", what) as usize
     }
+}
+
+async fn fetch(member: usize) -> Result<Vec<u8>, CallError> {
+    let mut connection = connect_http2(member, REQUEST_TIMEOUT).await?.ready().await?;
+    let request = http::Request::get("http://norn/metrics").body(()).expect("it is valid");
+    let (mut body, mut page) =
+        (connection.send_request(request, true)?.0.await?.into_body(), Vec::new());
+    while let Some(data) = body.data().await.transpose()? {
+        body.flow_control().release_capacity(data.len())?;
+        page.extend(data);
+    }
+    Ok(page)
 }

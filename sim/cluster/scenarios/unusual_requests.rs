@@ -13,7 +13,6 @@ use h2::client::SendRequest;
 use http::HeaderMap;
 use norn_server::runtime::time::timeout;
 
-pub(super) use self::requests::METRICS;
 use self::requests::Request;
 use super::metrics::Metrics;
 use super::{REQUEST_TIMEOUT, fail_if_all_run, has_default_limits, run_client, running_voters};
@@ -31,11 +30,11 @@ const RESPONSES: &str = "An unusual request gets the specified response.";
 const ACCOUNTING: &str = "A member's metrics account for every call.";
 
 #[derive(Debug)]
-pub(super) struct Response {
+struct Response {
     status: u16,
     /// With the trailers.
     headers: HeaderMap,
-    pub body: String,
+    body: String,
     took: Duration,
 }
 
@@ -83,10 +82,7 @@ async fn check(
     accounting::check(&before, &scrape().await?, requests).map_err(|problem| (ACCOUNTING, problem))
 }
 
-pub(super) async fn send(
-    connection: &SendRequest<Bytes>,
-    request: &Request,
-) -> Result<Response, String> {
+async fn send(connection: &SendRequest<Bytes>, request: &Request) -> Result<Response, String> {
     let exchange = async {
         let start_us = State::now_us();
         let mut connection = connection.clone().ready().await?;

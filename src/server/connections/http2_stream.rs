@@ -178,7 +178,7 @@ impl Responder {
         self.link.finish(self.stream, &header_fields(trailers));
     }
 
-    /// Whether the client has cancelled the call, or has disconnected. No task may be waiting for that.
+    /// Whether the client has cancelled the call or disconnected. No task may be waiting for it.
     pub(crate) fn is_cancelled(&self) -> bool {
         self.link.poll_closed(self.stream, std::task::Waker::noop()).is_ready()
     }

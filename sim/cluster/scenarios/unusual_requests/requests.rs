@@ -22,7 +22,7 @@ const JSON_RANGE: &str = "/v3/kv/range";
 const EMPTY_MESSAGE: &[u8] = &[0; 5];
 
 #[derive(Clone, Copy, Debug)]
-pub struct Request {
+pub(super) struct Request {
     method: &'static str,
     pub path: &'static str,
     headers: Headers,
@@ -66,8 +66,6 @@ const fn json(body: &'static [u8], headers: Headers, status: u16, shows: &'stati
 const fn with(headers: Headers, request: Request) -> Request {
     Request { headers, ..request }
 }
-
-pub const METRICS: Request = http("GET", "/metrics", 200, "");
 
 const CALLS: &[Request] = &[
     grpc(LIST, EMPTY_MESSAGE, 0, "\x08\x01"),
@@ -162,7 +160,7 @@ impl Request {
         head.body(()).expect("the request is valid HTTP")
     }
 
-    pub(super) fn accepts(&self, response: &Response) -> bool {
+    pub fn accepts(&self, response: &Response) -> bool {
         let text = |value: &http::HeaderValue| value.to_str().unwrap_or_default().to_owned();
         let code = response.headers.get("grpc-status").and_then(|code| text(code).parse().ok());
         let headers =
