@@ -289,8 +289,10 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
             ([(_, Disruption::Kill)], Some(within_us)) => {
                 let op = self.submit_write();
                 self.run_for(within_us).await?;
-                // A request that requires a leader is refused during the election.
-                let was_early = self.cluster.describe(op).contains(&Error::NoLeader.to_string())
+                // A request that requires a leader is refused during the election, and so is the
+                // read that precedes a new token.
+                let has = |error: Error| self.cluster.describe(op).contains(&error.to_string());
+                let was_early = (has(Error::NoLeader) || has(Error::LeaderChanged))
                     && self.healthy_leader().is_some();
                 if !matches!(self.cluster.outcome(op), Some(Outcome::Ok { .. }))
                     && !was_early
