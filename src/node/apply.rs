@@ -8,7 +8,7 @@ use norn_storage::revlog::Table;
 use crate::auth::{Access, Caller};
 use crate::backend::BackendError;
 use crate::calls::Proposals;
-use crate::calls::quota::check_quota;
+use crate::calls::quota::check_quota_at_apply;
 use crate::chunked_range::{Layout, PairsKind};
 use crate::cost::{put_cost, txn_cost};
 use crate::counters::OpCounts;
@@ -58,7 +58,7 @@ pub(crate) fn put<R: Reader>(
 ) -> Result<Response, Error> {
     let request = convert::put_request(r);
     state.check_put(caller, &request)?;
-    let fits = check_quota(turn, state, proposals, put_cost(r));
+    let fits = check_quota_at_apply(turn, state, proposals, put_cost(r));
     let lessor = &state.lessor;
     request.check_state::<BackendError>(&state.store, &|id| lessor.contains(id))?;
     let mut txn = state.store.write();
@@ -107,7 +107,7 @@ pub(crate) fn txn<R: Reader>(
 ) -> Result<Response, Error> {
     let request = convert::txn_request(r)?;
     state.check_txn(caller, &request)?;
-    let fits = check_quota(turn, state, proposals, txn_cost(r));
+    let fits = check_quota_at_apply(turn, state, proposals, txn_cost(r));
     let State { store, backend, lessor, .. } = state;
     let (result, changes) =
         request.apply_with(store, backend, &|id| lessor.contains(id), &mut reads)?;

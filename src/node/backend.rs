@@ -94,6 +94,14 @@ impl<R: Reader> Backend<R> {
         }
     }
 
+    /// A row, including the changes of this turn.
+    pub(crate) fn get(&self, table: Table, key: &[u8]) -> Option<Bytes> {
+        match self.tables.iter().rfind(|row| row.table == table && row.key == key) {
+            Some(row) => row.value.clone(),
+            None => self.log.table(table).get(key),
+        }
+    }
+
     pub(crate) fn set(&mut self, table: Table, key: impl Into<Bytes>, value: impl Into<Bytes>) {
         let (key, value): (Bytes, Bytes) = (key.into(), value.into());
         self.bytes += key.len() + value.len();

@@ -10,6 +10,7 @@ mod force_new_cluster;
 mod identity;
 mod plan;
 mod refusal;
+mod replay_check;
 mod store;
 mod survey;
 mod takeover;
@@ -22,6 +23,7 @@ use norn_storage::{Disk, DiskError, REMEDY};
 
 use self::identity::{Identity, OpenWal, create_identity, restart};
 use self::plan::{BootPlan, CandidateState as Found, CandidateStates, StateSource, WalFit};
+use self::replay_check::Checkpoint;
 use self::store::{BootFiles, Store};
 use self::survey::{LogOnDisk, Survey};
 use crate::backend::Backend;
@@ -213,6 +215,7 @@ fn resume<D: Disk, R: Reader>(
     let Survey { findings, log, store, fetched } = survey;
     let mut log = log.expect("only a bootstrap has no WAL");
     let (states, base) = (&findings.states, log.start().index);
+    let checkpoint = Checkpoint::read(log.snapshot.as_ref());
     let source = match *plan {
         BootPlan::Resume { source, start } if start != log.start() => {
             log = LogOnDisk::read(reader, config, start.index)?;
@@ -242,7 +245,7 @@ fn resume<D: Disk, R: Reader>(
 
     let received = files.disk.len(&config.received_database_file(base))?;
     files.prepare(received.is_some() || states.store == Found::Unfinished)?;
-    let mut wal = open_wal(files, log)?;
+    let mut wal = open_wal(files, log, checkpoint)?;
     if let Some(fetched) = fetched.filter(|_| *plan == BootPlan::SkipToFetched) {
         skip_to(files, &mut wal, &fetched)?;
     }
@@ -282,6 +285,7 @@ fn resume<D: Disk, R: Reader>(
 fn open_wal<D: Disk, R: Reader>(
     files: &mut BootFiles<D, R>,
     log: LogOnDisk,
+    checkpoint: Option<Checkpoint>,
 ) -> Result<OpenWal, BootError> {
     let (owner, start) = (log.owner, log.start());
     let (wal, replay) = Wal::open_inspected(files.disk, log.wal, files.config.wal_options())?;
@@ -294,7 +298,7 @@ fn open_wal<D: Disk, R: Reader>(
         ];
         files.notes.push(("truncated the write-ahead log after its last intact record", fields));
     }
-    Ok(OpenWal { owner, start, wal, replay })
+    Ok(OpenWal { owner, start, wal, replay, checkpoint })
 }
 
 /// Records a peer's state in the WAL, like a snapshot from a leader. That state is committed, so
@@ -349,7 +353,9 @@ impl<R: Reader> Node<R> {
         assert!(config.compact_records > 0, "compact_records must be positive");
         let (scanned_bytes, image) = (restored.scanned_bytes, restored.image);
         let image_refused = restored.image_refused.clone();
-        let Identity { id, cluster_id, raft, wal, saved: _ } = identity;
+        let Identity { id, cluster_id, raft, wal, saved: _, evidence } = identity;
+        let (backend, committed) = (Backend::new(log, reader), raft.committed());
+        let images = IndexImages::new(scanned_bytes, image);
         let mut node = Node {
             log: Log { raft, wal, work },
             stall: StallDetector::default(),
@@ -361,11 +367,11 @@ impl<R: Reader> Node<R> {
             reads: ReadQueue::default(),
             long_ranges: LongRanges::default(),
             watchers: config.watchers(),
-            membership: Membership::new(&config, now),
+            membership: Membership::new(&config, now, evidence),
             outbox: Outbox::default(),
             snapshots: Snapshots::new(),
-            tasks: BackgroundTasks::new(&config, now, &log, IndexImages::new(scanned_bytes, image)),
-            state: State::new(NodeId(id), cluster_id, Backend::new(log, reader), restored),
+            tasks: BackgroundTasks::new(&config, now, &backend.log, images),
+            state: State::new(NodeId(id), cluster_id, backend, restored, committed),
             turn: Turn::new(config, id, now),
             has_pending_ready: false,
         };

@@ -31,6 +31,8 @@ pub(crate) enum ReadKind {
     Range(norn_mvcc::RangeRequest),
     Txn(norn_mvcc::TxnRequest),
     MemberList,
+    /// Adds a learner with these peer URLs, if the limit allows it by then.
+    LearnerAdd(Vec<String>),
     /// Renews this lease once leadership is confirmed.
     LeaseRenew(LeaseId),
     /// Renewal of this lease, once everything committed is applied: the lease may be granted or
@@ -70,6 +72,7 @@ norn_words::variants! { ReadKind:
     7 Password (0 value);
     8 Barrier;
     9 LeaseTimeToLiveApplied { id, keys };
+    10 LearnerAdd (0 value);
 }
 norn_words::variants! { Downgrade:
     0 Validate (0 value);

@@ -111,7 +111,7 @@ impl<R: Reader> Node<R> {
         image.push(asker);
         image.push(early);
         image.push(alarms);
-        image.push(&(*applied, *applied_term));
+        image.push(&(*applied, *applied_term, state.replay_until));
         image.push(cluster_version);
         image.push(ids);
         image.push(proposals);
@@ -172,7 +172,7 @@ impl<R: Reader> Node<R> {
         let asker = Codec::take(from)?;
         let early = Codec::take(from)?;
         let alarms = Codec::take(from)?;
-        let (applied, applied_term) = Codec::take(from)?;
+        let (applied, applied_term, replay_until) = Codec::take(from)?;
         let cluster_version = Codec::take(from)?;
         let ids = Codec::take(from)?;
         let proposals = Codec::take(from)?;
@@ -223,6 +223,7 @@ impl<R: Reader> Node<R> {
                 applied,
                 applied_term,
                 cluster_version,
+                replay_until,
             },
             liveness: PeerLiveness {
                 next_tick,

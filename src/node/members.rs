@@ -3,6 +3,7 @@
 //! Members are described by the same JSON in two places: the context of `ConfChange` entries, and
 //! the tables of the revision log. Ids of removed members are never reused.
 
+pub(crate) mod learner_limit;
 pub(crate) mod recorded;
 pub(crate) mod v2_store;
 

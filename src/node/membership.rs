@@ -8,6 +8,7 @@ pub(crate) mod version;
 
 use crate::Time;
 use crate::config::Config;
+use crate::members::learner_limit::LearnerEvidence;
 use crate::membership::changes::PendingChanges;
 use crate::membership::publish::PublishState;
 
@@ -22,9 +23,9 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    pub(crate) fn new(config: &Config, now: Time) -> Membership {
+    pub(crate) fn new(config: &Config, now: Time, evidence: LearnerEvidence) -> Membership {
         Membership {
-            changes: PendingChanges::default(),
+            changes: PendingChanges::new(evidence),
             publish: PublishState::Wanted,
             is_serving: false,
             next_version_check: now,

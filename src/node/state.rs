@@ -35,6 +35,8 @@ pub(crate) struct State<R> {
     pub(crate) applied_term: Term,
     /// Version of the cluster, as `X.Y.0`. `None`: not decided yet.
     pub(crate) cluster_version: Option<String>,
+    /// The commit index at startup. Entries up to it are replayed, and no client waits for them.
+    pub(crate) replay_until: Index,
 }
 
 impl<R: Reader> State<R> {
@@ -44,6 +46,7 @@ impl<R: Reader> State<R> {
         cluster_id: u64,
         backend: Backend<R>,
         restored: RestoredState,
+        replay_until: Index,
     ) -> State<R> {
         State {
             id,
@@ -57,6 +60,7 @@ impl<R: Reader> State<R> {
             auth: restored.auth,
             alarms: Alarms::new(restored.alarms),
             cluster_version: restored.cluster_version,
+            replay_until,
         }
     }
 

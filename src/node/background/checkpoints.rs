@@ -44,7 +44,7 @@ pub(crate) struct Checkpoints {
     /// one step per turn.
     pub(crate) is_saving: bool,
     pacer: Pacer,
-    /// Whether a checkpoint is needed to replace a corrupt file, however little was applied.
+    /// Whether a checkpoint is needed however little was applied, as to replace a corrupt file.
     pub(crate) is_wanted: bool,
     /// A durable checkpoint that is to be recorded in the WAL with the next write.
     pub(crate) to_record: Option<WalSnapshot>,

@@ -9,6 +9,7 @@ use norn_storage::wal::{Save, Wal, WalEntry, WalHardState};
 use crate::boot_error::BootError;
 use crate::config::Config;
 use crate::log::writes::wal_entry;
+use crate::members::learner_limit::LearnerEvidence;
 use crate::members::recorded::{Note, replay_change};
 use crate::members::{ChangeContext, Member, Members};
 
@@ -20,6 +21,7 @@ pub(super) struct Survivor<'a> {
     pub(super) applied: u64,
     pub(super) state: WalHardState,
     pub(super) entries: &'a mut Vec<Entry>,
+    pub(super) evidence: &'a LearnerEvidence,
 }
 
 impl Survivor<'_> {
@@ -41,8 +43,10 @@ impl Survivor<'_> {
         let commit = self.state.commit.max(last);
         for entry in self.entries.iter().filter(|entry| entry.kind == EntryKind::ConfChange) {
             if (self.applied + 1..=commit).contains(&entry.index.0) {
-                let stored = self.members.clone();
-                replay_change(entry, &mut self.members, &stored)?;
+                // The node will apply the entry in the same way.
+                replay_change(entry, &mut self.members, |change| {
+                    self.evidence.limit(entry.index, change).or(Some(config.learners_max))
+                })?;
             }
         }
         let changes = self.conf_changes(config);

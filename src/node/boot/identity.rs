@@ -12,8 +12,10 @@ use prost::Message;
 
 use super::force_new_cluster::Survivor;
 use super::plan::Owner;
+use super::replay_check::{Checkpoint, gather_evidence};
 use crate::boot_error::BootError;
 use crate::config::{Config, Start};
+use crate::members::learner_limit::LearnerEvidence;
 use crate::members::recorded::Note;
 use crate::members::{Member, Members, cluster_id};
 
@@ -24,6 +26,7 @@ pub(super) struct Identity {
     pub(super) raft: RawNode,
     pub(super) wal: Wal,
     pub(super) saved: WalHardState,
+    pub(super) evidence: LearnerEvidence,
 }
 
 /// Creates the identity at the first start, when a node bootstraps a cluster or joins one.
@@ -60,7 +63,11 @@ pub(super) fn create_identity<D: Disk>(
     if !peers.is_empty() {
         raft.bootstrap(peers).map_err(|error| BootError(error.to_string()))?;
     }
-    Ok(Identity { id, cluster_id, raft, wal, saved: WalHardState::default() })
+    let mut evidence = LearnerEvidence::default();
+    if let Start::Join { members, .. } = &config.start {
+        evidence.add_members(members.iter().map(|member| member.id));
+    }
+    Ok(Identity { id, cluster_id, raft, wal, saved: WalHardState::default(), evidence })
 }
 
 /// A WAL that was opened, with its content after the snapshot `start`.
@@ -69,6 +76,8 @@ pub(super) struct OpenWal {
     pub(super) start: WalPosition,
     pub(super) wal: Wal,
     pub(super) replay: Replay,
+    /// The newest snapshot, which is after `start` if the store is being rebuilt.
+    pub(super) checkpoint: Option<Checkpoint>,
 }
 
 /// Restores the identity of a member that has run before. Its store has applied the entry `applied`
@@ -80,7 +89,8 @@ pub(super) fn restart<D: Disk>(
     (applied, members): (u64, &Members),
     notes: &mut Vec<Note>,
 ) -> Result<Identity, BootError> {
-    let OpenWal { owner: Owner { member: id, cluster: cluster_id }, start, mut wal, replay } = open;
+    let OpenWal { owner, start, mut wal, replay, checkpoint } = open;
+    let Owner { member: id, cluster: cluster_id } = owner;
     let mut saved = replay.state.unwrap_or_default();
     let mut entries = decode_entries(&replay.entries)?;
     let last = entries.last().map_or(start.index, |entry| entry.index.0);
@@ -96,10 +106,12 @@ pub(super) fn restart<D: Disk>(
         entries.clear();
     }
     let mut commit = saved.commit.max(applied).max(start.index).max(proven_commit(&entries));
+    let evidence = gather_evidence(&entries, checkpoint.as_ref());
     if config.force_new_cluster && !is_unused {
         let members = members.clone();
         let state = WalHardState { commit, ..saved };
-        let survivor = Survivor { id, members, applied, state, entries: &mut entries };
+        let (entries, evidence) = (&mut entries, &evidence);
+        let survivor = Survivor { id, members, applied, state, entries, evidence };
         let (state, forced) = survivor.force_new_cluster(disk, &mut wal, config)?;
         (saved, commit) = (state, state.commit);
         notes.extend(forced);
@@ -131,7 +143,7 @@ pub(super) fn restart<D: Disk>(
             .collect();
         raft.bootstrap(peers).map_err(|error| BootError(error.to_string()))?;
     }
-    Ok(Identity { id, cluster_id, raft, wal, saved })
+    Ok(Identity { id, cluster_id, raft, wal, saved, evidence })
 }
 
 pub(super) fn decode_entries(entries: &[WalEntry]) -> Result<Vec<Entry>, BootError> {

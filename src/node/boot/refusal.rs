@@ -72,7 +72,10 @@ pub(super) fn missing_state(states: &CandidateStates, base: u64, config: &Config
         (config.received_database_file(base), &states.received),
         (config.fetched_database_file(), &states.fetched),
     ];
-    let problems = files.into_iter().filter_map(|(file, state)| match state {
+    let unverified = matches!(states.empty, CandidateState::Damaged(_));
+    let files =
+        files.into_iter().chain(unverified.then(|| (config.wal_dir.clone(), &states.empty)));
+    let problems = files.filter_map(|(file, state)| match state {
         CandidateState::Damaged(what) => Some(what.clone()),
         CandidateState::Intact { index, fit: WalFit::TooOld } => Some(format!(
             "{file} has applied entry {index}, and does not match with the snapshot of the write-ahead log, which begins after \

@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 
+use norn_raft::Index;
 use norn_storage::identity::Identity;
 use norn_storage::revlog::{InspectedLog, RevLogError, Table};
 use norn_storage::scrub::ScrubError;
@@ -10,11 +11,13 @@ use norn_storage::{DiskError, FileName, REMEDY, placeholder};
 
 use super::plan::{CandidateState, CandidateStates, Findings, Owner, WalFinding, WalFit};
 use super::refusal::inaccessible;
+use super::replay_check::{self, Checkpoint};
 use super::{dir_entries, identity};
 use crate::Reader;
 use crate::boot_error::BootError;
 use crate::config::Config;
 use crate::layout::TAKEN_OVER_DB_PREFIX;
+use crate::members::Members;
 use crate::snapshot::import::{self, DatabaseSummary};
 use crate::state::restored::RestoredState;
 
@@ -87,7 +90,29 @@ impl LogOnDisk {
                 return Ok(CandidateState::Absent);
             }
         }
-        Ok(CandidateState::Intact { index: 0, fit: self.fit(reader, config, 0)? })
+        self.rebuild_from(reader, config, 0, &Members::default())
+    }
+
+    /// A state as the start of a rebuild. It has applied the entry `index`, and has these members.
+    fn rebuild_from<R: Reader>(
+        &self,
+        reader: &R,
+        config: &Config,
+        index: u64,
+        members: &Members,
+    ) -> Result<CandidateState, BootError> {
+        let fit = self.fit(reader, config, index)?;
+        if let WalFit::Continues(start) = fit {
+            let log = LogOnDisk::read(reader, config, start.index)?;
+            let entries = identity::decode_entries(&log.wal.replay().entries)?;
+            let checkpoint = Checkpoint::read(self.snapshot.as_ref());
+            let verified =
+                replay_check::verify(members.clone(), Index(index), &entries, checkpoint.as_ref());
+            if let Err(BootError(why)) = verified {
+                return Ok(CandidateState::Damaged(why));
+            }
+        }
+        Ok(CandidateState::Intact { index, fit })
     }
 
     /// How a state that has applied the entry `index` relates to this log, which was read from its
@@ -311,8 +336,12 @@ impl<R: Reader> Survey<R> {
         {
             return damaged(error);
         }
+        let state = match index < log.start().index {
+            true => log.rebuild_from(reader, config, index, &restored.members)?,
+            false => CandidateState::Intact { index, fit: log.fit(reader, config, index)? },
+        };
         self.store = Some((store, restored));
-        Ok(CandidateState::Intact { index, fit: log.fit(reader, config, index)? })
+        Ok(state)
     }
 
     fn read_fetched(

@@ -8,10 +8,24 @@ use crate::state::State;
 use crate::turn::Turn;
 use crate::{Error, Reader};
 
-/// Rejects a request that exceeds the quota, and raises the NOSPACE alarm.
+/// Like [`check_quota`], for the entry that is being applied. The request is executed in any case,
+/// and only its caller gets the error: members differ in size, but must not differ in content.
 ///
-/// During apply, the request is still executed and only its caller gets the error: members differ
-/// in size, but must not differ in content.
+/// A replay is not checked. The quota may have changed since, and a store that is being rebuilt
+/// holds history that compactions have not removed yet.
+pub(crate) fn check_quota_at_apply<R: Reader>(
+    turn: &mut Turn,
+    state: &mut State<R>,
+    proposals: &mut Proposals,
+    cost: u64,
+) -> Result<(), Error> {
+    match state.applied <= state.replay_until {
+        true => Ok(()),
+        false => check_quota(turn, state, proposals, cost),
+    }
+}
+
+/// Rejects a request that exceeds the quota, and raises the NOSPACE alarm.
 pub(crate) fn check_quota<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,

@@ -132,6 +132,8 @@ pub(crate) fn grant<R: Reader>(
         // Positive, so that it prints the same everywhere.
         r.id = (turn.ids.next() & (i64::MAX as u64)).cast_signed();
     }
+    // The caller is told this TTL, so it must also hold under a leader with a lower minimum.
+    r.ttl = r.ttl.max(turn.config.lease_ttl_min());
     Ok(Dispatch::Propose(Command::LeaseGrant(r)))
 }
 

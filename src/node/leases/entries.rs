@@ -8,7 +8,7 @@ use prost::Message;
 use crate::apply::record_changes;
 use crate::backend::Backend;
 use crate::calls::Proposals;
-use crate::calls::quota::check_quota;
+use crate::calls::quota::check_quota_at_apply;
 use crate::cost::LEASE_COST;
 use crate::counters::OpCounts;
 use crate::ids::LeaseId;
@@ -26,7 +26,7 @@ pub(crate) fn grant<R: Reader>(
     proposals: &mut Proposals,
     r: &pb::LeaseGrantRequest,
 ) -> Result<Bytes, Error> {
-    let fits = check_quota(turn, state, proposals, LEASE_COST);
+    let fits = check_quota_at_apply(turn, state, proposals, LEASE_COST);
     if r.id == 0 {
         return Err(Error::LeaseNotFound);
     }
@@ -38,7 +38,8 @@ pub(crate) fn grant<R: Reader>(
     }
     let ttl = state.lessor.grant(r.id, r.ttl, turn.now);
     turn.counters.lease_granted(ttl);
-    store_lease(&mut state.backend, LeaseId(r.id), ttl, 0);
+    // The timer is at least this member's minimum. That depends on its flags, so it is not stored.
+    store_lease(&mut state.backend, LeaseId(r.id), r.ttl, 0);
     fits?;
     let mut w = Writer::default();
     w.header(&state.header());
@@ -95,7 +96,8 @@ impl Leases {
             else {
                 continue;
             };
-            store_lease(&mut state.backend, LeaseId(id), ttl, remaining);
+            let granted = stored_ttl(&state.backend, LeaseId(id)).unwrap_or(ttl);
+            store_lease(&mut state.backend, LeaseId(id), granted, remaining);
             if was_resetting && remaining == 0 && !state.lessor.is_expired(id, turn.now) {
                 for token in self.waits.remove(&LeaseId(id)).unwrap_or_default() {
                     turn.reply(token, Ok(keep_alive_reply(&header, LeaseId(id), ttl)));
@@ -104,6 +106,11 @@ impl Leases {
         }
         convert::header_reply(&header)
     }
+}
+
+fn stored_ttl<R: Reader>(backend: &Backend<R>, id: LeaseId) -> Option<i64> {
+    let row = backend.get(Table::Lease, &id.0.to_be_bytes())?;
+    Some(leasepb::Lease::decode(row).ok()?.ttl)
 }
 
 fn store_lease<R: Reader>(backend: &mut Backend<R>, id: LeaseId, ttl: i64, remaining_ttl: i64) {

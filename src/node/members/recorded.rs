@@ -7,12 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use norn_raft::{ConfChangeKind, Entry, EntryKind, NodeId, Snapshot, codec};
+use norn_raft::{ConfChange, Entry, EntryKind, NodeId, Snapshot, codec};
 use norn_storage::revlog::{Table, TableRecord};
 
 use crate::boot_error::BootError;
 use crate::command::published_attributes;
 use crate::command::v2_request::V2Request;
+use crate::members::learner_limit::LearnerEvidence;
 use crate::members::v2_store::V2Store;
 use crate::members::{ChangeContext, Member, Members};
 
@@ -66,10 +67,15 @@ impl RecordedMembership {
     /// The members after the entry `applied`. `None` if the log does not determine them.
     fn members(&self, applied: u64, stored: &Members) -> Result<Option<Members>, BootError> {
         let Some(mut members) = self.members_of_snapshot(stored)? else { return Ok(None) };
+        let mut evidence = LearnerEvidence::from_entries(&self.entries);
+        evidence.add_members(stored.iter().map(|member| member.id).chain(stored.removed()));
         for entry in self.entries.iter().take_while(|entry| entry.index.0 <= applied) {
+            // A learner that even the database lacks was rejected, unless it was the only one:
+            // the database may be wrong.
+            let limit = |change: &ConfChange| evidence.limit(entry.index, change).or(Some(1));
             match entry.kind {
                 EntryKind::Normal => replay_attributes(entry, &mut members)?,
-                EntryKind::ConfChange => replay_change(entry, &mut members, stored)?,
+                EntryKind::ConfChange => replay_change(entry, &mut members, limit)?,
                 // etcd writes no such entry.
                 EntryKind::ConfChangeV2 => return Ok(None),
             }
@@ -170,12 +176,14 @@ fn replay_attributes(entry: &Entry, members: &mut Members) -> Result<(), BootErr
     Ok(())
 }
 
-/// Applies the membership change of an entry. The entry may be older than `stored`, the members in
-/// the database.
+/// Applies the membership change of an entry, unless the cluster has rejected it.
+///
+/// # Errors
+/// The entry is malformed, or its learner limit is not known.
 pub(crate) fn replay_change(
     entry: &Entry,
     members: &mut Members,
-    stored: &Members,
+    learner_limit: impl FnOnce(&ConfChange) -> Option<usize>,
 ) -> Result<(), BootError> {
     let at = |error: String| BootError(format!("write-ahead log entry {}: {error}", entry.index));
     let change =
@@ -183,12 +191,9 @@ pub(crate) fn replay_change(
     let context = ChangeContext::read(&change.context)
         .map_err(|error| at(format!("member JSON: {error}")))?;
     let id = change.node_id.0;
-    // The learner limit was a flag at that time. The database shows whether a learner was accepted.
-    let learners = members.iter().filter(|member| member.is_learner).count();
-    let is_known = stored.member(id).is_some() || stored.is_removed(id);
-    let is_one_too_many =
-        change.kind == ConfChangeKind::AddLearnerNode && learners > 0 && !is_known;
-    if !is_one_too_many && members.check(change.kind, id, &context, usize::MAX).is_ok() {
+    let limit = learner_limit(&change)
+        .ok_or_else(|| at(format!("no record shows whether the learner {id:x} was accepted")))?;
+    if members.check(change.kind, id, &context, limit).is_ok() {
         members.apply(change.kind, id, &context);
     }
     Ok(())

@@ -11,11 +11,12 @@ use norn_raft::{
 use norn_storage::revlog::Table;
 use prost::Message as _;
 
-use crate::dispatch::Dispatch;
+use crate::dispatch::{Dispatch, ReadKind};
 use crate::ids::CallId;
 use crate::input::NodeEvent;
 use crate::liveness::PeerLiveness;
 use crate::log::Log;
+use crate::members::learner_limit::{LearnerEvidence, context_with_limit};
 use crate::members::{ChangeContext, Member, Members, is_peer_url, quorum};
 use crate::outbox::Outbox;
 use crate::state::State;
@@ -29,15 +30,20 @@ const CONNECTED_MS: u64 = 5_000;
 const HELD_MAX: usize = 64;
 
 /// Membership changes requested by this member's clients.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct PendingChanges {
     /// Changes not yet submitted to a leader: the call, its start time and the change.
     pub(crate) held: Vec<(CallId, Time, ConfChange)>,
     /// Changes submitted to a leader, by request id: the call and its start time.
     proposed: BTreeMap<u64, (CallId, Time)>,
+    evidence: LearnerEvidence,
 }
 
 impl PendingChanges {
+    pub(crate) fn new(evidence: LearnerEvidence) -> PendingChanges {
+        PendingChanges { held: Vec::new(), proposed: BTreeMap::new(), evidence }
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.held.len() + self.proposed.len()
     }
@@ -59,6 +65,7 @@ impl PendingChanges {
         self.proposed.values().copied()
     }
 
+    /// Adds a member. `is_current`: the call has passed a ReadIndex barrier.
     pub(crate) fn add<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -66,6 +73,7 @@ impl PendingChanges {
         contact: &PeerLiveness,
         token: CallId,
         r: pb::MemberAddRequest,
+        is_current: bool,
     ) -> Result<Dispatch, Error> {
         if r.peer_ur_ls.is_empty() || !r.peer_ur_ls.iter().all(|url| is_peer_url(url)) {
             return Err(Error::MemberBadUrls);
@@ -82,12 +90,19 @@ impl PendingChanges {
                 return Err(Error::Unhealthy);
             }
         }
-        let kind = match r.is_learner {
-            true => ConfChangeKind::AddLearnerNode,
-            false => ConfChangeKind::AddNode,
-        };
-        let id = member.id;
-        self.enqueue(turn, token, kind, id, Some(&ChangeContext { member, is_promote: false }))
+        let (id, context) = (member.id, ChangeContext { member, is_promote: false });
+        if !r.is_learner {
+            return self.enqueue(turn, token, ConfChangeKind::AddNode, id, context.to_json());
+        }
+        let (kind, limit) = (ConfChangeKind::AddLearnerNode, turn.config.learners_max);
+        match state.members.check(kind, id, &context, limit) {
+            Err(Error::TooManyLearners) if is_current => Err(Error::TooManyLearners),
+            // Another member may already have acknowledged a promotion or removal.
+            Err(Error::TooManyLearners) => {
+                Ok(Dispatch::ReadIndex(ReadKind::LearnerAdd(context.member.peer_urls)))
+            }
+            _ => self.enqueue(turn, token, kind, id, context_with_limit(context, limit)),
+        }
     }
 
     pub(crate) fn remove<R: Reader>(
@@ -113,7 +128,7 @@ impl PendingChanges {
                 return Err(Error::Unhealthy);
             }
         }
-        self.enqueue(turn, token, ConfChangeKind::RemoveNode, r.id, None)
+        self.enqueue(turn, token, ConfChangeKind::RemoveNode, r.id, String::new())
     }
 
     pub(crate) fn update(
@@ -126,7 +141,7 @@ impl PendingChanges {
         peer_urls.sort();
         let member = Member { id: r.id, peer_urls, ..Member::default() };
         let context = ChangeContext { member, is_promote: false };
-        self.enqueue(turn, token, ConfChangeKind::UpdateNode, r.id, Some(&context))
+        self.enqueue(turn, token, ConfChangeKind::UpdateNode, r.id, context.to_json())
     }
 
     /// Promotes a learner. Only the leader knows the learner's progress. Other members return
@@ -156,7 +171,7 @@ impl PendingChanges {
         }
         let member = Member { id: r.id, ..Member::default() };
         let context = ChangeContext { member, is_promote: true };
-        self.enqueue(turn, token, ConfChangeKind::AddNode, r.id, Some(&context))
+        self.enqueue(turn, token, ConfChangeKind::AddNode, r.id, context.to_json())
     }
 
     /// Queues a change for the end of the turn. Raft refuses a change while another is pending and
@@ -167,12 +182,12 @@ impl PendingChanges {
         token: CallId,
         kind: ConfChangeKind,
         id: u64,
-        context: Option<&ChangeContext>,
+        context: String,
     ) -> Result<Dispatch, Error> {
         if self.held.len() >= HELD_MAX {
             return Err(Error::TooManyRequests);
         }
-        let context = context.map(|context| context.to_json().into()).unwrap_or_default();
+        let context = context.into();
         let change = ConfChange { id: turn.ids.next(), kind, node_id: NodeId(id), context };
         self.held.push((token, turn.now, change));
         Ok(Dispatch::Deferred)
@@ -192,7 +207,8 @@ impl PendingChanges {
     }
 
     /// Applies the change in an entry if it is valid for the current members, which is decided
-    /// identically on every member.
+    /// identically on every member. Returns whether that took this member's learner limit, so that
+    /// the outcome must be checkpointed before the flag can change.
     pub(crate) fn apply<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -201,20 +217,45 @@ impl PendingChanges {
         contact: &mut PeerLiveness,
         mail: &mut Outbox,
         data: Bytes,
-    ) {
+    ) -> bool {
         let applied = state.applied;
         let change = match codec::decode_conf_change(data) {
             Ok(change) => change,
             Err(error) => {
-                return turn.fail(&format!("entry {applied} is not a membership change: {error}"));
+                turn.fail(&format!("entry {applied} is not a membership change: {error}"));
+                return false;
             }
         };
+        let recorded = self.evidence.limit(applied, &change);
+        self.apply_change(turn, (log, mail), state, contact, &change, recorded);
+        recorded.is_none()
+    }
+
+    fn apply_change<R: Reader>(
+        &mut self,
+        turn: &mut Turn,
+        (log, mail): (&mut Log, &mut Outbox),
+        state: &mut State<R>,
+        contact: &mut PeerLiveness,
+        change: &ConfChange,
+        recorded_limit: Option<usize>,
+    ) {
+        let applied = state.applied;
         let context = match ChangeContext::read(&change.context) {
             Ok(context) => context,
             Err(error) => return turn.fail(&format!("entry {applied}: member JSON: {error}")),
         };
-        let (id, max) = (change.node_id.0, turn.config.learners_max);
-        let result = state.members.check(change.kind, id, &context, max);
+        let id = change.node_id.0;
+        // Without a record, the other members go by their flags too. A tool has no such flag.
+        let limit = recorded_limit.unwrap_or(turn.config.learners_max);
+        let result = state.members.check(change.kind, id, &context, limit);
+        let is_guess = recorded_limit.is_none() && turn.config.is_offline();
+        if is_guess && result == Err(Error::TooManyLearners) {
+            return turn.fail(&format!(
+                "entry {applied} adds a learner, and its outcome depends on --max-learners: start \
+                 the member with its flags, stop it, and try again"
+            ));
+        }
         let effective = match &result {
             Ok(()) => change.to_v2(),
             // An empty change: raft forgets that one is pending, and nothing else happens.
@@ -224,7 +265,7 @@ impl PendingChanges {
             },
         };
         if result.is_ok() {
-            notify_removed_member(turn, &log.raft, mail, &change);
+            notify_removed_member(turn, &log.raft, mail, change);
         }
         // Raft has the membership of a snapshot as soon as it arrives. Older entries may still be
         // applied after that, and must not change it.
@@ -234,7 +275,7 @@ impl PendingChanges {
             return turn.fail(&format!("entry {applied}: {error}"));
         }
         if result.is_ok() {
-            record_member_change(turn, state, contact, &change, &context);
+            record_member_change(turn, state, contact, change, &context);
             let votes = state.members.member(id).is_some_and(|member| !member.is_learner);
             let raft = log.raft.conf_state();
             let agrees = raft.voters.contains(&change.node_id) == votes;
@@ -373,4 +414,4 @@ fn to_proto(member: &Member) -> pb::Member {
     }
 }
 
-norn_words::fields! { PendingChanges { held, proposed } }
+norn_words::fields! { PendingChanges { held, proposed, evidence } }

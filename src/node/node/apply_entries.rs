@@ -88,8 +88,9 @@ impl<R: Reader> Node<R> {
                     .apply_v2_request(V2Request::read(&entry.data).expect("it is no v3 request")),
             },
             EntryKind::ConfChange => {
-                let changes = &mut self.membership.changes;
-                changes.apply(turn, log, state, contact, &mut self.outbox, entry.data.clone());
+                let (changes, data) = (&mut self.membership.changes, entry.data.clone());
+                self.tasks.checkpoints.is_wanted |=
+                    changes.apply(turn, log, state, contact, &mut self.outbox, data);
             }
             EntryKind::ConfChangeV2 => {
                 turn.fail("the log holds a joint membership change, which etcd never writes");

@@ -96,7 +96,7 @@ impl<R: Reader> Node<R> {
             }
             Method::LeaseTimeToLive => leases::time_to_live(turn, raft, state, body),
             Method::LeaseLeases => leases::list(turn, state, body),
-            Method::MemberAdd => changes.add(turn, state, contact, token, decode(body)?),
+            Method::MemberAdd => changes.add(turn, state, contact, token, decode(body)?, false),
             Method::MemberRemove => changes.remove(turn, state, contact, token, decode(body)?),
             Method::MemberUpdate => changes.update(turn, token, decode(body)?),
             Method::MemberPromote => {
@@ -207,6 +207,10 @@ impl<R: Reader> Node<R> {
                 Ok(Dispatch::Respond([&hash[..], &revision].concat().into()))
             }
             ReadKind::MemberList => Ok(Dispatch::Respond(changes::list_reply(state))),
+            ReadKind::LearnerAdd(peer_ur_ls) => {
+                let request = pb::MemberAddRequest { peer_ur_ls, is_learner: true };
+                self.membership.changes.add(turn, state, contact, token, request, true)
+            }
             ReadKind::LeaseRenew(id) => {
                 leases::renew(turn, &log.raft, state, contact, proposals, id, false)
             }

@@ -1,0 +1,85 @@
+//! The limit by which a log entry that adds a learner is judged.
+//!
+//! etcd applies such an entry with the value that `--max-learners` has at that time, so a replay
+//! after a change of the flag can produce other members, and with them another quorum. Norn writes
+//! the proposer's limit into the entry, where etcd ignores it.
+//!
+//! Entries of etcd and of earlier builds have no limit. For those, later records show the outcome:
+//! no client learns the ID of a rejected learner, so no other record names it.
+
+use std::collections::BTreeSet;
+
+use norn_raft::{ConfChange, ConfChangeKind, ConfState, Entry, EntryKind, Index, codec};
+use serde::{Deserialize, Serialize};
+
+use super::{ChangeContext, go_json};
+use crate::command::published_attributes;
+
+/// The context of an entry that adds a learner.
+#[derive(Serialize, Deserialize)]
+struct LearnerContext {
+    #[serde(flatten)]
+    change: ChangeContext,
+    #[serde(rename = "maxLearners")]
+    learners_max: usize,
+}
+
+pub(crate) fn context_with_limit(change: ChangeContext, learners_max: usize) -> String {
+    go_json(&LearnerContext { change, learners_max })
+}
+
+/// The limit that an entry carries. Other kinds of change are not limited.
+pub(crate) fn limit_in_entry(change: &ConfChange) -> Option<usize> {
+    if change.kind != ConfChangeKind::AddLearnerNode {
+        return Some(usize::MAX);
+    }
+    let context: LearnerContext = serde_json::from_slice(&change.context).ok()?;
+    Some(context.learners_max)
+}
+
+/// What a member's records show about the entries that carry no limit.
+#[derive(Debug, Default)]
+pub(crate) struct LearnerEvidence {
+    /// IDs that have been members.
+    accepted: BTreeSet<u64>,
+    /// Up to this entry, all other learners were rejected.
+    complete_until: Index,
+}
+
+impl LearnerEvidence {
+    pub(crate) fn from_entries(entries: &[Entry]) -> LearnerEvidence {
+        let changes = || {
+            let changes = entries.iter().filter(|entry| entry.kind == EntryKind::ConfChange);
+            changes.filter_map(|entry| codec::decode_conf_change(entry.data.clone()).ok())
+        };
+        // This saves decoding every request.
+        if changes().all(|change| limit_in_entry(&change).is_some()) {
+            return LearnerEvidence::default();
+        }
+        let changed = changes().filter(|change| change.kind != ConfChangeKind::AddLearnerNode);
+        let requests = entries.iter().filter(|entry| entry.kind == EntryKind::Normal);
+        let started = requests.filter_map(|entry| Some(published_attributes(&entry.data)?.0));
+        let accepted = changed.map(|change| change.node_id.0).chain(started).collect();
+        LearnerEvidence { accepted, complete_until: Index::ZERO }
+    }
+
+    /// Adds the members after the entry `index`, which the entries must reach.
+    pub(crate) fn add_checkpoint(&mut self, index: Index, members: &ConfState) {
+        self.add_members(members.voters.iter().chain(&members.learners).map(|id| id.0));
+        self.complete_until = index;
+    }
+
+    pub(crate) fn add_members(&mut self, ids: impl Iterator<Item = u64>) {
+        self.accepted.extend(ids);
+    }
+
+    /// A limit that gives the change in the entry `index` the outcome that it has on the other
+    /// members. `None` if no record shows that outcome.
+    pub(crate) fn limit(&self, index: Index, change: &ConfChange) -> Option<usize> {
+        limit_in_entry(change)
+            .or_else(|| self.accepted.contains(&change.node_id.0).then_some(usize::MAX))
+            .or_else(|| (index <= self.complete_until).then_some(0))
+    }
+}
+
+norn_words::fields! { LearnerEvidence { accepted, complete_until } }
