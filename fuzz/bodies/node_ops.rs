@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use norn_node::{CallId, Credentials, Input, Method, StreamId};
+use norn_node::{CallId, Credentials, Method, NodeInput, StreamId};
 use norn_proto::etcdserverpb as pb;
 use norn_storage::{DiskQueue, FileName};
 use prost::Message;
@@ -52,10 +52,11 @@ impl Scenario {
         });
         let leader = world.run_until_serving();
         let ids: Vec<u64> = world.nodes.keys().copied().collect();
-        world.input(leader, Input::WatchOpen { stream: STREAM, by: Credentials::None });
+        world
+            .input(leader, NodeInput::WatchOpen { stream: STREAM, credentials: Credentials::None });
         world.input(
             leader,
-            Input::WatchRequest { stream: STREAM, body: watch_request("a", "b", 1) },
+            NodeInput::WatchRequest { stream: STREAM, body: watch_request("a", "b", 1) },
         );
         let mut run = Scenario {
             world,
@@ -82,43 +83,45 @@ impl Scenario {
             7..=11 if up => self.call(id, choices),
             12..=15 => self.world.run(u64::from(choices.byte()) * 4),
             16 => self.world.deliver_all(),
-            17 if up => self.world.input(id, Input::Wake),
+            17 if up => self.world.input(id, NodeInput::Wake),
             18 if up => {
                 let token = self.pending.keys().next().copied();
                 if let Some(token) = token.filter(|token| self.pending[token].0 == id) {
-                    self.world.input(id, Input::Forget { token });
+                    self.world.input(id, NodeInput::Cancel { id: token });
                     self.pending.remove(&token);
                 }
             }
-            19 if up => self.world.input(id, Input::Unreachable { id: peer }),
+            19 if up => self.world.input(id, NodeInput::PeerUnreachable { peer }),
             20 if up => {
                 let active = choices.bool();
-                self.world.input(id, Input::PeerActive { id: peer, active });
+                self.world.input(id, NodeInput::PeerActive { peer, is_active: active });
             }
             21 if up => {
                 let version = choices.bool().then_some((3, u64::from(choices.byte() % 9)));
-                self.world.input(id, Input::PeerVersion { id: peer, version });
+                self.world.input(id, NodeInput::PeerVersion { peer, version });
             }
             22 if up => {
                 let ok = choices.bool();
-                self.world.input(id, Input::SnapshotSent { to: peer, ok });
+                self.world.input(id, NodeInput::SnapshotSent { peer, is_ok: ok });
             }
             23 if up => {
                 let file = FileName::new("member/snap/nobody-asked.db");
-                self.world.input(id, Input::ExportDone { file });
+                self.world.input(id, NodeInput::ExportDone { file });
             }
-            24 if up => self.world.input(id, Input::TransferLeadership),
+            24 if up => self.world.input(id, NodeInput::TransferLeadership),
             25 if up => {
                 // These streams do not exist, and the requests are invalid.
                 let stream = StreamId(8 + u64::from(choices.byte() % 3));
                 match choices.byte() % 4 {
-                    0 => self.world.input(id, Input::WatchOpen { stream, by: Credentials::None }),
-                    1 => self.world.input(id, Input::WatchClose { stream }),
+                    0 => self
+                        .world
+                        .input(id, NodeInput::WatchOpen { stream, credentials: Credentials::None }),
+                    1 => self.world.input(id, NodeInput::WatchClose { stream }),
                     2 => {
                         let body = bytes(&String::from_utf8_lossy(choices.bytes(20)));
-                        self.world.input(id, Input::WatchRequest { stream, body });
+                        self.world.input(id, NodeInput::WatchRequest { stream, body });
                     }
-                    _ => self.world.input(id, Input::WatchDrained { stream, count: 3 }),
+                    _ => self.world.input(id, NodeInput::WatchDrained { stream, count: 3 }),
                 }
             }
             26 => {
@@ -136,12 +139,12 @@ impl Scenario {
             30 if up => {
                 let queue = if choices.bool() { DiskQueue::Log } else { DiskQueue::Bulk };
                 let _ = self.world.disks[&id].complete_next(queue);
-                self.world.input(id, Input::Wake);
+                self.world.input(id, NodeInput::Wake);
             }
             _ => {
                 for id in self.ids.clone() {
                     if self.world.nodes.contains_key(&id) {
-                        self.world.input(id, Input::Wake);
+                        self.world.input(id, NodeInput::Wake);
                     }
                 }
                 self.world.deliver_all();
@@ -250,7 +253,7 @@ impl Scenario {
         }
         // The simulated connection sends everything at once.
         if let Some(id) = self.watch_at {
-            self.world.input(id, Input::WatchDrained { stream: STREAM, count: 64 });
+            self.world.input(id, NodeInput::WatchDrained { stream: STREAM, count: 64 });
         }
     }
 

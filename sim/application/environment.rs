@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_node::{Config, Input, Node};
+use norn_node::{Config, Node, NodeInput};
 use norn_raft::Message;
 use norn_server::machine::runtime::disk::Reader;
 use norn_server::machine::runtime::simulated::{Environment, Host};
@@ -85,6 +85,6 @@ impl Environment for SeededEnvironment {
     fn carried(&mut self, _: Host, _: Host, _: &[u8]) {}
     fn spoilt(&mut self, _: Host, _: Host) {}
     fn swallowed(&mut self, _: Host, _: Host) {}
-    fn takes(&mut self, _: Host, _: &[Input]) {}
+    fn on_inputs(&mut self, _: Host, _: &[NodeInput]) {}
     fn sends(&mut self, _: Host, _: &[Message]) {}
 }

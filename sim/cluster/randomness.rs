@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_node::{Config, Input, Node};
+use norn_node::{Config, Node, NodeInput};
 use norn_raft::{Message, MessageKind};
 use norn_server::runtime::disk::Reader;
 use norn_server::runtime::simulated::{Environment, Host};
@@ -268,11 +268,11 @@ impl Environment for SeededEnvironment {
         }
     }
 
-    fn takes(&mut self, host: Host, inputs: &[Input]) {
+    fn on_inputs(&mut self, host: Host, inputs: &[NodeInput]) {
         for input in inputs {
             let message = match input {
-                Input::Peer(message) => message,
-                Input::SnapshotReceived { message, .. } => {
+                NodeInput::Message(message) => message,
+                NodeInput::SnapshotReceived { message, .. } => {
                     self.state
                         .record(EventKind::Snapshot { node: host, index: message_index(message) });
                     message

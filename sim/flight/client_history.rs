@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use norn_node::{CallId, Credentials, Error, Input, Method, StreamId};
+use norn_node::{CallId, Credentials, Error, Method, NodeInput, StreamId};
 use norn_proto::etcdserverpb as pb;
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
@@ -109,11 +109,13 @@ impl HistoryRecorder {
         &mut self,
         at: Timestamp,
         node: (usize, u64),
-        input: &Input,
+        input: &NodeInput,
         trace: &mut Trace,
     ) {
         match input {
-            Input::Call { token, method, body, by } if *by != Credentials::Server => {
+            NodeInput::Call { id: token, method, body, credentials: by }
+                if *by != Credentials::Server =>
+            {
                 let Some(ask) = to_client_op(*method, body) else { return };
                 if self.history.ops.len() >= HISTORY_MAX {
                     return;
@@ -135,14 +137,14 @@ impl HistoryRecorder {
                 });
                 self.open.insert((node, *token), op);
             }
-            Input::WatchOpen { stream, .. } => {
+            NodeInput::WatchOpen { stream, .. } => {
                 let lane = self.watchers.allocate();
                 self.streams.insert((node.0, *stream), Stream { lane, ..Stream::default() });
             }
-            Input::WatchRequest { stream, body } => {
+            NodeInput::WatchRequest { stream, body } => {
                 self.on_watch_request(at, node, *stream, body, trace);
             }
-            Input::WatchClose { stream } => {
+            NodeInput::WatchClose { stream } => {
                 if let Some(stream) = self.streams.remove(&(node.0, *stream)) {
                     trace.record(at.0, EventKind::Unwatch { watcher: stream.lane });
                     self.watchers.free.insert(stream.lane);

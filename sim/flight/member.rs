@@ -9,12 +9,12 @@ use std::path::Path;
 use bytes::Bytes;
 use norn_files::{DataDirPaths, LayeredDisk, LayeredReader};
 use norn_flight::{
-    NodeStatus, RecordedEvent, RecordedEvents, RecordedRun, RecordingPart, TurnInput, TurnObserver,
+    NodeStatus, RecordedEvents, RecordedRun, RecordedTurn, RecordingPart, RunEvent, TurnObserver,
     TurnOutcome, WAL_PREFIX_BYTES, read_runs,
 };
 use norn_node::{
-    CallId, ChunkedRange, Config, Error, Host, Input, Node, NodeEvent, Ports, ReaderGuards, Start,
-    StreamId, TurnEvent, WatchAssembler, WatchPart,
+    CallId, ChunkedRange, Config, Error, Host, HostEvent, Node, NodeEvent, NodeInput, Ports,
+    ReaderGuards, Start, StreamId, WatchAssembler, WatchPart,
 };
 use norn_raft::Message;
 use norn_storage::{Disk as _, DiskError, DiskOp, DiskRead as _, FileName};
@@ -75,8 +75,8 @@ impl Ports for TurnOutputs {
         self.events.push(event);
     }
 
-    fn witness(&mut self, moment: TurnEvent<'_>) {
-        self.witness.observe(moment);
+    fn observe(&mut self, event: HostEvent<'_>) {
+        self.witness.on_event(event);
     }
 }
 
@@ -109,7 +109,7 @@ fn wal_continues(left: &WalPrefixes, found: &WalPrefixes) -> bool {
 /// Position in a recording.
 struct Cursor {
     turns: RecordedEvents,
-    next: Option<Result<RecordedEvent, String>>,
+    next: Option<Result<RunEvent, String>>,
     zero_unix_us: u64,
 }
 
@@ -153,9 +153,9 @@ pub enum ReplayStep {
     /// The member's files did not open, neither now nor when they were recorded.
     Refused(String),
     /// A turn that was recorded only as a digest, and cannot be replayed.
-    Shown(TurnInput, TurnOutcome),
+    Shown(RecordedTurn, TurnOutcome),
     /// A turn was replayed with these inputs.
-    Turned(TurnInput),
+    Turned(RecordedTurn),
     /// The next part of the recording begins. `agrees`: whether the member's state is the recorded
     /// one, byte for byte. `None`: it was not recorded.
     Part {
@@ -168,7 +168,7 @@ pub enum ReplayStep {
     /// The turn diverged from the recording. The member is not compared with it again in this
     /// incarnation.
     Differs {
-        given: TurnInput,
+        given: RecordedTurn,
         recorded: NodeStatus,
     },
     Panicked(String),
@@ -229,7 +229,7 @@ impl RecordedMember {
         if let Some(cursor) = &self.cursor {
             let zero = cursor.zero_unix_us;
             return match &cursor.next {
-                Some(Ok(RecordedEvent::Turn(given, _))) => Some(zero + given.at_us),
+                Some(Ok(RunEvent::Turn(given, _))) => Some(zero + given.at_us),
                 // The end of a recording, and damage in it, have no time.
                 _ => Some(0),
             };
@@ -241,9 +241,9 @@ impl RecordedMember {
     }
 
     /// The inputs of the next step, if it is a turn.
-    pub fn next_input(&self) -> Option<&TurnInput> {
+    pub fn next_input(&self) -> Option<&RecordedTurn> {
         match self.cursor.as_ref()?.next.as_ref()? {
-            Ok(RecordedEvent::Turn(given, _)) => Some(given),
+            Ok(RunEvent::Turn(given, _)) => Some(given),
             _ => None,
         }
     }
@@ -255,7 +255,7 @@ impl RecordedMember {
             let life = self.lives.pop_front().ok_or("there is no further incarnation")?;
             return self.start(life);
         };
-        let next = cursor.turns.next();
+        let next = cursor.turns.next_event().transpose();
         let Some(event) = std::mem::replace(&mut cursor.next, next) else {
             let is_known = cursor.turns.is_whole;
             self.cursor = None;
@@ -263,11 +263,12 @@ impl RecordedMember {
             return Ok(ReplayStep::Ended { is_known });
         };
         let (given, outcome) = match event? {
-            RecordedEvent::Turn(given, outcome) => (given, outcome),
-            RecordedEvent::Part(part) => {
+            RunEvent::Turn(given, outcome) => (given, outcome),
+            RunEvent::Part(part) => {
                 let agrees = self.running.as_mut().map(|running| running.enter_part(part));
                 return Ok(ReplayStep::Part { agrees: agrees.transpose()?.flatten() });
             }
+            other => return Err(format!("{other:?} cannot be replayed")),
         };
         self.turns += 1;
         self.has_turned = true;
@@ -318,7 +319,7 @@ impl RecordedMember {
         }
         self.life += 1;
         self.has_turned = false;
-        let (next, zero_unix_us) = (life.turns.next(), life.begin.zero_unix_us);
+        let (next, zero_unix_us) = (life.turns.next_event().transpose(), life.begin.zero_unix_us);
         self.cursor = Some(Cursor { next, turns: life.turns, zero_unix_us });
         Ok(ReplayStep::Started { unix_us, joins, goes_on: self.continues_history })
     }
@@ -348,7 +349,7 @@ impl RecordedMember {
         };
         let node = match node {
             Ok(node) => node,
-            Err(error) if life.turns.next().is_none() => {
+            Err(error) if life.turns.next_event().transpose().is_none() => {
                 return Ok(Some(error.to_string()));
             }
             Err(error) => return Err(format!("{}: {error}", life.part.state_dir().display())),
@@ -395,7 +396,7 @@ impl RunningNode {
     /// Replays a turn. Returns false the first time that the result diverges from the recording.
     fn turn(
         &mut self,
-        given: &TurnInput,
+        given: &RecordedTurn,
         outcome: Option<&TurnOutcome>,
         seen: &mut TurnOutputs,
     ) -> Result<bool, String> {
@@ -404,7 +405,7 @@ impl RunningNode {
             seen.readers.remove(token);
         }
         for input in &given.inputs {
-            if let Input::SnapshotReceived { file, .. } = input {
+            if let NodeInput::SnapshotReceived { file, .. } = input {
                 let from = self.part.received(self.received);
                 self.received += 1;
                 copy_snapshot(&from, self.host.disk_mut(), file)?;
@@ -416,7 +417,7 @@ impl RunningNode {
             // The completions of this turn were not recorded.
             None => self.host.disk_mut().is_free = true,
         }
-        self.host.turn(given.now, given.inputs.iter().cloned(), seen);
+        self.host.run_turn(given.now, given.inputs.iter().cloned(), seen);
         let now = seen.witness.end_turn(self.host.node());
         if self.has_diverged
             || outcome.is_none_or(|then| (now.sum, now.standing) == (then.sum, then.standing))

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 
-use norn_flight::{TurnInput, TurnOutcome};
-use norn_node::{Input, NodeEvent};
+use norn_flight::{RecordedTurn, TurnOutcome};
+use norn_node::{NodeEvent, NodeInput};
 use norn_raft::{Message, NodeId};
 
 use super::client_history::{HistoryRecorder, Timestamp};
@@ -221,9 +221,9 @@ impl Replay {
     /// next turn. `None`: no member.
     fn waits_for(&self, node: usize) -> Option<usize> {
         let at = self.members[node].next_step_time()?;
-        let unsent = |input: &Input| match input {
+        let unsent = |input: &NodeInput| match input {
             // Notices of the transport are addressed to no member, and none has sent them.
-            Input::Peer(message) if message.to != NodeId::NONE => {
+            NodeInput::Message(message) if message.to != NodeId::NONE => {
                 let is_sent =
                     self.messages.get(&message_key(message)).is_some_and(|sent| !sent.is_empty());
                 self.by_id.get(&message.from.0).copied().filter(|_| !is_sent)
@@ -343,7 +343,7 @@ impl Replay {
         &mut self,
         at_us: u64,
         node: usize,
-        given: &TurnInput,
+        given: &RecordedTurn,
         recorded: &norn_flight::NodeStatus,
     ) {
         let member = &self.members[node];
@@ -361,11 +361,11 @@ impl Replay {
     }
 
     /// Records the inputs of a member, for the page.
-    fn record_inputs(&mut self, now: Timestamp, node: usize, given: &TurnInput) {
+    fn record_inputs(&mut self, now: Timestamp, node: usize, given: &RecordedTurn) {
         let at = (node, self.members[node].life);
         for input in &given.inputs {
             match input {
-                Input::Peer(message) | Input::SnapshotReceived { message, .. } => {
+                NodeInput::Message(message) | NodeInput::SnapshotReceived { message, .. } => {
                     self.record_arrival(now.0, node, message);
                 }
                 _ => self.history.on_input(now, at, input, &mut self.trace),
@@ -373,7 +373,7 @@ impl Replay {
         }
     }
 
-    fn on_turn(&mut self, now: Timestamp, node: usize, given: &TurnInput) {
+    fn on_turn(&mut self, now: Timestamp, node: usize, given: &RecordedTurn) {
         self.record_inputs(now, node, given);
         let seen = self.members[node].take_outputs();
         for message in seen.sent {
@@ -403,7 +403,7 @@ impl Replay {
         &mut self,
         now: Timestamp,
         node: usize,
-        given: &TurnInput,
+        given: &RecordedTurn,
         outcome: TurnOutcome,
     ) {
         self.summaries[node].is_only_shown = true;

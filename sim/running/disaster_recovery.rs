@@ -3,7 +3,7 @@
 //! manual says.
 
 use bytes::Bytes;
-use norn_node::{CallId, Config, Credentials, Error, Host, Input, Method, Node};
+use norn_node::{CallId, Config, Credentials, Error, Host, Method, Node, NodeInput};
 use norn_proto::etcdserverpb as pb;
 
 use crate::checking::invariants::hash::HashCheck;
@@ -126,7 +126,7 @@ impl Survivor {
     fn run_until<T>(
         &mut self,
         for_what: &str,
-        mut inputs: Vec<Input>,
+        mut inputs: Vec<NodeInput>,
         check: impl Fn(&Node<SimDisk>, TurnOutputs) -> Option<T>,
     ) -> Result<T, Failure> {
         let until = self.now_ms + STEP_TIMEOUT_MS;
@@ -134,7 +134,7 @@ impl Survivor {
             self.now_ms += STEP_MS;
             let mut seen = TurnOutputs::default();
             let now = norn_node::Time::from_ms(self.now_ms);
-            self.host.turn(now, std::mem::take(&mut inputs), &mut seen);
+            self.host.run_turn(now, std::mem::take(&mut inputs), &mut seen);
             if let Some(found) = check(self.host.node(), seen) {
                 return Ok(found);
             }
@@ -157,7 +157,7 @@ impl Survivor {
     ) -> Result<M, Failure> {
         self.tokens += 1;
         let (token, body) = (CallId(self.tokens), request.encode_to_vec().into());
-        let call = Input::Call { token, method, body, by: Credentials::Server };
+        let call = NodeInput::Call { id: token, method, body, credentials: Credentials::Server };
         let response = self.run_until("response", vec![call], |_, seen| {
             let mut replies = seen.replies.into_iter();
             replies.find(|(of, _)| *of == token).map(|(_, result)| result)

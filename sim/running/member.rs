@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use norn_node::{
-    CallId, ChunkedRange, Config, Error, Host, Input, NodeEvent, Ports, StreamId, Time,
+    CallId, ChunkedRange, Config, Error, Host, NodeEvent, NodeInput, Ports, StreamId, Time,
 };
 use norn_raft::Message;
 
@@ -39,7 +39,8 @@ pub struct Member {
     /// Per disk queue: whether the event that completes its next batch is scheduled.
     pub disk_armed: [bool; 2],
     /// Inputs that wait while the process is paused.
-    pub inbox: Vec<Input>,
+    #[allow(deprecated)]
+    pub inbox: Vec<norn_node::Input>,
     pub paused_until: u64,
     /// Whether calls come before all other inputs after the pause.
     pub calls_first: bool,
@@ -57,6 +58,18 @@ pub struct Member {
     pub boot_read: u64,
     /// Whether the member may fail, because a sync was made to fail.
     pub may_fail: bool,
+}
+
+#[allow(deprecated)]
+impl Member {
+    pub(crate) fn hold_inputs(&mut self, inputs: Vec<NodeInput>) {
+        let convert = |input| norn_node::Input::from_node_input(input).expect("a simulated input");
+        self.inbox.extend(inputs.into_iter().map(convert));
+    }
+
+    pub(crate) fn take_held_inputs(&mut self) -> Vec<NodeInput> {
+        self.inbox.drain(..).map(NodeInput::from).collect()
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -114,6 +127,8 @@ impl Ports for TurnOutputs {
         self.watch.push((stream, response));
     }
 
+    // The released `TurnOutputs::watch` holds bytes.
+    #[allow(deprecated)]
     fn watch_part(&mut self, stream: StreamId, part: norn_node::WatchPart) {
         self.watch.push((stream, part.encode()));
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use norn_node::{
-    CallId, Config, Credentials, Error, Host, Input, Method, Node, NodeEvent, Start, Time,
+    CallId, Config, Credentials, Error, Host, Method, Node, NodeEvent, NodeInput, Start, Time,
 };
 use norn_proto::etcdserverpb as pb;
 use norn_raft::Message;
@@ -86,10 +86,10 @@ impl RestoredCluster {
         Ok(RestoredCluster { hosts, in_flight: on_their_way, replies, now_ms: 1, tokens: 0 })
     }
 
-    fn turn(&mut self, id: u64, inputs: Vec<Input>) -> Result<(), Failure> {
+    fn turn(&mut self, id: u64, inputs: Vec<NodeInput>) -> Result<(), Failure> {
         let mut seen = TurnOutputs::default();
         let host = self.hosts.get_mut(&id).expect("a message to a member");
-        host.turn(Time::from_ms(self.now_ms), inputs, &mut seen);
+        host.run_turn(Time::from_ms(self.now_ms), inputs, &mut seen);
         self.in_flight.append(&mut seen.sent);
         self.replies.extend(seen.replies);
         seen.events.into_iter().try_for_each(|event| match event {
@@ -101,7 +101,7 @@ impl RestoredCluster {
     fn step(&mut self) -> Result<(), Failure> {
         self.now_ms += STEP_MS;
         for message in std::mem::take(&mut self.in_flight) {
-            self.turn(message.to.0, vec![Input::Peer(message)])?;
+            self.turn(message.to.0, vec![NodeInput::Message(message)])?;
         }
         for id in self.hosts.keys().copied().collect::<Vec<_>>() {
             self.turn(id, vec![])?;
@@ -121,7 +121,10 @@ impl RestoredCluster {
         while self.now_ms < until {
             self.tokens += 1;
             let (token, body) = (CallId(self.tokens), r.encode_to_vec().into());
-            self.turn(id, vec![Input::Call { token, method, body, by: Credentials::Server }])?;
+            self.turn(
+                id,
+                vec![NodeInput::Call { id: token, method, body, credentials: Credentials::Server }],
+            )?;
             while self.now_ms < until && !self.replies.contains_key(&token) {
                 self.step()?;
             }

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use norn_node::{Error, Input, Method};
+use norn_node::{Error, Method, NodeInput};
 
 #[doc(hidden)]
 pub use crate::compat::in_tracing_api_coverage::*;
@@ -28,18 +28,18 @@ pub fn collect(run: impl FnOnce()) -> ApiCoverage {
     COVERAGE.take().unwrap_or_default()
 }
 
-pub(crate) fn record_inputs(inputs: &[Input]) {
+pub(crate) fn record_inputs(inputs: &[NodeInput]) {
     COVERAGE.with_borrow_mut(|coverage| {
         let Some(coverage) = coverage else { return };
         for input in inputs {
             match input {
-                Input::Call { method: Method::Auth(call), body, .. } => {
+                NodeInput::Call { method: Method::Auth(call), body, .. } => {
                     coverage.requests.insert((format!("Auth{call:?}"), body.clone()));
                 }
-                Input::Call { method, body, .. } => {
+                NodeInput::Call { method, body, .. } => {
                     coverage.requests.insert((format!("{method:?}"), body.clone()));
                 }
-                Input::WatchRequest { body, .. } => {
+                NodeInput::WatchRequest { body, .. } => {
                     coverage.requests.insert(("Watch".to_owned(), body.clone()));
                 }
                 _ => {}

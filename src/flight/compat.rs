@@ -1,5 +1,7 @@
 //! Deprecated names from earlier releases.
 
+#![allow(deprecated)]
+
 #[deprecated(note = "renamed to `PartHeader`")]
 pub type Begin = crate::PartHeader;
 #[deprecated(note = "renamed to `TurnOutcome`")]
@@ -8,9 +10,9 @@ pub type Course = crate::TurnOutcome;
 pub use crate::DecodeError as Damage;
 #[deprecated(note = "renamed to `MemberDirs`")]
 pub type Directory = crate::MemberDirs;
-#[deprecated(note = "renamed to `RecordedEvent`")]
+#[deprecated(note = "use `RunEvent`")]
 pub use crate::RecordedEvent as Event;
-#[deprecated(note = "renamed to `TurnInput`")]
+#[deprecated(note = "use `RecordedTurn`")]
 pub type Given = crate::TurnInput;
 #[deprecated(note = "renamed to `WAL_PREFIX_BYTES`")]
 pub const HEAD_BYTES: usize = crate::WAL_PREFIX_BYTES;
@@ -66,11 +68,11 @@ impl crate::Recorder {
     ) -> Result<crate::Recorder, String> {
         Self::start_with_mirror(mirror, options, directory, config, now, zero_unix_us)
     }
-    #[deprecated(note = "renamed to `begin_turn`")]
+    #[deprecated(note = "use `record_inputs`")]
     pub fn arrives(&mut self, now: norn_node::Time, at_us: u64, inputs: &[norn_node::Input]) {
         self.begin_turn(now, at_us, inputs);
     }
-    #[deprecated(note = "renamed to `observe`")]
+    #[deprecated(note = "use `on_event`")]
     pub fn witness(&mut self, event: norn_node::TurnEvent<'_>) {
         self.observe(event);
     }
@@ -105,7 +107,7 @@ impl crate::TurnObserver {
     pub fn sum(&self) -> u32 {
         self.checksum()
     }
-    #[deprecated(note = "renamed to `observe`")]
+    #[deprecated(note = "use `on_event`")]
     pub fn see(&mut self, event: norn_node::TurnEvent<'_>) {
         self.observe(event);
     }
@@ -116,8 +118,64 @@ impl crate::TurnObserver {
     ) -> &mut crate::TurnOutcome {
         self.end_turn(node)
     }
-    #[deprecated(note = "renamed to `begin_turn`")]
+    #[deprecated(note = "use `record_inputs`")]
     pub fn begin(&mut self) {
         self.begin_turn();
+    }
+}
+
+#[deprecated(note = "use `RecordedTurn`")]
+#[derive(Clone, Debug)]
+pub struct TurnInput {
+    pub now: norn_node::Time,
+    pub at_us: u64,
+    pub inputs: Vec<norn_node::Input>,
+}
+
+norn_words::fields! { TurnInput { now, at_us, inputs } }
+
+#[deprecated(note = "use `RunEvent`")]
+#[derive(Debug)]
+pub enum RecordedEvent {
+    Turn(TurnInput, Option<crate::TurnOutcome>),
+    Part(crate::RecordingPart),
+}
+
+impl Iterator for crate::RecordedEvents {
+    type Item = Result<RecordedEvent, String>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let convert = |event| match event {
+            crate::RunEvent::Turn(crate::RecordedTurn { now, at_us, inputs }, outcome) => {
+                let inputs = inputs.into_iter().filter_map(norn_node::Input::from_node_input);
+                RecordedEvent::Turn(TurnInput { now, at_us, inputs: inputs.collect() }, outcome)
+            }
+            crate::RunEvent::Part(part) => RecordedEvent::Part(part),
+        };
+        self.next_event().map(|event| event.map(convert)).transpose()
+    }
+}
+
+#[doc(hidden)]
+impl crate::Recorder {
+    #[deprecated(note = "use `record_inputs`")]
+    pub fn begin_turn(&mut self, now: norn_node::Time, at_us: u64, inputs: &[norn_node::Input]) {
+        let inputs: Vec<_> = inputs.iter().cloned().map(Into::into).collect();
+        self.record_inputs(now, at_us, &inputs);
+    }
+    #[deprecated(note = "use `on_event`")]
+    pub fn observe(&mut self, event: norn_node::TurnEvent<'_>) {
+        self.observer.observe(event);
+    }
+}
+
+#[doc(hidden)]
+impl crate::TurnObserver {
+    #[deprecated(note = "use `on_event`")]
+    pub fn observe(&mut self, event: norn_node::TurnEvent<'_>) {
+        event.with_host_event(|event| self.on_event(event));
+        if let norn_node::TurnEvent::Ready(ready) = event {
+            self.add_ranges(&ready.ranges);
+        }
     }
 }

@@ -7,7 +7,7 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use bytes::Bytes;
-use norn_node::{Credentials, Input, Method};
+use norn_node::{Credentials, Method, NodeInput};
 use norn_proto::etcdserverpb as pb;
 use norn_raft::{Entry, Message};
 use pb::compare::TargetUnion;
@@ -57,25 +57,25 @@ impl Redactor {
         format!("#{}", shown.collect::<String>()).into()
     }
 
-    pub(crate) fn redact_input(&self, input: &Input) -> Input {
+    pub(crate) fn redact_input(&self, input: &NodeInput) -> NodeInput {
         match input {
-            Input::Call { token, method, body, by } => Input::Call {
-                token: *token,
+            NodeInput::Call { id: token, method, body, credentials: by } => NodeInput::Call {
+                id: *token,
                 method: *method,
                 body: self.redact_request(*method, body.clone()).unwrap_or_default(),
-                by: self.redact_credentials(by),
+                credentials: self.redact_credentials(by),
             },
-            Input::Peer(message) => Input::Peer(self.redact_message(message)),
-            Input::SnapshotReceived { message, file } => Input::SnapshotReceived {
+            NodeInput::Message(message) => NodeInput::Message(self.redact_message(message)),
+            NodeInput::SnapshotReceived { message, file } => NodeInput::SnapshotReceived {
                 message: self.redact_message(message),
                 file: file.clone(),
             },
-            Input::WatchOpen { stream, by } => {
-                Input::WatchOpen { stream: *stream, by: self.redact_credentials(by) }
+            NodeInput::WatchOpen { stream, credentials: by } => {
+                NodeInput::WatchOpen { stream: *stream, credentials: self.redact_credentials(by) }
             }
-            Input::WatchRequest { stream, body } => {
+            NodeInput::WatchRequest { stream, body } => {
                 let body = self.redact_watch(body.clone()).unwrap_or_default();
-                Input::WatchRequest { stream: *stream, body }
+                NodeInput::WatchRequest { stream: *stream, body }
             }
             other => other.clone(),
         }

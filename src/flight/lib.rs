@@ -28,10 +28,10 @@ pub use capture::{MemberDirs, WAL_PREFIX_BYTES};
 pub use files::Options;
 pub use norn_words::DecodeError;
 pub use reader::{
-    PartHeader, RecordedEvent, RecordedEvents, RecordedRun, RecordingPart, member_dirs, read_runs,
+    PartHeader, RecordedEvents, RecordedRun, RecordingPart, RunEvent, member_dirs, read_runs,
 };
 pub use recorder::{MirrorFn, Recorder};
-pub use turn::{NodeStatus, TurnInput, TurnObserver, TurnOutcome};
+pub use turn::{NodeStatus, RecordedTurn, TurnObserver, TurnOutcome};
 
 #[doc(hidden)]
 pub use compat::*;

@@ -9,7 +9,7 @@ use norn_node::{Config, Time};
 
 use crate::capture::{STATE_DIR, received_path};
 use crate::frames;
-use crate::turn::{TurnInput, TurnOutcome};
+use crate::turn::{RecordedTurn, TurnOutcome};
 use norn_words::{Codec, fields};
 
 /// The first frame of a part: the member's configuration and clock.
@@ -76,14 +76,15 @@ pub struct RecordingPart(PathBuf);
 
 /// An event of a recorded run.
 #[derive(Debug)]
-pub enum RecordedEvent {
+#[non_exhaustive]
+pub enum RunEvent {
     /// A turn. The outcome is `None` if the recording ends before it.
-    Turn(TurnInput, Option<TurnOutcome>),
+    Turn(RecordedTurn, Option<TurnOutcome>),
     /// Another part begins.
     Part(RecordingPart),
 }
 
-/// An iterator over the events of a run. A torn last frame, as left by a kill, is skipped.
+/// A reader of the events of a run. A torn last frame, as left by a kill, is skipped.
 #[derive(Debug)]
 pub struct RecordedEvents {
     dir: PathBuf,
@@ -215,37 +216,36 @@ impl RecordedEvents {
         Ok(Some(RecordingPart(part_dir(&self.dir, self.part))))
     }
 
-    fn next_event(&mut self) -> Result<Option<RecordedEvent>, String> {
+    /// The next event, or `None` at the end of the run.
+    ///
+    /// # Errors
+    /// The recording is damaged, or cannot be read.
+    pub fn next_event(&mut self) -> Result<Option<RunEvent>, String> {
+        if self.is_whole {
+            return Ok(None);
+        }
         let Some(mut turn_input) = self.next_frame()? else {
-            return self.next_part().map(|part| part.map(RecordedEvent::Part));
+            return self.next_part().map(|part| part.map(RunEvent::Part));
         };
         if turn_input.is_empty() {
             self.is_whole = true;
             return Ok(None);
         }
         let turn_input =
-            TurnInput::take(&mut turn_input).map_err(|error| self.error_with_path(&error))?;
+            RecordedTurn::take(&mut turn_input).map_err(|error| self.error_with_path(&error))?;
         let outcome = match self.next_frame()?.filter(|frame| !frame.is_empty()) {
             Some(mut frame) => {
                 Some(TurnOutcome::take(&mut frame).map_err(|e| self.error_with_path(&e))?)
             }
             None => None,
         };
-        Ok(Some(RecordedEvent::Turn(turn_input, outcome)))
-    }
-}
-
-impl Iterator for RecordedEvents {
-    type Item = Result<RecordedEvent, String>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.is_whole { None } else { self.next_event().transpose() }
+        Ok(Some(RunEvent::Turn(turn_input, outcome)))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use norn_node::{Input, Method};
+    use norn_node::{Method, NodeInput};
 
     use super::*;
 
@@ -258,17 +258,17 @@ mod tests {
         let run = read_runs(&recording).expect("a recording").remove(0);
         assert_eq!(run.begin.config.client_urls, ["http://127.0.0.1:28379"]);
         let mut turns = run.turns;
-        let events: Vec<RecordedEvent> =
-            turns.by_ref().collect::<Result<_, _>>().expect("whole events");
+        let events: Vec<RunEvent> =
+            std::iter::from_fn(|| turns.next_event().expect("whole events")).collect();
         assert!(turns.is_whole, "the recording ends after {} turns", events.len());
         let mut calls = Vec::new();
         let mut revision = 0;
         for event in events {
-            let RecordedEvent::Turn(turn_input, Some(outcome)) = event else {
+            let RunEvent::Turn(turn_input, Some(outcome)) = event else {
                 panic!("{event:?} is not a turn")
             };
             calls.extend(turn_input.inputs.into_iter().filter_map(|input| match input {
-                Input::Call { method, body, .. } => Some((method, body)),
+                NodeInput::Call { method, body, .. } => Some((method, body)),
                 _ => None,
             }));
             revision = outcome.standing.revision;

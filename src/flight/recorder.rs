@@ -13,7 +13,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use norn_node::{Config, Input, Node, Reader, Time, TurnEvent};
+use norn_node::{Config, HostEvent, Node, NodeInput, Reader, Time};
 use norn_words::{Codec as _, Image};
 
 use crate::capture::{DeferredCopies, MemberDirs, create_private_dir};
@@ -21,7 +21,7 @@ use crate::digests::Redactor;
 use crate::files::{Options, RecordingWriter, create_private};
 use crate::frames;
 use crate::reader::{IMAGE_FILE, PartHeader, UNFINISHED_IMAGE_FILE, part_dir, part_numbers};
-use crate::turn::{TurnInput, TurnObserver};
+use crate::turn::{RecordedTurn, TurnObserver};
 
 /// Delay between writes under continuous load, so that the thread is not woken for every turn. If
 /// the member is killed, up to this much of the recording is lost.
@@ -94,7 +94,7 @@ pub struct Recorder {
     part_bytes: u64,
     /// Number of databases that arrived in this part.
     received: usize,
-    observer: TurnObserver,
+    pub(crate) observer: TurnObserver,
     redactor: Option<Redactor>,
     /// This turn's frames, and the payload offset of the last one.
     frames: Vec<u8>,
@@ -204,15 +204,15 @@ impl Recorder {
     }
 
     /// Records the inputs at the start of a turn.
-    pub fn begin_turn(&mut self, now: Time, at_us: u64, inputs: &[Input]) {
-        let redacted: Vec<Input>;
+    pub fn record_inputs(&mut self, now: Time, at_us: u64, inputs: &[NodeInput]) {
+        let redacted: Vec<NodeInput>;
         let mut inputs = inputs;
         if let Some(redactor) = &self.redactor {
             redacted = inputs.iter().map(|input| redactor.redact_input(input)).collect();
             inputs = &redacted;
         }
         for input in inputs {
-            if let Input::SnapshotReceived { file, .. } = input
+            if let NodeInput::SnapshotReceived { file, .. } = input
                 && self.redactor.is_none()
             {
                 let kept = self
@@ -226,13 +226,13 @@ impl Recorder {
         }
         self.observer.begin_turn();
         self.frame = frames::begin(&mut self.frames);
-        TurnInput::encode_borrowed(now, at_us, inputs, &mut self.frames);
+        RecordedTurn::encode_borrowed(now, at_us, inputs, &mut self.frames);
         frames::end(&mut self.frames, self.frame);
         self.frame = frames::begin(&mut self.frames);
     }
 
-    pub fn observe(&mut self, event: TurnEvent<'_>) {
-        self.observer.observe(event);
+    pub fn on_event(&mut self, event: HostEvent<'_>) {
+        self.observer.on_event(event);
     }
 
     /// Records the end of a turn. After an error nothing more is recorded.

@@ -1,6 +1,6 @@
 //! One turn of a node: its time, its inputs, and their outcome.
 
-use norn_node::{CallId, Input, Node, Reader, Ready, Time, TurnEvent};
+use norn_node::{CallId, ChunkedRange, HostEvent, Node, NodeInput, NodeOutput, Reader, Time};
 use norn_raft::Message;
 use norn_storage::{Completion, DiskOp};
 
@@ -8,12 +8,13 @@ use norn_words::{Codec, fields};
 
 /// Time and inputs of a turn.
 #[derive(Clone, Debug)]
-pub struct TurnInput {
+#[non_exhaustive]
+pub struct RecordedTurn {
     /// Time by the node's clock.
     pub now: Time,
     /// Microseconds since that clock was at zero.
     pub at_us: u64,
-    pub inputs: Vec<Input>,
+    pub inputs: Vec<NodeInput>,
 }
 
 /// What happened during a turn, and the resulting state.
@@ -45,14 +46,14 @@ pub struct NodeStatus {
     pub has_failed: bool,
 }
 
-fields! { TurnInput { now, at_us, inputs } }
+fields! { RecordedTurn { now, at_us, inputs } }
 fields! { TurnOutcome { done, ranges_over, sum, standing, sent, answered } }
 fields! { NodeStatus { role, term, leader, commit, applied, revision, has_failed } }
 
-impl TurnInput {
+impl RecordedTurn {
     /// Encodes the same bytes as [`Word::put`], from borrowed inputs that the node is about to
     /// consume.
-    pub(crate) fn encode_borrowed(now: Time, at_us: u64, inputs: &[Input], out: &mut Vec<u8>) {
+    pub(crate) fn encode_borrowed(now: Time, at_us: u64, inputs: &[NodeInput], out: &mut Vec<u8>) {
         now.put(out);
         at_us.put(out);
         inputs.len().put(out);
@@ -102,12 +103,15 @@ impl TurnObserver {
         self.outcome.sum
     }
 
-    pub fn observe(&mut self, event: TurnEvent<'_>) {
+    pub fn on_event(&mut self, event: HostEvent<'_>) {
         match event {
-            TurnEvent::Done(completion) => self.outcome.done.push((self.polls, completion.clone())),
-            TurnEvent::Looked => self.polls += 1,
-            TurnEvent::Ready(ready) => {
+            HostEvent::DiskCompleted(completion) => {
+                self.outcome.done.push((self.polls, completion.clone()));
+            }
+            HostEvent::DiskPolled => self.polls += 1,
+            HostEvent::Output(ready) => {
                 self.outcome.sum = checksum_outputs(self.outcome.sum, ready);
+                self.add_ranges(&ready.ranges);
                 if self.keeps_outputs {
                     self.outcome.sent.extend(ready.messages.iter().cloned());
                     let results =
@@ -115,6 +119,13 @@ impl TurnObserver {
                     self.outcome.answered.extend(results);
                 }
             }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn add_ranges(&mut self, ranges: &[(CallId, ChunkedRange)]) {
+        for (id, _) in ranges {
+            self.outcome.sum = crc32c::crc32c_append(self.outcome.sum, &id.0.to_le_bytes());
         }
     }
 
@@ -138,7 +149,7 @@ impl TurnObserver {
 /// Checksums every byte sent to the disk, to clients and to watchers, and the raft messages to
 /// other members. Log lines are excluded, because their wording may change without a change in
 /// behaviour.
-fn checksum_outputs(mut sum: u32, ready: &Ready) -> u32 {
+fn checksum_outputs(mut sum: u32, ready: &NodeOutput) -> u32 {
     let mut numbers = |numbers: &[u64]| {
         for number in numbers {
             sum = crc32c::crc32c_append(sum, &number.to_le_bytes());
@@ -157,9 +168,6 @@ fn checksum_outputs(mut sum: u32, ready: &Ready) -> u32 {
             message.reject_hint.0 ^ u64::from(message.reject) << 63,
         ]);
     }
-    for (token, _) in &ready.ranges {
-        numbers(&[token.0]);
-    }
     for op in ready.disk.iter().flat_map(|batch| &batch.ops) {
         if let DiskOp::Write { offset, data, .. } = op {
             sum = crc32c::crc32c_append(sum, &offset.to_le_bytes());
@@ -175,7 +183,7 @@ fn checksum_outputs(mut sum: u32, ready: &Ready) -> u32 {
     }
     for (stream, response) in &ready.watch {
         sum = crc32c::crc32c_append(sum, &stream.0.to_le_bytes());
-        sum = crc32c::crc32c_append(sum, response);
+        sum = crc32c::crc32c_append(sum, response.bytes());
     }
     sum
 }

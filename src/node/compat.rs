@@ -1,12 +1,18 @@
 //! Deprecated names from earlier releases.
 
+#![allow(deprecated)]
+
+mod contract;
+
+pub use contract::{Input, Ready, TurnEvent, turn};
+
 #[deprecated(note = "renamed to `StreamStep`")]
 pub use crate::StreamStep as Chunk;
 #[deprecated(note = "renamed to `ResourceUsage`")]
 pub type Holding = crate::ResourceUsage;
 #[deprecated(note = "renamed to `RangeStep`")]
 pub use crate::RangeStep as Piece;
-#[deprecated(note = "renamed to `TurnEvent`")]
+#[deprecated(note = "use `HostEvent`")]
 pub use crate::TurnEvent as Moment;
 #[deprecated(note = "renamed to `ChunkedRange`")]
 pub type RangePieces = crate::ChunkedRange;
@@ -112,7 +118,7 @@ impl crate::Watchers {
     pub fn fullest(&self) -> (usize, usize) {
         self.max_in_flight()
     }
-    #[deprecated(note = "renamed to `take_responses`")]
+    #[deprecated(note = "use `take_outputs`")]
     pub fn take_out(&mut self) -> Vec<(crate::StreamId, bytes::Bytes)> {
         self.take_responses()
     }

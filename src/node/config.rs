@@ -24,7 +24,7 @@ pub struct Config {
     pub rev_dir: FileName,
     pub start: Start,
     /// Whether an initial member ignores another initial member's messages until that one has
-    /// confirmed that this member is new ([`crate::Input::Vouched`]).
+    /// confirmed that this member is new ([`crate::NodeInput::BootstrapConfirmed`]).
     #[doc(alias = "bootstrap_check")]
     pub asks_founders: bool,
     /// Whether a restart removes all other members, after permanent quorum loss.

@@ -1,4 +1,4 @@
-//! The driver loop of a node: feeds it inputs and processes each Ready in the required order.
+//! The driver loop of a node: feeds it inputs and processes its output in the required order.
 //! Server and simulator differ only in how they implement the ports.
 
 use bytes::Bytes;
@@ -6,8 +6,8 @@ use norn_raft::Message;
 use norn_storage::{Completion, Disk};
 
 use crate::ids::{CallId, StreamId};
-use crate::input::{Input, NodeEvent, Ready};
-use crate::{ChunkedRange, Error, Node, Reader, Time, WatchPart};
+use crate::input::{NodeEvent, NodeInput, NodeOutput};
+use crate::{ChunkedRange, Error, Node, Reader, Time, WatchOutput, WatchPart};
 
 /// Receives a node's output other than disk writes. No method may block.
 pub trait Ports {
@@ -28,28 +28,32 @@ pub trait Ports {
     /// that submitted it.
     fn disk_done(&mut self) {}
     /// Called with the events of a turn that are needed to replay or compare it.
-    #[doc(alias = "observe")]
-    fn witness(&mut self, _event: TurnEvent<'_>) {}
+    #[allow(deprecated)]
+    fn observe(&mut self, event: HostEvent<'_>) {
+        crate::TurnEvent::of_disk(event).into_iter().for_each(|event| self.witness(event));
+    }
+    #[doc(hidden)]
+    #[deprecated(note = "use `observe`")]
+    #[allow(deprecated)]
+    fn witness(&mut self, _event: crate::TurnEvent<'_>) {}
 }
 
 /// An event within a turn. Together with the time and the inputs, these determine the turn and its
 /// results.
 #[derive(Debug)]
-pub enum TurnEvent<'a> {
-    /// The disk has completed a batch.
-    Done(&'a Completion),
-    /// The disk was polled and has no more completions. It works concurrently with the node, and is
-    /// polled more than once per turn.
-    #[doc(alias = "DiskPolled")]
-    Looked,
-    /// The node has produced a Ready.
-    Ready(&'a Ready),
+#[non_exhaustive]
+pub enum HostEvent<'a> {
+    DiskCompleted(&'a Completion),
+    /// The disk has no more completions. It works concurrently with the node, and is polled more
+    /// than once per turn.
+    DiskPolled,
+    Output(&'a NodeOutput),
 }
 
 pub struct Host<D, R> {
-    node: Node<R>,
-    disk: D,
-    install: fn(&mut Node<R>, &mut D),
+    pub(crate) node: Node<R>,
+    pub(crate) disk: D,
+    pub(crate) install: fn(&mut Node<R>, &mut D),
 }
 
 impl<D: Disk, R: Reader> Host<D, R> {
@@ -78,7 +82,7 @@ impl<D: Disk, R: Reader> Host<D, R> {
         self
     }
 
-    /// Node and disk, for an owner that calls [`turn`] by itself.
+    /// Node and disk, for an owner that calls [`run_turn`] by itself.
     pub fn into_parts(self) -> (Node<R>, D) {
         (self.node, self.disk)
     }
@@ -94,39 +98,55 @@ impl<D: Disk, R: Reader> Host<D, R> {
     /// Runs one turn: feeds all inputs and processes everything that follows from them. Returns the
     /// deadline of the next turn. If that is `now`, the caller should only yield to other work
     /// first.
-    pub fn turn(
+    pub fn run_turn(
         &mut self,
         now: Time,
-        inputs: impl IntoIterator<Item = Input>,
+        inputs: impl IntoIterator<Item = NodeInput>,
         ports: &mut impl Ports,
     ) -> Time {
-        turn(&mut self.node, &mut self.disk, self.install, now, inputs, ports)
+        run_turn(&mut self.node, &mut self.disk, self.install, now, inputs, ports)
     }
 }
 
 /// Runs one turn of a node that is not owned by a [`Host`], for example because other threads read
-/// it. `install` is usually [`Node::install`]. See [`Host::turn`].
-pub fn turn<D: Disk, R: Reader>(
+/// it. `install` is usually [`Node::install`]. See [`Host::run_turn`].
+pub fn run_turn<D: Disk, R: Reader>(
     node: &mut Node<R>,
     disk: &mut D,
     install: fn(&mut Node<R>, &mut D),
     now: Time,
-    inputs: impl IntoIterator<Item = Input>,
+    inputs: impl IntoIterator<Item = NodeInput>,
     ports: &mut impl Ports,
 ) -> Time {
-    node.step(now, Input::Wake);
+    drive(node, disk, install, now, inputs, ports, |ports, output| {
+        ports.observe(HostEvent::Output(&output));
+        output
+    })
+}
+
+/// `observe` shows each output to the ports before it is processed.
+pub(crate) fn drive<D: Disk, R: Reader, P: Ports>(
+    node: &mut Node<R>,
+    disk: &mut D,
+    install: fn(&mut Node<R>, &mut D),
+    now: Time,
+    inputs: impl IntoIterator<Item = NodeInput>,
+    ports: &mut P,
+    observe: impl Fn(&mut P, NodeOutput) -> NodeOutput,
+) -> Time {
+    node.step_input(now, NodeInput::Wake);
     for input in inputs {
-        node.step(now, input);
+        node.step_input(now, input);
     }
     loop {
         while let Some(completion) = disk.poll() {
             ports.disk_done();
-            ports.witness(TurnEvent::Done(&completion));
-            node.step(now, Input::Disk(completion));
+            ports.observe(HostEvent::DiskCompleted(&completion));
+            node.step_input(now, NodeInput::DiskCompleted(completion));
         }
-        ports.witness(TurnEvent::Looked);
-        if let Some((ready, ticket)) = node.ready() {
-            ports.witness(TurnEvent::Ready(&ready));
+        ports.observe(HostEvent::DiskPolled);
+        if let Some((ready, ticket)) = node.poll_ready() {
+            let ready = observe(ports, ready);
             // The disk first: the sooner a sync starts, the sooner it ends.
             for batch in ready.disk {
                 disk.submit(batch);
@@ -140,10 +160,10 @@ pub fn turn<D: Disk, R: Reader>(
             for (token, chunks) in ready.ranges {
                 ports.range(token, chunks);
             }
-            for (stream, response) in ready.watch {
-                match WatchPart::decode(response) {
-                    Ok(part) => ports.watch_part(stream, part),
-                    Err(response) => ports.watch(stream, response),
+            for (stream, output) in ready.watch {
+                match output {
+                    WatchOutput::Response(response) => ports.watch(stream, response),
+                    WatchOutput::Part(part) => ports.watch_part(stream, part),
                 }
             }
             for event in ready.events {

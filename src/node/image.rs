@@ -10,7 +10,7 @@ use crate::backend::Backend;
 use crate::background::BackgroundTasks;
 use crate::calls::Calls;
 use crate::counters::Counters;
-use crate::input::Ready;
+use crate::input::NodeOutput;
 use crate::journal::Journal;
 use crate::leases::calls::Leases;
 use crate::liveness::PeerLiveness;
@@ -203,7 +203,7 @@ impl<R: Reader> Node<R> {
                 request_rate,
                 ids,
                 credentials: asker,
-                out: Ready::default(),
+                out: NodeOutput::default(),
                 is_failed: false,
                 has_lost_entries: false,
                 // The other counters are only metrics.

@@ -7,6 +7,7 @@ use norn_storage::{Completion, DiskBatch, FileName};
 use crate::auth::{AuthCall, Credentials};
 use crate::chunked_range::ChunkedRange;
 use crate::ids::{CallId, StreamId};
+use crate::watch::part::WatchOutput;
 use crate::{Error, Time};
 
 /// The unary methods that a node serves. Requests and responses are encoded messages.
@@ -50,57 +51,68 @@ pub enum Method {
     Export,
 }
 
+/// Something that has happened to a node.
 #[derive(Clone, Debug)]
-pub enum Input {
+#[non_exhaustive]
+pub enum NodeInput {
     /// Starts a turn. Possibly nothing has happened except that time has passed.
     Wake,
     Call {
-        token: CallId,
+        id: CallId,
         method: Method,
         body: Bytes,
-        by: Credentials,
+        credentials: Credentials,
     },
     /// The call was cancelled and needs no reply.
-    #[doc(alias = "Cancel")]
-    Forget {
-        token: CallId,
+    Cancel {
+        id: CallId,
     },
-    /// The call's deadline has passed. It gets an error that reflects what is known about its
-    /// request, unless a reply was already sent, which takes precedence.
-    #[doc(alias = "DeadlineExceeded")]
-    Overdue {
-        token: CallId,
+    /// The call gets an error that reflects what is known about its request, unless a reply was
+    /// already sent.
+    DeadlineExceeded {
+        id: CallId,
     },
-    Peer(Message),
-    /// The initial member `by` has confirmed that this member is new.
-    #[doc(alias = "BootstrapConfirmed")]
-    Vouched {
-        by: u64,
+    /// A raft message from another member.
+    Message(Message),
+    /// The peer has confirmed that this member has not run before.
+    BootstrapConfirmed {
+        peer: u64,
     },
-    /// An initial member reports that this member has run before, although its log is new.
-    #[doc(alias = "AlreadyBootstrapped")]
-    Disowned {
+    /// A peer reports that this member has run before, although its log is new.
+    BootstrapRejected {
         reason: String,
     },
-    /// Messages to the member `id` were lost.
-    Unreachable {
-        id: u64,
+    /// Messages to the peer were lost.
+    PeerUnreachable {
+        peer: u64,
     },
-    /// Whether there is a live connection to the member `id`.
+    /// Whether there is a live connection to the peer.
     PeerActive {
-        id: u64,
-        active: bool,
+        peer: u64,
+        is_active: bool,
     },
-    /// A member's version as (major, minor). `None` if it could not be queried. With this member's
+    /// The connections to and from the peer broke, and a new one failed: its process has probably
+    /// ended. If it is the leader, an election starts at once.
+    ///
+    /// The evidence may be wrong. But it must only be reported for a peer that confirms its
+    /// leadership before it renews leases, which etcd does not.
+    PeerDown {
+        peer: u64,
+    },
+    /// More bytes of an incomplete append have arrived: the link is slow, but it works.
+    PartialAppend {
+        peer: u64,
+    },
+    /// A peer's version as (major, minor). `None` if it could not be queried. With this member's
     /// own ID, it is the version that this member advertises, which limits the cluster version.
     PeerVersion {
-        id: u64,
+        peer: u64,
         version: Option<(u64, u64)>,
     },
     /// The outcome of sending a snapshot.
     SnapshotSent {
-        to: u64,
-        ok: bool,
+        peer: u64,
+        is_ok: bool,
     },
     /// A snapshot message from a leader, whose database was stored as `file` and synced.
     SnapshotReceived {
@@ -111,11 +123,11 @@ pub enum Input {
     ExportDone {
         file: FileName,
     },
-    Disk(Completion),
+    DiskCompleted(Completion),
+    /// The credentials are used for every watch that is created on the stream.
     WatchOpen {
         stream: StreamId,
-        /// Credentials of the client. They are used for every watch that is created on the stream.
-        by: Credentials,
+        credentials: Credentials,
     },
     WatchRequest {
         stream: StreamId,
@@ -129,8 +141,8 @@ pub enum Input {
         stream: StreamId,
         count: usize,
     },
-    /// A read of the store between two turns has failed.
-    ReadFailed {
+    /// The host has found a fault that must stop the node, such as a failed read between turns.
+    Fail {
         reason: String,
     },
     /// Transfer leadership, because the server is stopping.
@@ -141,7 +153,8 @@ pub enum Input {
 /// [`crate::Node::advance`]. Anything that must wait for the disk stays inside the node until its
 /// batch completes, so everything here may be sent at once.
 #[derive(Debug, Default)]
-pub struct Ready {
+#[non_exhaustive]
+pub struct NodeOutput {
     /// Disk batches. They are submitted first: the sooner a sync starts, the sooner it ends.
     pub disk: Vec<DiskBatch>,
     pub messages: Vec<Message>,
@@ -149,15 +162,14 @@ pub struct Ready {
     /// Responses that are read between turns. Empty unless [`crate::Node::enable_chunked_ranges`]
     /// was called.
     pub ranges: Vec<(CallId, ChunkedRange)>,
-    /// Encoded `WatchResponse`s, in order per stream. After [`crate::Host::with_watch_parts`], some
-    /// are parts of one: see [`crate::WatchPart::decode`].
-    pub watch: Vec<(StreamId, Bytes)>,
+    /// Watch responses, in order per stream.
+    pub watch: Vec<(StreamId, WatchOutput)>,
     pub events: Vec<NodeEvent>,
-    /// Deadline of the next step. If there is no other input by then, the step is [`Input::Wake`].
+    /// Deadline of the next step. If there is no other input by then, the step is a wake-up.
     pub deadline: Time,
 }
 
-impl Ready {
+impl NodeOutput {
     pub(crate) fn is_empty(&self) -> bool {
         self.disk.is_empty()
             && self.messages.is_empty()
@@ -242,25 +254,27 @@ norn_words::variants! { Method:
     26 Barrier;
     27 Export;
 }
-norn_words::variants! { Input:
+norn_words::variants! { NodeInput:
     0 Wake;
-    1 Call { token, method, body, by };
-    2 Forget { token };
-    3 Overdue { token };
-    4 Peer (0 value);
-    5 Vouched { by };
-    6 Disowned { reason };
-    7 Unreachable { id };
-    8 PeerActive { id, active };
-    9 PeerVersion { id, version };
-    10 SnapshotSent { to, ok };
+    1 Call { id, method, body, credentials };
+    2 Cancel { id };
+    3 DeadlineExceeded { id };
+    4 Message (0 value);
+    5 BootstrapConfirmed { peer };
+    6 BootstrapRejected { reason };
+    7 PeerUnreachable { peer };
+    8 PeerActive { peer, is_active };
+    9 PeerVersion { peer, version };
+    10 SnapshotSent { peer, is_ok };
     11 SnapshotReceived { message, file };
     12 ExportDone { file };
-    13 Disk (0 value);
-    14 WatchOpen { stream, by };
+    13 DiskCompleted (0 value);
+    14 WatchOpen { stream, credentials };
     15 WatchRequest { stream, body };
     16 WatchClose { stream };
     17 WatchDrained { stream, count };
-    18 ReadFailed { reason };
+    18 Fail { reason };
     19 TransferLeadership;
+    20 PeerDown { peer };
+    21 PartialAppend { peer };
 }

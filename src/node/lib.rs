@@ -1,25 +1,25 @@
 //! The whole server as one state machine: raft, apply, leases, members, alarms, reads and watchers.
 //!
 //! ```text
-//!            inputs                                             Ready
+//!            NodeInput                                     NodeOutput
 //!   calls ─────────────┐                          ┌──> disk batches (submit first)
 //!   peer messages ─────┤                          ├──> messages to members
-//!   disk completions ──┼──> step ... ready() ─────┼──> replies
+//!   disk completions ──┼──> step ... ready ───────┼──> replies
 //!   watch requests ────┤      ^          │        ├──> watch responses
 //!   time ──────────────┘      │          v        └──> events for adapters and operators
 //!                             └──── advance(ticket)
 //! ```
 //!
-//! Calling order: [`Node::step`] any number of times, [`Node::ready`], process the [`Ready`] from
-//! top to bottom, then [`Node::advance`] with its ticket. Any other order panics. [`Host`]
-//! implements this loop.
+//! Calling order: [`Node::step_input`] any number of times, [`Node::poll_ready`], process the
+//! [`NodeOutput`] from top to bottom, then [`Node::advance`] with its ticket. Any other order
+//! panics. [`Host`] implements this loop.
 //!
 //! Durable before visible: an acknowledgement, a vote or a reply leaves the node only after the
 //! disk batch that it depends on has completed and that completion has come back as an input.
-//! Everything in a Ready may be sent at once.
+//! Everything in an output may be sent at once.
 //!
 //! Subsystems: the log, the state, pending calls and others. Each owns its fields, borrows what it
-//! needs from the others, and adds its output to the Ready. Only `node` knows them all, and its
+//! needs from the others, and adds to the output. Only `node` knows them all, and its
 //! `take_turn` shows the order in which they run.
 //!
 //! Deterministic: the same inputs give the same outputs. Neither this crate nor those below it use
@@ -59,7 +59,6 @@ mod log;
 mod members;
 mod membership;
 mod node;
-mod notice;
 mod outbox;
 mod pacing;
 mod readers;
@@ -86,9 +85,9 @@ pub use command::{Command, CommandError, CommandHeader, OPS};
 pub use config::{AutoCompaction, Config, Start, effective_quota};
 pub use counters::{Counters, LEASE_TTL_BOUNDS};
 pub use error::{Code, Error};
-pub use host::{Host, Ports, TurnEvent, turn};
+pub use host::{Host, HostEvent, Ports, run_turn};
 pub use ids::{CallId, StreamId};
-pub use input::{Input, Method, NodeEvent, Ready, Severity};
+pub use input::{Method, NodeEvent, NodeInput, NodeOutput, Severity};
 pub use journal::{AppliedCommand, JournalEvent, KeyChange};
 pub use lessor::{LeaseTime, Lessor};
 pub use limits::Limits;
@@ -103,7 +102,7 @@ pub use versions::{
     CLUSTER_VERSION, ORIGINAL_VERSION_KEY, SERVER_VERSION, parse_version, short_version,
 };
 pub use watch::limits::{RESPONSES_IN_FLIGHT_MAX, WatchLimits};
-pub use watch::part::{WatchAssembler, WatchPart};
+pub use watch::part::{WatchAssembler, WatchOutput, WatchPart};
 pub use watch::watchers::Watchers;
 pub use wire::{Header, Writer};
 

@@ -18,14 +18,13 @@ use crate::background::BackgroundTasks;
 use crate::calls::{Calls, bind_to_term, watches};
 use crate::degradation::DegradationDetector;
 use crate::failover::Failover;
-use crate::input::{Input, NodeEvent, Ready};
+use crate::input::{NodeEvent, NodeInput, NodeOutput};
 use crate::leases::calls::Leases;
 use crate::liveness::{PeerLiveness, needs_bootstrap_check};
 use crate::log::Log;
 use crate::log::writes::{BulkPart, WriteOutcome};
 use crate::members::Member;
 use crate::membership::Membership;
-use crate::notice::Notice;
 use crate::outbox::Outbox;
 use crate::reads::ReadQueue;
 use crate::reads::long::LongRanges;
@@ -54,81 +53,83 @@ pub struct Node<R> {
     pub(crate) outbox: Outbox,
     pub(crate) snapshots: Snapshots<R>,
     pub(crate) tasks: BackgroundTasks,
-    /// Whether the host holds a Ready that it has not finished processing.
+    /// Whether the host holds an output that it has not finished processing.
     pub(crate) has_pending_ready: bool,
 }
 
-/// Proof that a [`Ready`] was taken. The host returns it after processing the Ready.
+/// Proof that a [`NodeOutput`] was taken. The host returns it after processing that.
 #[must_use]
 #[derive(Debug)]
 pub struct Ticket(());
 
 impl<R: Reader> Node<R> {
     /// Handles one input. Time must not go backwards.
-    pub fn step(&mut self, now: Time, input: Input) {
-        assert!(!self.has_pending_ready, "an input while a Ready is pending: advance first");
+    pub fn step_input(&mut self, now: Time, input: NodeInput) {
+        assert!(!self.has_pending_ready, "an input while an output is pending: advance first");
         if self.turn.is_failed {
             return;
         }
         self.turn.record_input(now, &input);
         let Node { turn, log, state, liveness: contact, watchers, .. } = self;
         match input {
-            Input::Wake => {
+            NodeInput::Wake => {
                 self.outbox.begin_turn();
                 self.long_ranges.begin_turn(contact.next_tick <= turn.now);
                 state.backend.log.clear_miss();
                 watchers.has_stepped = false;
                 self.retry_cold_calls();
             }
-            Input::Call { token, method, body, by } => self.handle_call(token, method, body, by),
-            Input::Forget { token } => self.cancel_call(token),
-            Input::Overdue { token } => self.calls.ended.push((token, true)),
-            Input::Peer(message) => match Notice::of(&message) {
-                None => self.handle_peer_message(message),
-                Some(Notice::PeerDown) => {
-                    self.failover.on_peer_down(turn, &mut log.raft, contact, message.from);
-                }
-                Some(Notice::PartialAppend) => self.degradation.on_partial_append(),
-            },
-            Input::Vouched { by } => drop(contact.bootstrap_confirmations.insert(NodeId(by))),
-            Input::Disowned { reason } => {
+            NodeInput::Call { id, method, body, credentials } => {
+                self.handle_call(id, method, body, credentials);
+            }
+            NodeInput::Cancel { id } => self.cancel_call(id),
+            NodeInput::DeadlineExceeded { id } => self.calls.ended.push((id, true)),
+            NodeInput::Message(message) => self.handle_peer_message(message),
+            NodeInput::PeerDown { peer } => {
+                self.failover.on_peer_down(turn, &mut log.raft, contact, NodeId(peer));
+            }
+            NodeInput::PartialAppend { .. } => self.degradation.on_partial_append(),
+            NodeInput::BootstrapConfirmed { peer } => {
+                contact.bootstrap_confirmations.insert(NodeId(peer));
+            }
+            NodeInput::BootstrapRejected { reason } => {
                 if needs_bootstrap_check(turn, &log.raft) {
                     turn.fail(&reason);
                 }
             }
-            Input::Unreachable { id } => {
+            NodeInput::PeerUnreachable { peer: id } => {
                 self.outbox.drop_queue(NodeId(id));
                 log.raft.report_unreachable(NodeId(id));
             }
-            Input::PeerActive { id, active } => {
+            NodeInput::PeerActive { peer: id, is_active: active } => {
                 contact.set_peer_active(turn.now, NodeId(id), active);
                 if active {
                     contact.advance_ticks(turn, &mut log.raft, 2);
                 }
             }
-            Input::PeerVersion { id, version } => {
+            NodeInput::PeerVersion { peer: id, version } => {
                 contact.peers.entry(NodeId(id)).or_default().version = version;
             }
-            Input::SnapshotSent { to, ok } => {
+            NodeInput::SnapshotSent { peer: to, is_ok: ok } => {
                 self.tasks.log_memory.snapshot_sent(turn.now, ok, state.backend.log.size_in_use());
                 log.raft.report_snapshot(NodeId(to), ok);
             }
-            Input::SnapshotReceived { message, file } => {
+            NodeInput::SnapshotReceived { message, file } => {
                 self.snapshots.received.receive(turn, log, &state.members, message, file);
             }
-            Input::ExportDone { file } => export::remove_export_file(&mut log.work, &file),
-            Input::Disk(completion) => self.handle_disk_completion(completion),
-            Input::WatchOpen { stream, by } => {
+            NodeInput::ExportDone { file } => export::remove_export_file(&mut log.work, &file),
+            NodeInput::DiskCompleted(completion) => self.handle_disk_completion(completion),
+            NodeInput::WatchOpen { stream, credentials: by } => {
                 let jitter = (turn.config.seed ^ stream.0.wrapping_mul(0x9e37_79b9)) % 1000;
                 watchers.open(stream, by, turn.now, jitter);
             }
-            Input::WatchRequest { stream, body } => {
+            NodeInput::WatchRequest { stream, body } => {
                 watches::handle_watch_request(turn, &mut log.work, state, watchers, stream, &body);
             }
-            Input::WatchClose { stream } => watchers.close(stream),
-            Input::WatchDrained { stream, count } => watchers.drained(stream, count),
-            Input::ReadFailed { reason } => turn.fail(&reason),
-            Input::TransferLeadership => {
+            NodeInput::WatchClose { stream } => watchers.close(stream),
+            NodeInput::WatchDrained { stream, count } => watchers.drained(stream, count),
+            NodeInput::Fail { reason } => turn.fail(&reason),
+            NodeInput::TransferLeadership => {
                 contact.transfer_leadership(turn, &mut log.raft, &state.members);
             }
         }
@@ -136,12 +137,12 @@ impl<R: Reader> Node<R> {
 
     /// Processes the inputs since the last call and returns the work for the host. If there is
     /// none, the host waits for input until [`Node::deadline`].
-    pub fn ready(&mut self) -> Option<(Ready, Ticket)> {
-        assert!(!self.has_pending_ready, "a second Ready while one is pending: advance first");
+    pub fn poll_ready(&mut self) -> Option<(NodeOutput, Ticket)> {
+        assert!(!self.has_pending_ready, "a second output while one is pending: advance first");
         if !self.turn.is_failed {
             self.take_turn();
         }
-        self.turn.out.watch.extend(self.watchers.take_responses());
+        self.turn.out.watch.extend(self.watchers.take_outputs());
         if self.turn.out.is_empty() {
             return None;
         }
@@ -152,10 +153,10 @@ impl<R: Reader> Node<R> {
         Some((ready, Ticket(())))
     }
 
-    /// Reports that the host has processed a Ready.
+    /// Reports that the host has processed an output.
     pub fn advance(&mut self, ticket: Ticket) {
         let Ticket(()) = ticket;
-        assert!(self.has_pending_ready, "advance without a Ready");
+        assert!(self.has_pending_ready, "advance without an output");
         self.has_pending_ready = false;
     }
 

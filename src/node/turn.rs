@@ -8,7 +8,7 @@ use crate::auth::Credentials;
 use crate::config::Config;
 use crate::counters::Counters;
 use crate::ids::CallId;
-use crate::input::{Input, NodeEvent, Ready, Severity};
+use crate::input::{NodeEvent, NodeInput, NodeOutput, Severity};
 use crate::journal::Journal;
 use crate::request_ids::RequestIds;
 use crate::request_rate::RequestRate;
@@ -28,7 +28,7 @@ pub(crate) struct Turn {
     pub(crate) ids: RequestIds,
     /// Credentials of the current call.
     pub(crate) credentials: Credentials,
-    pub(crate) out: Ready,
+    pub(crate) out: NodeOutput,
     pub(crate) is_failed: bool,
     /// Whether the node has failed because its log lacks entries that it had acknowledged.
     pub(crate) has_lost_entries: bool,
@@ -44,7 +44,7 @@ impl Turn {
             request_rate: RequestRate::default(),
             ids: RequestIds::new(member, config.unix_ms_at_zero + now.ms, config.seed),
             credentials: Credentials::None,
-            out: Ready::default(),
+            out: NodeOutput::default(),
             is_failed: false,
             has_lost_entries: false,
             counters: Counters::default(),
@@ -54,7 +54,7 @@ impl Turn {
     }
 
     /// Records the time of an input, and whether it is client activity.
-    pub(crate) fn record_input(&mut self, now: Time, input: &Input) {
+    pub(crate) fn record_input(&mut self, now: Time, input: &NodeInput) {
         self.now = self.now.max(now);
         if let requests @ 1.. = count_requests(input) {
             self.last_request_at = self.now;
@@ -101,10 +101,10 @@ impl Turn {
 }
 
 /// Number of requests in an input, from clients of this member or of its leader.
-fn count_requests(input: &Input) -> usize {
+fn count_requests(input: &NodeInput) -> usize {
     match input {
-        Input::Call { .. } => 1,
-        Input::Peer(message) if message.kind == MessageKind::App => message.entries.len(),
+        NodeInput::Call { .. } => 1,
+        NodeInput::Message(message) if message.kind == MessageKind::App => message.entries.len(),
         _ => 0,
     }
 }

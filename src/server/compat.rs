@@ -1427,3 +1427,12 @@ impl crate::members::core::pending_calls::PendingCalls {
         self.into_waiters()
     }
 }
+
+#[doc(hidden)]
+#[allow(deprecated)]
+impl crate::members::core::Core {
+    #[deprecated(note = "use `enqueue`")]
+    pub fn input(&self, input: norn_node::Input) {
+        self.enqueue(input.into());
+    }
+}

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use norn_go::urls::host;
-use norn_node::{Config, Host, Input, Limits, SERVER_VERSION, Time, WatchLimits};
+use norn_node::{Config, Host, Limits, NodeInput, SERVER_VERSION, Time, WatchLimits};
 use norn_storage::{DiskError, placeholder};
 
 use crate::api::listen::limiter::ConnectionLimiter;
@@ -586,7 +586,7 @@ async fn shut_down(core: &Rc<Core>, stop: &watch::Sender<bool>, config: &ServerC
         let fields = [("local-member-id", Value::Text(&local))];
         log.info("skipped leadership transfer for single voting member cluster", &fields);
     } else {
-        core.input(Input::TransferLeadership);
+        core.enqueue(NodeInput::TransferLeadership);
         let transferred = async {
             while core.with_node(|node| node.is_leader() || !node.has_leader()) {
                 time::sleep(Duration::from_millis(5)).await;

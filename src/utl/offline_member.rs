@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use norn_node::{
-    CallId, Config, Credentials, Error, Host, Input, Method, Node, NodeEvent, Ports, StreamId, Time,
+    CallId, Config, Credentials, Error, Host, Method, Node, NodeEvent, NodeInput, Ports, StreamId,
+    Time,
 };
 use norn_raft::Message;
 use norn_storage::wal::{Save, Wal, WalHardState, WalOptions, WalPosition};
@@ -120,7 +121,7 @@ impl OfflineMember {
     /// Runs turns until the next deadline is far away.
     fn run_until_idle(&mut self) -> Result<(), String> {
         loop {
-            let next = self.host.turn(self.now, [], &mut self.outputs);
+            let next = self.host.run_turn(self.now, [], &mut self.outputs);
             if let Some(reason) = self.outputs.failed.take() {
                 return Err(reason);
             }
@@ -135,8 +136,8 @@ impl OfflineMember {
     /// The member refuses the call, or has stopped.
     pub fn call(&mut self, method: Method, body: Bytes) -> Result<Bytes, String> {
         let token = CallId(1);
-        let call = Input::Call { token, method, body, by: Credentials::Server };
-        self.host.turn(self.now, [call], &mut self.outputs);
+        let call = NodeInput::Call { id: token, method, body, credentials: Credentials::Server };
+        self.host.run_turn(self.now, [call], &mut self.outputs);
         loop {
             if let Some(result) = self.outputs.replies.remove(&token.0) {
                 return result.map_err(|error| error.to_string());
@@ -144,7 +145,7 @@ impl OfflineMember {
             if let Some(reason) = self.outputs.failed.take() {
                 return Err(reason);
             }
-            let next = self.host.turn(self.now, [], &mut self.outputs);
+            let next = self.host.run_turn(self.now, [], &mut self.outputs);
             if next.since(self.now) > IDLE_THRESHOLD_MS && self.outputs.replies.is_empty() {
                 return Err("this requires other members".to_owned());
             }

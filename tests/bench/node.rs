@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use norn_node::{
-    CallId, Config, Credentials, Error, Host, Input, Member, Method, Node, NodeEvent, Ports, Start,
-    StreamId, Time,
+    CallId, Config, Credentials, Error, Host, Member, Method, Node, NodeEvent, NodeInput, Ports,
+    Start, StreamId, Time,
 };
 use norn_proto::etcdserverpb as pb;
 use norn_raft::Message;
@@ -70,7 +70,7 @@ impl SingleNode {
             SingleNode { host: Host::new(node, disk), sink: Sink::default(), now, token: 0 };
         while !single.host.node().lessor().is_primary() {
             single.now = single.now + 10;
-            single.host.turn(single.now, [Input::Wake], &mut single.sink);
+            single.host.run_turn(single.now, [NodeInput::Wake], &mut single.sink);
         }
         for n in 0..KEYS {
             single.run_calls(Method::Put, [put(n)]);
@@ -83,9 +83,9 @@ impl SingleNode {
         let token = &mut self.token;
         let inputs = bodies.into_iter().map(|body| {
             *token += 1;
-            Input::Call { token: CallId(*token), method, body, by: Credentials::None }
+            NodeInput::Call { id: CallId(*token), method, body, credentials: Credentials::None }
         });
-        self.host.turn(self.now, inputs, &mut self.sink);
+        self.host.run_turn(self.now, inputs, &mut self.sink);
         assert_eq!(self.sink.replies, self.token);
     }
 }

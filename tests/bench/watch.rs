@@ -34,7 +34,7 @@ fn watchers(request: impl Fn(u64) -> pb::WatchCreateRequest) -> Watchers {
         watchers.open(StreamId(n), Credentials::None, Time::from_ms(0), 0);
         watchers.create(StreamId(n), &request(n), None, &header(1));
     }
-    watchers.take_responses();
+    watchers.take_outputs();
     watchers
 }
 
@@ -96,7 +96,7 @@ fn bench_fan_out(c: &mut Criterion) {
                 |(events, header)| {
                     let notified = watchers.notify(events, &header, &store, &records);
                     notified.expect("values that are there");
-                    let out = watchers.take_responses();
+                    let out = watchers.take_outputs();
                     assert_eq!(out.len() as u64, responses);
                     out
                 },
@@ -127,7 +127,7 @@ fn bench_catch_up(c: &mut Criterion) {
             while watchers.catch_up(&header, &store, &records).expect("values that are there") {}
             assert_eq!(watchers.catching_up_count(), 0);
             watchers.cancel(StreamId(0), everything.watch_id, &header);
-            black_box(watchers.take_responses())
+            black_box(watchers.take_outputs())
         });
     });
     group.finish();

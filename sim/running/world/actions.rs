@@ -1,6 +1,6 @@
 //! Applies a playground user's actions immediately.
 
-use norn_node::Input;
+use norn_node::NodeInput;
 
 use super::World;
 use crate::planning::action::UserAction;
@@ -22,7 +22,10 @@ impl World {
                 self.network.restore_link(one, other);
                 for (from, to) in [(one, other), (other, one)] {
                     let id = self.members[to].id;
-                    self.deliver_input_later(from, Input::PeerActive { id, active: true });
+                    self.deliver_input_later(
+                        from,
+                        NodeInput::PeerActive { peer: id, is_active: true },
+                    );
                 }
             }
             UserAction::Kill(member)

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use norn_node::{
-    AuthCall, CallId, Credentials, Error, Input, Method, RangeStream, StreamId, StreamStep,
+    AuthCall, CallId, Credentials, Error, Method, NodeInput, RangeStream, StreamId, StreamStep,
 };
 use norn_proto::etcdserverpb as pb;
 use norn_storage::{DiskRead, FileName};
@@ -118,7 +118,7 @@ impl World {
             self.schedule(after_us, ScheduledEvent::CancelCall { token });
         }
         self.waiting.insert(token, (node, PendingCall::Generated(Box::new(SentCall { call, op }))));
-        self.turn(node, Input::Call { token: CallId(token), method, body, by });
+        self.turn(node, NodeInput::Call { id: CallId(token), method, body, credentials: by });
         if method == Method::Export && self.rng.chance_permille(500) {
             // An export in progress must be complete even though the history is compacted now.
             let revision = self.raft.model.revision;
@@ -129,7 +129,7 @@ impl World {
 
     pub(super) fn cancel_call(&mut self, token: u64) {
         if let Some((node, _)) = self.waiting.remove(&token) {
-            self.turn(node, Input::Forget { token: CallId(token) });
+            self.turn(node, NodeInput::Cancel { id: CallId(token) });
         }
     }
 
@@ -146,7 +146,7 @@ impl World {
                 if let Ok(database) = self.members[node].disk.read_at(&file, 0, usize::MAX) {
                     self.complete_call(&sent, Ok(database));
                 }
-                self.deliver_input_later(node, Input::ExportDone { file });
+                self.deliver_input_later(node, NodeInput::ExportDone { file });
             }
             _ => self.complete_call(&sent, result),
         }
@@ -186,7 +186,10 @@ impl World {
         let body = pb::WatchRequest { request_union }.encode_to_vec().into();
         self.turns(
             node,
-            vec![Input::WatchOpen { stream, by }, Input::WatchRequest { stream, body }],
+            vec![
+                NodeInput::WatchOpen { stream, credentials: by },
+                NodeInput::WatchRequest { stream, body },
+            ],
         );
     }
 
@@ -200,7 +203,8 @@ impl World {
         let Some(sent) = self.generated_watches.remove(&stream) else { return false };
         self.complete_call(&sent, Ok(response.clone()));
         let node = sent.call.target.node;
-        let (incarnation, input) = (self.members[node].incarnation, Input::WatchClose { stream });
+        let (incarnation, input) =
+            (self.members[node].incarnation, NodeInput::WatchClose { stream });
         self.schedule(0, ScheduledEvent::Input { node, incarnation, input });
         true
     }

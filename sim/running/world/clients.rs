@@ -1,7 +1,7 @@
 //! Clients: their calls, with retries, deadlines and responses.
 
 use bytes::Bytes;
-use norn_node::{CallId, Error, Input, Method};
+use norn_node::{CallId, Error, Method, NodeInput};
 
 use super::{CallPurpose, InFlightOp, PendingCall, SLOW_THINK_US, ScheduledEvent, World};
 use crate::driving::calls::Request;
@@ -35,7 +35,7 @@ impl World {
         }
         self.waiting.insert(token, (node, waiting));
         let by = self.root_credentials();
-        self.turn(node, Input::Call { token: CallId(token), method, body, by });
+        self.turn(node, NodeInput::Call { id: CallId(token), method, body, credentials: by });
         token
     }
 
@@ -128,8 +128,11 @@ impl World {
             // A server that knows the call's deadline sees it expire. Otherwise it sees the client
             // cancel.
             let reports_deadline = token.0.is_multiple_of(2);
-            let end =
-                if reports_deadline { Input::Overdue { token } } else { Input::Forget { token } };
+            let end = if reports_deadline {
+                NodeInput::DeadlineExceeded { id: token }
+            } else {
+                NodeInput::Cancel { id: token }
+            };
             self.turn(node, end);
         }
     }

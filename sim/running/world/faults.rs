@@ -1,6 +1,6 @@
 //! Injecting faults, and healing them.
 
-use norn_node::{Input, Method};
+use norn_node::{Method, NodeInput};
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
@@ -89,7 +89,7 @@ impl World {
                 self.schedule(for_us, ScheduledEvent::FreeDiskSpace { node });
             }
             Fault::Transfer { node } => {
-                self.turn(self.fault_target(node), Input::TransferLeadership);
+                self.turn(self.fault_target(node), NodeInput::TransferLeadership);
             }
             Fault::AtElection { act, after_us, for_us } => {
                 self.at_election = Some((act, after_us, for_us));
@@ -132,7 +132,7 @@ impl World {
     pub(super) fn report_down(&mut self, observer: usize, peer: usize) {
         let latency_us = self.options.latency_us;
         let delay = latency_us + mix(self.now + observer as u64) % (4 * latency_us + 1);
-        let input = Input::peer_down(self.members[peer].id);
+        let input = NodeInput::PeerDown { peer: self.members[peer].id };
         let incarnation = self.members[observer].incarnation;
         self.schedule(delay, ScheduledEvent::Input { node: observer, incarnation, input });
     }
@@ -163,11 +163,11 @@ impl World {
         if member.paused_until > self.now {
             return;
         }
-        let mut inputs = std::mem::take(&mut member.inbox);
+        let mut inputs = member.take_held_inputs();
         if std::mem::take(&mut member.calls_first) {
             member.is_waking = true;
             self.renew_lease_after_pause(node);
-            let is_call = |input: &mut Input| matches!(input, Input::Call { .. });
+            let is_call = |input: &mut NodeInput| matches!(input, NodeInput::Call { .. });
             let calls = inputs.extract_if(.., is_call).collect();
             self.turns(node, calls);
             // Peer messages follow one by one.
@@ -182,7 +182,7 @@ impl World {
         for (a, b) in &links {
             self.trace.record(self.now, EventKind::Cut { from: *a, to: *b });
             let id = self.members[*b].id;
-            self.deliver_input_later(*a, Input::PeerActive { id, active: false });
+            self.deliver_input_later(*a, NodeInput::PeerActive { peer: id, is_active: false });
         }
         self.network.cut(links);
         self.counts.partitions += 1;

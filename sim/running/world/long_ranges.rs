@@ -4,7 +4,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use norn_node::{CallId, ChunkedRange, Error, Input, RangeStep};
+use norn_node::{CallId, ChunkedRange, Error, NodeInput, RangeStep};
 
 use super::{ScheduledEvent, World};
 use crate::running::panics;
@@ -56,7 +56,7 @@ impl World {
             }
             Ok(RangeStep::Over) => Ok(Bytes::from(range.read)),
             Err(Error::Storage(reason)) => {
-                self.turn(node, Input::ReadFailed { reason: reason.clone() });
+                self.turn(node, NodeInput::Fail { reason: reason.clone() });
                 Err(Error::Storage(reason))
             }
             Err(error) => Err(error),

@@ -2,7 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use norn_node::{Config, Error, Host, Input, Inspection, Method, Node, NodeEvent, Start};
+use norn_node::{Config, Error, Host, Inspection, Method, Node, NodeEvent, NodeInput, Start};
 use norn_storage::{DiskRead, FileName};
 
 use super::long_ranges::LongRange;
@@ -159,12 +159,12 @@ impl World {
         self.raft.on_restart(self.members[node].id);
         let incarnation_number = self.members[node].incarnation;
         self.trace.record(self.now, EventKind::Start { node, life: incarnation_number });
-        let mut inputs = vec![Input::Wake];
+        let mut inputs = vec![NodeInput::Wake];
         inputs.extend(self.connect_peers(node));
         self.turns(node, inputs);
     }
 
-    pub(super) fn deliver_input_later(&mut self, node: usize, input: Input) {
+    pub(super) fn deliver_input_later(&mut self, node: usize, input: NodeInput) {
         let delay = self.network.delay();
         let incarnation = self.members[node].incarnation;
         self.schedule(delay, ScheduledEvent::Input { node, incarnation, input });
@@ -226,20 +226,20 @@ impl World {
         }
         let id = self.members[node].id;
         for other in (0..self.members.len()).filter(|other| *other != node) {
-            self.deliver_input_later(other, Input::PeerActive { id, active: false });
+            self.deliver_input_later(other, NodeInput::PeerActive { peer: id, is_active: false });
         }
     }
 
-    pub(super) fn turn(&mut self, node: usize, input: Input) {
+    pub(super) fn turn(&mut self, node: usize, input: NodeInput) {
         self.turns(node, vec![input]);
     }
 
-    pub(super) fn turns(&mut self, node: usize, inputs: Vec<Input>) {
+    pub(super) fn turns(&mut self, node: usize, inputs: Vec<NodeInput>) {
         api_coverage::record_inputs(&inputs);
         let member = &mut self.members[node];
         let Some(host) = &mut member.host else { return };
         if member.paused_until > self.now {
-            member.inbox.extend(inputs);
+            member.hold_inputs(inputs);
             return;
         }
         let now = member.clock.time_at(self.now);
@@ -247,11 +247,12 @@ impl World {
         let queued = |disk: &SimDisk| QUEUES.iter().map(|q| disk.inner.waiting(*q)).sum::<usize>();
         let before = queued(&member.disk);
         let could_read = member.disk.inner.unreadable().is_none();
-        let is_export = |input: &Input| matches!(input, Input::Call { method: Method::Export, .. });
+        let is_export =
+            |input: &NodeInput| matches!(input, NodeInput::Call { method: Method::Export, .. });
         let had_exports = host.node().export_count() > 0 || inputs.iter().any(is_export);
         let mut outputs = TurnOutputs::default();
         let result = catch_unwind(AssertUnwindSafe(|| {
-            panics::capture(|| host.turn(now, inputs, &mut outputs))
+            panics::capture(|| host.run_turn(now, inputs, &mut outputs))
         }));
         let Ok(deadline) = result else {
             return self.on_panic(node, "in a turn");
@@ -368,7 +369,7 @@ impl World {
         member.disk_armed[queue] = false;
         member.disk.inner.complete_next(QUEUES[queue]);
         self.record_misdirected_write(node);
-        self.turn(node, Input::Wake);
+        self.turn(node, NodeInput::Wake);
         if self.members[node].incarnation == incarnation {
             self.schedule_disk_completions(node);
         }

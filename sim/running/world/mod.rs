@@ -24,7 +24,7 @@ mod watchers;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use norn_node::{Input, StreamId};
+use norn_node::{NodeInput, StreamId};
 use norn_proto::mvccpb;
 use norn_raft::Message;
 use norn_storage::{DiskError, DiskQueue, FileName};
@@ -84,7 +84,7 @@ enum ScheduledEvent {
     Input {
         node: usize,
         incarnation: u64,
-        input: Input,
+        input: NodeInput,
     },
     /// The next chunk of a large range response.
     Read {
@@ -480,7 +480,7 @@ impl World {
                 let member = &mut self.members[node];
                 if member.incarnation == incarnation && member.wake_at == at {
                     member.wake_at = u64::MAX;
-                    self.turn(node, Input::Wake);
+                    self.turn(node, NodeInput::Wake);
                 }
             }
             ScheduledEvent::Deliver { to, id, message } => {
@@ -489,7 +489,7 @@ impl World {
                     None => EventKind::Drop { id, is_cut: false },
                 };
                 self.trace.record(self.now, kind);
-                self.turn(to, Input::Peer(message));
+                self.turn(to, NodeInput::Message(message));
             }
             ScheduledEvent::Input { node, incarnation, input } => {
                 if self.members[node].incarnation == incarnation {

@@ -2,7 +2,7 @@
 //! machines.
 
 use bytes::Bytes;
-use norn_node::{Input, Method, Start};
+use norn_node::{Method, NodeInput, Start};
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
@@ -203,7 +203,7 @@ impl World {
 
     /// Notifies the other members that a newly started member is connected. Returns the
     /// corresponding inputs for that member.
-    pub(super) fn connect_peers(&mut self, node: usize) -> Vec<Input> {
+    pub(super) fn connect_peers(&mut self, node: usize) -> Vec<NodeInput> {
         let own = self.members[node].id;
         let mut inputs = Vec::new();
         for other in (0..self.members.len()).filter(|other| *other != node) {
@@ -211,13 +211,19 @@ impl World {
                 continue;
             }
             let id = self.members[other].id;
-            inputs.push(Input::PeerVersion { id, version: Some(self.members[other].version) });
+            inputs.push(NodeInput::PeerVersion {
+                peer: id,
+                version: Some(self.members[other].version),
+            });
             if self.members[other].host.is_some() && !self.network.is_cut(node, other) {
-                inputs.push(Input::PeerActive { id, active: true });
-                self.deliver_input_later(other, Input::PeerActive { id: own, active: true });
+                inputs.push(NodeInput::PeerActive { peer: id, is_active: true });
+                self.deliver_input_later(
+                    other,
+                    NodeInput::PeerActive { peer: own, is_active: true },
+                );
                 if !self.members[node].is_founder || self.options.is_mixed {
                     let version = Some(self.members[node].version);
-                    self.deliver_input_later(other, Input::PeerVersion { id: own, version });
+                    self.deliver_input_later(other, NodeInput::PeerVersion { peer: own, version });
                 }
             }
         }

@@ -2,7 +2,7 @@
 //! a peer's state. The cluster tier runs the server's real code for this.
 
 use bytes::Bytes;
-use norn_node::{CallId, Credentials, Error, Host, Input, Method, Node, Reader};
+use norn_node::{CallId, Credentials, Error, Host, Method, Node, NodeInput, Reader};
 use norn_storage::scrub::ScrubTarget;
 use norn_storage::{Disk, DiskOp, DiskRead, FileName, MemDisk};
 
@@ -91,7 +91,7 @@ impl World {
             let (batches, sends) = (rng.between(1, 8), rng.chance_permille(500));
             member.crash_in = Some(CrashPoint { batches, power: true, sends, down_us: RESTART_US });
         }
-        self.turn(node, Input::Wake);
+        self.turn(node, NodeInput::Wake);
     }
 
     /// Restarts a member whose store is damaged. `is_suspect` means that a scrub found the damage,
@@ -117,7 +117,15 @@ impl World {
             self.next_token += 1;
             self.waiting.insert(self.next_token, (donor, PendingCall::Donor { to: node }));
             let (token, by) = (CallId(self.next_token), Credentials::Server);
-            self.turn(donor, Input::Call { token, method: Method::Export, body: Bytes::new(), by });
+            self.turn(
+                donor,
+                NodeInput::Call {
+                    id: token,
+                    method: Method::Export,
+                    body: Bytes::new(),
+                    credentials: by,
+                },
+            );
         }
     }
 
@@ -137,7 +145,7 @@ impl World {
             ScheduledEvent::Input {
                 node: donor,
                 incarnation,
-                input: Input::ExportDone { file: export },
+                input: NodeInput::ExportDone { file: export },
             },
         );
         let member = &mut self.members[to];

@@ -1,7 +1,7 @@
 //! Peer traffic: Raft messages and snapshot transfers.
 
 use bytes::Bytes;
-use norn_node::Input;
+use norn_node::NodeInput;
 use norn_raft::{Message, MessageKind};
 use norn_storage::{DiskError, DiskRead, FileName};
 
@@ -37,7 +37,7 @@ impl World {
             self.trace.record(self.now, EventKind::Drop { id, is_cut });
             if self.rng.chance_permille(200) {
                 let id = self.members[to].id;
-                self.deliver_input_later(from, Input::Unreachable { id });
+                self.deliver_input_later(from, NodeInput::PeerUnreachable { peer: id });
             }
         }
         let lags = self.lagging.is_some_and(|(node, until)| node == to && self.now < until);
@@ -63,7 +63,10 @@ impl World {
             for b in (0..self.members.len()).filter(|b| *b != a) {
                 if self.members[b].host.is_some() {
                     let id = self.members[b].id;
-                    self.deliver_input_later(a, Input::PeerActive { id, active: true });
+                    self.deliver_input_later(
+                        a,
+                        NodeInput::PeerActive { peer: id, is_active: true },
+                    );
                 }
             }
         }
@@ -117,7 +120,7 @@ impl World {
             self.maybe_crash_during_install(to);
             let index = message.snapshot.as_ref().map_or(0, |s| s.index.0);
             let file = FileName::new(format!("member/snap/{index:016x}.snap.db"));
-            self.turn(to, Input::SnapshotReceived { message, file });
+            self.turn(to, NodeInput::SnapshotReceived { message, file });
         }
         let to = self.transfers.get(&number).map(|transfer| transfer.to);
         let lost = self.options.lost_answer_permille;
@@ -150,11 +153,15 @@ impl World {
         let file = transfer.file;
         self.schedule(
             0,
-            ScheduledEvent::Input { node, incarnation, input: Input::ExportDone { file } },
+            ScheduledEvent::Input { node, incarnation, input: NodeInput::ExportDone { file } },
         );
         self.schedule(
             0,
-            ScheduledEvent::Input { node, incarnation, input: Input::SnapshotSent { to, ok } },
+            ScheduledEvent::Input {
+                node,
+                incarnation,
+                input: NodeInput::SnapshotSent { peer: to, is_ok: ok },
+            },
         );
     }
 }

@@ -1,7 +1,7 @@
 //! Downgrades: an operator enables a downgrade to the previous version, and cancels it again.
 
 use bytes::Bytes;
-use norn_node::{Input, Method};
+use norn_node::{Method, NodeInput};
 use norn_proto::etcdserverpb as pb;
 use pb::downgrade_request::DowngradeAction;
 use prost::Message as _;
@@ -43,8 +43,9 @@ impl World {
         for node in 0..self.members.len() {
             let others = self.members.iter().filter(|other| other.is_member);
             let versions_known = others.map(|other| (other.id, Some(other.version)));
-            let versions_known =
-                versions_known.map(|(id, version)| Input::PeerVersion { id, version }).collect();
+            let versions_known = versions_known
+                .map(|(id, version)| NodeInput::PeerVersion { peer: id, version })
+                .collect();
             self.turns(node, versions_known);
         }
         while self.failure.is_none() {

@@ -1,7 +1,7 @@
 //! Watchers, which resume where their streams ended.
 
 use bytes::Bytes;
-use norn_node::{Input, StreamId, WatchPart};
+use norn_node::{NodeInput, StreamId, WatchPart};
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
@@ -103,14 +103,15 @@ impl World {
             Watcher { stream, id, on, span: Some(span), fragments, fragment_revision };
         let mut inputs = Vec::new();
         if shared.is_none() {
-            inputs.push(Input::WatchOpen { stream, by: self.root_credentials() });
+            inputs.push(NodeInput::WatchOpen { stream, credentials: self.root_credentials() });
         }
-        inputs.push(Input::WatchRequest { stream, body });
+        inputs.push(NodeInput::WatchRequest { stream, body });
         self.turns(node, inputs);
     }
 
     /// Handles a response or a part of one.
     pub(super) fn on_watch_output(&mut self, node: usize, stream: StreamId, output: Bytes) {
+        #[allow(deprecated)]
         let part = match WatchPart::decode(output) {
             Ok(part) => part,
             Err(response) if self.watch_parts.contains_key(&stream) => {
@@ -144,7 +145,7 @@ impl World {
             drain = self.rng.heavy_tailed(400_000).min(DRAIN_MAX_US);
         }
         let (incarnation, input) =
-            (self.members[node].incarnation, Input::WatchDrained { stream, count: 1 });
+            (self.members[node].incarnation, NodeInput::WatchDrained { stream, count: 1 });
         self.schedule(drain, ScheduledEvent::Input { node, incarnation, input });
         drain
     }
@@ -183,7 +184,7 @@ impl World {
         }
         let drain = self.schedule_watch_drain(node, stream);
         if !response.events.is_empty() && self.rng.chance_permille(100) {
-            let input = Input::WatchRequest { stream, body: workload::watch_progress() };
+            let input = NodeInput::WatchRequest { stream, body: workload::watch_progress() };
             self.schedule(drain, ScheduledEvent::Input { node, incarnation, input });
         }
         if self.options.bug == Some(HarnessMutant::WatchResponseLost)
@@ -264,7 +265,7 @@ impl World {
             self.schedule(10_000, ScheduledEvent::Watch { watcher });
         } else if has_events && !self.is_healed && mix(self.number).is_multiple_of(one_in) {
             let incarnation = self.members[node].incarnation;
-            let input = Input::WatchRequest { stream, body: workload::watch_cancel(id) };
+            let input = NodeInput::WatchRequest { stream, body: workload::watch_cancel(id) };
             self.schedule(100, ScheduledEvent::Input { node, incarnation, input });
         }
     }

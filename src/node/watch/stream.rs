@@ -11,6 +11,7 @@ use norn_knobs::Knob;
 use super::backlog::{Backlog, QueuedResponse};
 use super::events::EventFilter;
 use super::limits::WatchLimits;
+use super::part::WatchOutput;
 use crate::Time;
 use crate::auth::Credentials;
 use crate::ids::StreamId;
@@ -73,7 +74,7 @@ pub(super) struct Outbox {
     /// The time of the last tick.
     pub(super) now: Time,
     /// Responses for the host.
-    pub(super) out: Vec<(StreamId, Bytes)>,
+    pub(super) out: Vec<(StreamId, WatchOutput)>,
     /// Bytes of the responses of all streams, in flight and in backlogs.
     pub(super) bytes: usize,
     /// For each stream with a backlog: the oldest revision that it reads, and its last progress.
@@ -142,10 +143,20 @@ impl StreamResponses {
 
     /// Passes a response to the host.
     pub(super) fn emit(&mut self, stream: StreamId, response: Bytes, outbox: &mut Outbox) {
-        self.in_flight.push_back(response.len());
-        self.in_flight_bytes += response.len();
-        outbox.bytes += response.len();
-        outbox.out.push((stream, response));
+        self.emit_output(stream, WatchOutput::Response(response), outbox);
+    }
+
+    pub(super) fn emit_output(
+        &mut self,
+        stream: StreamId,
+        output: WatchOutput,
+        outbox: &mut Outbox,
+    ) {
+        let len = output.bytes().len();
+        self.in_flight.push_back(len);
+        self.in_flight_bytes += len;
+        outbox.bytes += len;
+        outbox.out.push((stream, output));
     }
 
     /// Sends a response. If the stream has a backlog, queues it there to preserve the order.

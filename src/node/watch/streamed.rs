@@ -11,7 +11,7 @@ use norn_knobs::Knob;
 use norn_mvcc::{Event, Revision, Store, Values};
 
 use super::events::{EventFilter, encode_event, encoded_len, previous_revision, storage_error};
-use super::part::WatchPart;
+use super::part::{WatchOutput, WatchPart};
 use super::responses::EventResponseEncoder;
 use crate::Error;
 use crate::wire::{Writer, field_bytes};
@@ -54,7 +54,7 @@ struct Message {
 #[derive(Default)]
 pub(super) struct Step {
     /// A whole message or an encoded [`WatchPart`].
-    pub(super) output: Option<Bytes>,
+    pub(super) output: Option<WatchOutput>,
     pub(super) events: u64,
     pub(super) is_done: bool,
     pub(super) would_block: bool,
@@ -223,16 +223,17 @@ impl StreamedResponse {
         assert!(bytes <= left && !is_short, "{bytes} bytes of events, and {left} were announced");
         if bytes > 0 {
             let head = (message.sent == 0).then(|| self.encoder.head(id, message.end.is_some()));
-            let mut w = match &head {
-                Some(_) if bytes == left => Writer::default(),
-                head => {
-                    let length = head.as_ref().map(|head| head.len() as u64 + self.event_bytes);
-                    WatchPart::writer(length)
-                }
-            };
+            let mut w = Writer::default();
             w.reserve(head.as_ref().map_or(0, Bytes::len) + bytes);
             head.iter().chain(&pieces).for_each(|piece| w.raw(piece));
-            step.output = Some(w.finish());
+            step.output = Some(match head {
+                Some(_) if bytes == left => WatchOutput::Response(w.finish()),
+                Some(head) => {
+                    let length = head.len() as u64 + self.event_bytes;
+                    WatchOutput::Part(WatchPart::First { length, bytes: w.finish() })
+                }
+                None => WatchOutput::Part(WatchPart::Next(w.finish())),
+            });
             message.sent += bytes as u64;
             self.has_begun = true;
         }

@@ -21,6 +21,7 @@ use norn_mvcc::KeyRange;
 use norn_proto::etcdserverpb as pb;
 use norn_words::{Codec, DecodeError, Image};
 
+use super::part::WatchOutput;
 use crate::auth::Credentials;
 use crate::ids::StreamId;
 use crate::watch::by_key::WatcherIndex;
@@ -175,7 +176,7 @@ impl Watchers {
     }
 
     /// Takes the responses produced since the last call.
-    pub fn take_responses(&mut self) -> Vec<(StreamId, Bytes)> {
+    pub fn take_outputs(&mut self) -> Vec<(StreamId, WatchOutput)> {
         std::mem::take(&mut self.outbox.out)
     }
 

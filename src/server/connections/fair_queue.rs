@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use norn_knobs::Knob;
-use norn_node::{CallId, Credentials, Input, Time};
+use norn_node::{CallId, Credentials, NodeInput, Time};
 
 use super::budget::{Account, Use};
 use super::weak_map::WeakMap;
@@ -69,7 +69,7 @@ pub(crate) struct Client {
     is_server: bool,
     /// The group, and the credentials from which it was determined.
     group: RefCell<Option<(Credentials, Rc<Group>)>>,
-    queue: RefCell<VecDeque<Input>>,
+    queue: RefCell<VecDeque<NodeInput>>,
     /// Whether it is in its group's list, or waits to return there.
     is_scheduled: Cell<bool>,
     credit: Cell<i64>,
@@ -218,11 +218,11 @@ impl FairQueue {
     }
 
     /// Queues an input of a connection.
-    pub(crate) fn push(&mut self, client: &Rc<Client>, input: Input) {
+    pub(crate) fn push(&mut self, client: &Rc<Client>, input: NodeInput) {
         if client.group.borrow().is_none() {
             self.identify(client, &Credentials::None, || None);
         }
-        let is_call = matches!(input, Input::Call { .. });
+        let is_call = matches!(input, NodeInput::Call { .. });
         let mut queue = client.queue.borrow_mut();
         queue.push_back(input);
         if client.calls.get().max(queue.len()) >= HEAVY_CALLS && !client.is_server {
@@ -256,7 +256,7 @@ impl FairQueue {
     pub(crate) fn take(
         &mut self,
         now: Time,
-        inputs: &mut Vec<Input>,
+        inputs: &mut Vec<NodeInput>,
         is_wanted: impl Fn(CallId) -> bool,
     ) -> Vec<Rc<Client>> {
         let resumed: Vec<_> =
@@ -348,7 +348,7 @@ fn rotate_to_credit<T>(
 fn take_from(
     client: &Client,
     most: i64,
-    inputs: &mut Vec<Input>,
+    inputs: &mut Vec<NodeInput>,
     is_wanted: impl Fn(CallId) -> bool,
 ) -> i64 {
     let (mut queue, mut spent) = (client.queue.borrow_mut(), 0);
@@ -358,8 +358,8 @@ fn take_from(
         client.taken.set(client.taken.get() + 1);
         spent += 1;
         match &input {
-            Input::Call { token, .. } if !is_wanted(*token) => continue,
-            Input::Call { body, .. } | Input::WatchRequest { body, .. } => {
+            NodeInput::Call { id: token, .. } if !is_wanted(*token) => continue,
+            NodeInput::Call { body, .. } | NodeInput::WatchRequest { body, .. } => {
                 spent += units(body.len());
             }
             _ => {}
@@ -411,7 +411,10 @@ mod tests {
             for _ in 0..count {
                 self.calls.push(client.begin_call());
                 let (token, method, body) = (CallId(label), Method::Put, vec![0; bytes].into());
-                self.queue.push(client, Input::Call { token, method, body, by: Credentials::None });
+                self.queue.push(
+                    client,
+                    NodeInput::Call { id: token, method, body, credentials: Credentials::None },
+                );
             }
         }
 
@@ -421,7 +424,7 @@ mod tests {
             let (mut inputs, mut counts) = (Vec::new(), [0; N]);
             let blocked = self.queue.take(self.now, &mut inputs, |_| true);
             for input in inputs {
-                let Input::Call { token, .. } = input else { unreachable!() };
+                let NodeInput::Call { id: token, .. } = input else { unreachable!() };
                 counts[token.0 as usize] += 1;
             }
             (counts, blocked)

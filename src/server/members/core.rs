@@ -38,8 +38,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use norn_flight::Recorder;
 use norn_node::{
-    CallId, ChunkedRange, Credentials, Error, Host, Input, Method, Node, NodeEvent, Ports,
-    RESPONSES_IN_FLIGHT_MAX, Severity, StreamId, Time, TurnEvent, WatchPart,
+    CallId, ChunkedRange, Credentials, Error, Host, HostEvent, Method, Node, NodeEvent, NodeInput,
+    Ports, RESPONSES_IN_FLIGHT_MAX, Severity, StreamId, Time, WatchPart,
 };
 use norn_raft::Message;
 
@@ -210,9 +210,9 @@ impl Ports for TurnOutputs {
         self.disk_done = Some(Instant::now());
     }
 
-    fn witness(&mut self, moment: TurnEvent<'_>) {
+    fn observe(&mut self, event: HostEvent<'_>) {
         if let Some(recorder) = &mut self.flight {
-            recorder.observe(moment);
+            recorder.on_event(event);
         }
     }
 }
@@ -228,7 +228,7 @@ impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
         if !self.is_done {
             self.core.outbox.borrow_mut().calls.take(self.token);
-            self.core.input(Input::Forget { token: self.token });
+            self.core.enqueue(NodeInput::Cancel { id: self.token });
         }
     }
 }
@@ -317,10 +317,11 @@ impl Core {
         u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    pub fn input(&self, input: Input) {
+    /// Queues an input for the next turn.
+    pub fn enqueue(&self, input: NodeInput) {
         // The inputs of a watch stream must stay in order, so they share its connection's queue.
         let client = match &input {
-            Input::WatchRequest { stream, .. } | Input::WatchClose { stream } => {
+            NodeInput::WatchRequest { stream, .. } | NodeInput::WatchClose { stream } => {
                 self.watch_client(*stream)
             }
             _ => None,
@@ -375,7 +376,7 @@ impl Core {
         let Ok(token) = added else { return Err(Error::TooManyRequests) };
         on_start(token);
         let mut guard = CancelOnDrop { core: self, token, is_done: false };
-        self.input_from(&client, Input::Call { token, method, body, by });
+        self.input_from(&client, NodeInput::Call { id: token, method, body, credentials: by });
         let result = receiver.await;
         guard.is_done = true;
         result.unwrap_or(Err(Error::Stopped))
@@ -432,7 +433,10 @@ impl Core {
                 if let (Some(telemetry), Some(request)) = (self.telemetry(), span) {
                     telemetry.track(token, request);
                 }
-                self.input_from(&client, Input::Call { token, method, body, by });
+                self.input_from(
+                    &client,
+                    NodeInput::Call { id: token, method, body, credentials: by },
+                );
             }
             Err(Waiter::Client(response)) => {
                 response.finish(&self.grpc_metrics, Err(Error::TooManyRequests.into()));
@@ -462,18 +466,18 @@ impl Core {
             .streams
             .insert(stream, WatchSender::new(Rc::clone(&client), sender, accepts_batches));
         drop(outbox);
-        self.input_from(&client, Input::WatchOpen { stream, by });
+        self.input_from(&client, NodeInput::WatchOpen { stream, credentials: by });
         (stream, receiver)
     }
 
     pub fn close_watch(&self, stream: StreamId) {
-        self.input(Input::WatchClose { stream });
+        self.enqueue(NodeInput::WatchClose { stream });
         self.outbox.borrow_mut().streams.remove(&stream);
     }
 
     /// Ends a watch stream with a status.
     pub fn end_watch(&self, stream: StreamId, status: Status) {
-        self.input(Input::WatchClose { stream });
+        self.enqueue(NodeInput::WatchClose { stream });
         if let Some(completed) = self.outbox.borrow_mut().streams.remove(&stream) {
             completed.end(status);
         }
@@ -580,13 +584,13 @@ impl Core {
         let (inputs, blocked) =
             self.inbox.borrow_mut().take(now, |token| outbox.calls.is_live(token));
         blocked.into_iter().for_each(|client| self.resume_when_admitted(client));
-        runtime::observe_inputs(&inputs);
+        runtime::observe_turn_inputs(&inputs);
         if let Some(recorder) = &mut outbox.flight {
-            recorder.begin_turn(now, self.now_us(), &inputs);
+            recorder.record_inputs(now, self.now_us(), &inputs);
         }
         let mut disk = self.disk.borrow_mut();
         let deadline =
-            norn_node::turn(&mut node, &mut *disk, Node::install, now, inputs, &mut *outbox);
+            norn_node::run_turn(&mut node, &mut *disk, Node::install, now, inputs, &mut *outbox);
         drop(disk);
         if let Some(mut recorder) = outbox.flight.take() {
             match recorder.end_turn(&node) {
@@ -620,7 +624,7 @@ impl Core {
         self.node.notify_turn_end();
         outbox.calls.expire_abandoned(now);
         while let Some(token) = outbox.calls.pop_overdue(self.now()) {
-            self.input(Input::Overdue { token });
+            self.enqueue(NodeInput::DeadlineExceeded { id: token });
         }
         let deadline = outbox.calls.deadline().map_or(deadline, |first| deadline.min(first));
         let mut responses = std::mem::take(&mut outbox.responses);
@@ -752,8 +756,13 @@ impl Core {
 }
 
 impl LocalMember for Core {
-    fn input(&self, input: Input) {
-        Core::input(self, input);
+    #[allow(deprecated)]
+    fn input(&self, input: norn_node::Input) {
+        Core::enqueue(self, input.into());
+    }
+
+    fn enqueue(&self, input: NodeInput) {
+        Core::enqueue(self, input);
     }
 
     fn log(&self) -> &Log {

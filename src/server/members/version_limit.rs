@@ -5,7 +5,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_node::{Input, parse_version};
+use norn_node::{NodeInput, parse_version};
 
 use super::core::Core;
 use crate::machine::runtime::{task, time};
@@ -33,7 +33,7 @@ pub(crate) fn start(core: &Rc<Core>) {
     let (core, mut has_warned) = (Rc::clone(core), false);
     let mut report = move || {
         let version = advertised_version(&core);
-        core.input(Input::PeerVersion { id: core.transport.id(), version });
+        core.enqueue(NodeInput::PeerVersion { peer: core.transport.id(), version });
         // The stored version may rise later, when the WAL is replayed.
         if let Some((major, minor)) = version.filter(|version| *version > limit)
             && !std::mem::replace(&mut has_warned, true)

@@ -1,7 +1,7 @@
 //! Users, roles and permissions. Passwords are hashed before they reach the node, so any string
 //! works as a hash.
 
-use norn_node::{AuthCall, Config, Credentials, Error, Input, Method, StreamId};
+use norn_node::{AuthCall, Config, Credentials, Error, Method, NodeInput, StreamId};
 use norn_proto::authpb::{Permission, permission};
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
@@ -208,9 +208,9 @@ fn watch_permission_is_checked_only_at_creation() {
     let (mut world, id) = cluster_with_auth(1, |_| {});
     let by = authenticate(&mut world, id, "alice");
     let stream = StreamId(1);
-    world.input(id, Input::WatchOpen { stream, by });
-    world.input(id, Input::WatchRequest { stream, body: watch_request("a", "", 0) });
-    world.input(id, Input::WatchRequest { stream, body: watch_request("b", "", 0) });
+    world.input(id, NodeInput::WatchOpen { stream, credentials: by });
+    world.input(id, NodeInput::WatchRequest { stream, body: watch_request("a", "", 0) });
+    world.input(id, NodeInput::WatchRequest { stream, body: watch_request("b", "", 0) });
     let responses = world.take_watch_responses(id);
     let refused = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
     assert_eq!((responses[0].canceled, &*responses[0].cancel_reason), (true, refused));
@@ -306,20 +306,20 @@ fn permissions_are_checked_at_apply_time() {
         pb::AuthUserRevokeRoleRequest { name: "alice".to_owned(), role: "writer".to_owned() };
     let (first, second) = (norn_node::CallId(1 << 40), norn_node::CallId(1 << 41));
     let inputs = [
-        Input::Call {
-            token: first,
+        NodeInput::Call {
+            id: first,
             method: Method::Auth(AuthCall::UserRevokeRole),
             body: revoke.encode_to_vec().into(),
-            by: root,
+            credentials: root,
         },
-        Input::Call {
-            token: second,
+        NodeInput::Call {
+            id: second,
             method: Method::Put,
             body: put_request("a", "v").encode_to_vec().into(),
-            by: alice,
+            credentials: alice,
         },
     ];
-    running.host.turn(now, inputs, &mut running.outputs);
+    running.host.run_turn(now, inputs, &mut running.outputs);
     world.run_until("both have a response", |w| w.nodes[&id].outputs.replies.contains_key(&second));
     let replies = &world.nodes[&id].outputs.replies;
     assert!(replies[&first].is_ok());

@@ -1,6 +1,6 @@
 //! Three nodes: replication, leader changes, snapshots and membership.
 
-use norn_node::{Config, Error, Host, Input, Method, Node, NodeEvent, Start};
+use norn_node::{Config, Error, Host, Method, Node, NodeEvent, NodeInput, Start};
 use norn_proto::etcdserverpb as pb;
 use norn_raft::{Entry, Index, Message, MessageKind, NodeId, ProgressState};
 use norn_storage::{DiskQueue, DiskRead, FileName, MemDisk};
@@ -48,14 +48,14 @@ fn peer_messages_from_self_or_local_threads_are_ignored() {
         let entry = Entry { index: Index(9_999), ..Entry::default() };
         let (term, entries) = (before.hard_state.term, vec![entry]);
         let message = Message::new(kind, NodeId(leader));
-        world.input(leader, Input::Peer(Message { from, term, entries, ..message }));
+        world.input(leader, NodeInput::Message(Message { from, term, entries, ..message }));
     }
     assert_eq!(world.node(leader).raft().status(), before);
     // A proposal that this member forwarded to an earlier leader may come back once it is the
     // leader itself.
     let (from, entries) = (NodeId(leader), vec![Entry::default()]);
     let message = Message::new(MessageKind::Prop, NodeId(leader));
-    world.input(leader, Input::Peer(Message { from, entries, ..message }));
+    world.input(leader, NodeInput::Message(Message { from, entries, ..message }));
     assert_eq!(world.node(leader).raft().last_index(), before.last_index.next());
 }
 
@@ -158,7 +158,7 @@ fn lagging_member_receives_a_snapshot() {
 pub fn add_learner(world: &mut TestCluster, leader: u64) -> u64 {
     world.run(6_000);
     for from in followers(world, leader) {
-        world.input(leader, Input::PeerActive { id: from, active: true });
+        world.input(leader, NodeInput::PeerActive { peer: from, is_active: true });
     }
     world.run(6_000);
     let add = pb::MemberAddRequest { peer_ur_ls: vec!["http://n4:2380".into()], is_learner: true };
@@ -357,13 +357,13 @@ fn interrupted_bootstrap_is_repeated() {
     let reader = disk.clone();
     let node = Node::open(&mut disk, reader, config.clone(), whole.now).unwrap();
     let mut host = Host::new(node, disk.clone());
-    host.turn(whole.now, [Input::Wake], &mut NodeOutputs::default());
+    host.run_turn(whole.now, [NodeInput::Wake], &mut NodeOutputs::default());
     assert!(disk.step(DiskQueue::Log), "the initial members are being written");
     for mut image in disk.crash_images() {
         let reader = image.clone();
         let node = Node::open(&mut image, reader, config.clone(), whole.now).unwrap();
         let mut host = Host::new(node, image);
-        host.turn(whole.now, [Input::Wake], &mut NodeOutputs::default());
+        host.run_turn(whole.now, [NodeInput::Wake], &mut NodeOutputs::default());
         assert_eq!(host.node().members().iter().count(), 3);
     }
 }
@@ -405,7 +405,7 @@ fn a_membership_change_waits_for_a_leader_as_long_as_its_caller_does() {
     let cancelled = world.start_call(member, Method::MemberUpdate, &update("http://early:1"));
     let waits = world.start_call(member, Method::MemberUpdate, &update("http://late:1"));
     world.run(20_000);
-    world.input(member, Input::Overdue { token: cancelled });
+    world.input(member, NodeInput::DeadlineExceeded { id: cancelled });
     let response = world.wait_for_response::<pb::MemberUpdateResponse>(member, cancelled);
     // The change never reached a leader, so the client may safely retry.
     assert_eq!(response.unwrap_err(), Error::DeadlineExceeded);
@@ -431,7 +431,7 @@ fn late_heartbeats_and_slow_read_index_are_logged() {
         ("leader failed to send out heartbeat on time", "waiting for ReadIndex response took");
     assert!(!is_logged(&world, late) && !is_logged(&world, waits));
     world.now = world.now + 500;
-    world.input(leader, Input::Wake);
+    world.input(leader, NodeInput::Wake);
     assert!(is_logged(&world, late));
     for other in followers(&world, leader) {
         world.blocked_links.extend([(leader, other), (other, leader)]);

@@ -1,6 +1,6 @@
 //! Fast failover with true and false evidence, and leaders that are degraded.
 
-use norn_node::{Config, Error, Input, Method};
+use norn_node::{Config, Error, Method, NodeInput};
 use norn_proto::etcdserverpb as pb;
 use norn_storage::DiskQueue;
 
@@ -55,7 +55,7 @@ fn write_in_flight_succeeds_soon_after_the_leader_is_killed() {
             followers.reverse();
         }
         for id in followers {
-            world.input(id, Input::peer_down(leader));
+            world.input(id, NodeInput::PeerDown { peer: leader });
             world.run(gap_ms);
         }
         let reply: pb::PutResponse = world.wait_for_response(via, token).unwrap();
@@ -72,7 +72,7 @@ fn minority_with_false_evidence_does_not_depose_the_leader() {
         let before = term(&world, leader);
         for id in &followers[..followers.len() / 2] {
             world.blocked_links.insert((leader, *id));
-            world.input(*id, Input::peer_down(leader));
+            world.input(*id, NodeInput::PeerDown { peer: leader });
         }
         world.run(ELECTION_MS / 2);
         world.blocked_links.clear();
@@ -90,7 +90,7 @@ fn deposed_leader_promises_no_more_than_its_successor_keeps() {
     let _: pb::LeaseKeepAliveResponse = world.call(old, Method::LeaseKeepAlive, &renew).unwrap();
     for id in &followers {
         world.blocked_links.extend([(old, *id), (*id, old)]);
-        world.input(*id, Input::peer_down(old));
+        world.input(*id, NodeInput::PeerDown { peer: old });
     }
     let grant = pb::LeaseGrantRequest { id: 8, ttl: 60 };
     let _: pb::LeaseGrantResponse = world.call(followers[0], Method::LeaseGrant, &grant).unwrap();
@@ -134,7 +134,7 @@ fn leader_whose_appends_are_lost_resigns_and_does_not_win_again() {
     let second = world.leader().unwrap();
     world.crash(second, 1);
     world.nodes.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| {
-        world.input(id, Input::peer_down(second));
+        world.input(id, NodeInput::PeerDown { peer: second });
     });
     world.run_until("a third leader", |world| world.leader().is_some());
     assert_ne!(world.leader(), Some(leader));
@@ -202,7 +202,7 @@ fn election_that_waits_for_the_timeout_is_not_reported_as_early() {
     let (mut world, leader, followers) = cluster(3, |_| {});
     world.crash(leader, 1);
     // The other follower waits, as etcd does.
-    world.input(followers[0], Input::peer_down(leader));
+    world.input(followers[0], NodeInput::PeerDown { peer: leader });
     world.run(5 * ELECTION_MS);
     let counts =
         ["leader-down", "election-timeout"].map(|name| changes(&world, followers[0], name));
@@ -229,7 +229,7 @@ fn leader_stays_while_a_large_append_is_arriving() {
     world.black_holes.insert(leader);
     world.start_call(leader, Method::Put, &put_request("k", "v"));
     for _ in 0..50 {
-        followers.iter().for_each(|id| world.input(*id, Input::partial_append(leader)));
+        followers.iter().for_each(|id| world.input(*id, NodeInput::PartialAppend { peer: leader }));
         world.run(100);
     }
     assert_eq!(world.leader(), Some(leader));

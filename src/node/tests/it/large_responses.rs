@@ -1,6 +1,6 @@
 //! Responses that are too large for a turn, or whose values are not in the page cache.
 
-use norn_node::{Credentials, Input, Method, StreamId, WatchPart};
+use norn_node::{Credentials, Method, NodeInput, StreamId, WatchOutput, WatchPart};
 use norn_proto::etcdserverpb as pb;
 use pb::request_op::Request;
 use prost::Message as _;
@@ -93,14 +93,14 @@ fn turn_reads_a_bounded_amount_however_many_reads_it_serves() {
     let (mut world, id) = filled(1, 60_000, |_| {});
     let body: bytes::Bytes =
         pb::RangeRequest { key: bytes("k00000"), ..Default::default() }.encode_to_vec().into();
-    let calls = (1_000..2_000).map(|token| Input::Call {
-        token: norn_node::CallId(token),
+    let calls = (1_000..2_000).map(|token| NodeInput::Call {
+        id: norn_node::CallId(token),
         method: Method::Range,
         body: body.clone(),
-        by: Credentials::None,
+        credentials: Credentials::None,
     });
     let running = world.nodes.get_mut(&id).unwrap();
-    running.host.turn(world.now, calls, &mut running.outputs);
+    running.host.run_turn(world.now, calls, &mut running.outputs);
     let (read, unread) = (running.outputs.replies.len(), running.outputs.ranges.len());
     assert!(read + unread == 1_000 && (1..=70).contains(&read), "{read} and {unread}");
 }
@@ -135,14 +135,15 @@ fn comparison_of_a_cold_value_waits_without_delaying_other_writes() {
 
 fn open_watch(world: &mut TestCluster, id: u64, stream: u64, start: i64) {
     let stream = StreamId(stream);
-    world.input(id, Input::WatchOpen { stream, by: Credentials::None });
-    world.input(id, Input::WatchRequest { stream, body: watch_request("k", "l", start) });
+    world.input(id, NodeInput::WatchOpen { stream, credentials: Credentials::None });
+    world.input(id, NodeInput::WatchRequest { stream, body: watch_request("k", "l", start) });
 }
 
 /// Bytes of all responses and parts that the node has sent.
 fn sent_bytes(world: &TestCluster, id: u64) -> usize {
     let outputs = &world.nodes[&id].outputs;
-    let parts = outputs.watch_parts.iter().map(|(_, part)| part.encode().len());
+    let parts =
+        outputs.watch_parts.iter().map(|(_, part)| WatchOutput::Part(part.clone()).bytes().len());
     outputs.watch.iter().map(|(_, response)| response.encoded_len()).chain(parts).sum()
 }
 
@@ -159,7 +160,7 @@ fn read_events(
             return responses.map(|(_, response)| response.clone()).collect();
         }
         world.now = world.now + 1;
-        world.input(id, Input::WatchDrained { stream: StreamId(stream), count: usize::MAX });
+        world.input(id, NodeInput::WatchDrained { stream: StreamId(stream), count: usize::MAX });
     }
     panic!("stream {stream} never gets {count} events");
 }
@@ -204,7 +205,7 @@ fn compaction_waits_for_a_streamed_response_only_while_it_makes_progress() {
     );
     assert!(world.node(id).store().is_compacting());
     world.run_until("the compaction", |world| !world.node(id).store().is_compacting());
-    world.input(id, Input::WatchDrained { stream: StreamId(2), count: usize::MAX });
+    world.input(id, NodeInput::WatchDrained { stream: StreamId(2), count: usize::MAX });
     assert_eq!(world.nodes[&id].outputs.watch_parts.last(), Some(&(StreamId(2), WatchPart::Abort)));
     assert_eq!(world.node(id).watchers().stream_count(), 1);
 }
@@ -230,20 +231,20 @@ fn turns_to_catch_up_grow_linearly_with_the_watchers_of_a_stream() {
     let turns = |watchers: usize| {
         let (mut world, id) = filled(10_000, 1, |_| {});
         let stream = StreamId(1);
-        let create = |i| Input::WatchRequest {
+        let create = |i| NodeInput::WatchRequest {
             stream,
             body: watch_request(&format!("k{:05}", i * 7_919 % 10_000), "", 1),
         };
-        let open = Input::WatchOpen { stream, by: Credentials::None };
+        let open = NodeInput::WatchOpen { stream, credentials: Credentials::None };
         let running = world.nodes.get_mut(&id).unwrap();
-        running.host.turn(
+        running.host.run_turn(
             world.now,
             std::iter::once(open).chain((0..watchers).map(create)),
             &mut running.outputs,
         );
         let mut turns = 0;
         while world.node(id).watchers().catching_up_count() > 0 {
-            world.input(id, Input::WatchDrained { stream, count: usize::MAX });
+            world.input(id, NodeInput::WatchDrained { stream, count: usize::MAX });
             (world.now, turns) = (world.now + 1, turns + 1);
         }
         assert_eq!(world.node(id).watchers().event_count(), watchers as u64);

@@ -1,8 +1,8 @@
 //! Limits: requests that an overloaded node rejects, and how long callers have to wait.
 
 use norn_node::{
-    AuthCall, Command, CommandHeader, Config, Error, Input, Limits, Method, RangeStream, StreamId,
-    StreamStep,
+    AuthCall, Command, CommandHeader, Config, Error, Limits, Method, NodeInput, RangeStream,
+    StreamId, StreamStep,
 };
 use norn_proto::{etcdserverpb as pb, membershippb};
 use norn_raft::{Entry, Message, MessageKind, NodeId};
@@ -148,7 +148,7 @@ fn bytes_sent_per_turn_are_limited() {
     while waits(&world) == 0 {
         if !world.deliver() {
             world.now = world.now + 10;
-            world.input(leader, Input::Wake);
+            world.input(leader, NodeInput::Wake);
         }
     }
     let mut turns = 0;
@@ -158,7 +158,7 @@ fn bytes_sent_per_turn_are_limited() {
             world.now,
             "the remainder is due in the next turn"
         );
-        world.input(leader, Input::Wake);
+        world.input(leader, NodeInput::Wake);
         turns += 1;
     }
     assert!((8..=12).contains(&turns), "{turns}");
@@ -232,7 +232,7 @@ fn timed_out_put(world: &mut TestCluster, id: u64, slow: [u64; 2]) -> Error {
 }
 
 fn set_peer_active(world: &mut TestCluster, from: u64, to: u64, active: bool) {
-    world.input(from, Input::PeerActive { id: to, active });
+    world.input(from, NodeInput::PeerActive { peer: to, is_active: active });
 }
 
 #[test]
@@ -347,7 +347,7 @@ fn write_without_a_leader_fails_with_deadline_exceeded() {
     let write = world.start_call(leader, Method::Put, &put_request("k", "v"));
     let read = world.start_call(leader, Method::Range, &read);
     let cancelled = world.start_call(leader, Method::Put, &put_request("k", "v"));
-    world.input(leader, Input::Forget { token: cancelled });
+    world.input(leader, NodeInput::Cancel { id: cancelled });
     let lost = world.wait_for_response::<pb::PutResponse>(leader, write);
     assert_eq!(lost.unwrap_err(), Error::DeadlineExceeded);
     let lost = world.wait_for_response::<pb::RangeResponse>(leader, read);
@@ -368,7 +368,7 @@ fn time_to_finish_downgrade(every_ms: Option<u64>) -> Option<u64> {
     let data = Command::DowngradeInfoSet(set).encode(&header);
     world.input(
         leader,
-        Input::Peer(Message {
+        NodeInput::Message(Message {
             from: NodeId(others[0]),
             entries: vec![Entry::proposal(data)],
             ..Message::new(MessageKind::Prop, NodeId(leader))
@@ -383,7 +383,7 @@ fn time_to_finish_downgrade(every_ms: Option<u64>) -> Option<u64> {
     world.run(20_000);
     assert!(is_enabled(&mut world), "the other members' versions are unknown");
     for other in others {
-        world.input(leader, Input::PeerVersion { id: other, version: Some((3, 7)) });
+        world.input(leader, NodeInput::PeerVersion { peer: other, version: Some((3, 7)) });
     }
     let began = world.now;
     while is_enabled(&mut world) {
@@ -399,7 +399,7 @@ fn time_to_finish_downgrade(every_ms: Option<u64>) -> Option<u64> {
 fn own_advertised_version_cannot_raise_the_cluster_version() {
     let (mut world, leader, others) = three_node_cluster(|_| {});
     for id in others.into_iter().chain([leader]) {
-        world.input(leader, Input::PeerVersion { id, version: Some((3, 8)) });
+        world.input(leader, NodeInput::PeerVersion { peer: id, version: Some((3, 8)) });
     }
     world.run(10_000);
     let status: pb::StatusResponse =
@@ -472,11 +472,11 @@ fn large_prev_kv_watch_event_does_not_block_writes() {
     let ask = |world: &mut TestCluster, request| {
         let body =
             prost::Message::encode_to_vec(&pb::WatchRequest { request_union: Some(request) });
-        world.input(id, Input::WatchRequest { stream, body: body.into() });
+        world.input(id, NodeInput::WatchRequest { stream, body: body.into() });
     };
-    world.input(id, Input::WatchOpen { stream, by: world.credentials.clone() });
+    world.input(id, NodeInput::WatchOpen { stream, credentials: world.credentials.clone() });
     for _ in 0..2 {
-        world.input(id, Input::WatchRequest { stream, body: watch_request("k", "l", 0) });
+        world.input(id, NodeInput::WatchRequest { stream, body: watch_request("k", "l", 0) });
     }
     assert_eq!(world.take_watch_responses(id).len(), 2);
     let all = pb::DeleteRangeRequest { key: bytes("k"), range_end: bytes("l"), prev_kv: false };

@@ -1,7 +1,7 @@
 //! A single node: requests, durability, leases, watches, alarms.
 
 use bytes::Bytes;
-use norn_node::{CallId, Credentials, Error, Input, Method, ShortRange, StreamId};
+use norn_node::{CallId, Credentials, Error, Method, NodeInput, ShortRange, StreamId};
 use norn_proto::etcdserverpb as pb;
 use norn_storage::{DiskRead as _, FileName};
 use prost::Message;
@@ -196,7 +196,7 @@ fn in_memory_log_is_truncated_incrementally() {
     let mut steps = Vec::new();
     while world.node(id).deadline() <= world.now {
         let before = first(&world);
-        world.input(id, Input::Wake);
+        world.input(id, NodeInput::Wake);
         steps.push(first(&world) - before);
     }
     assert!(steps.len() > 1 && steps.iter().all(|count| *count <= 8_192), "{steps:?}");
@@ -242,8 +242,11 @@ fn leases_expire_with_their_keys_in_one_revision() {
         let request = pb::PutRequest { lease: 9, ..put_request(key, "v") };
         let _: pb::PutResponse = world.call(id, Method::Put, &request).unwrap();
     }
-    world.input(id, Input::WatchOpen { stream: StreamId(1), by: Credentials::None });
-    world.input(id, Input::WatchRequest { stream: StreamId(1), body: watch_request("a", "z", 0) });
+    world.input(id, NodeInput::WatchOpen { stream: StreamId(1), credentials: Credentials::None });
+    world.input(
+        id,
+        NodeInput::WatchRequest { stream: StreamId(1), body: watch_request("a", "z", 0) },
+    );
     world.run(2_000);
     let renew = pb::LeaseKeepAliveRequest { id: 9 };
     let renewed: pb::LeaseKeepAliveResponse =
@@ -253,8 +256,11 @@ fn leases_expire_with_their_keys_in_one_revision() {
     world.crash(id, 3);
     world.start(id);
     world.run_until_serving();
-    world.input(id, Input::WatchOpen { stream: StreamId(1), by: Credentials::None });
-    world.input(id, Input::WatchRequest { stream: StreamId(1), body: watch_request("a", "z", 0) });
+    world.input(id, NodeInput::WatchOpen { stream: StreamId(1), credentials: Credentials::None });
+    world.input(
+        id,
+        NodeInput::WatchRequest { stream: StreamId(1), body: watch_request("a", "z", 0) },
+    );
     world.run(2_900);
     assert_eq!(world.get(id, "a").as_deref(), Some("v"));
     world.run(2_500);
@@ -286,8 +292,11 @@ fn watch_delivers_history_then_live_events() {
     for i in 0..3000 {
         world.put(id, &format!("k{:04}", i % 50), &i.to_string());
     }
-    world.input(id, Input::WatchOpen { stream: StreamId(7), by: Credentials::None });
-    world.input(id, Input::WatchRequest { stream: StreamId(7), body: watch_request("k", "l", 2) });
+    world.input(id, NodeInput::WatchOpen { stream: StreamId(7), credentials: Credentials::None });
+    world.input(
+        id,
+        NodeInput::WatchRequest { stream: StreamId(7), body: watch_request("k", "l", 2) },
+    );
     world.put(id, "k9999", "live");
     world.run(100);
     let responses = world.take_watch_responses(id);
@@ -303,8 +312,8 @@ fn watch_delivers_history_then_live_events() {
 fn slow_watcher_has_a_bounded_queue_and_loses_no_events() {
     let (mut world, id) = single_node();
     let stream = StreamId(1);
-    world.input(id, Input::WatchOpen { stream, by: Credentials::None });
-    world.input(id, Input::WatchRequest { stream, body: watch_request("k", "l", 0) });
+    world.input(id, NodeInput::WatchOpen { stream, credentials: Credentials::None });
+    world.input(id, NodeInput::WatchRequest { stream, body: watch_request("k", "l", 0) });
     for i in 0..1000 {
         world.put(id, "k", &i.to_string());
     }
@@ -320,8 +329,8 @@ fn slow_watcher_of_large_values_uses_bounded_memory() {
     const VALUE: usize = 300_000;
     let (mut world, id) = single_node();
     let stream = StreamId(1);
-    world.input(id, Input::WatchOpen { stream, by: Credentials::None });
-    world.input(id, Input::WatchRequest { stream, body: watch_request("k", "l", 0) });
+    world.input(id, NodeInput::WatchOpen { stream, credentials: Credentials::None });
+    world.input(id, NodeInput::WatchRequest { stream, body: watch_request("k", "l", 0) });
     for _ in 0..120 {
         world.put(id, "k", &"v".repeat(VALUE));
     }
@@ -351,7 +360,7 @@ fn drain(
     let (mut all, mut next) = (Vec::new(), first);
     while !next.is_empty() {
         // Parts of responses count too.
-        world.input(id, Input::WatchDrained { stream, count: usize::MAX });
+        world.input(id, NodeInput::WatchDrained { stream, count: usize::MAX });
         all.append(&mut next);
         world.run(20);
         next = world.take_watch_responses(id);
@@ -373,15 +382,15 @@ fn watch_from_compacted_revision_is_canceled() {
     let r = pb::CompactionRequest { revision: 8, physical: true };
     let _: pb::CompactionResponse = world.call(id, Method::Compact, &r).unwrap();
     let stream = StreamId(1);
-    world.input(id, Input::WatchOpen { stream, by: Credentials::None });
-    world.input(id, Input::WatchRequest { stream, body: watch_request("k", "", 5) });
+    world.input(id, NodeInput::WatchOpen { stream, credentials: Credentials::None });
+    world.input(id, NodeInput::WatchRequest { stream, body: watch_request("k", "", 5) });
     world.run(50);
     let responses = world.take_watch_responses(id);
     assert!(responses[0].created && !responses[0].canceled);
     assert!(responses[1].canceled);
     assert_eq!(responses[1].compact_revision, 8);
     assert_eq!(responses[1].header.as_ref().unwrap().revision, 0);
-    world.input(id, Input::WatchRequest { stream, body: watch_request("k", "", 8) });
+    world.input(id, NodeInput::WatchRequest { stream, body: watch_request("k", "", 8) });
     world.run(50);
     let events: usize = world.take_watch_responses(id).iter().map(|r| r.events.len()).sum();
     assert_eq!(events, 4, "the compacted revision itself can be watched");
@@ -472,11 +481,11 @@ fn export_is_incremental_and_throttled_under_client_load() {
     };
     world.input(
         id,
-        Input::Call {
-            token: CallId(u64::MAX),
+        NodeInput::Call {
+            id: CallId(u64::MAX),
             method: Method::Export,
             body: Bytes::new(),
-            by: Credentials::None,
+            credentials: Credentials::None,
         },
     );
     for i in 0..20 {

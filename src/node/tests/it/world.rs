@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use norn_node::{
-    CallId, ChunkedRange, Config, Credentials, Error, Host, Input, Member, Method, Node, NodeEvent,
-    Ports, RangeStep, Start, StreamId, Time, WatchAssembler, WatchPart,
+    CallId, ChunkedRange, Config, Credentials, Error, Host, Member, Method, Node, NodeEvent,
+    NodeInput, Ports, RangeStep, Start, StreamId, Time, WatchAssembler, WatchPart,
 };
 use norn_proto::etcdserverpb as pb;
 use norn_raft::{Message, MessageKind};
@@ -147,9 +147,9 @@ impl TestCluster {
         self.nodes[&id].host.node()
     }
 
-    pub fn input(&mut self, id: u64, input: Input) {
+    pub fn input(&mut self, id: u64, input: NodeInput) {
         let running = self.nodes.get_mut(&id).unwrap();
-        running.host.turn(self.now, [input], &mut running.outputs);
+        running.host.run_turn(self.now, [input], &mut running.outputs);
         self.collect_outputs(id);
     }
 
@@ -195,10 +195,10 @@ impl TestCluster {
             ] {
                 disk.execute(&op).unwrap();
             }
-            self.input(to, Input::SnapshotReceived { message, file });
+            self.input(to, NodeInput::SnapshotReceived { message, file });
         }
-        self.input(from, Input::ExportDone { file });
-        self.input(from, Input::SnapshotSent { to, ok });
+        self.input(from, NodeInput::ExportDone { file });
+        self.input(from, NodeInput::SnapshotSent { peer: to, is_ok: ok });
     }
 
     /// Delivers messages until there are none.
@@ -217,7 +217,7 @@ impl TestCluster {
         let is_large = message.kind == MessageKind::App && !message.entries.is_empty();
         let is_lost = is_large && self.black_holes.contains(&from);
         if self.nodes.contains_key(&to) && !self.blocked_links.contains(&(from, to)) && !is_lost {
-            self.input(to, Input::Peer(message));
+            self.input(to, NodeInput::Message(message));
         }
         true
     }
@@ -229,7 +229,7 @@ impl TestCluster {
             self.now = self.now + 10;
             let ids: Vec<u64> = self.nodes.keys().copied().collect();
             for id in ids {
-                self.input(id, Input::Wake);
+                self.input(id, NodeInput::Wake);
             }
             self.deliver_all();
         }
@@ -268,7 +268,10 @@ impl TestCluster {
     pub fn start_call_bytes(&mut self, id: u64, method: Method, body: Bytes) -> CallId {
         self.next_token += 1;
         let token = CallId(self.next_token);
-        self.input(id, Input::Call { token, method, body, by: self.credentials.clone() });
+        self.input(
+            id,
+            NodeInput::Call { id: token, method, body, credentials: self.credentials.clone() },
+        );
         token
     }
 

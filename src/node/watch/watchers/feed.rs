@@ -12,7 +12,7 @@ use crate::Error;
 use crate::ids::StreamId;
 use crate::watch::delivery::{Delivery, Target};
 use crate::watch::events::{EncodedEvent, read_history};
-use crate::watch::part::WatchPart;
+use crate::watch::part::{WatchOutput, WatchPart};
 use crate::watch::responses::{EventResponseEncoder, encode_response};
 use crate::watch::stream::WatcherId;
 use crate::wire::Header;
@@ -258,7 +258,7 @@ impl Watchers {
             steps += 1;
             if !first.survives_purge(store.purged()) {
                 if first.has_begun() {
-                    self.outbox.out.push((stream, WatchPart::ENCODED_ABORT));
+                    self.outbox.out.push((stream, WatchOutput::Part(WatchPart::Abort)));
                     self.close(stream);
                 } else {
                     let last = self.mark_compacted((stream, id), header, store.compacted());
@@ -275,7 +275,7 @@ impl Watchers {
                 backlog.1 = self.outbox.now;
             }
             if let Some(output) = step.output {
-                responses.emit(stream, output, &mut self.outbox);
+                responses.emit_output(stream, output, &mut self.outbox);
             }
             if step.is_done {
                 responses.change_backlog(stream, &mut self.outbox, |b| b.complete_first());

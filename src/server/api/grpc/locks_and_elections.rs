@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::pin::pin;
 
 use bytes::Bytes;
-use norn_node::{Code, Error, Input, Method, StreamId};
+use norn_node::{Code, Error, Method, NodeInput, StreamId};
 use norn_proto::etcdserverpb::{compare, range_request, request_op, response_op};
 use norn_proto::{etcdserverpb as pb, mvccpb, v3electionpb as election, v3lockpb as lock};
 use prost::Message;
@@ -366,7 +366,7 @@ impl InternalWatcher<'_> {
             pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
         let request = pb::watch_request::RequestUnion::CreateRequest(create);
         let body = pb::WatchRequest { request_union: Some(request) }.encode_to_vec().into();
-        caller.input(Input::WatchRequest { stream, body });
+        caller.enqueue(NodeInput::WatchRequest { stream, body });
         InternalWatcher { caller, stream, parts }
     }
 

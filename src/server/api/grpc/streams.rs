@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use futures_util::stream::{iter, poll_fn};
 use futures_util::{Stream, StreamExt as _};
 use norn_knobs::Knob;
-use norn_node::{Code, Credentials, Error, Input, Method, RangeStream, StreamId, StreamStep};
+use norn_node::{Code, Credentials, Error, Method, NodeInput, RangeStream, StreamId, StreamStep};
 use norn_proto::etcdserverpb as pb;
 use norn_storage::{DiskRead, FileName};
 use prost::Message;
@@ -171,7 +171,7 @@ async fn read_watch_requests(core: &Rc<Core>, mut requests_in: RequestStream, st
                 continue;
             }
         }
-        core.input(Input::WatchRequest { stream, body });
+        core.enqueue(NodeInput::WatchRequest { stream, body });
         submitted += 1;
         if submitted == WATCH_REQUESTS_MAX.get() {
             core.wait_for_watch_capacity(stream).await;
@@ -438,7 +438,7 @@ pub async fn snapshot(caller: &Caller) -> Result<Body, Status> {
     task::spawn_local(async move {
         runtime::run_on_helper(send_file(core.reader(), file.clone(), version, sender)).await;
         core.disk_metrics.export.observe(began.elapsed());
-        core.input(Input::ExportDone { file });
+        core.enqueue(NodeInput::ExportDone { file });
     });
     Ok(Body::Stream(parts))
 }

@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderValue, Method as HttpMethod, Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use norn_node::{
-    CLUSTER_VERSION, Credentials, Error, Input, Method, SERVER_VERSION, parse_version,
+    CLUSTER_VERSION, Credentials, Error, Method, NodeInput, SERVER_VERSION, parse_version,
 };
 use norn_proto::{etcdserverpb as pb, leasepb};
 use norn_raft::codec;
@@ -233,9 +233,8 @@ async fn serve_raft_message(core: &Rc<Core>, request: Request<Incoming>) -> Resp
     if core.transport.has_peer(message.from.0) {
         core.transport.metrics.received(message.from.0, len);
     }
-    // The node would take a local kind for a notice from the transport.
     if !message.kind.is_local() {
-        core.input(Input::Peer(message));
+        core.enqueue(NodeInput::Message(message));
     }
     empty_response(204)
 }
@@ -315,7 +314,7 @@ async fn receive_snapshot(core: &Rc<Core>, request: Request<Incoming>) -> Respon
             core.log.info("received and saved database snapshot", &fields);
             metrics.received(from, len);
             core.disk_metrics.received.observe(began.elapsed());
-            core.input(Input::SnapshotReceived { message, file: name });
+            core.enqueue(NodeInput::SnapshotReceived { message, file: name });
             empty_response(204)
         }
         Err(error) => {

@@ -4,7 +4,7 @@ use std::future::{Future, poll_fn};
 use std::sync::{Arc, OnceLock};
 use std::thread::available_parallelism;
 
-use norn_node::{Config, Input, Node};
+use norn_node::{Config, Node, NodeInput};
 use norn_raft::Message;
 use tokio::runtime::{Builder, Runtime};
 pub use tokio::select;
@@ -213,7 +213,7 @@ pub fn adjust_config(config: Config) -> Config {
 /// Hooks through which the simulator observes the node: its inputs, its messages, and its state
 /// after each turn.
 #[inline(always)]
-pub fn observe_inputs(_: &[Input]) {}
+pub fn observe_turn_inputs(_: &[NodeInput]) {}
 
 #[inline(always)]
 pub fn observe_messages(_: &[Message]) {}

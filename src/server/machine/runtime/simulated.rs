@@ -31,7 +31,7 @@ use std::time::Duration;
 pub use clock::Clock;
 pub use corruption::Corruption;
 use madsim::task::NodeId;
-use norn_node::{Config, Input, Node};
+use norn_node::{Config, Node, NodeInput};
 use norn_raft::Message;
 use norn_storage::MemDisk;
 
@@ -102,8 +102,15 @@ pub trait Environment {
     #[doc(alias = "on_corruption_accepted")]
     fn swallowed(&mut self, from: Host, to: Host);
     /// Observes the inputs that a node is about to handle.
-    #[doc(alias = "on_inputs")]
-    fn takes(&mut self, host: Host, inputs: &[Input]);
+    #[allow(deprecated)]
+    fn on_inputs(&mut self, host: Host, inputs: &[NodeInput]) {
+        let inputs = inputs.iter().cloned().filter_map(norn_node::Input::from_node_input);
+        self.takes(host, &Vec::from_iter(inputs));
+    }
+    #[doc(hidden)]
+    #[deprecated(note = "use `on_inputs`")]
+    #[allow(deprecated)]
+    fn takes(&mut self, _host: Host, _inputs: &[norn_node::Input]) {}
     /// Observes the messages that a node sends to other members.
     #[doc(alias = "on_messages")]
     fn sends(&mut self, host: Host, messages: &[Message]);
@@ -397,9 +404,9 @@ pub fn adjust_config(config: Config) -> Config {
     with_world(|world| world.fate.shape(config))
 }
 
-pub fn observe_inputs(inputs: &[Input]) {
+pub fn observe_turn_inputs(inputs: &[NodeInput]) {
     if let Some(host) = current_host() {
-        with_world(|world| world.fate.takes(host, inputs));
+        with_world(|world| world.fate.on_inputs(host, inputs));
     }
 }
 

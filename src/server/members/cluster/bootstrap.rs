@@ -6,7 +6,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_node::{Input, Member, Members, SERVER_VERSION, Start};
+use norn_node::{Member, Members, NodeInput, SERVER_VERSION, Start};
 
 use super::same_address;
 use crate::config::ServerConfig;
@@ -229,7 +229,7 @@ async fn run_bootstrap_check(core: Rc<Core>, config: Rc<ServerConfig>, peer: Mem
             .await
         {
             PeerKnowledge::NeverStarted { cluster } if cluster == core.transport.cluster_id() => {
-                return core.input(Input::Vouched { by: peer.id });
+                return core.enqueue(NodeInput::BootstrapConfirmed { peer: peer.id });
             }
             // A member of an earlier cluster at this URL does not count: it knows nothing about
             // this member's votes.
@@ -240,7 +240,7 @@ async fn run_bootstrap_check(core: Rc<Core>, config: Rc<ServerConfig>, peer: Mem
             PeerKnowledge::AlreadyStarted => lost_data_error(own, &config.data_dir),
             PeerKnowledge::AddedToCluster(members) => must_join_error(&config, &members),
         };
-        return core.input(Input::Disowned { reason });
+        return core.enqueue(NodeInput::BootstrapRejected { reason });
     }
 }
 

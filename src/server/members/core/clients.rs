@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use norn_node::Input;
+use norn_node::NodeInput;
 
 use super::{Core, inbox};
 use crate::connections::budget::{MemoryBudget, Use};
@@ -81,11 +81,12 @@ impl Core {
     }
 
     /// Queues an input of a connection.
-    pub(crate) fn input_from(&self, client: &Rc<Client>, input: Input) {
+    pub(crate) fn input_from(&self, client: &Rc<Client>, input: NodeInput) {
         let mut inbox = self.inbox.borrow_mut();
         if inbox::is_request(&input) {
             let by = match &input {
-                Input::Call { by, .. } | Input::WatchOpen { by, .. } => Some(by),
+                NodeInput::Call { credentials: by, .. }
+                | NodeInput::WatchOpen { credentials: by, .. } => Some(by),
                 _ => None,
             };
             if let Some(by) = by {

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use norn_knobs::Knob;
-use norn_node::{CallId, Input, Method, StreamId, Time};
+use norn_node::{CallId, Method, NodeInput, StreamId, Time};
 
 use crate::connections::fair_queue::{Client, FairQueue};
 
@@ -17,7 +17,7 @@ const CONTENDED_DRAINS_MAX: Knob<usize> = Knob::new(128, 1..=3);
 #[derive(Default)]
 pub struct Inbox {
     /// Inputs that the next turn takes, however many they are.
-    urgent: Vec<Input>,
+    urgent: Vec<NodeInput>,
     /// Watch streams with the numbers of responses that their connections have consumed.
     drained: VecDeque<(StreamId, usize)>,
     pub(super) requests: FairQueue,
@@ -26,16 +26,18 @@ pub struct Inbox {
 /// Whether an input waits in its connection's queue. A lease renewed too late expires and deletes
 /// its keys, and a cluster without a leader serves no one. A cancellation may overtake its call,
 /// which is then dropped as unwanted.
-pub(super) fn is_request(input: &Input) -> bool {
+pub(super) fn is_request(input: &NodeInput) -> bool {
     match input {
-        Input::Call { method, .. } => *method != Method::LeaseKeepAlive,
-        Input::WatchOpen { .. } | Input::WatchRequest { .. } | Input::WatchClose { .. } => true,
+        NodeInput::Call { method, .. } => *method != Method::LeaseKeepAlive,
+        NodeInput::WatchOpen { .. }
+        | NodeInput::WatchRequest { .. }
+        | NodeInput::WatchClose { .. } => true,
         _ => false,
     }
 }
 
 impl Inbox {
-    pub(super) fn push_urgent(&mut self, input: Input) {
+    pub(super) fn push_urgent(&mut self, input: NodeInput) {
         self.urgent.push(input);
     }
 
@@ -59,7 +61,7 @@ impl Inbox {
         &mut self,
         now: Time,
         is_wanted: impl Fn(CallId) -> bool,
-    ) -> (Vec<Input>, Vec<Rc<Client>>) {
+    ) -> (Vec<NodeInput>, Vec<Rc<Client>>) {
         let mut inputs = std::mem::take(&mut self.urgent);
         let mut left =
             if self.requests.is_contended() { CONTENDED_DRAINS_MAX.get() } else { usize::MAX };
@@ -67,7 +69,7 @@ impl Inbox {
             && let Some((stream, count)) = self.drained.pop_front()
         {
             left = left.saturating_sub(count);
-            inputs.push(Input::WatchDrained { stream, count });
+            inputs.push(NodeInput::WatchDrained { stream, count });
         }
         let blocked = self.requests.take(now, &mut inputs, is_wanted);
         (inputs, blocked)
@@ -84,11 +86,11 @@ mod tests {
 
     #[test]
     fn urgent_inputs_come_first_and_cancelled_calls_are_dropped() {
-        let call = |token, method| Input::Call {
-            token: CallId(token),
+        let call = |token, method| NodeInput::Call {
+            id: CallId(token),
             method,
             body: Bytes::new(),
-            by: Credentials::None,
+            credentials: Credentials::None,
         };
         let client = Rc::new(Client::new(MemoryBudget::new(1 << 30).open_account(), None));
         let mut inbox = Inbox::default();
@@ -96,7 +98,7 @@ mod tests {
         for input in [
             call(1, Method::Put),
             call(2, Method::Put),
-            Input::Forget { token: CallId(1) },
+            NodeInput::Cancel { id: CallId(1) },
             call(3, Method::LeaseKeepAlive),
         ] {
             match is_request(&input) {
@@ -109,9 +111,9 @@ mod tests {
             matches!(
                 inputs[..],
                 [
-                    Input::Forget { .. },
-                    Input::Call { token: CallId(3), .. },
-                    Input::Call { token: CallId(2), .. }
+                    NodeInput::Cancel { .. },
+                    NodeInput::Call { id: CallId(3), .. },
+                    NodeInput::Call { id: CallId(2), .. }
                 ]
             ),
             "{inputs:?}"

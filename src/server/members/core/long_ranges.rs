@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use norn_knobs::Knob;
-use norn_node::{CallId, ChunkedRange, Code, Error, Input, Method, RangeStep};
+use norn_node::{CallId, ChunkedRange, Code, Error, Method, NodeInput, RangeStep};
 
 use super::pending_calls::Waiter;
 use super::slow_work::ResponseStats;
@@ -223,7 +223,7 @@ impl Core {
     /// which stops the member.
     pub(crate) fn check_read_result<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
         if let Err(Error::Storage(reason)) = &result {
-            self.input(Input::ReadFailed { reason: reason.clone() });
+            self.enqueue(NodeInput::Fail { reason: reason.clone() });
         }
         result
     }

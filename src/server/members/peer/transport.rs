@@ -13,7 +13,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use norn_knobs::Knob;
-use norn_node::{Input, Member, SERVER_VERSION, parse_version};
+use norn_node::{Member, NodeInput, SERVER_VERSION, parse_version};
 use norn_raft::{Message, MessageKind, NodeId, codec};
 use norn_storage::{DiskRead, FileName};
 
@@ -101,7 +101,15 @@ const PARTIAL_APPEND_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What the transport needs from the local member.
 pub trait LocalMember {
-    fn input(&self, input: Input);
+    /// Queues an input for the node.
+    #[allow(deprecated)]
+    fn enqueue(&self, input: NodeInput) {
+        norn_node::Input::from_node_input(input).into_iter().for_each(|input| self.input(input));
+    }
+    #[doc(hidden)]
+    #[deprecated(note = "use `enqueue`")]
+    #[allow(deprecated)]
+    fn input(&self, input: norn_node::Input);
     fn log(&self) -> &Log;
     /// Returns another handle for reading the disk.
     fn reader(&self) -> Reader;
@@ -316,7 +324,7 @@ impl Transport {
                 // the peer has to open a new stream.
                 peer.writers.remove(&kind);
                 self.metrics.send_failed(to);
-                local.input(Input::Unreachable { id: to });
+                local.enqueue(NodeInput::PeerUnreachable { peer: to });
             }
         }
     }
@@ -338,7 +346,7 @@ impl Transport {
             }
             drop(waiting);
             self.metrics.send_failed(to);
-            return local.input(Input::Unreachable { id: to });
+            return local.enqueue(NodeInput::PeerUnreachable { peer: to });
         }
         pipeline.in_flight.set(pipeline.in_flight.get() + 1);
         let (pipeline, transport) = (Rc::clone(pipeline), Rc::clone(self));
@@ -358,7 +366,7 @@ impl Transport {
                     let is_silent = pipeline.accepted.get() == taken;
                     let lost = 1 + if is_silent { pipeline.waiting.take().len() } else { 0 };
                     (0..lost).for_each(|_| transport.metrics.send_failed(to));
-                    local.input(Input::Unreachable { id: to });
+                    local.enqueue(NodeInput::PeerUnreachable { peer: to });
                 }
                 next = pipeline.waiting.borrow_mut().pop_front();
             }
@@ -463,8 +471,8 @@ impl Transport {
                 true => transport.metrics.sent(to, usize::try_from(len).unwrap_or(usize::MAX)),
                 false => transport.metrics.send_failed(to),
             }
-            local.input(Input::SnapshotSent { to, ok });
-            local.input(Input::ExportDone { file });
+            local.enqueue(NodeInput::SnapshotSent { peer: to, is_ok: ok });
+            local.enqueue(NodeInput::ExportDone { file });
         });
     }
 
@@ -571,7 +579,7 @@ impl Transport {
                         break;
                     }
                 }
-                local.input(Input::PeerVersion { id, version });
+                local.enqueue(NodeInput::PeerVersion { peer: id, version });
             }
             let pause =
                 if local.knows_cluster_version() { VERSION_POLL_INTERVAL } else { REDIAL_INTERVAL };
@@ -639,7 +647,7 @@ impl<L: LocalMember> StreamReader<L> {
                     Err(error) => {
                         // While the other stream is open, its reader will report.
                         if urls_left == 1 && self.live_streams.get() == 0 {
-                            self.local.input(Input::peer_down(self.peer));
+                            self.local.enqueue(NodeInput::PeerDown { peer: self.peer });
                         }
                         self.log_dial_error(url, &error_chain(&*error));
                         urls_left = urls_left.saturating_sub(1);
@@ -730,12 +738,12 @@ impl<L: LocalMember> StreamReader<L> {
                 let is_forwarded =
                     matches!(message.kind, MessageKind::Prop | MessageKind::ReadIndex);
                 if (message.from == NodeId(self.peer) || is_forwarded) && !message.kind.is_local() {
-                    live.reader.local.input(Input::Peer(message));
+                    live.reader.local.enqueue(NodeInput::Message(message));
                 }
             }
             if is_partial && last_report.elapsed() >= PARTIAL_APPEND_INTERVAL {
                 last_report = Instant::now();
-                self.local.input(Input::partial_append(self.peer));
+                self.local.enqueue(NodeInput::PartialAppend { peer: self.peer });
             }
         }
     }
@@ -753,7 +761,7 @@ impl<'a, L: LocalMember> ActiveStreamGuard<'a, L> {
         if count == 0 {
             let id = reader.peer;
             reader.transport.metrics.set_active(id, true);
-            reader.local.input(Input::PeerActive { id, active: true });
+            reader.local.enqueue(NodeInput::PeerActive { peer: id, is_active: true });
             let text = format!("{id:x}");
             let mut fields = vec![("peer-id", Value::Text(&text))];
             if let Some(suppressed @ 1..) = reader.transport.dial_errors.clear(&text) {
@@ -775,7 +783,7 @@ impl<L: LocalMember> Drop for ActiveStreamGuard<'_, L> {
         if count == 0 {
             let id = self.reader.peer;
             self.reader.transport.metrics.set_active(id, false);
-            self.reader.local.input(Input::PeerActive { id, active: false });
+            self.reader.local.enqueue(NodeInput::PeerActive { peer: id, is_active: false });
             let text = format!("{id:x}");
             self.reader.local.log().warn(
                 "peer became inactive (message send to peer failed)",

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use norn_files::lock::Presence;
-use norn_node::Input;
+use norn_node::NodeInput;
 
 use super::scrub;
 use crate::machine::runtime::time;
@@ -35,5 +35,5 @@ pub(crate) async fn monitor(core: Rc<Core>) {
         core.data_dir().display(),
         norn_storage::REMEDY
     );
-    core.input(Input::ReadFailed { reason });
+    core.enqueue(NodeInput::Fail { reason });
 }

@@ -22,7 +22,7 @@ use http::{HeaderMap, Response};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use norn_knobs::Knob;
-use norn_node::{Input, Members, Method};
+use norn_node::{Members, Method, NodeInput};
 use norn_proto::etcdserverpb::AlarmType;
 use norn_storage::{DiskRead, FileName};
 use sha2::{Digest, Sha256};
@@ -96,7 +96,7 @@ async fn export(core: Rc<Core>, parts: mpsc::Sender<BodyPart>, _permit: OwnedSem
     let file = FileName::new(String::from_utf8_lossy(&name));
     // The peer detects a failure by the missing hash.
     let _ = send_file(core.reader(), &file, &parts).await;
-    core.input(Input::ExportDone { file });
+    core.enqueue(NodeInput::ExportDone { file });
 }
 
 async fn send_file(reader: Reader, file: &FileName, parts: &mpsc::Sender<BodyPart>) -> Option<()> {

@@ -21,9 +21,13 @@ pub(crate) mod in_machine_runtime {
     pub fn shape(config: norn_node::Config) -> norn_node::Config {
         crate::machine::runtime::adjust_config(config)
     }
-    #[deprecated(note = "renamed to `observe_inputs`")]
-    pub fn takes(inputs: &[norn_node::Input]) {
-        crate::machine::runtime::observe_inputs(inputs);
+    #[allow(deprecated)]
+    pub use self::observe_inputs as takes;
+    #[deprecated(note = "use `observe_turn_inputs`")]
+    #[allow(deprecated)]
+    pub fn observe_inputs(inputs: &[norn_node::Input]) {
+        let inputs: Vec<_> = inputs.iter().cloned().map(Into::into).collect();
+        crate::machine::runtime::observe_turn_inputs(&inputs);
     }
     #[deprecated(note = "renamed to `observe_turn`")]
     pub fn turned<R: norn_node::Reader>(node: &norn_node::Node<R>) {

@@ -64,9 +64,13 @@ pub(crate) mod in_machine_runtime_simulated {
     ) {
         crate::machine::runtime::simulated::corrupt_next(from, to, corruption);
     }
-    #[deprecated(note = "renamed to `observe_inputs`")]
-    pub fn takes(inputs: &[norn_node::Input]) {
-        crate::machine::runtime::simulated::observe_inputs(inputs);
+    #[allow(deprecated)]
+    pub use self::observe_inputs as takes;
+    #[deprecated(note = "use `observe_turn_inputs`")]
+    #[allow(deprecated)]
+    pub fn observe_inputs(inputs: &[norn_node::Input]) {
+        let inputs: Vec<_> = inputs.iter().cloned().map(Into::into).collect();
+        crate::machine::runtime::simulated::observe_turn_inputs(&inputs);
     }
     #[deprecated(note = "renamed to `observe_turn`")]
     pub fn turned(node: &norn_node::Node<crate::machine::runtime::simulated::disk::Reader>) {
