@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use norn_server::config::ServerConfig;
+use norn_server::config::MemberConfig;
 use norn_server::config::file::{self, ConfigFileError};
 use norn_server::config::flags::{FLAGS, Flag, FlagKind, FlagValues};
 
@@ -32,7 +32,7 @@ fn check_parse(yaml: &str) -> Result<FlagValues, ConfigFileError> {
     let read = memory::with_limit(yaml.len(), 1000, fixed, || file::read(yaml));
     match &read {
         Ok(values) => {
-            if let Err(text) = ServerConfig::new(values) {
+            if let Err(text) = MemberConfig::new(values) {
                 assert!(!text.is_empty());
             }
         }

@@ -1,7 +1,7 @@
 //! The command line and environment: arbitrary arguments, and values checked against reference
 //! implementations of Go's parsers.
 
-use norn_server::config::ServerConfig;
+use norn_server::config::MemberConfig;
 use norn_server::config::flags::{self, FLAGS, FlagKind, FlagsError};
 
 use crate::choices::FuzzInput;
@@ -207,7 +207,7 @@ fn check_args_and_env(choices: &mut FuzzInput<'_>) {
                     assert!(go_duration(text).is_some(), "--{}={text}", flag.name);
                 }
             }
-            if let Err(text) = ServerConfig::new(&values) {
+            if let Err(text) = MemberConfig::new(&values) {
                 assert!(!text.is_empty());
             }
         }

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use madsim::task::spawn_local;
-use norn_server::config::ServerConfig;
+use norn_server::config::MemberConfig;
 use norn_server::flags;
 use norn_server::log::Log;
 use norn_server::runtime::simulated::{self as world, Corruption, CrashKind};
@@ -27,8 +27,8 @@ const PARTITIONS_PER_REJECTION: u64 = 3;
 pub async fn run_nornd(args: Vec<String>) -> Result<ProcessExit, String> {
     let values = flags::parse(&args, []).map_err(|refusal| format!("{refusal:?}"))?;
     let log = Log::new(values.text("log-level"), "json", "default")?;
-    let config = ServerConfig::new(&values)?;
-    Ok(serve::serve(Rc::new(config), Rc::new(log)).await)
+    let config = MemberConfig::new(&values)?;
+    Ok(serve::serve_member(Rc::new(config), Rc::new(log)).await)
 }
 
 pub fn start(state: &State, host: usize) {

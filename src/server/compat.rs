@@ -1,5 +1,7 @@
 //! Names that moved items had in earlier versions, for programs that were written for them.
 
+pub(crate) mod server_config;
+
 pub use norn_go::urls as url;
 
 pub use crate::api::auth::{self, passwords};
@@ -262,6 +264,8 @@ pub(crate) mod in_api_grpc_streams {
 }
 
 pub(crate) mod in_api_http_client_api {
+    #[allow(deprecated)]
+    pub use super::server_config::serve_http as serve;
     #[deprecated(note = "renamed to `serve_status_endpoints`")]
     pub async fn look<B>(
         core: &std::rc::Rc<crate::members::core::Core>,
@@ -346,6 +350,8 @@ pub(crate) mod in_api_http_websocket {
 }
 
 pub(crate) mod in_api_http2 {
+    #[allow(deprecated)]
+    pub use super::server_config::serve_http2 as serve;
     #[deprecated(note = "renamed to `Http2Limits`")]
     pub type Manners = crate::api::http2::Http2Limits;
     #[deprecated(note = "renamed to `serve_requests`")]
@@ -361,6 +367,8 @@ pub(crate) mod in_api_http2 {
 }
 
 pub(crate) mod in_api_listen {
+    #[allow(deprecated)]
+    pub use super::server_config::accept;
     #[deprecated(note = "renamed to `ListenerContext`")]
     pub type Entrance = crate::api::listen::ListenerContext;
     #[deprecated(note = "renamed to `limiter`")]
@@ -409,6 +417,8 @@ pub(crate) mod in_config_removed_flags {
 }
 
 pub(crate) mod in_config_start_line {
+    #[allow(deprecated)]
+    pub use super::server_config::fields;
     #[deprecated(note = "renamed to `FieldValue`")]
     pub use crate::config::start_line::FieldValue as Shown;
 }
@@ -721,6 +731,8 @@ pub(crate) mod in_members_peer_transport {
 }
 
 pub(crate) mod in_serve {
+    #[allow(deprecated)]
+    pub use super::server_config::{run, serve};
     #[deprecated(note = "renamed to `ProcessExit`")]
     pub use crate::serve::ProcessExit as End;
 }
@@ -838,17 +850,6 @@ impl crate::connections::http2_stream::Responder {
     #[deprecated(note = "renamed to `send_unary`")]
     pub fn message(self, message: bytes::Bytes) {
         self.send_unary(message);
-    }
-}
-
-#[doc(hidden)]
-impl crate::config::ServerConfig {
-    #[deprecated(note = "renamed to `with_default_host`")]
-    pub fn at(
-        values: &crate::config::flags::FlagValues,
-        machine: Option<std::net::IpAddr>,
-    ) -> Result<crate::config::ServerConfig, String> {
-        Self::with_default_host(values, machine)
     }
 }
 

@@ -7,7 +7,7 @@ pub mod file;
 pub mod flag_defaults;
 pub mod flags;
 pub mod gates;
-mod memory_budget;
+pub(crate) mod memory_budget;
 pub mod removed_flags;
 pub mod start_line;
 mod tls_flags;
@@ -32,8 +32,14 @@ use crate::formats::jwt::JwtProvider;
 use crate::log::Level;
 use norn_go::urls::{self as url, host};
 
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::compat::server_config::ServerConfig;
+
+/// The settings of one member.
 #[derive(Clone, Debug)]
-pub struct ServerConfig {
+#[non_exhaustive]
+pub struct MemberConfig {
     pub name: String,
     pub data_dir: PathBuf,
     pub wal_dir: Option<PathBuf>,
@@ -85,8 +91,7 @@ pub struct ServerConfig {
     /// TTL of a simple token after its last use. 0 disables simple tokens.
     pub auth_token_ttl_ms: u64,
     /// Keys for JWTs. With `None`, simple tokens are used, which members store.
-    #[doc(alias = "jwt")]
-    pub signed_tokens: Option<Arc<JwtProvider>>,
+    pub jwt: Option<Arc<JwtProvider>>,
     pub bcrypt_cost: u32,
     /// Time between two checks whether a downgrade is complete. `None`: never.
     pub downgrade_check_ms: Option<u64>,
@@ -120,10 +125,31 @@ pub struct ServerConfig {
     pub serves_without_leader: bool,
     /// Recording of everything that the node receives. `None`: off.
     pub flight_recorder: Option<norn_flight::Options>,
-    /// The flags that this configuration was made from.
+    /// The cluster version does not rise above this one, as (major, minor).
+    pub max_cluster_version: Option<(u64, u64)>,
+    /// Bytes of memory that may be held for clients. `None`: a share of the memory limit.
+    pub memory_budget: Option<u64>,
+    pub audit_log: Option<AuditLogConfig>,
+    /// The flags that this configuration was made from, for the first log line.
     pub flags: FlagValues,
     /// Warnings to log at startup.
     pub warnings: Vec<String>,
+}
+
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct AuditLogConfig {
+    pub path: PathBuf,
+    /// The rotation settings, in etcd's JSON format.
+    pub rotation_json: String,
+}
+
+impl AuditLogConfig {
+    pub(crate) fn read(values: &FlagValues) -> Option<AuditLogConfig> {
+        let path = Some(values.text("audit-log")).filter(|path| !path.is_empty())?.into();
+        let rotation_json = values.text("audit-log-rotation-config-json").to_owned();
+        Some(AuditLogConfig { path, rotation_json })
+    }
 }
 
 const ELECTION_MS_MAX: u64 = 50_000;
@@ -134,10 +160,10 @@ const HOUR_MS: u64 = 3_600_000;
 const QUOTA_TESTED_MAX: i64 = 28 << 30;
 const REQUEST_SUGGESTED_MAX: u64 = 10 << 20;
 
-impl ServerConfig {
+impl MemberConfig {
     /// # Errors
     /// The message that is logged after `failed to verify flags`.
-    pub fn new(values: &FlagValues) -> Result<ServerConfig, String> {
+    pub fn new(values: &FlagValues) -> Result<MemberConfig, String> {
         Self::with_default_host(values, None)
     }
 
@@ -146,7 +172,7 @@ impl ServerConfig {
     pub fn with_default_host(
         values: &FlagValues,
         machine: Option<IpAddr>,
-    ) -> Result<ServerConfig, String> {
+    ) -> Result<MemberConfig, String> {
         if let Some(error) = logging_error(values) {
             return Err(error);
         }
@@ -248,7 +274,7 @@ impl ServerConfig {
             (interval, timeout) => (interval.max(1_000), timeout),
         };
         let gates = Gates::read(values.text("feature-gates"))?;
-        let mut config = ServerConfig {
+        let mut config = MemberConfig {
             initial_cluster: url::parse_initial_cluster(&initial_cluster_text)?,
             initial_cluster_text,
             discovery,
@@ -312,7 +338,7 @@ impl ServerConfig {
                 Some("jwt") => 300_000,
                 Some(_) => return Err("auth: invalid auth options".into()),
             },
-            signed_tokens: JwtProvider::read(values.text("auth-token"))?.map(Arc::new),
+            jwt: JwtProvider::read(values.text("auth-token"))?.map(Arc::new),
             bcrypt_cost: u32::try_from(values.uint("bcrypt-cost"))
                 .ok()
                 .filter(|cost| (4..=31).contains(cost))
@@ -335,6 +361,9 @@ impl ServerConfig {
             tracing: TracingConfig::read(values)?,
             serves_without_leader: values.bool("serve-without-leader"),
             flight_recorder: flight_recorder(values),
+            max_cluster_version: max_cluster_version(values),
+            memory_budget: memory_budget::read(values),
+            audit_log: AuditLogConfig::read(values),
             flags: values.clone(),
             warnings: Vec::new(),
         };
@@ -342,15 +371,9 @@ impl ServerConfig {
         Ok(config)
     }
 
-    /// The version above which this member keeps the cluster version from rising, as (major,
-    /// minor).
-    pub(crate) fn max_cluster_version(&self) -> Option<(u64, u64)> {
-        norn_node::parse_version(self.flags.text("max-cluster-version"))
-    }
-
     /// The limit on memory that is held for clients, in bytes.
-    pub(crate) fn memory_budget(&self) -> usize {
-        memory_budget::bytes(self.flags.text("memory-budget"))
+    pub(crate) fn memory_budget_bytes(&self) -> usize {
+        memory_budget::bytes(self.memory_budget)
     }
 
     fn add_warnings(&mut self, values: &FlagValues) {
@@ -407,6 +430,10 @@ impl ServerConfig {
             warn(&format!("cipher suite {name} is not offered by norn"));
         }
     }
+}
+
+pub(crate) fn max_cluster_version(values: &FlagValues) -> Option<(u64, u64)> {
+    norn_node::parse_version(values.text("max-cluster-version"))
 }
 
 /// Time between two checks of a downgrade, as etcd reads the flag. 0 is never; a negative value is
@@ -524,9 +551,9 @@ pub(crate) fn streams_max(flag: u64) -> u32 {
 mod tests {
     use super::*;
 
-    fn config(list: &[&str]) -> Result<ServerConfig, String> {
+    fn config(list: &[&str]) -> Result<MemberConfig, String> {
         let args: Vec<String> = list.iter().map(|a| (*a).to_owned()).collect();
-        ServerConfig::new(&flags::parse(&args, []).unwrap())
+        MemberConfig::new(&flags::parse(&args, []).unwrap())
     }
 
     #[test]
@@ -552,7 +579,7 @@ mod tests {
         let at = |list: &[&str]| {
             let args: Vec<String> = list.iter().map(|a| (*a).to_owned()).collect();
             let values = flags::parse(&args, []).unwrap();
-            ServerConfig::with_default_host(&values, Some([10, 1, 2, 3].into())).unwrap()
+            MemberConfig::with_default_host(&values, Some([10, 1, 2, 3].into())).unwrap()
         };
         let config = at(&["--name=m1", "--listen-peer-urls=http://0.0.0.0:2380"]);
         assert_eq!(config.advertise_peer_urls, ["http://10.1.2.3:2380"]);

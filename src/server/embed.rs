@@ -31,7 +31,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::config::ServerConfig;
+use crate::config::MemberConfig;
 use crate::config::flags::{self, FlagsError};
 use crate::connections::links::LinkFaults;
 use crate::log::Log;
@@ -70,10 +70,10 @@ impl Server {
         let rotation = values.bool("enable-log-rotation").then(|| text("log-rotation-config-json"));
         let log =
             Log::rotating(text("log-level"), text("log-format"), text("log-outputs"), rotation)?;
-        Ok(Self::start_with(ServerConfig::new(&values)?, log))
+        Ok(Self::start_with_config(MemberConfig::new(&values)?, log))
     }
 
-    pub fn start_with(config: ServerConfig, log: Log) -> Server {
+    pub fn start_with_config(config: MemberConfig, log: Log) -> Server {
         let (sender, events) = channel();
         let stop = Arc::new(Notify::new());
         let (commands, command_receiver) = mpsc::unbounded_channel();

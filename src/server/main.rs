@@ -4,7 +4,7 @@ use norn_go as go;
 use norn_server::config::file::{self as config_file, ConfigFileError};
 use norn_server::config::flags::{self, FlagsError, ParseArgsError};
 use norn_server::config::removed_flags::removed_flag_advice;
-use norn_server::config::{ServerConfig, default_host};
+use norn_server::config::{MemberConfig, default_host};
 use norn_server::log::{Level, Log, LogError, Value};
 use norn_server::machine::open_files;
 use norn_server::panic_hook;
@@ -110,7 +110,7 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> ProcessExit {
         log.line(level, None, text, &[(field, value.into())]);
     }
     let host = default_host::detect();
-    let config = ServerConfig::with_default_host(&values, host);
+    let config = MemberConfig::with_default_host(&values, host);
     if let (Some(path), Ok(_)) = (&file, &config) {
         let text = "loaded server configuration, other configuration command line flags and environment \
                     variables will be ignored if provided";
@@ -140,7 +140,7 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> ProcessExit {
         }
     }
     config.connections_max = open_files::raise_limit();
-    log.run_non_blocking(|| serve::run(config, log.clone()))
+    log.run_non_blocking(|| serve::run_member(config, log.clone()))
 }
 
 /// Logs a flag error that etcd reports through its log. The flags cannot be trusted, so the logger

@@ -11,7 +11,7 @@ use norn_storage::{DiskError, placeholder};
 
 use crate::api::listen::limiter::ConnectionLimiter;
 use crate::api::listen::{self, ListenerContext};
-use crate::config::ServerConfig;
+use crate::config::MemberConfig;
 use crate::config::discovery::Discovery;
 use crate::config::start_line::{self, FieldValue};
 use crate::connections::dialer::Dialer;
@@ -84,7 +84,7 @@ const RESTART_REQUIRED: &str =
     "the store is damaged; start the member again, and it repairs itself";
 
 /// Runs the server on the current thread until it ends. It restarts to repair a damaged store.
-pub fn run(mut config: ServerConfig, log: Log) -> ProcessExit {
+pub fn run_member(mut config: MemberConfig, log: Log) -> ProcessExit {
     let (log, mut process) = (Rc::new(log), ProcessState::default());
     loop {
         // Each run has its own runtime. Dropping it drops all tasks, listeners and files.
@@ -117,7 +117,7 @@ pub fn run(mut config: ServerConfig, log: Log) -> ProcessExit {
 }
 
 /// Runs an embedded server until its program stops it.
-pub(crate) fn run_embedded(config: ServerConfig, log: Log, owner: EmbedderLink) {
+pub(crate) fn run_embedded(config: MemberConfig, log: Log, owner: EmbedderLink) {
     let (log, mut process) = (Rc::new(log), ProcessState::default());
     let served = runtime::block_on(async {
         runtime::select! {
@@ -137,7 +137,7 @@ pub(crate) fn run_embedded(config: ServerConfig, log: Log, owner: EmbedderLink) 
 
 /// Runs the server as a task until it stops. If the store is damaged, it exits with status 1 and
 /// the next start repairs it.
-pub async fn serve(config: Rc<ServerConfig>, log: Rc<Log>) -> ProcessExit {
+pub async fn serve_member(config: Rc<MemberConfig>, log: Rc<Log>) -> ProcessExit {
     match run_once(config, Rc::clone(&log), None, &mut ProcessState::default()).await {
         Ok(RunOutcome::Exit(end)) => end,
         Ok(RunOutcome::Restart) => {
@@ -182,7 +182,7 @@ async fn open_listeners(
 /// Starts the server and runs it until it stops. Unless it is embedded, it handles signals and
 /// notifies systemd when it is ready.
 async fn run_once(
-    config: Rc<ServerConfig>,
+    config: Rc<MemberConfig>,
     log: Rc<Log>,
     owner: Option<&EmbedderLink>,
     process: &mut ProcessState,
@@ -306,7 +306,7 @@ async fn run_once(
     );
     let transport = Transport::new(config.advertise_peer_urls.clone(), dialer);
     transport.set_identity(node.id(), node.cluster_id(), &remotes);
-    let core = Core::new(
+    let core = Core::with_config(
         Host::new(node, disk).with_long_ranges().with_watch_parts(),
         wake,
         started,
@@ -363,7 +363,13 @@ async fn run_once(
         for listener in listeners {
             let (core, config, limiter) =
                 (Rc::clone(&core), Rc::clone(&config), Rc::clone(&limiter));
-            task::spawn_local(listen::accept(core, listener, config, limiter, stopped.clone()));
+            task::spawn_local(listen::accept_connections(
+                core,
+                listener,
+                config,
+                limiter,
+                stopped.clone(),
+            ));
         }
     };
     let shares = FdBudget::for_clients(config.connections_max);
@@ -503,7 +509,7 @@ async fn wait_until_committed_applied(core: &Core) {
 
 /// The source address for peer connections, which peers may verify: the first advertised address
 /// that they can reach.
-fn member_local_address(config: &ServerConfig, log: &Log) -> Option<IpAddr> {
+fn member_local_address(config: &MemberConfig, log: &Log) -> Option<IpAddr> {
     if !config.gates.is_on("SetMemberLocalAddr") {
         return None;
     }
@@ -567,7 +573,7 @@ fn listener_announcement(listener: &ListenerContext) -> Option<(String, &'static
     Some((listener.listener.address()?, text))
 }
 
-async fn shut_down(core: &Rc<Core>, stop: &watch::Sender<bool>, config: &ServerConfig, log: &Log) {
+async fn shut_down(core: &Rc<Core>, stop: &watch::Sender<bool>, config: &MemberConfig, log: &Log) {
     let fields = [
         ("name", Value::from(&config.name)),
         ("data-dir", Value::Text(&config.data_dir.to_string_lossy())),
@@ -634,8 +640,8 @@ pub(crate) fn notify_systemd() -> Option<std::io::Error> {
     sent.err()
 }
 
-fn log_start(config: &ServerConfig, log: &Log, is_initialized: bool) {
-    let more = start_line::fields(config);
+fn log_start(config: &MemberConfig, log: &Log, is_initialized: bool) {
+    let more = start_line::start_fields(config);
     let more = more.iter().map(|(name, value)| {
         let value = match value {
             FieldValue::Text(text) => Value::Text(text),
@@ -662,7 +668,10 @@ fn log_start(config: &ServerConfig, log: &Log, is_initialized: bool) {
         ("initial-cluster", (&config.initial_cluster_text).into()),
         ("initial-cluster-token", (&config.token).into()),
         ("quota-backend-bytes", Value::Number(norn_node::effective_quota(config.quota_bytes))),
-        ("memory-budget", Value::Number(i64::try_from(config.memory_budget()).unwrap_or(i64::MAX))),
+        (
+            "memory-budget",
+            Value::Number(i64::try_from(config.memory_budget_bytes()).unwrap_or(i64::MAX)),
+        ),
         ("pre-vote", config.pre_vote.into()),
     ];
     let fields: Vec<(&str, Value<'_>)> = fields.into_iter().chain(more).collect();
@@ -670,10 +679,10 @@ fn log_start(config: &ServerConfig, log: &Log, is_initialized: bool) {
 }
 
 /// Builds the node's configuration, except for [`Config::start`].
-fn node_config(config: &ServerConfig, started: Instant) -> Config {
+fn node_config(config: &MemberConfig, started: Instant) -> Config {
     let zero = time::unix().saturating_sub(started.elapsed());
     let first_url = config.advertise_peer_urls.first().map_or("", |url| url.as_str());
-    let (defaults, budget) = (Config::new(&config.name, first_url), config.memory_budget());
+    let (defaults, budget) = (Config::new(&config.name, first_url), config.memory_budget_bytes());
     runtime::adjust_config(Config {
         asks_founders: true,
         force_new_cluster: config.force_new_cluster,

@@ -1,12 +1,12 @@
 //! Flags of etcd 3.5 and 3.6 that etcd 3.7 has removed.
 
 use norn_server::config::flags::{FlagsError, parse};
-use norn_server::config::{ServerConfig, file};
+use norn_server::config::{MemberConfig, file};
 
-fn config(args: &[&str], env: &[(&str, &str)]) -> Result<ServerConfig, FlagsError> {
+fn config(args: &[&str], env: &[(&str, &str)]) -> Result<MemberConfig, FlagsError> {
     let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
     let env = env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    Ok(ServerConfig::new(&parse(&args, env)?).unwrap())
+    Ok(MemberConfig::new(&parse(&args, env)?).unwrap())
 }
 
 #[test]
@@ -23,7 +23,7 @@ fn flags_variables_and_file_keys_set_the_successor() {
     for config in [
         config(&args, &[]).unwrap(),
         config(&[], &env).unwrap(),
-        ServerConfig::new(&file::read(yaml).unwrap()).unwrap(),
+        MemberConfig::new(&file::read(yaml).unwrap()).unwrap(),
     ] {
         assert!(config.gates.is_on("InitialCorruptCheck"));
         assert_eq!(config.catch_up_entries, 7);

@@ -18,7 +18,7 @@ use norn_knobs::Knob;
 
 use crate::api::grpc;
 use crate::api::http::client_api;
-use crate::config::ServerConfig;
+use crate::config::MemberConfig;
 use crate::connections::fair_queue::Client;
 use crate::connections::http2_driver::{ConnectionOwner, DriveOutcome, drive_metered};
 use crate::connections::http2_link::ConnectionHandle;
@@ -59,8 +59,8 @@ pub struct Http2Limits {
     pub keepalive_timeout: Duration,
 }
 
-impl From<&ServerConfig> for Http2Limits {
-    fn from(config: &ServerConfig) -> Http2Limits {
+impl From<&MemberConfig> for Http2Limits {
+    fn from(config: &MemberConfig) -> Http2Limits {
         Http2Limits {
             streams_max: config.streams_max,
             keepalive_min: config.keepalive_min,
@@ -104,12 +104,12 @@ fn scale_to_budget(limits: Limits, budget: usize) -> Limits {
 ///
 /// Where etcd serves gRPC and HTTP on one port with TLS, Go's HTTP server has the connection, and
 /// that one allows any number of pings.
-pub async fn serve(
+pub async fn serve_connection(
     core: Rc<Core>,
     (wire, read): (MaybeTlsStream, Vec<u8>),
     tls_peer: Option<TlsPeerIdentity>,
     serves: ListenerKind,
-    config: &Rc<ServerConfig>,
+    config: &Rc<MemberConfig>,
     stop: watch::Receiver<bool>,
 ) {
     let mut limits = Http2Limits::from(&**config);
@@ -217,7 +217,7 @@ async fn serve_client(
 
 fn accept(
     core: &Rc<Core>,
-    config: &Rc<ServerConfig>,
+    config: &Rc<MemberConfig>,
     request: Request,
     extensions: &Extensions,
     mut respond: Responder,
@@ -232,7 +232,7 @@ fn accept(
     let (core, config) = (Rc::clone(core), Rc::clone(config));
     tokio::task::spawn_local(async move {
         let method = request.method().clone();
-        let page = client_api::serve(core, &config, request);
+        let page = client_api::serve_request(core, &config, request);
         let page = tokio::select! {
             page = page => page,
             () = cancelled(&mut respond) => return,

@@ -18,7 +18,7 @@ use self::limiter::{ConnectionLimiter, Permit, RateLimiter};
 use crate::api::http::abortable_body::AbortableBody;
 use crate::api::http::{client_api, eviction, peer_api, websocket};
 use crate::api::http2;
-use crate::config::ServerConfig;
+use crate::config::MemberConfig;
 use crate::connections::tls::{self, Acceptor, MaybeTlsStream, TlsPeerIdentity};
 use crate::connections::traffic::{ListenerKind, RemoteAddress};
 use crate::machine::runtime::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -126,10 +126,10 @@ async fn bind(url: &str, reuse_port: bool) -> Result<Listener, String> {
 }
 
 /// Accepts connections until `stop` is true.
-pub async fn accept(
+pub async fn accept_connections(
     core: Rc<Core>,
     context: ListenerContext,
-    config: Rc<ServerConfig>,
+    config: Rc<MemberConfig>,
     limiter: Rc<ConnectionLimiter>,
     mut stop: watch::Receiver<bool>,
 ) {
@@ -177,7 +177,7 @@ async fn serve_connection(
     core: Rc<Core>,
     stream: Stream,
     context: Rc<ListenerContext>,
-    config: Rc<ServerConfig>,
+    config: Rc<MemberConfig>,
     mut stop: watch::Receiver<bool>,
     permit: Permit,
 ) {
@@ -226,7 +226,15 @@ async fn serve_connection(
     // may become.
     if is_http2 {
         drop(stream);
-        Box::pin(http2::serve(core, flush.into_parts(), tls_peer, serves, &config, stop)).await;
+        Box::pin(http2::serve_connection(
+            core,
+            flush.into_parts(),
+            tls_peer,
+            serves,
+            &config,
+            stop,
+        ))
+        .await;
     } else {
         let served = Box::pin(serve_http1(
             Rc::clone(&core),
@@ -261,7 +269,7 @@ fn write_stall_timeout(serves: ListenerKind) -> Duration {
 
 async fn serve_http1(
     core: Rc<Core>,
-    config: Rc<ServerConfig>,
+    config: Rc<MemberConfig>,
     stream: WriteBuffer<MaybeTlsStream>,
     (remote, tls_peer): (Option<RemoteAddress>, Option<TlsPeerIdentity>),
     (serves, is_scarce): (ListenerKind, bool),
@@ -283,7 +291,7 @@ async fn serve_http1(
             let mut response = match serves {
                 ListenerKind::Peers => peer_api::serve(core, request).await,
                 ListenerKind::Metrics => client_api::serve_status_endpoints(&core, &request).await,
-                _ => client_api::serve(core, &config, request).await,
+                _ => client_api::serve_request(core, &config, request).await,
             };
             *upgrade.borrow_mut() = response.extensions_mut().remove::<websocket::UpgradedCall>();
             Ok::<_, Infallible>(response.map(AbortableBody))

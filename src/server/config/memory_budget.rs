@@ -1,5 +1,6 @@
 //! `--memory-budget`.
 
+use super::flags::FlagValues;
 use crate::machine::runtime;
 
 /// The least budget: a few of the largest requests, with their responses.
@@ -45,11 +46,16 @@ pub(super) fn parse(text: &str) -> Result<Option<u64>, BudgetError> {
     }
 }
 
-/// The budget in bytes, for a valid value of the flag.
-pub(super) fn bytes(flag: &str) -> usize {
+/// The flag's value, which the flag parser has validated.
+pub(crate) fn read(values: &FlagValues) -> Option<u64> {
+    parse(values.text("memory-budget")).ok().flatten()
+}
+
+/// The budget in bytes. `None` selects the default.
+pub(super) fn bytes(configured: Option<u64>) -> usize {
     let derive = |limit: u64| (limit / DEFAULT_DIVISOR).clamp(BYTES_MIN, DEFAULT_BYTES_MAX);
     let default = || runtime::memory_limit().map_or(UNKNOWN_DEFAULT_BYTES, derive);
-    usize::try_from(parse(flag).ok().flatten().unwrap_or_else(default)).unwrap_or(usize::MAX)
+    usize::try_from(configured.unwrap_or_else(default)).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 
 use norn_go::format_duration;
 
-use super::ServerConfig;
+use super::MemberConfig;
 use super::flags::{FLAGS, FlagValues};
 
 #[doc(hidden)]
@@ -86,7 +86,7 @@ pub enum FieldValue {
     List(Vec<String>),
 }
 
-pub fn fields(config: &ServerConfig) -> Vec<(&'static str, FieldValue)> {
+pub fn start_fields(config: &MemberConfig) -> Vec<(&'static str, FieldValue)> {
     let flags = &config.flags;
     let known = FIELDS.iter().map(|(field, flag, form)| (*field, field_value(flags, flag, *form)));
     let more = FLAGS.iter().map(|flag| flag.name).filter(|name| {

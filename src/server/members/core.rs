@@ -52,7 +52,7 @@ pub use self::responder::UnaryResponder;
 use self::slow_work::{CompletedCall, ResponseStats, SlowLogThresholds};
 pub(crate) use self::streamed_calls::UnaryResponse;
 use self::watch_sender::WatchSender;
-use crate::config::ServerConfig;
+use crate::config::MemberConfig;
 use crate::connections::fair_queue::Client;
 use crate::connections::reply::{BodyPart, Status};
 use crate::connections::threads::IoThreadPool;
@@ -234,14 +234,14 @@ impl Drop for CancelOnDrop<'_> {
 }
 
 impl Core {
-    pub fn new(
+    pub fn with_config(
         host: Host<Disk, Reader>,
         wake: Arc<Notify>,
         started: Instant,
         log: Rc<Log>,
         disk_metrics: Arc<DiskMetrics>,
         transport: Rc<Transport>,
-        config: &ServerConfig,
+        config: &MemberConfig,
     ) -> Rc<Core> {
         let timeout = SlowLogThresholds {
             apply: Duration::from_millis(config.warning_apply_ms),
@@ -255,7 +255,7 @@ impl Core {
             disk: RefCell::new(disk),
             outbox: RefCell::default(),
             inbox: RefCell::default(),
-            clients: Clients::new(config.memory_budget()),
+            clients: Clients::new(config.memory_budget_bytes()),
             wake,
             long_ranges: LongRanges::default(),
             started,
@@ -270,12 +270,12 @@ impl Core {
             transport,
             data_dir: config.data_dir.clone(),
             bcrypt_cost: config.bcrypt_cost,
-            signed_tokens: config.signed_tokens.clone(),
+            signed_tokens: config.jwt.clone(),
             certificates_name_users: config.client_tls.client_cert_auth,
             telemetry: OnceCell::new(),
             threads: OnceCell::new(),
             repairs: Repairs::default(),
-            max_cluster_version: config.max_cluster_version(),
+            max_cluster_version: config.max_cluster_version,
             tls_monitor: TlsMonitor::default(),
             tls_errors: LogThrottle::default(),
             diagnostics: attribution::Diagnostics::default(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use norn_storage::{ACCESS_REMEDY, DiskError};
 
-use crate::config::ServerConfig;
+use crate::config::MemberConfig;
 use crate::log::Log;
 use crate::machine::disk::DiskMetrics;
 use crate::machine::disk::lock::RETRY_INTERVAL;
@@ -14,7 +14,7 @@ use crate::machine::runtime::time;
 /// Waits for the data directory's lock, then opens it. A previous process may still be exiting, as
 /// in a rolling update. Like etcd, this waits indefinitely and leaves the limit to the operator.
 pub async fn open(
-    config: &ServerConfig,
+    config: &MemberConfig,
     log: &Log,
     metrics: &Arc<DiskMetrics>,
     wake: impl Fn() + Clone + Send + 'static,

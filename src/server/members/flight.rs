@@ -3,7 +3,7 @@
 use norn_flight::{MemberDirs, Recorder};
 use norn_node::{Config, Time};
 
-use crate::config::ServerConfig;
+use crate::config::MemberConfig;
 use crate::log::Log;
 use crate::machine::runtime::disk;
 use crate::machine::runtime::time::{self, Instant};
@@ -14,7 +14,7 @@ use crate::machine::runtime::time::{self, Instant};
 /// # Errors
 /// The recording cannot be written.
 pub fn start_recorder(
-    config: &ServerConfig,
+    config: &MemberConfig,
     node: &Config,
     now: Time,
     started: Instant,

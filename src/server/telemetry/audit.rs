@@ -21,7 +21,7 @@ use rustix::io::Errno;
 pub(crate) use self::operations::{describe_authentication, describe_call};
 pub(crate) use self::record::{Field, Origin, Record};
 use self::writer::RecordQueue;
-use crate::config::flags::FlagValues;
+use crate::config::AuditLogConfig;
 use crate::log::Log;
 use crate::log::file::{LogFile, Rotation};
 
@@ -75,17 +75,12 @@ fn open_if_pipe(path: &Path) -> Result<Option<OwnedFd>, AuditError> {
 }
 
 impl AuditLog {
-    /// `None` if the flags do not ask for an audit log.
     pub(crate) fn open(
-        flags: &FlagValues,
+        config: &AuditLogConfig,
         log: &Log,
         committed: u64,
-    ) -> Result<Option<(AuditLog, CloseOnDrop)>, AuditError> {
-        let path = Path::new(flags.text("audit-log"));
-        if path.as_os_str().is_empty() {
-            return Ok(None);
-        }
-        let rotation = Rotation::read(flags.text("audit-log-rotation-config-json"));
+    ) -> Result<(AuditLog, CloseOnDrop), AuditError> {
+        let (path, rotation) = (config.path.as_path(), Rotation::read(&config.rotation_json));
         let rotation = rotation.map_err(AuditError::Rotation)?;
         // It stays open until the file is, or the reader would see the end of its input.
         let _pipe = open_if_pipe(path)?;
@@ -103,7 +98,7 @@ impl AuditLog {
         }
         let queue = RecordQueue::start(file, log.clone()).map_err(AuditError::Thread)?;
         let closer = CloseOnDrop(Arc::clone(&queue));
-        Ok(Some((AuditLog { queue, origins: BTreeMap::new(), replayed_until: committed }, closer)))
+        Ok((AuditLog { queue, origins: BTreeMap::new(), replayed_until: committed }, closer))
     }
 
     pub(crate) fn remember_origin(&mut self, request_id: u64, origin: Origin) {

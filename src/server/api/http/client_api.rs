@@ -14,7 +14,7 @@ use prost::Message;
 
 use super::{debug, gateway, paths, websocket};
 use crate::api::auth::user_from_certificate;
-use crate::config::ServerConfig;
+use crate::config::MemberConfig;
 use crate::connections::reply::{Body, JSON, PLAIN, page};
 use crate::connections::tls::TlsPeerIdentity;
 use crate::members::core::Core;
@@ -23,7 +23,11 @@ use crate::members::core::Core;
 pub use crate::compat::in_api_http_client_api::*;
 
 /// Serves a client's HTTP request: a gateway call, a debug page, or health, version and metrics.
-pub async fn serve<B>(core: Rc<Core>, config: &ServerConfig, request: Request<B>) -> Response<Body>
+pub async fn serve_request<B>(
+    core: Rc<Core>,
+    config: &MemberConfig,
+    request: Request<B>,
+) -> Response<Body>
 where
     B: http_body::Body<Data = Bytes> + 'static,
 {
@@ -51,7 +55,7 @@ where
         websocket::handshake(&request)
     } else if is_gateway_path {
         gateway::serve(&core, request).await
-    } else if let Some(page) = debug::serve(&core, config, request.uri()).await {
+    } else if let Some(page) = debug::serve_page(&core, config, request.uri()).await {
         page
     } else {
         serve_status_endpoints(&core, &request).await
@@ -72,7 +76,7 @@ where
 
 /// Rejects a request for a host that is not in `--host-whitelist`. This protects against DNS
 /// rebinding.
-fn reject_unlisted_host<B>(config: &ServerConfig, request: &Request<B>) -> Option<Response<Body>> {
+fn reject_unlisted_host<B>(config: &MemberConfig, request: &Request<B>) -> Option<Response<Body>> {
     // With TLS the certificate has already proved the server's name.
     if request.extensions().get::<TlsPeerIdentity>().is_some() {
         return None;
@@ -99,7 +103,7 @@ fn reject_unlisted_host<B>(config: &ServerConfig, request: &Request<B>) -> Optio
 const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
 
 /// The value of `Access-Control-Allow-Origin`. `None` if the origin is not allowed.
-fn allowed_origin(config: &ServerConfig, headers: &HeaderMap) -> Option<HeaderValue> {
+fn allowed_origin(config: &MemberConfig, headers: &HeaderMap) -> Option<HeaderValue> {
     let allows = |origin: &str| config.cors.iter().any(|allowed| allowed == origin);
     if config.cors.is_empty() || allows("*") {
         return Some(HeaderValue::from_static("*"));

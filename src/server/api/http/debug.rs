@@ -10,11 +10,15 @@ use serde_json::{Map, Value, json};
 
 use super::paths;
 use super::profiles::{INSTANT_PROFILES, InstantProfile, proc_status_bytes};
-use crate::config::ServerConfig;
+use crate::config::MemberConfig;
 use crate::connections::reply::{Body, PLAIN, page};
 use crate::machine::runtime::profile::Sampling;
 use crate::machine::runtime::time;
 use crate::members::core::Core;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::compat::server_config::serve_debug as serve;
 
 const HTML: &str = "text/html; charset=utf-8";
 const PPROF: &str = "/debug/pprof/";
@@ -28,7 +32,7 @@ const PPROF_PAGES: &[(&str, &str)] = &[
     ("symbol", "Looks up no program counters: profiles have names"),
 ];
 /// Serves a debug page. `None` if there is no such page.
-pub async fn serve(core: &Core, config: &ServerConfig, uri: &Uri) -> Option<Response<Body>> {
+pub async fn serve_page(core: &Core, config: &MemberConfig, uri: &Uri) -> Option<Response<Body>> {
     let path = uri.path();
     if path == "/debug/vars" {
         return Some(page(200, "application/json; charset=utf-8", expvar_json(core)));

@@ -9,7 +9,7 @@ use std::time::Duration;
 use norn_node::{Member, Members, NodeInput, SERVER_VERSION, Start};
 
 use super::same_address;
-use crate::config::ServerConfig;
+use crate::config::MemberConfig;
 use crate::connections::dialer::Dialer;
 use crate::machine::runtime::{task, time};
 use crate::members::core::Core;
@@ -34,7 +34,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// # Errors
 /// A message for the operator if the flags or the other members rule out this start.
 pub async fn choose_start(
-    config: &ServerConfig,
+    config: &MemberConfig,
     dialer: &Dialer,
     is_initialized: bool,
 ) -> Result<(Start, Vec<Member>), String> {
@@ -49,7 +49,7 @@ pub async fn choose_start(
     Ok((new_cluster_start(config), Vec::new()))
 }
 
-fn new_cluster_start(config: &ServerConfig) -> Start {
+fn new_cluster_start(config: &MemberConfig) -> Start {
     let members = config
         .initial_cluster
         .iter()
@@ -59,7 +59,7 @@ fn new_cluster_start(config: &ServerConfig) -> Start {
 }
 
 /// Checks that the entry of this member in `--initial-cluster` has the URLs that it advertises.
-async fn check_initial_cluster(config: &ServerConfig) -> Result<(), String> {
+async fn check_initial_cluster(config: &MemberConfig) -> Result<(), String> {
     let (name, text) = (&config.name, &config.initial_cluster_text);
     let own = own_urls(config)?;
     let is_same = same_address::urls_match(own, &config.advertise_peer_urls).await;
@@ -91,7 +91,7 @@ async fn check_initial_cluster(config: &ServerConfig) -> Result<(), String> {
     Ok(())
 }
 
-fn own_urls(config: &ServerConfig) -> Result<&Vec<String>, String> {
+fn own_urls(config: &MemberConfig) -> Result<&Vec<String>, String> {
     let name = &config.name;
     config.initial_cluster.get(name).ok_or_else(|| {
         format!(
@@ -102,7 +102,7 @@ fn own_urls(config: &ServerConfig) -> Result<&Vec<String>, String> {
     })
 }
 
-pub(crate) fn other_urls(config: &ServerConfig) -> Vec<String> {
+pub(crate) fn other_urls(config: &MemberConfig) -> Vec<String> {
     let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
     let mut urls: Vec<String> = others.flat_map(|(_, urls)| urls.clone()).collect();
     urls.sort();
@@ -163,7 +163,7 @@ fn lost_data_error(id: u64, data_dir: &Path) -> String {
 
 /// The error for a member that was added to a running cluster but is configured to bootstrap a new
 /// one.
-fn must_join_error(config: &ServerConfig, members: &[Member]) -> String {
+fn must_join_error(config: &MemberConfig, members: &[Member]) -> String {
     format!(
         "the cluster is already running and this member was added to it: it must join that cluster, not bootstrap a new one. Start it with an \
          empty data directory (--data-dir={} now) and {}",
@@ -173,7 +173,7 @@ fn must_join_error(config: &ServerConfig, members: &[Member]) -> String {
 }
 
 /// The flags with which this member joins a cluster of these members.
-fn joining_flags(config: &ServerConfig, members: &[Member]) -> String {
+fn joining_flags(config: &MemberConfig, members: &[Member]) -> String {
     let own = sorted(&config.advertise_peer_urls);
     let mut entries = Vec::new();
     for member in members {
@@ -191,7 +191,7 @@ fn joining_flags(config: &ServerConfig, members: &[Member]) -> String {
 
 /// Refuses to bootstrap if another initial member knows that this member has run before, which
 /// means that it has lost its disk.
-async fn check_not_bootstrapped(config: &ServerConfig, dialer: &Dialer) -> Result<(), String> {
+async fn check_not_bootstrapped(config: &MemberConfig, dialer: &Dialer) -> Result<(), String> {
     let own = own_urls(config)?;
     let id = Member::new(&config.name, own.clone(), &config.token, None).id;
     for url in other_urls(config) {
@@ -210,7 +210,7 @@ async fn check_not_bootstrapped(config: &ServerConfig, dialer: &Dialer) -> Resul
 /// has run before. This continues while the log holds only the initial membership. The node ignores
 /// messages from a peer until that peer has denied it, so a member that lost its disk cannot vote
 /// even if all members start at once.
-pub fn spawn_bootstrap_checks(core: &Rc<Core>, config: &Rc<ServerConfig>) {
+pub fn spawn_bootstrap_checks(core: &Rc<Core>, config: &Rc<MemberConfig>) {
     let Start::New { members, .. } = new_cluster_start(config) else { return };
     let own = core.transport.id();
     for peer in members.into_iter().filter(|member| member.id != own) {
@@ -218,7 +218,7 @@ pub fn spawn_bootstrap_checks(core: &Rc<Core>, config: &Rc<ServerConfig>) {
     }
 }
 
-async fn run_bootstrap_check(core: Rc<Core>, config: Rc<ServerConfig>, peer: Member) {
+async fn run_bootstrap_check(core: Rc<Core>, config: Rc<MemberConfig>, peer: Member) {
     let own = core.transport.id();
     for url in peer.peer_urls.iter().cycle() {
         if !core.with_node(|node| node.needs_bootstrap_check()) {
@@ -248,7 +248,7 @@ async fn run_bootstrap_check(core: Rc<Core>, config: Rc<ServerConfig>, peer: Mem
 ///
 /// # Errors
 /// The data directory belongs to another member.
-pub fn check_directory(config: &ServerConfig, id: u64, members: &Members) -> Result<(), String> {
+pub fn check_directory(config: &MemberConfig, id: u64, members: &Members) -> Result<(), String> {
     let urls = sorted(&config.advertise_peer_urls);
     let Some(owner) = members.member(id) else { return Ok(()) };
     let Some(configured) = members.iter().find(|m| sorted(&m.peer_urls) == urls) else {
@@ -272,7 +272,7 @@ pub fn check_directory(config: &ServerConfig, id: u64, members: &Members) -> Res
 }
 
 /// Joins a cluster: asks it for its members, and finds this one among them.
-async fn join(config: &ServerConfig, dialer: &Dialer) -> Result<(Start, Vec<Member>), String> {
+async fn join(config: &MemberConfig, dialer: &Dialer) -> Result<(Start, Vec<Member>), String> {
     let own = own_urls(config)?;
     let mut found = None;
     for url in other_urls(config) {
@@ -334,7 +334,7 @@ async fn join(config: &ServerConfig, dialer: &Dialer) -> Result<(Start, Vec<Memb
 }
 
 /// Advice for the operator when the flags do not list the members of the cluster to join.
-fn join_hint(config: &ServerConfig, members: &[Member]) -> String {
+fn join_hint(config: &MemberConfig, members: &[Member]) -> String {
     let own = sorted(&config.advertise_peer_urls);
     if members.iter().any(|member| sorted(&member.peer_urls) == own) {
         return format!("Start it with {}", joining_flags(config, members));
@@ -347,7 +347,7 @@ fn join_hint(config: &ServerConfig, members: &[Member]) -> String {
     )
 }
 
-async fn is_listed(config: &ServerConfig, member: &Member) -> bool {
+async fn is_listed(config: &MemberConfig, member: &Member) -> bool {
     for urls in config.initial_cluster.values() {
         if same_address::urls_match(urls, &member.peer_urls).await {
             return true;

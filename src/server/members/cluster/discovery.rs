@@ -12,7 +12,7 @@ use pb::range_request::{SortOrder, SortTarget};
 
 use super::registry_client::{POLL_INTERVAL, RegistryClient};
 use super::same_address;
-use crate::config::ServerConfig;
+use crate::config::MemberConfig;
 use crate::config::discovery::{Discovery, Registry};
 use crate::log::Log;
 use crate::machine::runtime::time;
@@ -27,9 +27,9 @@ const RETRIES_MAX: u32 = 8;
 /// # Errors
 /// Discovery failed. The message is etcd's.
 pub async fn resolve_initial_cluster(
-    config: &ServerConfig,
+    config: &MemberConfig,
     log: &Rc<Log>,
-) -> Result<ServerConfig, String> {
+) -> Result<MemberConfig, String> {
     let (text, token) = match &config.discovery {
         Discovery::Flags => return Ok(config.clone()),
         Discovery::Domain { domain, service_name } => {
@@ -39,7 +39,7 @@ pub async fn resolve_initial_cluster(
             (discover_from_registry(config, registry, log).await?, registry.token.clone())
         }
     };
-    Ok(ServerConfig {
+    Ok(MemberConfig {
         initial_cluster: norn_go::urls::parse_initial_cluster(&text)?,
         initial_cluster_text: text,
         token,
@@ -48,7 +48,7 @@ pub async fn resolve_initial_cluster(
 }
 
 async fn discover_from_dns(
-    config: &ServerConfig,
+    config: &MemberConfig,
     domain: &str,
     service_name: &str,
     log: &Rc<Log>,
@@ -138,7 +138,7 @@ impl DiscoveryClient<'_> {
 }
 
 async fn discover_from_registry(
-    config: &ServerConfig,
+    config: &MemberConfig,
     registry: &Registry,
     log: &Rc<Log>,
 ) -> Result<String, String> {

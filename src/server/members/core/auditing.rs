@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use norn_node::{Credentials, JournalEvent, Node};
 
 use super::{Core, TurnOutputs};
-use crate::config::ServerConfig;
+use crate::config::MemberConfig;
 use crate::formats::prometheus::MetricsPage;
 use crate::machine::runtime::disk::Reader;
 use crate::telemetry::audit::{self, AuditError, AuditLog, CloseOnDrop, Field, Record};
@@ -25,11 +25,11 @@ impl Core {
     /// Opens the audit log, if there is one. Call it before the first turn.
     pub(crate) fn start_audit_log(
         &self,
-        config: &ServerConfig,
+        config: &MemberConfig,
     ) -> Result<Option<CloseOnDrop>, AuditError> {
+        let Some(config) = &config.audit_log else { return Ok(None) };
         let mut node = self.node.lock_for_turn();
-        let opened = AuditLog::open(&config.flags, &self.log, node.raft().committed().0)?;
-        let Some((log, closer)) = opened else { return Ok(None) };
+        let (log, closer) = AuditLog::open(config, &self.log, node.raft().committed().0)?;
         node.enable_journal();
         self.diagnostics.auditing.replace(Some(Auditing { log, progress: progress(&node) }));
         Ok(Some(closer))

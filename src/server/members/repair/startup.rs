@@ -6,7 +6,7 @@ use norn_node::{Config, Inspection};
 use norn_storage::{Disk as _, DiskOp, REMEDY};
 
 use super::transfer::{self, FetchError, SnapshotFetcher};
-use crate::config::ServerConfig;
+use crate::config::MemberConfig;
 use crate::connections::dialer::Dialer;
 use crate::log::Log;
 use crate::machine::runtime;
@@ -23,7 +23,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// A server before its node is opened.
 pub(crate) struct Startup<'a> {
-    pub(crate) config: &'a ServerConfig,
+    pub(crate) config: &'a MemberConfig,
     pub(crate) node_config: &'a Config,
     pub(crate) dialer: &'a Dialer,
     pub(crate) log: &'a Log,

@@ -1,0 +1,59 @@
+//! Counts the peer messages that a node drops, so that each cause is logged without flooding.
+
+use std::collections::BTreeMap;
+
+use crate::Time;
+
+/// Time between two log lines for one cause. Heartbeats alone arrive ten times a second.
+const LOG_INTERVAL_MS: u64 = 10_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DropReason {
+    Removed,
+    Unconfirmed,
+    NeverAdded,
+    FalseSender,
+    NotAMember,
+    ProposalRefused,
+    ApplyBacklog,
+    ProposalBacklog,
+    SnapshotBacklog,
+}
+
+impl DropReason {
+    pub(crate) fn text(self) -> &'static str {
+        match self {
+            DropReason::Removed => "the sender was removed from the cluster",
+            DropReason::Unconfirmed => "the sender has yet to confirm that this member is new",
+            DropReason::NeverAdded => {
+                "this member has never had a peer: it has lost its data, or the sender is from an \
+                 earlier cluster with the same ID and must be stopped"
+            }
+            DropReason::FalseSender => "it claims to come from this member",
+            DropReason::NotAMember => "the sender is not a member",
+            DropReason::ProposalRefused => "raft cannot take a proposal now",
+            DropReason::ApplyBacklog => "too many entries wait to be applied",
+            DropReason::ProposalBacklog => "too many proposals wait for a leader, or for too long",
+            DropReason::SnapshotBacklog => "too many snapshots wait to be installed",
+        }
+    }
+}
+
+/// By cause: when it was last logged, and the drops since then.
+#[derive(Debug, Default)]
+pub(crate) struct DropCounts(BTreeMap<u8, (Time, u64)>);
+
+impl DropCounts {
+    /// Counts a drop. If a log line is due, returns the number of drops that it stands for.
+    pub(crate) fn count(&mut self, reason: DropReason, now: Time) -> Option<u64> {
+        match self.0.get_mut(&(reason as u8)) {
+            Some((logged_at, count)) if now.since(*logged_at) < LOG_INTERVAL_MS => {
+                *count += 1;
+                None
+            }
+            _ => Some(1 + self.0.insert(reason as u8, (now, 0)).map_or(0, |(_, count)| count)),
+        }
+    }
+}
+
+norn_words::fields! { DropCounts { 0 } }

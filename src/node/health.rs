@@ -1,0 +1,189 @@
+//! The health model: what a member knows about its own condition and its followers', and what it
+//! does about it.
+//!
+//! ```text
+//!   disk       measures this member's condition ──┬──> policy ──> resign, raise NOSPACE,
+//!   followers  collects the others' reports ──────┘               reject clients, campaign last
+//! ```
+//!
+//! No member infers another's condition. A follower reports its own in every heartbeat response.
+
+mod condition;
+mod disk;
+mod followers;
+mod policy;
+
+pub(crate) use condition::{Condition, Report};
+pub(crate) use disk::DiskMonitor;
+pub(crate) use policy::Fault;
+
+use norn_raft::{Index, Message, NodeId, RawNode};
+
+use self::followers::Followers;
+use self::policy::Leader;
+use crate::liveness::PeerLiveness;
+use crate::log::Log;
+use crate::state::State;
+use crate::turn::Turn;
+use crate::{Reader, Time};
+
+/// Election timeouts between two attempts to resign. Raft gives a transfer up after one, and takes
+/// no proposals until then.
+const RESIGN_RETRY_TIMEOUTS: u64 = 3;
+/// Election timeouts for which a member counts as slow after it has resigned for a fault that a
+/// follower cannot observe well. They double with each resignation, so that elections become rare
+/// if the cause affects every leader.
+const PROBATION_TIMEOUTS: u64 = 8;
+const DOUBLINGS_MAX: u32 = 3;
+/// Election timeouts after a probation from which the next one is short again.
+const BACKOFF_RESET_TIMEOUTS: u64 = 1_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Health {
+    pub(crate) disk: DiskMonitor,
+    followers: Followers,
+    condition: Condition,
+    /// Whether part of an append has arrived since the last heartbeat response.
+    is_receiving: bool,
+    next_resignation: Time,
+    probation_until: Time,
+    doublings: u32,
+    /// Whether NOSPACE was active at the last check, and when it may be raised again.
+    has_alarm: bool,
+    next_alarm: Time,
+}
+
+impl Health {
+    pub(crate) fn condition(&self) -> Condition {
+        self.condition
+    }
+
+    pub(crate) fn serves_clients(&self, turn: &Turn) -> bool {
+        policy::serves_clients(self.condition, self.disk.blocked_ticks(), turn.config.election_ticks)
+    }
+
+    pub(crate) fn on_partial_append(&mut self) {
+        self.is_receiving = true;
+    }
+
+    /// Adds this member's report to its heartbeat response.
+    pub(crate) fn report(&mut self, turn: &Turn, log: &Log, applied: Index, response: &mut Message) {
+        let is_busy = std::mem::take(&mut self.is_receiving)
+            || log.raft.first_unstable() <= log.raft.last_index()
+            || log.work.log_batch().is_some()
+            || log.work.install.is_some()
+            || log.is_apply_backlog_full(turn, applied);
+        Report { condition: Some(self.condition), is_busy }.write_to(response);
+    }
+
+    pub(crate) fn observe(&mut self, message: &Message) {
+        self.followers.observe(message);
+    }
+
+    pub(crate) fn tick<R: Reader>(&mut self, turn: &mut Turn, log: &Log, state: &State<R>) {
+        self.disk.tick(turn, log, state.applied);
+        self.followers.tick(&log.raft);
+    }
+
+    /// Updates the condition. Returns the member for which NOSPACE is to be raised.
+    pub(crate) fn assess<R: Reader>(
+        &mut self,
+        turn: &mut Turn,
+        log: &Log,
+        state: &State<R>,
+        liveness: &PeerLiveness,
+    ) -> Option<NodeId> {
+        // An operator who disarms the alarm has freed space, and reports from before are stale.
+        let had_alarm = std::mem::replace(&mut self.has_alarm, state.alarms.has_no_space());
+        if had_alarm && !self.has_alarm {
+            self.disk.on_space_freed();
+            self.next_alarm = turn.now + turn.config.election_ms();
+        }
+        let condition = if self.disk.is_full(turn) {
+            Condition::Full
+        } else if self.disk.is_stalled(turn) {
+            Condition::Stalled
+        } else if log.work.install.is_some() || state.applied < state.replay_until {
+            Condition::Repairing
+        } else if self.disk.is_slow(turn) || turn.now < self.probation_until {
+            Condition::Slow
+        } else {
+            Condition::Healthy
+        };
+        if std::mem::replace(&mut self.condition, condition) != condition {
+            turn.info("member condition changed", vec![("condition", condition.name().to_owned())]);
+        }
+        if !log.raft.is_leader() || self.has_alarm || turn.now < self.next_alarm {
+            return None;
+        }
+        policy::no_space(&self.leader(turn, &log.raft), &self.followers.voters(turn, liveness))
+    }
+
+    /// Gives up the leadership if the policy says so. Returns the reason.
+    pub(crate) fn resign_if_unfit(
+        &mut self,
+        turn: &mut Turn,
+        raft: &mut RawNode,
+        liveness: &PeerLiveness,
+    ) -> Option<Fault> {
+        let is_transferring = raft.leader_transferee().is_some();
+        if !raft.is_leader() || is_transferring || turn.now < self.next_resignation {
+            return None;
+        }
+        let voters = self.followers.voters(turn, liveness);
+        let (fault, successor) = policy::resignation(&self.leader(turn, raft), &voters)?;
+        turn.warn(fault.log_message(), transfer_fields(raft, successor));
+        match fault {
+            // A transfer would wait for the successor to catch up, which it cannot.
+            Fault::AppendsLost => raft.step_down_for(successor),
+            _ => raft.transfer_leader(successor),
+        }
+        let timeout_ms = turn.config.election_ms();
+        self.next_resignation = turn.now + RESIGN_RETRY_TIMEOUTS * timeout_ms;
+        if matches!(fault, Fault::AppendsLost | Fault::DiskSlow) {
+            if turn.now.since(self.probation_until) > BACKOFF_RESET_TIMEOUTS * timeout_ms {
+                self.doublings = 0;
+            }
+            self.probation_until = turn.now + ((PROBATION_TIMEOUTS * timeout_ms) << self.doublings);
+            self.doublings = DOUBLINGS_MAX.min(self.doublings + 1);
+        }
+        Some(fault)
+    }
+
+    /// Transfers the leadership because the server is stopping.
+    pub(crate) fn transfer_leadership(
+        &self,
+        turn: &mut Turn,
+        raft: &mut RawNode,
+        liveness: &PeerLiveness,
+    ) {
+        // The measurements may be a tick old, or of another term.
+        let voters = self.followers.refreshed(raft).voters(turn, liveness);
+        if let Some(successor) = policy::successor_at_shutdown(raft.id(), &voters) {
+            turn.info("leadership transfer starting", transfer_fields(raft, successor));
+            raft.transfer_leader(successor);
+        }
+    }
+
+    fn leader(&self, turn: &Turn, raft: &RawNode) -> Leader {
+        let is_blocked = self.disk.blocked_ticks() > 1;
+        let is_full = self.condition == Condition::Full;
+        let fault = if is_full && (is_blocked || self.disk.has_just_run_full(turn)) {
+            Some(Fault::DiskFull)
+        } else if self.disk.is_stalled(turn) {
+            Some(Fault::DiskStalled)
+        } else {
+            self.disk.is_slow(turn).then_some(Fault::DiskSlow)
+        };
+        Leader { id: raft.id(), fault, is_full, is_blocked }
+    }
+}
+
+fn transfer_fields(raft: &RawNode, successor: NodeId) -> Vec<(&'static str, String)> {
+    vec![("local-member-id", raft.id().to_string()), ("transferee-member-id", successor.to_string())]
+}
+
+norn_words::fields! { Health {
+    disk, followers, condition, is_receiving, next_resignation, probation_until, doublings,
+    has_alarm, next_alarm,
+} }

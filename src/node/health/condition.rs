@@ -1,0 +1,53 @@
+//! A member's condition, and how it is reported to the leader.
+
+use norn_raft::{Index, Message, MessageKind};
+
+/// From the best leader to the worst. The numbers are sent to peers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Condition {
+    #[default]
+    Healthy = 1,
+    /// Its writes take much longer than a quorum's, or it has recently resigned as a slow leader.
+    Slow = 2,
+    /// A write has recently failed for lack of space.
+    Full = 3,
+    /// It is replaying its WAL, or installing a snapshot.
+    Repairing = 4,
+    /// It cannot apply entries that the others have committed.
+    Stalled = 5,
+}
+
+impl Condition {
+    pub(super) const ALL: [Condition; 5] =
+        [Self::Healthy, Self::Slow, Self::Full, Self::Repairing, Self::Stalled];
+
+    pub(crate) fn name(self) -> &'static str {
+        ["healthy", "slow", "full", "repairing", "stalled"][self as usize - 1]
+    }
+}
+
+/// What a follower says about itself. It travels in two fields of a heartbeat response that raft
+/// does not use, so etcd ignores it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Report {
+    /// `None` from etcd, and from builds that do not report.
+    pub(super) condition: Option<Condition>,
+    /// Whether it is receiving or writing entries, which delays its acknowledgement.
+    pub(crate) is_busy: bool,
+}
+
+impl Report {
+    pub(crate) fn read(message: &Message) -> Option<Report> {
+        (message.kind == MessageKind::HeartbeatResp).then(|| Report {
+            condition: Condition::ALL.into_iter().find(|c| *c as u64 == message.reject_hint.0),
+            is_busy: message.index != Index::ZERO,
+        })
+    }
+
+    pub(super) fn write_to(self, response: &mut Message) {
+        response.reject_hint = Index(self.condition.map_or(0, |condition| condition as u64));
+        response.index = Index(self.is_busy.into());
+    }
+}
+
+norn_words::variants! { Condition: 0 Healthy; 1 Slow; 2 Full; 3 Repairing; 4 Stalled; }

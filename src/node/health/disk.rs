@@ -1,0 +1,152 @@
+//! Measures this member's disk: whether it is full, stalled or slow.
+//!
+//! The node never waits for its disk, so a member keeps exchanging heartbeats whatever the disk
+//! does. Stalled and slow are relative to the quorum, so a cluster that is slow as a whole is
+//! healthy. A stall is counted in ticks, so that a pause of the whole process does not count.
+
+use norn_raft::{Index, RawNode};
+use norn_storage::BatchId;
+
+use crate::Time;
+use crate::log::Log;
+use crate::turn::Turn;
+
+/// Time after which the spare WAL segment is preallocated again, which shows whether the disk is
+/// still full. Each attempt takes the remaining space for a moment.
+const SPACE_RETRY_MS: u64 = 10_000;
+/// Election timeouts between two log lines about one stall.
+const LOG_EVERY_TIMEOUTS: u32 = 10;
+/// A write is slow if it takes this many times as long as the other members need to commit the
+/// entry, plus half a heartbeat interval. Equal disks differ by a factor of two at most, when one
+/// of them must first finish the previous write.
+const SLOW_FACTOR: u64 = 4;
+/// The disk is slow if this many writes in a row are slow, and take this many election timeouts.
+const SLOW_WRITES_MIN: u32 = 3;
+const SLOW_FOR_TIMEOUTS: u64 = 2;
+/// Election timeouts without a write after which the slow ones are forgotten.
+const SLOW_EXPIRY_TIMEOUTS: u64 = 3;
+
+#[derive(Debug, Default)]
+pub(crate) struct DiskMonitor {
+    no_space_at: Option<Time>,
+    /// The WAL write that was in flight at the last tick, and for how many ticks it has been.
+    write: Option<BatchId>,
+    write_ticks: u32,
+    /// The applied index at the last tick, and for how many ticks it has waited for the disk.
+    applied: Index,
+    blocked_ticks: u32,
+    last_index: Index,
+    /// The entry whose write is being timed, when it was appended, and when it was committed.
+    timed: Option<(Index, Time, Option<Time>)>,
+    /// The current run of slow writes: their number, their duration in ms, and the end of the last.
+    slow_writes: (u32, u64, Time),
+}
+
+impl DiskMonitor {
+    pub(crate) fn on_no_space(&mut self, now: Time) {
+        self.no_space_at = Some(now);
+    }
+
+    pub(crate) fn on_space_freed(&mut self) {
+        self.no_space_at = None;
+    }
+
+    fn has_failed_within(&self, turn: &Turn, ms: u64) -> bool {
+        self.no_space_at.is_some_and(|at| turn.now.since(at) < ms)
+    }
+
+    /// Whether no optional file may be created.
+    pub(crate) fn is_low_on_space(&self, turn: &Turn) -> bool {
+        self.has_failed_within(turn, SPACE_RETRY_MS)
+    }
+
+    /// It stays true until the next attempt to preallocate has had time to fail.
+    pub(super) fn is_full(&self, turn: &Turn) -> bool {
+        self.has_failed_within(turn, SPACE_RETRY_MS + turn.config.election_ms())
+    }
+
+    pub(super) fn has_just_run_full(&self, turn: &Turn) -> bool {
+        self.has_failed_within(turn, turn.config.election_ms())
+    }
+
+    pub(super) fn is_stalled(&self, turn: &Turn) -> bool {
+        self.blocked_ticks >= turn.config.election_ticks.max(2)
+    }
+
+    pub(super) fn is_slow(&self, turn: &Turn) -> bool {
+        let ((count, took_ms, _), timeout_ms) = (self.slow_writes, turn.config.election_ms());
+        count >= SLOW_WRITES_MIN && took_ms >= SLOW_FOR_TIMEOUTS * timeout_ms
+    }
+
+    /// Ticks for which committed entries have waited for the disk, without any progress. One tick
+    /// means nothing: on a busy member an entry often waits across a tick.
+    pub(crate) fn blocked_ticks(&self) -> u32 {
+        self.blocked_ticks
+    }
+
+    /// Ticks for which the disk has made no progress, even if no other disk has.
+    pub(crate) fn stall_ticks(&self) -> u32 {
+        self.write_ticks.max(self.blocked_ticks)
+    }
+
+    pub(super) fn tick(&mut self, turn: &mut Turn, log: &Log, applied: Index) {
+        let (before, write) = (self.stall_ticks(), log.work.log_batch());
+        let is_same_write = write.is_some() && write == self.write;
+        self.write_ticks = if is_same_write { self.write_ticks.saturating_add(1) } else { 0 };
+        // A write that waits for space is not idle either.
+        let is_blocked = applied == self.applied
+            && applied < log.raft.committed()
+            && log.work.install.is_none()
+            && !log.work.is_idle();
+        self.blocked_ticks = if is_blocked { self.blocked_ticks.saturating_add(1) } else { 0 };
+        (self.write, self.applied) = (write, applied);
+        let expiry_ms = SLOW_EXPIRY_TIMEOUTS * turn.config.election_ms();
+        if self.timed.is_none() && turn.now.since(self.slow_writes.2) > expiry_ms {
+            self.slow_writes = Default::default();
+        }
+        self.log_stall(turn, before);
+    }
+
+    fn log_stall(&self, turn: &mut Turn, ticks_before: u32) {
+        let (ticks, timeout) = (self.stall_ticks(), turn.config.election_ticks.max(1));
+        let took = |ticks: u32| ("took", format!("{}ms", u64::from(ticks) * turn.config.tick_ms));
+        let every = timeout.saturating_mul(LOG_EVERY_TIMEOUTS);
+        if ticks.checked_sub(timeout).is_some_and(|late| late.is_multiple_of(every)) {
+            let config = &turn.config;
+            let dir = if self.write_ticks > 0 { &config.wal_dir } else { &config.rev_dir };
+            let fields = vec![took(ticks), ("dir", dir.to_string())];
+            turn.warn("disk is stalled: a write or fdatasync has not returned", fields);
+        } else if ticks_before >= timeout && ticks < timeout {
+            let fields = vec![took(ticks_before)];
+            turn.info("disk stall has ended", fields);
+        }
+    }
+
+    /// Times the writes of entries, one at a time. Called at the end of every turn.
+    pub(crate) fn time_writes(&mut self, turn: &Turn, raft: &RawNode) {
+        // A new leader may have replaced the entry.
+        self.timed.take_if(|(index, ..)| *index > raft.last_index());
+        if let Some((index, _, committed)) = &mut self.timed
+            && *index <= raft.committed()
+        {
+            committed.get_or_insert(turn.now);
+        }
+        if let Some((_, appended, committed)) = self.timed.take_if(|w| w.0 < raft.first_unstable()) {
+            let own_ms = turn.now.since(appended);
+            let quorum_ms = committed.unwrap_or(turn.now).since(appended);
+            let (count, took_ms, _) = self.slow_writes;
+            self.slow_writes = match own_ms > SLOW_FACTOR * quorum_ms + turn.config.tick_ms / 2 {
+                true => (count.saturating_add(1), took_ms + own_ms, turn.now),
+                false => Default::default(),
+            };
+        }
+        let index = raft.last_index();
+        if std::mem::replace(&mut self.last_index, index) < index && self.timed.is_none() {
+            self.timed = Some((index, turn.now, None));
+        }
+    }
+}
+
+norn_words::fields! { DiskMonitor {
+    no_space_at, write, write_ticks, applied, blocked_ticks, last_index, timed, slow_writes,
+} }

@@ -1,0 +1,122 @@
+//! The decisions of the health model, as pure functions. `docs/failover.md` shows them as tables.
+
+use std::cmp::Reverse;
+
+use norn_raft::{Index, NodeId};
+
+use super::condition::Condition;
+use crate::members::quorum;
+
+/// Election timeouts after which a stalled member rejects clients. Shorter stalls are common with
+/// network disks, and end before a client's deadline.
+const REJECT_AFTER_TIMEOUTS: u32 = 3;
+
+/// What is wrong with a leader now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    DiskFull,
+    DiskStalled,
+    DiskSlow,
+    AppendsLost,
+}
+
+impl Fault {
+    pub(super) fn log_message(self) -> &'static str {
+        match self {
+            Fault::DiskFull => "transferring the leadership, because the disk is full",
+            Fault::DiskStalled => "transferring the leadership, because the disk is stalled",
+            Fault::DiskSlow => "transferring the leadership, because the disk is slower than peers'",
+            Fault::AppendsLost => "stepping down, because heartbeats arrive but appends do not",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Leader {
+    pub(super) id: NodeId,
+    /// A fault of its disk.
+    pub(super) fault: Option<Fault>,
+    pub(super) is_full: bool,
+    /// Whether its writes do not complete, so that it cannot vote.
+    pub(super) is_blocked: bool,
+}
+
+/// A voter other than the leader.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Voter {
+    pub(super) id: NodeId,
+    pub(super) is_connected: bool,
+    /// `None` if it does not respond. One that responds without a report counts as healthy.
+    pub(super) condition: Option<Condition>,
+    pub(super) matched: Index,
+    pub(super) is_caught_up: bool,
+    /// Whether it has reported for an election timeout that the entries it lacks are not arriving.
+    pub(super) is_starved: bool,
+}
+
+/// Whether a member takes requests that need the log, and keeps its watch streams. A disk that is
+/// full does not recover by itself, so its clients are not kept waiting.
+pub(super) fn serves_clients(condition: Condition, blocked_ticks: u32, election_ticks: u32) -> bool {
+    match condition {
+        Condition::Full => blocked_ticks <= 1,
+        _ => blocked_ticks < election_ticks.saturating_mul(REJECT_AFTER_TIMEOUTS),
+    }
+}
+
+/// The member for which NOSPACE is raised. The alarm stops all writes, so that deletions can use
+/// the remaining space. That only helps if no quorum is possible without a full disk.
+pub(super) fn no_space(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
+    let others = voters.iter().filter(|voter| voter.condition == Some(Condition::Full));
+    let own = leader.is_full.then_some(leader.id);
+    let full: Vec<NodeId> = own.into_iter().chain(others.map(|voter| voter.id)).collect();
+    let count = voters.len() + 1;
+    full.first().copied().filter(|_| count - full.len() < quorum(count))
+}
+
+/// Why the leader resigns, and for whom. It does so only for a member in a better condition that
+/// can take over at once.
+pub(super) fn resignation(leader: &Leader, voters: &[Voter]) -> Option<(Fault, NodeId)> {
+    let needed = quorum(voters.len() + 1);
+    let electors = || voters.iter().filter(|v| v.condition.is_some_and(|c| c < Condition::Stalled));
+    let are_appends_lost = electors().filter(|voter| !voter.is_starved).count() + 1 < needed
+        && electors().any(|voter| voter.is_starved);
+    let fault = if are_appends_lost { Fault::AppendsLost } else { leader.fault? };
+    // A leader whose appends are lost has the longest log, and votes for no other.
+    let can_vote = !leader.is_blocked && !are_appends_lost;
+    if electors().count() + usize::from(can_vote) < needed {
+        return None;
+    }
+    let worst = match fault {
+        Fault::DiskSlow | Fault::AppendsLost => Condition::Healthy,
+        Fault::DiskFull => Condition::Slow,
+        Fault::DiskStalled => Condition::Full,
+    };
+    let fit = electors().filter(|voter| voter.is_caught_up && voter.condition <= Some(worst));
+    Some((fault, best(leader.id, fit)?))
+}
+
+/// A leader that stops hands over to any member that can lead, because it is better than none.
+pub(super) fn successor_at_shutdown(leader: NodeId, voters: &[Voter]) -> Option<NodeId> {
+    let can_lead = |voter: &&Voter| voter.is_connected && voter.condition != Some(Condition::Stalled);
+    best(leader, voters.iter().filter(can_lead))
+}
+
+/// Among equals it is the next ID after the leader's, in a cycle, so that every member is tried.
+fn best<'a>(leader: NodeId, voters: impl Iterator<Item = &'a Voter>) -> Option<NodeId> {
+    let rank = |voter: &&Voter| {
+        let Voter { id, condition, matched, is_caught_up, .. } = **voter;
+        (condition.is_none(), !is_caught_up, condition, Reverse(matched), id.0.wrapping_sub(leader.0))
+    };
+    voters.min_by_key(rank).map(|voter| voter.id)
+}
+
+impl Condition {
+    /// Whether the member lets the others campaign first. It must still campaign in time, because
+    /// it may have the only complete log.
+    pub(crate) fn campaigns_last(self) -> bool {
+        self != Condition::Healthy
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,105 @@
+use super::Fault::{AppendsLost, DiskFull, DiskSlow, DiskStalled};
+use super::*;
+
+/// The leader has ID 1, and the voters follow. Each is a letter: healthy, slow, full, repairing,
+/// stalled (`x`), silent (`?`), disconnected (`-`), lagging (`l`), or starved (`v`).
+fn voters(letters: &str) -> Vec<Voter> {
+    let voter = |(letter, id)| Voter {
+        id: NodeId(id),
+        is_connected: letter != '-',
+        condition: match letter {
+            'h' | 'l' | 'v' => Some(Condition::Healthy),
+            's' => Some(Condition::Slow),
+            'f' => Some(Condition::Full),
+            'r' => Some(Condition::Repairing),
+            'x' => Some(Condition::Stalled),
+            _ => None,
+        },
+        matched: Index(if letter == 'l' { 5 } else { 9 }),
+        is_caught_up: letter != 'l',
+        is_starved: letter == 'v',
+    };
+    letters.chars().zip(2..).map(voter).collect()
+}
+
+fn leader(fault: Option<Fault>) -> Leader {
+    let (is_full, is_blocked) = (fault == Some(DiskFull), fault == Some(DiskStalled));
+    Leader { id: NodeId(1), fault, is_full, is_blocked }
+}
+
+#[test]
+fn leader_resigns_only_for_a_better_member_that_can_be_elected() {
+    for (fault, others, expected) in [
+        (None, "hh", None),
+        (None, "xx", None),
+        (None, "hv", None),
+        (None, "v-", None),
+        (None, "vv", Some((AppendsLost, 2))),
+        (None, "hvvv", Some((AppendsLost, 2))),
+        (None, "hhvv", None),
+        (None, "vv--", None),
+        (Some(DiskSlow), "sh", Some((DiskSlow, 3))),
+        (Some(DiskSlow), "ss", None),
+        (Some(DiskSlow), "fr", None),
+        (Some(DiskFull), "", None),
+        (Some(DiskFull), "fh", Some((DiskFull, 3))),
+        (Some(DiskFull), "s-", Some((DiskFull, 2))),
+        (Some(DiskFull), "ff", None),
+        (Some(DiskFull), "l?", None),
+        (Some(DiskFull), "fshs", Some((DiskFull, 4))),
+        (Some(DiskStalled), "fs", Some((DiskStalled, 3))),
+        (Some(DiskStalled), "ff", Some((DiskStalled, 2))),
+        (Some(DiskStalled), "h-", None),
+        (Some(DiskStalled), "hx", None),
+        (Some(DiskStalled), "rr", None),
+    ] {
+        let decided = resignation(&leader(fault), &voters(others));
+        assert_eq!(decided.map(|(fault, id)| (fault, id.0)), expected, "{fault:?}, {others}");
+    }
+}
+
+#[test]
+fn no_space_is_raised_only_if_every_quorum_has_a_full_disk() {
+    for (is_full, others, expected) in [
+        (false, "", None),
+        (true, "", Some(1)),
+        (true, "h", Some(1)),
+        (false, "f", Some(2)),
+        (true, "hh", None),
+        (true, "h-", None),
+        (true, "x?", None),
+        (false, "hf", None),
+        (true, "hf", Some(1)),
+        (false, "ff", Some(2)),
+        (true, "fh--", None),
+        (false, "hfff", Some(3)),
+    ] {
+        let decided = no_space(&leader(is_full.then_some(DiskFull)), &voters(others));
+        assert_eq!(decided.map(|id| id.0), expected, "{is_full}, {others}");
+    }
+}
+
+#[test]
+fn stopping_leader_picks_the_best_connected_member() {
+    for (others, expected) in [
+        ("hh", Some(2)),
+        ("fh", Some(3)),
+        ("lh", Some(3)),
+        ("f-", Some(2)),
+        ("?f", Some(3)),
+        ("-?", Some(3)),
+        ("x-", None),
+    ] {
+        let decided = successor_at_shutdown(NodeId(1), &voters(others));
+        assert_eq!(decided.map(|id| id.0), expected, "{others}");
+    }
+}
+
+#[test]
+fn clients_are_rejected_at_once_if_full_and_after_three_timeouts_if_stalled() {
+    for condition in Condition::ALL {
+        let served = [0, 1, 2, 29, 30].map(|ticks| serves_clients(condition, ticks, 10));
+        let waits = condition != Condition::Full;
+        assert_eq!(served, [true, true, waits, waits, false], "{condition:?}");
+    }
+}

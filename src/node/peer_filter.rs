@@ -1,0 +1,90 @@
+//! Decides whose messages a member accepts, from its log and its membership alone.
+//!
+//! A member that has lost its disk has forgotten its votes and acknowledgements, but its flags give
+//! it the same ID again. Only its peers can tell it from a new member.
+
+use std::collections::BTreeSet;
+
+use norn_raft::{EntryKind, Index, Message, MessageKind, NodeId, RawNode, Term};
+
+use crate::Reader;
+use crate::dropped::DropReason;
+use crate::state::State;
+use crate::turn::Turn;
+
+/// The term of bootstrap entries and of a restored snapshot. Every leader has a later one.
+const BOOTSTRAP_TERM: Term = Term(1);
+
+#[derive(Debug, Default)]
+pub(crate) struct PeerFilter {
+    /// Peers that have confirmed that this member has not run before.
+    pub(crate) confirmations: BTreeSet<NodeId>,
+}
+
+impl PeerFilter {
+    /// Whether raft may see a message. If not, the drop is logged.
+    pub(crate) fn admits<R: Reader>(
+        &self,
+        turn: &mut Turn,
+        raft: &RawNode,
+        state: &State<R>,
+        message: &Message,
+    ) -> bool {
+        let from = message.from;
+        let reason = if state.members.is_removed(from.0) {
+            DropReason::Removed
+        } else if !self.confirmations.contains(&from) && needs_bootstrap_check(turn, raft) {
+            DropReason::Unconfirmed
+        } else if from != state.id && has_always_been_alone(raft, state) {
+            stop_if_superseded(turn, raft, message);
+            DropReason::NeverAdded
+        } else {
+            return true;
+        };
+        turn.log_drop(reason, message);
+        false
+    }
+}
+
+/// Whether a peer must confirm that this member is new before its messages count: this is one of
+/// several initial members, and no leader has written to its log.
+pub(crate) fn needs_bootstrap_check(turn: &Turn, raft: &RawNode) -> bool {
+    let (log, voters) = (raft.storage(), &raft.membership().voters.incoming);
+    turn.config.asks_founders
+        && log.term(log.last_index()).is_ok_and(|term| term <= BOOTSTRAP_TERM)
+        && voters.len() > 1
+        && voters.contains(&raft.id())
+}
+
+/// Whether the log has never had another member. Such a member commits every change itself, so no
+/// other can have joined without its knowledge.
+fn has_always_been_alone<R: Reader>(raft: &RawNode, state: &State<R>) -> bool {
+    let State { members, id, applied, .. } = state;
+    let mut unapplied = (applied.0 + 1..=raft.last_index().0).filter_map(|at| raft.entry(Index(at)));
+    members.len() == 1
+        && members.member(id.0).is_some()
+        && members.removed().next().is_none()
+        && *applied >= raft.first_index().prev()
+        && unapplied.all(|entry| entry.kind == EntryKind::Normal)
+}
+
+/// A leader that counts this member as its follower proves that the cluster runs without it, and
+/// that this member has bootstrapped a second one with the same ID. After a restore that is the
+/// operator's intention.
+fn stop_if_superseded(turn: &mut Turn, raft: &RawNode, message: &Message) {
+    use MessageKind::{App, Heartbeat, Snap};
+    let is_restored = raft.term_at(raft.first_index().prev()) == Some(BOOTSTRAP_TERM);
+    if matches!(message.kind, App | Heartbeat | Snap) && !is_restored {
+        turn.has_lost_entries = true;
+        turn.fail(&format!(
+            "member {id} has already been bootstrapped: member {leader} leads its cluster, but this data directory has never had \
+             another member. It was probably created after the member had lost its disk, from an --initial-cluster that lists \
+             only the member itself. Writes to it are not in the cluster. Replace the member (nornctl member replace {id}). If \
+             it is meant to be a new cluster, stop the old members, and start it once with --force-new-cluster",
+            id = raft.id(),
+            leader = message.from,
+        ));
+    }
+}
+
+norn_words::fields! { PeerFilter { confirmations } }
