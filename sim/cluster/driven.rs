@@ -63,7 +63,7 @@ impl Cluster for DrivenCluster<'_> {
         !matches!(how, Disruption::LoseAppends | Disruption::HangBackgroundWrites)
     }
 
-    fn has_resigned(&self, _: usize) -> bool {
+    fn is_healthy(&self, _: usize) -> bool {
         unreachable!("this tier loses no appends")
     }
 

@@ -46,8 +46,8 @@ pub(crate) trait Cluster {
     fn with_model<T>(&self, read: impl FnOnce(&Model) -> T) -> T;
     /// Whether the tier can inject this disruption.
     fn supports(&self, how: Disruption) -> bool;
-    /// Whether the member has resigned as a degraded leader before. It then waits longer.
-    fn has_resigned(&self, node: usize) -> bool;
+    /// Whether the member reports itself as healthy. A degraded leader resigns only for such a one.
+    fn is_healthy(&self, node: usize) -> bool;
 
     /// Waits until faults that ended at `since_us` have no more effects, such as late messages and
     /// dead connections.

@@ -305,7 +305,7 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
                 }
             }
             ([(_, Disruption::LoseAppends)], Some(within_us))
-                if !self.cluster.has_resigned(self.leader) =>
+                if self.members.iter().all(|member| self.cluster.is_healthy(member.node)) =>
             {
                 self.submit_write();
                 self.run_for(2 * election_us + within_us).await?;

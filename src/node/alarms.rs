@@ -43,6 +43,10 @@ impl Alarms {
         *self.counts.entry(alarm).or_default() += change;
     }
 
+    pub(crate) fn has_no_space(&self) -> bool {
+        self.raised.iter().any(|(_, kind)| *kind == i32::from(pb::AlarmType::Nospace))
+    }
+
     /// Rejects a request that an active alarm forbids. This precedes all other checks.
     pub(crate) fn check(&self, command: &Command) -> Result<(), Error> {
         if self.raised.is_empty() {

@@ -4,7 +4,6 @@ pub(crate) mod auto_compaction;
 pub(crate) mod checkpoints;
 pub(crate) mod collector;
 pub(crate) mod compaction;
-pub(crate) mod disk_full;
 pub(crate) mod index_images;
 pub(crate) mod log_memory;
 pub(crate) mod reclaim;
@@ -16,12 +15,12 @@ use crate::background::auto_compaction::AutoCompactor;
 use crate::background::checkpoints::Checkpoints;
 use crate::background::collector::GarbageCollector;
 use crate::background::compaction::CompactionTask;
-use crate::background::disk_full::DiskFullState;
 use crate::background::index_images::IndexImages;
 use crate::background::log_memory::LogRetention;
 use crate::background::reclaim::SpaceReclaimer;
 use crate::calls::HashQueue;
 use crate::config::Config;
+use crate::health::DiskMonitor;
 use crate::liveness::PeerLiveness;
 use crate::log::Log;
 use crate::log::writes::{BulkPart, WriteQueues};
@@ -38,7 +37,6 @@ pub(crate) struct BackgroundTasks {
     pub(crate) collector: GarbageCollector,
     pub(crate) log_memory: LogRetention,
     pub(crate) reclaim: SpaceReclaimer,
-    pub(crate) full_disk: DiskFullState,
     pub(crate) images: IndexImages,
     pub(crate) compactor: AutoCompactor,
     pub(crate) compaction: CompactionTask,
@@ -57,7 +55,6 @@ impl BackgroundTasks {
             collector: GarbageCollector::default(),
             log_memory: LogRetention::new(Index(log.applied_index())),
             reclaim: SpaceReclaimer::default(),
-            full_disk: DiskFullState::default(),
             images,
             compactor: AutoCompactor::new(config.auto_compaction, now),
             compaction: CompactionTask::default(),
@@ -82,7 +79,7 @@ impl BackgroundTasks {
         turn: &mut Turn,
         log: &mut Log,
         state: &mut State<R>,
-        contact: &PeerLiveness,
+        (contact, disk): (&PeerLiveness, &mut DiskMonitor),
         exports: &Exports,
         received: &mut ReceivedDatabases,
     ) {
@@ -106,18 +103,21 @@ impl BackgroundTasks {
         if log.work.next_bulk.ops().len() > emitted {
             log.work.next_bulk.end_part(BulkPart::Other);
         }
-        let wants_spare = !log.work.is_preparing_spare && !self.full_disk.is_low_on_space(turn);
+        let is_short = disk.is_low_on_space(turn);
+        let wants_spare = !log.work.is_preparing_spare && !is_short;
         if wants_spare && log.wal.prepare(log.work.next_bulk.ops()) {
             log.work.is_preparing_spare = true;
             log.work.next_bulk.end_part(BulkPart::Prepared);
         }
-        let is_short = self.full_disk.is_low_on_space(turn);
         let is_saving = self.checkpoints.is_writing;
         if self.reclaim.step(turn, &mut log.work, state, is_saving, is_short) {
             self.collector.has_more = true;
         }
         self.step_checkpoint(turn, log, state);
-        self.collect_garbage(turn, &mut log.work, state, exports);
+        // Deletions need the spare segment the next time that the disk is full.
+        if self.collect_garbage(turn, &mut log.work, state, exports) {
+            disk.on_space_freed();
+        }
         received.remove_stale(&mut log.work, state.applied);
     }
 
@@ -170,18 +170,17 @@ impl BackgroundTasks {
         }
     }
 
+    /// Returns whether a round of space reclamation has ended.
     fn collect_garbage<R: Reader>(
         &mut self,
         turn: &mut Turn,
         work: &mut WriteQueues,
         state: &mut State<R>,
         exports: &Exports,
-    ) {
+    ) -> bool {
         let is_exclusive = self.are_other_tasks_idle(exports);
         let is_idle = self.collector.step(turn, work, state, is_exclusive);
-        if is_idle && self.reclaim.on_collector_idle(turn, state) {
-            self.full_disk.on_space_freed();
-        }
+        is_idle && self.reclaim.on_collector_idle(turn, state)
     }
 
     /// Whether no other task is running that reads history or relies on the set of dead records.

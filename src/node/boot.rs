@@ -32,8 +32,8 @@ use crate::background::index_images::IndexImages;
 use crate::boot_error::BootError;
 use crate::calls::Calls;
 use crate::config::Config;
-use crate::degradation::DegradationDetector;
 use crate::failover::Failover;
+use crate::health::Health;
 use crate::input::NodeEvent;
 use crate::leases::calls::Leases;
 use crate::liveness::PeerLiveness;
@@ -43,11 +43,11 @@ use crate::members::Members;
 use crate::members::recorded::{Note, RecordedMembership};
 use crate::membership::Membership;
 use crate::outbox::Outbox;
+use crate::peer_filter::PeerFilter;
 use crate::reads::ReadQueue;
 use crate::reads::long::LongRanges;
 use crate::snapshot::Snapshots;
 use crate::snapshot::import::{DatabaseSummary, execute_ops};
-use crate::stall::StallDetector;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::{Node, Reader, Time};
@@ -358,8 +358,8 @@ impl<R: Reader> Node<R> {
         let images = IndexImages::new(scanned_bytes, image);
         let mut node = Node {
             log: Log { raft, wal, work },
-            stall: StallDetector::default(),
-            degradation: DegradationDetector::default(),
+            health: Health::default(),
+            peer_filter: PeerFilter::default(),
             failover: Failover::default(),
             liveness: PeerLiveness::new(now, config.tick_ms),
             calls: Calls::default(),

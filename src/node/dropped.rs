@@ -56,4 +56,4 @@ impl DropCounts {
     }
 }
 
-norn_words::fields! { DropCounts { 0 } }
+norn_words::fields! { DropCounts (0 causes) }

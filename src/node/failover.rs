@@ -7,17 +7,14 @@
 use norn_raft::{Message, MessageKind, NodeId, RawNode, Role, Term};
 
 use crate::Time;
+use crate::health::{Condition, Fault};
 use crate::liveness::PeerLiveness;
+use crate::members::quorum;
 use crate::turn::Turn;
 
 /// Voters start their pre-votes one after the other, this many per heartbeat interval. That
 /// interval is at least a round trip, and in one data center a hundred.
 const SLOTS_PER_TICK: u64 = 5;
-/// Election timeouts for which a member that resigned lets the others campaign first. It must
-/// still campaign eventually, because it may have the only complete log.
-const DEFER_FOR_TIMEOUTS: u64 = 10;
-/// Its election timeout meanwhile, in normal ones. The others' timeouts are shorter than two.
-const DEFERRED_TIMEOUTS: u32 = 3;
 /// Election timeouts for which an event counts as the reason for the next leader change.
 const REASON_VALID_TIMEOUTS: u64 = 3;
 
@@ -31,10 +28,11 @@ pub(crate) enum Reason {
     DiskStalled,
     DiskSlow,
     AppendsLost,
+    DiskFull,
 }
 
 /// The names of the reasons in logs and metrics, in the order of [`Reason`].
-const REASON_NAMES: [&str; 7] = [
+const REASON_NAMES: [&str; 8] = [
     "startup",
     "election-timeout",
     "leader-down",
@@ -42,13 +40,14 @@ const REASON_NAMES: [&str; 7] = [
     "disk-stalled",
     "disk-slow",
     "appends-lost",
+    "disk-full",
 ];
 
 /// The pre-votes of a member whose leader seems to be down.
 #[derive(Debug)]
 struct EarlyElection {
-    /// The term of that leader.
     term: Term,
+    leader: NodeId,
     next_attempt: Time,
     /// Delay after the next attempt. A voter ignores a request that arrives before its own
     /// evidence, so one attempt is not enough.
@@ -66,7 +65,6 @@ pub(crate) struct Failover {
     leader_term: Term,
     /// When this member, as a learner, last received a message from its leader.
     learner_heard_at: Option<Time>,
-    defers_until: Time,
     /// Leader changes by [`Reason`].
     counts: [u64; REASON_NAMES.len()],
 }
@@ -78,6 +76,7 @@ impl Failover {
         turn: &mut Turn,
         raft: &mut RawNode,
         liveness: &PeerLiveness,
+        condition: Condition,
         peer: NodeId,
     ) {
         if raft.role() != Role::Follower || peer.is_none() || raft.leader() != peer {
@@ -85,7 +84,7 @@ impl Failover {
         }
         self.reason = Some((Reason::LeaderDown, turn.now));
         let voters = raft.conf_state().voters;
-        if !voters.contains(&raft.id()) {
+        if !voters.contains(&raft.id()) || !reaches_quorum(raft, liveness, peer) {
             return;
         }
         turn.warn(
@@ -95,13 +94,14 @@ impl Failover {
         raft.forget_leader();
         let is_ahead = |id: &&NodeId| **id < raft.id() && **id != peer && !liveness.is_lost(**id);
         let slots = voters.len() as u64;
-        let rank = match turn.now < self.defers_until {
+        let rank = match condition.campaigns_last() {
             true => slots,
             false => voters.iter().filter(is_ahead).count() as u64,
         };
         let slot_ms = turn.config.tick_ms.div_ceil(SLOTS_PER_TICK);
         self.election = Some(EarlyElection {
             term: raft.term(),
+            leader: peer,
             next_attempt: turn.now + rank * slot_ms,
             backoff_ms: slots * slot_ms,
             ends: turn.now + turn.config.election_ms(),
@@ -146,8 +146,10 @@ impl Failover {
     }
 
     /// Starts a pre-vote if one is due.
-    pub(crate) fn campaign(&mut self, turn: &Turn, raft: &mut RawNode) {
-        self.election.take_if(|election| !election.is_open(turn, raft));
+    pub(crate) fn campaign(&mut self, turn: &Turn, raft: &mut RawNode, liveness: &PeerLiveness) {
+        self.election.take_if(|election| {
+            !election.is_open(turn, raft) || !reaches_quorum(raft, liveness, election.leader)
+        });
         if let Some(election) = &mut self.election
             && election.next_attempt <= turn.now
         {
@@ -162,25 +164,18 @@ impl Failover {
         self.election.as_ref().filter(|_| !turn.is_failed).map(|election| election.next_attempt)
     }
 
-    /// Records that this member gives up the leadership because it is degraded.
-    pub(crate) fn on_resigning(&mut self, turn: &Turn, reason: Reason) {
+    pub(crate) fn on_resigning(&mut self, turn: &Turn, fault: Fault) {
+        let reason = match fault {
+            Fault::DiskFull => Reason::DiskFull,
+            Fault::DiskStalled => Reason::DiskStalled,
+            Fault::DiskSlow => Reason::DiskSlow,
+            Fault::AppendsLost => Reason::AppendsLost,
+        };
         self.reason = Some((reason, turn.now));
-        self.defers_until = turn.now + DEFER_FOR_TIMEOUTS * turn.config.election_ms();
     }
 
-    /// Extends the election timeout of a member that has resigned recently.
-    pub(crate) fn tick(&self, turn: &Turn, raft: &mut RawNode) {
-        if turn.now < self.defers_until {
-            let ticks = turn.config.election_ticks.max(1);
-            // Several members may have resigned, and must not campaign in step.
-            let jitter = (turn.config.seed ^ raft.id().0 ^ raft.term().0) as u32 % ticks;
-            let timeout = ticks.saturating_mul(DEFERRED_TIMEOUTS).saturating_add(jitter);
-            raft.set_randomized_election_timeout(timeout);
-        }
-    }
-
-    /// Logs and counts a new leader. Regaining contact with the same one is not a change.
-    pub(crate) fn on_leader_known(&mut self, turn: &mut Turn, leader: NodeId, term: Term) {
+    /// Logs and counts a new leader. Returns false if contact with the same one was regained.
+    pub(crate) fn on_leader_known(&mut self, turn: &mut Turn, leader: NodeId, term: Term) -> bool {
         // A learner gets no vote requests. But no election timeout has expired if the last leader
         // was active just now.
         let is_recent = |at: &Time| turn.now.since(*at) < turn.config.election_ms() / 2;
@@ -188,7 +183,7 @@ impl Failover {
         let reason = self.recent_reason(turn).or(transfer);
         self.reason = None;
         let reason = match std::mem::replace(&mut self.leader_term, term) {
-            before if before == term => return,
+            before if before == term => return false,
             Term(0) => Reason::Startup,
             _ => reason.unwrap_or(Reason::ElectionTimeout),
         };
@@ -199,6 +194,7 @@ impl Failover {
             ("reason", REASON_NAMES[reason as usize].to_owned()),
         ];
         turn.info("new leader", fields);
+        true
     }
 
     fn recent_reason(&self, turn: &Turn) -> Option<Reason> {
@@ -218,6 +214,24 @@ impl Failover {
     }
 }
 
+/// Moves the election timeout to the end of its normal range, so that the wait is never longer than
+/// it may be in etcd.
+pub(crate) fn campaign_last(turn: &Turn, raft: &mut RawNode) {
+    let ticks = turn.config.election_ticks.max(1);
+    // Several members may do this, and must not campaign in step.
+    let random = norn_words::mix64(turn.config.seed ^ raft.id().0 ^ raft.term().0);
+    let jitter = random as u32 % (ticks / 4 + 1);
+    raft.set_randomized_election_timeout(ticks.saturating_mul(2) - 1 - jitter);
+}
+
+/// Whether a quorum without the leader is still connected. If not, the fault is more likely in this
+/// member's network, or in a proxy that all members share.
+fn reaches_quorum(raft: &RawNode, liveness: &PeerLiveness, leader: NodeId) -> bool {
+    let voters = &raft.membership().voters.incoming;
+    voters.iter().filter(|id| **id != leader && !liveness.is_lost(**id)).count()
+        >= quorum(voters.len())
+}
+
 impl EarlyElection {
     /// Whether the leader is still missing, and no real election has begun.
     fn is_open(&self, turn: &Turn, raft: &RawNode) -> bool {
@@ -233,8 +247,9 @@ norn_words::variants! { Reason:
     4 DiskStalled;
     5 DiskSlow;
     6 AppendsLost;
+    7 DiskFull;
 }
-norn_words::fields! { EarlyElection { term, next_attempt, backoff_ms, ends } }
-norn_words::fields! { Failover { election, reason, leader_term, learner_heard_at, defers_until } else {
+norn_words::fields! { EarlyElection { term, leader, next_attempt, backoff_ms, ends } }
+norn_words::fields! { Failover { election, reason, leader_term, learner_heard_at } else {
     counts = [0; REASON_NAMES.len()],
 } }

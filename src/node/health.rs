@@ -59,7 +59,8 @@ impl Health {
     }
 
     pub(crate) fn serves_clients(&self, turn: &Turn) -> bool {
-        policy::serves_clients(self.condition, self.disk.blocked_ticks(), turn.config.election_ticks)
+        let lacks_space = self.disk.has_just_run_full(turn);
+        policy::serves_clients(lacks_space, self.disk.blocked_ticks(), turn.config.election_ticks)
     }
 
     pub(crate) fn on_partial_append(&mut self) {
@@ -67,7 +68,13 @@ impl Health {
     }
 
     /// Adds this member's report to its heartbeat response.
-    pub(crate) fn report(&mut self, turn: &Turn, log: &Log, applied: Index, response: &mut Message) {
+    pub(crate) fn report(
+        &mut self,
+        turn: &Turn,
+        log: &Log,
+        applied: Index,
+        response: &mut Message,
+    ) {
         let is_busy = std::mem::take(&mut self.is_receiving)
             || log.raft.first_unstable() <= log.raft.last_index()
             || log.work.log_batch().is_some()
@@ -126,7 +133,7 @@ impl Health {
         raft: &mut RawNode,
         liveness: &PeerLiveness,
     ) -> Option<Fault> {
-        let is_transferring = raft.leader_transferee().is_some();
+        let is_transferring = !raft.leader_transferee().is_none();
         if !raft.is_leader() || is_transferring || turn.now < self.next_resignation {
             return None;
         }
@@ -168,7 +175,7 @@ impl Health {
     fn leader(&self, turn: &Turn, raft: &RawNode) -> Leader {
         let is_blocked = self.disk.blocked_ticks() > 1;
         let is_full = self.condition == Condition::Full;
-        let fault = if is_full && (is_blocked || self.disk.has_just_run_full(turn)) {
+        let fault = if self.disk.has_just_run_full(turn) {
             Some(Fault::DiskFull)
         } else if self.disk.is_stalled(turn) {
             Some(Fault::DiskStalled)
@@ -180,7 +187,10 @@ impl Health {
 }
 
 fn transfer_fields(raft: &RawNode, successor: NodeId) -> Vec<(&'static str, String)> {
-    vec![("local-member-id", raft.id().to_string()), ("transferee-member-id", successor.to_string())]
+    vec![
+        ("local-member-id", raft.id().to_string()),
+        ("transferee-member-id", successor.to_string()),
+    ]
 }
 
 norn_words::fields! { Health {

@@ -47,8 +47,8 @@ impl<R: Reader> Node<R> {
             log,
             state,
             liveness: contact,
-            stall,
-            degradation,
+            health,
+            peer_filter,
             failover,
             calls,
             leases,
@@ -69,19 +69,13 @@ impl<R: Reader> Node<R> {
         let State { auth, alarms, applied, applied_term, cluster_version, .. } = state;
         let PeerLiveness { next_tick, last_tick, ticks_advanced, stall_barrier: doubt, .. } =
             contact;
-        let PeerLiveness {
-            last_leader,
-            leader_elected_at,
-            peers,
-            bootstrap_confirmations: vouchers,
-            ..
-        } = contact;
+        let PeerLiveness { last_leader, leader_elected_at, peers, .. } = contact;
         let Calls { proposals, forwarded, early, transfers, hashes: _, cold: _, ended: _ } = calls;
         let Leases { next_scan, waits } = leases;
         let Membership { changes, publish, is_serving, next_version_check, next_downgrade_check } =
             membership;
         let Snapshots { exports, received, replacement: _ } = snapshots;
-        let BackgroundTasks { checkpoints, collector, log_memory, reclaim, full_disk, .. } = upkeep;
+        let BackgroundTasks { checkpoints, collector, log_memory, reclaim, .. } = upkeep;
         let BackgroundTasks { compaction, images, compactor, .. } = upkeep;
         let mut image = Image::default();
         image.push(config);
@@ -94,13 +88,12 @@ impl<R: Reader> Node<R> {
         image.push(collector);
         image.push(log_memory);
         image.push(reclaim);
-        image.push(full_disk);
+        image.push(&turn.drops);
         image.push(compaction);
         image.push(&(*asked_at, turn.request_rate));
         image.push(received);
-        image.push(vouchers);
-        image.push(stall);
-        image.push(degradation);
+        image.push(peer_filter);
+        image.push(health);
         image.push(failover);
         image.push(&contact.confirmation);
         backend.image(&mut image);
@@ -155,13 +148,12 @@ impl<R: Reader> Node<R> {
         let collector = Codec::take(from)?;
         let log_memory = Codec::take(from)?;
         let reclaim = Codec::take(from)?;
-        let full_disk = Codec::take(from)?;
+        let drops = Codec::take(from)?;
         let compaction = Codec::take(from)?;
         let (asked_at, request_rate) = Codec::take(from)?;
         let received = Codec::take(from)?;
-        let vouchers = Codec::take(from)?;
-        let stall = Codec::take(from)?;
-        let degradation = Codec::take(from)?;
+        let peer_filter = Codec::take(from)?;
+        let health = Codec::take(from)?;
         let failover = Codec::take(from)?;
         let confirmation = Codec::take(from)?;
         let backend = Backend::resume(reader, from)?;
@@ -209,6 +201,7 @@ impl<R: Reader> Node<R> {
                 // The other counters are only metrics.
                 counters: Counters { keys_compacted, ..Counters::default() },
                 journal: Journal::default(),
+                drops,
             },
             log: Log { raft, wal, work },
             state: State {
@@ -234,10 +227,9 @@ impl<R: Reader> Node<R> {
                 last_leader,
                 leader_elected_at,
                 peers,
-                bootstrap_confirmations: vouchers,
             },
-            stall,
-            degradation,
+            health,
+            peer_filter,
             failover,
             calls: Calls { proposals, forwarded, early, transfers, ..Calls::default() },
             leases: Leases { next_scan, waits },
@@ -258,7 +250,6 @@ impl<R: Reader> Node<R> {
                 collector,
                 log_memory,
                 reclaim,
-                full_disk,
                 compaction,
                 images,
                 compactor,

@@ -145,6 +145,10 @@ pub enum NodeInput {
     Fail {
         reason: String,
     },
+    /// A peer has shown that this member's data is wrong. The node stops, and must not vote again.
+    DataLost {
+        reason: String,
+    },
     /// Transfer leadership, because the server is stopping.
     TransferLeadership,
 }
@@ -277,4 +281,5 @@ norn_words::variants! { NodeInput:
     19 TransferLeadership;
     20 PeerDown { peer };
     21 PartialAppend { peer };
+    22 DataLost { reason };
 }

@@ -8,10 +8,11 @@ use norn_raft::{NodeId, RawNode};
 
 use crate::calls::state_hash;
 use crate::counters::Counters;
+use crate::health::Condition;
 use crate::lessor::Lessor;
-use crate::liveness::needs_bootstrap_check;
 use crate::members::Members;
 use crate::membership::publish::members_in_log;
+use crate::peer_filter::{LogOrigin, log_origin, needs_bootstrap_check};
 use crate::watch::watchers::Watchers;
 use crate::wire::Header;
 use crate::{Config, Credentials, Error, JournalEvent, Node, Reader, Time};
@@ -78,6 +79,11 @@ impl<R: Reader> Node<R> {
     /// only the bootstrap entries.
     pub fn needs_bootstrap_check(&self) -> bool {
         needs_bootstrap_check(&self.turn, &self.log.raft)
+    }
+
+    /// `None` once a leader has written to the log.
+    pub fn log_origin(&self) -> Option<LogOrigin> {
+        log_origin(&self.log.raft)
     }
 
     /// Whether a client request arrived recently.
@@ -209,9 +215,20 @@ impl<R: Reader> Node<R> {
         self.failover.counts()
     }
 
+    /// Whether this member is neither slow, stalled, full nor repairing its store.
+    pub fn is_healthy(&self) -> bool {
+        self.health.condition() == Condition::Healthy
+    }
+
+    /// Whether this member keeps up with the cluster. If not, it rejects requests that need the
+    /// log, and the host should end its watch streams, so that clients move to another member.
+    pub fn serves_clients(&self) -> bool {
+        self.health.serves_clients(&self.turn)
+    }
+
     /// Milliseconds for which the disk has stalled a WAL write or committed entries.
     pub fn disk_stall_ms(&self) -> u64 {
-        u64::from(self.stall.ticks()) * self.turn.config.tick_ms
+        u64::from(self.health.disk.stall_ticks()) * self.turn.config.tick_ms
     }
 
     /// Bytes on disk, and how many of them are in use.

@@ -1,11 +1,10 @@
 //! Peer liveness: which members are connected, which one leads, and whether this member has
 //! stalled.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use norn_raft::{NodeId, RawNode, Role};
 
-use crate::config::Start;
 use crate::input::NodeEvent;
 use crate::members::{Members, quorum};
 use crate::turn::Turn;
@@ -28,8 +27,6 @@ pub(crate) struct PeerLiveness {
     pub(crate) last_leader: NodeId,
     pub(crate) leader_elected_at: Option<Time>,
     pub(crate) peers: BTreeMap<NodeId, PeerInfo>,
-    /// Initial members that have confirmed that this member is new.
-    pub(crate) bootstrap_confirmations: BTreeSet<NodeId>,
 }
 
 /// The leader's proof, from ReadIndex rounds, that it had no successor at some recent time.
@@ -74,7 +71,6 @@ impl PeerLiveness {
             last_leader: NodeId::NONE,
             leader_elected_at: None,
             peers: BTreeMap::new(),
-            bootstrap_confirmations: BTreeSet::new(),
         }
     }
 
@@ -227,45 +223,6 @@ impl PeerLiveness {
         };
         if is_cut_off { Error::TimeoutDueToConnectionLost } else { Error::Timeout }
     }
-
-    /// Transfers leadership to the longest-connected voter: before the server stops, or when its
-    /// disk is full.
-    pub(crate) fn transfer_leadership(
-        &self,
-        turn: &mut Turn,
-        raft: &mut RawNode,
-        members: &Members,
-    ) {
-        if !raft.is_leader() {
-            return;
-        }
-        let voters = members.voters().filter(|m| m.node_id() != raft.id());
-        let oldest = voters.filter_map(|m| Some((self.active_since(m.node_id())?, m.id))).min();
-        if let Some((_, target)) = oldest {
-            turn.info(
-                "leadership transfer starting",
-                vec![
-                    ("local-member-id", raft.id().to_string()),
-                    ("transferee-member-id", format!("{target:x}")),
-                ],
-            );
-            raft.transfer_leader(NodeId(target));
-        }
-    }
-}
-
-/// Whether the other initial members must confirm that this member is new, because its log has only
-/// the bootstrap entries. It could also have lost its disk, and with it its votes and acknowledged
-/// entries. The others know whether it has run before.
-pub(crate) fn needs_bootstrap_check(turn: &Turn, raft: &RawNode) -> bool {
-    let Start::New { members, .. } = &turn.config.start else { return false };
-    let log = raft.storage();
-    // Bootstrap entries have term 1. The first leader is elected in a later term.
-    let has_only_bootstrap_entries = || log.term(log.last_index()).is_ok_and(|term| term.0 <= 1);
-    turn.config.asks_founders
-        && members.len() > 1
-        && members.iter().any(|member| member.node_id() == raft.id())
-        && has_only_bootstrap_entries()
 }
 
 norn_words::fields! { Confirmation { requested, at } }

@@ -5,6 +5,7 @@ pub(crate) mod writes;
 use norn_raft::{Index, Message, MessageKind, RawNode, SafetyViolation, StepError};
 use norn_storage::wal::{Wal, WalSnapshot};
 
+use crate::dropped::DropReason;
 use crate::log::writes::WriteQueues;
 use crate::turn::Turn;
 
@@ -36,19 +37,26 @@ impl Log {
         let is_forwarded = matches!(message.kind, Prop | ReadIndex | TransferLeader);
         let is_own = message.from == self.raft.id() && !is_forwarded;
         if is_own || message.from.is_local_thread() {
-            return;
+            return turn.log_drop(DropReason::FalseSender, &message);
         }
-        // Other errors mean a message from outside the membership, or a proposal without a leader.
-        // Both are dropped.
-        if let Err(StepError::Broken(violation)) = self.raft.step(message) {
-            turn.has_lost_entries |= matches!(violation, SafetyViolation::Lost { .. });
-            turn.fail(&format!(
+        let head = Message { from: message.from, ..Message::new(message.kind, message.to) };
+        match self.raft.step(message) {
+            Ok(()) => {}
+            Err(StepError::Local) => turn.log_drop(DropReason::FalseSender, &head),
+            Err(StepError::PeerNotFound) => turn.log_drop(DropReason::NotAMember, &head),
+            Err(StepError::Broken(violation)) => self.fail_on(turn, &violation),
+            Err(_) => turn.log_drop(DropReason::ProposalRefused, &head),
+        }
+    }
+
+    fn fail_on(&self, turn: &mut Turn, violation: &SafetyViolation) {
+        turn.has_lost_entries |= matches!(violation, SafetyViolation::Lost { .. });
+        turn.fail(&format!(
                 "{violation}: a member has voted after losing its data, or data was copied from another time. What was \
                  acknowledged may be missing on one side: keep a copy of this data directory, compare it with what the cluster \
                  has, then remove this member ({}) from the cluster and add it again with an empty directory (nornctl member replace)",
                 self.raft.id()
             ));
-        }
     }
 
     /// Releases the WAL segments before a checkpoint that the WAL has recorded.

@@ -15,21 +15,23 @@ use norn_raft::{Index, Message, MessageKind, NodeId, Ready as RaftReady, Role};
 use norn_storage::Completion;
 
 use crate::background::BackgroundTasks;
+use crate::calls::quota::raise_no_space;
 use crate::calls::{Calls, bind_to_term, watches};
-use crate::degradation::DegradationDetector;
-use crate::failover::Failover;
+use crate::dropped::DropReason;
+use crate::failover::{self, Failover};
+use crate::health::Health;
 use crate::input::{NodeEvent, NodeInput, NodeOutput};
 use crate::leases::calls::Leases;
-use crate::liveness::{PeerLiveness, needs_bootstrap_check};
+use crate::liveness::PeerLiveness;
 use crate::log::Log;
 use crate::log::writes::{BulkPart, WriteOutcome};
 use crate::members::Member;
 use crate::membership::Membership;
 use crate::outbox::Outbox;
+use crate::peer_filter::{PeerFilter, needs_bootstrap_check};
 use crate::reads::ReadQueue;
 use crate::reads::long::LongRanges;
 use crate::snapshot::{Snapshots, export};
-use crate::stall::StallDetector;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::watch::watchers::Watchers;
@@ -41,8 +43,8 @@ pub struct Node<R> {
     pub(crate) log: Log,
     pub(crate) state: State<R>,
     pub(crate) liveness: PeerLiveness,
-    pub(crate) stall: StallDetector,
-    pub(crate) degradation: DegradationDetector,
+    pub(crate) peer_filter: PeerFilter,
+    pub(crate) health: Health,
     pub(crate) failover: Failover,
     pub(crate) calls: Calls,
     pub(crate) leases: Leases,
@@ -86,11 +88,12 @@ impl<R: Reader> Node<R> {
             NodeInput::DeadlineExceeded { id } => self.calls.ended.push((id, true)),
             NodeInput::Message(message) => self.handle_peer_message(message),
             NodeInput::PeerDown { peer } => {
-                self.failover.on_peer_down(turn, &mut log.raft, contact, NodeId(peer));
+                let condition = self.health.condition();
+                self.failover.on_peer_down(turn, &mut log.raft, contact, condition, NodeId(peer));
             }
-            NodeInput::PartialAppend { .. } => self.degradation.on_partial_append(),
+            NodeInput::PartialAppend { .. } => self.health.on_partial_append(),
             NodeInput::BootstrapConfirmed { peer } => {
-                contact.bootstrap_confirmations.insert(NodeId(peer));
+                self.peer_filter.confirmations.insert(NodeId(peer));
             }
             NodeInput::BootstrapRejected { reason } => {
                 if needs_bootstrap_check(turn, &log.raft) {
@@ -115,7 +118,8 @@ impl<R: Reader> Node<R> {
                 log.raft.report_snapshot(NodeId(to), ok);
             }
             NodeInput::SnapshotReceived { message, file } => {
-                self.snapshots.received.receive(turn, log, &state.members, message, file);
+                let is_admitted = self.peer_filter.admits(turn, &log.raft, state, &message);
+                self.snapshots.received.receive(turn, log, message, file, is_admitted);
             }
             NodeInput::ExportDone { file } => export::remove_export_file(&mut log.work, &file),
             NodeInput::DiskCompleted(completion) => self.handle_disk_completion(completion),
@@ -129,8 +133,9 @@ impl<R: Reader> Node<R> {
             NodeInput::WatchClose { stream } => watchers.close(stream),
             NodeInput::WatchDrained { stream, count } => watchers.drained(stream, count),
             NodeInput::Fail { reason } => turn.fail(&reason),
+            NodeInput::DataLost { reason } => turn.fail_with_data_loss(&reason),
             NodeInput::TransferLeadership => {
-                contact.transfer_leadership(turn, &mut log.raft, &state.members);
+                self.health.transfer_leadership(turn, &mut log.raft, contact);
             }
         }
     }
@@ -166,7 +171,7 @@ impl<R: Reader> Node<R> {
         self.retry_early_calls();
         self.finish_ended_calls();
         self.campaign_if_sole_voter();
-        self.failover.campaign(&self.turn, &mut self.log.raft);
+        self.failover.campaign(&self.turn, &mut self.log.raft, &self.liveness);
         self.propose();
         self.apply_committed();
         loop {
@@ -190,7 +195,7 @@ impl<R: Reader> Node<R> {
         if self.turn.is_failed {
             return;
         }
-        self.degradation.time_writes(&self.turn, &self.log.raft);
+        self.health.disk.time_writes(&self.turn, &self.log.raft);
         self.outbox.flush_due(&mut self.turn, &self.log.raft, &self.state.members);
         self.run_background_tasks();
         self.state.commit(&self.turn, &mut self.log.work);
@@ -203,17 +208,17 @@ impl<R: Reader> Node<R> {
 
     /// Runs the per-tick work, if a tick is due.
     fn tick(&mut self) {
-        let Node { turn, log, state, liveness: contact, calls, membership, .. } = self;
-        let proposals = &mut calls.proposals;
-        if !contact.tick(turn, &mut log.raft, &state.members) {
+        if !self.liveness.tick(&mut self.turn, &mut self.log.raft, &self.state.members) {
             return;
         }
+        self.health.tick(&mut self.turn, &self.log, &self.state);
+        self.act_on_health();
+        let Node { turn, log, state, liveness: contact, calls, membership, .. } = self;
+        let proposals = &mut calls.proposals;
         proposals.expire(turn, &log.raft, contact, state);
         self.reads.expire(turn);
-        self.stall.tick(turn, log, contact, &mut self.failover, state.applied);
-        self.degradation.tick(turn, &mut log.raft, contact, &mut self.failover);
-        self.failover.tick(turn, &mut log.raft);
-        if !self.stall.delays_renewals() {
+        // Renewals may be waiting for the disk.
+        if self.health.disk.blocked_ticks() <= 1 {
             self.leases.expire(turn, &log.raft, state, contact, proposals);
         }
         state.auth.tick(turn.now);
@@ -223,6 +228,26 @@ impl<R: Reader> Node<R> {
         self.watchers.tick(turn.now, &state.header());
         calls.transfers.expire(turn);
         log.flush_deferred(turn);
+    }
+
+    /// Carries out the decisions of the health model.
+    fn act_on_health(&mut self) {
+        let Node { turn, log, state, liveness, health, .. } = self;
+        if let Some(member) = health.assess(turn, log, state, liveness) {
+            raise_no_space(turn, state, &mut self.calls.proposals, member);
+        }
+        if let Some(fault) = health.resign_if_unfit(turn, &mut log.raft, liveness) {
+            self.failover.on_resigning(turn, fault);
+        }
+        if health.condition().campaigns_last() {
+            failover::campaign_last(turn, &mut log.raft);
+        }
+        // Writes keep waiting: they may still succeed, and clients cannot retry them.
+        if !health.serves_clients(turn) {
+            for token in self.reads.take_confirmed() {
+                turn.reply(token, Err(Error::TimeoutWaitAppliedIndex));
+            }
+        }
     }
 
     /// Campaigns immediately if this member is the only voter.
@@ -259,14 +284,11 @@ impl<R: Reader> Node<R> {
 
     /// Requests a read index if reads are waiting for one.
     ///
-    /// After a stall, it requests one even without a read, because its proposals wait until the
-    /// leader has responded.
+    /// After a stall, it requests one even without a read. Proposals and lease expiry wait for it,
+    /// and in an idle cluster nothing else would start it.
     fn request_read_index(&mut self) {
-        let Node { turn, log, liveness: contact, calls, membership, .. } = self;
-        let has_queued = calls.proposals.queued_count() > 0
-            || !membership.changes.held.is_empty()
-            || !calls.forwarded.is_empty();
-        let must_confirm_leader = contact.stall_barrier.is_some() && log.has_leader() && has_queued;
+        let Node { turn, log, liveness: contact, .. } = self;
+        let must_confirm_leader = contact.stall_barrier.is_some() && log.has_leader();
         self.reads.request_read_index(turn, &mut log.raft, must_confirm_leader);
     }
 
@@ -314,7 +336,7 @@ impl<R: Reader> Node<R> {
                     mail.send(turn, &log.raft, message);
                 }
                 MessageKind::HeartbeatResp => {
-                    self.degradation.mark_if_busy(turn, log, state.applied, &mut message);
+                    self.health.report(turn, log, state.applied, &mut message);
                     mail.send(turn, &log.raft, message);
                 }
                 _ => mail.send(turn, &log.raft, message),
@@ -332,23 +354,22 @@ impl<R: Reader> Node<R> {
         if !self.liveness.update_leader(turn, leader, role) {
             return;
         }
-        if !leader.is_none() {
-            self.failover.on_leader_known(turn, leader, self.log.raft.term());
+        if leader.is_none() {
+            return;
+        }
+        if self.failover.on_leader_known(turn, leader, self.log.raft.term()) {
             for token in self.reads.abort_round() {
                 turn.reply(token, Err(Error::LeaderChanged));
             }
+        } else {
+            self.reads.retry_now();
         }
         calls.transfers.leader_changed(turn, leader);
     }
 
     fn handle_peer_message(&mut self, message: Message) {
         let Node { turn, log, state, liveness: contact, .. } = self;
-        if state.members.is_removed(message.from.0) {
-            return;
-        }
-        if !contact.bootstrap_confirmations.contains(&message.from)
-            && needs_bootstrap_check(turn, &log.raft)
-        {
+        if !self.peer_filter.admits(turn, &log.raft, state, &message) {
             return;
         }
         // The peer may reach this member in ways that do not count as a connection.
@@ -356,26 +377,25 @@ impl<R: Reader> Node<R> {
             peer.is_lost = false;
         }
         self.failover.observe(turn, &mut log.raft, &message);
-        self.degradation.observe(&message);
+        self.health.observe(&message);
         self.outbox.observe(turn.now, &message);
         turn.journal.observe(turn.now, turn.config.election_ms(), log.raft.last_index(), &message);
         let is_backlog_full = log.is_apply_backlog_full(turn, state.applied);
         if message.kind == MessageKind::App && !message.entries.is_empty() && is_backlog_full {
-            // Drops the message as if it were lost: the leader pauses and probes again.
-            return;
+            // The leader pauses and probes again, as after a lost message.
+            return turn.log_drop(DropReason::ApplyBacklog, &message);
         }
         // A proposal must not be dropped, because no member retransmits it.
         let must_wait = is_backlog_full || !contact.can_propose(&log.raft);
         if message.kind == MessageKind::Prop && must_wait {
-            return self.calls.forwarded.enqueue(turn.now, message);
+            return self.calls.forwarded.enqueue(turn, message);
         }
         log.step_peer(turn, message);
     }
 
     /// Handles the completion of a disk batch.
     fn handle_disk_completion(&mut self, completion: Completion) {
-        let Node { turn, log, state, liveness: contact, calls, snapshots, tasks: upkeep, .. } =
-            self;
+        let Node { turn, log, state, snapshots, .. } = self;
         match log.handle_completion(turn, completion) {
             None => {}
             Some(WriteOutcome::Log { recorded, appends }) => {
@@ -390,8 +410,8 @@ impl<R: Reader> Node<R> {
                 parts.into_iter().for_each(|part| self.complete_bulk_part(part));
             }
             Some(WriteOutcome::DiskFull) => {
-                let proposals = &mut calls.proposals;
-                upkeep.full_disk.on_disk_full(turn, &mut log.raft, state, contact, proposals);
+                self.health.disk.on_no_space(turn.now);
+                self.act_on_health();
             }
             Some(WriteOutcome::NoSpaceForReplacement) => {
                 snapshots.on_no_space_for_replacement(turn, &mut log.work);
@@ -438,8 +458,11 @@ impl<R: Reader> Node<R> {
             |Node { turn, log, state, snapshots, .. }| {
                 snapshots.step_replacement(turn, &mut log.work, state.backend.reader());
             },
-            |Node { turn, log, state, liveness: contact, snapshots, tasks: upkeep, .. }| {
-                upkeep.step(turn, log, state, contact, &snapshots.exports, &mut snapshots.received);
+            |Node {
+                 turn, log, state, liveness: contact, health, snapshots, tasks: upkeep, ..
+             }| {
+                let health = (&*contact, &mut health.disk);
+                upkeep.step(turn, log, state, health, &snapshots.exports, &mut snapshots.received);
             },
         ];
         for step in steps {

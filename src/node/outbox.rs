@@ -22,6 +22,7 @@ use norn_knobs::Knob;
 use norn_raft::{Index, Message, MessageKind, NodeId, RawNode};
 
 use crate::Time;
+use crate::health::Report;
 use crate::members::Members;
 use crate::turn::Turn;
 
@@ -172,9 +173,10 @@ impl Outbox {
     /// Inspects a peer's message for what it tells about the last large append.
     pub(crate) fn observe(&mut self, now: Time, message: &Message) {
         let Some(queue) = self.queues.get_mut(&message.from) else { return };
+        let is_busy = Report::read(message).is_some_and(|report| report.is_busy);
         if message.kind == MessageKind::AppResp {
             queue.large = None;
-        } else if let Some(large) = queue.large.as_mut().filter(|_| reports_busy(message)) {
+        } else if let Some(large) = queue.large.as_mut().filter(|_| is_busy) {
             large.since = now;
         }
     }
@@ -270,11 +272,6 @@ impl Outbox {
     pub(crate) fn on_leadership_lost(&mut self) {
         self.queues.clear();
     }
-}
-
-/// Whether a heartbeat response says that its sender is receiving or writing entries.
-pub(crate) fn reports_busy(message: &Message) -> bool {
-    message.kind == MessageKind::HeartbeatResp && message.index != Index::ZERO
 }
 
 fn is_learner_member(raft: &RawNode, member: NodeId) -> bool {

@@ -46,12 +46,33 @@ impl PeerFilter {
     }
 }
 
+/// How a log came to be that no leader has written to yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LogOrigin {
+    /// The member was started on an empty directory.
+    Bootstrap,
+    /// A tool has restored it from a snapshot.
+    Restore,
+}
+
+pub(crate) fn log_origin(raft: &RawNode) -> Option<LogOrigin> {
+    let log = raft.storage();
+    let is_new = log.term(log.last_index()).is_ok_and(|term| term <= BOOTSTRAP_TERM);
+    is_new
+        .then(|| if begins_with_restore(raft) { LogOrigin::Restore } else { LogOrigin::Bootstrap })
+}
+
+fn begins_with_restore(raft: &RawNode) -> bool {
+    raft.term_at(raft.first_index().prev()) == Some(BOOTSTRAP_TERM)
+}
+
 /// Whether a peer must confirm that this member is new before its messages count: this is one of
 /// several initial members, and no leader has written to its log.
 pub(crate) fn needs_bootstrap_check(turn: &Turn, raft: &RawNode) -> bool {
-    let (log, voters) = (raft.storage(), &raft.membership().voters.incoming);
+    let voters = &raft.membership().voters.incoming;
     turn.config.asks_founders
-        && log.term(log.last_index()).is_ok_and(|term| term <= BOOTSTRAP_TERM)
+        && log_origin(raft).is_some()
         && voters.len() > 1
         && voters.contains(&raft.id())
 }
@@ -60,7 +81,8 @@ pub(crate) fn needs_bootstrap_check(turn: &Turn, raft: &RawNode) -> bool {
 /// other can have joined without its knowledge.
 fn has_always_been_alone<R: Reader>(raft: &RawNode, state: &State<R>) -> bool {
     let State { members, id, applied, .. } = state;
-    let mut unapplied = (applied.0 + 1..=raft.last_index().0).filter_map(|at| raft.entry(Index(at)));
+    let mut unapplied =
+        (applied.0 + 1..=raft.last_index().0).filter_map(|at| raft.entry(Index(at)));
     members.len() == 1
         && members.member(id.0).is_some()
         && members.removed().next().is_none()
@@ -73,10 +95,8 @@ fn has_always_been_alone<R: Reader>(raft: &RawNode, state: &State<R>) -> bool {
 /// operator's intention.
 fn stop_if_superseded(turn: &mut Turn, raft: &RawNode, message: &Message) {
     use MessageKind::{App, Heartbeat, Snap};
-    let is_restored = raft.term_at(raft.first_index().prev()) == Some(BOOTSTRAP_TERM);
-    if matches!(message.kind, App | Heartbeat | Snap) && !is_restored {
-        turn.has_lost_entries = true;
-        turn.fail(&format!(
+    if matches!(message.kind, App | Heartbeat | Snap) && !begins_with_restore(raft) {
+        turn.fail_with_data_loss(&format!(
             "member {id} has already been bootstrapped: member {leader} leads its cluster, but this data directory has never had \
              another member. It was probably created after the member had lost its disk, from an --initial-cluster that lists \
              only the member itself. Writes to it are not in the cluster. Replace the member (nornctl member replace {id}). If \

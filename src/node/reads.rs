@@ -154,6 +154,11 @@ impl ReadQueue {
         round.into_iter().flat_map(|round| round.reads).map(|read| read.token).collect()
     }
 
+    /// Removes and returns the calls whose read index is confirmed, but not applied.
+    pub(crate) fn take_confirmed(&mut self) -> Vec<CallId> {
+        std::mem::take(&mut self.confirmed).into_values().flatten().map(|read| read.token).collect()
+    }
+
     /// Abandons the current round if it has timed out. Returns its calls.
     pub(crate) fn take_expired(&mut self, now: Time, timeout_ms: u64) -> Vec<CallId> {
         if self.round.as_ref().is_none_or(|round| now.since(round.started) < timeout_ms) {

@@ -2,11 +2,12 @@
 //! output for the host.
 
 use bytes::Bytes;
-use norn_raft::MessageKind;
+use norn_raft::{Message, MessageKind};
 
 use crate::auth::Credentials;
 use crate::config::Config;
 use crate::counters::Counters;
+use crate::dropped::{DropCounts, DropReason};
 use crate::ids::CallId;
 use crate::input::{NodeEvent, NodeInput, NodeOutput, Severity};
 use crate::journal::Journal;
@@ -34,6 +35,7 @@ pub(crate) struct Turn {
     pub(crate) has_lost_entries: bool,
     pub(crate) counters: Counters,
     pub(crate) journal: Journal,
+    pub(crate) drops: DropCounts,
 }
 
 impl Turn {
@@ -49,6 +51,7 @@ impl Turn {
             has_lost_entries: false,
             counters: Counters::default(),
             journal: Journal::default(),
+            drops: DropCounts::default(),
             config,
         }
     }
@@ -89,6 +92,26 @@ impl Turn {
 
     pub(crate) fn warn(&mut self, text: &'static str, fields: Vec<(&'static str, String)>) {
         self.emit(NodeEvent::Log { level: Severity::Warn, text, fields });
+    }
+
+    /// Logs that a peer's message is dropped.
+    pub(crate) fn log_drop(&mut self, reason: DropReason, message: &Message) {
+        let Some(count) = self.drops.count(reason, self.now) else { return };
+        let fields = vec![
+            ("reason", reason.text().to_owned()),
+            ("remote-peer-id", message.from.to_string()),
+            ("message-type", format!("{:?}", message.kind)),
+            ("count", count.to_string()),
+        ];
+        // Every bootstrap has a few of these.
+        let level = if reason == DropReason::Unconfirmed { Severity::Info } else { Severity::Warn };
+        self.emit(NodeEvent::Log { level, text: "dropped a message from a peer", fields });
+    }
+
+    /// Like [`Turn::fail`], and makes later starts refuse the data directory.
+    pub(crate) fn fail_with_data_loss(&mut self, reason: &str) {
+        self.has_lost_entries = true;
+        self.fail(reason);
     }
 
     /// Stops the node permanently. Acknowledged writes are safe, and no more will be acknowledged.

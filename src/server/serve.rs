@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use norn_go::urls::host;
-use norn_node::{Config, Host, Limits, NodeInput, SERVER_VERSION, Time, WatchLimits};
+use norn_node::{Config, Host, Limits, NodeInput, RepairSource, SERVER_VERSION, Time, WatchLimits};
 use norn_storage::{DiskError, placeholder};
 
 use crate::api::listen::limiter::ConnectionLimiter;
@@ -389,20 +389,18 @@ async fn run_once(
 
     let mut phase = core.phase();
     let reached = runtime::select! {
-        reached = phase.wait_for(|phase| *phase != Phase::Starting) => {
-            reached.map(|phase| phase.clone())
-        }
+        reached = wait_until_started(&core, repair) => reached,
         () = wait_until_committed_applied(&core), if config.serves_without_leader => {
             let text = "serving clients without a leader: local data can be read and saved, but writes are not possible";
             log.warn(text, &[]);
-            Ok(core.phase().borrow().clone())
+            core.phase().borrow().clone()
         }
         () = startup_cancelled(owner, signals) => {
             core.close();
             return Ok(RunOutcome::Exit(ProcessExit::Code(0)));
         }
     };
-    if let Some(exit) = reached.ok().and_then(|phase| outcome_for_phase(&core, &phase, owner)) {
+    if let Some(exit) = outcome_for_phase(&core, &reached, owner) {
         return Ok(close_after_failure(&core, exit));
     }
     // Install the signal handlers before logging "serving client traffic": operators may stop the
@@ -475,6 +473,24 @@ async fn run_once(
         Some((number, _)) if std::process::id() != 1 => ProcessExit::Signal(number),
         _ => ProcessExit::Code(0),
     }))
+}
+
+/// Returns the phase that follows startup. A store that was rebuilt from the WAL is verified first.
+async fn wait_until_started(core: &Rc<Core>, repair: Option<RepairSource>) -> Phase {
+    // These waits cannot fail, because `core` owns the sender.
+    let mut phase = core.phase();
+    let _ = phase.wait_for(|phase| *phase != Phase::Starting).await;
+    let must_verify = repair == Some(RepairSource::Wal) && *phase.borrow() == Phase::Serving;
+    let verified = async {
+        if must_verify && !corruption_check::verify_rebuilt_store(core).await {
+            std::future::pending::<()>().await;
+        }
+    };
+    runtime::select! {
+        () = verified => {}
+        _ = phase.wait_for(|phase| *phase != Phase::Serving) => {}
+    }
+    phase.borrow().clone()
 }
 
 /// Completes when startup is cancelled by the embedding program or by a signal.

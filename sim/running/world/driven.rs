@@ -79,11 +79,8 @@ impl Cluster for World {
         true
     }
 
-    fn has_resigned(&self, node: usize) -> bool {
-        self.members[node].host.as_ref().is_none_or(|host| {
-            let mut reasons = host.node().leader_changes_by_reason();
-            reasons.any(|(name, count)| count > 0 && matches!(name, "appends-lost" | "disk-slow"))
-        })
+    fn is_healthy(&self, node: usize) -> bool {
+        self.members[node].host.as_ref().is_some_and(|host| host.node().is_healthy())
     }
 
     /// Messages that are still delayed are lost.

@@ -128,10 +128,11 @@ pub(super) fn restart<D: Disk>(
     let storage = MemStorage::recovered(snapshot, hard_state, entries);
     let mut raft = new_raft(config, id, Index(applied), storage)?;
     // A member that joined is not an initial member, whatever its flags say at the next start: it
-    // waits for the leader.
+    // waits for the leader. So does one whose flags now describe another cluster.
     if is_unused
         && let Start::New { members, .. } = &config.start
         && members.iter().any(|member| member.id == id)
+        && crate::members::cluster_id(members.iter().map(|member| member.id)) == cluster_id
     {
         // Recreates all bootstrap entries. With only some of them, the member would know too few
         // peers to ever learn the rest.

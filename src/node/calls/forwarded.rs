@@ -10,6 +10,7 @@ use norn_raft::Message;
 
 use super::proposals::PROPOSAL_BYTES;
 use crate::Time;
+use crate::dropped::DropReason;
 use crate::outbox::payload_bytes;
 use crate::turn::Turn;
 
@@ -25,12 +26,13 @@ pub(crate) struct ForwardedProposals {
 }
 
 impl ForwardedProposals {
-    pub(crate) fn enqueue(&mut self, now: Time, message: Message) {
+    pub(crate) fn enqueue(&mut self, turn: &mut Turn, message: Message) {
         let bytes = payload_bytes(&message);
-        if self.bytes + bytes <= QUEUED_BYTES_MAX {
-            self.bytes += bytes;
-            self.waiting.push_back((now, message));
+        if self.bytes + bytes > QUEUED_BYTES_MAX {
+            return turn.log_drop(DropReason::ProposalBacklog, &message);
         }
+        self.bytes += bytes;
+        self.waiting.push_back((turn.now, message));
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -39,13 +41,18 @@ impl ForwardedProposals {
 
     /// Removes and returns the queued proposals. Those older than two election timeouts are
     /// dropped, since their callers may have given up.
-    pub(crate) fn take(&mut self, turn: &Turn) -> Vec<Message> {
+    pub(crate) fn take(&mut self, turn: &mut Turn) -> Vec<Message> {
         let (bytes, count) = (self.bytes, self.waiting.len());
         assert!(bytes == 0 || count > 0, "{bytes} bytes without a proposal");
         let timeout = 2 * turn.config.election_ms();
-        let waiting = std::mem::take(self).waiting.into_iter();
-        let fresh = waiting.filter(|(since, _)| turn.now.since(*since) <= timeout);
-        fresh.map(|(_, message)| message).collect()
+        let mut fresh = Vec::new();
+        for (since, message) in std::mem::take(self).waiting {
+            match turn.now.since(since) <= timeout {
+                true => fresh.push(message),
+                false => turn.log_drop(DropReason::ProposalBacklog, &message),
+            }
+        }
+        fresh
     }
 }
 

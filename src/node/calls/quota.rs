@@ -1,6 +1,7 @@
 //! The database size quota.
 
 use norn_proto::etcdserverpb as pb;
+use norn_raft::NodeId;
 
 use crate::calls::Proposals;
 use crate::command::Command;
@@ -39,28 +40,29 @@ pub(crate) fn check_quota<R: Reader>(
     if fits {
         return Ok(());
     }
-    raise_no_space(turn, state, proposals);
+    raise_no_space(turn, state, proposals, state.id);
     Err(Error::NoSpace)
 }
 
-/// Raises the NOSPACE alarm for this member.
+/// Raises the NOSPACE alarm for a member.
 pub(crate) fn raise_no_space<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
     proposals: &mut Proposals,
+    member: NodeId,
 ) {
-    let alarm = (state.id.0, i32::from(pb::AlarmType::Nospace));
+    let alarm = (member.0, i32::from(pb::AlarmType::Nospace));
     let is_proposed = state.alarms.proposed.is_some_and(|id| proposals.contains(id));
     if is_proposed || state.alarms.raised.contains(&alarm) {
         return;
     }
     turn.warn(
         "database space exceeded; raising alarm",
-        vec![("local-member-id", state.id.to_string())],
+        vec![("local-member-id", state.id.to_string()), ("member-id", member.to_string())],
     );
     let request = pb::AlarmRequest {
         action: pb::alarm_request::AlarmAction::Activate.into(),
-        member_id: state.id.0,
+        member_id: member.0,
         alarm: pb::AlarmType::Nospace.into(),
     };
     let id = proposals.propose_internal(turn, &state.auth, &Command::Alarm(request));

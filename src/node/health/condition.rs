@@ -18,7 +18,7 @@ pub(crate) enum Condition {
 }
 
 impl Condition {
-    pub(super) const ALL: [Condition; 5] =
+    const ALL: [Condition; 5] =
         [Self::Healthy, Self::Slow, Self::Full, Self::Repairing, Self::Stalled];
 
     pub(crate) fn name(self) -> &'static str {

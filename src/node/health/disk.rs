@@ -8,7 +8,7 @@ use norn_raft::{Index, RawNode};
 use norn_storage::BatchId;
 
 use crate::Time;
-use crate::log::Log;
+use crate::log::{Log, writes};
 use crate::turn::Turn;
 
 /// Time after which the spare WAL segment is preallocated again, which shows whether the disk is
@@ -65,8 +65,9 @@ impl DiskMonitor {
         self.has_failed_within(turn, SPACE_RETRY_MS + turn.config.election_ms())
     }
 
+    /// It stays true while a write is retried for lack of space.
     pub(super) fn has_just_run_full(&self, turn: &Turn) -> bool {
-        self.has_failed_within(turn, turn.config.election_ms())
+        self.has_failed_within(turn, 2 * writes::RETRY_MS)
     }
 
     pub(super) fn is_stalled(&self, turn: &Turn) -> bool {
@@ -131,7 +132,8 @@ impl DiskMonitor {
         {
             committed.get_or_insert(turn.now);
         }
-        if let Some((_, appended, committed)) = self.timed.take_if(|w| w.0 < raft.first_unstable()) {
+        if let Some((_, appended, committed)) = self.timed.take_if(|w| w.0 < raft.first_unstable())
+        {
             let own_ms = turn.now.since(appended);
             let quorum_ms = committed.unwrap_or(turn.now).since(appended);
             let (count, took_ms, _) = self.slow_writes;

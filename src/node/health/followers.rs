@@ -75,7 +75,8 @@ impl Followers {
             Voter {
                 id: *id,
                 is_connected,
-                condition: (responds && is_connected).then(|| follower.condition.unwrap_or_default()),
+                condition: (responds && is_connected)
+                    .then(|| follower.condition.unwrap_or_default()),
                 matched: follower.matched,
                 is_caught_up: follower.is_caught_up,
                 is_starved: follower.starved_ticks > timeout,

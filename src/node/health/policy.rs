@@ -25,7 +25,9 @@ impl Fault {
         match self {
             Fault::DiskFull => "transferring the leadership, because the disk is full",
             Fault::DiskStalled => "transferring the leadership, because the disk is stalled",
-            Fault::DiskSlow => "transferring the leadership, because the disk is slower than peers'",
+            Fault::DiskSlow => {
+                "transferring the leadership, because the disk is slower than peers'"
+            }
             Fault::AppendsLost => "stepping down, because heartbeats arrive but appends do not",
         }
     }
@@ -56,10 +58,10 @@ pub(super) struct Voter {
 
 /// Whether a member takes requests that need the log, and keeps its watch streams. A disk that is
 /// full does not recover by itself, so its clients are not kept waiting.
-pub(super) fn serves_clients(condition: Condition, blocked_ticks: u32, election_ticks: u32) -> bool {
-    match condition {
-        Condition::Full => blocked_ticks <= 1,
-        _ => blocked_ticks < election_ticks.saturating_mul(REJECT_AFTER_TIMEOUTS),
+pub(super) fn serves_clients(lacks_space: bool, blocked_ticks: u32, election_ticks: u32) -> bool {
+    match lacks_space {
+        true => blocked_ticks <= 1,
+        false => blocked_ticks < election_ticks.saturating_mul(REJECT_AFTER_TIMEOUTS),
     }
 }
 
@@ -97,7 +99,8 @@ pub(super) fn resignation(leader: &Leader, voters: &[Voter]) -> Option<(Fault, N
 
 /// A leader that stops hands over to any member that can lead, because it is better than none.
 pub(super) fn successor_at_shutdown(leader: NodeId, voters: &[Voter]) -> Option<NodeId> {
-    let can_lead = |voter: &&Voter| voter.is_connected && voter.condition != Some(Condition::Stalled);
+    let can_lead =
+        |voter: &&Voter| voter.is_connected && voter.condition != Some(Condition::Stalled);
     best(leader, voters.iter().filter(can_lead))
 }
 
@@ -105,7 +108,13 @@ pub(super) fn successor_at_shutdown(leader: NodeId, voters: &[Voter]) -> Option<
 fn best<'a>(leader: NodeId, voters: impl Iterator<Item = &'a Voter>) -> Option<NodeId> {
     let rank = |voter: &&Voter| {
         let Voter { id, condition, matched, is_caught_up, .. } = **voter;
-        (condition.is_none(), !is_caught_up, condition, Reverse(matched), id.0.wrapping_sub(leader.0))
+        (
+            condition.is_none(),
+            !is_caught_up,
+            condition,
+            Reverse(matched),
+            id.0.wrapping_sub(leader.0),
+        )
     };
     voters.min_by_key(rank).map(|voter| voter.id)
 }

@@ -33,7 +33,7 @@ use crate::turn::Turn;
 use crate::{Error, Time};
 
 /// Delay before retrying a write that failed on a full disk.
-const RETRY_MS: u64 = 500;
+pub(crate) const RETRY_MS: u64 = 500;
 /// Bytes of applied changes that trigger a bulk batch before the next tick. No client waits for
 /// these changes, since the write-ahead log has them, and a small write costs as much as a large
 /// one. Until then they are read from memory.

@@ -150,9 +150,9 @@ impl<R: Reader> Node<R> {
 
     /// Responds to a call, or queues it where it waits for its response.
     fn respond_or_wait(&mut self, token: CallId, response: Result<Dispatch, Error>) {
-        let Node { turn, log, state, calls, reads, stall, .. } = self;
+        let Node { turn, log, state, calls, reads, health, .. } = self;
         match response {
-            Ok(Dispatch::Propose(_) | Dispatch::ReadIndex(_)) if stall.rejects_requests(turn) => {
+            Ok(Dispatch::Propose(_) | Dispatch::ReadIndex(_)) if !health.serves_clients(turn) => {
                 turn.fail_call(token, Error::TimeoutWaitAppliedIndex);
             }
             Ok(Dispatch::Respond(reply)) => turn.reply(token, Ok(reply)),

@@ -7,9 +7,9 @@ use norn_raft::{Index, Message};
 use norn_storage::{DiskOp, FileName, snap_file};
 
 use crate::Reader;
+use crate::dropped::DropReason;
 use crate::log::Log;
 use crate::log::writes::{BulkPart, PendingInstall, WriteQueues};
-use crate::members::Members;
 use crate::turn::Turn;
 
 /// Maximum number of pending databases: one about to be read, and a newer one that superseded it in
@@ -42,29 +42,32 @@ impl ReceivedDatabases {
         }
     }
 
-    /// Accepts a database from a leader, and steps raft with its message.
+    /// Accepts a database from a leader, and steps raft with its message. One whose sender is not
+    /// admitted is removed.
     pub(crate) fn receive(
         &mut self,
         turn: &mut Turn,
         log: &mut Log,
-        members: &Members,
         message: Message,
         file: FileName,
+        is_admitted: bool,
     ) {
         let Some(snapshot) = &message.snapshot else { return };
-        if members.is_removed(message.from.0) {
-            return;
-        }
         let index = snapshot.index.0;
         if self.waiting.contains_key(&index) {
-            return log.step_peer(turn, message);
+            if is_admitted {
+                log.step_peer(turn, message);
+            }
+            return;
         }
         let has_capacity = self.waiting.len() < WAITING_MAX && !self.removing.contains(&file);
         let before = log.raft.committed().0;
-        if has_capacity {
+        if is_admitted && has_capacity {
             self.waiting.insert(index, file.clone());
             assert!(self.waiting.len() <= WAITING_MAX, "{:?} wait", self.waiting);
             log.step_peer(turn, message);
+        } else if is_admitted {
+            turn.log_drop(DropReason::SnapshotBacklog, &message);
         }
         // A snapshot that raft refused is too old or from a former leader. One that does not fit
         // counts as lost: the leader will probe and send another.

@@ -205,8 +205,9 @@ pub fn status_headers(status: &Status) -> HeaderMap {
     headers
 }
 
-/// Refuses the stream because this member was removed. The client transparently retries the call,
-/// even a write, but only once. So it must see the GOAWAY first, or it would reuse this connection.
+/// Refuses the stream because this member cannot serve it. The client transparently retries the
+/// call, even a write, but only once. So it must first see the GOAWAY of a removed member, or it
+/// would reuse this connection.
 pub fn refuse_stream_after_goaway(respond: Responder) {
     task::spawn_local(async move {
         time::sleep(GOAWAY_DELAY).await;

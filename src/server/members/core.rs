@@ -24,6 +24,7 @@ mod request_text;
 mod responder;
 mod slow_work;
 mod streamed_calls;
+mod unavailable;
 mod watch_sender;
 
 use std::cell::{Cell, OnceCell, RefCell};
@@ -108,6 +109,8 @@ pub struct Core {
     /// Number of metrics scrapes so far.
     pub scrapes: Cell<u64>,
     phase: watch::Sender<Phase>,
+    /// Whether the node could not apply entries at the end of the last turn.
+    is_unavailable: Cell<bool>,
     pub transport: Rc<Transport>,
     data_dir: PathBuf,
     pub bcrypt_cost: u32,
@@ -267,6 +270,7 @@ impl Core {
             health_metrics: HealthMetrics::default(),
             scrapes: Cell::new(0),
             phase: watch::Sender::new(Phase::Starting),
+            is_unavailable: Cell::new(false),
             transport,
             data_dir: config.data_dir.clone(),
             bcrypt_cost: config.bcrypt_cost,
@@ -419,7 +423,7 @@ impl Core {
         response: UnaryResponder,
         (remote, span): (Option<SocketAddr>, Option<spans::SampledRequest>),
     ) {
-        if self.is_removed() {
+        if self.is_removed() || self.must_redirect(method) {
             return response.redirect_to_other_member(&self.grpc_metrics);
         }
         let deadline =
@@ -612,6 +616,7 @@ impl Core {
                 }
             }
         }
+        self.update_availability(&node, &mut outbox);
         runtime::observe_turn(&node);
         self.audit_turn(&mut node, &outbox);
         let apply = self.turn_metrics.record_turn(began, &node);

@@ -97,9 +97,8 @@ fn stopping_leader_picks_the_best_connected_member() {
 
 #[test]
 fn clients_are_rejected_at_once_if_full_and_after_three_timeouts_if_stalled() {
-    for condition in Condition::ALL {
-        let served = [0, 1, 2, 29, 30].map(|ticks| serves_clients(condition, ticks, 10));
-        let waits = condition != Condition::Full;
-        assert_eq!(served, [true, true, waits, waits, false], "{condition:?}");
-    }
+    let served =
+        |lacks_space| [0, 1, 2, 29, 30].map(|ticks| serves_clients(lacks_space, ticks, 10));
+    assert_eq!(served(true), [true, true, false, false, false]);
+    assert_eq!(served(false), [true, true, true, true, false]);
 }

@@ -69,6 +69,9 @@ pub fn watch(requests_in: RequestStream, needs_leader: bool) -> Body {
     let accepts_batches = requests_in.accepts_parts;
     let (stream, parts) =
         core.open_watch_with(requests_in.client(), requests_in.caller.by.clone(), accepts_batches);
+    if needs_leader {
+        core.require_leader(stream);
+    }
     let reader = Rc::clone(&core);
     task::spawn_local(async move {
         let requests = read_watch_requests(&reader, requests_in, stream);

@@ -147,14 +147,15 @@ fn check_cluster(core: &Core, headers: &HeaderMap) -> Result<(), Box<Response<Bo
 }
 
 /// Rejects members whose version is incompatible with ours.
-fn check_versions(headers: &HeaderMap) -> Result<(), Box<Response<Body>>> {
+fn check_versions(core: &Core, headers: &HeaderMap) -> Result<(), Box<Response<Body>>> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-    let refuse = |why: &'static str| Err(Box::new(page(412, PLAIN, format!("{why}\n"))));
     let version = text("X-Server-Version").map_or(Some((2, 0)), parse_version);
     let min_cluster = text("X-Min-Cluster-Version").map_or(Some((2, 0)), parse_version);
     let own = parse_version(SERVER_VERSION);
     if version < Some((3, 0)) || min_cluster > own || parse_version(CLUSTER_VERSION) > own {
-        return refuse("incompatible version");
+        let from = text("X-Server-From").and_then(|id| u64::from_str_radix(id, 16).ok());
+        core.transport.log_drop(&core.log, from.unwrap_or(0), "incompatible version");
+        return Err(Box::new(page(412, PLAIN, "incompatible version\n")));
     }
     Ok(())
 }
@@ -169,7 +170,7 @@ fn record_sender_urls(core: &Core, headers: &HeaderMap) {
 }
 
 fn serve_stream(core: &Rc<Core>, path: &str, headers: &HeaderMap) -> Response<Body> {
-    if let Err(refused) = check_versions(headers) {
+    if let Err(refused) = check_versions(core, headers) {
         return *refused;
     }
     record_sender_urls(core, headers);
@@ -215,16 +216,20 @@ async fn read_body(request: Request<Incoming>, max: usize) -> Result<Bytes, u16>
 }
 
 async fn serve_raft_message(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
-    if let Err(refused) = check_versions(request.headers()) {
+    if let Err(refused) = check_versions(core, request.headers()) {
         return *refused;
     }
     record_sender_urls(core, request.headers());
     let body = match read_body(request, POST_BYTES_MAX).await {
         Ok(body) => body,
-        Err(status) => return page(status, PLAIN, "error reading raft message\n"),
+        Err(status) => {
+            core.transport.log_drop(&core.log, 0, "a POST is too large or incomplete");
+            return page(status, PLAIN, "error reading raft message\n");
+        }
     };
     let len = body.len();
     let Ok(message) = codec::decode_message(body) else {
+        core.transport.log_drop(&core.log, 0, "a POST is not a raft message");
         return page(400, PLAIN, "error unmarshalling raft message\n");
     };
     if let Some(refused) = check_addresses(core, &message) {
@@ -233,8 +238,9 @@ async fn serve_raft_message(core: &Rc<Core>, request: Request<Incoming>) -> Resp
     if core.transport.has_peer(message.from.0) {
         core.transport.metrics.received(message.from.0, len);
     }
-    if !message.kind.is_local() {
-        core.enqueue(NodeInput::Message(message));
+    match message.kind.is_local() {
+        true => core.transport.log_drop(&core.log, message.from.0, "its type is local to a member"),
+        false => core.enqueue(NodeInput::Message(message)),
     }
     empty_response(204)
 }
@@ -242,7 +248,10 @@ async fn serve_raft_message(core: &Rc<Core>, request: Request<Incoming>) -> Resp
 /// Rejects messages from removed members, and those addressed to another member. Status 403 makes
 /// the sender stop permanently, so no other error may use it.
 fn check_addresses(core: &Core, message: &norn_raft::Message) -> Option<Response<Body>> {
-    let refuse = |why: &str| page(403, JSON, format!("{{\"message\":\"{why}\"}}"));
+    let refuse = |why: &str| {
+        core.transport.log_drop(&core.log, message.from.0, why);
+        page(403, JSON, format!("{{\"message\":\"{why}\"}}"))
+    };
     if core.transport.is_removed(message.from.0) {
         return Some(refuse("cannot process message from removed member"));
     }
@@ -262,7 +271,7 @@ fn empty_response(status: u16) -> Response<Body> {
 /// Receives a database from the leader. It is stored in the snapshot directory and synced before
 /// raft is notified.
 async fn receive_snapshot(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
-    if let Err(refused) = check_versions(request.headers()) {
+    if let Err(refused) = check_versions(core, request.headers()) {
         return *refused;
     }
     record_sender_urls(core, request.headers());

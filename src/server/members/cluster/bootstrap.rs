@@ -1,12 +1,12 @@
 //! Cluster bootstrap: starts a member either as an initial member of a new cluster or by joining an
 //! existing one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_node::{Member, Members, NodeInput, SERVER_VERSION, Start};
+use norn_node::{LogOrigin, Member, Members, Node, NodeInput, SERVER_VERSION, Start};
 
 use super::same_address;
 use crate::config::MemberConfig;
@@ -120,8 +120,8 @@ enum PeerKnowledge {
     /// This member has never published its client URLs to the peer. `cluster` is the peer's cluster
     /// ID.
     NeverStarted { cluster: u64 },
-    /// This member has run before.
-    AlreadyStarted,
+    /// A member with this ID has run before, in the cluster `cluster`.
+    AlreadyStarted { cluster: u64 },
     /// A running cluster has added a member with our URLs under a different ID. Holds that
     /// cluster's members.
     AddedToCluster(Vec<Member>),
@@ -140,7 +140,7 @@ async fn query_peer(
     let Some(members) = parse_members(&body) else { return PeerKnowledge::Unavailable };
     let is_awaited = |member: &Member| !has_run(member) && sorted(&member.peer_urls) == sorted(own);
     match members.iter().find(|member| member.id == id) {
-        Some(member) if has_run(member) => PeerKnowledge::AlreadyStarted,
+        Some(member) if has_run(member) => PeerKnowledge::AlreadyStarted { cluster },
         None if members.iter().any(is_awaited) => PeerKnowledge::AddedToCluster(members),
         _ => PeerKnowledge::NeverStarted { cluster },
     }
@@ -196,7 +196,9 @@ async fn check_not_bootstrapped(config: &MemberConfig, dialer: &Dialer) -> Resul
     let id = Member::new(&config.name, own.clone(), &config.token, None).id;
     for url in other_urls(config) {
         match query_peer(dialer, &url, id, own, PRECHECK_TIMEOUT).await {
-            PeerKnowledge::AlreadyStarted => return Err(lost_data_error(id, &config.data_dir)),
+            PeerKnowledge::AlreadyStarted { .. } => {
+                return Err(lost_data_error(id, &config.data_dir));
+            }
             PeerKnowledge::AddedToCluster(members) => {
                 return Err(must_join_error(config, &members));
             }
@@ -206,42 +208,65 @@ async fn check_not_bootstrapped(config: &MemberConfig, dialer: &Dialer) -> Resul
     Ok(())
 }
 
-/// Runs the bootstrap check: asks each initial member, once it is reachable, whether this member
-/// has run before. This continues while the log holds only the initial membership. The node ignores
-/// messages from a peer until that peer has denied it, so a member that lost its disk cannot vote
-/// even if all members start at once.
+/// Runs the bootstrap check: asks each peer, once it is reachable, whether this member has run
+/// before. This continues until a leader has written to the log. The node ignores messages from a
+/// peer until that peer has denied it, so a member that lost its disk cannot vote even if all
+/// members start at once.
+///
+/// The peers are those of the membership, and any that have joined since. The flags may list others.
 pub fn spawn_bootstrap_checks(core: &Rc<Core>, config: &Rc<MemberConfig>) {
-    let Start::New { members, .. } = new_cluster_start(config) else { return };
-    let own = core.transport.id();
-    for peer in members.into_iter().filter(|member| member.id != own) {
-        task::spawn_local(run_bootstrap_check(Rc::clone(core), Rc::clone(config), peer));
-    }
+    let (core, config) = (Rc::clone(core), Rc::clone(config));
+    task::spawn_local(async move {
+        let mut asked = BTreeSet::new();
+        while core.with_node(|node| node.log_origin().is_some()) {
+            let is_needed = core.with_node(Node::needs_bootstrap_check);
+            for (id, urls) in core.transport.peer_urls() {
+                if is_needed && asked.insert(id) {
+                    task::spawn_local(ask_peer(Rc::clone(&core), Rc::clone(&config), id, urls));
+                }
+            }
+            time::sleep(RETRY_DELAY).await;
+        }
+    });
 }
 
-async fn run_bootstrap_check(core: Rc<Core>, config: Rc<MemberConfig>, peer: Member) {
-    let own = core.transport.id();
-    for url in peer.peer_urls.iter().cycle() {
-        if !core.with_node(|node| node.needs_bootstrap_check()) {
-            return;
-        }
-        let own_urls = &config.advertise_peer_urls;
-        let reason = match query_peer(&core.transport.dialer, url, own, own_urls, MEMBERS_TIMEOUT)
-            .await
-        {
-            PeerKnowledge::NeverStarted { cluster } if cluster == core.transport.cluster_id() => {
-                return core.enqueue(NodeInput::BootstrapConfirmed { peer: peer.id });
+async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, urls: Vec<String>) {
+    let (own, own_urls) = (core.transport.id(), &config.advertise_peer_urls);
+    let is_ours = |cluster| cluster == core.transport.cluster_id();
+    for url in urls.iter().cycle() {
+        let Some(origin) = core.with_node(Node::log_origin) else { return };
+        let known = query_peer(&core.transport.dialer, url, own, own_urls, MEMBERS_TIMEOUT).await;
+        let input = match known {
+            PeerKnowledge::NeverStarted { cluster } if is_ours(cluster) => {
+                NodeInput::BootstrapConfirmed { peer }
             }
-            // A member of an earlier cluster at this URL does not count: it knows nothing about
-            // this member's votes.
-            PeerKnowledge::Unavailable | PeerKnowledge::NeverStarted { .. } => {
+            PeerKnowledge::AlreadyStarted { cluster } if is_ours(cluster) => {
+                let reason = match origin {
+                    LogOrigin::Restore => survivor_error(own, url),
+                    _ => lost_data_error(own, &config.data_dir),
+                };
+                NodeInput::BootstrapRejected { reason }
+            }
+            PeerKnowledge::AddedToCluster(members) if origin != LogOrigin::Restore => {
+                NodeInput::BootstrapRejected { reason: must_join_error(&config, &members) }
+            }
+            // A member of an earlier cluster at this URL knows nothing about this member's votes.
+            _ => {
                 time::sleep(RETRY_DELAY).await;
                 continue;
             }
-            PeerKnowledge::AlreadyStarted => lost_data_error(own, &config.data_dir),
-            PeerKnowledge::AddedToCluster(members) => must_join_error(&config, &members),
         };
-        return core.enqueue(NodeInput::BootstrapRejected { reason });
+        return core.enqueue(input);
     }
+}
+
+/// The error for a restored member whose cluster ID is also that of a member with other data.
+fn survivor_error(id: u64, url: &str) -> String {
+    format!(
+        "member {id:x} has already been bootstrapped, according to the member at {url}, which has the same cluster ID but was not \
+         restored with it. To restore the cluster, stop all its members, and restore each with a new --initial-cluster-token. To \
+         repair only this member, replace it (nornctl member replace {id:x})"
+    )
 }
 
 /// Checks that a data directory belongs to this member.
@@ -322,7 +347,7 @@ async fn join(config: &MemberConfig, dialer: &Dialer) -> Result<(Start, Vec<Memb
     }
     // The first member that responded may be lagging, so query the others too.
     for url in other_urls(config) {
-        if let PeerKnowledge::AlreadyStarted =
+        if let PeerKnowledge::AlreadyStarted { .. } =
             query_peer(dialer, &url, member.id, own, MEMBERS_TIMEOUT).await
         {
             return Err(lost_data_error(member.id, &config.data_dir));

@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_node::Time;
+use bytes::Bytes;
+use norn_node::{Method, NodeInput, Time};
+use norn_storage::REMEDY;
 
 use super::data_hash;
 use crate::log::{Level, Value};
@@ -62,6 +64,40 @@ pub async fn run(core: Rc<Core>) {
             }
         }
     }
+}
+
+/// Compares a store that was rebuilt from the WAL with the peers', before it serves clients. One
+/// that agrees is enough. Returns false, and stops the node, if all that can be compared differ.
+pub(crate) async fn verify_rebuilt_store(core: &Rc<Core>) -> bool {
+    let mut differing = Vec::new();
+    for (id, urls) in connected_members(core, core.now()) {
+        let Ok(theirs) = data_hash::fetch_from_member(core, &urls, 0).await else { continue };
+        // Under load the peer is ahead. A read barrier brings this member to its revision.
+        let _ = core.call(Method::Barrier, Bytes::new()).await;
+        let ours = data_hash::local_hash(core, theirs.revision).await.ok();
+        match ours {
+            Some(ours) if ours.conflicts_with(&theirs) => differing.push(format!("{id:x}")),
+            Some(ours) if ours.hash == theirs.hash => {
+                let id = format!("{id:x}");
+                core.log.info(
+                    "the rebuilt store matches a peer's",
+                    &[("remote-peer-id", (&id).into())],
+                );
+                return true;
+            }
+            _ => {}
+        }
+    }
+    if differing.is_empty() {
+        core.log.info("no peer's hash can be compared with the rebuilt store", &[]);
+        return true;
+    }
+    let (dir, peers) = (core.data_dir().display(), differing.join(", "));
+    let reason = format!(
+        "{dir}: the store that was rebuilt from the write-ahead log differs from that of {peers}; keep a copy of the directory, and {REMEDY}"
+    );
+    core.enqueue(NodeInput::DataLost { reason });
+    false
 }
 
 /// Picks a revision that is cheap to compare. Members that have been connected since the returned

@@ -18,6 +18,7 @@ const BATCH_BYTES_MAX: Knob<usize> = Knob::new(16 << 10, 30..=500);
 
 pub struct WatchSender {
     pub(super) client: Rc<Client>,
+    pub(super) requires_leader: bool,
     parts: mpsc::UnboundedSender<BodyPart>,
     /// Number of responses pushed so far, and how many of them the connection has consumed. A part
     /// of a response counts as one.
@@ -64,6 +65,7 @@ impl WatchSender {
         };
         WatchSender {
             client,
+            requires_leader: false,
             parts,
             pushed: 0,
             taken: 0,

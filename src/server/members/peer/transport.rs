@@ -4,6 +4,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -287,6 +288,42 @@ impl Transport {
         Some(receiver)
     }
 
+    /// Completes when the connections that a peer has opened to this member are closed. They break
+    /// when its process ends, but not when a proxy in front of it restarts.
+    async fn wait_for_writers_closed(&self, peer: u64) {
+        let senders = |peer: &Peer| Vec::from_iter(peer.writers.values().map(|w| w.parts.clone()));
+        let senders = self.peers.borrow().get(&peer).map(senders).unwrap_or_default();
+        for sender in senders {
+            sender.closed().await;
+        }
+    }
+
+    /// IDs and URLs of the peers, including senders that are not in the local log.
+    pub(crate) fn peer_urls(&self) -> Vec<(u64, Vec<String>)> {
+        let (peers, unknown) = (self.peers.borrow(), self.unknown_peers.borrow());
+        let unknown = unknown.iter().map(|(id, peer)| (*id, peer.urls.clone()));
+        peers.iter().map(|(id, peer)| (*id, peer.urls.clone())).chain(unknown).collect()
+    }
+
+    /// Logs that a message to or from `peer` is dropped. Repeats are counted.
+    pub(crate) fn log_drop(&self, log: &Log, peer: u64, reason: &str) {
+        let Some(repeated) = self.dial_errors.count("dropped", reason) else { return };
+        let (peer, count) = (format!("{peer:x}"), repeated.saturating_add(1).cast_signed());
+        let fields = [
+            ("reason", reason.into()),
+            ("remote-peer-id", (&peer).into()),
+            ("count", count.into()),
+        ];
+        log.warn("dropped a raft message", &fields);
+    }
+
+    /// Records that messages to a peer were lost. Raft sends them again.
+    fn on_send_failed(&self, local: &impl LocalMember, peer: u64, reason: &str) {
+        self.metrics.send_failed(peer);
+        self.log_drop(local.log(), peer, reason);
+        local.enqueue(NodeInput::PeerUnreachable { peer });
+    }
+
     /// Sends the messages of one turn.
     pub fn send(self: &Rc<Self>, local: &Rc<impl LocalMember + 'static>, messages: Vec<Message>) {
         let mut chunks: BTreeMap<(u64, StreamKind), ChunkedBuffer> = BTreeMap::new();
@@ -294,8 +331,9 @@ impl Transport {
         for message in messages {
             let to = message.to.0;
             let Some(peer) = peers.get_mut(&to) else {
-                if let Some(unknown_peer) = self.unknown_peers.borrow().get(&to) {
-                    self.post(local, &unknown_peer.urls, &unknown_peer.pipeline, message);
+                match self.unknown_peers.borrow().get(&to) {
+                    Some(unknown) => self.post(local, &unknown.urls, &unknown.pipeline, message),
+                    None => self.log_drop(local.log(), to, "the recipient's URLs are not known"),
                 }
                 continue;
             };
@@ -323,8 +361,7 @@ impl Transport {
                 // The queue is full or closed. The decoder is now out of sync with the encoder, so
                 // the peer has to open a new stream.
                 peer.writers.remove(&kind);
-                self.metrics.send_failed(to);
-                local.enqueue(NodeInput::PeerUnreachable { peer: to });
+                self.on_send_failed(&**local, to, "the stream to the peer is full or closed");
             }
         }
     }
@@ -345,8 +382,7 @@ impl Transport {
                 return waiting.push_back(message);
             }
             drop(waiting);
-            self.metrics.send_failed(to);
-            return local.enqueue(NodeInput::PeerUnreachable { peer: to });
+            return self.on_send_failed(&**local, to, "too many messages wait for the peer");
         }
         pipeline.in_flight.set(pipeline.in_flight.get() + 1);
         let (pipeline, transport) = (Rc::clone(pipeline), Rc::clone(self));
@@ -364,9 +400,9 @@ impl Transport {
                     // The queued messages would fail too, unless the member has accepted others in
                     // the meantime.
                     let is_silent = pipeline.accepted.get() == taken;
-                    let lost = 1 + if is_silent { pipeline.waiting.take().len() } else { 0 };
-                    (0..lost).for_each(|_| transport.metrics.send_failed(to));
-                    local.enqueue(NodeInput::PeerUnreachable { peer: to });
+                    let queued = if is_silent { pipeline.waiting.take().len() } else { 0 };
+                    (0..queued).for_each(|_| transport.metrics.send_failed(to));
+                    transport.on_send_failed(&*local, to, "the peer did not accept a POST");
                 }
                 next = pipeline.waiting.borrow_mut().pop_front();
             }
@@ -623,20 +659,20 @@ impl<L: LocalMember> StreamReader<L> {
     async fn run(self) {
         let mut attempt = 0;
         // After a stream broke: the number of URLs that must still fail for the peer to count as
-        // down.
-        let mut urls_left = 0;
+        // down. `None` once that is reported, or if it must not be.
+        let mut urls_left = None;
         loop {
             // The delay counts from the start of the attempt, so a stream that breaks later is
             // reopened immediately. It may have been closed because this member was removed, which
             // it only learns from a new attempt while its clients are waiting.
-            let pause = time::sleep(REDIAL_INTERVAL);
+            let mut pause = pin!(time::sleep(REDIAL_INTERVAL));
             let url = self.urls.get(attempt % self.urls.len().max(1));
             attempt += 1;
             if let Some(url) = url {
                 match self.open(url).await {
                     Ok(response) => {
                         let may_fail_over = response.headers().contains_key(FAST_FAILOVER);
-                        urls_left = if may_fail_over { self.urls.len() } else { 0 };
+                        urls_left = may_fail_over.then_some(self.urls.len());
                         self.log_stream(Level::Info, STREAM_ESTABLISHED, None);
                         let error = self.read(response.into_body()).await.err();
                         let error =
@@ -645,14 +681,19 @@ impl<L: LocalMember> StreamReader<L> {
                         self.log_stream(Level::Warn, text, Some(&error));
                     }
                     Err(error) => {
-                        // While the other stream is open, its reader will report.
-                        if urls_left == 1 && self.live_streams.get() == 0 {
-                            self.local.enqueue(NodeInput::PeerDown { peer: self.peer });
-                        }
                         self.log_dial_error(url, &error_chain(&*error));
-                        urls_left = urls_left.saturating_sub(1);
-                        if urls_left > 0 {
-                            continue;
+                        urls_left = urls_left.map(|left| left.saturating_sub(1));
+                        match urls_left {
+                            Some(1..) => continue,
+                            // While the other stream is open, its reader will report.
+                            Some(0) if self.live_streams.get() == 0 => runtime::select! {
+                                () = self.transport.wait_for_writers_closed(self.peer) => {
+                                    self.local.enqueue(NodeInput::PeerDown { peer: self.peer });
+                                    urls_left = None;
+                                }
+                                () = &mut pause => continue,
+                            },
+                            _ => {}
                         }
                     }
                 }
@@ -739,6 +780,9 @@ impl<L: LocalMember> StreamReader<L> {
                     matches!(message.kind, MessageKind::Prop | MessageKind::ReadIndex);
                 if (message.from == NodeId(self.peer) || is_forwarded) && !message.kind.is_local() {
                     live.reader.local.enqueue(NodeInput::Message(message));
+                } else {
+                    let reason = "its sender or type is not possible on this stream";
+                    self.transport.log_drop(self.local.log(), self.peer, reason);
                 }
             }
             if is_partial && last_report.elapsed() >= PARTIAL_APPEND_INTERVAL {
