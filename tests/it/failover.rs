@@ -84,6 +84,23 @@ async fn follower_that_alone_is_rejected_does_not_depose_the_leader() {
 }
 
 #[tokio::test]
+async fn leader_stays_while_the_proxy_before_it_is_down() {
+    let (mut cluster, relays) = start_with_relays(&ServerSetup::default());
+    let leader = cluster.leader().await;
+    cluster.servers.iter().for_each(wait_for_streams);
+    let term = term_of(&cluster.servers[leader]).await;
+    relays[leader].reject(None);
+    for follower in [(leader + 1) % 3, (leader + 2) % 3] {
+        cluster.servers[follower].wait_log("peer became inactive");
+    }
+    for follower in [(leader + 1) % 3, (leader + 2) % 3] {
+        let reply = cluster.servers[follower].client().put(put("k", "v")).await.unwrap();
+        assert_eq!(reply.header.unwrap().raft_term, term);
+    }
+    assert!(!cluster.servers.iter().any(|server| has_logged(server, PRE_VOTE_LINE)));
+}
+
+#[tokio::test]
 async fn rejected_leader_serves_no_stale_read_or_lease() {
     let (mut cluster, relays) = start_with_relays(&ServerSetup::default());
     let leader = cluster.leader().await;
@@ -121,7 +138,7 @@ async fn evidence_is_not_accepted_from_the_network() {
     follower.client().put(put("k", "v")).await.unwrap();
     let follower = &mut cluster.servers[(leader + 1) % 3];
     follower.terminate();
-    assert!(!has_logged(follower, PRE_VOTE_LINE));
+    assert!(!has_logged(follower, PRE_VOTE_LINE) && has_logged(follower, "dropped a raft message"));
 }
 
 /// etcd renews leases without a quorum, so its followers wait for the election timeout. It accepts

@@ -1,12 +1,13 @@
 //! Leaders that still send heartbeats but are degraded, and links that are only slow.
 
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use norn_tests::poll::until_async;
-use norn_tests::req::{get, put};
+use norn_tests::req::{get, put, watch};
 use norn_tests::slow_link::{LinkSetup, SlowLink};
-use norn_tests::{Cluster, ServerSetup, skip};
+use norn_tests::{Cluster, Server, ServerSetup, http, skip};
+use tonic::Code;
 
 use crate::failover::{id_of, metric, term_of, wait_for_streams};
 use crate::peer_relay::{start_behind, start_with_relays};
@@ -39,26 +40,61 @@ async fn leader_whose_large_packets_are_lost_steps_down() {
     cluster.servers[leader].wait_log("heartbeats arrive but appends do not");
 }
 
+fn has_strace() -> bool {
+    let status = Command::new("strace").args(["-o", "/dev/null", "true"]).status();
+    let works = status.is_ok_and(|status| status.success());
+    if !works {
+        skip::skip("strace is missing, or may not trace");
+    }
+    works
+}
+
+/// Delays each fdatasync of a member. The returned process exits with the member.
+fn delay_syncs(server: &Server, delay: &str) -> Child {
+    Command::new("strace")
+        .args(["-f", "-o", "/dev/null", "-e", "trace=fdatasync"])
+        .args(["-e", &format!("inject=fdatasync:delay_enter={delay}")])
+        .args(["-p", &server.pid().to_string()])
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap()
+}
+
+#[tokio::test]
+async fn follower_that_cannot_apply_ends_watches_and_refuses_writes() {
+    if !has_strace() {
+        return;
+    }
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader().await;
+    let (healthy, stalled) = (cluster.servers[leader].client(), &cluster.servers[(leader + 1) % 3]);
+    let mut stream = stalled.client().watch(watch("other")).await;
+    let mut strace = delay_syncs(stalled, "60s");
+    let ended = until_async("the end of the watch", TIMEOUT, async || {
+        healthy.put(put("k", "v")).await.unwrap();
+        stream.next_within(Duration::from_millis(100)).await
+    });
+    assert_eq!(ended.await.unwrap_err().code(), Code::Unavailable);
+    let refused = stalled.client().put(put("refused", "v")).await.unwrap_err();
+    assert!(format!("{refused:?}").contains("REFUSED_STREAM"), "{refused:?}");
+    assert_eq!(http::get(&stalled.client_address(), "/readyz").status, 503);
+    assert_eq!(http::get(&stalled.client_address(), "/livez").status, 200);
+    strace.kill().unwrap();
+    strace.wait().unwrap();
+    let read =
+        until_async("a read", TIMEOUT, async || stalled.client().range(get("refused")).await.ok());
+    assert_eq!(read.await.count, 0);
+}
+
 #[tokio::test]
 async fn leader_with_a_slow_disk_transfers_the_leadership() {
-    if Command::new("strace")
-        .args(["-o", "/dev/null", "true"])
-        .status()
-        .map_or(true, |s| !s.success())
-    {
-        return skip::skip("strace is missing, or may not trace");
+    if !has_strace() {
+        return;
     }
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader().await;
     let id = id_of(&cluster.servers[leader]).await;
-    // It exits with the member.
-    let mut strace = Command::new("strace")
-        .args(["-f", "-o", "/dev/null", "-e", "trace=fdatasync"])
-        .args(["-e", "inject=fdatasync:delay_enter=600ms"])
-        .args(["-p", &cluster.servers[leader].pid().to_string()])
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
+    let mut strace = delay_syncs(&cluster.servers[leader], "600ms");
     let client = cluster.servers[(leader + 1) % 3].client();
     until_async("another leader", TIMEOUT, async || {
         client.put(put("k", "v")).await.unwrap();

@@ -47,6 +47,7 @@ mod headers;
 mod http;
 mod http2_limits;
 mod http_stalls;
+mod identity;
 mod invalid_input;
 mod keepalive;
 mod kv;

@@ -6,10 +6,10 @@ use norn_storage::DiskQueue;
 
 use crate::world::{TestCluster, put_request};
 
-const ELECTION_MS: u64 = 1_000;
+pub const ELECTION_MS: u64 = 1_000;
 
 /// Returns a cluster, its leader, and the followers by ascending ID.
-fn cluster(count: u64, tune: impl Fn(&mut Config)) -> (TestCluster, u64, Vec<u64>) {
+pub fn cluster(count: u64, tune: impl Fn(&mut Config)) -> (TestCluster, u64, Vec<u64>) {
     let mut world = TestCluster::new(count, tune);
     let leader = world.run_until_serving();
     world.run(ELECTION_MS);
@@ -17,11 +17,11 @@ fn cluster(count: u64, tune: impl Fn(&mut Config)) -> (TestCluster, u64, Vec<u64
     (world, leader, followers)
 }
 
-fn term(world: &TestCluster, id: u64) -> u64 {
+pub fn term(world: &TestCluster, id: u64) -> u64 {
     world.node(id).raft().term().0
 }
 
-fn changes(world: &TestCluster, id: u64, reason: &str) -> u64 {
+pub fn changes(world: &TestCluster, id: u64, reason: &str) -> u64 {
     world.node(id).leader_changes_by_reason().find(|(name, _)| *name == reason).unwrap().1
 }
 
@@ -141,27 +141,32 @@ fn leader_whose_appends_are_lost_resigns_and_does_not_win_again() {
 }
 
 #[test]
-fn leader_that_receives_no_large_proposals_is_replaced() {
-    for (count, writers, is_both_ways) in
-        [(3, 1, false), (3, 1, true), (3, 2, false), (3, 2, true), (5, 1, true), (5, 2, false)]
-    {
-        let (mut world, leader, followers) = cluster(count, |_| {});
-        let (before, began) = (term(&world, leader), world.now);
-        for id in &followers {
-            world.narrow_links.insert((*id, leader));
-            world.narrow_links.extend(is_both_ways.then_some((leader, *id)));
-        }
-        let request = put_request("k", &"v".repeat(5_000));
-        let calls = followers[..writers]
-            .iter()
-            .map(|id| (*id, world.start_call(*id, Method::Put, &request)));
-        for (id, token) in calls.collect::<Vec<_>>() {
-            let _: pb::PutResponse = world.wait_for_response(id, token).unwrap();
-        }
-        assert!(world.now.since(began) < 5 * ELECTION_MS / 2, "{} ms", world.now.since(began));
-        world.run(10 * ELECTION_MS);
-        assert_eq!(term(&world, followers[0]), before + 1);
+fn silent_follower_causes_no_election_where_large_packets_are_lost() {
+    let (mut world, leader, followers) = cluster(3, |_| {});
+    let before = term(&world, leader);
+    for id in &followers {
+        world.narrow_links.extend([(*id, leader), (leader, *id)]);
     }
+    world.nodes.remove(&followers[0]);
+    world.run(10 * ELECTION_MS);
+    world.put(leader, "k", "v");
+    assert_eq!(term(&world, leader), before);
+}
+
+#[test]
+fn followers_that_lose_all_connections_start_no_early_election() {
+    let (mut world, leader, followers) = cluster(3, |_| {});
+    let before = term(&world, leader);
+    // A proxy that all members share restarts. The followers are the first to reach each other.
+    for (id, other) in [(followers[0], followers[1]), (followers[1], followers[0])] {
+        world.blocked_links.insert((leader, id));
+        world.input(id, NodeInput::PeerActive { peer: other, is_active: false });
+        world.input(id, NodeInput::PeerDown { peer: leader });
+    }
+    world.run(ELECTION_MS / 2);
+    world.blocked_links.clear();
+    world.run(3 * ELECTION_MS);
+    assert_eq!((world.leader(), term(&world, leader)), (Some(leader), before));
 }
 
 #[test]

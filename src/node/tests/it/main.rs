@@ -3,10 +3,13 @@
 mod auth;
 mod cluster;
 mod failover;
+mod health;
 mod large_responses;
 mod limits;
+mod old_contract;
 mod repair;
 mod replacement;
+mod replay;
 mod single;
 mod takeover;
 mod world;

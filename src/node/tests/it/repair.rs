@@ -31,7 +31,7 @@ fn inspect(world: &TestCluster, id: u64) -> Result<Inspection<MemDisk>, String> 
     Inspection::new(world.disks[&id].clone(), &world.configs[&id]).map_err(|error| error.0)
 }
 
-fn damage_checkpoint(world: &TestCluster, id: u64) {
+pub fn damage_checkpoint(world: &TestCluster, id: u64) {
     assert!(world.disks[&id].flip_bit(&FileName::new("member/rev/checkpoint"), 30, 1));
 }
 

@@ -1,0 +1,127 @@
+//! Full and slow disks, and pauses in a cluster that is otherwise idle.
+
+use norn_node::{Config, Error, Method, NodeInput};
+use norn_proto::etcdserverpb as pb;
+use norn_storage::DiskQueue;
+
+use crate::failover::{ELECTION_MS, changes, cluster, term};
+use crate::world::TestCluster;
+
+/// WAL segments are preallocated, so a member with a full disk can acknowledge entries for a while.
+fn small_files(config: &mut Config) {
+    config.wal_segment_bytes = 1 << 20;
+    config.limits.unwritten_bytes = 16 << 10;
+}
+
+/// Takes all free space, including that which the member releases.
+fn fill_disk(world: &TestCluster, id: u64) {
+    world.disks[&id].limit_bytes(Some(1));
+}
+
+fn write_for(world: &mut TestCluster, via: u64, ms: u64) {
+    for _ in 0..ms / 200 {
+        world.put(via, "k", "v");
+        world.run(200);
+    }
+}
+
+fn alarms(world: &TestCluster, id: u64) -> Vec<u64> {
+    world.node(id).alarms().map(|(member, _)| member).collect()
+}
+
+#[test]
+fn minority_of_full_disks_neither_leads_nor_raises_the_alarm() {
+    for count in [3, 5] {
+        let (mut world, first, followers) = cluster(count, small_files);
+        let (also_full, healthy) = followers.split_at(followers.len() / 2 - 1);
+        [first].iter().chain(also_full).for_each(|id| fill_disk(&world, *id));
+        write_for(&mut world, healthy[0], 2 * ELECTION_MS);
+        assert_eq!(changes(&world, first, "disk-full"), 1);
+        // Each leader is restarted in turn.
+        for _ in 0..count {
+            let leader = world.leader().unwrap();
+            assert!(healthy.contains(&leader));
+            world.input(leader, NodeInput::TransferLeadership);
+            write_for(&mut world, healthy[0], 4 * ELECTION_MS);
+        }
+        assert!(alarms(&world, healthy[0]).is_empty());
+    }
+}
+
+#[test]
+fn alarm_is_raised_if_every_quorum_has_a_full_disk_and_stays_disarmed() {
+    let (mut world, leader, followers) = cluster(3, small_files);
+    followers.iter().for_each(|id| fill_disk(&world, *id));
+    world.put(leader, "k", "v");
+    world.run(ELECTION_MS);
+    assert_eq!(alarms(&world, leader), [followers[0]]);
+    followers.iter().for_each(|id| world.disks[id].limit_bytes(None));
+    let disarm = pb::AlarmRequest {
+        action: pb::alarm_request::AlarmAction::Deactivate.into(),
+        member_id: followers[0],
+        alarm: pb::AlarmType::Nospace.into(),
+    };
+    let _: pb::AlarmResponse = world.call(leader, Method::Alarm, &disarm).unwrap();
+    write_for(&mut world, leader, 15 * ELECTION_MS);
+    assert_eq!((world.leader(), alarms(&world, leader)), (Some(leader), vec![]));
+}
+
+#[test]
+fn full_follower_rejects_clients_as_soon_as_it_cannot_apply() {
+    let (mut world, leader, followers) = cluster(3, small_files);
+    let full = followers[0];
+    fill_disk(&world, full);
+    world.put(leader, "k", "v");
+    world.run(ELECTION_MS);
+    assert_eq!(world.get(full, "k").as_deref(), Some("v"));
+    for _ in 0..2 {
+        world.put(leader, "k", &"v".repeat(20 << 10));
+    }
+    let (began, read) = (world.now, pb::RangeRequest { key: "k".into(), ..Default::default() });
+    let waited = world.call::<pb::RangeResponse>(full, Method::Range, &read);
+    assert_eq!(waited.unwrap_err(), Error::TimeoutWaitAppliedIndex);
+    assert!(world.now.since(began) < ELECTION_MS / 2 && !world.node(full).serves_clients());
+    world.disks[&full].limit_bytes(None);
+    world.run(ELECTION_MS);
+    assert_eq!(world.get(full, "k").unwrap().len(), 20 << 10);
+}
+
+#[test]
+fn idle_time_after_slow_writes_does_not_move_the_leader() {
+    let (mut world, leader, followers) = cluster(3, |_| {});
+    let (before, disk) = (term(&world, leader), world.disks[&leader].clone());
+    for _ in 0..3 {
+        for _ in 0..4 {
+            disk.defer(true);
+            world.put(followers[0], "k", "v");
+            world.run(300);
+            for queue in [DiskQueue::Log, DiskQueue::Bulk] {
+                while disk.waiting(queue) > 0 {
+                    disk.complete_next(queue);
+                }
+            }
+            disk.defer(false);
+            world.run(10);
+        }
+        world.run(5 * ELECTION_MS);
+    }
+    assert_eq!(term(&world, leader), before);
+}
+
+#[test]
+fn leases_expire_in_an_idle_cluster_after_a_pause_of_any_length() {
+    for (count, pause_ms) in [1, 3].into_iter().flat_map(|n| [400, 800, 2_500].map(|ms| (n, ms))) {
+        for paused in 0..count as usize {
+            let (mut world, leader, followers) = cluster(count, |_| {});
+            let grant = pb::LeaseGrantRequest { id: 7, ttl: 3 };
+            let _: pb::LeaseGrantResponse = world.call(leader, Method::LeaseGrant, &grant).unwrap();
+            let id = [&[leader], &followers[..]].concat()[paused];
+            let node = world.nodes.remove(&id).unwrap();
+            world.run(pause_ms);
+            world.nodes.insert(id, node);
+            world.run(6 * ELECTION_MS);
+            let left = world.nodes.keys().filter(|id| world.node(**id).lessor().contains(7));
+            assert_eq!(left.count(), 0, "member {paused} of {count}, for {pause_ms} ms");
+        }
+    }
+}

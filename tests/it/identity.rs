@@ -1,0 +1,76 @@
+//! Members that are started with kubeadm's flags, which list only those that joined earlier.
+
+use std::process::Command;
+use std::time::Duration;
+
+use norn_tests::cluster::initial_cluster;
+use norn_tests::command::{nornutl_path, run};
+use norn_tests::poll::until_async;
+use norn_tests::req::{get, put};
+use norn_tests::{Cluster, Server, ServerSetup};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Grows a cluster to three members, as `kubeadm join` does. It has the key `k`.
+async fn grow_cluster() -> Cluster {
+    let setup = ServerSetup::default().flag("--strict-reconfig-check=false");
+    let prepare = |i| Server::prepare(ServerSetup { name: format!("n{i}"), ..setup.clone() });
+    let mut servers: Vec<Server> = (1..=3).map(prepare).collect();
+    for index in 0..3 {
+        if index > 0 {
+            let url = servers[index].peer_port.url();
+            servers[0].client().member_add(&url, false).await.unwrap();
+            servers[index].setup.initial_cluster = Some(initial_cluster(&servers[..=index]));
+            servers[index].setup.existing = true;
+        }
+        servers[index].launch();
+        servers[index].wait_ready();
+    }
+    servers[0].client().put(put("k", "saved")).await.unwrap();
+    Cluster { servers }
+}
+
+#[tokio::test]
+async fn first_member_stops_for_good_if_it_returns_with_an_empty_disk() {
+    let mut cluster = grow_cluster().await;
+    let other = cluster.servers[1].client();
+    let first = &mut cluster.servers[0];
+    first.kill();
+    first.wipe();
+    first.launch();
+    assert!(!first.wait_exit(TIMEOUT).success());
+    assert!(first.exit_reason().contains("has already been bootstrapped"), "{}", first.log_tail());
+    assert!(first.try_start().unwrap_err().reason.contains("must not vote again"));
+    let read = until_async("a read", TIMEOUT, async || other.range(get("k")).await.ok()).await;
+    assert_eq!(read.kvs[0].value, "saved");
+}
+
+#[tokio::test]
+async fn any_two_restored_members_serve_beside_an_old_one() {
+    for survivor in 0..3 {
+        let mut cluster = grow_cluster().await;
+        let parts = cluster.servers[0].client().snapshot().await.unwrap();
+        let backup = cluster.servers[0].dir().join("backup.db");
+        std::fs::write(&backup, Vec::from_iter(parts.into_iter().flat_map(|p| p.blob))).unwrap();
+        cluster.servers[0].client().put(put("k", "lost")).await.unwrap();
+        cluster.servers.iter_mut().for_each(Server::kill);
+        let members = initial_cluster(&cluster.servers);
+        let mut old = cluster.servers.remove(survivor);
+        old.launch();
+        norn_tests::server::wait_listening(&old.peer_address());
+        for server in &mut cluster.servers {
+            server.wipe();
+            let mut restore = Command::new(nornutl_path());
+            restore.args(["snapshot", "restore"]).arg(&backup);
+            restore.args(["--name", &server.setup.name, "--initial-cluster", &members]);
+            restore.args(["--initial-advertise-peer-urls", &server.peer_port.url()]);
+            run(restore.arg("--data-dir").arg(server.data_dir()), TIMEOUT).ok();
+            server.launch();
+        }
+        for server in &mut cluster.servers {
+            server.wait_ready();
+            assert_eq!(server.client().range(get("k")).await.unwrap().kvs[0].value, "saved");
+        }
+        old.wait_log("cluster ID mismatch");
+    }
+}
