@@ -5,18 +5,16 @@
 //! when a start rejects a WAL that was damaged while the member was stopped.
 
 use std::collections::BTreeMap;
-use std::fs::OpenOptions;
 use std::io::{self, BufRead, BufReader};
-use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use norn_tests::command::{run as run_command, try_finish};
-use norn_tests::files::{self, SparseFile};
 use norn_tests::req::{get, put};
 use norn_tests::rng::Rng;
 use norn_tests::{Client, Cluster, Server};
+
+use crate::damage;
 
 /// Frequent checkpoints, so that damage falls before and after the last one.
 pub const FLAGS: [&str; 3] =
@@ -24,10 +22,6 @@ pub const FLAGS: [&str; 3] =
 /// Time between two requests of a client. Each round reads the whole history, and a scrub runs at
 /// the lowest priority: with saturated processors, each round would take longer than the last.
 pub const PAUSE: Duration = Duration::from_millis(10);
-const SECTOR: u64 = 512;
-/// Share of the offsets that are in the used part of a file, in per cent. The rest of a WAL segment
-/// is zeros, and is nearly all of it.
-const USED_PART_PERCENT: u64 = 90;
 /// Timeout of each step of a round.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
@@ -123,15 +117,17 @@ impl Round<'_> {
             self.server().kill();
         }
         let mut old_lines = self.server().lines().len();
+        let dir = self.server().data_dir().join("member");
         // A running member may remove the chosen file first.
         let damage = loop {
-            match self.damage(target) {
+            match damage::inflict(&dir, &mut self.rng, target.map(|kind| (kind, MARKER))) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 other => break other.map_err(|error| error.to_string())?,
             }
         };
         let state = if self.is_stopped { "stopped" } else { "running" };
-        println!("round {number}: n{}, {state}: {damage}", self.member + 1);
+        println!("round {number}: n{}, {state}: {}", self.member + 1, damage.description);
+        self.kind = damage.kind;
 
         let mut actions = Vec::new();
         if self.is_stopped {
@@ -188,68 +184,6 @@ impl Round<'_> {
             client.defragment().await.map_err(|status| format!("defragment: {status}"))?;
         }
         Ok(())
-    }
-
-    /// Damages a file, and describes the damage.
-    fn damage(&mut self, target: Option<&str>) -> io::Result<String> {
-        let dir = self.server().data_dir().join("member");
-        let (file, content) = self.choose_file(&dir, target)?;
-        self.kind = files::kind(&file).to_owned();
-        let rng = &mut self.rng;
-        let (is_in_used_part, shape) = (rng.chance(USED_PART_PERCENT), rng.below(4));
-        let end = if is_in_used_part && content.used_len() > 0 {
-            content.used_len()
-        } else {
-            content.len
-        };
-        let marker = target.and_then(|_| content.find(MARKER));
-        let at = marker.unwrap_or_else(|| rng.below(end.max(1)));
-        let sector = at / SECTOR * SECTOR..(at / SECTOR * SECTOR + SECTOR).min(content.len);
-        let handle = OpenOptions::new().read(true).write(true).open(dir.join(&file))?;
-        let (what, at, bytes) = match shape {
-            0 if target.is_none() => ("zeroed sector", sector.start, sector.map(|_| 0).collect()),
-            1 if target.is_none() => {
-                ("random sector", sector.start, sector.map(|_| rng.next_u64() as u8).collect())
-            }
-            _ => {
-                let mut byte = [0];
-                handle.read_exact_at(&mut byte, at)?;
-                ("changed byte", at, vec![byte[0] ^ rng.between(1, 255) as u8])
-            }
-        };
-        handle.write_all_at(&bytes, at)?;
-        handle.sync_data()?;
-        Ok(format!("{what} at {at} of {} ({} bytes used)", file.display(), content.used_len()))
-    }
-
-    /// Chooses a kind first, so that the many small `.snap` files do not get most rounds.
-    fn choose_file(
-        &mut self,
-        dir: &Path,
-        target: Option<&str>,
-    ) -> io::Result<(PathBuf, SparseFile)> {
-        let mut by_kind = BTreeMap::<String, Vec<PathBuf>>::new();
-        for (file, (_, len, _)) in files::file_stamps(dir) {
-            // Nothing reads the copies of earlier damage.
-            if len > 0 && !file.starts_with("quarantine") && files::kind(&file) != "broken" {
-                by_kind.entry(files::kind(&file).to_owned()).or_default().push(file);
-            }
-        }
-        if let Some(kind) = target {
-            for file in &by_kind[kind] {
-                let content = SparseFile::read(&dir.join(file))?;
-                if content.find(MARKER).is_some() {
-                    return Ok((file.clone(), content));
-                }
-            }
-            return Err(io::Error::other(format!("no {kind} file has {MARKER:?}")));
-        }
-        // The two logs are nearly all bytes of a member, so they count three times.
-        let logs = ["seg", "seg", "wal", "wal"];
-        let kinds: Vec<&str> = by_kind.keys().map(String::as_str).chain(logs).collect();
-        let kind = *self.rng.pick(&kinds);
-        let file = self.rng.pick(&by_kind[kind]).clone();
-        SparseFile::read(&dir.join(&file)).map(|content| (file, content))
     }
 
     /// Starts the member, or replaces it if that is allowed and needed.

@@ -21,6 +21,7 @@
 mod check;
 mod clients;
 mod corruption;
+mod damage;
 mod faults;
 
 use std::path::PathBuf;
