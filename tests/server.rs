@@ -273,6 +273,11 @@ impl Server {
         self.lock_log()[self.log_start..].to_vec()
     }
 
+    /// Number of lines that contain `text`, in the log of all processes of this server.
+    pub fn count_lines(&self, text: &str) -> usize {
+        self.lock_log().iter().filter(|line| line.contains(text)).count()
+    }
+
     fn lock_log(&self) -> std::sync::MutexGuard<'_, Vec<String>> {
         self.log.lock().expect("no holder of the log panics")
     }

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use norn_tests::Cluster;
+use norn_tests::mvccpb::KeyValue;
 use norn_tests::pb::WatchCreateRequest;
-use norn_tests::req::{get, watch_prefix};
+use norn_tests::req::{bytes, get};
 
-use crate::clients::ClientLog;
+use crate::clients::{ClientLog, PREFIX};
 
 #[derive(Debug, Default)]
 pub struct HistorySummary {
@@ -15,7 +16,7 @@ pub struct HistorySummary {
 }
 
 /// Key and value of every revision, as the watch of one member reports them.
-type Events = BTreeMap<i64, (String, u64)>;
+pub type Events = BTreeMap<i64, (String, u64)>;
 
 /// `first` is a revision that is not compacted, and not after any client's first write.
 pub async fn check(
@@ -65,28 +66,37 @@ pub async fn check(
 
 /// Reads all events from revision `first` up to `last`.
 async fn read_history(client: &norn_tests::Client, first: i64, last: i64) -> Events {
-    let create = WatchCreateRequest { start_revision: first, ..watch_prefix("c") };
-    let mut watch = client.watch(create).await;
+    let mut watch = client.watch(watch_all(first)).await;
     let mut events = Events::new();
     while events.last_key_value().is_none_or(|(revision, _)| *revision < last) {
         for event in watch.next().await.events {
             let kv = event.kv.unwrap_or_default();
-            let value = std::str::from_utf8(&kv.value).ok().and_then(|v| v.parse().ok());
-            let key = String::from_utf8_lossy(&kv.key).into_owned();
-            events.insert(kv.mod_revision, (key, value.unwrap_or(u64::MAX)));
+            events.insert(kv.mod_revision, key_and_value(&kv));
         }
     }
     events
 }
 
-fn compare_with_client_logs(
+/// A watch on all keys, which therefore reports every revision.
+pub fn watch_all(start_revision: i64) -> WatchCreateRequest {
+    let (key, range_end) = (bytes("\0"), bytes("\0"));
+    WatchCreateRequest { key, range_end, start_revision, ..Default::default() }
+}
+
+/// A value that is not a number becomes `u64::MAX`, which no client writes.
+pub fn key_and_value(kv: &KeyValue) -> (String, u64) {
+    let value = std::str::from_utf8(&kv.value).ok().and_then(|v| v.parse().ok());
+    (String::from_utf8_lossy(&kv.key).into_owned(), value.unwrap_or(u64::MAX))
+}
+
+pub fn compare_with_client_logs(
     events: &Events,
     logs: &[ClientLog],
     member: &str,
     problems: &mut Vec<String>,
 ) {
     let mut by_write: BTreeMap<(&str, u64), i64> = BTreeMap::new();
-    for (revision, (key, value)) in events {
+    for (revision, (key, value)) in events.iter().filter(|(_, (key, _))| key.starts_with(PREFIX)) {
         if let Some(before) = by_write.insert((key, *value), *revision) {
             problems.push(format!("{member}: {key}={value} twice, at {before} and {revision}"));
         }

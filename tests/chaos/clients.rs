@@ -10,9 +10,11 @@ use norn_tests::rng::Rng;
 use norn_tests::{Client, pb};
 use tokio::time::timeout;
 
+/// Every write of a key with this prefix is in a [`ClientLog`].
+pub const PREFIX: &str = "c";
 const KEYS_PER_CLIENT: u64 = 4;
 /// Timeout of a call. Without a response by then, its outcome is unknown.
-const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+pub const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Percentage of the calls that are reads.
 const READ_PERCENT: u64 = 10;
 
@@ -56,7 +58,7 @@ pub async fn run(
     let mut at = number % clients.len();
     let mut last_revision = 0;
     while !stop.load(Ordering::Relaxed) {
-        let key = format!("c{number}/{}", rng.below(KEYS_PER_CLIENT));
+        let key = format!("{PREFIX}{number}/{}", rng.below(KEYS_PER_CLIENT));
         let failed = if rng.chance(READ_PERCENT) {
             read(&clients[at], &key, &mut last_revision, &mut log).await
         } else {

@@ -4,9 +4,11 @@
 //! ```text
 //! norn-chaos --server /path/to/nornd --seconds 60 --seed 1 --clients 16 [--wipe]
 //! norn-chaos --server /path/to/nornd --rounds 100 --seed 1 --clients 4
+//! norn-chaos --server /path/to/nornd --etcd /path/to/etcd --seeds 1..101 --jobs 5
 //! ```
 //!
-//! With `--rounds`, the faults are damaged files instead ([`corruption`]).
+//! With `--rounds`, the faults are damaged files instead ([`corruption`]). With `--etcd`, each seed
+//! draws a schedule of faults and procedures, which runs on both servers ([`compare`]).
 //!
 //! Checks ([`check`]):
 //! - every acknowledged write is in the history of every member, at its revision, with its value;
@@ -20,6 +22,7 @@
 
 mod check;
 mod clients;
+mod compare;
 mod corruption;
 mod damage;
 mod faults;
@@ -33,6 +36,11 @@ use std::time::{Duration, Instant};
 use norn_tests::program::{self, Args};
 use norn_tests::rng::Rng;
 use norn_tests::{Cluster, ServerSetup};
+
+enum Mode {
+    Alone(Options),
+    BesideEtcd(compare::Options),
+}
 
 struct Options {
     server: PathBuf,
@@ -48,11 +56,15 @@ struct Options {
     flags: Vec<String>,
 }
 
-const USAGE: &str = "usage: norn-chaos [--server PATH] [--seconds N [--wipe] | --rounds N [--megabytes N]] [--seed S] [--clients N] [--flag --SERVER-FLAG=V]...";
+const USAGE: &str = "usage: norn-chaos [--server PATH] [--seconds N [--wipe] | --rounds N [--megabytes N]] [--seed S] [--clients N] [--flag --SERVER-FLAG=V]...
+       norn-chaos [--server PATH] --etcd PATH [--seeds A..B] [--jobs N] [--upgrade-from PATH] [--verbose] [--flag --SERVER-FLAG=V]...";
 const MEMBERS: usize = 3;
 
 fn main() -> ExitCode {
-    let options = program::parse_options(USAGE, parse_options);
+    let options = match program::parse_options(USAGE, parse_options) {
+        Mode::Alone(options) => options,
+        Mode::BesideEtcd(options) => return compare::main(&options),
+    };
     let length = match options.rounds {
         0 => format!("{} s", options.seconds),
         rounds => format!("{rounds} rounds of corruption"),
@@ -138,9 +150,13 @@ async fn run(options: &Options) -> Vec<String> {
     problems
 }
 
-fn parse_options(args: &mut Args) -> Result<Options, String> {
-    Ok(Options {
-        flags: args.values("--flag")?,
+fn parse_options(args: &mut Args) -> Result<Mode, String> {
+    let flags = args.values("--flag")?;
+    if let Some(etcd) = args.value("--etcd")? {
+        return compare::Options::parse(args, etcd.into(), flags).map(Mode::BesideEtcd);
+    }
+    Ok(Mode::Alone(Options {
+        flags,
         seconds: args.number("--seconds", 30)?,
         rounds: args.number("--rounds", 0)?,
         megabytes: args.number("--megabytes", 0)?,
@@ -148,5 +164,5 @@ fn parse_options(args: &mut Args) -> Result<Options, String> {
         clients: args.number("--clients", 16)?,
         wipe: args.flag("--wipe"),
         server: args.server()?,
-    })
+    }))
 }

@@ -1,0 +1,195 @@
+//! A member's disk: a tmpfs that can be filled, and fsyncs that `strace` can delay.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use norn_tests::{poll, skip};
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
+
+use super::problem::{Problem, TIMEOUT};
+use super::schedule::DiskState;
+use super::tool;
+
+/// Holds two WAL segments of 64 MiB, and the copies that a repair keeps.
+const TMPFS_OPTIONS: &str = "size=400m,mode=700";
+/// How soon space that a member frees is taken again, as by another program that keeps writing.
+const REFILL_INTERVAL: Duration = Duration::from_millis(20);
+/// The delay of a hung fsync. It outlasts the fault, whose end releases the call.
+const HUNG_DELAY: Duration = Duration::from_secs(600);
+/// Set for the process that runs in its own mount namespace.
+const IN_NAMESPACE: &str = "NORN_CHAOS_IN_NAMESPACE";
+/// Options of `unshare`: for root, and for other users where user namespaces are allowed.
+const UNSHARE_OPTIONS: [&[&str]; 2] = [&["--mount"], &["--mount", "--map-root-user"]];
+
+/// The disk faults that this machine allows.
+#[derive(Clone, Copy, Debug)]
+pub struct Capabilities {
+    pub can_mount: bool,
+    can_trace: bool,
+}
+
+impl Capabilities {
+    /// If possible, executes this program again in a private mount namespace, so that no mount
+    /// outlives it. Reports each kind of fault that is not possible as skipped.
+    pub fn acquire() -> Capabilities {
+        let can_mount = std::env::var_os(IN_NAMESPACE).is_some();
+        if !can_mount {
+            let error = enter_namespace();
+            skip::skip(&format!("full disks need unshare and the right to mount a tmpfs: {error}"));
+        }
+        let traced = try_tracing();
+        if let Err(error) = &traced {
+            skip::skip(&format!("slow disks need strace and the right to trace: {error}"));
+        }
+        Capabilities { can_mount, can_trace: traced.is_ok() }
+    }
+
+    pub fn allows(self, state: DiskState) -> bool {
+        if state == DiskState::Full { self.can_mount } else { self.can_trace }
+    }
+}
+
+/// Returns only if it fails.
+fn enter_namespace() -> io::Error {
+    let unshare = |options: &[&str]| {
+        let mut command = Command::new("unshare");
+        command.args(options);
+        command
+    };
+    let can_mount = |options: &&[&str]| {
+        let mut trial = unshare(options);
+        trial.args(["mount", "-t", "tmpfs", "tmpfs"]).arg(std::env::temp_dir());
+        trial.output().is_ok_and(|output| output.status.success())
+    };
+    match (UNSHARE_OPTIONS.into_iter().find(can_mount), std::env::current_exe()) {
+        (Some(options), Ok(program)) => {
+            let arguments = std::env::args_os().skip(1);
+            unshare(options).arg(program).args(arguments).env(IN_NAMESPACE, "1").exec()
+        }
+        (None, _) => io::Error::other("a trial mount has failed"),
+        (_, Err(error)) => error,
+    }
+}
+
+/// Attaches to a child, because a system may allow tracing only of the tracer's own descendants.
+fn try_tracing() -> io::Result<()> {
+    let mut child = Command::new("cat").stdin(Stdio::piped()).spawn()?;
+    let attached = Tracer::attach(child.id(), Duration::ZERO).map(drop);
+    // This closes its input first.
+    child.wait()?;
+    attached
+}
+
+/// A mounted tmpfs. It also keeps other users of the machine's disk out of the measurements.
+pub struct Tmpfs(PathBuf);
+
+impl Tmpfs {
+    pub fn mount(dir: &Path) -> Result<Tmpfs, Problem> {
+        let options = ["-t", "tmpfs", "-o", TMPFS_OPTIONS, "tmpfs"];
+        tool::run(Command::new("mount").args(options).arg(dir)).map(|()| Tmpfs(dir.to_owned()))
+    }
+}
+
+impl Drop for Tmpfs {
+    fn drop(&mut self) {
+        // If this fails, the end of the namespace unmounts it.
+        drop(Command::new("umount").arg("--lazy").arg(&self.0).output());
+    }
+}
+
+/// A disk fault, which lasts until this is dropped.
+pub enum ActiveFault {
+    Full { _filler: Filler },
+    Delayed { _tracer: Tracer },
+}
+
+impl ActiveFault {
+    /// `dir` is the member's tmpfs, and `pid` its process.
+    pub fn inject(state: DiskState, dir: &Path, pid: u32) -> io::Result<ActiveFault> {
+        let delay = match state {
+            DiskState::Full => return Ok(ActiveFault::Full { _filler: Filler::start(dir)? }),
+            DiskState::Slow(delay) | DiskState::Hiccup(delay) => delay,
+            DiskState::Hung => HUNG_DELAY,
+        };
+        Ok(ActiveFault::Delayed { _tracer: Tracer::attach(pid, delay)? })
+    }
+}
+
+/// A thread with an unlinked file that takes all free space.
+pub struct Filler(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
+
+impl Filler {
+    fn start(dir: &Path) -> io::Result<Filler> {
+        let (file, dir) = (tempfile::tempfile_in(dir)?, dir.to_owned());
+        fill(&file, &dir)?;
+        let (stop, stopped) = mpsc::channel();
+        let thread = thread::spawn(move || {
+            while stopped.recv_timeout(REFILL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                fill(&file, &dir).expect("a disk that was filled once can be filled again");
+            }
+        });
+        Ok(Filler(Some((stop, thread))))
+    }
+}
+
+impl Drop for Filler {
+    fn drop(&mut self) {
+        if let Some((stop, thread)) = self.0.take() {
+            drop(stop);
+            drop(thread.join());
+        }
+    }
+}
+
+fn fill(file: &File, dir: &Path) -> io::Result<()> {
+    use rustix::io::Errno;
+    loop {
+        let space = statvfs(dir)?;
+        if space.f_bavail == 0 {
+            return Ok(());
+        }
+        let (end, free) = (file.metadata()?.len(), space.f_bavail * space.f_frsize);
+        // The member may have taken some of the space meanwhile.
+        match fallocate(file, FallocateFlags::empty(), end, free) {
+            Ok(()) | Err(Errno::NOSPC | Errno::INTR) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+/// `strace`, which works for Go too, whose system calls bypass the C library.
+pub struct Tracer(Child);
+
+impl Tracer {
+    fn attach(pid: u32, delay: Duration) -> io::Result<Tracer> {
+        let inject = format!("inject=fsync,fdatasync:delay_enter={}ms", delay.as_millis());
+        let mut command = Command::new("strace");
+        command.args(["-f", "-o", "/dev/null", "-e", "trace=fsync,fdatasync", "-e", &inject]);
+        let mut tracer = Tracer(command.arg(format!("-p{pid}")).stderr(Stdio::null()).spawn()?);
+        let line = format!("TracerPid:\t{}\n", tracer.0.id());
+        let is_attached = poll::within(TIMEOUT, || {
+            let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+            let is_attached = status.contains(&line);
+            (is_attached || !matches!(tracer.0.try_wait(), Ok(None))).then_some(is_attached)
+        });
+        if is_attached == Some(true) {
+            Ok(tracer)
+        } else {
+            Err(io::Error::other("it has not attached"))
+        }
+    }
+}
+
+impl Drop for Tracer {
+    /// The kernel detaches the member, and resumes its delayed calls.
+    fn drop(&mut self) {
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}

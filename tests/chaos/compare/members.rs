@@ -1,0 +1,231 @@
+//! The processes of one cluster, each with its proxy and its disk.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use norn_tests::pb::{MemberListRequest, StatusResponse};
+use norn_tests::{Client, Cluster, Server, ServerSetup};
+use rustix::process::Signal;
+
+use super::disk::Tmpfs;
+use super::problem::{Problem, eventually, member_name};
+use super::proxy::{Isolated, PeerProxy};
+use super::schedule::Settings;
+use crate::clients::CALL_TIMEOUT;
+
+/// Deadline of a Status call, which a running member serves without its peers.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
+/// The Raft log line of the winner of an election, in both servers.
+const ELECTED_LINE: &str = "became leader at term";
+
+/// A server program, with the tools in its directory.
+#[derive(Clone, Debug)]
+pub struct System {
+    pub binary: PathBuf,
+    /// The program that the members run until the first rolling restart.
+    pub first_binary: PathBuf,
+    pub flags: Vec<String>,
+}
+
+impl System {
+    pub fn is_etcd(&self) -> bool {
+        self.binary.file_name().is_some_and(|name| name.to_string_lossy().starts_with("etcd"))
+    }
+
+    /// `suffix` is `ctl` or `utl`.
+    pub fn tool(&self, suffix: &str) -> PathBuf {
+        let family = if self.is_etcd() { "etcd" } else { "norn" };
+        self.binary.with_file_name(format!("{family}{suffix}"))
+    }
+}
+
+/// What the members agree on.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Leadership {
+    pub leader: usize,
+    pub term: u64,
+}
+
+/// All vectors are indexed by member.
+pub struct Members {
+    /// Before `cluster`, because a directory must be unmounted before it is removed.
+    disks: Vec<Tmpfs>,
+    pub cluster: Cluster,
+    pub proxies: Vec<PeerProxy>,
+    pub clients: Vec<Client>,
+    pub system: System,
+    /// The program and the flags for the next start of each member.
+    pub binary: PathBuf,
+    pub settings: Settings,
+    /// The number of restores so far, which selects the cluster token.
+    pub restores: u32,
+    isolated: Isolated,
+    can_mount: bool,
+}
+
+impl Members {
+    pub fn new(system: System, settings: Settings, can_mount: bool) -> Members {
+        Members {
+            disks: Vec::new(),
+            cluster: Cluster { servers: Vec::new() },
+            proxies: Vec::new(),
+            clients: Vec::new(),
+            binary: system.first_binary.clone(),
+            system,
+            settings,
+            restores: 0,
+            isolated: Isolated::default(),
+            can_mount,
+        }
+    }
+
+    pub fn count(&self) -> usize {
+        self.cluster.servers.len()
+    }
+
+    pub fn server(&mut self, member: usize) -> &mut Server {
+        &mut self.cluster.servers[member]
+    }
+
+    /// Provides the ports and the disk of another member, and returns its index.
+    pub fn provision(&mut self) -> Result<usize, Problem> {
+        let member = self.count();
+        let server = Server::prepare(ServerSetup {
+            name: member_name(member),
+            omitted: ["--initial-advertise-peer-urls", "--initial-cluster"]
+                .map(String::from)
+                .into(),
+            ..ServerSetup::with_binary(&self.binary)
+        });
+        let proxy = PeerProxy::new(server.peer_address(), self.isolated.clone());
+        self.proxies.push(proxy.map_err(Problem::io("reserve a port"))?);
+        if self.can_mount {
+            self.disks.push(Tmpfs::mount(server.dir())?);
+        }
+        self.clients.push(Client::with_timeout(&server.client_url(), CALL_TIMEOUT));
+        self.cluster.servers.push(server);
+        Ok(member)
+    }
+
+    pub fn peer_url(&self, member: usize) -> String {
+        self.proxies[member].port.url()
+    }
+
+    /// The flags that a start and a restore have in common.
+    pub fn identity_flags(&self, member: usize) -> [String; 3] {
+        let entry = |member| format!("{}={}", member_name(member), self.peer_url(member));
+        let entries: Vec<String> = (0..self.count()).map(entry).collect();
+        [
+            format!("--initial-advertise-peer-urls={}", self.peer_url(member)),
+            format!("--initial-cluster={}", entries.join(",")),
+            format!("--initial-cluster-token=chaos-{}", self.restores),
+        ]
+    }
+
+    /// Starts a member that is not running, without waiting for it.
+    pub async fn start(&mut self, member: usize) -> Result<(), Problem> {
+        self.proxies[member].listen().await.map_err(Problem::io("start a proxy"))?;
+        let identity = self.identity_flags(member).to_vec();
+        let server = &mut self.cluster.servers[member];
+        server.setup.flags = [identity, self.settings.flags(), self.system.flags.clone()].concat();
+        server.setup.binary.clone_from(&self.binary);
+        // Reaps a process that has exited by itself.
+        server.kill();
+        server.launch();
+        Ok(())
+    }
+
+    /// Sends SIGKILL without waiting for the exit. The peer URLs refuse connections from now on, as
+    /// they would without a proxy.
+    pub async fn kill(&mut self, members: &[usize]) {
+        for member in members {
+            self.proxies[*member].stop_listening().await;
+        }
+        self.signal(members, Signal::KILL);
+    }
+
+    pub fn signal(&mut self, members: &[usize], signal: Signal) {
+        for member in members {
+            if self.server(*member).is_running() {
+                self.server(*member).signal(signal);
+            }
+        }
+    }
+
+    /// Separates these members from the others. With none, heals the partition.
+    pub fn isolate(&self, members: &[usize]) {
+        self.isolated.send_replace(members.iter().map(|m| self.proxies[*m].port.number).collect());
+    }
+
+    /// The number of elections that any member has won so far.
+    pub fn elections_won(&self) -> usize {
+        self.cluster.servers.iter().map(|server| server.count_lines(ELECTED_LINE)).sum()
+    }
+
+    pub async fn status(&mut self, member: usize) -> Result<StatusResponse, String> {
+        let name = member_name(member);
+        if !self.server(member).is_running() {
+            return Err(format!("{name} has exited: {}", self.server(member).exit_reason()));
+        }
+        match tokio::time::timeout(STATUS_TIMEOUT, self.clients[member].status()).await {
+            Ok(response) => response.map_err(|status| format!("{name}: {}", status.message())),
+            Err(_) => Err(format!("{name} does not respond")),
+        }
+    }
+
+    /// Waits until all members but `faulty` follow one leader, and have applied what it had
+    /// committed. The leader may be faulty if it responds. This sends nothing through Raft.
+    pub async fn settle(&mut self, faulty: &[usize]) -> Result<Leadership, Problem> {
+        let (healthy, faulty): (Vec<usize>, Vec<usize>) =
+            (0..self.count()).partition(|member| !faulty.contains(member));
+        let mut committed = None;
+        eventually("all healthy members to follow one leader", async || {
+            let leads = |(_, status): &(usize, StatusResponse)| {
+                status.header.as_ref().is_some_and(|header| header.member_id == status.leader)
+            };
+            let mut statuses = Vec::new();
+            for member in &healthy {
+                statuses.push((*member, self.status(*member).await?));
+            }
+            for member in &faulty {
+                if !statuses.iter().any(leads) {
+                    let status = self.status(*member).await.ok().map(|status| (*member, status));
+                    statuses.extend(status.filter(leads));
+                }
+            }
+            let (leader, leading) = statuses.iter().find(|s| leads(s)).ok_or("there is none")?;
+            let committed = *committed.get_or_insert(leading.raft_index);
+            for (member, status) in statuses.iter().filter(|(m, _)| healthy.contains(m)) {
+                let (name, applied) = (member_name(*member), status.raft_applied_index);
+                if (status.leader, status.raft_term) != (leading.leader, leading.raft_term) {
+                    return Err(format!("{name} does not follow {}", member_name(*leader)));
+                }
+                if applied < committed {
+                    return Err(format!("{name} has applied {applied} of {committed} entries"));
+                }
+            }
+            Ok(Leadership { leader: *leader, term: leading.raft_term })
+        })
+        .await
+    }
+
+    /// Checks that each member, by its own records, has exactly these members as voters.
+    pub async fn check_membership(&self) -> Result<(), Problem> {
+        let mut expected: Vec<String> = (0..self.count()).map(|m| self.peer_url(m)).collect();
+        expected.sort();
+        for (member, client) in self.clients.iter().enumerate() {
+            let list = eventually("a member list", async || {
+                let (mut cluster, request) = (client.cluster.clone(), MemberListRequest::default());
+                let call = tokio::time::timeout(CALL_TIMEOUT, cluster.member_list(request));
+                call.await.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("no response")))
+            });
+            let voters = list.await?.into_inner().members.into_iter().filter(|m| !m.is_learner);
+            let mut listed: Vec<String> = voters.flat_map(|m| m.peer_ur_ls).collect();
+            listed.sort();
+            if listed != expected {
+                return Err(Problem::Membership { member: member_name(member), listed });
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,226 @@
+//! One cluster under observation: its load, its checks, and the measurements of each step.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use norn_tests::Client;
+use tokio::task::{JoinHandle, JoinSet};
+
+use super::leases::Leases;
+use super::leftovers;
+use super::members::{Leadership, Members};
+use super::probe::Probe;
+use super::problem::{Problem, eventually};
+use super::schedule::{Load, Targets};
+use super::stalls::Stalls;
+use super::verdict::{Impact, RESOLUTION, Step};
+use super::watches::Watches;
+use crate::check;
+use crate::clients::{self, ClientLog};
+
+/// Time between the requests of the client that overwrites and reads its keys. Many clusters share
+/// the machine.
+const CLIENT_PAUSE: Duration = Duration::from_millis(400);
+
+pub struct Run {
+    pub members: Members,
+    pub probe: Probe,
+    pub watches: Watches,
+    /// As of the end of the last step.
+    pub leadership: Leadership,
+    /// Members that the schedule has stopped.
+    pub down: Vec<usize>,
+    /// Members with a lasting disk fault. They may exit or fall behind.
+    pub impaired: Vec<usize>,
+    pub load: Load,
+    pub steps: Vec<Step>,
+    /// The number of the current episode, from 1.
+    pub episode: usize,
+    leases: Leases,
+    stalls: Stalls,
+    /// The counters at the end of the last step.
+    mark: Mark,
+    load_tasks: JoinSet<()>,
+    client: Option<(Arc<AtomicBool>, JoinHandle<ClientLog>)>,
+    logs: Vec<ClientLog>,
+}
+
+struct Mark {
+    time: Instant,
+    stalled: Duration,
+    elections_won: usize,
+}
+
+impl Run {
+    pub fn new(members: Members) -> Run {
+        Run {
+            members,
+            probe: Probe::default(),
+            watches: Watches::default(),
+            leadership: Leadership::default(),
+            down: Vec::new(),
+            impaired: Vec::new(),
+            load: Load::Idle,
+            steps: Vec::new(),
+            episode: 0,
+            leases: Leases::default(),
+            stalls: Stalls::start(),
+            mark: Mark { time: Instant::now(), stalled: Duration::ZERO, elections_won: 0 },
+            load_tasks: JoinSet::new(),
+            client: None,
+            logs: Vec::new(),
+        }
+    }
+
+    pub async fn bootstrap(&mut self, count: usize) -> Result<(), Problem> {
+        for _ in 0..count {
+            self.members.provision()?;
+        }
+        for member in 0..count {
+            self.start(member).await?;
+        }
+        self.leadership = self.members.settle(&[]).await?;
+        self.write_through_all().await?;
+        self.mark = self.now();
+        Ok(())
+    }
+
+    /// Starts a member, and its watch.
+    pub async fn start(&mut self, member: usize) -> Result<(), Problem> {
+        self.down.retain(|other| *other != member);
+        self.watches.start(member, &self.members.clients[member]);
+        self.members.start(member).await
+    }
+
+    pub fn resolve(&self, targets: Targets) -> Vec<usize> {
+        targets.resolve(self.members.count(), self.leadership.leader, &self.impaired)
+    }
+
+    /// A client of a member without a fault.
+    pub fn healthy_client(&self) -> Client {
+        let is_healthy = |m: &usize| !self.down.contains(m) && !self.impaired.contains(m);
+        let member = (0..self.members.count()).find(is_healthy).expect("a healthy member");
+        self.members.clients[member].clone()
+    }
+
+    pub async fn begin_episode(&mut self, load: Load) -> Result<(), Problem> {
+        self.episode += 1;
+        self.load = load;
+        let clients = self.members.clients.clone();
+        if load != Load::Idle {
+            let lease = self.grant_lease(true).await?;
+            self.load_tasks.spawn(self.leases.clone().renew(clients.clone(), lease));
+            self.load_tasks.spawn(self.probe.clone().run(clients, load));
+        }
+        if load == Load::Writes {
+            let (stop, urls) = (Arc::<AtomicBool>::default(), self.members.cluster.urls());
+            let task = tokio::spawn(clients::run(self.episode, urls, CLIENT_PAUSE, stop.clone()));
+            self.client = Some((stop, task));
+        }
+        self.mark.time = Instant::now();
+        Ok(())
+    }
+
+    pub async fn grant_lease(&self, is_renewed: bool) -> Result<(String, i64), Problem> {
+        let client = self.healthy_client();
+        eventually("a lease", async || self.leases.grant(&client, is_renewed).await).await
+    }
+
+    /// Waits until the healthy members have a leader and serve, and records the step that has led
+    /// there. The next step begins at once, so that no election and no outage is missed.
+    pub async fn end_step(&mut self, name: &str, impact: Impact) -> Result<&mut Step, Problem> {
+        let before = self.leadership;
+        self.leadership = self.members.settle(&[&self.down[..], &self.impaired].concat()).await?;
+        let settled = Instant::now();
+        if self.load != Load::Idle {
+            eventually("service", async || self.probe.served_after(settled)).await?;
+        }
+        let now = self.now();
+        let (start, end) = (std::mem::replace(&mut self.mark, now), &self.mark);
+        // A restore resets the term.
+        let elections = self.leadership.term.saturating_sub(before.term) as u32;
+        let has_bad_disk = self.impaired.contains(&before.leader);
+        self.steps.push(Step {
+            name: format!("{} ({name})", self.episode),
+            impact: if has_bad_disk { impact.max(Impact::LeaderFault) } else { impact },
+            length: end.time - start.time,
+            outage: match self.load {
+                Load::Idle => Duration::ZERO,
+                Load::Writes | Load::Reads => self.probe.outage(start.time, end.time),
+            },
+            elections,
+            split_votes: elections.saturating_sub((end.elections_won - start.elections_won) as u32),
+            stall: end.stalled - start.stalled,
+            failover: None,
+        });
+        Ok(self.steps.last_mut().expect("it was just added"))
+    }
+
+    fn now(&self) -> Mark {
+        let elections_won = self.members.elections_won();
+        Mark { time: Instant::now(), stalled: self.stalls.total(), elections_won }
+    }
+
+    /// Checks the cluster after all faults have ended. The leases come first, because any write
+    /// would end the idle time.
+    pub async fn end_episode(&mut self) -> Result<(), Problem> {
+        self.leases.wait_for_expiry(&self.watches, &self.stalls).await?;
+        let slowest = self.write_through_all().await?.saturating_sub(RESOLUTION);
+        let step = self.end_step("afterwards", Impact::None).await?;
+        step.outage = step.outage.max(slowest);
+        self.load_tasks.shutdown().await;
+        self.leases.abandon_all();
+        if let Some((stop, task)) = self.client.take() {
+            stop.store(true, Relaxed);
+            self.logs.push(task.await.expect("a client does not panic"));
+        }
+        self.members.check_membership().await
+    }
+
+    /// Writes through each member, and waits for the watches. Returns the longest time that a
+    /// member took, including its failed attempts.
+    async fn write_through_all(&self) -> Result<Duration, Problem> {
+        let (mut slowest, mut revision) = (Duration::ZERO, 0);
+        for client in &self.members.clients {
+            let start = Instant::now();
+            let write = async || self.probe.write(client).await;
+            revision = eventually("a write through each member", write).await?;
+            slowest = slowest.max(start.elapsed());
+        }
+        self.watches.wait_for(revision).await?;
+        Ok(slowest)
+    }
+
+    /// The checks at the end of a schedule. Returns the violations.
+    pub async fn check_final_state(&mut self) -> Result<Vec<Problem>, Problem> {
+        self.leases.wait_for_expiry(&self.watches, &self.stalls).await?;
+        self.write_through_all().await?;
+        self.logs.push(self.probe.take_log());
+        let (_, mut findings) = check::check(&self.members.cluster, &self.logs, 1).await;
+        check::compare_with_client_logs(
+            &self.watches.events(),
+            &self.logs,
+            "watches",
+            &mut findings,
+        );
+        let leftovers =
+            self.members.cluster.servers.iter().filter_map(|s| leftovers::check(s).err());
+        Ok(findings.into_iter().map(Problem::History).chain(leftovers).collect())
+    }
+
+    /// The violations that were observed along the way, also if the run has ended early.
+    pub fn take_violations(&self) -> Vec<Problem> {
+        let mut problems = self.probe.take_problems();
+        problems.extend(self.watches.take_problems());
+        problems.extend(self.leases.expired_early(&self.watches));
+        for server in &self.members.cluster.servers {
+            // A fatal error is how a member reports a bad disk. A Rust panic is always a bug.
+            let lines = server.panics().into_iter().filter(|line| line.contains("panicked at"));
+            problems.extend(
+                lines.map(|line| Problem::Panic { member: server.setup.name.clone(), line }),
+            );
+        }
+        problems
+    }
+}

@@ -1,0 +1,18 @@
+//! Runs an operator's command.
+
+use std::process::{Command, Stdio};
+
+use norn_tests::command::try_finish;
+
+use super::problem::{Problem, TIMEOUT};
+
+pub fn run(command: &mut Command) -> Result<(), Problem> {
+    let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    let output = match child.map(|child| try_finish(child, TIMEOUT)) {
+        Ok(Ok(output)) if output.status.success() => return Ok(()),
+        Ok(Ok(output)) => format!("{}: {}{}", output.status, output.stdout, output.stderr),
+        Ok(Err((stdout, stderr))) => format!("still running after {TIMEOUT:?}: {stdout}{stderr}"),
+        Err(error) => error.to_string(),
+    };
+    Err(Problem::Tool { command: format!("{command:?}"), output })
+}
