@@ -4,7 +4,7 @@
 //! ```text
 //! norn-chaos --server /path/to/nornd --seconds 60 --seed 1 --clients 16 [--wipe]
 //! norn-chaos --server /path/to/nornd --rounds 100 --seed 1 --clients 4
-//! norn-chaos --server /path/to/nornd --etcd /path/to/etcd --seeds 1..101 --jobs 5
+//! norn-chaos --server /path/to/nornd --etcd /path/to/etcd --seeds 1..101 --jobs 4
 //! ```
 //!
 //! With `--rounds`, the faults are damaged files instead ([`corruption`]). With `--etcd`, each seed

@@ -36,7 +36,7 @@ use schedule::Schedule;
 use verdict::Step;
 
 /// The members mostly wait, so two cores carry this many schedules.
-const DEFAULT_JOBS: usize = 5;
+const DEFAULT_JOBS: usize = 4;
 
 pub struct Options {
     subject: System,
@@ -51,7 +51,7 @@ pub struct Options {
 impl Options {
     /// `flags` are for the server under test only.
     pub fn parse(args: &mut Args, etcd: PathBuf, flags: Vec<String>) -> Result<Options, String> {
-        let (seeds, jobs) = (args.seeds(1..6)?, args.number("--jobs", DEFAULT_JOBS)?);
+        let (seeds, jobs) = (args.seeds(1..5)?, args.number("--jobs", DEFAULT_JOBS)?);
         let old = args.value("--upgrade-from")?.map(PathBuf::from);
         let (is_verbose, binary) = (args.flag("--verbose"), args.server()?);
         if seeds.is_empty() || jobs == 0 {

@@ -5,9 +5,9 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// Deadline of each wait for the cluster. The longest expected one is for the five seconds of
-/// stable connections that a membership change requires.
-pub const TIMEOUT: Duration = Duration::from_secs(15);
+/// Deadline of each wait for the cluster. It leaves a wide margin above the longest expected one:
+/// the replacement of an etcd member takes up to twelve seconds.
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 /// Polling faster would cost the servers processor time.
 pub const POLL: Duration = Duration::from_millis(50);
 
