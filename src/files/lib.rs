@@ -15,6 +15,7 @@ use bytes::Bytes;
 use norn_storage::{Completion, Disk, DiskBatch, DiskError, DiskOp, DiskRead, FileName};
 
 mod compat;
+pub mod entries;
 pub mod lock;
 
 #[doc(hidden)]
@@ -143,7 +144,7 @@ impl LayeredReader {
 
     fn make_parent(&self, file: &FileName) -> io::Result<PathBuf> {
         let path = self.upper(file);
-        std::fs::create_dir_all(path.parent().expect("names are below the root"))?;
+        entries::create_dir(path.parent().expect("names are below the root"))?;
         Ok(path)
     }
 
@@ -154,7 +155,9 @@ impl LayeredReader {
             let lower =
                 self.path(file).ok_or_else(|| DiskError::NotFound { file: file.clone() })?;
             let copy = || -> io::Result<()> {
-                std::fs::copy(lower, self.make_parent(file)?)?;
+                // Unlike `fs::copy`, this does not keep the mode, which may be read-only.
+                let mut upper = entries::create_file(&self.make_parent(file)?)?;
+                io::copy(&mut File::open(lower)?, &mut upper)?;
                 Ok(())
             };
             copy().map_err(|error| to_disk_error(file, "copy", &error))?;
@@ -170,7 +173,7 @@ impl LayeredReader {
     /// names to `names`.
     fn copy_up(&self, file: &FileName, names: &mut Vec<FileName>) -> Result<(), DiskError> {
         if self.path(file).is_some_and(|path| path.is_dir()) {
-            std::fs::create_dir_all(self.upper(file))
+            entries::create_dir(&self.upper(file))
                 .map_err(|error| to_disk_error(file, "create", &error))?;
             for name in self.list(file)? {
                 self.copy_up(&FileName::new(format!("{file}/{name}")), names)?;
@@ -225,11 +228,11 @@ impl LayeredReader {
             handle.set_len(len.max(to)).map_err(|error| to_disk_error(file, "extend", &error))
         };
         match op {
-            DiskOp::MakeDir { dir } => std::fs::create_dir_all(self.upper(dir))
+            DiskOp::MakeDir { dir } => entries::create_dir(&self.upper(dir))
                 .map_err(|error| to_disk_error(dir, "create", &error)),
             DiskOp::Create { file } => {
                 self.make_parent(file)
-                    .and_then(File::create)
+                    .and_then(|path| entries::create_file(&path))
                     .map_err(|error| to_disk_error(file, "create", &error))?;
                 let mut state = self.lock_state();
                 state.whiteouts.insert(file.clone());
@@ -266,7 +269,7 @@ impl LayeredReader {
                 let mut moved = Vec::new();
                 self.copy_up(from, &mut moved)?;
                 self.make_parent(to)
-                    .and_then(|path| std::fs::rename(self.upper(from), path))
+                    .and_then(|path| entries::rename(&self.upper(from), &path))
                     .map_err(|error| to_disk_error(from, "rename", &error))?;
                 let mut state = self.lock_state();
                 state.whiteouts.extend(moved);
@@ -288,11 +291,11 @@ impl LayeredReader {
                 state.open.remove(file);
                 Ok(())
             }
-            DiskOp::Sync { file } | DiskOp::SyncDir { dir: file } if self.syncs => {
-                File::open(self.upper(file))
-                    .and_then(|handle| handle.sync_all())
-                    .map_err(|error| to_disk_error(file, "sync", &error))
-            }
+            DiskOp::SyncDir { dir } if self.syncs => entries::sync_dir(&self.upper(dir))
+                .map_err(|error| to_disk_error(dir, "sync", &error)),
+            DiskOp::Sync { file } if self.syncs => File::open(self.upper(file))
+                .and_then(|handle| handle.sync_all())
+                .map_err(|error| to_disk_error(file, "sync", &error)),
             DiskOp::Sync { .. } | DiskOp::SyncDir { .. } | DiskOp::Close { .. } => Ok(()),
         }
     }

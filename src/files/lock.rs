@@ -9,9 +9,9 @@
 //! The kernel releases all locks when their process exits, however it exits.
 
 use std::fmt;
-use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use norn_storage::{FileName, placeholder};
 
-use crate::DataDirPaths;
+use crate::{DataDirPaths, entries};
 
 #[doc(hidden)]
 pub use crate::compat::in_lock::*;
@@ -99,7 +99,8 @@ impl DirectoryLock {
     /// Another process holds the lock, or the directory is not writable.
     pub fn for_server(paths: DataDirPaths) -> Result<DirectoryLock, LockError> {
         let member = paths.path(&FileName::new(MEMBER));
-        make_dir(&member)?;
+        entries::create_dir_durably(&member)
+            .map_err(|error| LockError::Io(member.clone(), error))?;
         let member = Some(File::open(&member).map_err(|error| LockError::Io(member, error))?);
         let own = paths.path(&FileName::new(LOCK_FILE));
         let file = OpenOptions::new()
@@ -109,8 +110,8 @@ impl DirectoryLock {
             .mode(0o600)
             .open(&own)
             .map_err(|error| LockError::Io(own.clone(), error))?;
-        let own = Some(lock(file, &own)?);
-        let lock = DirectoryLock { paths, _own: own, member, etcd_locks: Mutex::default() };
+        check_locked(file.try_lock(), &own)?;
+        let lock = DirectoryLock { paths, _own: Some(file), member, etcd_locks: Mutex::default() };
         lock.refresh()?;
         Ok(lock)
     }
@@ -233,26 +234,25 @@ fn retry_until_timeout<T>(
     }
 }
 
-fn make_dir(path: &Path) -> Result<(), LockError> {
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.map_err(|error| LockError::Io(path.to_owned(), error))
-}
-
 /// Locks a file, or returns `None` if it does not exist.
 fn lock_if_exists(path: &Path) -> Result<Option<File>, LockError> {
     if !path.is_file() {
         return Ok(None);
     }
+    // On NFS, an exclusive lock needs write access. Without that access, a shared lock still
+    // excludes every writer.
+    if let Ok(file) = OpenOptions::new().read(true).write(true).open(path) {
+        return check_locked(file.try_lock(), path).map(|()| Some(file));
+    }
     let file = File::open(path).map_err(|error| LockError::Io(path.to_owned(), error))?;
-    lock(file, path).map(Some)
+    check_locked(file.try_lock_shared(), path).map(|()| Some(file))
 }
 
-fn lock(file: File, path: &Path) -> Result<File, LockError> {
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(LockError::Held(path.to_owned())),
-        Err(TryLockError::Error(error)) => Err(LockError::Io(path.to_owned(), error)),
-    }
+fn check_locked(result: Result<(), TryLockError>, path: &Path) -> Result<(), LockError> {
+    result.map_err(|error| match error {
+        TryLockError::WouldBlock => LockError::Held(path.to_owned()),
+        TryLockError::Error(error) => LockError::Io(path.to_owned(), error),
+    })
 }
 
 /// The directory that has the member's WAL, if `wal_dir` has none: the default one, or one that was
@@ -280,11 +280,14 @@ fn lock_as_etcd(file: &File, path: &Path) -> Result<(), LockError> {
         l_len: 0,
         l_pid: 0,
     };
-    match fcntl(file, FcntlArg::F_OFD_SETLK(&whole)) {
-        Err(Errno::EAGAIN | Errno::EACCES) => Err(LockError::Held(path.to_owned())),
-        // The file system does not support these locks. Then etcd cannot hold one either, and the
-        // other locks still apply.
-        Ok(_) | Err(_) => Ok(()),
+    loop {
+        return match fcntl(file, FcntlArg::F_OFD_SETLK(&whole)) {
+            Err(Errno::EINTR) => continue,
+            Err(Errno::EAGAIN | Errno::EACCES) => Err(LockError::Held(path.to_owned())),
+            // The file system does not support these locks. Then etcd cannot hold one either, and
+            // the other locks still apply.
+            Ok(_) | Err(_) => Ok(()),
+        };
     }
 }
 
@@ -318,6 +321,22 @@ mod tests {
         assert_eq!(held_file_name(DirectoryLock::for_server(paths.clone())), ".lock");
         drop(tool);
         assert!(DirectoryLock::for_server(paths).is_ok());
+    }
+
+    /// NFS rejects an exclusive `flock` on a descriptor that is not open for writing.
+    #[test]
+    fn exclusively_locked_files_are_open_for_writing() {
+        let (dir, paths) = temp_member_dir();
+        std::fs::write(dir.path().join(DATABASE), "data").unwrap();
+        let check = |lock: DirectoryLock| {
+            let DirectoryLock { _own: own, etcd_locks, .. } = lock;
+            for file in [own, etcd_locks.into_inner().unwrap().database] {
+                let flags = fcntl(file.unwrap(), FcntlArg::F_GETFL).unwrap();
+                assert_ne!(flags & libc::O_ACCMODE, libc::O_RDONLY);
+            }
+        };
+        check(DirectoryLock::for_server(paths.clone()).unwrap());
+        check(DirectoryLock::for_tool(&paths, Duration::ZERO).unwrap());
     }
 
     #[test]

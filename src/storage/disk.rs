@@ -125,7 +125,8 @@ pub enum DiskOp {
     },
     /// Renames a file or directory. Atomically replaces an existing file or an empty directory. A
     /// missing source is not an error if the target exists, so that a resubmitted rename is
-    /// idempotent.
+    /// idempotent. On an overlay file system, a directory that this process has not created may be
+    /// moved file by file, so a crash can leave a part under each name.
     Rename {
         /// The old name.
         from: FileName,

@@ -33,6 +33,7 @@ mod etcd_data_compat;
 mod etcd_errors;
 mod failover;
 mod faulty_network;
+mod file_systems;
 mod first_steps;
 mod flag_extremes;
 mod flags;

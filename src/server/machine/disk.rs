@@ -8,7 +8,6 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
@@ -17,7 +16,7 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 pub use norn_files::lock;
 use norn_files::lock::{DirectoryLock, LockError};
-use norn_files::{DataDirPaths, to_disk_error};
+use norn_files::{DataDirPaths, entries, to_disk_error};
 use norn_storage::{Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, DiskRead, FileName};
 
 pub use self::metrics::DiskMetrics;
@@ -88,7 +87,7 @@ impl FileDisk {
     ) -> Result<FileDisk, DiskError> {
         if let Some(wal_dir) = wal_dir {
             let name = FileName::new(wal_dir.to_string_lossy());
-            let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(wal_dir);
+            let made = entries::create_dir_durably(wal_dir);
             made.map_err(|error| to_disk_error(&name, "create", &error))?;
         }
         let paths = DataDirPaths { data_dir: dir.to_owned(), wal_dir: wal_dir.map(Path::to_owned) };

@@ -53,7 +53,8 @@ pub(crate) async fn verify(reader: &FileReader, target: ScrubTarget) -> Result<u
     let path = reader.root.paths.path(target.file());
     in_background(move |is_wanted| {
         let open = |flags| {
-            rustix::fs::open(&path, OFlags::RDONLY | OFlags::CLOEXEC | flags, Mode::empty())
+            let flags = OFlags::RDONLY | OFlags::CLOEXEC | flags;
+            rustix::io::retry_on_intr(|| rustix::fs::open(&path, flags, Mode::empty()))
         };
         let (opened, is_direct) = match open(OFlags::DIRECT) {
             Err(Errno::INVAL) => (open(OFlags::empty()), false),
@@ -89,7 +90,11 @@ pub(crate) async fn preserve(
         let (from, copy) = (paths.path(&file), paths.path(&to));
         if file.base() == norn_storage::identity::FILE || std::fs::hard_link(&from, &copy).is_err()
         {
-            std::fs::copy(from, copy).map_err(|error| to_disk_error(&file, "copy", &error))?;
+            std::fs::copy(from, &copy).map_err(|error| {
+                // A partial copy may have taken the last free space.
+                let _ = std::fs::remove_file(&copy);
+                to_disk_error(&file, "copy", &error)
+            })?;
         }
         Ok(to)
     })
@@ -128,7 +133,8 @@ impl DeviceReader<'_> {
         self.resumed.set(Instant::now());
         if !self.is_direct {
             let len = std::num::NonZeroU64::new(buffer.len() as u64);
-            rustix::fs::fadvise(&self.file, offset, len, Advice::DontNeed)?;
+            // A rejected advice says nothing about the file, so it must not count as damage.
+            let _ = rustix::fs::fadvise(&self.file, offset, len, Advice::DontNeed);
         }
         loop {
             match self.file.read_at(buffer, offset) {

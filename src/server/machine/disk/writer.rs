@@ -5,14 +5,16 @@ use std::collections::HashMap;
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::num::NonZeroU64;
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use norn_files::entries;
 use norn_files::lock::DirectoryLock;
 use norn_storage::{DiskBatch, DiskError, DiskOp, DiskQueue, FileName};
+use rustix::io::{Errno, retry_on_intr};
 
 use super::{SharedDisk, cpu_yield, lock_error, to_disk_error};
 
@@ -109,7 +111,7 @@ impl FileWriter {
             })
             .collect();
         let handle = self.handle(file)?;
-        let mut written = rustix::io::pwritev(handle, &slices, *offset)
+        let mut written = retry_on_intr(|| rustix::io::pwritev(handle, &slices, *offset))
             .map_err(|error| to_disk_error(file, "write", &error.into()))?;
         // After a short write, the rest is written slice by slice.
         let mut at = *offset;
@@ -185,21 +187,11 @@ impl FileWriter {
 
     fn run_one(&mut self, op: &DiskOp) -> Result<(), DiskError> {
         match op {
-            DiskOp::MakeDir { dir } => {
-                let mut builder = std::fs::DirBuilder::new();
-                builder.recursive(true).mode(0o700);
-                builder
-                    .create(self.root.paths.path(dir))
-                    .map_err(|error| to_disk_error(dir, "create", &error))
-            }
+            DiskOp::MakeDir { dir } => entries::create_dir(&self.root.paths.path(dir))
+                .map_err(|error| to_disk_error(dir, "create", &error)),
             DiskOp::Create { file } => {
                 self.root.close_reader(file);
-                let handle = OpenOptions::new()
-                    .create(true)
-                    .truncate(true)
-                    .write(true)
-                    .mode(0o600)
-                    .open(self.root.paths.path(file))
+                let handle = entries::create_file(&self.root.paths.path(file))
                     .map_err(|error| to_disk_error(file, "create", &error))?;
                 self.files.insert(file.clone(), handle.into());
                 Ok(())
@@ -240,20 +232,8 @@ impl FileWriter {
             DiskOp::SetLen { file, len } => {
                 self.handle(file)?.set_len(*len).map_err(|error| to_disk_error(file, "cut", &error))
             }
-            DiskOp::Reserve { file, len } => {
-                let handle = self.handle(file)?;
-                let flags = rustix::fs::FallocateFlags::empty();
-                match rustix::fs::fallocate(handle, flags, 0, *len).map_err(io::Error::from) {
-                    // Some file systems cannot reserve space. Then it is allocated when data is
-                    // written.
-                    Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-                        let shorter = handle.metadata().is_ok_and(|file| file.len() < *len);
-                        if shorter { handle.set_len(*len) } else { Ok(()) }
-                    }
-                    other => other,
-                }
-                .map_err(|error| to_disk_error(file, "reserve", &error))
-            }
+            DiskOp::Reserve { file, len } => reserve(self.handle(file)?, *len)
+                .map_err(|error| to_disk_error(file, "reserve", &error)),
             DiskOp::Sync { file } => {
                 if self.root.no_sync {
                     return Ok(());
@@ -268,7 +248,7 @@ impl FileWriter {
             DiskOp::Rename { from, to } => {
                 let source = self.root.paths.path(from);
                 let target = self.root.paths.path(to);
-                match std::fs::rename(source, &target) {
+                match entries::rename(&source, &target) {
                     // The file was renamed before, by a batch that is submitted again.
                     Err(error) if error.kind() == io::ErrorKind::NotFound && target.exists() => {}
                     result => result.map_err(|error| to_disk_error(from, "rename", &error))?,
@@ -293,9 +273,10 @@ impl FileWriter {
                 if self.root.no_sync {
                     return Ok(());
                 }
-                let handle = File::open(self.root.paths.path(dir))
-                    .map_err(|error| to_disk_error(dir, "open", &error))?;
-                handle.sync_all().map_err(|error| sync_failed(dir, &error))
+                entries::sync_dir(&self.root.paths.path(dir)).map_err(|error| match error.kind() {
+                    io::ErrorKind::NotFound => DiskError::NotFound { file: dir.clone() },
+                    _ => sync_failed(dir, &error),
+                })
             }
             DiskOp::Close { file } => {
                 self.files.remove(file);
@@ -355,6 +336,19 @@ pub(crate) fn start_writeback(file: &File, at: u64, bytes: usize) {
     let _ = rustix::fs::fadvise(file, at, len, rustix::fs::Advice::DontNeed);
 }
 
+/// Preallocates a file. If the file system does not, it only extends the file, and the space is
+/// allocated when data is written.
+fn reserve(file: &File, len: u64) -> io::Result<()> {
+    match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, len) {
+        // An interrupted call is not repeated: tmpfs starts over each time, so under a profiler's
+        // signals it would never finish.
+        Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::INTR) => {
+            if file.metadata()?.len() < len { file.set_len(len) } else { Ok(()) }
+        }
+        reserved => Ok(reserved?),
+    }
+}
+
 /// The error of a failed sync. This includes a full disk: the data of this sync may be lost,
 /// and a later sync would not report that. So waiting for space does not help.
 fn sync_failed(file: &FileName, error: &io::Error) -> DiskError {
@@ -378,15 +372,21 @@ fn count_contiguous_writes(ops: &[DiskOp], bytes_max: usize) -> usize {
         .count()
 }
 
-/// Unlinks the file, then frees its space incrementally. A file system that frees 64 MB at once
-/// delays WAL syncs for that long. After a crash in between, the file has no name, so the file
-/// system frees it.
+/// Unlinks the file, then frees its space. After a crash in between, the file has no name, so the
+/// file system frees it.
 fn remove_file(path: &Path) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path);
     std::fs::remove_file(path)?;
-    // The rest of the space is freed when the file is closed.
-    let Ok(file) = file else { return Ok(()) };
-    let Ok(metadata) = file.metadata() else { return Ok(()) };
+    if let Ok(file) = file {
+        free_unlinked(&file);
+    }
+    Ok(())
+}
+
+/// Frees the space of an unlinked file incrementally. A file system that frees 64 MB at once delays
+/// WAL syncs for that long. The rest of the space is freed when the file is closed.
+pub(super) fn free_unlinked(file: &File) {
+    let Ok(metadata) = file.metadata() else { return };
     // A file with another name (a hard link) may be a backup.
     let is_gone = metadata.nlink() == 0;
     let mut len = metadata.len();
@@ -397,7 +397,6 @@ fn remove_file(path: &Path) -> io::Result<()> {
             break;
         }
     }
-    Ok(())
 }
 
 #[cfg(test)]
