@@ -1,5 +1,5 @@
-//! Code shared by the command line tools: flags and help, exit codes, shell completion, log lines
-//! and tables. It has no network code.
+//! Code shared by the command line tools: flags and help, exit codes, shell completion, log lines,
+//! tables and temporary files. It has no network code.
 
 mod compat;
 pub mod completion;
@@ -8,6 +8,7 @@ pub mod flags;
 pub mod log;
 pub mod program;
 pub mod table;
+pub mod temporary;
 
 /// Versions that the programs report: that of etcd's tools, and that of the API.
 pub const VERSION: &str = "3.7.1";

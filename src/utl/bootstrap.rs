@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use norn_command::temporary::{self, Temporary};
 use norn_node::{Member, Members, cluster_id};
 use norn_proto::etcdserverpb as pb;
 use norn_raft::{
@@ -17,7 +18,6 @@ use norn_storage::snap_file::{self, SnapName};
 use norn_storage::wal::{Save, Wal, WalEntry, WalHardState, WalOptions, WalSnapshot};
 use norn_storage::{Disk as _, DiskOp, FileName};
 use prost::Message as _;
-use tempfile::TempDir;
 
 use crate::database::{self, BucketEdit, Database};
 use crate::layered_disk::{DataDirPaths, LayeredDisk};
@@ -104,12 +104,14 @@ fn add_node_entry(member: &Member, index: u64) -> WalEntry {
     WalEntry { term: 1, index, data: codec::encode_entry(&entry) }
 }
 
-/// Checks that a new member can be created at `paths`.
+/// Checks that a new member can be created at `paths`, after removing the temporary directory of a
+/// command that was killed.
 ///
 /// # Errors
 /// There is already data there. The message is etcd's.
 pub fn check_empty(paths: &DataDirPaths) -> Result<(), String> {
     let dir = &paths.data_dir;
+    temporary::remove_abandoned(&dir.join("member"));
     let is_free = match std::fs::read_dir(dir) {
         Ok(mut entries) => entries.next().is_none(),
         Err(error) => error.kind() == std::io::ErrorKind::NotFound,
@@ -177,28 +179,27 @@ fn build(
     sync_dir(&snap_dir)?;
     sync_dir(building.path())?;
     let new_wal = wal_parent.join("wal");
-    if let Some(wal_dir) = wal_dir {
+    if wal_dir.is_some() {
         wal_owner.map_or(Ok(()), |owner| owner.chown_recursive(&new_wal))?;
-        rename_no_replace(&new_wal, wal_dir)?;
     }
-    let placed = owner
-        .map_or(Ok(()), |owner| owner.chown_recursive(building.path()))
-        .and_then(|()| rename_no_replace(building.path(), &member));
-    if let (Err(_), Some(wal_dir)) = (&placed, wal_dir) {
-        // Move the new WAL back so that it is removed with the temporary directory.
-        let _ = rename_no_replace(wal_dir, &new_wal);
-    }
-    placed
+    owner.map_or(Ok(()), |owner| owner.chown_recursive(building.path()))?;
+    temporary::uninterrupted(|| {
+        wal_dir.map_or(Ok(()), |wal_dir| rename_no_replace(&new_wal, wal_dir))?;
+        let placed = rename_no_replace(building.path(), &member);
+        if let (Err(_), Some(wal_dir)) = (&placed, wal_dir) {
+            // Move the new WAL back so that it is removed with the temporary directory.
+            let _ = rename_no_replace(wal_dir, &new_wal);
+        }
+        placed
+    })
 }
 
-/// Creates a private directory `PATH.new.RANDOM`, which is removed when the result is dropped. It
-/// is on the same file system as `path`, so that it can be renamed.
+/// Creates a temporary directory on the same file system as `path`, so that it can be renamed.
 fn temporary_dir_beside(
     path: &Path,
     owner: Option<Owner>,
     created: &mut Vec<PathBuf>,
-) -> Result<TempDir, String> {
-    use std::os::unix::fs::PermissionsExt as _;
+) -> Result<Temporary, String> {
     let dir = parent(path);
     let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
     let missing: Vec<&Path> = dir.ancestors().take_while(is_missing).collect();
@@ -208,13 +209,7 @@ fn temporary_dir_beside(
         owner.map_or(Ok(()), |owner| owner.chown(dir))?;
         sync_dir(parent(dir))?;
     }
-    let mut prefix = path.file_name().unwrap_or_default().to_owned();
-    prefix.push(".new.");
-    tempfile::Builder::new()
-        .prefix(&prefix)
-        .permissions(std::fs::Permissions::from_mode(0o700))
-        .tempdir_in(dir)
-        .map_err(|error| format!("{}: {error}", dir.display()))
+    Temporary::dir_beside(path).map_err(|error| format!("{}: {error}", dir.display()))
 }
 
 fn write_log(disk: &mut LayeredDisk, initial_log: &InitialLog) -> Result<(), String> {
@@ -271,9 +266,7 @@ fn execute_ops(disk: &mut LayeredDisk, ops: &[DiskOp]) -> Result<(), String> {
 
 /// Creates a directory that only its owner can read, as the servers do.
 fn create_private_dir(dir: &Path) -> Result<(), String> {
-    use std::os::unix::fs::DirBuilderExt as _;
-    let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
-    made.map_err(|error| format!("{}: {error}", dir.display()))
+    norn_files::entries::create_dir(dir).map_err(|error| format!("{}: {error}", dir.display()))
 }
 
 /// Renames a file or directory, and syncs the directory that contains it.

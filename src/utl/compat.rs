@@ -117,9 +117,17 @@ pub(crate) mod in_restore {
 pub(crate) mod in_source {
     #[deprecated(note = "renamed to `SourceDatabase`")]
     pub type Source = crate::source::SourceDatabase;
-    #[deprecated(note = "renamed to `scratch_dir`")]
+    #[deprecated(note = "use `norn_command::temporary::Temporary`")]
+    pub fn scratch_dir() -> Result<tempfile::TempDir, String> {
+        use std::os::unix::fs::PermissionsExt as _;
+        let private = std::fs::Permissions::from_mode(0o700);
+        let dir = tempfile::Builder::new().prefix("nornutl-").permissions(private).tempdir();
+        dir.map_err(|error| format!("{}: {error}", std::env::temp_dir().display()))
+    }
+    #[deprecated(note = "use `norn_command::temporary::Temporary`")]
     pub fn scratch() -> Result<tempfile::TempDir, String> {
-        crate::source::scratch_dir()
+        #[allow(deprecated)]
+        scratch_dir()
     }
 }
 

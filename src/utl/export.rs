@@ -46,7 +46,7 @@ pub(crate) fn export_for(
 ) -> Result<Exported, String> {
     bootstrap::check_empty(to)?;
     let _lock = DirectoryLock::for_tool(&from, timeout)?;
-    let scratch = source::scratch_dir()?;
+    let scratch = source::temporary_dir()?;
     let hinted = |reason: String| with_salvage_hint(&reason, &from);
     let member = OfflineMember::open_read_only(from.clone(), EntryScope::Committed, scratch.path());
     let mut member = member.map_err(hinted)?;

@@ -11,6 +11,7 @@ fn main() {
 }
 
 fn start(program: &str, words: &[String]) -> CommandResult {
+    norn_command::temporary::remove_on_abnormal_exit();
     let grammar = cli_spec(program);
     if let [first, rest @ ..] = words
         && first == completion::COMPLETE_COMMAND

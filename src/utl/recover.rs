@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use norn_node::{Member, quorum};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::database::Database;
 use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::DirectoryLock;
 use crate::offline_member::{EntryScope, OfflineMember};
-use crate::replace::{rename_no_replace, unused_backup_path};
+use crate::replace::{is_flag_unsupported, rename_no_replace, sync_dir, unused_backup_path};
 use crate::{placeholder, restore, source};
 
 #[doc(hidden)]
@@ -56,7 +57,7 @@ impl Candidate {
     /// Reads a data directory that the caller has locked.
     pub(crate) fn from_locked_dir(path: &Path) -> Result<Candidate, String> {
         let place = DataDirPaths::new(path);
-        let scratch = source::scratch_dir()?;
+        let scratch = source::temporary_dir()?;
         let member = OfflineMember::open_read_only(place, EntryScope::All, scratch.path())?;
         let node = member.node();
         let status = node.raft().status();
@@ -156,23 +157,25 @@ pub fn replace_member(data_dir: &Path, new: &Path) -> Result<PathBuf, String> {
     let member = data_dir.join("member");
     let kept = unused_backup_path(&member, "recovery")?;
     let new_member = new.join("member");
-    let cwd = rustix::fs::CWD;
+    // `new` is temporary, so the old member must not pass through it.
+    rename_no_replace(&new_member, &kept)?;
     // Exchange the two atomically, so that a member always exists. A server that found none would
     // bootstrap an empty cluster.
-    match rustix::fs::renameat_with(
-        cwd,
-        &new_member,
-        cwd,
-        &member,
-        rustix::fs::RenameFlags::EXCHANGE,
-    ) {
-        Ok(()) => rename_no_replace(&new_member, &kept)?,
-        Err(rustix::io::Errno::INVAL | rustix::io::Errno::NOSYS) => {
-            rename_no_replace(&member, &kept)?;
-            rename_no_replace(&new_member, &member)?;
+    if let Err(error) = renameat_with(CWD, &kept, CWD, &member, RenameFlags::EXCHANGE) {
+        rename_no_replace(&kept, &new_member)?;
+        if !is_flag_unsupported(error) {
+            // For example a mount point, or a directory in a lower layer of an overlay.
+            return Err(format!(
+                "{} cannot be renamed, and is unchanged: {error}. Pass --data-dir to write the new \
+                 member elsewhere",
+                member.display()
+            ));
         }
-        Err(error) => return Err(format!("{}: {error}", member.display())),
+        rename_no_replace(&member, &kept)?;
+        rename_no_replace(&new_member, &member)
+            .map_err(|error| format!("{error}; the old member is in {}", kept.display()))?;
     }
+    sync_dir(data_dir)?;
     std::fs::remove_dir(new).map_err(|error| format!("{}: {error}", new.display()))?;
     Ok(kept)
 }

@@ -9,6 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use norn_command::exit::{CommandResult, bad_args, failed};
 use norn_command::flags::CommandLine;
 use norn_command::table::render;
+use norn_command::temporary::{self, Temporary};
 use norn_go as go;
 use norn_node::Member;
 
@@ -223,15 +224,13 @@ impl RecoveryPlan<'_> {
             return Ok(None);
         }
         let data_dir = &self.best.path;
-        let building = tempfile::Builder::new().prefix("recovered.").tempdir_in(data_dir);
+        let building = Temporary::dir_beside(&data_dir.join("member"));
         let building = building.map_err(|error| format!("{}: {error}", data_dir.display()))?;
         restore.run(&database, &DataDirPaths::new(building.path()))?;
         if let Some(owner) = Owner::for_files_at(&data_dir.join("member")) {
             owner.chown_recursive(building.path())?;
         }
-        // The old member passes through this directory, so it must no longer be removed on an
-        // error.
-        let kept = recover::replace_member(data_dir, &building.keep())?;
+        let kept = temporary::uninterrupted(|| recover::replace_member(data_dir, building.path()))?;
         ownership::log_ownership(&DataDirPaths::new(data_dir));
         Ok(Some(kept))
     }

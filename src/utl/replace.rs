@@ -3,9 +3,10 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use norn_command::temporary::Temporary;
+use norn_files::entries;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
-use tempfile::TempPath;
 
 use crate::ownership::Owner;
 
@@ -18,20 +19,23 @@ pub(crate) fn parent(path: &Path) -> &Path {
     path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Creates an empty file `PATH.tmp.RANDOM`, which is removed when the result is dropped.
-pub(crate) fn temporary_beside(path: &Path) -> Result<TempPath, String> {
-    let mut prefix = path.file_name().unwrap_or_default().to_owned();
-    prefix.push(".tmp.");
-    let file = tempfile::Builder::new().prefix(&prefix).tempfile_in(parent(path));
-    Ok(file.map_err(|error| format!("{}: {error}", parent(path).display()))?.into_temp_path())
+/// Creates an empty file on the same file system as `path`, so that it can be renamed.
+pub(crate) fn temporary_beside(path: &Path) -> Result<Temporary, String> {
+    Temporary::file_beside(path).map_err(|error| format!("{}: {error}", parent(path).display()))
+}
+
+/// Whether an error of `renameat2` means that the kernel or the file system lacks the flag.
+pub(crate) fn is_flag_unsupported(error: Errno) -> bool {
+    matches!(error, Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP)
 }
 
 /// Renames a file or directory, unless `to` exists, and syncs the directory.
 pub(crate) fn rename_no_replace(from: &Path, to: &Path) -> Result<(), String> {
     let renamed = match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
-        // Some file systems do not have the flag.
-        Err(Errno::INVAL | Errno::NOSYS) if to.symlink_metadata().is_ok() => Err(Errno::EXIST),
-        Err(Errno::INVAL | Errno::NOSYS) => rustix::fs::rename(from, to),
+        Err(error) if is_flag_unsupported(error) => match to.symlink_metadata() {
+            Ok(_) => Err(Errno::EXIST),
+            Err(_) => rustix::fs::rename(from, to),
+        },
         other => other,
     };
     renamed.map_err(|error| format!("rename {} to {}: {error}", from.display(), to.display()))?;
@@ -66,32 +70,32 @@ pub(crate) fn replace_file(
     kept.push(format!(".before-{command}"));
     let kept = PathBuf::from(kept);
     let new = temporary_beside(path)?;
-    write(&new)?;
+    write(new.path())?;
     if let Some(owner) = Owner::for_files_at(path) {
-        owner.chown_recursive(&new)?;
+        owner.chown_recursive(new.path())?;
     }
     // If the last copy cannot be removed, the next step reports it.
     let _ = std::fs::remove_file(&kept);
-    std::fs::hard_link(path, &kept)
-        .or_else(|_| copy_new(path, &kept))
-        .map_err(|error| format!("keep {} as {}: {error}", path.display(), kept.display()))?;
+    if std::fs::hard_link(path, &kept).is_err() {
+        copy_new(path, &kept)
+            .map_err(|error| format!("keep {} as {}: {error}", path.display(), kept.display()))?;
+    }
     sync_dir(parent(path))?;
-    new.persist(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    std::fs::rename(new.path(), path).map_err(|error| format!("{}: {error}", path.display()))?;
     sync_dir(parent(path))?;
     Ok(kept)
 }
 
 /// Copies a file to a new one, for file systems without hard links.
-fn copy_new(from: &Path, to: &Path) -> std::io::Result<()> {
-    let mut copy = tempfile::NamedTempFile::new_in(parent(to))?;
-    std::io::copy(&mut File::open(from)?, &mut copy)?;
-    copy.as_file().sync_all()?;
-    copy.persist_noclobber(to)?;
-    Ok(())
+fn copy_new(from: &Path, to: &Path) -> Result<(), String> {
+    let copy = temporary_beside(from)?;
+    File::open(from)
+        .and_then(|mut from| std::io::copy(&mut from, &mut copy.as_file()))
+        .and_then(|_| copy.as_file().sync_all())
+        .map_err(|error| error.to_string())?;
+    rename_no_replace(copy.path(), to)
 }
 
 pub(crate) fn sync_dir(dir: &Path) -> Result<(), String> {
-    File::open(dir)
-        .and_then(|dir| dir.sync_all())
-        .map_err(|error| format!("sync {}: {error}", dir.display()))
+    entries::sync_dir(dir).map_err(|error| format!("sync {}: {error}", dir.display()))
 }

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tempfile::TempDir;
+use norn_command::temporary::Temporary;
 
 use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::{DirectoryLock, lock_for_reading};
@@ -20,7 +20,7 @@ pub struct SourceDatabase {
     pub path: PathBuf,
     /// Whether the database was just exported, in which case it needs no checksum.
     pub is_fresh: bool,
-    _scratch: Option<TempDir>,
+    _scratch: Option<Temporary>,
     /// The file, if it existed before. It stays locked.
     _file: Option<File>,
 }
@@ -57,24 +57,21 @@ impl SourceDatabase {
         place: &DataDirPaths,
         entries: EntryScope,
     ) -> Result<SourceDatabase, String> {
-        let scratch = scratch_dir()?;
+        let scratch = temporary_dir()?;
         let path =
             OfflineMember::open_read_only(place.clone(), entries, scratch.path())?.export()?;
         Ok(SourceDatabase::temporary(path, scratch))
     }
 
     /// A database that was just written into `scratch`.
-    pub(crate) fn temporary(path: PathBuf, scratch: TempDir) -> SourceDatabase {
+    pub(crate) fn temporary(path: PathBuf, scratch: Temporary) -> SourceDatabase {
         SourceDatabase { path, is_fresh: true, _scratch: Some(scratch), _file: None }
     }
 }
 
 /// Creates a temporary directory for databases under `TMPDIR`.
-///
-/// # Errors
-/// The directory cannot be created.
-pub fn scratch_dir() -> Result<TempDir, String> {
-    tempfile::Builder::new().prefix("nornutl-").tempdir().map_err(|error| {
+pub(crate) fn temporary_dir() -> Result<Temporary, String> {
+    Temporary::dir_beside(&std::env::temp_dir().join("nornutl")).map_err(|error| {
         format!("{}: {error}; TMPDIR can name another directory", std::env::temp_dir().display())
     })
 }

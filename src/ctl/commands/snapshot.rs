@@ -1,13 +1,14 @@
 //! `snapshot save`: the database of one member. It is streamed to `PATH.part`, checked, synced and
 //! renamed.
 
-use std::io::{Read as _, Seek as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs::File;
+use std::io::{ErrorKind, Read as _, Seek as _, Write as _};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use norn_command::exit::{self, CommandError, CommandResult, bad_args};
 use norn_command::log;
+use norn_command::temporary::{self, Temporary};
 use norn_go as go;
 use sha2::{Digest as _, Sha256};
 
@@ -37,39 +38,24 @@ pub async fn save(c: &Context) -> CommandResult {
     };
     let start = Instant::now();
     let part = format!("{path}.part");
-    let mut file = std::fs::OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&part)
+    temporary::remove_on_abnormal_exit();
+    let partial = Temporary::file_at(Path::new(&part))
         .map_err(|e| interrupted(format!("could not open {part} ({e})")))?;
+    let file = partial.as_file();
     log::line("info", "", "created temporary db file", &[("path", &part)]);
     let timeout = match c.config.command_timeout_set {
         true => c.config.command_timeout,
         false => Duration::from_secs(u64::from(u32::MAX)),
     };
-    let version = match tokio::time::timeout(timeout, receive(c, &mut file)).await {
-        Ok(result) => result,
-        Err(_) => Err(interrupted("context deadline exceeded")),
-    };
-    let finish = version.and_then(|version| {
-        let size = verify(&mut file).map_err(interrupted)?;
-        file.sync_all().map_err(interrupted)?;
-        std::fs::rename(&part, path)
-            .map_err(|e| interrupted(format!("could not rename {part} to {path} ({e})")))?;
-        sync_directory(path).map_err(interrupted)?;
-        Ok((version, size))
-    });
-    let (version, size) = match finish {
-        Ok(done) => done,
-        Err(e) => {
-            // An incomplete file must not look like a backup.
-            let _ = std::fs::remove_file(&part);
-            return Err(e);
-        }
-    };
+    let version = tokio::time::timeout(timeout, receive(c, file))
+        .await
+        .map_err(|_| interrupted("context deadline exceeded"))??;
+    let size = verify(file).map_err(interrupted)?;
+    file.sync_all().map_err(interrupted)?;
+    std::fs::rename(&part, path)
+        .map_err(|e| interrupted(format!("could not rename {part} to {path} ({e})")))?;
+    drop(partial);
+    sync_directory(path).map_err(interrupted)?;
     let (size, took) = (go::format_size(size), go::format_duration(start.elapsed()));
     log::line(
         "info",
@@ -86,7 +72,7 @@ pub async fn save(c: &Context) -> CommandResult {
 }
 
 /// Writes the stream to the file. Returns the server's version.
-async fn receive(c: &Context, file: &mut std::fs::File) -> CommandResult<String> {
+async fn receive(c: &Context, mut file: &File) -> CommandResult<String> {
     let client = c.client().await.map_err(|e| interrupted(e.message))?;
     let stream_error = |error| interrupted(CallFailure::from(error));
     let mut snapshot = client.snapshot().await.map_err(stream_error)?;
@@ -108,7 +94,7 @@ async fn receive(c: &Context, file: &mut std::fs::File) -> CommandResult<String>
 
 /// Checks the file: a database in blocks of 512 bytes, followed by its SHA-256. Returns the size of
 /// the file.
-fn verify(file: &mut std::fs::File) -> Result<u64, String> {
+fn verify(mut file: &File) -> Result<u64, String> {
     let size = file.metadata().map_err(|e| e.to_string())?.len();
     if size % 512 != HASH_BYTES {
         return Err(format!("sha256 checksum not found [bytes: {size}]"));
@@ -134,7 +120,18 @@ fn verify(file: &mut std::fs::File) -> Result<u64, String> {
 fn sync_directory(path: &str) -> std::io::Result<()> {
     let parent =
         Path::new(path).parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    std::fs::File::open(parent)?.sync_all()
+    match File::open(parent).and_then(|dir| dir.sync_all()) {
+        // The directory may be write-only, or on a file system that cannot sync directories.
+        Err(error)
+            if matches!(
+                error.kind(),
+                ErrorKind::PermissionDenied | ErrorKind::InvalidInput | ErrorKind::Unsupported
+            ) =>
+        {
+            Ok(())
+        }
+        synced => synced,
+    }
 }
 
 #[cfg(test)]
@@ -143,22 +140,17 @@ mod tests {
 
     #[test]
     fn verify_detects_corruption_and_missing_checksum() {
-        let mut file = std::fs::OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .open(std::env::temp_dir().join(format!("norn-ctl-snapshot-{}", std::process::id())))
-            .unwrap();
+        let temporary = Temporary::file_beside(&std::env::temp_dir().join("snapshot")).unwrap();
+        let mut file = temporary.as_file();
         let mut bytes = vec![7u8; 1024];
         let hash = Sha256::digest(&bytes);
         bytes.extend_from_slice(&hash);
         file.write_all(&bytes).unwrap();
-        assert_eq!(verify(&mut file), Ok(1056));
+        assert_eq!(verify(file), Ok(1056));
         file.seek(std::io::SeekFrom::Start(100)).unwrap();
         file.write_all(b"x").unwrap();
-        assert!(verify(&mut file).is_err());
+        assert!(verify(file).is_err());
         file.set_len(1024).unwrap();
-        assert_eq!(verify(&mut file), Err("sha256 checksum not found [bytes: 1024]".into()));
+        assert_eq!(verify(file), Err("sha256 checksum not found [bytes: 1024]".into()));
     }
 }

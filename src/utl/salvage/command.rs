@@ -27,9 +27,9 @@ pub(crate) fn run(line: &CommandLine) -> CommandResult {
         if line.bool("accept-auth-loss") { AuthLossPolicy::Accept } else { AuthLossPolicy::Refuse };
     let _lock = DirectoryLock::for_tool(&place, lock_timeout(line)).map_err(command_error)?;
     let salvaged = SalvagedData::read(&place, auth_loss).map_err(command_error)?;
-    salvaged.write(&temporary).map_err(command_error)?;
-    database::append_checksum(&temporary).map_err(command_error)?;
-    replace::rename_no_replace(&temporary, output).map_err(command_error)?;
+    salvaged.write(temporary.path()).map_err(command_error)?;
+    database::append_checksum(temporary.path()).map_err(command_error)?;
+    replace::rename_no_replace(temporary.path(), output).map_err(command_error)?;
     let bump = match salvaged.report.may_have_lost_writes() {
         true => format!(" \\\n    --bump-revision {BUMP_AFTER_LOSS} --mark-compacted"),
         false => String::new(),

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use norn_command::temporary::Temporary;
 use norn_node::{ChangeContext, Command, Member, Members};
 use norn_raft::{Entry, EntryKind, Index, Term, codec};
 use norn_storage::wal::WalEntry;
-use tempfile::TempDir;
 
 use super::entries;
 use crate::bootstrap::{self, InitialLog};
@@ -25,7 +25,7 @@ pub(super) struct AppliedState {
     pub(super) term: u64,
     pub(super) members: Members,
     /// The directory that holds the database, if it is a temporary one.
-    pub(super) _scratch: Option<TempDir>,
+    pub(super) _scratch: Option<Temporary>,
 }
 
 impl AppliedState {
@@ -88,7 +88,7 @@ pub(super) fn replay(
         initial_log.following.push(WalEntry { term, index, data });
         initial_log.state.commit = index;
     }
-    let scratch = source::scratch_dir()?;
+    let scratch = source::temporary_dir()?;
     let place = DataDirPaths::new(&scratch.path().join("member-to-replay"));
     let pair = Members::new(pair, BTreeSet::new());
     let edits = restore::membership_edits(&pair, initial_log.applied);

@@ -54,7 +54,7 @@ impl SalvagedData {
         auth_loss: AuthLossPolicy,
     ) -> Result<SalvagedData, SalvageError> {
         // Nothing writes through this disk. If something did, it would go to the scratch directory.
-        let scratch = source::scratch_dir()?;
+        let scratch = source::temporary_dir()?;
         let disk = LayeredDisk::overlay(place.clone(), scratch.path());
         let mut store = SalvagedStore::scan(&disk, &FileName::new(REV_DIR));
         let mut wal = SalvagedWal::scan(&disk, &FileName::new(WAL_DIR));
@@ -110,7 +110,7 @@ impl SalvagedData {
 
     /// Writes the database into a temporary directory.
     pub(crate) fn to_source(&self) -> Result<SourceDatabase, SalvageError> {
-        let scratch = source::scratch_dir()?;
+        let scratch = source::temporary_dir()?;
         let path = scratch.path().join("db");
         self.write(&path)?;
         Ok(SourceDatabase::temporary(path, scratch))

@@ -145,7 +145,7 @@ impl<'a> SalvagedStore<'a> {
         last_main: i64,
         with_dead: bool,
     ) -> Result<AppliedState, String> {
-        let scratch = source::scratch_dir()?;
+        let scratch = source::temporary_dir()?;
         let path = scratch.path().join("db");
         database::create(&path, |writer| {
             for table in Table::ALL {
