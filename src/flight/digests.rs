@@ -16,8 +16,6 @@ use pb::watch_request::RequestUnion;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
-use crate::files::create_private;
-
 const SECRET_BYTES: usize = 32;
 /// Number of digest bytes kept: enough to tell values apart.
 const DIGEST_BYTES: usize = 6;
@@ -33,15 +31,14 @@ impl Redactor {
         if !file.exists() {
             let mut secret = [0; SECRET_BYTES];
             rustix::rand::getrandom(&mut secret, rustix::rand::GetRandomFlags::empty())?;
-            let mine = file.with_extension(std::process::id().to_string());
-            create_private(&mine)?.write_all(&secret)?;
+            let mut mine = tempfile::NamedTempFile::new_in(file.parent().unwrap_or(file))?;
+            mine.write_all(&secret)?;
             // Another member may have created the file first, in which case its secret is used.
-            let made = fs::hard_link(&mine, file);
-            fs::remove_file(mine)?;
-            made.or_else(|error| match error.kind() {
-                io::ErrorKind::AlreadyExists => Ok(()),
-                _ => Err(error),
-            })?;
+            if let Err(failure) = mine.persist_noclobber(file)
+                && failure.error.kind() != io::ErrorKind::AlreadyExists
+            {
+                return Err(failure.error);
+            }
         }
         Ok(Redactor { secret: fs::read(file)? })
     }

@@ -202,7 +202,7 @@ fn bootstrap<D: Disk, R: Reader>(
     let store = files.open_or_create()?;
     let is_there = files.disk.len(&db)?.is_some();
     let database = if is_there { Found::Damaged("it is empty".to_owned()) } else { Found::Absent };
-    files.finish(&CandidateStates { database, ..CandidateStates::default() }, &store.0, 0)?;
+    files.finish(&CandidateStates { database, ..CandidateStates::default() }, &store.0)?;
     Ok((store, create_identity(files.disk, files.config)?))
 }
 
@@ -277,7 +277,7 @@ fn resume<D: Disk, R: Reader>(
         StateSource::Store | StateSource::Database | StateSource::Received => None,
     };
     files.notes.extend(text.map(|text| (text, vec![("applied-index", applied.to_string())])));
-    files.finish(states, &store.0, base)?;
+    files.finish(states, &store.0)?;
     let identity = restart(files.disk, config, wal, (applied, &store.1.members), &mut files.notes)?;
     Ok((store, identity))
 }

@@ -99,6 +99,7 @@ mod space_reuse;
 mod style;
 mod takeover;
 mod tcp_keepalive;
+mod temporary_files;
 mod threads;
 mod tls;
 mod top;

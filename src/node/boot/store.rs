@@ -166,13 +166,11 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         Ok((log, restored))
     }
 
-    /// Cleans up the databases and markers that the store has made obsolete. `base` is the index of
-    /// the WAL's newest snapshot.
+    /// Cleans up the databases and markers that the store has made obsolete.
     pub(super) fn finish(
         &mut self,
         states: &CandidateStates,
         store: &RevisionLog<R>,
-        base: u64,
     ) -> Result<(), BootError> {
         let config = self.config;
         match &states.database {
@@ -185,8 +183,11 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         // A database has no checksums for its values. If it stayed, it could be imported later,
         // when both it and the store are corrupt.
         let mut obsolete = vec![config.fetched_database_file(), config.verify_marker()];
-        obsolete
-            .extend((store.durable_index() >= base).then(|| config.received_database_file(base)));
+        let received = self.disk.list(&config.snap_dir)?.into_iter().filter_map(|name| {
+            let index = u64::from_str_radix(name.strip_suffix(".snap.db")?, 16).ok()?;
+            (index <= store.durable_index()).then(|| config.received_database_file(index))
+        });
+        obsolete.extend(received);
         obsolete.extend(config.force_new_cluster.then(|| config.lost_entries_marker()));
         for file in obsolete {
             if self.disk.len(&file)?.is_some() {

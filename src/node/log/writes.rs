@@ -125,10 +125,11 @@ impl PendingBulkBatch {
         self.end_part(BulkPart::Appended(id));
     }
 
-    /// Drops the batch and returns its parts. No background task may be waiting for any of them.
+    /// Drops the batch, except for the removals of temporary files, and returns its parts. No
+    /// background task may be waiting for any of them.
     pub(crate) fn discard(&mut self) -> Vec<BulkPart> {
         use BulkPart::{Checkpoint, Collected, Prepared};
-        self.ops.clear();
+        self.ops.retain(|op| matches!(op, DiskOp::Remove { file } if file.is_temporary()));
         self.bytes = 0;
         let parts = std::mem::take(&mut self.parts);
         let is_awaited = |part| matches!(part, &Checkpoint { .. } | Collected(_) | Prepared);

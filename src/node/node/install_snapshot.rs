@@ -40,7 +40,8 @@ impl<R: Reader> Node<R> {
         upkeep.on_state_replaced(&revisions, new.scanned_bytes);
         log.work.has_applied = false;
         // The next bulk batch was for the old log, which is not used any more.
-        snapshots.received.forget_removals(&log.work.next_bulk.discard());
+        let discarded = log.work.next_bulk.discard();
+        snapshots.received.repeat_removals(&mut log.work, discarded);
         snapshots.exports.restart(&mut log.work);
         self.calls.hashes.restart();
         state.replace(revisions, new);

@@ -33,11 +33,12 @@ impl ReceivedDatabases {
         assert!(self.removing.len() < before, "{file} is gone, and was not to be removed");
     }
 
-    /// Forgets the removals of a bulk batch that was dropped.
-    pub(crate) fn forget_removals(&mut self, parts: &[BulkPart]) {
+    /// Schedules the removals of a discarded bulk batch again.
+    pub(crate) fn repeat_removals(&mut self, work: &mut WriteQueues, parts: Vec<BulkPart>) {
         for part in parts {
             if let BulkPart::Removed(file) = part {
-                self.on_removed(file);
+                self.on_removed(&file);
+                self.remove(work, file);
             }
         }
     }

@@ -149,15 +149,22 @@ fn compress(path: &Path) -> io::Result<()> {
     let mode = path.metadata()?.mode();
     let new = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&name)?;
     let mut encoder = flate2::write::GzEncoder::new(new, flate2::Compression::default());
-    io::copy(&mut File::open(path)?, &mut encoder)?;
-    encoder.finish()?.sync_all()?;
-    std::fs::remove_file(path)
+    let written = File::open(path)
+        .and_then(|mut old| io::copy(&mut old, &mut encoder))
+        .and_then(|_| encoder.finish()?.sync_all())
+        .and_then(|()| norn_files::entries::sync_dir(directory_of(path)));
+    // Exactly one complete copy stays.
+    std::fs::remove_file(if written.is_ok() { path } else { Path::new(&name) })?;
+    written
+}
+
+fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 fn remove_old(path: &Path, rotation: &Rotation) {
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let (stem, ending) = stem_and_extension(path);
-    let Ok(entries) = std::fs::read_dir(dir) else { return };
+    let Ok(entries) = std::fs::read_dir(directory_of(path)) else { return };
     let mut old: Vec<PathBuf> = entries
         .filter_map(|entry| Some(entry.ok()?.path()))
         .filter(|file| {

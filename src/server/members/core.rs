@@ -15,6 +15,7 @@
 mod attribution;
 mod auditing;
 mod clients;
+mod exported_file;
 mod inbox;
 mod io_thread_reads;
 mod long_ranges;

@@ -432,16 +432,14 @@ async fn next_chunk(
 
 pub async fn snapshot(caller: &Caller) -> Result<Body, Status> {
     let began = Instant::now();
-    let exported = caller.call(Method::Export, Bytes::new()).await;
-    let name = exported.inspect_err(|error| caller.core.export_failed(error))?;
-    let file = FileName::new(String::from_utf8_lossy(&name));
+    let file = caller.core.export(caller.by.clone()).await?;
     let version = caller.with_node(|node| node.storage_version()).unwrap_or_default();
     let (sender, parts) = mpsc::channel(PARTS_MAX.get());
     let core = Rc::clone(&caller.core);
     task::spawn_local(async move {
-        runtime::run_on_helper(send_file(core.reader(), file.clone(), version, sender)).await;
+        runtime::run_on_helper(send_file(core.reader(), file.name().clone(), version, sender))
+            .await;
         core.disk_metrics.export.observe(began.elapsed());
-        core.enqueue(NodeInput::ExportDone { file });
     });
     Ok(Body::Stream(parts))
 }

@@ -1,12 +1,13 @@
 //! The peer HTTP API: raft streams and messages, snapshots, members and leases.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue, Method as HttpMethod, Request, Response};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use hyper::body::{Frame, Incoming};
 use norn_node::{
     CLUSTER_VERSION, Credentials, Error, Method, NodeInput, SERVER_VERSION, parse_version,
 };
@@ -19,6 +20,7 @@ use super::client_api;
 use crate::connections::dialer::CLUSTER_ID;
 use crate::connections::reply::{Body, JSON, PLAIN, page};
 use crate::machine::runtime::disk::SnapshotReceiver;
+use crate::machine::runtime::task;
 use crate::machine::runtime::time::{self, Instant};
 use crate::members::core::Core;
 use crate::members::peer::codec::{SnapshotHeaderDecoder, SnapshotHeaderError, StreamKind};
@@ -300,6 +302,20 @@ async fn receive_snapshot(core: &Rc<Core>, request: Request<Incoming>) -> Respon
     if let Some(refused) = check_addresses(core, &message) {
         return refused;
     }
+    // The connection drops this future when it breaks. A task outlives it, so a complete file
+    // always reaches the node, which removes it.
+    let core = Rc::clone(core);
+    let stored =
+        task::spawn_local(async move { store_snapshot(&core, message, first, body).await });
+    stored.await.unwrap_or_else(|_| page(500, PLAIN, "failed to save KV snapshot\n"))
+}
+
+async fn store_snapshot(
+    core: &Core,
+    message: norn_raft::Message,
+    first: Bytes,
+    body: Incoming,
+) -> Response<Body> {
     let index = snapshot_index(&message);
     let name = FileName::new(format!("member/snap/{index:016x}.snap.db"));
     let (from, metrics) = (message.from.0, &core.transport.metrics);
@@ -312,7 +328,7 @@ async fn receive_snapshot(core: &Rc<Core>, request: Request<Incoming>) -> Respon
     ];
     core.log.info("receiving database snapshot", &fields);
     metrics.snapshot_receive_started(from);
-    let stored = save_database(core, &name, first, body).await;
+    let stored = save_database(core, &name, index, first, body).await;
     metrics.snapshot_received(from, began.elapsed(), stored.is_ok());
     match stored {
         Ok(len) => {
@@ -335,17 +351,41 @@ async fn receive_snapshot(core: &Rc<Core>, request: Request<Incoming>) -> Respon
     }
 }
 
+/// Interval at which a transfer without data is reviewed.
+const SNAPSHOT_IDLE_CHECK: Duration = Duration::from_secs(1);
+/// Consecutive intervals without data after which a transfer is abandoned. etcd waits for 5 s.
+const SNAPSHOT_IDLE_CHECKS_MAX: usize = 10;
+
+/// The next part of the snapshot of the entry `index`. A connection may break without either end
+/// noticing, so a silent transfer ends when it is obsolete, or after a while.
+async fn next_frame(
+    core: &Core,
+    index: u64,
+    body: &mut Incoming,
+) -> Result<Option<Frame<Bytes>>, Box<dyn std::error::Error>> {
+    for _ in 0..SNAPSHOT_IDLE_CHECKS_MAX {
+        if let Ok(frame) = time::timeout(SNAPSHOT_IDLE_CHECK, body.frame()).await {
+            return Ok(frame.transpose()?);
+        }
+        if core.with_node(|node| node.applied()) >= index {
+            break;
+        }
+    }
+    Err("the transfer has stalled".into())
+}
+
 async fn save_database(
     core: &Core,
     name: &FileName,
+    index: u64,
     first: Bytes,
     mut body: Incoming,
 ) -> Result<usize, Box<dyn std::error::Error>> {
     let mut file = SnapshotReceiver::create(core.data_dir(), name)?;
     file.write(&first).await?;
     let mut len = first.len();
-    while let Some(frame) = body.frame().await {
-        if let Ok(data) = frame?.into_data() {
+    while let Some(frame) = next_frame(core, index, &mut body).await? {
+        if let Ok(data) = frame.into_data() {
             file.write(&data).await?;
             len += data.len();
         }

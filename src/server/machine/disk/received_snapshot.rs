@@ -1,15 +1,17 @@
 //! A database that another member sends. It is written to a temporary file, synced, and then
-//! renamed.
+//! renamed. The temporary file is removed if the transfer ends in any other way.
 
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use norn_files::entries;
 use norn_storage::FileName;
+use tempfile::TempPath;
 use tokio::task::JoinHandle;
 
-use super::writer::start_writeback;
+use super::writer::{free_unlinked, start_writeback};
 
 #[doc(hidden)]
 pub use crate::compat::in_machine_disk_received_snapshot::*;
@@ -29,7 +31,8 @@ pub struct SnapshotReceiver {
     begun: u64,
     synced: u64,
     sync: Option<JoinHandle<std::io::Result<()>>>,
-    temporary: PathBuf,
+    /// `None` once the file is being renamed.
+    temporary: Option<TempPath>,
     target: PathBuf,
 }
 
@@ -37,9 +40,13 @@ impl SnapshotReceiver {
     /// Creates the temporary file. `name` is relative to the data directory.
     pub fn create(data_dir: &Path, name: &FileName) -> std::io::Result<SnapshotReceiver> {
         let target = data_dir.join(name.as_str());
-        // Files with the prefix `tmp` are removed at the next start.
-        let temporary = target.with_file_name(format!("tmp-received-{}", name.base()));
-        let file = Arc::new(File::create(&temporary)?);
+        // Files with this prefix are removed at the next start. The rest of the name is random,
+        // because a retry may begin before the failed transfer has ended.
+        let (file, temporary) = tempfile::Builder::new()
+            .prefix(&format!("tmp-received-{}-", name.base()))
+            .tempfile_in(data_dir.join(name.parent().as_str()))?
+            .into_parts();
+        let (file, temporary) = (Arc::new(file), Some(temporary));
         Ok(SnapshotReceiver {
             file,
             written: 0,
@@ -81,11 +88,22 @@ impl SnapshotReceiver {
         self.wait_for_sync().await?;
         tokio::task::spawn_blocking(move || {
             self.file.sync_all()?;
-            std::fs::rename(&self.temporary, &self.target)?;
-            let dir = self.target.parent().unwrap_or(Path::new("."));
-            File::open(dir)?.sync_all()
+            self.temporary.take().expect("only this function takes it").persist(&self.target)?;
+            entries::sync_dir(self.target.parent().unwrap_or(Path::new(".")))
         })
         .await??;
         Ok(())
+    }
+}
+
+impl Drop for SnapshotReceiver {
+    fn drop(&mut self) {
+        let Some(temporary) = self.temporary.take() else { return };
+        // Unlinking an open file is fast. Freeing gigabytes is not, and would block the node.
+        drop(temporary);
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            let file = Arc::clone(&self.file);
+            runtime.spawn_blocking(move || free_unlinked(&file));
+        }
     }
 }

@@ -22,7 +22,7 @@ use http::{HeaderMap, Response};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use norn_knobs::Knob;
-use norn_node::{Members, Method, NodeInput};
+use norn_node::{Credentials, Members};
 use norn_proto::etcdserverpb::AlarmType;
 use norn_storage::{DiskRead, FileName};
 use sha2::{Digest, Sha256};
@@ -84,19 +84,16 @@ pub(crate) fn serve(core: &Rc<Core>, headers: &HeaderMap) -> Response<Body> {
 }
 
 async fn export(core: Rc<Core>, parts: mpsc::Sender<BodyPart>, _permit: OwnedSemaphorePermit) {
-    // The export runs to completion even if the peer is gone, so that its file is removed.
-    let mut exported = pin!(core.call(Method::Export, Bytes::new()));
-    let name = loop {
+    let mut exported = pin!(core.export(Credentials::Server));
+    let file = loop {
         match time::timeout(HEARTBEAT, &mut exported).await {
-            Ok(Ok(name)) => break name,
-            Ok(Err(error)) => return core.export_failed(&error),
+            Ok(Ok(file)) => break file,
+            Ok(Err(_)) => return,
             Err(_) => drop(parts.try_send(BodyPart::Raw(Bytes::from_static(&[0])))),
         }
     };
-    let file = FileName::new(String::from_utf8_lossy(&name));
     // The peer detects a failure by the missing hash.
-    let _ = send_file(core.reader(), &file, &parts).await;
-    core.enqueue(NodeInput::ExportDone { file });
+    let _ = send_file(core.reader(), file.name(), &parts).await;
 }
 
 async fn send_file(reader: Reader, file: &FileName, parts: &mpsc::Sender<BodyPart>) -> Option<()> {
