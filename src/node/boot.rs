@@ -152,7 +152,13 @@ impl<R: Reader> Inspection<R> {
                 Some(RepairSource::Peer)
             }
             BootPlan::Resume { source: StateSource::Empty, .. } => Some(RepairSource::Wal),
-            BootPlan::Resume { start, .. } => (start != base).then_some(RepairSource::Wal),
+            BootPlan::Resume { source: StateSource::Received, .. } if self.survey.is_suspect => {
+                Some(RepairSource::Peer)
+            }
+            // Damage after the store's checkpoint looks like a torn tail, which the WAL replaces.
+            BootPlan::Resume { start, .. } => {
+                (start != base || self.survey.is_suspect).then_some(RepairSource::Wal)
+            }
             BootPlan::Bootstrap | BootPlan::Fetch => None,
         }
     }
@@ -212,7 +218,7 @@ fn resume<D: Disk, R: Reader>(
     survey: Survey<R>,
 ) -> Result<(Store<R>, Identity), BootError> {
     let (reader, config) = (files.reader, files.config);
-    let Survey { findings, log, store, fetched } = survey;
+    let Survey { findings, log, store, fetched, .. } = survey;
     let mut log = log.expect("only a bootstrap has no WAL");
     let (states, base) = (&findings.states, log.start().index);
     let checkpoint = Checkpoint::read(log.snapshot.as_ref());

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use norn_tests::command::{Output, find_tool, nornctl_path, run};
 use norn_tests::files::{self, SparseFile};
-use norn_tests::poll::until;
+use norn_tests::poll::{until, until_async};
 use norn_tests::req::{get, put};
 use norn_tests::{Server, ServerSetup};
 use rustix::process::Signal;
@@ -110,6 +110,20 @@ async fn snapshot_of_damaged_store_fails_and_starts_scrub() {
     assert!(status.message().contains("corrupt at byte"), "{status}");
     assert!(server.wait_log("file is not repaired").contains("nornutl salvage"));
     assert_eq!(server.client().range(get("i")).await.unwrap().count, 1);
+}
+
+/// Damage after the store's checkpoint is repaired like a torn tail, and still counts.
+#[tokio::test]
+async fn a_repair_after_a_failed_snapshot_is_counted() {
+    let mut server = Server::start();
+    put_and_damage(&server).await;
+    let status = server.client().snapshot().await.unwrap_err();
+    let message = status.message();
+    assert!(message.contains("retry later") && !message.contains("remove"), "{status}");
+    server.wait_log("restarting local member");
+    until_async("a snapshot", TIMEOUT, async || server.client().snapshot().await.ok()).await;
+    let metrics = norn_tests::http::get(&server.client_address(), "/metrics").text();
+    assert!(metrics.contains("norn_disk_repairs_total{source=\"wal\"} 1\n"), "{metrics}");
 }
 
 #[tokio::test]

@@ -30,6 +30,8 @@ pub(super) struct Survey<R> {
     pub(super) store: Option<(InspectedLog<R>, RestoredState)>,
     /// The fetched database, if it is intact.
     pub(super) fetched: Option<DatabaseSummary>,
+    /// Whether the last run found damage in the store, and ended for a repair.
+    pub(super) is_suspect: bool,
 }
 
 /// The WAL, read from one of its snapshots onwards.
@@ -162,7 +164,7 @@ pub(super) fn survey<R: Reader>(reader: &R, config: &Config) -> Result<Survey<R>
         false => (WalFinding::Absent { evidence: evidence_of_wal(reader, config)? }, None),
     };
     let findings = Findings { wal, misplaced, states: CandidateStates::default() };
-    let mut survey = Survey { findings, log: None, store: None, fetched: None };
+    let mut survey = Survey { findings, log: None, store: None, fetched: None, is_suspect: false };
     if let Some(log) = log {
         survey.read_states(reader, config, &log)?;
         survey.log = Some(log);
@@ -243,6 +245,8 @@ impl<R: Reader> Survey<R> {
         log: &LogOnDisk,
     ) -> Result<(), BootError> {
         let base = log.start().index;
+        self.is_suspect = reader.len(&config.verify_marker())?.is_some()
+            || reader.len(&config.fetched_database_file())?.is_some();
         let store = self.read_store(reader, config, log)?;
         let db = config.etcd_database_file();
         let has_placeholder = dir_entries::is_directory(reader, &db)?
@@ -307,8 +311,6 @@ impl<R: Reader> Survey<R> {
     ) -> Result<CandidateState, BootError> {
         let damaged = |error: RevLogError| match error {
             RevLogError::Disk(error) if !error.is_media_error() => Err(inaccessible(&error)),
-            // Leaves out the remedy in the error's own message, because startup may repair the
-            // store.
             error => Ok(CandidateState::Damaged(ScrubError::from(error).to_string())),
         };
         let (dir, options) = (config.rev_dir.clone(), config.revlog_options());
@@ -328,9 +330,7 @@ impl<R: Reader> Survey<R> {
             Err(error) => return store.log().damage().cloned().map_or(Err(error), damaged),
         };
         // With an index image, the older revisions were not read.
-        let is_suspect = reader.len(&config.verify_marker())?.is_some()
-            || reader.len(&config.fetched_database_file())?.is_some();
-        if let Some(image) = restored.image.filter(|_| is_suspect)
+        if let Some(image) = restored.image.filter(|_| self.is_suspect)
             && let Err(error) =
                 store.log().scan((0, 0), image, &mut |_, _, _, _| ControlFlow::Continue(()))
         {

@@ -259,6 +259,9 @@ impl Exports {
                 && state.backend.log.take_damage().is_some()
             {
                 remove_export_file(work, &job.file);
+                let reason = format!(
+                    "{reason}; the member tries to repair this: retry later, or use another member"
+                );
                 return turn.reply(token, Err(Error::Storage(reason)));
             }
             return turn.fail(&reason);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use norn_mvcc::{KeyIndex, KeyValue, Revision, Store};
 use norn_proto::{etcdserverpb as pb, leasepb};
 use norn_raft::{Index, Term};
-use norn_storage::revlog::{Recovered, RevLogError, RevisionLog, Table};
+use norn_storage::revlog::{Recovered, RevisionLog, Table};
 use prost::Message;
 
 use crate::Reader;
@@ -47,7 +47,7 @@ impl RestoredState {
         for (_, value) in log.table(Table::Lease).iter() {
             keys.add_lease(value)?;
         }
-        let mut image_refused = recovered.index_damage.map(without_remedy);
+        let mut image_refused = recovered.index_damage.map(|error| error.to_string());
         let mut image = None;
         if let Some((main, bytes)) = recovered.index_image {
             match index_image::decode(&bytes, log.last_main().max(1), &mut keys.lessor) {
@@ -108,18 +108,6 @@ impl RestoredState {
             scanned_bytes: keys.bytes,
             image_refused: None,
         })
-    }
-}
-
-/// Describes a corrupt index image. The index is rebuilt, so the operator has nothing to do, and
-/// the remedy in the error's own message would lose data.
-fn without_remedy(error: RevLogError) -> String {
-    match error {
-        RevLogError::Corrupt { file, offset, what } => {
-            format!("{file}: corrupt at byte {offset}: {what}")
-        }
-        RevLogError::Missing { file } => format!("{file}: missing"),
-        other => other.to_string(),
     }
 }
 

@@ -122,7 +122,6 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::REMEDY;
 use crate::disk::{DiskError, FileName};
 
 pub use checkpoint::IndexWriter;
@@ -339,14 +338,15 @@ pub enum RevLogError {
     },
 }
 
+// The messages name no remedy: unlike a WAL, a store can usually be rebuilt.
 impl fmt::Display for RevLogError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             RevLogError::Disk(error) => error.fmt(f),
             RevLogError::Corrupt { file, offset, what } => {
-                write!(f, "{file}: corrupt at byte {offset}: {what}; {REMEDY}")
+                write!(f, "{file}: corrupt at byte {offset}: {what}")
             }
-            RevLogError::Missing { file } => write!(f, "{file}: missing; {REMEDY}"),
+            RevLogError::Missing { file } => write!(f, "{file}: missing"),
         }
     }
 }
