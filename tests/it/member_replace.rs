@@ -4,10 +4,13 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use norn_tests::cluster::initial_cluster;
 use norn_tests::command::{Output, find_tool, finish, nornctl_path, run};
+use norn_tests::pb::alarm_request::AlarmAction;
+use norn_tests::pb::{AlarmRequest, AlarmType};
 use norn_tests::poll::{until, until_async};
 use norn_tests::req::{get, put};
-use norn_tests::{Cluster, ServerSetup};
+use norn_tests::{Cluster, Server, ServerSetup};
 
 use crate::auth::enable_auth;
 
@@ -134,9 +137,57 @@ async fn an_interrupted_replacement_continues_with_authentication() {
     let stderr = replace(&[root, "--name=n1", &peer_urls, "--wait=0s"]);
     assert!(stderr.contains("has not started yet") && stderr.contains(&peer_urls), "{stderr}");
 
-    // Now the learner is in the cluster, and the name is enough.
-    let stdout = replace_first_member(&mut cluster, &[root, "n1"]);
+    // Now the learner is in the cluster.
+    let stdout = replace_first_member(&mut cluster, &[root, &old, "--name=n1", &peer_urls]);
     assert!(!stdout.contains("Removed"), "{stdout}");
+}
+
+/// Raises an alarm on behalf of a member.
+async fn raise(cluster: &Cluster, member_id: u64, alarm: AlarmType) {
+    let action = AlarmAction::Activate.into();
+    let request = AlarmRequest { action, member_id, alarm: alarm.into() };
+    cluster.servers[1].client().alarm(request).await.unwrap();
+}
+
+#[tokio::test]
+async fn only_the_alarms_of_the_replaced_member_are_disarmed() {
+    let setup = ServerSetup::default().flag("--strict-reconfig-check=false");
+    let mut cluster = Cluster::start_with(3, &setup);
+    let old = destroy_first_member(&mut cluster, &[]);
+    cluster.leader().await;
+    raise(&cluster, u64::from_str_radix(&old, 16).unwrap(), AlarmType::Nospace).await;
+    let stdout = replace_first_member(&mut cluster, &["n1"]);
+    assert!(stdout.contains("Disarmed the NOSPACE alarm"), "{stdout}");
+    cluster.servers[1].client().put(put("a", "1")).await.unwrap();
+
+    raise(&cluster, 0xb, AlarmType::Nospace).await;
+    let stdout = run(&mut nornctl(&cluster, &["member", "replace", "n2"]), TIMEOUT).ok();
+    assert!(stdout.contains("NOSPACE alarm of member b still blocks writes"), "{stdout}");
+}
+
+#[tokio::test]
+async fn a_standby_learner_is_not_promoted() {
+    let mut cluster = Cluster::start(1);
+    let mut standby = Server::prepare(ServerSetup { name: "standby".into(), ..Default::default() });
+    let client = cluster.servers[0].client();
+    let id = client.member_add(&standby.peer_port.url(), true).await.unwrap().member.unwrap().id;
+    let members =
+        format!("{},standby={}", initial_cluster(&cluster.servers), standby.peer_port.url());
+    (standby.setup.initial_cluster, standby.setup.existing) = (Some(members), true);
+    standby.launch();
+    standby.wait_ready();
+    for (target, error) in [
+        ("0123456789abcdef", "is not a member"),
+        ("standby", "is a learner"),
+        (&format!("{id:x}"), "is a learner"),
+    ] {
+        let output = run(&mut nornctl(&cluster, &["member", "replace", target]), TIMEOUT);
+        let stderr = stderr_of_failure(output);
+        assert!(stderr.contains(error), "{stderr}");
+    }
+    let members = client.member_list().await.unwrap().members;
+    assert!(members.iter().any(|member| member.id == id && member.is_learner), "{members:?}");
+    cluster.servers[0].assert_alive();
 }
 
 #[test]

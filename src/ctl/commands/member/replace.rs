@@ -4,6 +4,7 @@
 //! The command stores nothing. Each run derives the remaining steps from the member list (see
 //! [`plan`]), and each step is idempotent, so an interrupted run can be repeated.
 
+mod alarms;
 mod plan;
 mod probe;
 
@@ -38,6 +39,7 @@ pub(crate) async fn replace(c: &Context) -> CommandResult {
                  To replace it, stop it first.",
                 label(&member)
             );
+            alarms::report(&client).await;
             return Ok(());
         }
     };
@@ -52,7 +54,10 @@ pub(crate) async fn replace(c: &Context) -> CommandResult {
     // Printed before the removal, after which the cluster no longer has the name and peer URLs.
     println!("{resume}");
     let steps = ReplacementSteps { client, probes, timeout: c.line.duration("wait") };
-    steps.run(replacement).await.map_err(|exit| CommandError { after: resume, ..exit })
+    let old_id = replacement.remove.as_ref().map(|old| old.id).or(request.removed_id());
+    // The argument of a resumed run may be the learner instead.
+    let old_id = old_id.filter(|id| !members.iter().any(|m| m.id == *id && m.is_learner));
+    steps.run(replacement, old_id).await.map_err(|exit| CommandError { after: resume, ..exit })
 }
 
 fn parse_request(c: &Context) -> CommandResult<ReplaceArgs> {
@@ -165,10 +170,15 @@ struct ReplacementSteps {
 }
 
 impl ReplacementSteps {
-    async fn run(&self, replacement: Replacement) -> CommandResult {
+    /// `old_id` is the member that this run or an earlier one removes, if it is known.
+    async fn run(&self, replacement: Replacement, old_id: Option<u64>) -> CommandResult {
         if let Some(old) = &replacement.remove {
             self.retry("removing the old member", async || self.remove(old.id).await).await?;
             println!("Removed member {}.", label(old));
+        }
+        if let Some(id) = old_id {
+            let disarm = async || Ok(alarms::disarm(&self.client, id).await?);
+            self.retry("disarming the old member's alarms", disarm).await?;
         }
         let add = async || self.add(&replacement.peer_urls).await;
         let (learner, members) = self.retry("adding the learner", add).await?;
@@ -183,6 +193,7 @@ impl ReplacementSteps {
         let promote = async || self.promote(id, replacement.name.as_deref()).await;
         let voter = self.retry("promoting the learner", promote).await?;
         println!("Member {} has caught up and votes.", label(&voter));
+        alarms::report(&self.client).await;
         Ok(())
     }
 

@@ -2,6 +2,9 @@
 //!
 //! An ID identifies one member permanently, but a name also matches the replacement. So a member is
 //! removed by name only if it is a voter that accepts no connection and is connected to no peer.
+//!
+//! The member list does not tell the learner of an interrupted run from one that is meant to stay a
+//! learner. So an existing learner is promoted only if `--peer-urls` names it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -57,6 +60,8 @@ pub(super) struct Replacement {
 pub(super) enum Refusal {
     Ambiguous(String),
     NotFound(String),
+    Learner { member: String, name: String, peer_urls: String },
+    OtherVoterDown { target: String, voter: String },
     TooFewVoters(usize),
     NoQuorum { running: usize, needed: usize },
     Running(String),
@@ -77,6 +82,16 @@ impl fmt::Display for Refusal {
                 f,
                 "{target} is not a member. If `nornctl member list` shows its replacement, you are done. If an interrupted \
                  run has removed it, pass its --name and --peer-urls, which that run has printed"
+            ),
+            Refusal::Learner { member, name, peer_urls } => write!(
+                f,
+                "member {member} is a learner. If an interrupted run has added it and it is to vote, add --name={name} \
+                 --peer-urls={peer_urls}. To replace a learner, use `nornctl member remove` and `nornctl member add --learner`"
+            ),
+            Refusal::OtherVoterDown { target, voter } => write!(
+                f,
+                "{target} is not a member, and member {voter} does not respond. If you meant that one, pass its ID. If an \
+                 interrupted run has removed {target}, add its replacement with `nornctl member add --learner`, and run this again"
             ),
             Refusal::TooFewVoters(voters) => {
                 write!(f, "a cluster of {voters} has no quorum without this member; {RECOVER_HINT}")
@@ -127,6 +142,11 @@ impl ReplaceArgs {
         u64::from_str_radix(&self.target, 16).ok()
     }
 
+    /// The ID that the argument is, if it matches no member.
+    pub(super) fn removed_id(&self) -> Option<u64> {
+        self.id().filter(|_| self.target.len() >= ID_DIGITS_MIN)
+    }
+
     fn find<'a>(&self, members: &'a [Member]) -> Result<Option<&'a Member>, Refusal> {
         let mut found = members.iter().filter(|m| Some(m.id) == self.id() || m.name == self.target);
         match (found.next(), found.next()) {
@@ -153,7 +173,8 @@ pub(super) fn decide(
     check_size(request, members)?;
     let cluster = ClusterView { members, liveness };
     let plan = match request.find(members)? {
-        Some(member) => plan_for_member(request, member, &cluster)?,
+        Some(learner) if learner.is_learner => plan_for_learner(request, learner)?,
+        Some(voter) => plan_for_voter(request, voter, &cluster)?,
         None => plan_after_removal(request, &cluster)?,
     };
     if let Plan::Replace(replacement) = &plan {
@@ -162,8 +183,22 @@ pub(super) fn decide(
     Ok(plan)
 }
 
-/// The plan if the argument is a current member.
-fn plan_for_member(
+/// The plan if the argument is a learner. Only the command line that an earlier run has printed
+/// continues with it.
+fn plan_for_learner(request: &ReplaceArgs, learner: &Member) -> Result<Plan, Refusal> {
+    if request.name.is_some() && same_urls(&request.peer_urls, &learner.peer_urls) {
+        let (name, peer_urls) = (request.name.clone(), learner.peer_urls.clone());
+        return Ok(Plan::Replace(Replacement { remove: None, name, peer_urls }));
+    }
+    Err(Refusal::Learner {
+        member: label(learner),
+        name: if learner.name.is_empty() { "NAME" } else { &learner.name }.to_owned(),
+        peer_urls: learner.peer_urls.join(","),
+    })
+}
+
+/// The plan if the argument is a voter.
+fn plan_for_voter(
     request: &ReplaceArgs,
     member: &Member,
     cluster: &ClusterView<'_>,
@@ -174,11 +209,6 @@ fn plan_for_member(
         request.peer_urls.is_empty() || same_urls(&request.peer_urls, &member.peer_urls);
     let name = request.name.clone().or_else(|| has_started.then(|| member.name.clone()));
     let peer_urls = if keeps_urls { &member.peer_urls } else { &request.peer_urls }.clone();
-    // A learner may be the replacement, which is silent while it receives a snapshot.
-    if member.is_learner && keeps_urls && !(is_by_id && has_started && !cluster.is_running(member))
-    {
-        return Ok(Plan::Replace(Replacement { remove: None, name, peer_urls }));
-    }
     match cluster.liveness(member) {
         Liveness::Running if !is_by_id && keeps_urls => Ok(Plan::Nothing(member.clone())),
         Liveness::Running | Liveness::CorruptAlarm => Err(Refusal::Running(label(member))),
@@ -192,20 +222,13 @@ fn plan_for_member(
 
 /// The plan if the argument is not a member. It never removes one.
 fn plan_after_removal(request: &ReplaceArgs, cluster: &ClusterView<'_>) -> Result<Plan, Refusal> {
-    let is_by_id = request.id().is_some() && request.target.len() >= ID_DIGITS_MIN;
-    let name = request.name.clone().or_else(|| (!is_by_id).then(|| request.target.clone()));
-    let not_found = || Refusal::NotFound(request.target.clone());
-    let peer_urls = if request.peer_urls.is_empty() {
-        // With a limit of one learner there was none at the removal, so this one was added since.
-        let learners: Vec<&Member> = cluster.members.iter().filter(|m| m.is_learner).collect();
-        let ([learner], 1) = (&learners[..], request.learners_max) else { return Err(not_found()) };
-        if !learner.name.is_empty() && name.as_ref().is_some_and(|name| *name != learner.name) {
-            return Err(not_found());
-        }
-        learner.peer_urls.clone()
-    } else {
-        request.peer_urls.clone()
-    };
+    let (target, peer_urls) = (request.target.clone(), request.peer_urls.clone());
+    if peer_urls.is_empty() {
+        return Err(Refusal::NotFound(target));
+    }
+    let name =
+        request.name.clone().or_else(|| request.removed_id().is_none().then(|| target.clone()));
+    let is_failed_voter = |member: &&Member| !member.is_learner && !cluster.is_running(member);
     match cluster.members.iter().find(|member| same_urls(&member.peer_urls, &peer_urls)) {
         Some(voter) if !voter.is_learner => {
             let has_name = name.is_none_or(|name| name == voter.name);
@@ -214,7 +237,11 @@ fn plan_after_removal(request: &ReplaceArgs, cluster: &ClusterView<'_>) -> Resul
                 false => Err(Refusal::UrlTaken(label(voter))),
             }
         }
-        _ => Ok(Plan::Replace(Replacement { remove: None, name, peer_urls })),
+        learner => match (learner, cluster.members.iter().find(is_failed_voter)) {
+            // The argument may be a typo for this voter, and the cluster would grow.
+            (None, Some(voter)) => Err(Refusal::OtherVoterDown { target, voter: label(voter) }),
+            _ => Ok(Plan::Replace(Replacement { remove: None, name, peer_urls })),
+        },
     }
 }
 
@@ -289,8 +316,8 @@ mod tests {
         let peer_urls =
             args.next().filter(|url| *url != "-").map(String::from).into_iter().collect();
         let learners_max = args.next().map_or(1, |max| max.parse().unwrap());
-        match decide(&ReplaceArgs { target, name: None, peer_urls, learners_max }, &all, &liveness)
-        {
+        let name = args.next().map(String::from);
+        match decide(&ReplaceArgs { target, name, peer_urls, learners_max }, &all, &liveness) {
             Ok(Plan::Nothing(_)) => "nothing".to_owned(),
             Ok(Plan::Replace(Replacement { remove, peer_urls, .. })) => match remove {
                 Some(old) => format!("remove {}, add {}", old.id >> 48, peer_urls[0]),
@@ -326,16 +353,23 @@ mod tests {
             // After the removal.
             ("c", "a:up b:up", "NotFound"),
             ("9# u3", "a:up b:up", "continue u3"),
-            ("c", "a:up b:up +d:up", "NotFound"),
-            ("9# - 2", "a:up b:up +d:up", "NotFound"),
+            ("9# u9", "a:up b:up c:down", "OtherVoterDown"),
+            ("x u9 1 d", "a:up b:up c:hung", "OtherVoterDown"),
             // After the learner was added.
-            ("c", "a:up b:up +:down", "continue u3"),
-            ("9#", "a:up b:up +:down", "continue u3"),
-            ("3#", "a:up b:up +:hung", "continue u3"),
-            ("9#", "a:up b:up +c:up", "continue u3"),
-            ("c", "a:up b:up +c:down", "continue u3"),
-            ("3#", "a:up b:up +c:up", "continue u3"),
-            ("3#", "a:up b:up +c:down", "remove 3, add u3"),
+            ("9# u3", "a:up b:up +:down", "continue u3"),
+            ("9# u3 1 c", "a:up b:up +c:up", "continue u3"),
+            ("c u3 1 c", "a:up b:up +c:down", "continue u3"),
+            ("9# u5", "a:up b:up c:up d:down +e:up", "continue u5"),
+            // A learner that the command line does not identify may be meant to stay one.
+            ("c", "a:up b:up +d:up", "NotFound"),
+            ("c", "a:up b:up +:down", "NotFound"),
+            ("9#", "a:up b:up +:down", "NotFound"),
+            ("9#", "a:up b:up c:up +d:up", "NotFound"),
+            ("d", "a:up b:up c:up +d:up", "Learner {"),
+            ("d u4", "a:up b:up c:up +d:down", "Learner {"),
+            ("4#", "a:up b:up c:up +d:down", "Learner {"),
+            ("4#", "a:up b:up c:up +:hung", "Learner {"),
+            ("4# u9 1 d", "a:up b:up c:up +d:down", "Learner {"),
             // After the promotion.
             ("c", "a:up b:up c:up", "nothing"),
             ("9# u3", "a:up b:up c:up", "nothing"),
