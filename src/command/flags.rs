@@ -293,16 +293,15 @@ impl CliSpec {
             return Ok(ParseOutcome::Help(self.help(spec, &path)));
         }
         if spec.name == "help" {
-            let target = line.args.iter().try_fold((None, self.commands), |(_, subs), word| {
-                let spec = subs.iter().find(|s| s.name == word)?;
-                Some((Some(spec), spec.subs))
-            });
-            let names: Vec<&'static str> =
-                target.and_then(|t| t.0).map(|s| vec![s.name]).unwrap_or_default();
-            return Ok(ParseOutcome::Help(match target.and_then(|t| t.0) {
-                Some(spec) => self.help(spec, &names),
-                None => self.root_help(),
-            }));
+            let (mut subs, mut target, mut names) = (self.commands, None, Vec::new());
+            for word in &line.args {
+                target = subs.iter().find(|s| s.name == word);
+                let Some(spec) = target else { break };
+                names.push(spec.name);
+                subs = spec.subs;
+            }
+            let text = target.map_or_else(|| self.root_help(), |spec| self.help(spec, &names));
+            return Ok(ParseOutcome::Help(text));
         }
         self.apply_env(&mut line, env)?;
         Ok(ParseOutcome::Run(line))

@@ -46,6 +46,11 @@ const fn command_group(
     CommandSpec { name, usage: "", about, group, flags: &[], subs }
 }
 
+/// Lets flags that all commands of a group have precede the command's name.
+const fn with_shared_flags(flags: &'static [Flag], group: CommandSpec) -> CommandSpec {
+    CommandSpec { flags, ..group }
+}
+
 const PREFIX: Flag = flag("prefix", Bool, "false", "the key is a prefix");
 const FROM_KEY: Flag =
     flag("from-key", Bool, "false", "all keys from the given one on, in byte order");
@@ -167,20 +172,23 @@ pub static COMMANDS: &[CommandSpec] = &[
             &[with_short('l', flag("listen", Bool, "false", "observe only"))],
         ),
     ),
-    command_group(
-        CLUSTER,
-        "endpoint",
-        "Health, status and hash of endpoints",
-        &[
-            leaf_command(
-                "hashkv",
-                "",
-                "Prints the hash of each endpoint's key history",
-                &[ALL_MEMBERS, flag("rev", Int, "0", "revision to hash up to (0: the latest)")],
-            ),
-            leaf_command("health", "", "Checks that endpoints can commit", &[ALL_MEMBERS]),
-            leaf_command("status", "", "Prints the status of endpoints", &[ALL_MEMBERS]),
-        ],
+    with_shared_flags(
+        &[ALL_MEMBERS],
+        command_group(
+            CLUSTER,
+            "endpoint",
+            "Health, status and hash of endpoints",
+            &[
+                leaf_command(
+                    "hashkv",
+                    "",
+                    "Prints the hash of each endpoint's key history",
+                    &[ALL_MEMBERS, flag("rev", Int, "0", "revision to hash up to (0: the latest)")],
+                ),
+                leaf_command("health", "", "Checks that endpoints can commit", &[ALL_MEMBERS]),
+                leaf_command("status", "", "Prints the status of endpoints", &[ALL_MEMBERS]),
+            ],
+        ),
     ),
     top_level(
         KEYS,

@@ -68,6 +68,7 @@ pub static COMMANDS: &[CommandSpec] = &[
         "Prints the hash of the key space",
         &[flag("rev", Int, "0", "hash up to this revision (0 means the latest)")],
     ),
+    command("help", "[command]", "Help about any command", &[]),
     command(
         "migrate",
         "",

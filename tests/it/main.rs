@@ -36,6 +36,7 @@ mod faulty_network;
 mod file_systems;
 mod first_steps;
 mod flag_extremes;
+mod flag_placement;
 mod flags;
 mod flight;
 mod forwarding;
