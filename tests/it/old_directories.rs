@@ -63,3 +63,8 @@ fn data_dir_of_version_28dc56e_opens() {
 fn data_dir_of_version_f75548c_opens() {
     assert_opens_with_all_data("norn-f75548c", 3_464_149_910, false);
 }
+
+#[test]
+fn data_dir_of_version_6008ddf4_opens() {
+    assert_opens_with_all_data("norn-6008ddf4", 1_837_529_162, false);
+}
