@@ -7,7 +7,6 @@
 use norn_raft::{Message, MessageKind, NodeId, RawNode, Role, Term};
 
 use crate::Time;
-use crate::health::{Condition, Fault};
 use crate::liveness::PeerLiveness;
 use crate::members::quorum;
 use crate::turn::Turn;
@@ -76,7 +75,7 @@ impl Failover {
         turn: &mut Turn,
         raft: &mut RawNode,
         liveness: &PeerLiveness,
-        condition: Condition,
+        campaigns_last: bool,
         peer: NodeId,
     ) {
         if raft.role() != Role::Follower || peer.is_none() || raft.leader() != peer {
@@ -94,7 +93,7 @@ impl Failover {
         raft.forget_leader();
         let is_ahead = |id: &&NodeId| **id < raft.id() && **id != peer && !liveness.is_lost(**id);
         let slots = voters.len() as u64;
-        let rank = match condition.campaigns_last() {
+        let rank = match campaigns_last {
             true => slots,
             false => voters.iter().filter(is_ahead).count() as u64,
         };
@@ -164,13 +163,7 @@ impl Failover {
         self.election.as_ref().filter(|_| !turn.is_failed).map(|election| election.next_attempt)
     }
 
-    pub(crate) fn on_resigning(&mut self, turn: &Turn, fault: Fault) {
-        let reason = match fault {
-            Fault::DiskFull => Reason::DiskFull,
-            Fault::DiskStalled => Reason::DiskStalled,
-            Fault::DiskSlow => Reason::DiskSlow,
-            Fault::AppendsLost => Reason::AppendsLost,
-        };
+    pub(crate) fn on_resigning(&mut self, turn: &Turn, reason: Reason) {
         self.reason = Some((reason, turn.now));
     }
 

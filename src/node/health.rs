@@ -15,12 +15,12 @@ mod policy;
 
 pub(crate) use condition::{Condition, Report};
 pub(crate) use disk::DiskMonitor;
-pub(crate) use policy::Fault;
 
-use norn_raft::{Index, Message, NodeId, RawNode};
+use norn_raft::{Index, NodeId, RawNode};
 
 use self::followers::Followers;
 use self::policy::Leader;
+use crate::failover::Reason;
 use crate::liveness::PeerLiveness;
 use crate::log::Log;
 use crate::state::State;
@@ -41,10 +41,10 @@ const BACKOFF_RESET_TIMEOUTS: u64 = 1_000;
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     pub(crate) disk: DiskMonitor,
-    followers: Followers,
-    condition: Condition,
+    pub(crate) followers: Followers,
+    pub(crate) condition: Condition,
     /// Whether part of an append has arrived since the last heartbeat response.
-    is_receiving: bool,
+    pub(crate) is_receiving: bool,
     next_resignation: Time,
     probation_until: Time,
     doublings: u32,
@@ -54,8 +54,8 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    pub(crate) fn condition(&self) -> Condition {
-        self.condition
+    pub(crate) fn campaigns_last(&self) -> bool {
+        policy::campaigns_last(self.condition)
     }
 
     pub(crate) fn serves_clients(&self, turn: &Turn) -> bool {
@@ -63,28 +63,14 @@ impl Health {
         policy::serves_clients(lacks_space, self.disk.blocked_ticks(), turn.config.election_ticks)
     }
 
-    pub(crate) fn on_partial_append(&mut self) {
-        self.is_receiving = true;
-    }
-
-    /// Adds this member's report to its heartbeat response.
-    pub(crate) fn report(
-        &mut self,
-        turn: &Turn,
-        log: &Log,
-        applied: Index,
-        response: &mut Message,
-    ) {
+    /// What this member adds to a heartbeat response.
+    pub(crate) fn report(&mut self, turn: &Turn, log: &Log, applied: Index) -> Report {
         let is_busy = std::mem::take(&mut self.is_receiving)
             || log.raft.first_unstable() <= log.raft.last_index()
             || log.work.log_batch().is_some()
             || log.work.install.is_some()
             || log.is_apply_backlog_full(turn, applied);
-        Report { condition: Some(self.condition), is_busy }.write_to(response);
-    }
-
-    pub(crate) fn observe(&mut self, message: &Message) {
-        self.followers.observe(message);
+        Report { condition: Some(self.condition), is_busy }
     }
 
     pub(crate) fn tick<R: Reader>(&mut self, turn: &mut Turn, log: &Log, state: &State<R>) {
@@ -118,12 +104,13 @@ impl Health {
             Condition::Healthy
         };
         if std::mem::replace(&mut self.condition, condition) != condition {
-            turn.info("member condition changed", vec![("condition", condition.name().to_owned())]);
+            let name = format!("{condition:?}").to_lowercase();
+            turn.info("member condition changed", vec![("condition", name)]);
         }
         if !log.raft.is_leader() || self.has_alarm || turn.now < self.next_alarm {
             return None;
         }
-        policy::no_space(&self.leader(turn, &log.raft), &self.followers.voters(turn, liveness))
+        policy::no_space(&self.leader(turn, &log.raft), &self.followers.voters(&log.raft, liveness))
     }
 
     /// Gives up the leadership if the policy says so. Returns the reason.
@@ -132,22 +119,30 @@ impl Health {
         turn: &mut Turn,
         raft: &mut RawNode,
         liveness: &PeerLiveness,
-    ) -> Option<Fault> {
+    ) -> Option<Reason> {
         let is_transferring = !raft.leader_transferee().is_none();
         if !raft.is_leader() || is_transferring || turn.now < self.next_resignation {
             return None;
         }
-        let voters = self.followers.voters(turn, liveness);
+        let voters = self.followers.voters(raft, liveness);
         let (fault, successor) = policy::resignation(&self.leader(turn, raft), &voters)?;
-        turn.warn(fault.log_message(), transfer_fields(raft, successor));
+        let text = match fault {
+            Reason::DiskFull => "transferring the leadership, because the disk is full",
+            Reason::DiskStalled => "transferring the leadership, because the disk is stalled",
+            Reason::DiskSlow => {
+                "transferring the leadership, because the disk is slower than peers'"
+            }
+            _ => "stepping down, because heartbeats arrive but appends do not",
+        };
+        turn.warn(text, transfer_fields(raft, successor));
         match fault {
             // A transfer would wait for the successor to catch up, which it cannot.
-            Fault::AppendsLost => raft.step_down_for(successor),
+            Reason::AppendsLost => raft.step_down_for(successor),
             _ => raft.transfer_leader(successor),
         }
         let timeout_ms = turn.config.election_ms();
         self.next_resignation = turn.now + RESIGN_RETRY_TIMEOUTS * timeout_ms;
-        if matches!(fault, Fault::AppendsLost | Fault::DiskSlow) {
+        if matches!(fault, Reason::AppendsLost | Reason::DiskSlow) {
             if turn.now.since(self.probation_until) > BACKOFF_RESET_TIMEOUTS * timeout_ms {
                 self.doublings = 0;
             }
@@ -158,14 +153,8 @@ impl Health {
     }
 
     /// Transfers the leadership because the server is stopping.
-    pub(crate) fn transfer_leadership(
-        &self,
-        turn: &mut Turn,
-        raft: &mut RawNode,
-        liveness: &PeerLiveness,
-    ) {
-        // The measurements may be a tick old, or of another term.
-        let voters = self.followers.refreshed(raft).voters(turn, liveness);
+    pub(crate) fn on_shutdown(&self, turn: &mut Turn, raft: &mut RawNode, liveness: &PeerLiveness) {
+        let voters = self.followers.voters(raft, liveness);
         if let Some(successor) = policy::successor_at_shutdown(raft.id(), &voters) {
             turn.info("leadership transfer starting", transfer_fields(raft, successor));
             raft.transfer_leader(successor);
@@ -176,21 +165,19 @@ impl Health {
         let is_blocked = self.disk.blocked_ticks() > 1;
         let is_full = self.condition == Condition::Full;
         let fault = if self.disk.has_just_run_full(turn) {
-            Some(Fault::DiskFull)
+            Some(Reason::DiskFull)
         } else if self.disk.is_stalled(turn) {
-            Some(Fault::DiskStalled)
+            Some(Reason::DiskStalled)
         } else {
-            self.disk.is_slow(turn).then_some(Fault::DiskSlow)
+            self.disk.is_slow(turn).then_some(Reason::DiskSlow)
         };
         Leader { id: raft.id(), fault, is_full, is_blocked }
     }
 }
 
 fn transfer_fields(raft: &RawNode, successor: NodeId) -> Vec<(&'static str, String)> {
-    vec![
-        ("local-member-id", raft.id().to_string()),
-        ("transferee-member-id", successor.to_string()),
-    ]
+    let (local, successor) = (raft.id().to_string(), successor.to_string());
+    vec![("local-member-id", local), ("transferee-member-id", successor)]
 }
 
 norn_words::fields! { Health {

@@ -217,7 +217,7 @@ impl<R: Reader> Node<R> {
 
     /// Whether this member is neither slow, stalled, full nor repairing its store.
     pub fn is_healthy(&self) -> bool {
-        self.health.condition() == Condition::Healthy
+        self.health.condition == Condition::Healthy
     }
 
     /// Whether this member keeps up with the cluster. If not, it rejects requests that need the

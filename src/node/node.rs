@@ -88,10 +88,10 @@ impl<R: Reader> Node<R> {
             NodeInput::DeadlineExceeded { id } => self.calls.ended.push((id, true)),
             NodeInput::Message(message) => self.handle_peer_message(message),
             NodeInput::PeerDown { peer } => {
-                let condition = self.health.condition();
-                self.failover.on_peer_down(turn, &mut log.raft, contact, condition, NodeId(peer));
+                let is_last = self.health.campaigns_last();
+                self.failover.on_peer_down(turn, &mut log.raft, contact, is_last, NodeId(peer));
             }
-            NodeInput::PartialAppend { .. } => self.health.on_partial_append(),
+            NodeInput::PartialAppend { .. } => self.health.is_receiving = true,
             NodeInput::BootstrapConfirmed { peer } => {
                 self.peer_filter.confirmations.insert(NodeId(peer));
             }
@@ -135,7 +135,7 @@ impl<R: Reader> Node<R> {
             NodeInput::Fail { reason } => turn.fail(&reason),
             NodeInput::DataLost { reason } => turn.fail_with_data_loss(&reason),
             NodeInput::TransferLeadership => {
-                self.health.transfer_leadership(turn, &mut log.raft, contact);
+                self.health.on_shutdown(turn, &mut log.raft, contact);
             }
         }
     }
@@ -239,7 +239,7 @@ impl<R: Reader> Node<R> {
         if let Some(fault) = health.resign_if_unfit(turn, &mut log.raft, liveness) {
             self.failover.on_resigning(turn, fault);
         }
-        if health.condition().campaigns_last() {
+        if health.campaigns_last() {
             failover::campaign_last(turn, &mut log.raft);
         }
         // Writes keep waiting: they may still succeed, and clients cannot retry them.
@@ -336,7 +336,7 @@ impl<R: Reader> Node<R> {
                     mail.send(turn, &log.raft, message);
                 }
                 MessageKind::HeartbeatResp => {
-                    self.health.report(turn, log, state.applied, &mut message);
+                    self.health.report(turn, log, state.applied).write_to(&mut message);
                     mail.send(turn, &log.raft, message);
                 }
                 _ => mail.send(turn, &log.raft, message),
@@ -377,7 +377,7 @@ impl<R: Reader> Node<R> {
             peer.is_lost = false;
         }
         self.failover.observe(turn, &mut log.raft, &message);
-        self.health.observe(&message);
+        self.health.followers.observe(&message);
         self.outbox.observe(turn.now, &message);
         turn.journal.observe(turn.now, turn.config.election_ms(), log.raft.last_index(), &message);
         let is_backlog_full = log.is_apply_backlog_full(turn, state.applied);

@@ -17,15 +17,6 @@ pub(crate) enum Condition {
     Stalled = 5,
 }
 
-impl Condition {
-    const ALL: [Condition; 5] =
-        [Self::Healthy, Self::Slow, Self::Full, Self::Repairing, Self::Stalled];
-
-    pub(crate) fn name(self) -> &'static str {
-        ["healthy", "slow", "full", "repairing", "stalled"][self as usize - 1]
-    }
-}
-
 /// What a follower says about itself. It travels in two fields of a heartbeat response that raft
 /// does not use, so etcd ignores it.
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,13 +29,15 @@ pub(crate) struct Report {
 
 impl Report {
     pub(crate) fn read(message: &Message) -> Option<Report> {
+        use Condition::{Full, Healthy, Repairing, Slow, Stalled};
+        let mut all = [Healthy, Slow, Full, Repairing, Stalled].into_iter();
         (message.kind == MessageKind::HeartbeatResp).then(|| Report {
-            condition: Condition::ALL.into_iter().find(|c| *c as u64 == message.reject_hint.0),
+            condition: all.find(|condition| *condition as u64 == message.reject_hint.0),
             is_busy: message.index != Index::ZERO,
         })
     }
 
-    pub(super) fn write_to(self, response: &mut Message) {
+    pub(crate) fn write_to(self, response: &mut Message) {
         response.reject_hint = Index(self.condition.map_or(0, |condition| condition as u64));
         response.index = Index(self.is_busy.into());
     }

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use norn_raft::{Index, Message, NodeId, ProgressState, RawNode, Term};
+use norn_raft::{Index, Message, NodeId, Progress, ProgressState, RawNode, Term};
 
 use super::condition::{Condition, Report};
 use super::policy::Voter;
 use crate::liveness::PeerLiveness;
-use crate::turn::Turn;
 
-#[derive(Clone, Debug, Default)]
-pub(super) struct Followers {
+#[derive(Debug, Default)]
+pub(crate) struct Followers {
     term: Term,
-    committed: Index,
+    /// The commit index at the last tick, and at the one before.
+    committed: (Index, Index),
     voters: BTreeMap<NodeId, Follower>,
 }
 
@@ -20,8 +20,6 @@ pub(super) struct Followers {
 struct Follower {
     condition: Option<Condition>,
     matched: Index,
-    /// Whether it has what was committed a tick ago.
-    is_caught_up: bool,
     /// Ticks since its last heartbeat response. `None` before the first of this term.
     silent_ticks: Option<u32>,
     /// Ticks for which it has lacked entries, and has reported that it is receiving none.
@@ -29,7 +27,7 @@ struct Follower {
 }
 
 impl Followers {
-    pub(super) fn observe(&mut self, message: &Message) {
+    pub(crate) fn observe(&mut self, message: &Message) {
         if let Some(report) = Report::read(message).filter(|_| message.term == self.term)
             && let Some(voter) = self.voters.get_mut(&message.from)
         {
@@ -41,50 +39,45 @@ impl Followers {
     }
 
     pub(super) fn tick(&mut self, raft: &RawNode) {
-        *self = self.refreshed(raft);
-    }
-
-    /// The state after another tick. It is empty unless this member leads.
-    pub(super) fn refreshed(&self, raft: &RawNode) -> Followers {
-        let others = raft.progress().filter(|(id, p)| *id != raft.id() && !p.is_learner);
-        let voters = others.filter(|_| raft.is_leader()).map(|(id, progress)| {
-            let old = self.voters.get(&id).filter(|_| self.term == raft.term());
-            let (old, matched) = (old.copied().unwrap_or_default(), progress.matched);
-            let is_starved = matched == old.matched
-                && matched < raft.last_index()
+        let mut before = std::mem::take(&mut self.voters);
+        for (id, progress) in other_voters(raft) {
+            let old = before.remove(&id).filter(|_| self.term == raft.term()).unwrap_or_default();
+            let is_starved = progress.matched == old.matched
+                && progress.matched < raft.last_index()
                 && progress.state != ProgressState::Snapshot
                 // A member that was away needs time to receive its first append.
                 && old.silent_ticks.is_some_and(|ticks| ticks < raft.config().election_ticks);
-            let follower = Follower {
-                condition: old.condition,
-                matched,
-                is_caught_up: matched >= self.committed,
-                silent_ticks: old.silent_ticks.map(|ticks| ticks.saturating_add(1)),
-                starved_ticks: if is_starved { old.starved_ticks.saturating_add(1) } else { 0 },
-            };
-            (id, follower)
-        });
-        Followers { term: raft.term(), committed: raft.committed(), voters: voters.collect() }
+            let starved_ticks = if is_starved { old.starved_ticks.saturating_add(1) } else { 0 };
+            let (matched, silent_ticks) =
+                (progress.matched, old.silent_ticks.map(|t| t.saturating_add(1)));
+            self.voters.insert(id, Follower { matched, silent_ticks, starved_ticks, ..old });
+        }
+        (self.term, self.committed) = (raft.term(), (raft.committed(), self.committed.0));
     }
 
-    pub(super) fn voters(&self, turn: &Turn, liveness: &PeerLiveness) -> Vec<Voter> {
-        let timeout = turn.config.election_ticks;
-        let voter = |(id, follower): (&NodeId, &Follower)| {
-            let responds = follower.silent_ticks.is_some_and(|ticks| ticks <= timeout.div_ceil(2));
-            let is_connected = !liveness.is_lost(*id);
+    pub(super) fn voters(&self, raft: &RawNode, liveness: &PeerLiveness) -> Vec<Voter> {
+        let timeout = raft.config().election_ticks;
+        let voters = other_voters(raft).map(|(id, progress)| {
+            let known = self.voters.get(&id).filter(|_| self.term == raft.term());
+            let (known, is_connected) = (known.copied().unwrap_or_default(), !liveness.is_lost(id));
+            let responds = known.silent_ticks.is_some_and(|ticks| ticks <= timeout.div_ceil(2));
             Voter {
-                id: *id,
+                id,
                 is_connected,
-                condition: (responds && is_connected)
-                    .then(|| follower.condition.unwrap_or_default()),
-                matched: follower.matched,
-                is_caught_up: follower.is_caught_up,
-                is_starved: follower.starved_ticks > timeout,
+                condition: (responds && is_connected).then(|| known.condition.unwrap_or_default()),
+                matched: progress.matched,
+                is_caught_up: progress.matched >= self.committed.1,
+                is_starved: known.starved_ticks > timeout,
             }
-        };
-        self.voters.iter().map(voter).collect()
+        });
+        voters.collect()
     }
 }
 
+/// There are none unless this member leads.
+fn other_voters(raft: &RawNode) -> impl Iterator<Item = (NodeId, &Progress)> {
+    raft.progress().filter(|(id, p)| raft.is_leader() && *id != raft.id() && !p.is_learner)
+}
+
 norn_words::fields! { Followers { term, committed, voters } }
-norn_words::fields! { Follower { condition, matched, is_caught_up, silent_ticks, starved_ticks } }
+norn_words::fields! { Follower { condition, matched, silent_ticks, starved_ticks } }

@@ -5,39 +5,18 @@ use std::cmp::Reverse;
 use norn_raft::{Index, NodeId};
 
 use super::condition::Condition;
+use crate::failover::Reason;
 use crate::members::quorum;
 
 /// Election timeouts after which a stalled member rejects clients. Shorter stalls are common with
 /// network disks, and end before a client's deadline.
 const REJECT_AFTER_TIMEOUTS: u32 = 3;
 
-/// What is wrong with a leader now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
-    DiskFull,
-    DiskStalled,
-    DiskSlow,
-    AppendsLost,
-}
-
-impl Fault {
-    pub(super) fn log_message(self) -> &'static str {
-        match self {
-            Fault::DiskFull => "transferring the leadership, because the disk is full",
-            Fault::DiskStalled => "transferring the leadership, because the disk is stalled",
-            Fault::DiskSlow => {
-                "transferring the leadership, because the disk is slower than peers'"
-            }
-            Fault::AppendsLost => "stepping down, because heartbeats arrive but appends do not",
-        }
-    }
-}
-
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Leader {
     pub(super) id: NodeId,
-    /// A fault of its disk.
-    pub(super) fault: Option<Fault>,
+    /// What is wrong with its disk now.
+    pub(super) fault: Option<Reason>,
     pub(super) is_full: bool,
     /// Whether its writes do not complete, so that it cannot vote.
     pub(super) is_blocked: bool,
@@ -77,21 +56,21 @@ pub(super) fn no_space(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
 
 /// Why the leader resigns, and for whom. It does so only for a member in a better condition that
 /// can take over at once.
-pub(super) fn resignation(leader: &Leader, voters: &[Voter]) -> Option<(Fault, NodeId)> {
+pub(super) fn resignation(leader: &Leader, voters: &[Voter]) -> Option<(Reason, NodeId)> {
     let needed = quorum(voters.len() + 1);
     let electors = || voters.iter().filter(|v| v.condition.is_some_and(|c| c < Condition::Stalled));
     let are_appends_lost = electors().filter(|voter| !voter.is_starved).count() + 1 < needed
         && electors().any(|voter| voter.is_starved);
-    let fault = if are_appends_lost { Fault::AppendsLost } else { leader.fault? };
+    let fault = if are_appends_lost { Reason::AppendsLost } else { leader.fault? };
     // A leader whose appends are lost has the longest log, and votes for no other.
     let can_vote = !leader.is_blocked && !are_appends_lost;
     if electors().count() + usize::from(can_vote) < needed {
         return None;
     }
     let worst = match fault {
-        Fault::DiskSlow | Fault::AppendsLost => Condition::Healthy,
-        Fault::DiskFull => Condition::Slow,
-        Fault::DiskStalled => Condition::Full,
+        Reason::DiskFull => Condition::Slow,
+        Reason::DiskStalled => Condition::Full,
+        _ => Condition::Healthy,
     };
     let fit = electors().filter(|voter| voter.is_caught_up && voter.condition <= Some(worst));
     Some((fault, best(leader.id, fit)?))
@@ -106,25 +85,17 @@ pub(super) fn successor_at_shutdown(leader: NodeId, voters: &[Voter]) -> Option<
 
 /// Among equals it is the next ID after the leader's, in a cycle, so that every member is tried.
 fn best<'a>(leader: NodeId, voters: impl Iterator<Item = &'a Voter>) -> Option<NodeId> {
-    let rank = |voter: &&Voter| {
-        let Voter { id, condition, matched, is_caught_up, .. } = **voter;
-        (
-            condition.is_none(),
-            !is_caught_up,
-            condition,
-            Reverse(matched),
-            id.0.wrapping_sub(leader.0),
-        )
+    let rank = |v: &&Voter| {
+        let distance = v.id.0.wrapping_sub(leader.0);
+        (v.condition.is_none(), !v.is_caught_up, v.condition, Reverse(v.matched), distance)
     };
     voters.min_by_key(rank).map(|voter| voter.id)
 }
 
-impl Condition {
-    /// Whether the member lets the others campaign first. It must still campaign in time, because
-    /// it may have the only complete log.
-    pub(crate) fn campaigns_last(self) -> bool {
-        self != Condition::Healthy
-    }
+/// Whether a member lets the others campaign first. It must still campaign in time, because it may
+/// have the only complete log.
+pub(super) fn campaigns_last(condition: Condition) -> bool {
+    condition != Condition::Healthy
 }
 
 #[cfg(test)]

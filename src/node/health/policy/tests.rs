@@ -1,4 +1,4 @@
-use super::Fault::{AppendsLost, DiskFull, DiskSlow, DiskStalled};
+use super::Reason::{AppendsLost, DiskFull, DiskSlow, DiskStalled};
 use super::*;
 
 /// The leader has ID 1, and the voters follow. Each is a letter: healthy, slow, full, repairing,
@@ -22,7 +22,7 @@ fn voters(letters: &str) -> Vec<Voter> {
     letters.chars().zip(2..).map(voter).collect()
 }
 
-fn leader(fault: Option<Fault>) -> Leader {
+fn leader(fault: Option<Reason>) -> Leader {
     let (is_full, is_blocked) = (fault == Some(DiskFull), fault == Some(DiskStalled));
     Leader { id: NodeId(1), fault, is_full, is_blocked }
 }
