@@ -65,7 +65,7 @@ pub(super) fn create_identity<D: Disk>(
     }
     let mut evidence = LearnerEvidence::default();
     if let Start::Join { members, .. } = &config.start {
-        evidence.add_members(members.iter().map(|member| member.id));
+        evidence.add_learners(members.iter().filter(|m| m.is_learner).map(|m| m.id));
     }
     Ok(Identity { id, cluster_id, raft, wal, saved: WalHardState::default(), evidence })
 }

@@ -5,7 +5,8 @@
 //! the proposer's limit into the entry, where etcd ignores it.
 //!
 //! Entries of etcd and of earlier builds have no limit. For those, later records show the outcome:
-//! no client learns the ID of a rejected learner, so no other record names it.
+//! no client learns the ID of a rejected learner, so no other record names it. The exception is a
+//! voter with the same URLs that is added in the same second, and so gets the same ID.
 
 use std::collections::BTreeSet;
 
@@ -40,8 +41,10 @@ pub(crate) fn limit_in_entry(change: &ConfChange) -> Option<usize> {
 /// What a member's records show about the entries that carry no limit.
 #[derive(Debug, Default)]
 pub(crate) struct LearnerEvidence {
-    /// IDs that have been members.
+    /// IDs that have been learners.
     accepted: BTreeSet<u64>,
+    /// IDs that an entry adds as voters. That they were members proves nothing.
+    added_as_voters: BTreeSet<u64>,
     /// Up to this entry, all other learners were rejected.
     complete_until: Index,
 }
@@ -56,21 +59,33 @@ impl LearnerEvidence {
         if changes().all(|change| limit_in_entry(&change).is_some()) {
             return LearnerEvidence::default();
         }
+        let mut evidence = LearnerEvidence::default();
+        for change in changes().filter(|change| change.kind == ConfChangeKind::AddNode) {
+            match ChangeContext::read(&change.context).is_ok_and(|context| context.is_promote) {
+                true => evidence.accepted.insert(change.node_id.0),
+                false => evidence.added_as_voters.insert(change.node_id.0),
+            };
+        }
         let changed = changes().filter(|change| change.kind != ConfChangeKind::AddLearnerNode);
         let requests = entries.iter().filter(|entry| entry.kind == EntryKind::Normal);
         let started = requests.filter_map(|entry| Some(published_attributes(&entry.data)?.0));
-        let accepted = changed.map(|change| change.node_id.0).chain(started).collect();
-        LearnerEvidence { accepted, complete_until: Index::ZERO }
+        evidence.add_members(changed.map(|change| change.node_id.0).chain(started));
+        evidence
     }
 
     /// Adds the members after the entry `index`, which the entries must reach.
     pub(crate) fn add_checkpoint(&mut self, index: Index, members: &ConfState) {
-        self.add_members(members.voters.iter().chain(&members.learners).map(|id| id.0));
+        self.add_learners(members.learners.iter().map(|id| id.0));
         self.complete_until = index;
     }
 
-    pub(crate) fn add_members(&mut self, ids: impl Iterator<Item = u64>) {
+    pub(crate) fn add_learners(&mut self, ids: impl Iterator<Item = u64>) {
         self.accepted.extend(ids);
+    }
+
+    /// Adds members of either role, as of an entry that the entries reach.
+    pub(crate) fn add_members(&mut self, ids: impl Iterator<Item = u64>) {
+        self.accepted.extend(ids.filter(|id| !self.added_as_voters.contains(id)));
     }
 
     /// A limit that gives the change in the entry `index` the outcome that it has on the other
@@ -82,4 +97,4 @@ impl LearnerEvidence {
     }
 }
 
-norn_words::fields! { LearnerEvidence { accepted, complete_until } }
+norn_words::fields! { LearnerEvidence { accepted, added_as_voters, complete_until } }

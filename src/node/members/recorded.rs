@@ -68,6 +68,7 @@ impl RecordedMembership {
     fn members(&self, applied: u64, stored: &Members) -> Result<Option<Members>, BootError> {
         let Some(mut members) = self.members_of_snapshot(stored)? else { return Ok(None) };
         let mut evidence = LearnerEvidence::from_entries(&self.entries);
+        evidence.add_learners(stored.iter().filter(|m| m.is_learner).map(|m| m.id));
         evidence.add_members(stored.iter().map(|member| member.id).chain(stored.removed()));
         for entry in self.entries.iter().take_while(|entry| entry.index.0 <= applied) {
             // A learner that even the database lacks was rejected, unless it was the only one:

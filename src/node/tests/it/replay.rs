@@ -1,6 +1,6 @@
 //! A replay of the WAL yields the same state, whatever the flags are by then.
 
-use norn_node::{ChangeContext, Config, Error, Inspection, Member, Method, NodeInput};
+use norn_node::{ChangeContext, Config, Error, Inspection, Member, Method, NodeInput, Start};
 use norn_proto::etcdserverpb as pb;
 use norn_raft::{
     ConfChange, ConfChangeKind, Entry, EntryKind, Message, MessageKind, NodeId, codec,
@@ -24,10 +24,19 @@ fn add_learner(world: &mut TestCluster, via: u64, learner: u64) -> Result<(), Er
 }
 
 /// Proposes a learner as etcd does: unchecked, and without a limit in the entry.
-fn add_learner_as_etcd(world: &mut TestCluster, (leader, via): (u64, u64), id: u64, at: u64) {
+fn add_learner_as_etcd(world: &mut TestCluster, route: (u64, u64), id: u64, at: u64) {
     let member = Member { id, peer_urls: url(at), is_learner: true, ..Member::default() };
+    add_as_etcd(world, route, member, ConfChangeKind::AddLearnerNode);
+}
+
+fn add_as_etcd(
+    world: &mut TestCluster,
+    (leader, via): (u64, u64),
+    member: Member,
+    kind: ConfChangeKind,
+) {
+    let id = member.id;
     let context = ChangeContext { member, is_promote: false }.to_json().into();
-    let kind = ConfChangeKind::AddLearnerNode;
     let data = codec::encode_conf_change(&ConfChange { id, kind, node_id: NodeId(id), context });
     let entries = vec![Entry { kind: EntryKind::ConfChange, data, ..Entry::default() }];
     let proposal =
@@ -104,6 +113,24 @@ fn rebuild_repeats_the_outcome_of_entries_without_a_limit() {
         assert_eq!(learners, [101, 103].map(NodeId));
         assert_rebuild_matches(&mut world, other, leader, |c| c.learners_max = learners_max);
     }
+}
+
+#[test]
+fn rejected_learner_stays_rejected_if_a_voter_gets_its_id() {
+    let (mut world, leader, followers) = cluster(3, lenient);
+    let route = (leader, followers[0]);
+    add_learner_as_etcd(&mut world, route, 101, 1);
+    add_learner_as_etcd(&mut world, route, 102, 2);
+    let voter = Member { id: 102, peer_urls: url(2), ..Member::default() };
+    add_as_etcd(&mut world, route, voter, ConfChangeKind::AddNode);
+    let mut config = Config::new("joiner", &url(2)[0]);
+    let members = world.node(leader).members().iter().cloned().collect();
+    config.start =
+        Start::Join { cluster_id: world.node(leader).cluster_id(), member_id: 102, members };
+    world.add(102, config);
+    world.run(2_000);
+    assert!(!world.node(102).is_learner());
+    assert_rebuild_matches(&mut world, followers[1], leader, |config| config.learners_max = 9);
 }
 
 #[test]
