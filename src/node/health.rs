@@ -59,8 +59,8 @@ impl Health {
     }
 
     pub(crate) fn serves_clients(&self, turn: &Turn) -> bool {
-        let lacks_space = self.disk.has_just_run_full(turn);
-        policy::serves_clients(lacks_space, self.disk.blocked_ticks(), turn.config.election_ticks)
+        let (disk, ticks) = (&self.disk, turn.config.election_ticks);
+        policy::serves_clients(disk.lacks_space(turn), disk.blocked_ticks(), ticks)
     }
 
     /// What this member adds to a heartbeat response.
@@ -70,7 +70,11 @@ impl Health {
             || log.work.log_batch().is_some()
             || log.work.install.is_some()
             || log.is_apply_backlog_full(turn, applied);
-        Report { condition: Some(self.condition), is_busy }
+        Report {
+            condition: Some(self.condition),
+            lacks_space: self.disk.lacks_space(turn),
+            is_busy,
+        }
     }
 
     pub(crate) fn tick<R: Reader>(&mut self, turn: &mut Turn, log: &Log, state: &State<R>) {
@@ -162,16 +166,14 @@ impl Health {
     }
 
     fn leader(&self, turn: &Turn, raft: &RawNode) -> Leader {
-        let is_blocked = self.disk.blocked_ticks() > 1;
-        let is_full = self.condition == Condition::Full;
-        let fault = if self.disk.has_just_run_full(turn) {
+        let fault = if self.disk.lacks_space(turn) {
             Some(Reason::DiskFull)
         } else if self.disk.is_stalled(turn) {
             Some(Reason::DiskStalled)
         } else {
             self.disk.is_slow(turn).then_some(Reason::DiskSlow)
         };
-        Leader { id: raft.id(), fault, is_full, is_blocked }
+        Leader { id: raft.id(), fault, is_blocked: self.disk.blocked_ticks() > 1 }
     }
 }
 

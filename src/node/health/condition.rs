@@ -23,24 +23,33 @@ pub(crate) enum Condition {
 pub(crate) struct Report {
     /// `None` from etcd, and from builds that do not report.
     pub(super) condition: Option<Condition>,
+    /// Whether a write has failed just now. A member that is [`Condition::Full`] may have space again.
+    pub(super) lacks_space: bool,
     /// Whether it is receiving or writing entries, which delays its acknowledgement.
     pub(crate) is_busy: bool,
 }
+
+/// The condition is the lowest byte, and this flag follows it.
+const LACKS_SPACE: u64 = 1 << 8;
 
 impl Report {
     pub(crate) fn read(message: &Message) -> Option<Report> {
         use Condition::{Full, Healthy, Repairing, Slow, Stalled};
         let mut all = [Healthy, Slow, Full, Repairing, Stalled].into_iter();
         (message.kind == MessageKind::HeartbeatResp).then(|| Report {
-            condition: all.find(|condition| *condition as u64 == message.reject_hint.0),
+            condition: all.find(|condition| *condition as u64 == message.reject_hint.0 & 0xff),
+            lacks_space: message.reject_hint.0 & LACKS_SPACE != 0,
             is_busy: message.index != Index::ZERO,
         })
     }
 
     pub(crate) fn write_to(self, response: &mut Message) {
-        response.reject_hint = Index(self.condition.map_or(0, |condition| condition as u64));
+        let flags = if self.lacks_space { LACKS_SPACE } else { 0 };
+        response.reject_hint =
+            Index(self.condition.map_or(0, |condition| condition as u64) | flags);
         response.index = Index(self.is_busy.into());
     }
 }
 
+norn_words::fields! { Report { condition, lacks_space, is_busy } }
 norn_words::variants! { Condition: 0 Healthy; 1 Slow; 2 Full; 3 Repairing; 4 Stalled; }

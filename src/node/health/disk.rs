@@ -66,8 +66,8 @@ impl DiskMonitor {
     }
 
     /// It stays true while a write is retried for lack of space.
-    pub(super) fn has_just_run_full(&self, turn: &Turn) -> bool {
-        self.has_failed_within(turn, 2 * writes::RETRY_MS)
+    pub(super) fn lacks_space(&self, turn: &Turn) -> bool {
+        self.has_failed_within(turn, writes::RETRY_MS + 3 * turn.config.tick_ms)
     }
 
     pub(super) fn is_stalled(&self, turn: &Turn) -> bool {

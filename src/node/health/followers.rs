@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use norn_raft::{Index, Message, NodeId, Progress, ProgressState, RawNode, Term};
 
-use super::condition::{Condition, Report};
+use super::condition::Report;
 use super::policy::Voter;
 use crate::liveness::PeerLiveness;
 
@@ -18,7 +18,7 @@ pub(crate) struct Followers {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Follower {
-    condition: Option<Condition>,
+    report: Report,
     matched: Index,
     /// Ticks since its last heartbeat response. `None` before the first of this term.
     silent_ticks: Option<u32>,
@@ -31,7 +31,7 @@ impl Followers {
         if let Some(report) = Report::read(message).filter(|_| message.term == self.term)
             && let Some(voter) = self.voters.get_mut(&message.from)
         {
-            (voter.condition, voter.silent_ticks) = (report.condition, Some(0));
+            (voter.report, voter.silent_ticks) = (report, Some(0));
             if report.is_busy || report.condition.is_none() {
                 voter.starved_ticks = 0;
             }
@@ -61,10 +61,12 @@ impl Followers {
             let known = self.voters.get(&id).filter(|_| self.term == raft.term());
             let (known, is_connected) = (known.copied().unwrap_or_default(), !liveness.is_lost(id));
             let responds = known.silent_ticks.is_some_and(|ticks| ticks <= timeout.div_ceil(2));
+            let report = (responds && is_connected).then_some(known.report);
             Voter {
                 id,
                 is_connected,
-                condition: (responds && is_connected).then(|| known.condition.unwrap_or_default()),
+                condition: report.map(|report| report.condition.unwrap_or_default()),
+                lacks_space: report.is_some_and(|report| report.lacks_space),
                 matched: progress.matched,
                 is_caught_up: progress.matched >= self.committed.1,
                 is_starved: known.starved_ticks > timeout,
@@ -80,4 +82,4 @@ fn other_voters(raft: &RawNode) -> impl Iterator<Item = (NodeId, &Progress)> {
 }
 
 norn_words::fields! { Followers { term, committed, voters } }
-norn_words::fields! { Follower { condition, matched, silent_ticks, starved_ticks } }
+norn_words::fields! { Follower { report, matched, silent_ticks, starved_ticks } }

@@ -17,7 +17,6 @@ pub(super) struct Leader {
     pub(super) id: NodeId,
     /// What is wrong with its disk now.
     pub(super) fault: Option<Reason>,
-    pub(super) is_full: bool,
     /// Whether its writes do not complete, so that it cannot vote.
     pub(super) is_blocked: bool,
 }
@@ -29,6 +28,7 @@ pub(super) struct Voter {
     pub(super) is_connected: bool,
     /// `None` if it does not respond. One that responds without a report counts as healthy.
     pub(super) condition: Option<Condition>,
+    pub(super) lacks_space: bool,
     pub(super) matched: Index,
     pub(super) is_caught_up: bool,
     /// Whether it has reported for an election timeout that the entries it lacks are not arriving.
@@ -45,10 +45,10 @@ pub(super) fn serves_clients(lacks_space: bool, blocked_ticks: u32, election_tic
 }
 
 /// The member for which NOSPACE is raised. The alarm stops all writes, so that deletions can use
-/// the remaining space. That only helps if no quorum is possible without a full disk.
+/// the remaining space. That only helps if every quorum has a member that lacks space now.
 pub(super) fn no_space(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
-    let others = voters.iter().filter(|voter| voter.condition == Some(Condition::Full));
-    let own = leader.is_full.then_some(leader.id);
+    let others = voters.iter().filter(|voter| voter.lacks_space);
+    let own = (leader.fault == Some(Reason::DiskFull)).then_some(leader.id);
     let full: Vec<NodeId> = own.into_iter().chain(others.map(|voter| voter.id)).collect();
     let count = voters.len() + 1;
     full.first().copied().filter(|_| count - full.len() < quorum(count))

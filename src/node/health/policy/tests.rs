@@ -1,8 +1,9 @@
 use super::Reason::{AppendsLost, DiskFull, DiskSlow, DiskStalled};
 use super::*;
 
-/// The leader has ID 1, and the voters follow. Each is a letter: healthy, slow, full, repairing,
-/// stalled (`x`), silent (`?`), disconnected (`-`), lagging (`l`), or starved (`v`).
+/// The leader has ID 1, and the voters follow. Each is a letter: healthy, slow, full, full a while
+/// ago (`w`), repairing, stalled (`x`), silent (`?`), disconnected (`-`), lagging (`l`), or
+/// starved (`v`).
 fn voters(letters: &str) -> Vec<Voter> {
     let voter = |(letter, id)| Voter {
         id: NodeId(id),
@@ -10,11 +11,12 @@ fn voters(letters: &str) -> Vec<Voter> {
         condition: match letter {
             'h' | 'l' | 'v' => Some(Condition::Healthy),
             's' => Some(Condition::Slow),
-            'f' => Some(Condition::Full),
+            'f' | 'w' => Some(Condition::Full),
             'r' => Some(Condition::Repairing),
             'x' => Some(Condition::Stalled),
             _ => None,
         },
+        lacks_space: letter == 'f',
         matched: Index(if letter == 'l' { 5 } else { 9 }),
         is_caught_up: letter != 'l',
         is_starved: letter == 'v',
@@ -23,8 +25,7 @@ fn voters(letters: &str) -> Vec<Voter> {
 }
 
 fn leader(fault: Option<Reason>) -> Leader {
-    let (is_full, is_blocked) = (fault == Some(DiskFull), fault == Some(DiskStalled));
-    Leader { id: NodeId(1), fault, is_full, is_blocked }
+    Leader { id: NodeId(1), fault, is_blocked: fault == Some(DiskStalled) }
 }
 
 #[test]
@@ -69,6 +70,8 @@ fn no_space_is_raised_only_if_every_quorum_has_a_full_disk() {
         (true, "h-", None),
         (true, "x?", None),
         (false, "hf", None),
+        (false, "wf", None),
+        (true, "ww", None),
         (true, "hf", Some(1)),
         (false, "ff", Some(2)),
         (true, "fh--", None),

@@ -67,6 +67,18 @@ fn alarm_is_raised_if_every_quorum_has_a_full_disk_and_stays_disarmed() {
 }
 
 #[test]
+fn disks_that_are_full_one_after_the_other_raise_no_alarm() {
+    let (mut world, leader, followers) = cluster(3, small_files);
+    for id in followers {
+        fill_disk(&world, id);
+        write_for(&mut world, leader, 2 * ELECTION_MS);
+        world.disks[&id].limit_bytes(None);
+        write_for(&mut world, leader, ELECTION_MS);
+    }
+    assert!(alarms(&world, leader).is_empty());
+}
+
+#[test]
 fn full_follower_rejects_clients_as_soon_as_it_cannot_apply() {
     let (mut world, leader, followers) = cluster(3, small_files);
     let full = followers[0];
