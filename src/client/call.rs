@@ -18,7 +18,7 @@ use crate::error::{AttemptError, AttemptOutcome, Error};
 use crate::etcd_error::EtcdError;
 use crate::frames::encode_frame;
 use crate::keepalive::upload_time;
-use crate::method::{AUTHENTICATE, Idempotency, LEASE_KEEP_ALIVE, Method, WATCH};
+use crate::method::{AUTHENTICATE, Idempotency, LEASE_KEEP_ALIVE, Method, RANGE, WATCH};
 use crate::status::{Code, Status};
 
 /// Exponential backoff between rounds over all endpoints. The cap is below the second that an
@@ -28,6 +28,9 @@ const MAX_BACKOFF: Duration = Duration::from_millis(400);
 /// Maximum number of retries of one call after its identity was rejected. Every change to users or
 /// roles invalidates all tokens, so a series of changes causes a series of rejections.
 const AUTH_RETRIES_MAX: u32 = 100;
+/// Rounds over all endpoints after which a read fails if none of them can apply entries: about a
+/// second. Such a member has been stalled for seconds, or has a full disk.
+const NOT_APPLIED_ROUNDS_MAX: u32 = 6;
 
 /// How long a stream that is closed in the background waits for its status.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -263,6 +266,8 @@ pub(crate) struct RetryState {
     retry_timeout: Option<Duration>,
     attempts: u32,
     auth_retries: u32,
+    /// Consecutive attempts on members that cannot apply entries.
+    not_applied: u32,
     /// Whether an earlier attempt may have taken effect.
     is_indeterminate: bool,
     last_status: Option<Status>,
@@ -289,6 +294,7 @@ impl RetryState {
             retry_timeout: None,
             attempts: 0,
             auth_retries: 0,
+            not_applied: 0,
             is_indeterminate: false,
             last_status: None,
             token: None,
@@ -473,7 +479,11 @@ impl RetryState {
             }
             return Ok(());
         }
+        let is_not_applied = failure.status.etcd_error() == Some(EtcdError::NotApplied);
+        self.not_applied =
+            if is_not_applied && path == RANGE.path { self.not_applied + 1 } else { 0 };
         let is_retryable = match failure.outcome {
+            _ if self.not_applied >= NOT_APPLIED_ROUNDS_MAX * members => false,
             _ if failure.is_leaderless() && self.fail_without_leader => self.attempts < members,
             AttemptOutcome::NotSent => {
                 let now = core.pool.dialer.runtime.now();

@@ -38,6 +38,8 @@ pub enum EtcdError {
     RoleAlreadyExists,
     /// The member is overloaded.
     TooManyRequests,
+    /// The member lags behind its cluster, because its disk is full or slow.
+    NotApplied,
 }
 
 impl Status {
@@ -66,6 +68,9 @@ impl Status {
             "root user does not have root role" => EtcdError::RootRoleNotGranted,
             "role name already exists" => EtcdError::RoleAlreadyExists,
             "too many requests" => EtcdError::TooManyRequests,
+            "request timed out, waiting for the applied index took too long" => {
+                EtcdError::NotApplied
+            }
             _ => return None,
         })
     }

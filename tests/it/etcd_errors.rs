@@ -10,6 +10,7 @@ fn the_client_identifies_each_error_by_the_servers_message() {
     for (error, expected) in [
         (Error::NoLeader, EtcdError::NoLeader),
         (Error::NotSupportedForLearner, EtcdError::NotSupportedForLearner),
+        (Error::TimeoutWaitAppliedIndex, EtcdError::NotApplied),
         (Error::TooManyLearners, EtcdError::TooManyLearners),
         (Error::Compacted, EtcdError::Compacted),
         (Error::LeaseNotFound, EtcdError::LeaseNotFound),

@@ -3,6 +3,7 @@
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use norn_tests::command::{nornctl_path, run};
 use norn_tests::poll::until_async;
 use norn_tests::req::{get, put, watch};
 use norn_tests::slow_link::{LinkSetup, SlowLink};
@@ -74,7 +75,16 @@ async fn follower_that_cannot_apply_ends_watches_and_refuses_writes() {
         healthy.put(put("k", "v")).await.unwrap();
         stream.next_within(Duration::from_millis(100)).await
     });
-    assert_eq!(ended.await.unwrap_err().code(), Code::Unavailable);
+    let ended = ended.await.unwrap_err();
+    assert!(ended.code() == Code::Unavailable && !ended.message().contains("no leader"), "{ended}");
+    let nornctl = |args: &[&str]| {
+        let mut command = Command::new(nornctl_path());
+        run(
+            command.args(["--command-timeout=1h", "--endpoints", &stalled.client_url()]).args(args),
+            TIMEOUT,
+        )
+    };
+    assert!(nornctl(&["get", "k"]).stderr.contains("waiting for the applied index"));
     let refused = stalled.client().put(put("refused", "v")).await.unwrap_err();
     assert!(format!("{refused:?}").contains("REFUSED_STREAM"), "{refused:?}");
     assert_eq!(http::get(&stalled.client_address(), "/readyz").status, 503);

@@ -110,8 +110,7 @@ pub struct Core {
     /// Number of metrics scrapes so far.
     pub scrapes: Cell<u64>,
     phase: watch::Sender<Phase>,
-    /// Whether the node could not apply entries at the end of the last turn.
-    is_unavailable: Cell<bool>,
+    unavailability: unavailable::Unavailability,
     pub transport: Rc<Transport>,
     data_dir: PathBuf,
     pub bcrypt_cost: u32,
@@ -271,7 +270,7 @@ impl Core {
             health_metrics: HealthMetrics::default(),
             scrapes: Cell::new(0),
             phase: watch::Sender::new(Phase::Starting),
-            is_unavailable: Cell::new(false),
+            unavailability: unavailable::Unavailability::default(),
             transport,
             data_dir: config.data_dir.clone(),
             bcrypt_cost: config.bcrypt_cost,
