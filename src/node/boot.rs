@@ -363,9 +363,9 @@ impl<R: Reader> Node<R> {
         let (backend, committed) = (Backend::new(log, reader), raft.committed());
         let images = IndexImages::new(scanned_bytes, image);
         let mut node = Node {
+            peer_filter: PeerFilter::new(&raft),
             log: Log { raft, wal, work },
             health: Health::default(),
-            peer_filter: PeerFilter::default(),
             failover: Failover::default(),
             liveness: PeerLiveness::new(now, config.tick_ms),
             calls: Calls::default(),

@@ -15,13 +15,20 @@ use crate::turn::Turn;
 /// The term of bootstrap entries and of a restored snapshot. Every leader has a later one.
 const BOOTSTRAP_TERM: Term = Term(1);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct PeerFilter {
+    /// Whether the log was complete at startup, so that it does not come from a restore.
+    was_bootstrapped_here: bool,
     /// Peers that have confirmed that this member has not run before.
     pub(crate) confirmations: BTreeSet<NodeId>,
 }
 
 impl PeerFilter {
+    pub(crate) fn new(raft: &RawNode) -> PeerFilter {
+        let was_bootstrapped_here = raft.first_index() == Index(1);
+        PeerFilter { was_bootstrapped_here, confirmations: BTreeSet::new() }
+    }
+
     /// Whether raft may see a message. If not, the drop is logged.
     pub(crate) fn admits<R: Reader>(
         &self,
@@ -36,7 +43,10 @@ impl PeerFilter {
         } else if !self.confirmations.contains(&from) && needs_bootstrap_check(turn, raft) {
             DropReason::Unconfirmed
         } else if from != state.id && has_always_been_alone(raft, state) {
-            stop_if_superseded(turn, raft, message);
+            // After a restore, the operator wants this member rather than the old ones.
+            if self.was_bootstrapped_here {
+                stop_if_superseded(turn, raft, message);
+            }
             DropReason::NeverAdded
         } else {
             return true;
@@ -59,12 +69,8 @@ pub enum LogOrigin {
 pub(crate) fn log_origin(raft: &RawNode) -> Option<LogOrigin> {
     let log = raft.storage();
     let is_new = log.term(log.last_index()).is_ok_and(|term| term <= BOOTSTRAP_TERM);
-    is_new
-        .then(|| if begins_with_restore(raft) { LogOrigin::Restore } else { LogOrigin::Bootstrap })
-}
-
-fn begins_with_restore(raft: &RawNode) -> bool {
-    raft.term_at(raft.first_index().prev()) == Some(BOOTSTRAP_TERM)
+    let is_restored = raft.term_at(raft.first_index().prev()) == Some(BOOTSTRAP_TERM);
+    is_new.then_some(if is_restored { LogOrigin::Restore } else { LogOrigin::Bootstrap })
 }
 
 /// Whether a peer must confirm that this member is new before its messages count: this is one of
@@ -91,11 +97,10 @@ fn has_always_been_alone<R: Reader>(raft: &RawNode, state: &State<R>) -> bool {
 }
 
 /// A leader that counts this member as its follower proves that the cluster runs without it, and
-/// that this member has bootstrapped a second one with the same ID. After a restore that is the
-/// operator's intention.
+/// that this member has bootstrapped a second one with the same ID.
 fn stop_if_superseded(turn: &mut Turn, raft: &RawNode, message: &Message) {
     use MessageKind::{App, Heartbeat, Snap};
-    if matches!(message.kind, App | Heartbeat | Snap) && !begins_with_restore(raft) {
+    if matches!(message.kind, App | Heartbeat | Snap) {
         turn.fail_with_data_loss(&format!(
             "member {id} has already been bootstrapped: member {leader} leads its cluster, but this data directory has never had \
              another member. It was probably created after the member had lost its disk, from an --initial-cluster that lists \
@@ -107,4 +112,4 @@ fn stop_if_superseded(turn: &mut Turn, raft: &RawNode, message: &Message) {
     }
 }
 
-norn_words::fields! { PeerFilter { confirmations } }
+norn_words::fields! { PeerFilter { was_bootstrapped_here, confirmations } }

@@ -4,6 +4,7 @@ mod auth;
 mod cluster;
 mod failover;
 mod health;
+mod identity;
 mod large_responses;
 mod limits;
 mod old_contract;
