@@ -213,16 +213,17 @@ async fn check_not_bootstrapped(config: &MemberConfig, dialer: &Dialer) -> Resul
 /// peer until that peer has denied it, so a member that lost its disk cannot vote even if all
 /// members start at once.
 ///
-/// The peers are those of the membership, and any that have joined since. The flags may list others.
+/// The peers are those of the membership, and any that have joined since. The flags may list
+/// others.
 pub fn spawn_bootstrap_checks(core: &Rc<Core>, config: &Rc<MemberConfig>) {
     let (core, config) = (Rc::clone(core), Rc::clone(config));
     task::spawn_local(async move {
         let mut asked = BTreeSet::new();
         while core.with_node(|node| node.log_origin().is_some()) {
             let is_needed = core.with_node(Node::needs_bootstrap_check);
-            for (id, urls) in core.transport.peer_urls() {
+            for id in core.transport.peer_urls().into_keys() {
                 if is_needed && asked.insert(id) {
-                    task::spawn_local(ask_peer(Rc::clone(&core), Rc::clone(&config), id, urls));
+                    task::spawn_local(ask_peer(Rc::clone(&core), Rc::clone(&config), id));
                 }
             }
             time::sleep(RETRY_DELAY).await;
@@ -230,11 +231,13 @@ pub fn spawn_bootstrap_checks(core: &Rc<Core>, config: &Rc<MemberConfig>) {
     });
 }
 
-async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, urls: Vec<String>) {
+async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64) {
     let (own, own_urls) = (core.transport.id(), &config.advertise_peer_urls);
     let is_ours = |cluster| cluster == core.transport.cluster_id();
-    for url in urls.iter().cycle() {
+    for attempt in 0_usize.. {
         let Some(origin) = core.with_node(Node::log_origin) else { return };
+        let urls = core.transport.peer_urls().remove(&peer).unwrap_or_default();
+        let Some(url) = urls.iter().nth(attempt % urls.len().max(1)) else { return };
         let known = query_peer(&core.transport.dialer, url, own, own_urls, MEMBERS_TIMEOUT).await;
         let input = match known {
             PeerKnowledge::NeverStarted { cluster } if is_ours(cluster) => {

@@ -133,6 +133,8 @@ struct StreamWriter {
 
 struct Peer {
     urls: Vec<String>,
+    /// The URLs in its last request. They may be newer than those in the local log.
+    announced_urls: Vec<String>,
     writers: BTreeMap<StreamKind, StreamWriter>,
     /// Tasks that read the member's streams, and the task that probes it.
     readers: Vec<JoinHandle<()>>,
@@ -250,18 +252,25 @@ impl Transport {
             let prober = Rc::clone(self).probe(id, urls.clone());
             let readers: Vec<_> = readers.into_iter().chain([task::spawn_local(prober)]).collect();
             let writers = BTreeMap::new();
-            peers.insert(id, Peer { urls, writers, readers, live_streams, pipeline });
+            let announced_urls = Vec::new();
+            peers.insert(
+                id,
+                Peer { urls, announced_urls, writers, readers, live_streams, pipeline },
+            );
         }
     }
 
-    /// Remembers the ID and URLs of a request's sender if it is not a known peer.
+    /// Remembers the ID and URLs of a request's sender.
     pub fn add_unknown_peer(&self, from: u64, urls: &str) {
-        let is_known = self.peers.borrow().contains_key(&from) || from == self.id();
-        let mut unknown_peers = self.unknown_peers.borrow_mut();
-        if is_known || self.is_removed(from) || unknown_peers.len() >= UNKNOWN_PEERS_MAX {
+        let urls = urls.split(',').map(str::to_owned).collect();
+        if let Some(peer) = self.peers.borrow_mut().get_mut(&from) {
+            peer.announced_urls = urls;
             return;
         }
-        let urls = urls.split(',').map(str::to_owned).collect();
+        let mut unknown_peers = self.unknown_peers.borrow_mut();
+        if from == self.id() || self.is_removed(from) || unknown_peers.len() >= UNKNOWN_PEERS_MAX {
+            return;
+        }
         unknown_peers.entry(from).or_insert_with(|| UnknownPeer { urls, pipeline: Rc::default() });
     }
 
@@ -298,11 +307,12 @@ impl Transport {
         }
     }
 
-    /// IDs and URLs of the peers, including senders that are not in the local log.
-    pub(crate) fn peer_urls(&self) -> Vec<(u64, Vec<String>)> {
+    /// All known URLs by peer, including senders that are not in the local log.
+    pub(crate) fn peer_urls(&self) -> BTreeMap<u64, BTreeSet<String>> {
         let (peers, unknown) = (self.peers.borrow(), self.unknown_peers.borrow());
-        let unknown = unknown.iter().map(|(id, peer)| (*id, peer.urls.clone()));
-        peers.iter().map(|(id, peer)| (*id, peer.urls.clone())).chain(unknown).collect()
+        let all = |peer: &Peer| peer.urls.iter().chain(&peer.announced_urls).cloned().collect();
+        let unknown = unknown.iter().map(|(id, peer)| (*id, peer.urls.iter().cloned().collect()));
+        peers.iter().map(|(id, peer)| (*id, all(peer))).chain(unknown).collect()
     }
 
     /// Logs that a message to or from `peer` is dropped. Repeats are counted.
