@@ -27,6 +27,8 @@ pub(super) struct Identity {
     pub(super) wal: Wal,
     pub(super) saved: WalHardState,
     pub(super) evidence: LearnerEvidence,
+    /// Whether a rebuild from the WAL needs a checkpoint of the current members.
+    pub(super) wants_checkpoint: bool,
 }
 
 /// Creates the identity at the first start, when a node bootstraps a cluster or joins one.
@@ -67,7 +69,8 @@ pub(super) fn create_identity<D: Disk>(
     if let Start::Join { members, .. } = &config.start {
         evidence.add_learners(members.iter().filter(|m| m.is_learner).map(|m| m.id));
     }
-    Ok(Identity { id, cluster_id, raft, wal, saved: WalHardState::default(), evidence })
+    let saved = WalHardState::default();
+    Ok(Identity { id, cluster_id, raft, wal, saved, evidence, wants_checkpoint: false })
 }
 
 /// A WAL that was opened, with its content after the snapshot `start`.
@@ -116,6 +119,7 @@ pub(super) fn restart<D: Disk>(
         (saved, commit) = (state, state.commit);
         notes.extend(forced);
     }
+    let wants_checkpoint = evidence.is_incomplete(&entries) && !config.is_offline();
     let vote = NodeId(saved.vote);
     let hard_state = HardState { term: Term(saved.term), vote, commit: Index(commit) };
     let conf_state = members.conf_state();
@@ -144,7 +148,7 @@ pub(super) fn restart<D: Disk>(
             .collect();
         raft.bootstrap(peers).map_err(|error| BootError(error.to_string()))?;
     }
-    Ok(Identity { id, cluster_id, raft, wal, saved, evidence })
+    Ok(Identity { id, cluster_id, raft, wal, saved, evidence, wants_checkpoint })
 }
 
 pub(super) fn decode_entries(entries: &[WalEntry]) -> Result<Vec<Entry>, BootError> {

@@ -88,6 +88,14 @@ impl LearnerEvidence {
         self.accepted.extend(ids.filter(|id| !self.added_as_voters.contains(id)));
     }
 
+    /// Whether the outcome of one of these entries is on no record but the store.
+    pub(crate) fn is_incomplete(&self, entries: &[Entry]) -> bool {
+        entries.iter().filter(|entry| entry.kind == EntryKind::ConfChange).any(|entry| {
+            let change = codec::decode_conf_change(entry.data.clone());
+            change.is_ok_and(|change| self.limit(entry.index, &change).is_none())
+        })
+    }
+
     /// A limit that gives the change in the entry `index` the outcome that it has on the other
     /// members. `None` if no record shows that outcome.
     pub(crate) fn limit(&self, index: Index, change: &ConfChange) -> Option<usize> {
