@@ -226,6 +226,11 @@ impl<R: Reader> Node<R> {
         self.health.serves_clients(&self.turn)
     }
 
+    /// Whether a write has just failed for lack of disk space.
+    pub fn lacks_disk_space(&self) -> bool {
+        self.health.disk.lacks_space(&self.turn)
+    }
+
     /// Milliseconds for which the disk has stalled a WAL write or committed entries.
     pub fn disk_stall_ms(&self) -> u64 {
         u64::from(self.health.disk.stall_ticks()) * self.turn.config.tick_ms

@@ -3,8 +3,8 @@
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use norn_tests::command::{nornctl_path, run};
-use norn_tests::poll::until_async;
+use norn_tests::command::{etcdctl, nornctl_path, run};
+use norn_tests::poll::{until, until_async};
 use norn_tests::req::{get, put, watch};
 use norn_tests::slow_link::{LinkSetup, SlowLink};
 use norn_tests::{Cluster, Server, ServerSetup, http, skip};
@@ -50,11 +50,11 @@ fn has_strace() -> bool {
     works
 }
 
-/// Delays each fdatasync of a member. The returned process exits with the member.
-fn delay_syncs(server: &Server, delay: &str) -> Child {
+/// Injects a fault into system calls of a member. The returned process exits with the member.
+fn inject(server: &Server, calls: &str, fault: &str) -> Child {
     Command::new("strace")
-        .args(["-f", "-o", "/dev/null", "-e", "trace=fdatasync"])
-        .args(["-e", &format!("inject=fdatasync:delay_enter={delay}")])
+        .args(["-f", "-o", "/dev/null", "-e", &format!("trace={calls}")])
+        .args(["-e", &format!("inject={calls}:{fault}")])
         .args(["-p", &server.pid().to_string()])
         .stderr(Stdio::null())
         .spawn()
@@ -70,7 +70,7 @@ async fn follower_that_cannot_apply_ends_watches_and_refuses_writes() {
     let leader = cluster.leader().await;
     let (healthy, stalled) = (cluster.servers[leader].client(), &cluster.servers[(leader + 1) % 3]);
     let mut stream = stalled.client().watch(watch("other")).await;
-    let mut strace = delay_syncs(stalled, "60s");
+    let mut strace = inject(stalled, "fdatasync", "delay_enter=60s");
     let ended = until_async("the end of the watch", TIMEOUT, async || {
         healthy.put(put("k", "v")).await.unwrap();
         stream.next_within(Duration::from_millis(100)).await
@@ -97,6 +97,39 @@ async fn follower_that_cannot_apply_ends_watches_and_refuses_writes() {
 }
 
 #[tokio::test]
+async fn etcdctl_uses_the_other_members_while_one_is_full() {
+    let Some(etcdctl) = etcdctl().filter(|_| has_strace()) else { return };
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader().await;
+    let (healthy, full) = (cluster.servers[leader].client(), &cluster.servers[(leader + 1) % 3]);
+    let mut stream = full.client().watch(watch("other")).await;
+    let mut strace = inject(full, "pwrite64,pwritev", "error=ENOSPC");
+    let ended = until_async("the end of the watch", TIMEOUT, async || {
+        healthy.put(put("k", "v")).await.unwrap();
+        stream.next_within(Duration::from_millis(100)).await
+    });
+    ended.await.unwrap_err();
+    // Nothing retries this call, so it fails if it reaches the full member.
+    for role in 0..8 {
+        let mut command = Command::new(&etcdctl);
+        command.args(["--endpoints", &cluster.urls().join(","), "role", "add", &role.to_string()]);
+        run(&mut command, TIMEOUT).ok();
+    }
+    let mut status = Command::new(nornctl_path());
+    run(status.args(["--endpoints", &full.client_url(), "endpoint", "status"]), TIMEOUT).ok();
+    strace.kill().unwrap();
+    strace.wait().unwrap();
+    let mut read = Command::new(&etcdctl);
+    read.args(["--endpoints", &full.client_url(), "get", "k", "--print-value-only"]);
+    assert_eq!(
+        until("a read", TIMEOUT, || Some(run(&mut read, TIMEOUT))
+            .filter(|read| read.status.success()))
+        .stdout,
+        "v\n"
+    );
+}
+
+#[tokio::test]
 async fn leader_with_a_slow_disk_transfers_the_leadership() {
     if !has_strace() {
         return;
@@ -104,7 +137,7 @@ async fn leader_with_a_slow_disk_transfers_the_leadership() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader().await;
     let id = id_of(&cluster.servers[leader]).await;
-    let mut strace = delay_syncs(&cluster.servers[leader], "600ms");
+    let mut strace = inject(&cluster.servers[leader], "fdatasync", "delay_enter=600ms");
     let client = cluster.servers[(leader + 1) % 3].client();
     until_async("another leader", TIMEOUT, async || {
         client.put(put("k", "v")).await.unwrap();

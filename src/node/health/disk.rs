@@ -66,7 +66,7 @@ impl DiskMonitor {
     }
 
     /// It stays true while a write is retried for lack of space.
-    pub(super) fn lacks_space(&self, turn: &Turn) -> bool {
+    pub(crate) fn lacks_space(&self, turn: &Turn) -> bool {
         self.has_failed_within(turn, writes::RETRY_MS + 3 * turn.config.tick_ms)
     }
 

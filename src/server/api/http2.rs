@@ -28,7 +28,9 @@ use crate::connections::tls::{MaybeTlsStream, TlsPeerIdentity};
 use crate::connections::traffic::{ListenerKind, RemoteAddress};
 use crate::members::core::Core;
 // The alias makes tokio's macros work with the simulation's runtime, too.
+use super::eager_client;
 use crate::machine::runtime as tokio;
+use crate::machine::runtime;
 use crate::machine::runtime::sync::watch;
 use crate::machine::runtime::time::Instant;
 
@@ -106,12 +108,15 @@ fn scale_to_budget(limits: Limits, budget: usize) -> Limits {
 /// that one allows any number of pings.
 pub async fn serve_connection(
     core: Rc<Core>,
-    (wire, read): (MaybeTlsStream, Vec<u8>),
+    (mut wire, mut read): (MaybeTlsStream, Vec<u8>),
     tls_peer: Option<TlsPeerIdentity>,
     serves: ListenerKind,
     config: &Rc<MemberConfig>,
-    stop: watch::Receiver<bool>,
+    mut stop: watch::Receiver<bool>,
 ) {
+    if core.closes_channels() && !eager_client::sends_request_first(&mut wire, &mut read).await {
+        return;
+    }
     let mut limits = Http2Limits::from(&**config);
     if tls_peer.is_some() && serves == ListenerKind::GrpcAndHttp {
         limits.keepalive_min = Duration::ZERO;
@@ -127,6 +132,12 @@ pub async fn serve_connection(
     let (server, config) = (Rc::clone(&core), Rc::clone(config));
     let accept = move |request, respond| accept(&server, &config, request, &extensions, respond);
     let served = Some(Rc::clone(&client));
+    let stop = async {
+        runtime::select! {
+            _ = stop.wait_for(|stop| *stop) => {}
+            () = core.wait_until_channel_closes(client.remote) => {}
+        }
+    };
     serve_client((wire, read), limits, stop, core.threads(), Rc::new(accept), served).await;
     core.disconnect_client(&client);
 }
@@ -168,10 +179,11 @@ impl ConnectionOwner for LocalConnection<'_> {
 pub async fn serve_requests(
     stream: (MaybeTlsStream, Vec<u8>),
     limits: Http2Limits,
-    stop: watch::Receiver<bool>,
+    mut stop: watch::Receiver<bool>,
     threads: Option<&Rc<IoThreadPool>>,
     accept: RequestHandler,
 ) {
+    let stop = async { drop(stop.wait_for(|stop| *stop).await) };
     serve_client(stream, limits, stop, threads, accept, None).await;
 }
 
@@ -179,7 +191,7 @@ pub async fn serve_requests(
 async fn serve_client(
     (mut wire, read): (MaybeTlsStream, Vec<u8>),
     limits: Http2Limits,
-    mut stop: watch::Receiver<bool>,
+    stop: impl Future<Output = ()>,
     threads: Option<&Rc<IoThreadPool>>,
     accept: RequestHandler,
     client: Option<Rc<Client>>,
@@ -202,7 +214,7 @@ async fn serve_client(
             let _ = wire.register_here();
         }
     };
-    let (mut served, mut stopped) = (pin!(served), pin!(stop.wait_for(|stop| *stop)));
+    let (mut served, mut stopped) = (pin!(served), pin!(stop));
     let mut is_shutting_down = false;
     poll_fn(|cx| {
         if !is_shutting_down && stopped.as_mut().poll(cx).is_ready() {
