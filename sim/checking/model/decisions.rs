@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use norn_node::{Command, Error, Method};
+use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
 use super::view::Rejection;
@@ -26,13 +27,22 @@ impl Decisions {
             Command::LeaseRevoke(r) => (Method::LeaseRevoke, r.encode_to_vec()),
             _ => return,
         };
-        self.0.entry(body.into()).or_default().push((method, decision));
+        self.0.entry(key(method, &body)).or_default().push((method, decision));
     }
 
     pub(crate) fn of(&self, method: Method, body: &[u8]) -> impl Iterator<Item = &Decision> {
-        let all = self.0.get(body).into_iter().flatten();
+        let all = self.0.get(&key(method, body)).into_iter().flatten();
         all.filter(move |(of, _)| *of == method).map(|(_, decision)| decision)
     }
+}
+
+/// What a request has in common with its entry. The proposer raises a TTL to its minimum.
+fn key(method: Method, body: &[u8]) -> Bytes {
+    if method != Method::LeaseGrant {
+        return Bytes::copy_from_slice(body);
+    }
+    let grant = pb::LeaseGrantRequest::decode(body).expect("the simulator encoded it");
+    pb::LeaseGrantRequest { ttl: 0, ..grant }.encode_to_vec().into()
 }
 
 impl Rejection {
