@@ -72,7 +72,9 @@ pub(super) fn resignation(leader: &Leader, voters: &[Voter]) -> Option<(Reason, 
         Reason::DiskStalled => Condition::Full,
         _ => Condition::Healthy,
     };
-    let fit = electors().filter(|voter| voter.is_caught_up && voter.condition <= Some(worst));
+    // A new leader whose appends are lost never learns who has caught up.
+    let fit =
+        electors().filter(|v| (v.is_caught_up || are_appends_lost) && v.condition <= Some(worst));
     Some((fault, best(leader.id, fit)?))
 }
 

@@ -18,7 +18,7 @@ fn voters(letters: &str) -> Vec<Voter> {
         },
         lacks_space: letter == 'f',
         matched: Index(if letter == 'l' { 5 } else { 9 }),
-        is_caught_up: letter != 'l',
+        is_caught_up: !matches!(letter, 'l' | 'v'),
         is_starved: letter == 'v',
     };
     letters.chars().zip(2..).map(voter).collect()
