@@ -7,7 +7,7 @@ pub mod file;
 pub mod flag_defaults;
 pub mod flags;
 pub mod gates;
-pub(crate) mod memory_budget;
+mod memory_budget;
 pub mod removed_flags;
 pub mod start_line;
 mod tls_flags;
@@ -362,7 +362,7 @@ impl MemberConfig {
             serves_without_leader: values.bool("serve-without-leader"),
             flight_recorder: flight_recorder(values),
             max_cluster_version: max_cluster_version(values),
-            memory_budget: memory_budget::read(values),
+            memory_budget: configured_budget(values),
             audit_log: AuditLogConfig::read(values),
             flags: values.clone(),
             warnings: Vec::new(),
@@ -430,6 +430,11 @@ impl MemberConfig {
             warn(&format!("cipher suite {name} is not offered by norn"));
         }
     }
+}
+
+/// `--memory-budget`, which the flag parser has validated.
+pub(crate) fn configured_budget(values: &FlagValues) -> Option<u64> {
+    memory_budget::parse(values.text("memory-budget")).ok().flatten()
 }
 
 pub(crate) fn max_cluster_version(values: &FlagValues) -> Option<(u64, u64)> {

@@ -23,7 +23,7 @@ pub(crate) enum Condition {
 pub(crate) struct Report {
     /// `None` from etcd, and from builds that do not report.
     pub(super) condition: Option<Condition>,
-    /// Whether a write has failed just now. A member that is [`Condition::Full`] may have space again.
+    /// Whether a write has failed just now. A [`Condition::Full`] member may have space again.
     pub(super) lacks_space: bool,
     /// Whether it is receiving or writing entries, which delays its acknowledgement.
     pub(crate) is_busy: bool,

@@ -22,7 +22,7 @@ use crate::config::flags::FlagValues;
 use crate::config::gates::Gates;
 use crate::config::start_line::{self, FieldValue};
 use crate::config::tracing_flags::TracingConfig;
-use crate::config::{AuditLogConfig, MemberConfig, max_cluster_version, memory_budget};
+use crate::config::{AuditLogConfig, MemberConfig, configured_budget, max_cluster_version};
 use crate::connections::reply::Body;
 use crate::connections::tls::{self, MaybeTlsStream, TlsPeerIdentity};
 use crate::connections::traffic::ListenerKind;
@@ -116,7 +116,7 @@ macro_rules! conversions {
                     $($field: old.$field,)*
                     jwt: old.signed_tokens,
                     max_cluster_version: max_cluster_version(&old.flags),
-                    memory_budget: memory_budget::read(&old.flags),
+                    memory_budget: configured_budget(&old.flags),
                     audit_log: AuditLogConfig::read(&old.flags),
                     flags: old.flags,
                 }

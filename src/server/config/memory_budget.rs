@@ -1,6 +1,5 @@
 //! `--memory-budget`.
 
-use super::flags::FlagValues;
 use crate::machine::runtime;
 
 /// The least budget: a few of the largest requests, with their responses.
@@ -44,11 +43,6 @@ pub(super) fn parse(text: &str) -> Result<Option<u64>, BudgetError> {
         ..BYTES_MIN => Err(BudgetError::TooSmall),
         bytes => Ok(Some(bytes)),
     }
-}
-
-/// The flag's value, which the flag parser has validated.
-pub(crate) fn read(values: &FlagValues) -> Option<u64> {
-    parse(values.text("memory-budget")).ok().flatten()
 }
 
 /// The budget in bytes. `None` selects the default.
