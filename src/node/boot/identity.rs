@@ -65,10 +65,10 @@ pub(super) fn create_identity<D: Disk>(
     if !peers.is_empty() {
         raft.bootstrap(peers).map_err(|error| BootError(error.to_string()))?;
     }
-    let mut evidence = LearnerEvidence::default();
-    if let Start::Join { members, .. } = &config.start {
-        evidence.add_learners(members.iter().filter(|m| m.is_learner).map(|m| m.id));
-    }
+    let evidence = match &config.start {
+        Start::Join { members, .. } => LearnerEvidence::at_join(members),
+        _ => LearnerEvidence::default(),
+    };
     let saved = WalHardState::default();
     Ok(Identity { id, cluster_id, raft, wal, saved, evidence, wants_checkpoint: false })
 }

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use norn_raft::{ConfChange, ConfChangeKind, ConfState, Entry, EntryKind, Index, codec};
 use serde::{Deserialize, Serialize};
 
-use super::{ChangeContext, go_json};
+use super::{ChangeContext, Member, Members, go_json};
 use crate::command::published_attributes;
 
 /// The context of an entry that adds a learner.
@@ -45,11 +45,28 @@ pub(crate) struct LearnerEvidence {
     accepted: BTreeSet<u64>,
     /// IDs that an entry adds as voters. That they were members proves nothing.
     added_as_voters: BTreeSet<u64>,
+    /// The voters when this member joined. It has not received their entries yet.
+    voters_at_join: BTreeSet<u64>,
     /// Up to this entry, all other learners were rejected.
     complete_until: Index,
 }
 
 impl LearnerEvidence {
+    /// The evidence of a member that joins a cluster with these members.
+    pub(crate) fn at_join(members: &[Member]) -> LearnerEvidence {
+        LearnerEvidence {
+            accepted: members.iter().map(|member| member.id).collect(),
+            voters_at_join: members.iter().filter(|m| !m.is_learner).map(|m| m.id).collect(),
+            ..LearnerEvidence::default()
+        }
+    }
+
+    /// Whether an entry that adds `id` as a voter promotes it. [`Self::at_join`] has then accepted
+    /// a learner that the others rejected, before they added a voter with the same ID.
+    pub(crate) fn promotes(&self, members: &Members, id: u64) -> bool {
+        self.voters_at_join.contains(&id) && members.member(id).is_some_and(|m| m.is_learner)
+    }
+
     pub(crate) fn from_entries(entries: &[Entry]) -> LearnerEvidence {
         let changes = || {
             let changes = entries.iter().filter(|entry| entry.kind == EntryKind::ConfChange);
@@ -105,4 +122,4 @@ impl LearnerEvidence {
     }
 }
 
-norn_words::fields! { LearnerEvidence { accepted, added_as_voters, complete_until } }
+norn_words::fields! { LearnerEvidence { accepted, added_as_voters, voters_at_join, complete_until } }

@@ -241,11 +241,13 @@ impl PendingChanges {
         recorded_limit: Option<usize>,
     ) {
         let applied = state.applied;
-        let context = match ChangeContext::read(&change.context) {
+        let mut context = match ChangeContext::read(&change.context) {
             Ok(context) => context,
             Err(error) => return turn.fail(&format!("entry {applied}: member JSON: {error}")),
         };
         let id = change.node_id.0;
+        context.is_promote |=
+            change.kind == ConfChangeKind::AddNode && self.evidence.promotes(&state.members, id);
         // Without a record, the other members go by their flags too. A tool has no such flag.
         let limit = recorded_limit.unwrap_or(turn.config.learners_max);
         let result = state.members.check(change.kind, id, &context, limit);

@@ -29,14 +29,17 @@ fn add_learner_as_etcd(world: &mut TestCluster, route: (u64, u64), id: u64, at: 
     add_as_etcd(world, route, member, ConfChangeKind::AddLearnerNode);
 }
 
-fn add_as_etcd(
+fn add_as_etcd(world: &mut TestCluster, route: (u64, u64), member: Member, kind: ConfChangeKind) {
+    propose_as_etcd(world, route, ChangeContext { member, is_promote: false }, kind);
+}
+
+fn propose_as_etcd(
     world: &mut TestCluster,
     (leader, via): (u64, u64),
-    member: Member,
+    change: ChangeContext,
     kind: ConfChangeKind,
 ) {
-    let id = member.id;
-    let context = ChangeContext { member, is_promote: false }.to_json().into();
+    let (id, context) = (change.member.id, change.to_json().into());
     let data = codec::encode_conf_change(&ConfChange { id, kind, node_id: NodeId(id), context });
     let entries = vec![Entry { kind: EntryKind::ConfChange, data, ..Entry::default() }];
     let proposal =
@@ -131,6 +134,30 @@ fn rejected_learner_stays_rejected_if_a_voter_gets_its_id() {
     world.run(2_000);
     assert!(!world.node(102).is_learner());
     assert_rebuild_matches(&mut world, followers[1], leader, |config| config.learners_max = 9);
+}
+
+#[test]
+fn joiner_accepts_a_promoted_learner_above_its_own_limit() {
+    let (mut world, leader, followers) = cluster(3, |config| config.learners_max = 2);
+    let route = (leader, followers[0]);
+    add_learner_as_etcd(&mut world, route, 101, 1);
+    add_learner_as_etcd(&mut world, route, 102, 2);
+    propose_as_etcd(
+        &mut world,
+        route,
+        ChangeContext { member: Member { id: 102, ..Member::default() }, is_promote: true },
+        ConfChangeKind::AddNode,
+    );
+    let voter = Member { id: 103, peer_urls: url(3), ..Member::default() };
+    add_as_etcd(&mut world, route, voter, ConfChangeKind::AddNode);
+    let mut config = Config::new("joiner", &url(3)[0]);
+    let members = world.node(leader).members().iter().cloned().collect();
+    config.start =
+        Start::Join { cluster_id: world.node(leader).cluster_id(), member_id: 103, members };
+    world.add(103, config);
+    world.run(2_000);
+    assert_eq!(world.node(leader).members().voters().count(), 5);
+    assert_eq!(world.node(103).members().voters().count(), 5);
 }
 
 #[test]
