@@ -1,6 +1,7 @@
 //! Cluster bootstrap: starts a member either as an initial member of a new cluster or by joining an
 //! existing one.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::rc::Rc;
@@ -117,9 +118,9 @@ fn parse_members(body: &[u8]) -> Option<Vec<Member>> {
 enum PeerKnowledge {
     /// The peer is unreachable or has no member list yet.
     Unavailable,
-    /// This member has never published its client URLs to the peer. `cluster` is the peer's cluster
-    /// ID.
-    NeverStarted { cluster: u64 },
+    /// This member has never published its client URLs to the peer. Holds the peer's cluster ID
+    /// and members.
+    NeverStarted { cluster: u64, members: Vec<Member> },
     /// A member with this ID has run before, in the cluster `cluster`.
     AlreadyStarted { cluster: u64 },
     /// A running cluster has added a member with our URLs under a different ID. Holds that
@@ -142,7 +143,7 @@ async fn query_peer(
     match members.iter().find(|member| member.id == id) {
         Some(member) if has_run(member) => PeerKnowledge::AlreadyStarted { cluster },
         None if members.iter().any(is_awaited) => PeerKnowledge::AddedToCluster(members),
-        _ => PeerKnowledge::NeverStarted { cluster },
+        _ => PeerKnowledge::NeverStarted { cluster, members },
     }
 }
 
@@ -218,12 +219,17 @@ async fn check_not_bootstrapped(config: &MemberConfig, dialer: &Dialer) -> Resul
 pub fn spawn_bootstrap_checks(core: &Rc<Core>, config: &Rc<MemberConfig>) {
     let (core, config) = (Rc::clone(core), Rc::clone(config));
     task::spawn_local(async move {
-        let mut asked = BTreeSet::new();
+        let (mut asked, reported) = (BTreeSet::new(), ReportedUrls::default());
         while core.with_node(|node| node.log_origin().is_some()) {
             let is_needed = core.with_node(Node::needs_bootstrap_check);
             for id in core.transport.peer_urls().into_keys() {
                 if is_needed && asked.insert(id) {
-                    task::spawn_local(ask_peer(Rc::clone(&core), Rc::clone(&config), id));
+                    task::spawn_local(ask_peer(
+                        Rc::clone(&core),
+                        Rc::clone(&config),
+                        id,
+                        Rc::clone(&reported),
+                    ));
                 }
             }
             time::sleep(RETRY_DELAY).await;
@@ -231,16 +237,23 @@ pub fn spawn_bootstrap_checks(core: &Rc<Core>, config: &Rc<MemberConfig>) {
     });
 }
 
-async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64) {
+/// The members' URLs according to the peers that have responded. The local log may be outdated.
+type ReportedUrls = Rc<RefCell<BTreeMap<u64, BTreeSet<String>>>>;
+
+async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, reported: ReportedUrls) {
     let (own, own_urls) = (core.transport.id(), &config.advertise_peer_urls);
     let is_ours = |cluster| cluster == core.transport.cluster_id();
     for attempt in 0_usize.. {
         let Some(origin) = core.with_node(Node::log_origin) else { return };
-        let urls = core.transport.peer_urls().remove(&peer).unwrap_or_default();
+        let mut urls = core.transport.peer_urls().remove(&peer).unwrap_or_default();
+        urls.extend(reported.borrow().get(&peer).into_iter().flatten().cloned());
         let Some(url) = urls.iter().nth(attempt % urls.len().max(1)) else { return };
         let known = query_peer(&core.transport.dialer, url, own, own_urls, MEMBERS_TIMEOUT).await;
         let input = match known {
-            PeerKnowledge::NeverStarted { cluster } if is_ours(cluster) => {
+            PeerKnowledge::NeverStarted { cluster, members } if is_ours(cluster) => {
+                for member in members {
+                    reported.borrow_mut().entry(member.id).or_default().extend(member.peer_urls);
+                }
                 NodeInput::BootstrapConfirmed { peer }
             }
             PeerKnowledge::AlreadyStarted { cluster } if is_ours(cluster) => {
