@@ -17,8 +17,8 @@ use crate::machine::runtime::time;
 /// A client that returns within this time after its watch was ended has found no other member.
 /// Official clients back off for at most 400 ms.
 const RETRY_GAP_MS: u64 = 1_000;
-/// Election timeouts of such retries after which a watch that requires a leader ends for good, as
-/// it does on a member without a leader.
+/// Election timeouts of such retries after which a watch that requires a leader ends for good on a
+/// full member, as it does on one without a leader. After a stall it resumes, as with etcd.
 const RETRY_FOR_TIMEOUTS: u64 = 3;
 
 #[derive(Default)]
@@ -91,7 +91,7 @@ impl Core {
             // It must follow the stream's requests in their queue.
             self.input_from(&sender.client, NodeInput::WatchClose { stream });
             let mut error = Error::TimeoutWaitAppliedIndex;
-            if sender.requires_leader {
+            if sender.requires_leader && closes {
                 let (first, last) = ended.entry(sender.client.remote).or_insert((now, now));
                 *last = now;
                 if now.since(*first) >= RETRY_FOR_TIMEOUTS * node.config().election_ms() {
