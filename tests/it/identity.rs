@@ -1,13 +1,17 @@
 //! Members that are started with kubeadm's flags, which list only those that joined earlier.
 
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use norn_tests::cluster::initial_cluster;
-use norn_tests::command::{nornutl_path, run};
+use norn_tests::command::{nornctl_path, nornutl_path, run};
 use norn_tests::poll::until_async;
+use norn_tests::port::Port;
 use norn_tests::req::{get, put};
 use norn_tests::{Cluster, Server, ServerSetup};
+
+use crate::failover::id_of;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -30,6 +34,22 @@ async fn grow_cluster() -> Cluster {
     Cluster { servers }
 }
 
+async fn save_snapshot(server: &Server) -> PathBuf {
+    let parts = server.client().snapshot().await.unwrap();
+    let backup = server.dir().join("backup.db");
+    std::fs::write(&backup, Vec::from_iter(parts.into_iter().flat_map(|part| part.blob))).unwrap();
+    backup
+}
+
+fn restore(server: &mut Server, backup: &Path, members: &str) {
+    server.wipe();
+    let mut restore = Command::new(nornutl_path());
+    restore.args(["snapshot", "restore"]).arg(backup);
+    restore.args(["--name", &server.setup.name, "--initial-cluster", members]);
+    restore.args(["--initial-advertise-peer-urls", &server.peer_port.url()]);
+    run(restore.arg("--data-dir").arg(server.data_dir()), TIMEOUT).ok();
+}
+
 #[tokio::test]
 async fn first_member_stops_for_good_if_it_returns_with_an_empty_disk() {
     let mut cluster = grow_cluster().await;
@@ -49,9 +69,7 @@ async fn first_member_stops_for_good_if_it_returns_with_an_empty_disk() {
 async fn any_two_restored_members_serve_beside_an_old_one() {
     for survivor in 0..3 {
         let mut cluster = grow_cluster().await;
-        let parts = cluster.servers[0].client().snapshot().await.unwrap();
-        let backup = cluster.servers[0].dir().join("backup.db");
-        std::fs::write(&backup, Vec::from_iter(parts.into_iter().flat_map(|p| p.blob))).unwrap();
+        let backup = save_snapshot(&cluster.servers[0]).await;
         cluster.servers[0].client().put(put("k", "lost")).await.unwrap();
         cluster.servers.iter_mut().for_each(Server::kill);
         let members = initial_cluster(&cluster.servers);
@@ -59,12 +77,7 @@ async fn any_two_restored_members_serve_beside_an_old_one() {
         old.launch();
         norn_tests::server::wait_listening(&old.peer_address());
         for server in &mut cluster.servers {
-            server.wipe();
-            let mut restore = Command::new(nornutl_path());
-            restore.args(["snapshot", "restore"]).arg(&backup);
-            restore.args(["--name", &server.setup.name, "--initial-cluster", &members]);
-            restore.args(["--initial-advertise-peer-urls", &server.peer_port.url()]);
-            run(restore.arg("--data-dir").arg(server.data_dir()), TIMEOUT).ok();
+            restore(server, &backup, &members);
             server.launch();
         }
         for server in &mut cluster.servers {
@@ -73,4 +86,37 @@ async fn any_two_restored_members_serve_beside_an_old_one() {
         }
         old.wait_log("cluster ID mismatch");
     }
+}
+
+#[tokio::test]
+async fn late_restored_member_finds_a_leader_that_has_moved() {
+    let mut cluster = grow_cluster().await;
+    let backup = save_snapshot(&cluster.servers[0]).await;
+    cluster.servers.iter_mut().for_each(Server::kill);
+    let members = initial_cluster(&cluster.servers);
+    cluster.servers.iter_mut().for_each(|server| restore(server, &backup, &members));
+    let mut late = cluster.servers.remove(2);
+    cluster.servers.iter_mut().for_each(Server::launch);
+    cluster.servers.iter_mut().for_each(Server::wait_ready);
+
+    let (moved, port) = (&mut cluster.servers[0], Port::reserve().unwrap());
+    let id = id_of(moved).await;
+    let mut update = Command::new(nornctl_path());
+    update.args(["--endpoints", &moved.client_url(), "member", "update", &format!("{id:x}")]);
+    run(update.args(["--peer-urls", &port.url()]), TIMEOUT).ok();
+    moved.kill();
+    moved.setup.omitted.push("--listen-peer-urls".into());
+    moved.setup.flags.push(format!("--listen-peer-urls={}", port.url()));
+    moved.launch();
+    moved.wait_ready();
+    let other = cluster.servers[1].client();
+    until_async("the transfer", TIMEOUT, async || {
+        let _ = other.move_leader(id).await;
+        (other.status().await.unwrap().leader == id).then_some(())
+    })
+    .await;
+
+    late.launch();
+    late.wait_ready();
+    assert_eq!(late.client().range(get("k")).await.unwrap().kvs[0].value, "saved");
 }
