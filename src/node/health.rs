@@ -173,7 +173,8 @@ impl Health {
         } else {
             self.disk.is_slow(turn).then_some(Reason::DiskSlow)
         };
-        Leader { id: raft.id(), fault, is_blocked: self.disk.blocked_ticks() > 1 }
+        let is_on_probation = turn.now < self.probation_until;
+        Leader { id: raft.id(), fault, is_blocked: self.disk.blocked_ticks() > 1, is_on_probation }
     }
 }
 

@@ -19,6 +19,8 @@ pub(super) struct Leader {
     pub(super) fault: Option<Reason>,
     /// Whether its writes do not complete, so that it cannot vote.
     pub(super) is_blocked: bool,
+    /// Whether it has resigned recently, and leads again.
+    pub(super) is_on_probation: bool,
 }
 
 /// A voter other than the leader.
@@ -72,9 +74,10 @@ pub(super) fn resignation(leader: &Leader, voters: &[Voter]) -> Option<(Reason, 
         Reason::DiskStalled => Condition::Full,
         _ => Condition::Healthy,
     };
-    // A new leader whose appends are lost never learns who has caught up.
-    let fit =
-        electors().filter(|v| (v.is_caught_up || are_appends_lost) && v.condition <= Some(worst));
+    // A new leader whose appends are lost never learns who has caught up. The member that it picks
+    // may be unable to win, so it tries only once per probation.
+    let may_guess = are_appends_lost && !leader.is_on_probation;
+    let fit = electors().filter(|v| (v.is_caught_up || may_guess) && v.condition <= Some(worst));
     Some((fault, best(leader.id, fit)?))
 }
 

@@ -25,7 +25,7 @@ fn voters(letters: &str) -> Vec<Voter> {
 }
 
 fn leader(fault: Option<Reason>) -> Leader {
-    Leader { id: NodeId(1), fault, is_blocked: fault == Some(DiskStalled) }
+    Leader { id: NodeId(1), fault, is_blocked: fault == Some(DiskStalled), is_on_probation: false }
 }
 
 #[test]
@@ -57,6 +57,13 @@ fn leader_resigns_only_for_a_better_member_that_can_be_elected() {
         let decided = resignation(&leader(fault), &voters(others));
         assert_eq!(decided.map(|(fault, id)| (fault, id.0)), expected, "{fault:?}, {others}");
     }
+}
+
+#[test]
+fn leader_on_probation_resigns_only_for_a_member_that_has_caught_up() {
+    let leader = Leader { is_on_probation: true, ..leader(None) };
+    assert_eq!(resignation(&leader, &voters("vv")), None);
+    assert_eq!(resignation(&leader, &voters("vhvv")), Some((AppendsLost, NodeId(3))));
 }
 
 #[test]
