@@ -1,572 +1,270 @@
 //! Deprecated names from earlier releases.
 
-#[deprecated(note = "renamed to `HarnessMutant`")]
-pub use crate::HarnessMutant as Bug;
+norn_alias::reexport! { Bug = crate::HarnessMutant }
 
 pub(crate) mod in_checking {
-    #[deprecated(note = "renamed to `invariants`")]
-    pub use crate::checking::invariants as promises;
+    norn_alias::reexport! { promises = crate::checking::invariants }
 }
 
 pub(crate) mod in_checking_invariants {
-    #[deprecated(note = "renamed to `rejections`")]
-    pub use crate::checking::invariants::rejections as refusals;
-    #[deprecated(note = "renamed to `watch_visibility`")]
-    pub use crate::checking::invariants::watch_visibility as told;
-    #[deprecated(note = "renamed to `workloads`")]
-    pub use crate::checking::invariants::workloads as stories;
+    norn_alias::reexport! { refusals = crate::checking::invariants::rejections }
+    norn_alias::reexport! { told = crate::checking::invariants::watch_visibility }
+    norn_alias::reexport! { stories = crate::checking::invariants::workloads }
 }
 
 pub(crate) mod in_checking_invariants_bounds {
-    #[deprecated(note = "renamed to `RESPONSE_SLACK`")]
-    pub const ASKED_FOR: usize = crate::checking::invariants::bounds::RESPONSE_SLACK;
-    #[deprecated(note = "renamed to `RESPONSE_SLACK_REAL`")]
-    pub const ASKED_FOR_AT_ONCE: usize = crate::checking::invariants::bounds::RESPONSE_SLACK_REAL;
-    #[deprecated(note = "renamed to `check_limits`")]
-    pub fn observe<R: norn_node::Reader>(
-        node: &norn_node::Node<R>,
-        response_slack: usize,
-    ) -> crate::tracing::history::CheckResult {
-        crate::checking::invariants::bounds::check_limits(node, response_slack)
-    }
-    #[deprecated(note = "renamed to `check_abandoned_calls`")]
-    pub fn waiting<R: norn_node::Reader>(
-        node: &norn_node::Node<R>,
-        calls: impl FnOnce() -> usize,
-    ) -> crate::tracing::history::CheckResult {
-        crate::checking::invariants::bounds::check_abandoned_calls(node, calls)
-    }
+    use crate::checking::invariants::bounds::*;
+    norn_alias::constant! { ASKED_FOR = RESPONSE_SLACK: usize }
+    norn_alias::constant! { ASKED_FOR_AT_ONCE = RESPONSE_SLACK_REAL: usize }
+    norn_alias::function! { observe = check_limits<R: norn_node::Reader>(node: &norn_node::Node<R>, response_slack: usize) -> crate::tracing::history::CheckResult }
+    norn_alias::function! { waiting = check_abandoned_calls<R: norn_node::Reader>(node: &norn_node::Node<R>, calls: impl FnOnce() -> usize) -> crate::tracing::history::CheckResult }
 }
 
 pub(crate) mod in_checking_invariants_convergence {
-    #[deprecated(note = "renamed to `MemberProgress`")]
-    pub use crate::checking::invariants::convergence::MemberProgress as Place;
-    #[deprecated(note = "renamed to `ClusterStatus`")]
-    pub type Standing = crate::checking::invariants::convergence::ClusterStatus;
+    use crate::checking::invariants::convergence::*;
+    norn_alias::reexport! { Place = crate::checking::invariants::convergence::MemberProgress }
+    norn_alias::ty! { Standing = ClusterStatus }
 }
 
 pub(crate) mod in_checking_invariants_disks {
-    #[deprecated(note = "renamed to `DurableStateCheck`")]
-    pub type Disks = crate::checking::invariants::disks::DurableStateCheck;
+    use crate::checking::invariants::disks::*;
+    norn_alias::ty! { Disks = DurableStateCheck }
 }
 
 pub(crate) mod in_checking_invariants_hash {
-    #[deprecated(note = "renamed to `HashPoint`")]
-    pub use crate::checking::invariants::hash::HashPoint as Hashed;
-    #[deprecated(note = "renamed to `TableChecksums`")]
-    pub use crate::checking::invariants::hash::TableChecksums as Tables;
+    norn_alias::reexport! { Hashed = crate::checking::invariants::hash::HashPoint }
+    norn_alias::reexport! { Tables = crate::checking::invariants::hash::TableChecksums }
 }
 
 pub(crate) mod in_checking_invariants_inspection {
-    #[deprecated(note = "renamed to `AppliedRange`")]
-    pub use crate::checking::invariants::inspection::AppliedRange as Between;
+    norn_alias::reexport! { Between = crate::checking::invariants::inspection::AppliedRange }
 }
 
 pub(crate) mod in_checking_invariants_lease {
-    #[deprecated(note = "renamed to `ApplyTimes`")]
-    pub type Times = crate::checking::invariants::lease::ApplyTimes;
-    #[deprecated(note = "renamed to `check_all_expired`")]
-    pub fn all_gone(
-        lives: &std::collections::BTreeMap<i64, crate::checking::model::LeaseLifetime>,
-        waited_us: u64,
-    ) -> crate::tracing::history::CheckResult {
-        crate::checking::invariants::lease::check_all_expired(lives, waited_us)
-    }
+    use crate::checking::invariants::lease::*;
+    norn_alias::ty! { Times = ApplyTimes }
+    norn_alias::function! { all_gone = check_all_expired(lives: &std::collections::BTreeMap<i64, crate::checking::model::LeaseLifetime>, waited_us: u64) -> crate::tracing::history::CheckResult }
 }
 
 pub(crate) mod in_checking_invariants_linearizable {
-    #[deprecated(note = "renamed to `SearchStats`")]
-    pub type Effort = crate::checking::invariants::linearizable::SearchStats;
+    use crate::checking::invariants::linearizable::*;
+    norn_alias::ty! { Effort = SearchStats }
 }
 
 pub(crate) mod in_checking_invariants_permissions {
-    #[deprecated(note = "renamed to `AuthAttempt`")]
-    pub type Visit = crate::checking::invariants::permissions::AuthAttempt;
-    #[deprecated(note = "renamed to `AuthTarget`")]
-    pub use crate::checking::invariants::permissions::AuthTarget as Wish;
+    use crate::checking::invariants::permissions::*;
+    norn_alias::ty! { Visit = AuthAttempt }
+    norn_alias::reexport! { Wish = crate::checking::invariants::permissions::AuthTarget }
 }
 
 pub(crate) mod in_checking_invariants_versions {
-    #[deprecated(note = "renamed to `stale_version_failure`")]
-    pub fn stays_behind(
-        node: usize,
-        cluster_version: Option<&str>,
-    ) -> crate::tracing::history::Failure {
-        crate::checking::invariants::versions::stale_version_failure(node, cluster_version)
-    }
+    use crate::checking::invariants::versions::*;
+    norn_alias::function! { stays_behind = stale_version_failure(node: usize, cluster_version: Option<&str>) -> crate::tracing::history::Failure }
 }
 
 pub(crate) mod in_checking_model {
-    #[deprecated(note = "renamed to `LeaseLifetime`")]
-    pub type Life = crate::checking::model::LeaseLifetime;
+    use crate::checking::model::*;
+    norn_alias::ty! { Life = LeaseLifetime }
 }
 
 pub(crate) mod in_checking_model_users {
-    #[deprecated(note = "renamed to `RequiredPermission`")]
-    pub use crate::checking::model::users::RequiredPermission as Need;
-    #[deprecated(note = "renamed to `AuthModel`")]
-    pub type Users = crate::checking::model::users::AuthModel;
-    #[deprecated(note = "renamed to `needed_for_delete`")]
-    pub fn to_delete(
-        r: &norn_proto::etcdserverpb::DeleteRangeRequest,
-    ) -> Vec<crate::checking::model::users::RequiredPermission> {
-        crate::checking::model::users::needed_for_delete(r)
-    }
-    #[deprecated(note = "renamed to `needed_for_put`")]
-    pub fn to_put(
-        r: &norn_proto::etcdserverpb::PutRequest,
-        attached: &std::collections::BTreeSet<bytes::Bytes>,
-    ) -> Vec<crate::checking::model::users::RequiredPermission> {
-        crate::checking::model::users::needed_for_put(r, attached)
-    }
-    #[deprecated(note = "renamed to `needed_for_range`")]
-    pub fn to_read(
-        r: &norn_proto::etcdserverpb::RangeRequest,
-    ) -> crate::checking::model::users::RequiredPermission {
-        crate::checking::model::users::needed_for_range(r)
-    }
-    #[deprecated(note = "renamed to `needed_for_txn`")]
-    pub fn to_transact(
-        r: &norn_proto::etcdserverpb::TxnRequest,
-        leases: &std::collections::BTreeMap<i64, std::collections::BTreeSet<bytes::Bytes>>,
-    ) -> Vec<crate::checking::model::users::RequiredPermission> {
-        crate::checking::model::users::needed_for_txn(r, leases)
-    }
+    use crate::checking::model::users::*;
+    norn_alias::reexport! { Need = crate::checking::model::users::RequiredPermission }
+    norn_alias::ty! { Users = AuthModel }
+    norn_alias::function! { to_delete = needed_for_delete(r: &norn_proto::etcdserverpb::DeleteRangeRequest) -> Vec<RequiredPermission> }
+    norn_alias::function! { to_put = needed_for_put(r: &norn_proto::etcdserverpb::PutRequest, attached: &std::collections::BTreeSet<bytes::Bytes>) -> Vec<RequiredPermission> }
+    norn_alias::function! { to_read = needed_for_range(r: &norn_proto::etcdserverpb::RangeRequest) -> RequiredPermission }
+    norn_alias::function! { to_transact = needed_for_txn(r: &norn_proto::etcdserverpb::TxnRequest, leases: &std::collections::BTreeMap<i64, std::collections::BTreeSet<bytes::Bytes>>) -> Vec<RequiredPermission> }
 }
 
 pub(crate) mod in_checking_model_view {
-    #[deprecated(note = "renamed to `Rejection`")]
-    pub use crate::checking::model::view::Rejection as Refusal;
-    #[deprecated(note = "renamed to `ModelView`")]
-    pub type View<'a> = crate::checking::model::view::ModelView<'a>;
-    #[deprecated(note = "renamed to `range_contains`")]
-    pub fn contains(key: &[u8], end: &[u8], at: &[u8]) -> bool {
-        crate::checking::model::view::range_contains(key, end, at)
-    }
+    use crate::checking::model::view::*;
+    norn_alias::reexport! { Refusal = crate::checking::model::view::Rejection }
+    norn_alias::ty! { View<'a> = ModelView }
+    norn_alias::function! { contains = range_contains(key: &[u8], end: &[u8], at: &[u8]) -> bool }
 }
 
 pub(crate) mod in_checking_verdict {
-    #[deprecated(note = "renamed to `RunHistory`")]
-    pub type Record<'a> = crate::checking::verdict::RunHistory<'a>;
-    #[deprecated(note = "renamed to `check_history`")]
-    pub fn judge(
-        record: &crate::checking::verdict::RunHistory<'_>,
-        effort: &mut crate::checking::invariants::linearizable::SearchStats,
-    ) -> crate::tracing::history::CheckResult {
-        crate::checking::verdict::check_history(record, effort)
-    }
+    use crate::checking::verdict::*;
+    norn_alias::ty! { Record<'a> = RunHistory }
+    norn_alias::function! { judge = check_history(record: &RunHistory<'_>, effort: &mut crate::checking::invariants::linearizable::SearchStats) -> crate::tracing::history::CheckResult }
 }
 
 #[cfg(not(target_family = "wasm"))]
 pub(crate) mod in_flight {
-    #[deprecated(note = "renamed to `TimeWindow`")]
-    pub type Window = crate::flight::TimeWindow;
+    use crate::flight::*;
+    norn_alias::ty! { Window = TimeWindow }
 }
 
 #[cfg(not(target_family = "wasm"))]
 pub(crate) mod in_hunting {
-    #[deprecated(note = "renamed to `case_result`")]
-    pub use crate::hunting::case_result as ran;
+    norn_alias::reexport! { ran = crate::hunting::case_result }
 }
 
 #[cfg(not(target_family = "wasm"))]
 pub(crate) mod in_hunting_case_result {
-    #[deprecated(note = "renamed to `CaseResult`")]
-    pub type Ran = crate::hunting::case_result::CaseResult;
+    use crate::hunting::case_result::*;
+    norn_alias::ty! { Ran = CaseResult }
 }
 
 #[cfg(not(target_family = "wasm"))]
 pub(crate) mod in_hunting_command {
-    #[deprecated(note = "renamed to `git_commit`")]
-    pub fn commit() -> String {
-        crate::hunting::command::git_commit()
-    }
-    #[deprecated(note = "renamed to `execute`")]
-    pub fn obey(
-        args: &crate::hunting::args::Args,
-    ) -> Result<crate::tracing::report::RunStatus, String> {
-        crate::hunting::command::execute(args)
-    }
-    #[deprecated(note = "renamed to `print_result`")]
-    pub fn say(ran: &crate::hunting::case_result::CaseResult) -> crate::tracing::report::RunStatus {
-        crate::hunting::command::print_result(ran)
-    }
+    use crate::hunting::command::*;
+    norn_alias::function! { commit = git_commit() -> String }
+    norn_alias::function! { obey = execute(args: &crate::hunting::args::Args) -> Result<crate::tracing::report::RunStatus, String> }
+    norn_alias::function! { say = print_result(ran: &crate::hunting::case_result::CaseResult) -> crate::tracing::report::RunStatus }
 }
 
 #[cfg(not(target_family = "wasm"))]
 pub(crate) mod in_hunting_failure_file {
-    #[deprecated(note = "renamed to `SavedFailure`")]
-    pub type Kept = crate::hunting::failure_file::SavedFailure;
+    use crate::hunting::failure_file::*;
+    norn_alias::ty! { Kept = SavedFailure }
 }
 
 #[cfg(not(target_family = "wasm"))]
 pub(crate) mod in_hunting_runner {
-    #[deprecated(note = "renamed to `CaseResult`")]
-    pub type Ran = crate::hunting::runner::CaseResult;
-    #[deprecated(note = "renamed to `run_core`")]
-    pub fn core(
-        case: &crate::planning::case::Case,
-        keeps_records: bool,
-    ) -> (crate::hunting::case_result::CaseResult, Option<crate::tracing::recording::Recording>)
-    {
-        crate::hunting::runner::run_core(case, keeps_records)
-    }
+    use crate::hunting::runner::*;
+    norn_alias::ty! { Ran = CaseResult }
+    norn_alias::function! { core = run_core(case: &crate::planning::case::Case, keeps_records: bool) -> (crate::hunting::case_result::CaseResult, Option<crate::tracing::recording::Recording>) }
 }
 
 #[cfg(not(target_family = "wasm"))]
 pub(crate) mod in_hunting_shrink {
-    #[deprecated(note = "renamed to `CaseSize`")]
-    pub type Size = crate::hunting::shrink::CaseSize;
+    use crate::hunting::shrink::*;
+    norn_alias::ty! { Size = CaseSize }
 }
 
 pub(crate) mod in_planning {
-    #[deprecated(note = "renamed to `action`")]
-    pub use crate::planning::action as deed;
-    #[deprecated(note = "renamed to `description`")]
-    pub use crate::planning::description as words;
-    #[deprecated(note = "renamed to `fault_rates`")]
-    pub use crate::planning::fault_rates as hardships;
-    #[deprecated(note = "renamed to `reduction_syntax`")]
-    pub use crate::planning::reduction_syntax as leaving_out;
-    #[deprecated(note = "renamed to `reductions`")]
-    pub use crate::planning::reductions as less;
+    norn_alias::reexport! { deed = crate::planning::action }
+    norn_alias::reexport! { words = crate::planning::description }
+    norn_alias::reexport! { hardships = crate::planning::fault_rates }
+    norn_alias::reexport! { leaving_out = crate::planning::reduction_syntax }
+    norn_alias::reexport! { less = crate::planning::reductions }
 }
 
 pub(crate) mod in_planning_action {
-    #[deprecated(note = "renamed to `UserAction`")]
-    pub use crate::planning::action::UserAction as Deed;
+    norn_alias::reexport! { Deed = crate::planning::action::UserAction }
 }
 
 pub(crate) mod in_planning_case {
-    #[deprecated(note = "renamed to `parse_seed_file`")]
-    pub fn cases(text: &str) -> Result<Vec<crate::planning::case::Case>, String> {
-        crate::planning::case::parse_seed_file(text)
-    }
-    #[deprecated(note = "renamed to `parse_profile`")]
-    pub fn profile(name: &str) -> Option<crate::planning::profile::Profile> {
-        crate::planning::case::parse_profile(name)
-    }
+    use crate::planning::case::*;
+    norn_alias::function! { cases = parse_seed_file(text: &str) -> Result<Vec<Case>, String> }
+    norn_alias::function! { profile = parse_profile(name: &str) -> Option<crate::planning::profile::Profile> }
 }
 
 pub(crate) mod in_planning_description {
-    #[deprecated(note = "renamed to `CaseDescription`")]
-    pub use crate::planning::description::CaseDescription as Words;
+    norn_alias::reexport! { Words = crate::planning::description::CaseDescription }
 }
 
 pub(crate) mod in_planning_fault {
-    #[deprecated(note = "renamed to `Direction`")]
-    pub use crate::planning::fault::Direction as Way;
-    #[deprecated(note = "renamed to `FaultKind`")]
-    pub use crate::planning::fault::FaultKind as Kind;
-    #[deprecated(note = "renamed to `TargetedFault`")]
-    pub use crate::planning::fault::TargetedFault as Act;
+    norn_alias::reexport! { Way = crate::planning::fault::Direction }
+    norn_alias::reexport! { Kind = crate::planning::fault::FaultKind }
+    norn_alias::reexport! { Act = crate::planning::fault::TargetedFault }
 }
 
 pub(crate) mod in_planning_fault_rates {
-    #[deprecated(note = "renamed to `FaultRates`")]
-    pub type Hardships = crate::planning::fault_rates::FaultRates;
+    use crate::planning::fault_rates::*;
+    norn_alias::ty! { Hardships = FaultRates }
 }
 
 pub(crate) mod in_planning_options {
-    #[deprecated(note = "renamed to `HarnessMutant`")]
-    pub use crate::planning::options::HarnessMutant as Bug;
+    norn_alias::reexport! { Bug = crate::planning::options::HarnessMutant }
 }
 
 pub(crate) mod in_planning_reductions {
-    #[deprecated(note = "renamed to `Reductions`")]
-    pub type Less = crate::planning::reductions::Reductions;
+    use crate::planning::reductions::*;
+    norn_alias::ty! { Less = Reductions }
 }
 
 pub(crate) mod in_planning_setting {
-    #[deprecated(note = "renamed to `Deployment`")]
-    pub type Setting = crate::planning::setting::Deployment;
+    use crate::planning::setting::*;
+    norn_alias::ty! { Setting = Deployment }
 }
 
 pub(crate) mod in_running {
-    #[deprecated(note = "renamed to `disaster_recovery`")]
-    pub use crate::running::disaster_recovery as rescue;
+    norn_alias::reexport! { rescue = crate::running::disaster_recovery }
 }
 
 pub(crate) mod in_running_disk {
-    #[deprecated(note = "renamed to `sealed_files`")]
-    pub fn still(disk: &impl norn_storage::disk::DiskRead) -> Vec<norn_storage::disk::FileName> {
-        crate::running::disk::sealed_files(disk)
-    }
+    use crate::running::disk::*;
+    norn_alias::function! { still = sealed_files(disk: &impl norn_storage::disk::DiskRead) -> Vec<norn_storage::disk::FileName> }
 }
 
 pub(crate) mod in_running_member {
-    #[deprecated(note = "renamed to `TurnOutputs`")]
-    pub type Seen = crate::running::member::TurnOutputs;
+    use crate::running::member::*;
+    norn_alias::ty! { Seen = TurnOutputs }
 }
 
 pub(crate) mod in_running_panics {
-    #[deprecated(note = "renamed to `take_message`")]
-    pub fn take() -> String {
-        crate::running::panics::take_message()
-    }
-    #[deprecated(note = "renamed to `capture`")]
-    pub fn watched<T>(run: impl FnOnce() -> T) -> T {
-        crate::running::panics::capture(run)
-    }
+    use crate::running::panics::*;
+    norn_alias::function! { take = take_message() -> String }
+    norn_alias::function! { watched = capture<T>(run: impl FnOnce() -> T) -> T }
 }
 
 pub(crate) mod in_running_run {
-    #[deprecated(note = "renamed to `LEASE_EXPIRY_TIMEOUT_US`")]
-    pub const LEASES_END_US: u64 = crate::running::run::LEASE_EXPIRY_TIMEOUT_US;
+    use crate::running::run::*;
+    norn_alias::constant! { LEASES_END_US = LEASE_EXPIRY_TIMEOUT_US: u64 }
 }
 
 pub(crate) mod in_running_world {
-    #[deprecated(note = "renamed to `CallPurpose`")]
-    pub use crate::running::world::CallPurpose as CallFor;
+    norn_alias::reexport! { CallFor = crate::running::world::CallPurpose }
 }
 
 pub(crate) mod in_tracing {
-    #[deprecated(note = "renamed to `api_coverage`")]
-    pub use crate::tracing::api_coverage as heard;
-    #[deprecated(note = "renamed to `watch_history`")]
-    pub use crate::tracing::watch_history as span;
+    norn_alias::reexport! { heard = crate::tracing::api_coverage }
+    norn_alias::reexport! { span = crate::tracing::watch_history }
 }
 
 pub(crate) mod in_tracing_api_coverage {
-    #[deprecated(note = "renamed to `ApiCoverage`")]
-    pub type Heard = crate::tracing::api_coverage::ApiCoverage;
-    #[deprecated(note = "renamed to `collect`")]
-    pub fn listen(run: impl FnOnce()) -> crate::tracing::api_coverage::ApiCoverage {
-        crate::tracing::api_coverage::collect(run)
-    }
+    use crate::tracing::api_coverage::*;
+    norn_alias::ty! { Heard = ApiCoverage }
+    norn_alias::function! { listen = collect(run: impl FnOnce()) -> ApiCoverage }
 }
 
 pub(crate) mod in_tracing_history {
-    #[deprecated(note = "renamed to `CheckResult`")]
-    pub use crate::tracing::history::CheckResult as Verdict;
-    #[deprecated(note = "renamed to `OpRequest`")]
-    pub use crate::tracing::history::OpRequest as Ask;
-    #[deprecated(note = "renamed to `OpResponse`")]
-    pub use crate::tracing::history::OpResponse as Answer;
+    norn_alias::reexport! { Verdict = crate::tracing::history::CheckResult }
+    norn_alias::reexport! { Ask = crate::tracing::history::OpRequest }
+    norn_alias::reexport! { Answer = crate::tracing::history::OpResponse }
 }
 
 pub(crate) mod in_tracing_page {
-    #[deprecated(note = "renamed to `PageHeader`")]
-    pub type Head = crate::tracing::page::PageHeader;
-    #[deprecated(note = "renamed to `render`")]
-    pub fn draw(
-        recording: &crate::tracing::recording::Recording,
-        head: &crate::tracing::page::PageHeader,
-    ) -> String {
-        crate::tracing::page::render(recording, head)
-    }
+    use crate::tracing::page::*;
+    norn_alias::ty! { Head = PageHeader }
+    norn_alias::function! { draw = render(recording: &crate::tracing::recording::Recording, head: &PageHeader) -> String }
 }
 
 pub(crate) mod in_tracing_record {
-    #[deprecated(note = "renamed to `CallOutcome`")]
-    pub use crate::tracing::record::CallOutcome as End;
-    #[deprecated(note = "renamed to `NodeStatus`")]
-    pub type Place = crate::tracing::record::NodeStatus;
-    #[deprecated(note = "renamed to `TraceRecord`")]
-    pub type Record = crate::tracing::record::TraceRecord;
-    #[deprecated(note = "renamed to `EventKind`")]
-    pub use crate::tracing::record::EventKind as What;
+    use crate::tracing::record::*;
+    norn_alias::reexport! { End = crate::tracing::record::CallOutcome }
+    norn_alias::ty! { Place = NodeStatus }
+    norn_alias::ty! { Record = TraceRecord }
+    norn_alias::reexport! { What = crate::tracing::record::EventKind }
 }
 
 pub(crate) mod in_tracing_recording {
-    #[deprecated(note = "renamed to `RecordedFailure`")]
-    pub type Broken = crate::tracing::recording::RecordedFailure;
+    use crate::tracing::recording::*;
+    norn_alias::ty! { Broken = RecordedFailure }
 }
 
 pub(crate) mod in_tracing_report {
-    #[deprecated(note = "renamed to `RunStatus`")]
-    pub use crate::tracing::report::RunStatus as Exit;
-    #[deprecated(note = "renamed to `exit_status_for`")]
-    pub fn exit_of(
-        failure: &crate::tracing::history::Failure,
-    ) -> crate::tracing::report::RunStatus {
-        crate::tracing::report::exit_status_for(failure)
-    }
-    #[deprecated(note = "renamed to `describe_failure`")]
-    pub fn failed(
-        seed: u64,
-        failure: Option<&crate::tracing::history::Failure>,
-        text: &mut String,
-    ) -> crate::tracing::report::RunStatus {
-        crate::tracing::report::describe_failure(seed, failure, text)
-    }
-    #[deprecated(note = "renamed to `parse_invariant`")]
-    pub fn promise_of(line: &str) -> Option<&str> {
-        crate::tracing::report::parse_invariant(line)
-    }
-    #[deprecated(note = "renamed to `collapse_padding`")]
-    pub fn shorten(text: &str) -> String {
-        crate::tracing::report::collapse_padding(text)
-    }
+    use crate::tracing::report::*;
+    norn_alias::reexport! { Exit = crate::tracing::report::RunStatus }
+    norn_alias::function! { exit_of = exit_status_for(failure: &crate::tracing::history::Failure) -> RunStatus }
+    norn_alias::function! { failed = describe_failure(seed: u64, failure: Option<&crate::tracing::history::Failure>, text: &mut String) -> RunStatus }
+    norn_alias::function! { promise_of = parse_invariant(line: &str) -> Option<&str> }
+    norn_alias::function! { shorten = collapse_padding(text: &str) -> String }
 }
 
 pub(crate) mod in_tracing_tally {
-    #[deprecated(note = "renamed to `EventCounts`")]
-    pub type Tally = crate::tracing::tally::EventCounts;
+    use crate::tracing::tally::*;
+    norn_alias::ty! { Tally = EventCounts }
 }
 
 pub(crate) mod in_tracing_watch_history {
-    #[deprecated(note = "renamed to `WatchHistory`")]
-    pub type Span = crate::tracing::watch_history::WatchHistory;
-    #[deprecated(note = "renamed to `range_contains`")]
-    pub fn contains(key: &[u8], end: &[u8], at: &[u8]) -> bool {
-        crate::tracing::watch_history::range_contains(key, end, at)
-    }
-    #[deprecated(note = "renamed to `header_revision`")]
-    pub fn header(r: &norn_proto::etcdserverpb::WatchResponse) -> i64 {
-        crate::tracing::watch_history::header_revision(r)
-    }
-}
-
-#[doc(hidden)]
-impl crate::checking::model::users::AuthModel {
-    #[deprecated(note = "renamed to `is_permitted`")]
-    pub fn allow(
-        &self,
-        name: &str,
-        arg2: &crate::checking::model::users::RequiredPermission,
-    ) -> bool {
-        self.is_permitted(name, arg2)
-    }
-    #[deprecated(note = "renamed to `may_apply`")]
-    pub fn admit(
-        &self,
-        name: &str,
-        revision: u64,
-        needs: &[crate::checking::model::users::RequiredPermission],
-    ) -> bool {
-        self.may_apply(name, revision, needs)
-    }
-    #[deprecated(note = "renamed to `may_revoke`")]
-    pub fn admit_revoke(
-        &self,
-        name: &str,
-        revision: u64,
-        keys: &std::collections::BTreeSet<bytes::Bytes>,
-    ) -> bool {
-        self.may_revoke(name, revision, keys)
-    }
-}
-
-#[doc(hidden)]
-impl crate::checking::model::Model {
-    #[deprecated(note = "renamed to `apply_entry`")]
-    pub fn take(&mut self, index: u64, entry: &norn_raft::Entry) {
-        self.apply_entry(index, entry);
-    }
-}
-
-#[doc(hidden)]
-impl crate::checking::invariants::disks::DurableStateCheck {
-    #[deprecated(note = "renamed to `mark_unobserved`")]
-    pub fn overlook(&mut self, id: u64) {
-        self.mark_unobserved(id);
-    }
-    #[deprecated(note = "renamed to `on_restart`")]
-    pub fn restarted(&mut self, id: u64) {
-        self.on_restart(id);
-    }
-}
-
-#[doc(hidden)]
-impl crate::checking::invariants::hash::HashCheck {
-    #[deprecated(note = "renamed to `check_hash`")]
-    pub fn hash(
-        &mut self,
-        node: usize,
-        hashed: crate::checking::invariants::hash::HashPoint,
-        hash: u32,
-    ) -> crate::tracing::history::CheckResult {
-        self.check_hash(node, hashed, hash)
-    }
-    #[deprecated(note = "renamed to `check_tables`")]
-    pub fn tables(
-        &mut self,
-        node: usize,
-        arg2: (u64, crate::checking::invariants::hash::TableChecksums),
-    ) -> crate::tracing::history::CheckResult {
-        self.check_tables(node, arg2)
-    }
-    #[deprecated(note = "renamed to `check_content`")]
-    pub fn content(
-        node: usize,
-        revision: i64,
-        kvs: &[norn_proto::mvccpb::KeyValue],
-        model: &crate::checking::model::Model,
-    ) -> crate::tracing::history::CheckResult {
-        Self::check_content(node, revision, kvs, model)
-    }
-}
-
-#[doc(hidden)]
-impl crate::checking::invariants::lease::ApplyTimes {
-    #[deprecated(note = "renamed to `applied_index_at`")]
-    pub fn known(&self, at_us: u64) -> u64 {
-        self.applied_index_at(at_us)
-    }
-}
-
-#[doc(hidden)]
-impl crate::tracing::history::Failure {
-    #[deprecated(note = "renamed to `with_ops`")]
-    pub fn shown_by(
-        self,
-        ops: &[&crate::tracing::history::Op],
-    ) -> crate::tracing::history::Failure {
-        self.with_ops(ops)
-    }
-}
-
-#[doc(hidden)]
-impl crate::checking::invariants::raft::RaftCheck {
-    #[deprecated(note = "renamed to `for_real_members`")]
-    pub fn of_real() -> crate::checking::invariants::raft::RaftCheck {
-        Self::for_real_members()
-    }
-    #[deprecated(note = "renamed to `mark_unobserved`")]
-    pub fn overlook(&mut self, id: u64) {
-        self.mark_unobserved(id);
-    }
-    #[deprecated(note = "renamed to `observe_initial_state`")]
-    pub fn take_state<R: norn_node::Reader>(&mut self, node: &norn_node::Node<R>) {
-        self.observe_initial_state(node);
-    }
-    #[deprecated(note = "renamed to `on_restart`")]
-    pub fn restarted(&mut self, id: u64) {
-        self.on_restart(id);
-    }
-    #[deprecated(note = "renamed to `on_host_restart`")]
-    pub fn host_restarted(&mut self, host: usize) {
-        self.on_host_restart(host);
-    }
-    #[deprecated(note = "renamed to `set_host`")]
-    pub fn lives_on(&mut self, id: u64, host: usize) {
-        self.set_host(id, host);
-    }
-    #[deprecated(note = "renamed to `common_prefix_with`")]
-    pub fn common_with<R: norn_node::Reader>(&self, node: &norn_node::Node<R>) -> u64 {
-        self.common_prefix_with(node)
-    }
-}
-
-#[doc(hidden)]
-impl crate::tracing::watch_history::WatchHistory {
-    #[deprecated(note = "renamed to `record`")]
-    pub fn tell(&mut self, moment: (u64, u64), response: norn_proto::etcdserverpb::WatchResponse) {
-        self.record(moment, response);
-    }
-    #[deprecated(note = "renamed to `resume_revision`")]
-    pub fn next(&self) -> i64 {
-        self.resume_revision()
-    }
-    #[deprecated(note = "renamed to `matches`")]
-    pub fn wants(&self, kv: &norn_proto::mvccpb::KeyValue) -> bool {
-        self.matches(kv)
-    }
-    #[deprecated(note = "renamed to `is_canceled`")]
-    pub fn is_over(&self) -> bool {
-        self.is_canceled()
-    }
+    use crate::tracing::watch_history::*;
+    norn_alias::ty! { Span = WatchHistory }
+    norn_alias::function! { contains = range_contains(key: &[u8], end: &[u8], at: &[u8]) -> bool }
+    norn_alias::function! { header = header_revision(r: &norn_proto::etcdserverpb::WatchResponse) -> i64 }
 }
 
 #[doc(hidden)]
@@ -583,65 +281,11 @@ impl crate::flight::disk::RecordedDisk {
 }
 
 #[doc(hidden)]
-impl crate::tracing::record::NodeStatus {
-    #[deprecated(note = "renamed to `from_node`")]
-    pub fn of<R: norn_node::Reader>(
-        node: &norn_node::Node<R>,
-    ) -> crate::tracing::record::NodeStatus {
-        Self::from_node(node)
-    }
-}
-
-#[doc(hidden)]
-impl crate::planning::case::Case {
-    #[deprecated(note = "renamed to `apply_flag`")]
-    pub fn take(
-        &mut self,
-        flag: &str,
-        value: impl FnOnce() -> Result<String, String>,
-    ) -> Result<bool, String> {
-        self.apply_flag(flag, value)
-    }
-    #[deprecated(note = "renamed to `command_line`")]
-    pub fn line(&self) -> String {
-        self.command_line()
-    }
-}
-
-#[doc(hidden)]
-impl crate::tracing::report::RunStatus {
-    #[deprecated(note = "renamed to `from_code`")]
-    pub fn of(code: i32) -> crate::tracing::report::RunStatus {
-        Self::from_code(code)
-    }
-}
-
-#[doc(hidden)]
 #[cfg(not(target_family = "wasm"))]
 impl crate::hunting::progress::Progress {
     #[deprecated(note = "renamed to `report`")]
     pub fn tell(&self, done: usize, failed: usize) {
         self.report(done, failed);
-    }
-}
-
-#[doc(hidden)]
-impl crate::tracing::report::Stats {
-    #[deprecated(note = "renamed to `to_line`")]
-    pub fn line(&self) -> String {
-        self.to_line()
-    }
-}
-
-#[doc(hidden)]
-impl crate::tracing::tally::EventCounts {
-    #[deprecated(note = "renamed to `to_line`")]
-    pub fn line(&self) -> String {
-        self.to_line()
-    }
-    #[deprecated(note = "renamed to `summary`")]
-    pub fn show(&self, is_cluster: bool) -> String {
-        self.summary(is_cluster)
     }
 }
 
@@ -668,201 +312,10 @@ impl<R: Fn(&crate::planning::case::Case) -> Result<crate::hunting::case_result::
     }
 }
 
-#[doc(hidden)]
-impl crate::planning::profile::Profile {
-    #[deprecated(note = "renamed to `is_fault_free`")]
-    pub fn is_calm(self) -> bool {
-        self.is_fault_free()
-    }
-    #[deprecated(note = "renamed to `has_all_faults`")]
-    pub fn is_stormy(self) -> bool {
-        self.has_all_faults()
-    }
-}
-
-#[doc(hidden)]
-impl crate::planning::reductions::Reductions {
-    #[deprecated(note = "renamed to `filter_faults`")]
-    pub fn kept<F>(
-        options: &crate::planning::options::Options,
-        drawn: Vec<(u64, F)>,
-        node: impl Fn(&F) -> Option<usize>,
-    ) -> Vec<(u64, F)> {
-        Self::filter_faults(options, drawn, node)
-    }
-    #[deprecated(note = "renamed to `has_reached_op_limit`")]
-    pub fn is_enough(&self, drawn: usize) -> bool {
-        self.has_reached_op_limit(drawn)
-    }
-    #[deprecated(note = "renamed to `keeps_op`")]
-    pub fn keeps_ask(&self, ask: usize) -> bool {
-        self.keeps_op(ask)
-    }
-}
-
-#[doc(hidden)]
-impl crate::planning::options::Options {
-    #[deprecated(note = "renamed to `has_snapshot_catch_up`")]
-    pub fn misses_much(&self) -> bool {
-        self.has_snapshot_catch_up()
-    }
-    #[deprecated(note = "renamed to `for_playground`")]
-    pub fn watched(seed: u64, nodes: usize) -> crate::planning::options::Options {
-        Self::for_playground(seed, nodes)
-    }
-    #[deprecated(note = "renamed to `unreduced`")]
-    pub fn drawn(&self) -> crate::planning::options::Options {
-        self.unreduced()
-    }
-    #[deprecated(note = "renamed to `replay_command`")]
-    pub fn replay(&self) -> String {
-        self.replay_command()
-    }
-}
-
-#[doc(hidden)]
-impl crate::planning::fault::FaultKind {
-    #[deprecated(note = "renamed to `occurs_in_tier`")]
-    pub fn is_of(self, is_cluster: bool) -> bool {
-        self.occurs_in_tier(is_cluster)
-    }
-}
-
-#[doc(hidden)]
-impl crate::playground::Playground {
-    #[deprecated(note = "renamed to `apply_action`")]
-    pub fn suffer(&mut self, action: crate::planning::action::UserAction) {
-        self.apply_action(action);
-    }
-}
-
-#[doc(hidden)]
-impl crate::running::disk::SimDisk {
-    #[deprecated(note = "renamed to `wrapping`")]
-    pub fn holding(inner: norn_storage::mem_disk::MemDisk) -> crate::running::disk::SimDisk {
-        Self::wrapping(inner)
-    }
-    #[deprecated(note = "renamed to `store_snapshot`")]
-    pub fn store(&mut self, number: u64, file: &norn_storage::disk::FileName, data: bytes::Bytes) {
-        self.store_snapshot(number, file, data);
-    }
-    #[deprecated(note = "renamed to `take_snapshot_completions`")]
-    pub fn stored(&self) -> Vec<(u64, Result<(), norn_storage::disk::DiskError>)> {
-        self.take_snapshot_completions()
-    }
-    #[deprecated(note = "renamed to `clear_sim_batches`")]
-    pub fn forget_foreign(&mut self) {
-        self.clear_sim_batches();
-    }
-}
-
-#[doc(hidden)]
-impl crate::running::member::Clock {
-    #[deprecated(note = "renamed to `time_at`")]
-    pub fn at(self, now_us: u64) -> norn_node::Time {
-        self.time_at(now_us)
-    }
-    #[deprecated(note = "renamed to `sim_time_of`")]
-    pub fn when(self, time: norn_node::Time) -> u64 {
-        self.sim_time_of(time)
-    }
-}
-
-#[doc(hidden)]
-impl crate::running::network::Network {
-    #[deprecated(note = "renamed to `restore_link`")]
-    pub fn mend_link(&mut self, one: usize, other: usize) {
-        self.restore_link(one, other);
-    }
-    #[deprecated(note = "renamed to `restore_links`")]
-    pub fn mend(&mut self) {
-        self.restore_links();
-    }
-}
-
-#[doc(hidden)]
-impl crate::tracing::trace::Trace {
-    #[deprecated(note = "renamed to `record`")]
-    pub fn note(&mut self, at: u64, kind: crate::tracing::record::EventKind) {
-        self.record(at, kind);
-    }
-    #[deprecated(note = "renamed to `record_with_detail`")]
-    pub fn tell(
-        &mut self,
-        at: u64,
-        kind: crate::tracing::record::EventKind,
-        detail: impl FnOnce() -> String,
-    ) {
-        self.record_with_detail(at, kind, detail);
-    }
-    #[deprecated(note = "renamed to `record_status`")]
-    pub fn place(&mut self, at: u64, node: usize, place: crate::tracing::record::NodeStatus) {
-        self.record_status(at, node, place);
-    }
-}
-
-#[doc(hidden)]
-impl crate::running::world::World {
-    #[deprecated(note = "renamed to `check_all_responded`")]
-    pub fn all_answered(&self, until: u64) -> crate::tracing::history::CheckResult {
-        self.check_all_responded(until)
-    }
-    #[deprecated(note = "renamed to `compare_members`")]
-    pub fn compare(&mut self) {
-        self.compare_members();
-    }
-    #[deprecated(note = "renamed to `apply_action`")]
-    pub fn suffer(&mut self, action: crate::planning::action::UserAction) {
-        self.apply_action(action);
-    }
-    #[deprecated(note = "renamed to `run_drills`")]
-    pub fn drill(&mut self) {
-        self.run_drills();
-    }
-    #[deprecated(note = "renamed to `final_leader_pause`")]
-    pub fn pause_leader_at_last(&mut self) {
-        self.final_leader_pause();
-    }
-    #[deprecated(note = "renamed to `auth_attempts`")]
-    pub fn visits(&self) -> &[crate::checking::invariants::permissions::AuthAttempt] {
-        self.auth_attempts()
-    }
-    #[deprecated(note = "renamed to `check_version_recovers`")]
-    pub fn versions_return(&mut self) {
-        self.check_version_recovers();
-    }
-    #[deprecated(note = "renamed to `open_watches`")]
-    pub fn open_spans(&self) -> Vec<usize> {
-        self.open_watches()
-    }
-    #[deprecated(note = "renamed to `current_members`")]
-    pub fn counted(&self) -> impl Iterator<Item = (usize, bool)> {
-        self.current_members()
-    }
-    #[deprecated(note = "renamed to `check_disaster_recovery`")]
-    pub fn rescue(&self) -> crate::tracing::history::CheckResult {
-        self.check_disaster_recovery()
-    }
-}
-
-#[doc(hidden)]
-impl crate::tracing::record::EventKind {
-    #[deprecated(note = "renamed to `hash_words`")]
-    pub fn words(&self) -> [u64; 4] {
-        self.hash_words()
-    }
-}
-
 #[cfg(madsim)]
 pub(crate) mod in_application {
-    #[deprecated(note = "renamed to `run_seeds`")]
-    pub fn seeds(
-        seeds: std::ops::Range<u64>,
-        members: usize,
-        application: impl std::ops::AsyncFn(crate::application::Cluster) + Send + Sync,
-    ) {
-        crate::application::run_seeds(seeds, members, application);
-    }
+    use crate::application::*;
+    norn_alias::function! { seeds = run_seeds(seeds: std::ops::Range<u64>, members: usize, application: impl std::ops::AsyncFn(Cluster) + Send + Sync) }
 }
 
 #[doc(hidden)]
@@ -876,4 +329,81 @@ impl crate::application::Cluster {
     pub async fn trouble(&self, lasting: std::time::Duration) {
         self.inject_faults(lasting).await;
     }
+}
+
+mod methods {
+    use crate::checking::invariants::hash::HashCheck;
+    use crate::checking::invariants::raft::RaftCheck;
+    use crate::checking::model::users::AuthModel;
+    use crate::planning::options::Options;
+    use crate::planning::reductions::Reductions;
+    use crate::running::disk::SimDisk;
+    use crate::running::world::World;
+    use crate::tracing::history::CheckResult;
+    use crate::tracing::record::EventKind;
+    use crate::tracing::trace::Trace;
+    use crate::tracing::watch_history::WatchHistory;
+    use norn_node::{Node, Reader};
+    norn_alias::method! { AuthModel: allow = is_permitted(self: &Self, name: &str, arg2: &crate::checking::model::users::RequiredPermission) -> bool }
+    norn_alias::method! { AuthModel: admit = may_apply(self: &Self, name: &str, revision: u64, needs: &[crate::checking::model::users::RequiredPermission]) -> bool }
+    norn_alias::method! { AuthModel: admit_revoke = may_revoke(self: &Self, name: &str, revision: u64, keys: &std::collections::BTreeSet<bytes::Bytes>) -> bool }
+    norn_alias::method! { crate::checking::model::Model: take = apply_entry(self: &mut Self, index: u64, entry: &norn_raft::Entry) }
+    norn_alias::method! { crate::checking::invariants::disks::DurableStateCheck: overlook = mark_unobserved(self: &mut Self, id: u64) }
+    norn_alias::method! { crate::checking::invariants::disks::DurableStateCheck: restarted = on_restart(self: &mut Self, id: u64) }
+    norn_alias::method! { HashCheck: hash = check_hash(self: &mut Self, node: usize, hashed: crate::checking::invariants::hash::HashPoint, hash: u32) -> CheckResult }
+    norn_alias::method! { HashCheck: tables = check_tables(self: &mut Self, node: usize, arg2: (u64, crate::checking::invariants::hash::TableChecksums)) -> CheckResult }
+    norn_alias::method! { HashCheck: content = check_content(node: usize, revision: i64, kvs: &[norn_proto::mvccpb::KeyValue], model: &crate::checking::model::Model) -> CheckResult }
+    norn_alias::method! { crate::checking::invariants::lease::ApplyTimes: known = applied_index_at(self: &Self, at_us: u64) -> u64 }
+    norn_alias::method! { crate::tracing::history::Failure: shown_by = with_ops(self: Self, ops: &[&crate::tracing::history::Op]) -> Self }
+    norn_alias::method! { RaftCheck: of_real = for_real_members() -> Self }
+    norn_alias::method! { RaftCheck: overlook = mark_unobserved(self: &mut Self, id: u64) }
+    norn_alias::method! { RaftCheck: take_state = observe_initial_state<R: Reader>(self: &mut Self, node: &Node<R>) }
+    norn_alias::method! { RaftCheck: restarted = on_restart(self: &mut Self, id: u64) }
+    norn_alias::method! { RaftCheck: host_restarted = on_host_restart(self: &mut Self, host: usize) }
+    norn_alias::method! { RaftCheck: lives_on = set_host(self: &mut Self, id: u64, host: usize) }
+    norn_alias::method! { RaftCheck: common_with = common_prefix_with<R: Reader>(self: &Self, node: &Node<R>) -> u64 }
+    norn_alias::method! { WatchHistory: tell = record(self: &mut Self, moment: (u64, u64), response: norn_proto::etcdserverpb::WatchResponse) }
+    norn_alias::method! { WatchHistory: next = resume_revision(self: &Self) -> i64 }
+    norn_alias::method! { WatchHistory: wants = matches(self: &Self, kv: &norn_proto::mvccpb::KeyValue) -> bool }
+    norn_alias::method! { WatchHistory: is_over = is_canceled(self: &Self) -> bool }
+    norn_alias::method! { crate::tracing::record::NodeStatus: of = from_node<R: Reader>(node: &Node<R>) -> Self }
+    norn_alias::method! { crate::planning::case::Case: take = apply_flag(self: &mut Self, flag: &str, value: impl FnOnce() -> Result<String, String>) -> Result<bool, String> }
+    norn_alias::method! { crate::planning::case::Case: line = command_line(self: &Self) -> String }
+    norn_alias::method! { crate::tracing::report::RunStatus: of = from_code(code: i32) -> Self }
+    norn_alias::method! { crate::tracing::report::Stats: line = to_line(self: &Self) -> String }
+    norn_alias::method! { crate::tracing::tally::EventCounts: line = to_line(self: &Self) -> String }
+    norn_alias::method! { crate::tracing::tally::EventCounts: show = summary(self: &Self, is_cluster: bool) -> String }
+    norn_alias::method! { crate::planning::profile::Profile: is_calm = is_fault_free(self: Self) -> bool }
+    norn_alias::method! { crate::planning::profile::Profile: is_stormy = has_all_faults(self: Self) -> bool }
+    norn_alias::method! { Reductions: kept = filter_faults<F>(options: &Options, drawn: Vec<(u64, F)>, node: impl Fn(&F) -> Option<usize>) -> Vec<(u64, F)> }
+    norn_alias::method! { Reductions: is_enough = has_reached_op_limit(self: &Self, drawn: usize) -> bool }
+    norn_alias::method! { Reductions: keeps_ask = keeps_op(self: &Self, ask: usize) -> bool }
+    norn_alias::method! { Options: misses_much = has_snapshot_catch_up(self: &Self) -> bool }
+    norn_alias::method! { Options: watched = for_playground(seed: u64, nodes: usize) -> Self }
+    norn_alias::method! { Options: drawn = unreduced(self: &Self) -> Self }
+    norn_alias::method! { Options: replay = replay_command(self: &Self) -> String }
+    norn_alias::method! { crate::planning::fault::FaultKind: is_of = occurs_in_tier(self: Self, is_cluster: bool) -> bool }
+    norn_alias::method! { crate::playground::Playground: suffer = apply_action(self: &mut Self, action: crate::planning::action::UserAction) }
+    norn_alias::method! { SimDisk: holding = wrapping(inner: norn_storage::mem_disk::MemDisk) -> Self }
+    norn_alias::method! { SimDisk: store = store_snapshot(self: &mut Self, number: u64, file: &norn_storage::disk::FileName, data: bytes::Bytes) }
+    norn_alias::method! { SimDisk: stored = take_snapshot_completions(self: &Self) -> Vec<(u64, Result<(), norn_storage::disk::DiskError>)> }
+    norn_alias::method! { SimDisk: forget_foreign = clear_sim_batches(self: &mut Self) }
+    norn_alias::method! { crate::running::member::Clock: at = time_at(self: Self, now_us: u64) -> norn_node::Time }
+    norn_alias::method! { crate::running::member::Clock: when = sim_time_of(self: Self, time: norn_node::Time) -> u64 }
+    norn_alias::method! { crate::running::network::Network: mend_link = restore_link(self: &mut Self, one: usize, other: usize) }
+    norn_alias::method! { crate::running::network::Network: mend = restore_links(self: &mut Self) }
+    norn_alias::method! { Trace: note = record(self: &mut Self, at: u64, kind: EventKind) }
+    norn_alias::method! { Trace: tell = record_with_detail(self: &mut Self, at: u64, kind: EventKind, detail: impl FnOnce() -> String) }
+    norn_alias::method! { Trace: place = record_status(self: &mut Self, at: u64, node: usize, place: crate::tracing::record::NodeStatus) }
+    norn_alias::method! { World: all_answered = check_all_responded(self: &Self, until: u64) -> CheckResult }
+    norn_alias::method! { World: compare = compare_members(self: &mut Self) }
+    norn_alias::method! { World: suffer = apply_action(self: &mut Self, action: crate::planning::action::UserAction) }
+    norn_alias::method! { World: drill = run_drills(self: &mut Self) }
+    norn_alias::method! { World: pause_leader_at_last = final_leader_pause(self: &mut Self) }
+    norn_alias::method! { World: visits = auth_attempts(self: &Self) -> &[crate::checking::invariants::permissions::AuthAttempt] }
+    norn_alias::method! { World: versions_return = check_version_recovers(self: &mut Self) }
+    norn_alias::method! { World: open_spans = open_watches(self: &Self) -> Vec<usize> }
+    norn_alias::method! { World: counted = current_members(self: &Self) -> impl Iterator<Item = (usize, bool)> }
+    norn_alias::method! { World: rescue = check_disaster_recovery(self: &Self) -> CheckResult }
+    norn_alias::method! { EventKind: words = hash_words(self: &Self) -> [u64; 4] }
 }

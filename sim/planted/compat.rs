@@ -1,16 +1,7 @@
 //! Deprecated names from earlier releases.
 
-#[deprecated(note = "renamed to `Detector`")]
-pub use crate::Detector as Hunt;
-#[deprecated(note = "renamed to `Mutant`")]
-pub use crate::Mutant as Bug;
-
-impl crate::Mutant {
-    #[deprecated(note = "renamed to `detector`")]
-    pub fn hunt(self) -> crate::Detector {
-        self.detector()
-    }
-}
+norn_alias::reexport! { Hunt = crate::Detector }
+norn_alias::reexport! { Bug = crate::Mutant }
 
 #[deprecated(note = "renamed to `mutant!`")]
 #[macro_export]
@@ -18,4 +9,8 @@ macro_rules! planted {
     ($mutant:ident) => {
         $crate::mutant!($mutant)
     };
+}
+
+mod methods {
+    norn_alias::method! { crate::Mutant: hunt = detector(self: Self) -> crate::Detector }
 }

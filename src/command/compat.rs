@@ -1,28 +1,23 @@
 //! Deprecated names from earlier releases.
 
 pub(crate) mod in_completion {
-    #[deprecated(note = "renamed to `COMPLETE_COMMAND`")]
-    pub const ASK: &str = crate::completion::COMPLETE_COMMAND;
+    use crate::completion::*;
+    norn_alias::constant! { ASK = COMPLETE_COMMAND: &str }
 }
 
 pub(crate) mod in_exit {
-    #[deprecated(note = "renamed to `CommandError`")]
-    pub type Exit = crate::exit::CommandError;
-    #[deprecated(note = "renamed to `CommandResult`")]
-    pub use crate::exit::CommandResult as Outcome;
+    use crate::exit::*;
+    norn_alias::ty! { Exit = CommandError }
+    norn_alias::reexport! { Outcome = crate::exit::CommandResult }
 }
 
 pub(crate) mod in_flags {
-    #[deprecated(note = "renamed to `CliSpec`")]
-    pub type Grammar = crate::flags::CliSpec;
-    #[deprecated(note = "renamed to `FlagKind`")]
-    pub use crate::flags::FlagKind as Kind;
-    #[deprecated(note = "renamed to `CommandLine`")]
-    pub type Line = crate::flags::CommandLine;
-    #[deprecated(note = "renamed to `ParseOutcome`")]
-    pub use crate::flags::ParseOutcome as Parsed;
-    #[deprecated(note = "renamed to `CommandSpec`")]
-    pub type Spec = crate::flags::CommandSpec;
+    use crate::flags::*;
+    norn_alias::ty! { Grammar = CliSpec }
+    norn_alias::reexport! { Kind = crate::flags::FlagKind }
+    norn_alias::ty! { Line = CommandLine }
+    norn_alias::reexport! { Parsed = crate::flags::ParseOutcome }
+    norn_alias::ty! { Spec = CommandSpec }
     #[deprecated(note = "renamed to `with_short`")]
     pub const fn short(short: char, flag: crate::flags::Flag) -> crate::flags::Flag {
         crate::flags::with_short(short, flag)
@@ -30,35 +25,17 @@ pub(crate) mod in_flags {
 }
 
 pub(crate) mod in_log {
-    #[deprecated(note = "renamed to `json_string`")]
-    pub fn string(text: &str) -> String {
-        crate::log::json_string(text)
-    }
+    use crate::log::*;
+    norn_alias::function! { string = json_string(text: &str) -> String }
 }
 
 pub(crate) mod in_table {
-    #[deprecated(note = "renamed to `render`")]
-    pub fn boxed(head: &[&str], rows: &[Vec<String>]) -> String {
-        crate::table::render(head, rows)
-    }
+    use crate::table::*;
+    norn_alias::function! { boxed = render(head: &[&str], rows: &[Vec<String>]) -> String }
 }
 
-#[doc(hidden)]
-impl crate::flags::CliSpec {
-    #[deprecated(note = "renamed to `global_options_help`")]
-    pub fn options(&self) -> String {
-        self.global_options_help()
-    }
-}
-
-#[doc(hidden)]
-impl crate::flags::CommandLine {
-    #[deprecated(note = "renamed to `duration`")]
-    pub fn time(&self, name: &str) -> std::time::Duration {
-        self.duration(name)
-    }
-    #[deprecated(note = "renamed to `require_utf8`")]
-    pub fn expect_text(&mut self, takes_bytes: bool) -> crate::exit::CommandResult {
-        self.require_utf8(takes_bytes)
-    }
+mod methods {
+    norn_alias::method! { crate::flags::CliSpec: options = global_options_help(self: &Self) -> String }
+    norn_alias::method! { crate::flags::CommandLine: time = duration(self: &Self, name: &str) -> std::time::Duration }
+    norn_alias::method! { crate::flags::CommandLine: expect_text = require_utf8(self: &mut Self, takes_bytes: bool) -> crate::exit::CommandResult }
 }

@@ -9,42 +9,28 @@ pub mod session {
 }
 
 pub(crate) mod in_commands_kv {
-    #[deprecated(note = "renamed to `is_serializable`")]
-    pub fn serializable(
-        line: &norn_command::flags::CommandLine,
-    ) -> norn_command::exit::CommandResult<bool> {
-        crate::commands::kv::is_serializable(line)
-    }
+    use crate::commands::kv::*;
+    norn_alias::function! { serializable = is_serializable(line: &norn_command::flags::CommandLine) -> norn_command::exit::CommandResult<bool> }
 }
 
 pub(crate) mod in_connect {
-    #[deprecated(note = "renamed to `CallFailure`")]
-    pub use crate::connect::CallFailure as Failure;
+    norn_alias::reexport! { Failure = crate::connect::CallFailure }
 }
 
 pub(crate) mod in_print {
-    #[deprecated(note = "renamed to `render`")]
-    pub use crate::print::render as boxed;
+    norn_alias::reexport! { boxed = crate::print::render }
 }
 
 pub(crate) mod in_tls {
-    #[deprecated(note = "renamed to `TlsFiles`")]
-    pub type Files = crate::tls::TlsFiles;
+    use crate::tls::*;
+    norn_alias::ty! { Files = TlsFiles }
 }
 
 pub(crate) mod in_typed_line {
-    #[deprecated(note = "renamed to `decode_to_utf8`")]
-    pub fn text(
-        input: &mut dyn std::io::BufRead,
-    ) -> std::io::Result<Box<dyn std::io::BufRead + '_>> {
-        crate::typed_line::decode_to_utf8(input)
-    }
+    use crate::typed_line::*;
+    norn_alias::function! { text = decode_to_utf8(input: &mut dyn std::io::BufRead) -> std::io::Result<Box<dyn std::io::BufRead + '_>> }
 }
 
-#[doc(hidden)]
-impl crate::progress::Progress {
-    #[deprecated(note = "renamed to `update`")]
-    pub fn at(&mut self, done: u64, all: u64) {
-        self.update(done, all);
-    }
+mod methods {
+    norn_alias::method! { crate::progress::Progress: at = update(self: &mut Self, done: u64, all: u64) }
 }

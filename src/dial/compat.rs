@@ -1,9 +1,9 @@
 //! Deprecated names from earlier releases.
 
-#[deprecated(note = "renamed to `happy_eyeballs`")]
-pub use crate::happy_eyeballs as race;
+norn_alias::reexport! { race = crate::happy_eyeballs }
 
 pub(crate) mod in_happy_eyeballs {
+    use crate::happy_eyeballs::*;
     #[deprecated(note = "renamed to `race_connections`")]
     pub async fn first<A, T, F: Future<Output = std::io::Result<T>>, S: Future<Output = ()>>(
         addresses: Vec<A>,
@@ -12,18 +12,9 @@ pub(crate) mod in_happy_eyeballs {
     ) -> std::io::Result<T> {
         crate::happy_eyeballs::race_connections(addresses, dial, sleep).await
     }
-    #[deprecated(note = "renamed to `interleave_families`")]
-    pub fn in_turns(addresses: Vec<std::net::SocketAddr>) -> Vec<std::net::SocketAddr> {
-        crate::happy_eyeballs::interleave_families(addresses)
-    }
+    norn_alias::function! { in_turns = interleave_families(addresses: Vec<std::net::SocketAddr>) -> Vec<std::net::SocketAddr> }
 }
 
-#[doc(hidden)]
-impl crate::keep_alive::KeepAlive {
-    #[deprecated(note = "renamed to `from_socket`")]
-    pub fn of(
-        socket: &impl std::os::fd::AsFd,
-    ) -> std::io::Result<Option<crate::keep_alive::KeepAlive>> {
-        Self::from_socket(socket)
-    }
+mod methods {
+    norn_alias::method! { crate::keep_alive::KeepAlive: of = from_socket(socket: &impl std::os::fd::AsFd) -> std::io::Result<Option<Self>> }
 }

@@ -1,57 +1,22 @@
 //! Deprecated names from earlier releases.
 
-#[deprecated(note = "renamed to `DataDirPaths`")]
-pub type Place = crate::DataDirPaths;
-#[deprecated(note = "renamed to `copy_to_dir`")]
-pub fn copy_out(
-    disk: &impl norn_storage::disk::DiskRead,
-    to: &std::path::Path,
-) -> std::io::Result<()> {
-    crate::copy_to_dir(disk, to)
-}
-#[deprecated(note = "renamed to `to_disk_error`")]
-pub fn failed(
-    file: &norn_storage::disk::FileName,
-    action: &'static str,
-    error: &std::io::Error,
-) -> norn_storage::disk::DiskError {
-    crate::to_disk_error(file, action, error)
-}
+use crate::*;
+
+norn_alias::ty! { Place = DataDirPaths }
+norn_alias::function! { copy_out = copy_to_dir(disk: &impl norn_storage::disk::DiskRead, to: &std::path::Path) -> std::io::Result<()> }
+norn_alias::function! { failed = to_disk_error(file: &norn_storage::disk::FileName, action: &'static str, error: &std::io::Error) -> norn_storage::disk::DiskError }
 
 pub(crate) mod in_lock {
-    #[deprecated(note = "renamed to `RETRY_INTERVAL`")]
-    pub const RETRY: std::time::Duration = crate::lock::RETRY_INTERVAL;
+    use crate::lock::*;
+    norn_alias::constant! { RETRY = RETRY_INTERVAL: std::time::Duration }
 }
 
-#[doc(hidden)]
-impl crate::lock::DirectoryLock {
-    #[deprecated(note = "renamed to `for_server`")]
-    pub fn of_server(
-        paths: crate::DataDirPaths,
-    ) -> Result<crate::lock::DirectoryLock, crate::lock::LockError> {
-        Self::for_server(paths)
-    }
-    #[deprecated(note = "renamed to `for_tool`")]
-    pub fn of_tool(
-        paths: &crate::DataDirPaths,
-        timeout: std::time::Duration,
-    ) -> Result<crate::lock::DirectoryLock, crate::lock::LockError> {
-        Self::for_tool(paths, timeout)
-    }
-    #[deprecated(note = "renamed to `refresh`")]
-    pub fn keep_up(&self) -> Result<(), crate::lock::LockError> {
-        self.refresh()
-    }
-}
-
-#[doc(hidden)]
-impl crate::LayeredDisk {
-    #[deprecated(note = "renamed to `overlay`")]
-    pub fn above(lower: crate::DataDirPaths, scratch: &std::path::Path) -> crate::LayeredDisk {
-        Self::overlay(lower, scratch)
-    }
-    #[deprecated(note = "renamed to `display_path`")]
-    pub fn shown(&self) -> &std::path::Path {
-        self.display_path()
-    }
+mod methods {
+    use crate::DataDirPaths;
+    use crate::lock::{DirectoryLock, LockError};
+    norn_alias::method! { DirectoryLock: of_server = for_server(paths: DataDirPaths) -> Result<Self, LockError> }
+    norn_alias::method! { DirectoryLock: of_tool = for_tool(paths: &DataDirPaths, timeout: std::time::Duration) -> Result<Self, LockError> }
+    norn_alias::method! { DirectoryLock: keep_up = refresh(self: &Self) -> Result<(), LockError> }
+    norn_alias::method! { crate::LayeredDisk: above = overlay(lower: DataDirPaths, scratch: &std::path::Path) -> Self }
+    norn_alias::method! { crate::LayeredDisk: shown = display_path(self: &Self) -> &std::path::Path }
 }

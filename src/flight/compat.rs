@@ -2,72 +2,31 @@
 
 #![allow(deprecated)]
 
-#[deprecated(note = "renamed to `PartHeader`")]
-pub type Begin = crate::PartHeader;
-#[deprecated(note = "renamed to `TurnOutcome`")]
-pub type Course = crate::TurnOutcome;
-#[deprecated(note = "renamed to `DecodeError`")]
-pub use crate::DecodeError as Damage;
-#[deprecated(note = "renamed to `MemberDirs`")]
-pub type Directory = crate::MemberDirs;
+use crate::*;
+
+norn_alias::ty! { Begin = PartHeader }
+norn_alias::ty! { Course = TurnOutcome }
+norn_alias::reexport! { Damage = crate::DecodeError }
+norn_alias::ty! { Directory = MemberDirs }
+
 #[deprecated(note = "use `RunEvent`")]
 pub use crate::RecordedEvent as Event;
+
 #[deprecated(note = "use `RecordedTurn`")]
 pub type Given = crate::TurnInput;
-#[deprecated(note = "renamed to `WAL_PREFIX_BYTES`")]
-pub const HEAD_BYTES: usize = crate::WAL_PREFIX_BYTES;
-#[deprecated(note = "renamed to `RecordedRun`")]
-pub type Life = crate::RecordedRun;
-#[deprecated(note = "renamed to `MirrorFn`")]
-pub use crate::MirrorFn as Mirror;
-#[deprecated(note = "renamed to `RecordingPart`")]
-pub type Part = crate::RecordingPart;
-#[deprecated(note = "renamed to `NodeStatus`")]
-pub type Standing = crate::NodeStatus;
-#[deprecated(note = "renamed to `RecordedEvents`")]
-pub type Turns = crate::RecordedEvents;
-#[deprecated(note = "renamed to `TurnObserver`")]
-pub type Witness = crate::TurnObserver;
-#[deprecated(note = "renamed to `read_runs`")]
-pub fn lives(dir: &std::path::Path) -> Result<Vec<crate::RecordedRun>, String> {
-    crate::read_runs(dir)
-}
-#[deprecated(note = "renamed to `member_dirs`")]
-pub fn members(dir: &std::path::Path) -> Result<Vec<std::path::PathBuf>, String> {
-    crate::member_dirs(dir)
-}
 
-#[doc(hidden)]
-impl crate::RecordingPart {
-    #[deprecated(note = "renamed to `state_dir`")]
-    pub fn state(&self) -> std::path::PathBuf {
-        self.state_dir()
-    }
-}
+norn_alias::constant! { HEAD_BYTES = WAL_PREFIX_BYTES: usize }
+norn_alias::ty! { Life = RecordedRun }
+norn_alias::reexport! { Mirror = crate::MirrorFn }
+norn_alias::ty! { Part = RecordingPart }
+norn_alias::ty! { Standing = NodeStatus }
+norn_alias::ty! { Turns = RecordedEvents }
+norn_alias::ty! { Witness = TurnObserver }
+norn_alias::function! { lives = read_runs(dir: &std::path::Path) -> Result<Vec<RecordedRun>, String> }
+norn_alias::function! { members = member_dirs(dir: &std::path::Path) -> Result<Vec<std::path::PathBuf>, String> }
 
 #[doc(hidden)]
 impl crate::Recorder {
-    #[deprecated(note = "renamed to `start`")]
-    pub fn begin(
-        options: crate::Options,
-        directory: crate::MemberDirs,
-        config: &norn_node::Config,
-        now: norn_node::Time,
-        zero_unix_us: u64,
-    ) -> Result<crate::Recorder, String> {
-        Self::start(options, directory, config, now, zero_unix_us)
-    }
-    #[deprecated(note = "renamed to `start_with_mirror`")]
-    pub fn begin_on(
-        mirror: Option<crate::MirrorFn>,
-        options: crate::Options,
-        directory: crate::MemberDirs,
-        config: &norn_node::Config,
-        now: norn_node::Time,
-        zero_unix_us: u64,
-    ) -> Result<crate::Recorder, String> {
-        Self::start_with_mirror(mirror, options, directory, config, now, zero_unix_us)
-    }
     #[deprecated(note = "use `record_inputs`")]
     pub fn arrives(&mut self, now: norn_node::Time, at_us: u64, inputs: &[norn_node::Input]) {
         self.begin_turn(now, at_us, inputs);
@@ -76,47 +35,13 @@ impl crate::Recorder {
     pub fn witness(&mut self, event: norn_node::TurnEvent<'_>) {
         self.observe(event);
     }
-    #[deprecated(note = "renamed to `end_turn`")]
-    pub fn turned<R: norn_node::Reader>(
-        &mut self,
-        node: &norn_node::Node<R>,
-    ) -> Result<(), String> {
-        self.end_turn(node)
-    }
-    #[deprecated(note = "renamed to `abort`")]
-    pub fn give_up(self) {
-        self.abort();
-    }
-}
-
-#[doc(hidden)]
-impl crate::NodeStatus {
-    #[deprecated(note = "renamed to `from_node`")]
-    pub fn of<R: norn_node::Reader>(node: &norn_node::Node<R>) -> crate::NodeStatus {
-        Self::from_node(node)
-    }
 }
 
 #[doc(hidden)]
 impl crate::TurnObserver {
-    #[deprecated(note = "renamed to `resume_from`")]
-    pub fn behind(sum: u32) -> crate::TurnObserver {
-        Self::resume_from(sum)
-    }
-    #[deprecated(note = "renamed to `checksum`")]
-    pub fn sum(&self) -> u32 {
-        self.checksum()
-    }
     #[deprecated(note = "use `on_event`")]
     pub fn see(&mut self, event: norn_node::TurnEvent<'_>) {
         self.observe(event);
-    }
-    #[deprecated(note = "renamed to `end_turn`")]
-    pub fn turned<R: norn_node::Reader>(
-        &mut self,
-        node: &norn_node::Node<R>,
-    ) -> &mut crate::TurnOutcome {
-        self.end_turn(node)
     }
     #[deprecated(note = "use `record_inputs`")]
     pub fn begin(&mut self) {
@@ -178,4 +103,18 @@ impl crate::TurnObserver {
             self.add_ranges(&ready.ranges);
         }
     }
+}
+
+mod methods {
+    use crate::{Recorder, TurnObserver};
+    use norn_node::{Node, Reader};
+    norn_alias::method! { crate::RecordingPart: state = state_dir(self: &Self) -> std::path::PathBuf }
+    norn_alias::method! { Recorder: begin = start(options: crate::Options, directory: crate::MemberDirs, config: &norn_node::Config, now: norn_node::Time, zero_unix_us: u64) -> Result<Self, String> }
+    norn_alias::method! { Recorder: begin_on = start_with_mirror(mirror: Option<crate::MirrorFn>, options: crate::Options, directory: crate::MemberDirs, config: &norn_node::Config, now: norn_node::Time, zero_unix_us: u64) -> Result<Self, String> }
+    norn_alias::method! { Recorder: turned = end_turn<R: Reader>(self: &mut Self, node: &Node<R>) -> Result<(), String> }
+    norn_alias::method! { Recorder: give_up = abort(self: Self) }
+    norn_alias::method! { crate::NodeStatus: of = from_node<R: Reader>(node: &Node<R>) -> Self }
+    norn_alias::method! { TurnObserver: behind = resume_from(sum: u32) -> Self }
+    norn_alias::method! { TurnObserver: sum = checksum(self: &Self) -> u32 }
+    norn_alias::method! { TurnObserver: turned = end_turn<R: Reader>(self: &mut Self, node: &Node<R>) -> &mut crate::TurnOutcome }
 }

@@ -3,161 +3,70 @@
 // The deprecation notes name the documented items.
 #![allow(missing_docs)]
 
-#[deprecated(note = "renamed to `StreamEvent`")]
-pub use crate::StreamEvent as Change;
-#[deprecated(note = "renamed to `RequestHead`")]
-pub type Head = crate::RequestHead;
+norn_alias::reexport! { Change = crate::StreamEvent }
+use crate::*;
+
+norn_alias::ty! { Head = RequestHead }
 
 pub(crate) mod in_call {
-    #[deprecated(note = "renamed to `MessageDecoder`")]
-    pub type Messages = crate::call::MessageDecoder;
-    #[deprecated(note = "renamed to `ErrorStatus`")]
-    pub type Refusal = crate::call::ErrorStatus;
+    use crate::call::*;
+    norn_alias::ty! { Messages = MessageDecoder }
+    norn_alias::ty! { Refusal = ErrorStatus }
 }
 
 pub(crate) mod in_call_message {
-    #[deprecated(note = "renamed to `PREFIX_BYTES`")]
-    pub const HEAD_BYTES: usize = crate::call::message::PREFIX_BYTES;
-    #[deprecated(note = "renamed to `MessageDecoder`")]
-    pub type Messages = crate::call::message::MessageDecoder;
-    #[deprecated(note = "renamed to `prefix`")]
-    pub fn head(len: usize) -> [u8; 5] {
-        crate::call::message::prefix(len)
-    }
-    #[deprecated(note = "renamed to `message_lengths`")]
-    pub fn lengths(frames: &[u8]) -> impl Iterator<Item = usize> {
-        crate::call::message::message_lengths(frames)
-    }
+    use crate::call::message::*;
+    norn_alias::constant! { HEAD_BYTES = PREFIX_BYTES: usize }
+    norn_alias::ty! { Messages = MessageDecoder }
+    norn_alias::function! { head = prefix(len: usize) -> [u8; 5] }
+    norn_alias::function! { lengths = message_lengths(frames: &[u8]) -> impl Iterator<Item = usize> }
 }
 
 pub(crate) mod in_call_status {
-    #[deprecated(note = "renamed to `ErrorStatus`")]
-    pub type Refusal = crate::call::status::ErrorStatus;
+    use crate::call::status::*;
+    norn_alias::ty! { Refusal = ErrorStatus }
 }
 
 pub(crate) mod in_call_timeout {
-    #[deprecated(note = "renamed to `parse`")]
-    pub fn read(value: &[u8]) -> Result<std::time::Duration, crate::call::status::ErrorStatus> {
-        crate::call::timeout::parse(value)
-    }
+    use crate::call::timeout::*;
+    norn_alias::function! { read = parse(value: &[u8]) -> Result<std::time::Duration, crate::call::status::ErrorStatus> }
 }
 
 pub(crate) mod in_connection {
-    #[deprecated(note = "renamed to `StreamEvent`")]
-    pub use crate::connection::StreamEvent as Change;
+    norn_alias::reexport! { Change = crate::connection::StreamEvent }
 }
 
 pub(crate) mod in_frame {
-    #[deprecated(note = "renamed to `FrameDecoder`")]
-    pub type Cutter = crate::frame::FrameDecoder;
+    use crate::frame::*;
+    norn_alias::ty! { Cutter = FrameDecoder }
 }
 
 pub(crate) mod in_head {
-    #[deprecated(note = "renamed to `RequestHead`")]
-    pub type Head = crate::head::RequestHead;
+    use crate::head::*;
+    norn_alias::ty! { Head = RequestHead }
 }
 
 pub(crate) mod in_keepalive {
-    #[deprecated(note = "renamed to `KeepaliveAction`")]
-    pub use crate::keepalive::KeepaliveAction as Pulse;
-    #[deprecated(note = "renamed to `KeepaliveConfig`")]
-    pub type Rules = crate::keepalive::KeepaliveConfig;
+    use crate::keepalive::*;
+    norn_alias::reexport! { Pulse = crate::keepalive::KeepaliveAction }
+    norn_alias::ty! { Rules = KeepaliveConfig }
 }
 
 pub(crate) mod in_reason {
-    #[deprecated(note = "renamed to `Http2Error`")]
-    pub use crate::reason::Http2Error as Fault;
+    norn_alias::reexport! { Fault = crate::reason::Http2Error }
 }
 
 pub(crate) mod in_stream {
-    #[deprecated(note = "renamed to `ResponseEnd`")]
-    pub use crate::stream::ResponseEnd as Ending;
-    #[deprecated(note = "renamed to `RecvBuffer`")]
-    pub type Unread = crate::stream::RecvBuffer;
-    #[deprecated(note = "renamed to `FrameAction`")]
-    pub use crate::stream::FrameAction as Verdict;
+    use crate::stream::*;
+    norn_alias::reexport! { Ending = crate::stream::ResponseEnd }
+    norn_alias::ty! { Unread = RecvBuffer }
+    norn_alias::reexport! { Verdict = crate::stream::FrameAction }
 }
 
 pub(crate) mod in_window {
-    #[deprecated(note = "renamed to `RecvWindow`")]
-    pub type Receiving = crate::window::RecvWindow;
-    #[deprecated(note = "renamed to `SendWindow`")]
-    pub type Sending = crate::window::SendWindow;
-}
-
-#[doc(hidden)]
-impl crate::call::compression::Compression {
-    #[deprecated(note = "renamed to `from_header`")]
-    pub fn named(
-        encoding: Option<&[u8]>,
-    ) -> Result<crate::call::compression::Compression, crate::call::status::ErrorStatus> {
-        Self::from_header(encoding)
-    }
-    #[deprecated(note = "renamed to `decompress`")]
-    pub fn unpack(
-        self,
-        flag: u8,
-        message: bytes::Bytes,
-        bytes_max: usize,
-    ) -> Result<bytes::Bytes, crate::call::status::ErrorStatus> {
-        self.decompress(flag, message, bytes_max)
-    }
-}
-
-#[doc(hidden)]
-impl crate::connection::Connection {
-    #[deprecated(note = "renamed to `send_unary_response`")]
-    pub fn answer(
-        &mut self,
-        id: u32,
-        fields: &[crate::connection::Field<'_>],
-        data: [&[u8]; 2],
-        trailers: &[crate::connection::Field<'_>],
-    ) {
-        self.send_unary_response(id, fields, data, trailers);
-    }
-    #[deprecated(note = "renamed to `send_headers`")]
-    pub fn respond(
-        &mut self,
-        id: u32,
-        status: u16,
-        fields: &[crate::connection::Field<'_>],
-        end_stream: bool,
-    ) {
-        self.send_headers(id, status, fields, end_stream);
-    }
-    #[deprecated(note = "renamed to `cancel_if_unfinished`")]
-    pub fn give_up(&mut self, id: u32) {
-        self.cancel_if_unfinished(id);
-    }
-    #[deprecated(note = "renamed to `has_send_capacity`")]
-    pub fn has_room(&mut self, id: u32) -> Option<bool> {
-        self.has_send_capacity(id)
-    }
-    #[deprecated(note = "renamed to `read_data`")]
-    pub fn take(&mut self, id: u32) -> crate::Inbound {
-        self.read_data(id)
-    }
-    #[deprecated(note = "renamed to `graceful_shutdown`")]
-    pub fn leave(&mut self, now: crate::Time) {
-        self.graceful_shutdown(now);
-    }
-    #[deprecated(note = "renamed to `should_close`")]
-    pub fn is_over(&self) -> bool {
-        self.should_close()
-    }
-    #[deprecated(note = "renamed to `handle_timeout`")]
-    pub fn look(&mut self, now: crate::Time) -> Option<crate::Time> {
-        self.handle_timeout(now)
-    }
-    #[deprecated(note = "renamed to `advance_output`")]
-    pub fn wrote(&mut self, count: usize) {
-        self.advance_output(count);
-    }
-    #[deprecated(note = "renamed to `drain_events`")]
-    pub fn changes(&mut self) -> std::vec::Drain<'_, crate::connection::StreamEvent> {
-        self.drain_events()
-    }
+    use crate::window::*;
+    norn_alias::ty! { Receiving = RecvWindow }
+    norn_alias::ty! { Sending = SendWindow }
 }
 
 #[doc(hidden)]
@@ -168,70 +77,31 @@ impl crate::output::Output {
     }
 }
 
-#[doc(hidden)]
-impl crate::frame::FrameHead {
-    #[deprecated(note = "renamed to `has_flag`")]
-    pub fn has(self, flag: u8) -> bool {
-        self.has_flag(flag)
-    }
-    #[deprecated(note = "renamed to `to_bytes`")]
-    pub fn bytes(self) -> [u8; 9] {
-        self.to_bytes()
-    }
-}
-
-#[doc(hidden)]
-impl crate::hpack::field::Field {
-    #[deprecated(note = "renamed to `from_static_table`")]
-    pub fn known(at: usize) -> Option<crate::hpack::field::Field> {
-        Self::from_static_table(at)
-    }
-    #[deprecated(note = "renamed to `from_concatenated`")]
-    pub fn joined(text: &[u8], name_len: usize) -> crate::hpack::field::Field {
-        Self::from_concatenated(text, name_len)
-    }
-}
-
-#[doc(hidden)]
-impl crate::keepalive::Keepalive {
-    #[deprecated(note = "renamed to `on_receive`")]
-    pub fn hear(&mut self, now: crate::Time) {
-        self.on_receive(now);
-    }
-    #[deprecated(note = "renamed to `on_send`")]
-    pub fn speak(&mut self) {
-        self.on_send();
-    }
-    #[deprecated(note = "renamed to `handle_timeout`")]
-    pub fn look(&mut self, now: crate::Time) -> crate::keepalive::KeepaliveAction {
-        self.handle_timeout(now)
-    }
-}
-
-#[doc(hidden)]
-impl crate::stream::State {
-    #[deprecated(note = "renamed to `action_for`")]
-    pub fn judge(self, kind: u8) -> crate::stream::FrameAction {
-        self.action_for(kind)
-    }
-}
-
-#[doc(hidden)]
-impl crate::window::RecvWindow {
-    #[deprecated(note = "renamed to `release`")]
-    pub fn take(&mut self, bytes: u32) -> Option<u32> {
-        self.release(bytes)
-    }
-}
-
-#[doc(hidden)]
-impl crate::window::SendWindow {
-    #[deprecated(note = "renamed to `available`")]
-    pub fn room(self) -> usize {
-        self.available()
-    }
-    #[deprecated(note = "renamed to `consume`")]
-    pub fn send(&mut self, bytes: usize) {
-        self.consume(bytes);
-    }
+mod methods {
+    use crate::Time;
+    use crate::connection::Connection;
+    use crate::keepalive::Keepalive;
+    norn_alias::method! { crate::call::compression::Compression: named = from_header(encoding: Option<&[u8]>) -> Result<Self, crate::call::status::ErrorStatus> }
+    norn_alias::method! { crate::call::compression::Compression: unpack = decompress(self: Self, flag: u8, message: bytes::Bytes, bytes_max: usize) -> Result<bytes::Bytes, crate::call::status::ErrorStatus> }
+    norn_alias::method! { Connection: answer = send_unary_response(self: &mut Self, id: u32, fields: &[crate::connection::Field<'_>], data: [&[u8]; 2], trailers: &[crate::connection::Field<'_>]) }
+    norn_alias::method! { Connection: respond = send_headers(self: &mut Self, id: u32, status: u16, fields: &[crate::connection::Field<'_>], end_stream: bool) }
+    norn_alias::method! { Connection: give_up = cancel_if_unfinished(self: &mut Self, id: u32) }
+    norn_alias::method! { Connection: has_room = has_send_capacity(self: &mut Self, id: u32) -> Option<bool> }
+    norn_alias::method! { Connection: take = read_data(self: &mut Self, id: u32) -> crate::Inbound }
+    norn_alias::method! { Connection: leave = graceful_shutdown(self: &mut Self, now: Time) }
+    norn_alias::method! { Connection: is_over = should_close(self: &Self) -> bool }
+    norn_alias::method! { Connection: look = handle_timeout(self: &mut Self, now: Time) -> Option<Time> }
+    norn_alias::method! { Connection: wrote = advance_output(self: &mut Self, count: usize) }
+    norn_alias::method! { Connection: changes = drain_events(self: &mut Self) -> std::vec::Drain<'_, crate::connection::StreamEvent> }
+    norn_alias::method! { crate::frame::FrameHead: has = has_flag(self: Self, flag: u8) -> bool }
+    norn_alias::method! { crate::frame::FrameHead: bytes = to_bytes(self: Self) -> [u8; 9] }
+    norn_alias::method! { crate::hpack::field::Field: known = from_static_table(at: usize) -> Option<Self> }
+    norn_alias::method! { crate::hpack::field::Field: joined = from_concatenated(text: &[u8], name_len: usize) -> Self }
+    norn_alias::method! { Keepalive: hear = on_receive(self: &mut Self, now: Time) }
+    norn_alias::method! { Keepalive: speak = on_send(self: &mut Self) }
+    norn_alias::method! { Keepalive: look = handle_timeout(self: &mut Self, now: Time) -> crate::keepalive::KeepaliveAction }
+    norn_alias::method! { crate::stream::State: judge = action_for(self: Self, kind: u8) -> crate::stream::FrameAction }
+    norn_alias::method! { crate::window::RecvWindow: take = release(self: &mut Self, bytes: u32) -> Option<u32> }
+    norn_alias::method! { crate::window::SendWindow: room = available(self: Self) -> usize }
+    norn_alias::method! { crate::window::SendWindow: send = consume(self: &mut Self, bytes: usize) }
 }

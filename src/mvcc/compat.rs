@@ -3,35 +3,14 @@
 // The deprecation notes name the documented items.
 #![allow(missing_docs)]
 
-#[deprecated(note = "renamed to `KeyMeta`")]
-pub type KeyAt = crate::KeyMeta;
-#[deprecated(note = "renamed to `TombstonePolicy`")]
-pub use crate::TombstonePolicy as Tombstones;
+use crate::*;
 
-#[doc(hidden)]
-impl crate::RangeRequest {
-    #[deprecated(note = "renamed to `for_range`")]
-    pub fn all_of(range: crate::KeyRange) -> crate::RangeRequest {
-        Self::for_range(range)
-    }
-}
+norn_alias::ty! { KeyAt = KeyMeta }
+norn_alias::reexport! { Tombstones = crate::TombstonePolicy }
 
-#[doc(hidden)]
-impl crate::RangeScan {
-    #[deprecated(note = "renamed to `free_incrementally`")]
-    pub fn let_go(&mut self, runs_max: usize) -> bool {
-        self.free_incrementally(runs_max)
-    }
-}
-
-#[doc(hidden)]
-impl crate::Store {
-    #[deprecated(note = "renamed to `purged`")]
-    pub fn forgotten(&self) -> i64 {
-        self.purged()
-    }
-    #[deprecated(note = "renamed to `is_hash_ambiguous`")]
-    pub fn has_two_hashes(&self, main: i64, compacted: i64) -> bool {
-        self.is_hash_ambiguous(main, compacted)
-    }
+mod methods {
+    norn_alias::method! { crate::RangeRequest: all_of = for_range(range: crate::KeyRange) -> Self }
+    norn_alias::method! { crate::RangeScan: let_go = free_incrementally(self: &mut Self, runs_max: usize) -> bool }
+    norn_alias::method! { crate::Store: forgotten = purged(self: &Self) -> i64 }
+    norn_alias::method! { crate::Store: has_two_hashes = is_hash_ambiguous(self: &Self, main: i64, compacted: i64) -> bool }
 }

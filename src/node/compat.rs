@@ -6,136 +6,47 @@ mod contract;
 
 pub use contract::{Input, Ready, TurnEvent, turn};
 
-#[deprecated(note = "renamed to `StreamStep`")]
-pub use crate::StreamStep as Chunk;
-#[deprecated(note = "renamed to `ResourceUsage`")]
-pub type Holding = crate::ResourceUsage;
-#[deprecated(note = "renamed to `RangeStep`")]
-pub use crate::RangeStep as Piece;
+norn_alias::reexport! { Chunk = crate::StreamStep }
+use crate::*;
+
+norn_alias::ty! { Holding = ResourceUsage }
+norn_alias::reexport! { Piece = crate::RangeStep }
+
 #[deprecated(note = "use `HostEvent`")]
 pub use crate::TurnEvent as Moment;
-#[deprecated(note = "renamed to `ChunkedRange`")]
-pub type RangePieces = crate::ChunkedRange;
-#[deprecated(note = "renamed to `CallId`")]
-pub use crate::CallId as Token;
-#[deprecated(note = "renamed to `ReaderGuards`")]
-pub use crate::ReaderGuards as Readers;
-#[deprecated(note = "renamed to `decode_index_image`")]
-pub fn index_of_image(image: &[u8]) -> Option<norn_mvcc::KeyIndex> {
-    crate::decode_index_image(image)
-}
-#[deprecated(note = "renamed to `effective_quota`")]
-pub fn quota_in_force(quota_bytes: i64) -> i64 {
-    crate::effective_quota(quota_bytes)
-}
 
-#[doc(hidden)]
-impl<R: crate::Reader> crate::Node<R> {
-    #[deprecated(note = "renamed to `resource_usage`")]
-    pub fn holdings(&self) -> [crate::ResourceUsage; 15] {
-        self.resource_usage()
-    }
-    #[deprecated(note = "renamed to `writes_in_flight`")]
-    pub fn writes_under_way(&self) -> impl Iterator<Item = &norn_storage::disk::DiskBatch> {
-        self.writes_in_flight()
-    }
-    #[deprecated(note = "renamed to `needs_bootstrap_check`")]
-    pub fn wants_vouchers(&self) -> bool {
-        self.needs_bootstrap_check()
-    }
-    #[deprecated(note = "renamed to `has_recent_requests`")]
-    pub fn is_asked(&self) -> bool {
-        self.has_recent_requests()
-    }
-    #[deprecated(note = "renamed to `revision_counts`")]
-    pub fn revisions(&self) -> (u64, u64) {
-        self.revision_counts()
-    }
-    #[deprecated(note = "renamed to `export_count`")]
-    pub fn exports(&self) -> usize {
-        self.export_count()
-    }
-    #[deprecated(note = "renamed to `is_installing_snapshot`")]
-    pub fn is_taking_snapshot(&self) -> bool {
-        self.is_installing_snapshot()
-    }
-    #[deprecated(note = "renamed to `enable_chunked_ranges`")]
-    pub fn hand_out_long_ranges(&mut self) {
-        self.enable_chunked_ranges();
-    }
-    #[deprecated(note = "renamed to `finished_ranges`")]
-    pub fn ranges_over(&self) -> &[crate::CallId] {
-        self.finished_ranges()
-    }
-}
-
-#[doc(hidden)]
-impl crate::ChunkedRange {
-    #[deprecated(note = "renamed to `free_incrementally`")]
-    pub fn let_go(&mut self) -> bool {
-        self.free_incrementally()
-    }
-}
-
-#[doc(hidden)]
-impl<D: norn_storage::disk::Disk, R: crate::Reader> crate::Host<D, R> {
-    #[deprecated(note = "renamed to `with_installer`")]
-    pub fn installed_by(self, install: fn(&mut crate::Node<R>, &mut D)) -> crate::Host<D, R> {
-        self.with_installer(install)
-    }
-}
-
-#[doc(hidden)]
-impl crate::Lessor {
-    #[deprecated(note = "renamed to `is_expired`")]
-    pub fn has_run_out(&self, id: i64, now: crate::Time) -> bool {
-        self.is_expired(id, now)
-    }
-}
-
-#[doc(hidden)]
-impl crate::ShortRange {
-    #[deprecated(note = "renamed to `decode`")]
-    pub fn read(body: bytes::Bytes) -> Option<crate::ShortRange> {
-        Self::decode(body)
-    }
-    #[deprecated(note = "renamed to `is_single_key`")]
-    pub fn is_one_key(&self) -> bool {
-        self.is_single_key()
-    }
-    #[deprecated(note = "renamed to `try_serve`")]
-    pub fn answer<R: crate::Reader>(
-        &self,
-        node: &crate::Node<R>,
-    ) -> Option<Result<bytes::Bytes, crate::Error>> {
-        self.try_serve(node)
-    }
-}
+norn_alias::ty! { RangePieces = ChunkedRange }
+norn_alias::reexport! { Token = crate::CallId }
+norn_alias::reexport! { Readers = crate::ReaderGuards }
+norn_alias::function! { index_of_image = decode_index_image(image: &[u8]) -> Option<norn_mvcc::KeyIndex> }
+norn_alias::function! { quota_in_force = effective_quota(quota_bytes: i64) -> i64 }
 
 #[doc(hidden)]
 impl crate::Watchers {
-    #[deprecated(note = "renamed to `max_in_flight`")]
-    pub fn fullest(&self) -> (usize, usize) {
-        self.max_in_flight()
-    }
     #[deprecated(note = "use `take_outputs`")]
     pub fn take_out(&mut self) -> Vec<(crate::StreamId, bytes::Bytes)> {
         self.take_responses()
     }
 }
 
-#[doc(hidden)]
-impl crate::RangeStream {
-    #[deprecated(note = "renamed to `with_length_prefix`")]
-    pub fn with_heads(self, head: fn(usize) -> [u8; 5]) -> crate::RangeStream {
-        self.with_length_prefix(head)
-    }
-}
-
-#[doc(hidden)]
-impl crate::Writer {
-    #[deprecated(note = "renamed to `begin_message`")]
-    pub fn begins(&mut self, field: u32, bytes: u64) {
-        self.begin_message(field, bytes);
-    }
+mod methods {
+    use crate::{Node, Reader, ShortRange};
+    norn_alias::method! { for<R: Reader> Node<R>: holdings = resource_usage(self: &Self) -> [crate::ResourceUsage; 15] }
+    norn_alias::method! { for<R: Reader> Node<R>: writes_under_way = writes_in_flight(self: &Self) -> impl Iterator<Item = &norn_storage::disk::DiskBatch> }
+    norn_alias::method! { for<R: Reader> Node<R>: wants_vouchers = needs_bootstrap_check(self: &Self) -> bool }
+    norn_alias::method! { for<R: Reader> Node<R>: is_asked = has_recent_requests(self: &Self) -> bool }
+    norn_alias::method! { for<R: Reader> Node<R>: revisions = revision_counts(self: &Self) -> (u64, u64) }
+    norn_alias::method! { for<R: Reader> Node<R>: exports = export_count(self: &Self) -> usize }
+    norn_alias::method! { for<R: Reader> Node<R>: is_taking_snapshot = is_installing_snapshot(self: &Self) -> bool }
+    norn_alias::method! { for<R: Reader> Node<R>: hand_out_long_ranges = enable_chunked_ranges(self: &mut Self) }
+    norn_alias::method! { for<R: Reader> Node<R>: ranges_over = finished_ranges(self: &Self) -> &[crate::CallId] }
+    norn_alias::method! { crate::ChunkedRange: let_go = free_incrementally(self: &mut Self) -> bool }
+    norn_alias::method! { for<D: norn_storage::disk::Disk, R: Reader> crate::Host<D, R>: installed_by = with_installer(self: Self, install: fn(&mut Node<R>, &mut D)) -> Self }
+    norn_alias::method! { crate::Lessor: has_run_out = is_expired(self: &Self, id: i64, now: crate::Time) -> bool }
+    norn_alias::method! { ShortRange: read = decode(body: bytes::Bytes) -> Option<Self> }
+    norn_alias::method! { ShortRange: is_one_key = is_single_key(self: &Self) -> bool }
+    norn_alias::method! { ShortRange: answer = try_serve<R: Reader>(self: &Self, node: &Node<R>) -> Option<Result<bytes::Bytes, crate::Error>> }
+    norn_alias::method! { crate::Watchers: fullest = max_in_flight(self: &Self) -> (usize, usize) }
+    norn_alias::method! { crate::RangeStream: with_heads = with_length_prefix(self: Self, head: fn(usize) -> [u8; 5]) -> Self }
+    norn_alias::method! { crate::Writer: begins = begin_message(self: &mut Self, field: u32, bytes: u64) }
 }

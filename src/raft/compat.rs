@@ -3,13 +3,8 @@
 // The deprecation notes name the documented items.
 #![allow(missing_docs)]
 
-#[deprecated(note = "renamed to `SafetyViolation`")]
-pub use crate::SafetyViolation as Breach;
+norn_alias::reexport! { Breach = crate::SafetyViolation }
 
-#[doc(hidden)]
-impl crate::MemStorage {
-    #[deprecated(note = "renamed to `compaction_index_for_bytes`")]
-    pub fn index_keeping(&self, to: crate::Index, bytes: u64) -> crate::Index {
-        self.compaction_index_for_bytes(to, bytes)
-    }
+mod methods {
+    norn_alias::method! { crate::MemStorage: index_keeping = compaction_index_for_bytes(self: &Self, to: crate::Index, bytes: u64) -> crate::Index }
 }

@@ -2,8 +2,6 @@
 
 pub(crate) mod server_config;
 
-pub use norn_go::urls as url;
-
 pub use crate::api::auth::{self, passwords};
 pub use crate::api::grpc::{framing as frames, locks_and_elections as recipes, streams};
 pub use crate::api::http::{
@@ -27,65 +25,57 @@ pub use crate::members::core;
 pub use crate::members::peer::{codec as peer_codec, transport};
 pub use crate::proxies::{grpc_proxy, tcp_gateway};
 pub use crate::telemetry::metrics;
+pub use norn_go::urls as url;
 
 pub mod grpc {
-    #[deprecated(note = "renamed to `UnaryResponder`")]
-    pub type Answer = crate::core::UnaryResponder;
+    norn_alias::ty! { Answer = UnaryResponder }
     pub use crate::api::grpc::*;
     pub use crate::connections::compression;
     pub use crate::connections::grpc_methods::{Labels, route_labels};
     pub use crate::connections::reply::Status;
     pub use crate::members::core::UnaryResponder;
 }
+
 pub mod http2 {
-    #[deprecated(note = "renamed to `RequestBody`")]
-    pub type Inbound = crate::connections::http2_stream::RequestBody;
-    #[deprecated(note = "renamed to `cancelled`")]
-    pub async fn withdrawn(respond: &mut crate::connections::http2_stream::Responder) {
-        crate::connections::http2_stream::cancelled(respond).await;
-    }
+    use crate::connections::http2_stream::*;
+    norn_alias::ty! { Inbound = RequestBody }
+    norn_alias::function! { async withdrawn = cancelled(respond: &mut Responder) }
     pub use crate::api::http2::*;
     pub use crate::connections::http2_stream::{RequestBody, cancelled, send};
 }
+
 pub mod listen {
     pub use crate::api::listen::*;
-    #[deprecated(note = "renamed to `ListenerKind`")]
-    pub use crate::connections::traffic::ListenerKind as Serves;
+    norn_alias::reexport! { Serves = crate::connections::traffic::ListenerKind }
     pub use crate::connections::traffic::ListenerKind;
 }
+
 pub mod peer {
-    #[deprecated(note = "renamed to `LinkFaults`")]
-    pub type Links = crate::connections::links::LinkFaults;
+    norn_alias::ty! { Links = LinkFaults }
     pub use crate::connections::dialer::{self, Dialer};
     pub use crate::connections::links::{self, LinkFaults};
     pub use crate::members::peer::*;
 }
+
 pub mod reply {
+    use crate::connections::http2_stream::*;
     #[deprecated(note = "renamed to `UnaryResponder`")]
     pub type Answer = crate::core::UnaryResponder;
-    #[deprecated(note = "renamed to `send_status`")]
-    pub fn refuse(
-        respond: crate::connections::http2_stream::Responder,
-        status: &crate::grpc::Status,
-    ) {
-        crate::connections::http2_stream::send_status(respond, status);
-    }
-    #[deprecated(note = "renamed to `refuse_stream_after_goaway`")]
-    pub fn send_elsewhere(respond: crate::connections::http2_stream::Responder) {
-        crate::connections::http2_stream::refuse_stream_after_goaway(respond);
-    }
+    norn_alias::function! { refuse = send_status(respond: Responder, status: &crate::grpc::Status) }
+    norn_alias::function! { send_elsewhere = refuse_stream_after_goaway(respond: Responder) }
     pub use crate::connections::http2_stream::{refuse_stream_after_goaway, send_status};
     pub use crate::connections::reply::*;
     pub use crate::members::core::UnaryResponder;
 }
+
 pub mod asker {
     pub use crate::api::auth::{
         Caller as Asker, credentials, user_from_certificate as common_name,
     };
 }
+
 pub mod calls {
-    #[deprecated(note = "renamed to `DEADLINE_GRACE`")]
-    pub const GRACE: std::time::Duration = crate::connections::grpc_timeout::DEADLINE_GRACE;
+    norn_alias::constant! { GRACE = DEADLINE_GRACE: std::time::Duration }
     #[deprecated(note = "renamed to `client_deadline`")]
     pub fn given_up_at(now: std::time::Duration, timeout: std::time::Duration) -> norn_node::Time {
         crate::members::core::pending_calls::client_deadline(now, timeout)
@@ -94,14 +84,13 @@ pub mod calls {
         DEADLINE_GRACE, PendingCalls as Calls, Waiter as Caller, client_deadline,
     };
 }
+
 pub mod client {
+    pub use crate::connections::dialer::*;
+    pub use crate::connections::reply::{JSON, PLAIN, page};
     use bytes::Bytes;
     use http::header::{AUTHORIZATION, CONTENT_TYPE};
     use http::request::Builder;
-
-    pub use crate::connections::dialer::*;
-    pub use crate::connections::reply::{JSON, PLAIN, page};
-
     impl Dialer {
         pub async fn get_with(
             &self,
@@ -148,20 +137,18 @@ pub mod client {
         }
     }
 }
+
 pub mod collected {
-    #[deprecated(note = "renamed to `Flusher`")]
-    pub type Flush<S> = crate::machine::runtime::write_buffer::Flusher<S>;
-    #[deprecated(note = "renamed to `CorkableStream`")]
-    pub use crate::machine::runtime::write_buffer::CorkableStream as Pipe;
+    norn_alias::ty! { Flush<S> = Flusher }
+    norn_alias::reexport! { Pipe = crate::machine::runtime::write_buffer::CorkableStream }
     pub use crate::machine::runtime::write_buffer::{
         CorkableStream, Flusher, WriteBuffer as Collected,
     };
 }
+
 pub mod descriptors {
-    #[deprecated(note = "renamed to `Permit`")]
-    pub type Seat = crate::api::listen::limiter::Permit;
-    #[deprecated(note = "renamed to `ConnectionLimiter`")]
-    pub type Seats = crate::api::listen::limiter::ConnectionLimiter;
+    norn_alias::ty! { Seat = Permit }
+    norn_alias::ty! { Seats = ConnectionLimiter }
     #[deprecated(note = "renamed to `raise_limit`")]
     pub fn claim() -> usize {
         crate::machine::open_files::raise_limit()
@@ -169,14 +156,16 @@ pub mod descriptors {
     pub use crate::api::listen::limiter::{ConnectionLimiter, Permit};
     pub use crate::machine::open_files::raise_limit;
 }
-pub mod go_text {
-    pub use norn_go::{quote as quoted, quote_byte as quoted_byte};
 
+pub mod go_text {
     pub use crate::formats::json::tokens::position;
+    pub use norn_go::{quote as quoted, quote_byte as quoted_byte};
 }
+
 pub mod packing {
     pub use crate::connections::compression::Compression as Packing;
 }
+
 pub mod go_values {
     pub use norn_go::{parse_duration_ns, parse_int, parse_uint};
 }
@@ -186,7 +175,6 @@ impl crate::api::grpc::framing::MessageReader {
     pub fn push(&mut self, data: bytes::Bytes) {
         self.0.push(data);
     }
-
     #[deprecated(note = "use `norn_grpc::call::Messages`")]
     pub fn next_message(&mut self) -> Result<Option<bytes::Bytes>, grpc::Status> {
         self.0.next_message().map_err(grpc::Status::from)
@@ -212,46 +200,29 @@ pub fn health_watch(core: &std::rc::Rc<core::Core>, message: &[u8]) -> reply::Bo
         .expect("the second request is well-formed")
 }
 
-#[deprecated(note = "renamed to `client_runtime`")]
-pub use crate::client_runtime as client_world;
-#[deprecated(note = "renamed to `jwt`")]
-pub use crate::jwt as signed_tokens;
+norn_alias::reexport! { client_world = crate::client_runtime }
+norn_alias::reexport! { signed_tokens = crate::jwt }
 
 pub(crate) mod in_api_auth {
-    #[deprecated(note = "renamed to `ExpiringToken`")]
-    pub type Expiring = crate::api::auth::ExpiringToken;
-    #[deprecated(note = "renamed to `stream_credentials`")]
-    pub fn lasting_credentials(
-        core: &crate::members::core::Core,
-        headers: &impl crate::connections::metadata::Metadata,
-        extensions: &http::Extensions,
-    ) -> norn_node::Credentials {
-        crate::api::auth::stream_credentials(core, headers, extensions)
-    }
+    use crate::api::auth::*;
+    norn_alias::ty! { Expiring = ExpiringToken }
+    norn_alias::function! { lasting_credentials = stream_credentials(core: &crate::members::core::Core, headers: &impl crate::connections::metadata::Metadata, extensions: &http::Extensions) -> norn_node::Credentials }
 }
 
 pub(crate) mod in_api_auth_passwords {
-    #[deprecated(note = "renamed to `change_password`")]
-    pub async fn change(
-        caller: &crate::auth::Caller,
-        message: bytes::Bytes,
-    ) -> Result<bytes::Bytes, crate::grpc::Status> {
-        crate::api::auth::passwords::change_password(caller, message).await
-    }
+    use crate::api::auth::passwords::*;
+    norn_alias::function! { async change = change_password(caller: &crate::auth::Caller, message: bytes::Bytes) -> Result<bytes::Bytes, crate::grpc::Status> }
 }
 
 pub(crate) mod in_api_grpc {
-    #[deprecated(note = "renamed to `RequestStream`")]
-    pub type Question = crate::api::grpc::RequestStream;
-    #[deprecated(note = "renamed to `has_grpc_content_type`")]
-    pub fn has_grpc(metadata: &impl crate::connections::metadata::Metadata) -> bool {
-        crate::api::grpc::has_grpc_content_type(metadata)
-    }
+    use crate::api::grpc::*;
+    norn_alias::ty! { Question = RequestStream }
+    norn_alias::function! { has_grpc = has_grpc_content_type(metadata: &impl crate::connections::metadata::Metadata) -> bool }
 }
 
 pub(crate) mod in_api_grpc_framing {
-    #[deprecated(note = "renamed to `MessageReader`")]
-    pub type Frames = crate::api::grpc::framing::MessageReader;
+    use crate::api::grpc::framing::*;
+    norn_alias::ty! { Frames = MessageReader }
 }
 
 pub(crate) mod in_api_grpc_streams {
@@ -266,900 +237,307 @@ pub(crate) mod in_api_grpc_streams {
 pub(crate) mod in_api_http_client_api {
     #[allow(deprecated)]
     pub use super::server_config::serve_http as serve;
-    #[deprecated(note = "renamed to `serve_status_endpoints`")]
-    pub async fn look<B>(
-        core: &std::rc::Rc<crate::members::core::Core>,
-        request: &http::Request<B>,
-    ) -> http::Response<crate::reply::Body> {
-        crate::api::http::client_api::serve_status_endpoints(core, request).await
-    }
+    use crate::api::http::client_api::*;
+    norn_alias::function! { async look = serve_status_endpoints<B>(core: &std::rc::Rc<crate::members::core::Core>, request: &http::Request<B>) -> http::Response<crate::reply::Body> }
 }
 
 pub(crate) mod in_api_http_gateway {
-    #[deprecated(note = "renamed to `PATH_PREFIX`")]
-    pub const FOLDER: &str = crate::api::http::gateway::PATH_PREFIX;
-    #[deprecated(note = "renamed to `JSON_SIZE_FACTOR`")]
-    pub const JSON_TIMES: usize = crate::api::http::gateway::JSON_SIZE_FACTOR;
-    #[deprecated(note = "renamed to `JsonLines`")]
-    pub type Lines = crate::api::http::gateway::JsonLines;
-    #[deprecated(note = "renamed to `GatewayMetadata`")]
-    pub type Metadata = crate::api::http::gateway::GatewayMetadata;
-    #[deprecated(note = "renamed to `method_for_path`")]
-    pub fn bound(path: &str) -> Option<(&'static str, &'static str)> {
-        crate::api::http::gateway::method_for_path(path)
-    }
-    #[deprecated(note = "renamed to `extract_metadata`")]
-    pub fn metadata(
-        given: &::http::HeaderMap,
-    ) -> Result<crate::api::http::gateway::GatewayMetadata, String> {
-        crate::api::http::gateway::extract_metadata(given)
-    }
-    #[deprecated(note = "renamed to `is_gateway_path`")]
-    pub fn serves(path: &str) -> bool {
-        crate::api::http::gateway::is_gateway_path(path)
-    }
+    use crate::api::http::gateway::*;
+    norn_alias::constant! { FOLDER = PATH_PREFIX: &str }
+    norn_alias::constant! { JSON_TIMES = JSON_SIZE_FACTOR: usize }
+    norn_alias::ty! { Lines = JsonLines }
+    norn_alias::ty! { Metadata = GatewayMetadata }
+    norn_alias::function! { bound = method_for_path(path: &str) -> Option<(&'static str, &'static str)> }
+    norn_alias::function! { metadata = extract_metadata(given: &::http::HeaderMap) -> Result<GatewayMetadata, String> }
+    norn_alias::function! { serves = is_gateway_path(path: &str) -> bool }
 }
 
 pub(crate) mod in_api_http_paths {
-    #[deprecated(note = "renamed to `query_values`")]
-    pub fn asked(query: &str, name: &str) -> Vec<String> {
-        crate::api::http::paths::query_values(query, name)
-    }
-    #[deprecated(note = "renamed to `without_v3beta`")]
-    pub fn current(path: &str) -> String {
-        crate::api::http::paths::without_v3beta(path)
-    }
-    #[deprecated(note = "renamed to `redirect_to_canonical`")]
-    pub fn elsewhere(
-        method: &http::Method,
-        uri: &http::Uri,
-        folder: Option<&str>,
-    ) -> Option<http::Response<crate::reply::Body>> {
-        crate::api::http::paths::redirect_to_canonical(method, uri, folder)
-    }
-    #[deprecated(note = "renamed to `reject_invalid`")]
-    pub fn refused(uri: &http::Uri) -> Option<http::Response<crate::reply::Body>> {
-        crate::api::http::paths::reject_invalid(uri)
-    }
-    #[deprecated(note = "renamed to `percent_decode`")]
-    pub use crate::api::http::paths::percent_decode as unescaped;
+    use crate::api::http::paths::*;
+    norn_alias::function! { asked = query_values(query: &str, name: &str) -> Vec<String> }
+    norn_alias::function! { current = without_v3beta(path: &str) -> String }
+    norn_alias::function! { elsewhere = redirect_to_canonical(method: &http::Method, uri: &http::Uri, folder: Option<&str>) -> Option<http::Response<crate::reply::Body>> }
+    norn_alias::function! { refused = reject_invalid(uri: &http::Uri) -> Option<http::Response<crate::reply::Body>> }
+    norn_alias::reexport! { unescaped = crate::api::http::paths::percent_decode }
 }
 
 pub(crate) mod in_api_http_profiles {
-    #[deprecated(note = "renamed to `INSTANT_PROFILES`")]
-    pub const MOMENTS: &[(&str, &str)] = crate::api::http::profiles::INSTANT_PROFILES;
-    #[deprecated(note = "renamed to `InstantProfile`")]
-    pub type Moment = crate::api::http::profiles::InstantProfile;
-    #[deprecated(note = "renamed to `proc_status_bytes`")]
-    pub fn status_bytes(key: &str) -> u64 {
-        crate::api::http::profiles::proc_status_bytes(key)
-    }
+    use crate::api::http::profiles::*;
+    norn_alias::constant! { MOMENTS = INSTANT_PROFILES: &[(&str, &str)] }
+    norn_alias::ty! { Moment = InstantProfile }
+    norn_alias::function! { status_bytes = proc_status_bytes(key: &str) -> u64 }
 }
 
 pub(crate) mod in_api_http_websocket {
-    #[deprecated(note = "renamed to `UpgradedCall`")]
-    pub type Call = crate::api::http::websocket::UpgradedCall;
-    #[deprecated(note = "renamed to `handshake`")]
-    pub fn begin<B>(request: &http::Request<B>) -> http::Response<crate::reply::Body> {
-        crate::api::http::websocket::handshake(request)
-    }
-    #[deprecated(note = "renamed to `is_upgrade_request`")]
-    pub fn is_asked(headers: &::http::HeaderMap) -> bool {
-        crate::api::http::websocket::is_upgrade_request(headers)
-    }
+    use crate::api::http::websocket::*;
+    norn_alias::ty! { Call = UpgradedCall }
+    norn_alias::function! { begin = handshake<B>(request: &http::Request<B>) -> http::Response<crate::reply::Body> }
+    norn_alias::function! { is_asked = is_upgrade_request(headers: &::http::HeaderMap) -> bool }
 }
 
 pub(crate) mod in_api_http2 {
     #[allow(deprecated)]
     pub use super::server_config::serve_http2 as serve;
-    #[deprecated(note = "renamed to `Http2Limits`")]
-    pub type Manners = crate::api::http2::Http2Limits;
-    #[deprecated(note = "renamed to `serve_requests`")]
-    pub async fn requests(
-        stream: (crate::tls::MaybeTlsStream, Vec<u8>),
-        limits: crate::api::http2::Http2Limits,
-        stop: tokio::sync::watch::Receiver<bool>,
-        threads: Option<&std::rc::Rc<crate::connections::threads::IoThreadPool>>,
-        accept: crate::connections::threads::RequestHandler,
-    ) {
-        crate::api::http2::serve_requests(stream, limits, stop, threads, accept).await;
-    }
+    use crate::api::http2::*;
+    norn_alias::ty! { Manners = Http2Limits }
+    norn_alias::function! { async requests = serve_requests(stream: (crate::tls::MaybeTlsStream, Vec<u8>), limits: Http2Limits, stop: tokio::sync::watch::Receiver<bool>, threads: Option<&std::rc::Rc<crate::connections::threads::IoThreadPool>>, accept: crate::connections::threads::RequestHandler) }
 }
 
 pub(crate) mod in_api_listen {
     #[allow(deprecated)]
     pub use super::server_config::accept;
-    #[deprecated(note = "renamed to `ListenerContext`")]
-    pub type Entrance = crate::api::listen::ListenerContext;
-    #[deprecated(note = "renamed to `limiter`")]
-    pub use crate::api::listen::limiter as seats;
+    use crate::api::listen::*;
+    norn_alias::ty! { Entrance = ListenerContext }
+    norn_alias::reexport! { seats = crate::api::listen::limiter }
 }
 
 pub(crate) mod in_api_listen_limiter {
-    #[deprecated(note = "renamed to `ACCEPT_BATCH_MAX`")]
-    pub const DOORWAY_MAX: usize = crate::api::listen::limiter::ACCEPT_BATCH_MAX;
-    #[deprecated(note = "renamed to `RateLimiter`")]
-    pub type Pace = crate::api::listen::limiter::RateLimiter;
-    #[deprecated(note = "renamed to `Permit`")]
-    pub type Seat = crate::api::listen::limiter::Permit;
-    #[deprecated(note = "renamed to `ConnectionLimiter`")]
-    pub type Seats = crate::api::listen::limiter::ConnectionLimiter;
+    use crate::api::listen::limiter::*;
+    norn_alias::constant! { DOORWAY_MAX = ACCEPT_BATCH_MAX: usize }
+    norn_alias::ty! { Pace = RateLimiter }
+    norn_alias::ty! { Seat = Permit }
+    norn_alias::ty! { Seats = ConnectionLimiter }
 }
 
 pub(crate) mod in_config_file {
-    #[deprecated(note = "renamed to `ConfigFileError`")]
-    pub use crate::config::file::ConfigFileError as Problem;
-    #[deprecated(note = "renamed to `go_io_error`")]
-    pub fn in_go(error: &std::io::Error) -> String {
-        crate::config::file::go_io_error(error)
-    }
+    use crate::config::file::*;
+    norn_alias::reexport! { Problem = crate::config::file::ConfigFileError }
+    norn_alias::function! { in_go = go_io_error(error: &std::io::Error) -> String }
 }
 
 pub(crate) mod in_config_flag_defaults {
-    #[deprecated(note = "renamed to `FlagKind`")]
-    pub use crate::config::flag_defaults::FlagKind as Kind;
+    norn_alias::reexport! { Kind = crate::config::flag_defaults::FlagKind }
 }
 
 pub(crate) mod in_config_flags {
-    #[deprecated(note = "renamed to `FlagKind`")]
-    pub use crate::config::flags::FlagKind as Kind;
-    #[deprecated(note = "renamed to `FlagsError`")]
-    pub use crate::config::flags::FlagsError as Refusal;
-    #[deprecated(note = "renamed to `FlagValues`")]
-    pub type Values = crate::config::flags::FlagValues;
+    use crate::config::flags::*;
+    norn_alias::reexport! { Kind = crate::config::flags::FlagKind }
+    norn_alias::reexport! { Refusal = crate::config::flags::FlagsError }
+    norn_alias::ty! { Values = FlagValues }
 }
 
 pub(crate) mod in_config_removed_flags {
-    #[deprecated(note = "renamed to `removed_flag_advice`")]
-    pub fn removed(name: &str) -> Option<String> {
-        crate::config::removed_flags::removed_flag_advice(name)
-    }
+    use crate::config::removed_flags::*;
+    norn_alias::function! { removed = removed_flag_advice(name: &str) -> Option<String> }
 }
 
 pub(crate) mod in_config_start_line {
     #[allow(deprecated)]
     pub use super::server_config::fields;
-    #[deprecated(note = "renamed to `FieldValue`")]
-    pub use crate::config::start_line::FieldValue as Shown;
+    norn_alias::reexport! { Shown = crate::config::start_line::FieldValue }
 }
 
 pub(crate) mod in_config_tracing_flags {
-    #[deprecated(note = "renamed to `TracingConfig`")]
-    pub type Tracing = crate::config::tracing_flags::TracingConfig;
+    use crate::config::tracing_flags::*;
+    norn_alias::ty! { Tracing = TracingConfig }
 }
 
 pub(crate) mod in_connections {
-    #[deprecated(note = "renamed to `client_runtime`")]
-    pub use crate::connections::client_runtime as client_world;
-    #[deprecated(note = "renamed to `messages`")]
-    pub use crate::connections::messages as letters;
+    norn_alias::reexport! { client_world = crate::connections::client_runtime }
+    norn_alias::reexport! { letters = crate::connections::messages }
 }
 
 pub(crate) mod in_connections_client_runtime {
-    #[deprecated(note = "renamed to `LocalClientRuntime`")]
-    pub type ClientWorld = crate::connections::client_runtime::LocalClientRuntime;
+    use crate::connections::client_runtime::*;
+    norn_alias::ty! { ClientWorld = LocalClientRuntime }
 }
 
 pub(crate) mod in_connections_compression {
-    #[deprecated(note = "renamed to `FromHeaders`")]
-    pub use crate::connections::compression::FromHeaders as Named;
+    norn_alias::reexport! { Named = crate::connections::compression::FromHeaders }
 }
 
 pub(crate) mod in_connections_dialer {
-    #[deprecated(note = "renamed to `DialError`")]
-    pub use crate::connections::dialer::DialError as Failure;
+    norn_alias::reexport! { Failure = crate::connections::dialer::DialError }
 }
 
 pub(crate) mod in_connections_grpc_methods {
-    #[deprecated(note = "renamed to `RouteEntry`")]
-    pub use crate::connections::grpc_methods::RouteEntry as Entry;
+    norn_alias::reexport! { Entry = crate::connections::grpc_methods::RouteEntry }
 }
 
 pub(crate) mod in_connections_grpc_timeout {
-    #[deprecated(note = "renamed to `DEADLINE_GRACE`")]
-    pub const GRACE: std::time::Duration = crate::connections::grpc_timeout::DEADLINE_GRACE;
+    use crate::connections::grpc_timeout::*;
+    norn_alias::constant! { GRACE = DEADLINE_GRACE: std::time::Duration }
 }
 
 pub(crate) mod in_connections_http2_driver {
-    #[deprecated(note = "renamed to `ConnectionOwner`")]
-    pub use crate::connections::http2_driver::ConnectionOwner as Keeper;
-    #[deprecated(note = "renamed to `DriveOutcome`")]
-    pub use crate::connections::http2_driver::DriveOutcome as Outcome;
+    norn_alias::reexport! { Keeper = crate::connections::http2_driver::ConnectionOwner }
+    norn_alias::reexport! { Outcome = crate::connections::http2_driver::DriveOutcome }
 }
 
 pub(crate) mod in_connections_http2_link {
-    #[deprecated(note = "renamed to `IN_FLIGHT_BYTES_MAX`")]
-    pub const AHEAD_BYTES_MAX: usize = crate::connections::http2_link::IN_FLIGHT_BYTES_MAX;
-    #[deprecated(note = "renamed to `ConnectionHandle`")]
-    pub type Link = crate::connections::http2_link::ConnectionHandle;
-    #[deprecated(note = "renamed to `send_unary`")]
-    pub fn answer(
-        connection: &mut norn_grpc::connection::Connection,
-        stream: u32,
-        message: bytes::Bytes,
-    ) {
-        crate::connections::http2_link::send_unary(connection, stream, message);
-    }
-    #[deprecated(note = "renamed to `execute_command`")]
-    pub fn apply(
-        connection: &mut norn_grpc::connection::Connection,
-        command: crate::connections::messages::ConnectionCommand,
-        now: norn_grpc::Time,
-    ) {
-        crate::connections::http2_link::execute_command(connection, command, now);
-    }
+    use crate::connections::http2_link::*;
+    norn_alias::constant! { AHEAD_BYTES_MAX = IN_FLIGHT_BYTES_MAX: usize }
+    norn_alias::ty! { Link = ConnectionHandle }
+    norn_alias::function! { answer = send_unary(connection: &mut norn_grpc::connection::Connection, stream: u32, message: bytes::Bytes) }
+    norn_alias::function! { apply = execute_command(connection: &mut norn_grpc::connection::Connection, command: crate::connections::messages::ConnectionCommand, now: norn_grpc::Time) }
 }
 
 pub(crate) mod in_connections_http2_stream {
-    #[deprecated(note = "renamed to `RequestBody`")]
-    pub type Inbound = crate::connections::http2_stream::RequestBody;
-    #[deprecated(note = "renamed to `Responder`")]
-    pub type Respond = crate::connections::http2_stream::Responder;
-    #[deprecated(note = "renamed to `RequestCancelled`")]
-    pub use crate::connections::http2_stream::RequestCancelled as Withdrawn;
-    #[deprecated(note = "renamed to `header_fields`")]
-    pub fn fields(headers: &::http::HeaderMap) -> Vec<norn_grpc::connection::Field<'_>> {
-        crate::connections::http2_stream::header_fields(headers)
-    }
-    #[deprecated(note = "renamed to `status_headers`")]
-    pub fn refusal(status: &crate::grpc::Status) -> http::HeaderMap {
-        crate::connections::http2_stream::status_headers(status)
-    }
-    #[deprecated(note = "renamed to `send_status`")]
-    pub fn refuse(
-        respond: crate::connections::http2_stream::Responder,
-        status: &crate::grpc::Status,
-    ) {
-        crate::connections::http2_stream::send_status(respond, status);
-    }
-    #[deprecated(note = "renamed to `refuse_stream_after_goaway`")]
-    pub fn send_elsewhere(respond: crate::connections::http2_stream::Responder) {
-        crate::connections::http2_stream::refuse_stream_after_goaway(respond);
-    }
-    #[deprecated(note = "renamed to `cancelled`")]
-    pub async fn withdrawn(respond: &mut crate::connections::http2_stream::Responder) {
-        crate::connections::http2_stream::cancelled(respond).await;
-    }
+    use crate::connections::http2_stream::*;
+    norn_alias::ty! { Inbound = RequestBody }
+    norn_alias::ty! { Respond = Responder }
+    norn_alias::reexport! { Withdrawn = crate::connections::http2_stream::RequestCancelled }
+    norn_alias::function! { fields = header_fields(headers: &::http::HeaderMap) -> Vec<norn_grpc::connection::Field<'_>> }
+    norn_alias::function! { refusal = status_headers(status: &crate::grpc::Status) -> http::HeaderMap }
+    norn_alias::function! { refuse = send_status(respond: Responder, status: &crate::grpc::Status) }
+    norn_alias::function! { send_elsewhere = refuse_stream_after_goaway(respond: Responder) }
+    norn_alias::function! { async withdrawn = cancelled(respond: &mut Responder) }
 }
 
 pub(crate) mod in_connections_links {
-    #[deprecated(note = "renamed to `LinkFaults`")]
-    pub type Links = crate::connections::links::LinkFaults;
+    use crate::connections::links::*;
+    norn_alias::ty! { Links = LinkFaults }
 }
 
 pub(crate) mod in_connections_mailbox {
-    #[deprecated(note = "renamed to `BatchSender`")]
-    pub type Post<T> = crate::connections::mailbox::BatchSender<T>;
+    use crate::connections::mailbox::*;
+    norn_alias::ty! { Post<T> = BatchSender }
 }
 
 pub(crate) mod in_connections_messages {
-    #[deprecated(note = "renamed to `NO_CONNECTION`")]
-    pub const ALL: crate::connections::messages::ConnectionId =
-        crate::connections::messages::NO_CONNECTION;
-    #[deprecated(note = "renamed to `ServedRead`")]
-    pub type Answered = crate::connections::messages::ServedRead;
-    #[deprecated(note = "renamed to `BarrierResult`")]
-    pub use crate::connections::messages::BarrierResult as MayRead;
-    #[deprecated(note = "renamed to `ConnectionId`")]
-    pub use crate::connections::messages::ConnectionId as Id;
-    #[deprecated(note = "renamed to `MigratingConnection`")]
-    pub type Moved = crate::connections::messages::MigratingConnection;
-    #[deprecated(note = "renamed to `ConnectionCommand`")]
-    pub use crate::connections::messages::ConnectionCommand as Order;
-    #[deprecated(note = "renamed to `ConnectionEvent`")]
-    pub use crate::connections::messages::ConnectionEvent as News;
+    use crate::connections::messages::*;
+    norn_alias::constant! { ALL = NO_CONNECTION: ConnectionId }
+    norn_alias::ty! { Answered = ServedRead }
+    norn_alias::reexport! { MayRead = crate::connections::messages::BarrierResult }
+    norn_alias::reexport! { Id = crate::connections::messages::ConnectionId }
+    norn_alias::ty! { Moved = MigratingConnection }
+    norn_alias::reexport! { Order = crate::connections::messages::ConnectionCommand }
+    norn_alias::reexport! { News = crate::connections::messages::ConnectionEvent }
 }
 
 pub(crate) mod in_connections_reply {
-    #[deprecated(note = "renamed to `BodyPart`")]
-    pub use crate::connections::reply::BodyPart as Part;
-    #[deprecated(note = "renamed to `grpc_response`")]
-    pub fn response<B>(body: B) -> http::Response<B> {
-        crate::connections::reply::grpc_response(body)
-    }
+    use crate::connections::reply::*;
+    norn_alias::reexport! { Part = crate::connections::reply::BodyPart }
+    norn_alias::function! { response = grpc_response<B>(body: B) -> http::Response<B> }
 }
 
 pub(crate) mod in_connections_threads {
-    #[deprecated(note = "renamed to `ReadService`")]
-    pub use crate::connections::threads::ReadService as Readable;
-    #[deprecated(note = "renamed to `RequestHandler`")]
-    pub use crate::connections::threads::RequestHandler as Accept;
-    #[deprecated(note = "renamed to `IoThreadPool`")]
-    pub type Threads = crate::connections::threads::IoThreadPool;
-    #[deprecated(note = "renamed to `io_thread`")]
-    pub use crate::connections::threads::io_thread as host;
+    use crate::connections::threads::*;
+    norn_alias::reexport! { Readable = crate::connections::threads::ReadService }
+    norn_alias::reexport! { Accept = crate::connections::threads::RequestHandler }
+    norn_alias::ty! { Threads = IoThreadPool }
+    norn_alias::reexport! { host = crate::connections::threads::io_thread }
 }
 
 pub(crate) mod in_connections_threads_io_thread {
-    #[deprecated(note = "renamed to `run_io_thread`")]
-    pub async fn host(
-        commands: std::sync::Arc<
-            crate::connections::mailbox::Mailbox<(
-                crate::connections::messages::ConnectionId,
-                crate::connections::messages::ConnectionCommand,
-            )>,
-        >,
-        events: std::sync::Arc<
-            crate::connections::mailbox::Mailbox<(
-                crate::connections::messages::ConnectionId,
-                crate::connections::messages::ConnectionEvent,
-            )>,
-        >,
-        node: Option<std::sync::Arc<crate::connections::threads::shared_node::SharedNode>>,
-    ) {
-        crate::connections::threads::io_thread::run_io_thread(commands, events, node).await;
-    }
+    use crate::connections::threads::io_thread::*;
+    norn_alias::function! { async host = run_io_thread(commands: std::sync::Arc<crate::connections::mailbox::Mailbox<(crate::connections::messages::ConnectionId, crate::connections::messages::ConnectionCommand)>>, events: std::sync::Arc<crate::connections::mailbox::Mailbox<(crate::connections::messages::ConnectionId, crate::connections::messages::ConnectionEvent)>>, node: Option<std::sync::Arc<crate::connections::threads::shared_node::SharedNode>>) }
 }
 
 pub(crate) mod in_connections_tls {
-    #[deprecated(note = "renamed to `PeerTlsConnector`")]
-    pub type Dialling = crate::connections::tls::PeerTlsConnector;
-    #[deprecated(note = "renamed to `TlsPeerIdentity`")]
-    pub type Secured = crate::connections::tls::TlsPeerIdentity;
-    #[deprecated(note = "renamed to `MaybeTlsStream`")]
-    pub use crate::connections::tls::MaybeTlsStream as Wire;
-    #[deprecated(note = "renamed to `is_tls_url`")]
-    pub fn is_meant(url: &str) -> bool {
-        crate::connections::tls::is_tls_url(url)
-    }
-    #[deprecated(note = "renamed to `with_self_signed_certificate`")]
-    pub fn with_own_certificate(
-        options: &crate::tls::Options,
-        dir: &std::path::Path,
-        urls: &[String],
-        log: &crate::log::Log,
-    ) -> Result<crate::tls::Options, String> {
-        crate::connections::tls::with_self_signed_certificate(options, dir, urls, log)
-    }
+    use crate::connections::tls::*;
+    norn_alias::ty! { Dialling = PeerTlsConnector }
+    norn_alias::ty! { Secured = TlsPeerIdentity }
+    norn_alias::reexport! { Wire = crate::connections::tls::MaybeTlsStream }
+    norn_alias::function! { is_meant = is_tls_url(url: &str) -> bool }
+    norn_alias::function! { with_own_certificate = with_self_signed_certificate(options: &crate::tls::Options, dir: &std::path::Path, urls: &[String], log: &crate::log::Log) -> Result<crate::tls::Options, String> }
 }
 
 pub(crate) mod in_connections_traffic {
-    #[deprecated(note = "renamed to `ListenerKind`")]
-    pub use crate::connections::traffic::ListenerKind as Serves;
+    norn_alias::reexport! { Serves = crate::connections::traffic::ListenerKind }
 }
 
 pub(crate) mod in_formats {
-    #[deprecated(note = "renamed to `jwt`")]
-    pub use crate::formats::jwt as signed_tokens;
+    norn_alias::reexport! { signed_tokens = crate::formats::jwt }
 }
 
 pub(crate) mod in_formats_json {
-    #[deprecated(note = "renamed to `MethodTypes`")]
-    pub type Shapes = crate::formats::json::MethodTypes;
+    use crate::formats::json::*;
+    norn_alias::ty! { Shapes = MethodTypes }
 }
 
 pub(crate) mod in_formats_json_message {
-    #[deprecated(note = "renamed to `parse_message`")]
-    pub fn message(
-        descriptor: &prost_reflect::MessageDescriptor,
-        json: &crate::formats::json::values::Json,
-    ) -> Result<prost_reflect::DynamicMessage, String> {
-        crate::formats::json::message::parse_message(descriptor, json)
-    }
+    use crate::formats::json::message::*;
+    norn_alias::function! { message = parse_message(descriptor: &prost_reflect::MessageDescriptor, json: &crate::formats::json::values::Json) -> Result<prost_reflect::DynamicMessage, String> }
 }
 
 pub(crate) mod in_formats_json_tokens {
-    #[deprecated(note = "renamed to `Tokenizer`")]
-    pub type Tokens<'a> = crate::formats::json::tokens::Tokenizer<'a>;
-    #[deprecated(note = "renamed to `is_literal_byte`")]
-    pub fn is_word(byte: u8) -> bool {
-        crate::formats::json::tokens::is_literal_byte(byte)
-    }
+    use crate::formats::json::tokens::*;
+    norn_alias::ty! { Tokens<'a> = Tokenizer }
+    norn_alias::function! { is_word = is_literal_byte(byte: u8) -> bool }
 }
 
 pub(crate) mod in_formats_json_values {
-    #[deprecated(note = "renamed to `JsonSplitter`")]
-    pub type Values = crate::formats::json::values::JsonSplitter;
+    use crate::formats::json::values::*;
+    norn_alias::ty! { Values = JsonSplitter }
 }
 
 pub(crate) mod in_formats_jwt {
-    #[deprecated(note = "renamed to `JwtProvider`")]
-    pub type SignedTokens = crate::formats::jwt::JwtProvider;
+    use crate::formats::jwt::*;
+    norn_alias::ty! { SignedTokens = JwtProvider }
 }
 
 pub(crate) mod in_formats_prometheus {
-    #[deprecated(note = "renamed to `MetricsPage`")]
-    pub type Page = crate::formats::prometheus::MetricsPage;
+    use crate::formats::prometheus::*;
+    norn_alias::ty! { Page = MetricsPage }
 }
 
 pub(crate) mod in_machine_disk_cpu_yield {
-    #[deprecated(note = "renamed to `enable`")]
-    pub fn begin() {
-        crate::machine::disk::cpu_yield::enable();
-    }
+    use crate::machine::disk::cpu_yield::*;
+    norn_alias::function! { begin = enable() }
 }
 
 pub(crate) mod in_machine_disk_received_snapshot {
-    #[deprecated(note = "renamed to `SnapshotReceiver`")]
-    pub type Received = crate::machine::disk::received_snapshot::SnapshotReceiver;
+    use crate::machine::disk::received_snapshot::*;
+    norn_alias::ty! { Received = SnapshotReceiver }
 }
 
 pub(crate) mod in_machine_open_files {
-    #[deprecated(note = "renamed to `FdBudget`")]
-    pub type Shares = crate::machine::open_files::FdBudget;
-    #[deprecated(note = "renamed to `raise_limit`")]
-    pub fn claim() -> usize {
-        crate::machine::open_files::raise_limit()
-    }
+    use crate::machine::open_files::*;
+    norn_alias::ty! { Shares = FdBudget }
+    norn_alias::function! { claim = raise_limit() -> usize }
 }
 
 pub(crate) mod in_machine_runtime_profile_file {
-    #[deprecated(note = "renamed to `SampleType`")]
-    pub use crate::machine::runtime::profile_file::SampleType as Kind;
+    norn_alias::reexport! { Kind = crate::machine::runtime::profile_file::SampleType }
 }
 
 pub(crate) mod in_machine_runtime_write_buffer {
-    #[deprecated(note = "renamed to `Flusher`")]
-    pub type Flush<S> = crate::machine::runtime::write_buffer::Flusher<S>;
-    #[deprecated(note = "renamed to `CorkableStream`")]
-    pub use crate::machine::runtime::write_buffer::CorkableStream as Pipe;
+    use crate::machine::runtime::write_buffer::*;
+    norn_alias::ty! { Flush<S> = Flusher }
+    norn_alias::reexport! { Pipe = crate::machine::runtime::write_buffer::CorkableStream }
 }
 
 pub(crate) mod in_members_core {
-    #[deprecated(note = "renamed to `UnaryResponder`")]
-    pub type Answer = crate::members::core::UnaryResponder;
+    use crate::members::core::*;
+    norn_alias::ty! { Answer = UnaryResponder }
 }
 
 pub(crate) mod in_members_core_pending_calls {
-    #[deprecated(note = "renamed to `DEADLINE_GRACE`")]
-    pub const GRACE: std::time::Duration = crate::members::core::pending_calls::DEADLINE_GRACE;
-    #[deprecated(note = "renamed to `client_deadline`")]
-    pub fn given_up_at(now: std::time::Duration, timeout: std::time::Duration) -> norn_node::Time {
-        crate::members::core::pending_calls::client_deadline(now, timeout)
-    }
+    use crate::members::core::pending_calls::*;
+    norn_alias::constant! { GRACE = DEADLINE_GRACE: std::time::Duration }
+    norn_alias::function! { given_up_at = client_deadline(now: std::time::Duration, timeout: std::time::Duration) -> norn_node::Time }
 }
 
 pub(crate) mod in_members_peer {
-    #[deprecated(note = "renamed to `LocalMember`")]
-    pub use crate::members::peer::LocalMember as Local;
+    norn_alias::reexport! { Local = crate::members::peer::LocalMember }
 }
 
 pub(crate) mod in_members_peer_codec {
-    #[deprecated(note = "renamed to `SnapshotHeaderError`")]
-    pub use crate::members::peer::codec::SnapshotHeaderError as BadHead;
-    #[deprecated(note = "renamed to `StreamDecodeError`")]
-    pub use crate::members::peer::codec::StreamDecodeError as BadStream;
-    #[deprecated(note = "renamed to `ChunkedBuffer`")]
-    pub type Pieces = crate::members::peer::codec::ChunkedBuffer;
-    #[deprecated(note = "renamed to `SnapshotHeaderDecoder`")]
-    pub type SnapshotHead = crate::members::peer::codec::SnapshotHeaderDecoder;
+    use crate::members::peer::codec::*;
+    norn_alias::reexport! { BadHead = crate::members::peer::codec::SnapshotHeaderError }
+    norn_alias::reexport! { BadStream = crate::members::peer::codec::StreamDecodeError }
+    norn_alias::ty! { Pieces = ChunkedBuffer }
+    norn_alias::ty! { SnapshotHead = SnapshotHeaderDecoder }
 }
 
 pub(crate) mod in_members_peer_transport {
-    #[deprecated(note = "renamed to `LocalMember`")]
-    pub use crate::members::peer::transport::LocalMember as Local;
+    norn_alias::reexport! { Local = crate::members::peer::transport::LocalMember }
 }
 
 pub(crate) mod in_serve {
     #[allow(deprecated)]
     pub use super::server_config::{run, serve};
-    #[deprecated(note = "renamed to `ProcessExit`")]
-    pub use crate::serve::ProcessExit as End;
+    norn_alias::reexport! { End = crate::serve::ProcessExit }
 }
 
 pub(crate) mod in_telemetry_metrics {
-    #[deprecated(note = "renamed to `RequestInfo`")]
-    pub type Asked = crate::telemetry::metrics::RequestInfo;
-    #[deprecated(note = "renamed to `MetricsProvider`")]
-    pub use crate::telemetry::metrics::MetricsProvider as Measured;
-    #[deprecated(note = "renamed to `MetricSources`")]
-    pub type Numbers<'a> = crate::telemetry::metrics::MetricSources<'a>;
-    #[deprecated(note = "renamed to `StartedCall`")]
-    pub type Started = crate::telemetry::metrics::StartedCall;
-    #[deprecated(note = "renamed to `render`")]
-    pub fn page(provider: &impl crate::telemetry::metrics::MetricsProvider) -> String {
-        crate::telemetry::metrics::render(provider)
-    }
-}
-
-#[doc(hidden)]
-impl crate::members::core::Core {
-    #[deprecated(note = "renamed to `call_as`")]
-    pub async fn call_by(
-        &self,
-        by: norn_node::Credentials,
-        method: norn_node::Method,
-        body: bytes::Bytes,
-    ) -> Result<bytes::Bytes, norn_node::Error> {
-        self.call_as(by, method, body).await
-    }
-    #[deprecated(note = "renamed to `submit`")]
-    pub fn ask(
-        &self,
-        by: norn_node::Credentials,
-        method: norn_node::Method,
-        body: bytes::Bytes,
-        timeout: Option<std::time::Duration>,
-        response: crate::core::UnaryResponder,
-    ) {
-        self.submit(by, method, body, timeout, response);
-    }
-    #[deprecated(note = "renamed to `watch_response_consumed`")]
-    pub fn watch_taken(&self, stream: norn_node::StreamId) {
-        self.watch_response_consumed(stream);
-    }
-    #[deprecated(note = "renamed to `wait_for_watch_capacity`")]
-    pub async fn watch_room(&self, stream: norn_node::StreamId) {
-        self.wait_for_watch_capacity(stream).await;
-    }
-    #[deprecated(note = "renamed to `has_calls_in_flight`")]
-    pub fn is_answering(&self) -> bool {
-        self.has_calls_in_flight()
-    }
-    #[deprecated(note = "renamed to `mark_removed`")]
-    pub fn removed(&self) {
-        self.mark_removed();
-    }
-    #[deprecated(note = "renamed to `fail_pending_calls`")]
-    pub fn give_up_calls(&self) {
-        self.fail_pending_calls();
-    }
-}
-
-#[doc(hidden)]
-impl crate::auth::ExpiringToken {
-    #[deprecated(note = "renamed to `from_metadata`")]
-    pub fn of(
-        core: &crate::members::core::Core,
-        headers: &impl crate::connections::metadata::Metadata,
-    ) -> Option<crate::auth::ExpiringToken> {
-        Self::from_metadata(core, headers)
-    }
-    #[deprecated(note = "renamed to `expired_credentials`")]
-    pub fn ended(&self) -> Option<norn_node::Credentials> {
-        self.expired_credentials()
-    }
-}
-
-#[doc(hidden)]
-impl crate::grpc::Status {
-    #[deprecated(note = "renamed to `from_trailers`")]
-    pub fn said_in(trailers: &::http::HeaderMap) -> Option<crate::grpc::Status> {
-        Self::from_trailers(trailers)
-    }
-}
-
-#[doc(hidden)]
-impl crate::reply::Body {
-    #[deprecated(note = "renamed to `from_stream`")]
-    pub fn pulled(
-        parts: impl futures_util::Stream<Item = crate::reply::BodyPart> + 'static,
-    ) -> crate::reply::Body {
-        Self::from_stream(parts)
-    }
-}
-
-#[doc(hidden)]
-impl crate::grpc::RequestStream {
-    #[deprecated(note = "renamed to `try_next`")]
-    pub fn next_if_there(&mut self) -> Option<Option<Result<bytes::Bytes, crate::grpc::Status>>> {
-        self.try_next()
-    }
-}
-
-#[doc(hidden)]
-impl crate::core::UnaryResponder {
-    #[deprecated(note = "renamed to `redirect_to_other_member`")]
-    pub fn elsewhere(self, metrics: &std::cell::RefCell<crate::metrics::GrpcMetrics>) {
-        self.redirect_to_other_member(metrics);
-    }
-}
-
-#[doc(hidden)]
-impl crate::connections::http2_stream::Responder {
-    #[deprecated(note = "renamed to `send_unary`")]
-    pub fn message(self, message: bytes::Bytes) {
-        self.send_unary(message);
-    }
-}
-
-#[doc(hidden)]
-impl crate::api::http::profiles::InstantProfile {
-    #[deprecated(note = "renamed to `to_pprof`")]
-    pub fn file(&self) -> Vec<u8> {
-        self.to_pprof()
-    }
-    #[deprecated(note = "renamed to `to_text`")]
-    pub fn text(&self) -> String {
-        self.to_text()
-    }
-}
-
-#[doc(hidden)]
-impl crate::connections::threads::IoThreadPool {
-    #[deprecated(note = "renamed to `on_connection_polled`")]
-    pub fn drives(
-        self: &std::rc::Rc<crate::connections::threads::IoThreadPool>,
-        seen: &std::cell::Cell<u64>,
-    ) -> bool {
-        self.on_connection_polled(seen)
-    }
-    #[deprecated(note = "renamed to `migrate`")]
-    pub async fn serve_elsewhere(
-        &self,
-        link: &crate::connections::http2_link::ConnectionHandle,
-        wire: crate::tls::MaybeTlsStream,
-        began: crate::machine::runtime::time::Instant,
-        accept: crate::connections::threads::RequestHandler,
-    ) -> Option<crate::tls::MaybeTlsStream> {
-        self.migrate(link, wire, began, accept).await
-    }
-}
-
-#[doc(hidden)]
-impl crate::api::listen::limiter::ConnectionLimiter {
-    #[deprecated(note = "renamed to `acquire`")]
-    pub async fn take(
-        self: &std::rc::Rc<crate::api::listen::limiter::ConnectionLimiter>,
-    ) -> crate::api::listen::limiter::Permit {
-        self.acquire().await
-    }
-}
-
-#[doc(hidden)]
-impl crate::api::listen::limiter::Permit {
-    #[deprecated(note = "renamed to `wait_for_batch_slot`")]
-    pub async fn pass(&self) {
-        self.wait_for_batch_slot().await;
-    }
-    #[deprecated(note = "renamed to `throttle_tls_close`")]
-    pub async fn leave(&self) {
-        self.throttle_tls_close().await;
-    }
-}
-
-#[doc(hidden)]
-impl crate::api::listen::limiter::RateLimiter {
-    #[deprecated(note = "renamed to `throttle`")]
-    pub async fn keep(&self) {
-        self.throttle().await;
-    }
-}
-
-#[doc(hidden)]
-impl crate::runtime::net::Listener {
-    #[deprecated(note = "renamed to `bind_with_reuse`")]
-    pub async fn bind_sharing(
-        address: &str,
-        reuse_port: bool,
-    ) -> std::io::Result<crate::runtime::net::Listener> {
-        Self::bind_with_reuse(address, reuse_port).await
-    }
-}
-
-#[doc(hidden)]
-impl crate::api::listen::ListenerContext {
-    #[deprecated(note = "renamed to `open_with_reuse`")]
-    pub async fn open_sharing(
-        url: &str,
-        serves: crate::connections::traffic::ListenerKind,
-        options: &crate::tls::Options,
-        reuse_port: bool,
-    ) -> Result<crate::api::listen::ListenerContext, String> {
-        Self::open_with_reuse(url, serves, options, reuse_port).await
-    }
-}
-
-#[doc(hidden)]
-impl crate::tls::Options {
-    #[deprecated(note = "renamed to `from_client_flags`")]
-    pub fn of_clients(
-        values: &crate::config::flags::FlagValues,
-    ) -> Result<crate::tls::Options, String> {
-        Self::from_client_flags(values)
-    }
-    #[deprecated(note = "renamed to `from_peer_flags`")]
-    pub fn of_members(
-        values: &crate::config::flags::FlagValues,
-    ) -> Result<crate::tls::Options, String> {
-        Self::from_peer_flags(values)
-    }
-}
-
-#[doc(hidden)]
-impl crate::connections::dialer::Dialer {
-    #[deprecated(note = "renamed to `with_links`")]
-    pub fn over(
-        self,
-        links: std::sync::Arc<crate::connections::links::LinkFaults>,
-    ) -> crate::connections::dialer::Dialer {
-        self.with_links(links)
-    }
-    #[deprecated(note = "renamed to `with_local_address`")]
-    pub fn from_address(
-        self,
-        local: Option<std::net::IpAddr>,
-    ) -> crate::connections::dialer::Dialer {
-        self.with_local_address(local)
-    }
-}
-
-#[doc(hidden)]
-impl crate::members::core::pending_calls::PendingCalls {
-    #[deprecated(note = "renamed to `is_live`")]
-    pub fn is_wanted(&self, token: norn_node::CallId) -> bool {
-        self.is_live(token)
-    }
-    #[deprecated(note = "renamed to `pop_overdue`")]
-    pub fn overdue(&mut self, now: norn_node::Time) -> Option<norn_node::CallId> {
-        self.pop_overdue(now)
-    }
-}
-
-#[doc(hidden)]
-impl<S: crate::machine::runtime::write_buffer::CorkableStream>
-    crate::machine::runtime::write_buffer::Flusher<S>
-{
-    #[deprecated(note = "renamed to `run_with_flush`")]
-    pub async fn behind<F: Future>(&self, connection: F) -> F::Output {
-        self.run_with_flush(connection).await
-    }
-}
-
-#[doc(hidden)]
-impl crate::config::flags::FlagValues {
-    #[deprecated(note = "renamed to `for_file`")]
-    pub fn of_file() -> crate::config::flags::FlagValues {
-        Self::for_file()
-    }
-    #[deprecated(note = "renamed to `set`")]
-    pub fn say(&mut self, flag: &'static crate::config::flag_defaults::Flag, value: String) {
-        self.set(flag, value);
-    }
-}
-
-#[doc(hidden)]
-impl crate::config::tracing_flags::TracingConfig {
-    #[deprecated(note = "renamed to `apply_env`")]
-    pub fn take_variables(&mut self, variables: Vec<(String, String)>) -> Vec<String> {
-        self.apply_env(variables)
-    }
-}
-
-#[doc(hidden)]
-impl crate::formats::jwt::JwtProvider {
-    #[deprecated(note = "renamed to `claims_and_expiry`")]
-    pub fn claims_and_end(
-        &self,
-        token: &str,
-        now: std::time::Duration,
-    ) -> Option<(crate::formats::jwt::Claims, std::time::Duration)> {
-        self.claims_and_expiry(token, now)
-    }
-}
-
-#[doc(hidden)]
-impl crate::connections::http2_link::ConnectionHandle {
-    #[deprecated(note = "renamed to `detach`")]
-    pub fn depart(
-        &self,
-        id: crate::connections::messages::ConnectionId,
-        sender: std::rc::Rc<
-            crate::connections::mailbox::BatchSender<(
-                crate::connections::messages::ConnectionId,
-                crate::connections::messages::ConnectionCommand,
-            )>,
-        >,
-    ) -> Option<norn_grpc::connection::Connection> {
-        self.detach(id, sender)
-    }
-    #[deprecated(note = "renamed to `recall`")]
-    pub fn call_back(&self) {
-        self.recall();
-    }
-    #[deprecated(note = "renamed to `reattach`")]
-    pub fn arrive(&self, connection: norn_grpc::connection::Connection, now: norn_grpc::Time) {
-        self.reattach(connection, now);
-    }
-    #[deprecated(note = "renamed to `handle_event`")]
-    pub fn hear(&self, event: crate::connections::messages::ConnectionEvent) {
-        self.handle_event(event);
-    }
-    #[deprecated(note = "renamed to `poll_capacity`")]
-    pub fn poll_room(
-        &self,
-        stream: u32,
-        task: &std::task::Waker,
-    ) -> std::task::Poll<Result<(), ()>> {
-        self.poll_capacity(stream, task)
-    }
-    #[deprecated(note = "renamed to `poll_closed`")]
-    pub fn poll_over(&self, stream: u32, task: &std::task::Waker) -> std::task::Poll<()> {
-        self.poll_closed(stream, task)
-    }
-    #[deprecated(note = "renamed to `send_unary`")]
-    pub fn message(&self, stream: u32, message: bytes::Bytes) {
-        self.send_unary(stream, message);
-    }
-    #[deprecated(note = "renamed to `cancel_if_unfinished`")]
-    pub fn give_up(&self, stream: u32) {
-        self.cancel_if_unfinished(stream);
-    }
-    #[deprecated(note = "renamed to `graceful_shutdown`")]
-    pub fn leave(&self, now: norn_grpc::Time) {
-        self.graceful_shutdown(now);
-    }
-}
-
-#[doc(hidden)]
-impl<T> crate::connections::mailbox::BatchSender<T> {
-    #[deprecated(note = "renamed to `delivery_count`")]
-    pub fn carried(&self) -> u64 {
-        self.delivery_count()
-    }
-    #[deprecated(note = "renamed to `run`")]
-    pub async fn carry(&self) {
-        self.run().await;
-    }
-}
-
-#[doc(hidden)]
-impl crate::connections::messages::ConnectionCommand {
-    #[deprecated(note = "renamed to `ended_stream`")]
-    pub fn ends(&self) -> Option<u32> {
-        self.ended_stream()
-    }
-}
-
-#[doc(hidden)]
-impl<T> crate::connections::mailbox::Mailbox<T> {
-    #[deprecated(note = "renamed to `recv_batch`")]
-    pub async fn take(&self, batch: &mut Vec<T>) -> bool {
-        self.recv_batch(batch).await
-    }
-}
-
-#[doc(hidden)]
-impl crate::connections::threads::shared_node::SharedNode {
-    #[deprecated(note = "renamed to `read`")]
-    pub fn look<T>(
-        &self,
-        read: impl FnOnce(&norn_node::Node<crate::machine::runtime::disk::Reader>) -> T,
-    ) -> T {
-        self.read(read)
-    }
-    #[deprecated(note = "renamed to `read_between_turns`")]
-    pub async fn look_between_turns<T>(
-        &self,
-        read: impl FnMut(&norn_node::Node<crate::machine::runtime::disk::Reader>) -> T,
-    ) -> T {
-        self.read_between_turns(read).await
-    }
-    #[deprecated(note = "renamed to `lock_for_turn`")]
-    pub fn take(
-        &self,
-    ) -> std::sync::RwLockWriteGuard<'_, norn_node::Node<crate::machine::runtime::disk::Reader>>
-    {
-        self.lock_for_turn()
-    }
-    #[deprecated(note = "renamed to `notify_turn_end`")]
-    pub fn turned(&self) {
-        self.notify_turn_end();
-    }
-    #[deprecated(note = "renamed to `next_turn_end`")]
-    pub fn next_end(&self) -> impl Future<Output = ()> + '_ {
-        self.next_turn_end()
-    }
-}
-
-#[doc(hidden)]
-impl crate::log::Log {
-    #[deprecated(note = "renamed to `is_enabled`")]
-    pub fn is_on(&self, level: crate::log::Level) -> bool {
-        self.is_enabled(level)
-    }
-}
-
-#[doc(hidden)]
-impl crate::tls::PeerTlsConnector {
-    #[deprecated(note = "renamed to `connect`")]
-    pub async fn shake(
-        &self,
-        host: &str,
-        stream: crate::runtime::net::Stream,
-    ) -> std::io::Result<crate::tls::MaybeTlsStream> {
-        self.connect(host, stream).await
-    }
+    use crate::telemetry::metrics::*;
+    norn_alias::ty! { Asked = RequestInfo }
+    norn_alias::reexport! { Measured = crate::telemetry::metrics::MetricsProvider }
+    norn_alias::ty! { Numbers<'a> = MetricSources }
+    norn_alias::ty! { Started = StartedCall }
+    norn_alias::function! { page = render(provider: &impl MetricsProvider) -> String }
 }
 
 #[doc(hidden)]
@@ -1173,267 +551,124 @@ impl<'a> crate::formats::json::tokens::Tokenizer<'a> {
 }
 
 #[doc(hidden)]
-impl crate::formats::json::values::JsonSplitter {
-    #[deprecated(note = "renamed to `buffered_len`")]
-    pub fn held(&self) -> usize {
-        self.buffered_len()
-    }
-}
-
-#[doc(hidden)]
-impl crate::formats::json::MethodTypes {
-    #[deprecated(note = "renamed to `lookup`")]
-    pub fn of(service: &str, method: &str) -> Option<crate::formats::json::MethodTypes> {
-        Self::lookup(service, method)
-    }
-}
-
-#[doc(hidden)]
-impl crate::disk::DiskMetrics {
-    #[deprecated(note = "renamed to `record_write`")]
-    pub fn wrote(&self, took: std::time::Duration, bytes: usize, file: &str) {
-        self.record_write(took, bytes, file);
-    }
-    #[deprecated(note = "renamed to `take_slow_sync`")]
-    pub fn slow_sync(&self, longest: std::time::Duration) -> Option<std::time::Duration> {
-        self.take_slow_sync(longest)
-    }
-    #[deprecated(note = "renamed to `record_sync`")]
-    pub fn synced(&self, took: std::time::Duration, file: &str) {
-        self.record_sync(took, file);
-    }
-}
-
-#[doc(hidden)]
-impl crate::machine::open_files::FdBudget {
-    #[deprecated(note = "renamed to `current`")]
-    pub fn now() -> crate::machine::open_files::FdBudget {
-        Self::current()
-    }
-    #[deprecated(note = "renamed to `for_clients`")]
-    pub fn beside(clients: usize) -> crate::machine::open_files::FdBudget {
-        Self::for_clients(clients)
-    }
-}
-
-#[doc(hidden)]
-impl crate::machine::runtime::profile_file::ProfileFile {
-    #[deprecated(note = "renamed to `set_timing`")]
-    pub fn timed(&mut self, began: std::time::SystemTime, period: i64) {
-        self.set_timing(began, period);
-    }
-}
-
-#[doc(hidden)]
-impl crate::runtime::load::ThreadLoad {
-    #[deprecated(note = "renamed to `current`")]
-    pub fn here() -> std::sync::Arc<crate::runtime::load::ThreadLoad> {
-        Self::current()
-    }
-}
-
-#[doc(hidden)]
-impl crate::metrics::GrpcMetrics {
-    #[deprecated(note = "renamed to `record_started`")]
-    pub fn started(&mut self, route: usize) -> crate::metrics::StartedCall {
-        self.record_started(route)
-    }
-    #[deprecated(note = "renamed to `record_client_version`")]
-    pub fn asked(&mut self, is_stream: bool, version: &str) {
-        self.record_client_version(is_stream, version);
-    }
-    #[deprecated(note = "renamed to `record_handled`")]
-    pub fn handled(&mut self, call: crate::metrics::StartedCall, code: u8) {
-        self.record_handled(call, code);
-    }
-    #[deprecated(note = "renamed to `record_served_read`")]
-    pub fn answered_elsewhere(
-        &mut self,
-        route: usize,
-        call: &crate::connections::messages::ServedRead,
-    ) {
-        self.record_served_read(route, call);
-    }
-    #[deprecated(note = "renamed to `record_received`")]
-    pub fn received(&mut self, route: usize, bytes: usize) {
-        self.record_received(route, bytes);
-    }
-    #[deprecated(note = "renamed to `record_sent`")]
-    pub fn sent(&mut self, route: usize, bytes: usize) {
-        self.record_sent(route, bytes);
-    }
-    #[deprecated(note = "renamed to `call_counts`")]
-    pub fn requests(&self) -> impl Iterator<Item = crate::telemetry::metrics::grpc::CallCounts> {
-        self.call_counts()
-    }
-}
-
-#[doc(hidden)]
-impl crate::metrics::RequestInfo {
-    #[deprecated(note = "renamed to `started_at`")]
-    pub fn at(
-        at: crate::machine::runtime::time::Instant,
-        method: norn_node::Method,
-        body: &bytes::Bytes,
-    ) -> crate::metrics::RequestInfo {
-        Self::started_at(at, method, body)
-    }
-    #[deprecated(note = "renamed to `with_body`")]
-    pub fn keeping(self, body: &bytes::Bytes) -> crate::metrics::RequestInfo {
-        self.with_body(body)
-    }
-    #[deprecated(note = "renamed to `elapsed`")]
-    pub fn took(&self) -> std::time::Duration {
-        self.elapsed()
-    }
-}
-
-#[doc(hidden)]
-impl crate::metrics::TurnMetrics {
-    #[deprecated(note = "renamed to `record_completed`")]
-    pub fn answered(
-        &self,
-        info: crate::metrics::RequestInfo,
-        error: Option<&norn_node::Error>,
-        disk: &crate::disk::DiskMetrics,
-    ) {
-        self.record_completed(info, error, disk);
-    }
-    #[deprecated(note = "renamed to `record_io_thread_reads`")]
-    pub fn read_elsewhere(&self, calls: &[crate::connections::messages::ServedRead]) {
-        self.record_io_thread_reads(calls);
-    }
-    #[deprecated(note = "renamed to `io_thread_ranges`")]
-    pub fn ranges_elsewhere(&self) -> u64 {
-        self.io_thread_ranges()
-    }
-    #[deprecated(note = "renamed to `record_request`")]
-    pub fn requested(&self, kind: &'static str, is_ok: bool, took: std::time::Duration) {
-        self.record_request(kind, is_ok, took);
-    }
-    #[deprecated(note = "renamed to `record_turn`")]
-    pub fn turned<R: norn_node::Reader>(
-        &self,
-        began: crate::machine::runtime::time::Instant,
-        node: &norn_node::Node<R>,
-    ) -> Option<std::time::Duration> {
-        self.record_turn(began, node)
-    }
-}
-
-#[doc(hidden)]
-impl crate::metrics::HealthMetrics {
-    #[deprecated(note = "renamed to `record_health`")]
-    pub fn answered(&self, is_healthy: bool) {
-        self.record_health(is_healthy);
-    }
-    #[deprecated(note = "renamed to `record_check`")]
-    pub fn checked(&self, kind: &'static str, check: &'static str, passed: bool) {
-        self.record_check(kind, check, passed);
-    }
-}
-
-#[doc(hidden)]
-impl crate::members::peer::transport::Transport {
-    #[deprecated(note = "renamed to `get_with_body`")]
-    pub async fn get_with(
-        &self,
-        url: &str,
-        path: &str,
-        body: bytes::Bytes,
-    ) -> Result<(u16, bytes::Bytes), crate::connections::dialer::DialError> {
-        self.get_with_body(url, path, body).await
-    }
-    #[deprecated(note = "renamed to `post_pooled`")]
-    pub async fn post_body(
-        &self,
-        url: &str,
-        path: &str,
-        content_type: &str,
-        body: bytes::Bytes,
-    ) -> Result<(u16, bytes::Bytes), crate::connections::dialer::DialError> {
-        self.post_pooled(url, path, content_type, body).await
-    }
-    #[deprecated(note = "renamed to `post_with_token`")]
-    pub async fn post_for(
-        &self,
-        url: &str,
-        path: &str,
-        token: Option<&str>,
-    ) -> Result<(u16, bytes::Bytes), crate::connections::dialer::DialError> {
-        self.post_with_token(url, path, token).await
-    }
-    #[deprecated(note = "renamed to `has_peer`")]
-    pub fn knows(&self, id: u64) -> bool {
-        self.has_peer(id)
-    }
-    #[deprecated(note = "renamed to `add_unknown_peer`")]
-    pub fn meet(&self, from: u64, urls: &str) {
-        self.add_unknown_peer(from, urls);
-    }
-    #[deprecated(note = "renamed to `poll_versions`")]
-    pub async fn watch_versions(
-        self: std::rc::Rc<Self>,
-        local: std::rc::Rc<impl crate::members::peer::transport::LocalMember>,
-    ) {
-        self.poll_versions(local).await;
-    }
-}
-
-#[doc(hidden)]
-impl crate::members::peer::codec::SnapshotHeaderDecoder {
-    #[deprecated(note = "renamed to `try_decode`")]
-    pub fn take(
-        &mut self,
-    ) -> Result<
-        Option<(norn_raft::Message, bytes::Bytes)>,
-        crate::members::peer::codec::SnapshotHeaderError,
-    > {
-        self.try_decode()
-    }
-}
-
-#[doc(hidden)]
-impl crate::members::peer::codec::ChunkedBuffer {
-    #[deprecated(note = "renamed to `into_chunks`")]
-    pub fn into_whole(self) -> Vec<bytes::Bytes> {
-        self.into_chunks()
-    }
-}
-
-#[doc(hidden)]
-impl crate::metrics::NetworkMetrics {
-    #[deprecated(note = "renamed to `record_round_trip`")]
-    pub fn answered(&self, peer: u64, took: std::time::Duration) {
-        self.record_round_trip(peer, took);
-    }
-    #[deprecated(note = "renamed to `set_active`")]
-    pub fn active(&self, peer: u64, is_active: bool) {
-        self.set_active(peer, is_active);
-    }
-    #[deprecated(note = "renamed to `snapshot_send_started`")]
-    pub fn snapshot_begins(&self, to: u64) {
-        self.snapshot_send_started(to);
-    }
-    #[deprecated(note = "renamed to `snapshot_receive_started`")]
-    pub fn snapshot_comes(&self, from: u64) {
-        self.snapshot_receive_started(from);
-    }
-}
-
-#[doc(hidden)]
-impl crate::members::core::pending_calls::PendingCalls {
-    #[deprecated(note = "renamed to `into_waiters`")]
-    pub fn into_callers(self) -> impl Iterator<Item = crate::members::core::pending_calls::Waiter> {
-        self.into_waiters()
-    }
-}
-
-#[doc(hidden)]
 #[allow(deprecated)]
 impl crate::members::core::Core {
     #[deprecated(note = "use `enqueue`")]
     pub fn input(&self, input: norn_node::Input) {
         self.enqueue(input.into());
     }
+}
+
+mod methods {
+    use crate::api::listen::limiter::Permit;
+    use crate::config::flags::FlagValues;
+    use crate::connections::dialer::DialError;
+    use crate::connections::http2_link::ConnectionHandle;
+    use crate::connections::mailbox::BatchSender;
+    use crate::connections::threads::shared_node::SharedNode;
+    use crate::disk::DiskMetrics;
+    use crate::machine::runtime::time::Instant;
+    use crate::members::core::Core;
+    use crate::members::core::pending_calls::PendingCalls;
+    use crate::members::peer::transport::Transport;
+    use crate::metrics::{GrpcMetrics, NetworkMetrics, RequestInfo, TurnMetrics};
+    use crate::tls::{MaybeTlsStream, Options};
+    use bytes::Bytes;
+    use norn_node::{Credentials, Method, Node};
+    use std::rc::Rc;
+    use std::time::Duration;
+    norn_alias::method! { Core: async call_by = call_as(self: &Self, by: Credentials, method: Method, body: Bytes) -> Result<Bytes, norn_node::Error> }
+    norn_alias::method! { Core: ask = submit(self: &Self, by: Credentials, method: Method, body: Bytes, timeout: Option<Duration>, response: crate::core::UnaryResponder) }
+    norn_alias::method! { Core: watch_taken = watch_response_consumed(self: &Self, stream: norn_node::StreamId) }
+    norn_alias::method! { Core: async watch_room = wait_for_watch_capacity(self: &Self, stream: norn_node::StreamId) }
+    norn_alias::method! { Core: is_answering = has_calls_in_flight(self: &Self) -> bool }
+    norn_alias::method! { Core: removed = mark_removed(self: &Self) }
+    norn_alias::method! { Core: give_up_calls = fail_pending_calls(self: &Self) }
+    norn_alias::method! { crate::auth::ExpiringToken: of = from_metadata(core: &Core, headers: &impl crate::connections::metadata::Metadata) -> Option<Self> }
+    norn_alias::method! { crate::auth::ExpiringToken: ended = expired_credentials(self: &Self) -> Option<Credentials> }
+    norn_alias::method! { crate::grpc::Status: said_in = from_trailers(trailers: &::http::HeaderMap) -> Option<Self> }
+    norn_alias::method! { crate::reply::Body: pulled = from_stream(parts: impl futures_util::Stream<Item = crate::reply::BodyPart> + 'static) -> Self }
+    norn_alias::method! { crate::grpc::RequestStream: next_if_there = try_next(self: &mut Self) -> Option<Option<Result<Bytes, crate::grpc::Status>>> }
+    norn_alias::method! { crate::core::UnaryResponder: elsewhere = redirect_to_other_member(self: Self, metrics: &std::cell::RefCell<GrpcMetrics>) }
+    norn_alias::method! { crate::connections::http2_stream::Responder: message = send_unary(self: Self, message: Bytes) }
+    norn_alias::method! { crate::api::http::profiles::InstantProfile: file = to_pprof(self: &Self) -> Vec<u8> }
+    norn_alias::method! { crate::api::http::profiles::InstantProfile: text = to_text(self: &Self) -> String }
+    norn_alias::method! { crate::connections::threads::IoThreadPool: drives = on_connection_polled(self: &Rc<Self>, seen: &std::cell::Cell<u64>) -> bool }
+    norn_alias::method! { crate::connections::threads::IoThreadPool: async serve_elsewhere = migrate(self: &Self, link: &ConnectionHandle, wire: MaybeTlsStream, began: Instant, accept: crate::connections::threads::RequestHandler) -> Option<MaybeTlsStream> }
+    norn_alias::method! { crate::api::listen::limiter::ConnectionLimiter: async take = acquire(self: &Rc<Self>) -> Permit }
+    norn_alias::method! { Permit: async pass = wait_for_batch_slot(self: &Self) }
+    norn_alias::method! { Permit: async leave = throttle_tls_close(self: &Self) }
+    norn_alias::method! { crate::api::listen::limiter::RateLimiter: async keep = throttle(self: &Self) }
+    norn_alias::method! { crate::runtime::net::Listener: async bind_sharing = bind_with_reuse(address: &str, reuse_port: bool) -> std::io::Result<Self> }
+    norn_alias::method! { crate::api::listen::ListenerContext: async open_sharing = open_with_reuse(url: &str, serves: crate::connections::traffic::ListenerKind, options: &Options, reuse_port: bool) -> Result<Self, String> }
+    norn_alias::method! { Options: of_clients = from_client_flags(values: &FlagValues) -> Result<Self, String> }
+    norn_alias::method! { Options: of_members = from_peer_flags(values: &FlagValues) -> Result<Self, String> }
+    norn_alias::method! { crate::connections::dialer::Dialer: over = with_links(self: Self, links: std::sync::Arc<crate::connections::links::LinkFaults>) -> Self }
+    norn_alias::method! { crate::connections::dialer::Dialer: from_address = with_local_address(self: Self, local: Option<std::net::IpAddr>) -> Self }
+    norn_alias::method! { PendingCalls: is_wanted = is_live(self: &Self, token: norn_node::CallId) -> bool }
+    norn_alias::method! { PendingCalls: overdue = pop_overdue(self: &mut Self, now: norn_node::Time) -> Option<norn_node::CallId> }
+    norn_alias::method! { for<S: crate::machine::runtime::write_buffer::CorkableStream> crate::machine::runtime::write_buffer::Flusher<S>: async behind = run_with_flush<F: Future>(self: &Self, connection: F) -> F::Output }
+    norn_alias::method! { FlagValues: of_file = for_file() -> Self }
+    norn_alias::method! { FlagValues: say = set(self: &mut Self, flag: &'static crate::config::flag_defaults::Flag, value: String) }
+    norn_alias::method! { crate::config::tracing_flags::TracingConfig: take_variables = apply_env(self: &mut Self, variables: Vec<(String, String)>) -> Vec<String> }
+    norn_alias::method! { crate::formats::jwt::JwtProvider: claims_and_end = claims_and_expiry(self: &Self, token: &str, now: Duration) -> Option<(crate::formats::jwt::Claims, Duration)> }
+    norn_alias::method! { ConnectionHandle: depart = detach(self: &Self, id: crate::connections::messages::ConnectionId, sender: Rc<BatchSender<(crate::connections::messages::ConnectionId, crate::connections::messages::ConnectionCommand)>>) -> Option<norn_grpc::connection::Connection> }
+    norn_alias::method! { ConnectionHandle: call_back = recall(self: &Self) }
+    norn_alias::method! { ConnectionHandle: arrive = reattach(self: &Self, connection: norn_grpc::connection::Connection, now: norn_grpc::Time) }
+    norn_alias::method! { ConnectionHandle: hear = handle_event(self: &Self, event: crate::connections::messages::ConnectionEvent) }
+    norn_alias::method! { ConnectionHandle: poll_room = poll_capacity(self: &Self, stream: u32, task: &std::task::Waker) -> std::task::Poll<Result<(), ()>> }
+    norn_alias::method! { ConnectionHandle: poll_over = poll_closed(self: &Self, stream: u32, task: &std::task::Waker) -> std::task::Poll<()> }
+    norn_alias::method! { ConnectionHandle: message = send_unary(self: &Self, stream: u32, message: Bytes) }
+    norn_alias::method! { ConnectionHandle: give_up = cancel_if_unfinished(self: &Self, stream: u32) }
+    norn_alias::method! { ConnectionHandle: leave = graceful_shutdown(self: &Self, now: norn_grpc::Time) }
+    norn_alias::method! { for<T> BatchSender<T>: carried = delivery_count(self: &Self) -> u64 }
+    norn_alias::method! { for<T> BatchSender<T>: async carry = run(self: &Self) }
+    norn_alias::method! { crate::connections::messages::ConnectionCommand: ends = ended_stream(self: &Self) -> Option<u32> }
+    norn_alias::method! { for<T> crate::connections::mailbox::Mailbox<T>: async take = recv_batch(self: &Self, batch: &mut Vec<T>) -> bool }
+    norn_alias::method! { SharedNode: look = read<T>(self: &Self, read: impl FnOnce(&Node<crate::machine::runtime::disk::Reader>) -> T) -> T }
+    norn_alias::method! { SharedNode: async look_between_turns = read_between_turns<T>(self: &Self, read: impl FnMut(&Node<crate::machine::runtime::disk::Reader>) -> T) -> T }
+    norn_alias::method! { SharedNode: take = lock_for_turn(self: &Self) -> std::sync::RwLockWriteGuard<'_, Node<crate::machine::runtime::disk::Reader>> }
+    norn_alias::method! { SharedNode: turned = notify_turn_end(self: &Self) }
+    norn_alias::method! { SharedNode: next_end = next_turn_end(self: &Self) -> impl Future<Output = ()> + '_ }
+    norn_alias::method! { crate::log::Log: is_on = is_enabled(self: &Self, level: crate::log::Level) -> bool }
+    norn_alias::method! { crate::tls::PeerTlsConnector: async shake = connect(self: &Self, host: &str, stream: crate::runtime::net::Stream) -> std::io::Result<MaybeTlsStream> }
+    norn_alias::method! { crate::formats::json::values::JsonSplitter: held = buffered_len(self: &Self) -> usize }
+    norn_alias::method! { crate::formats::json::MethodTypes: of = lookup(service: &str, method: &str) -> Option<Self> }
+    norn_alias::method! { DiskMetrics: wrote = record_write(self: &Self, took: Duration, bytes: usize, file: &str) }
+    norn_alias::method! { DiskMetrics: slow_sync = take_slow_sync(self: &Self, longest: Duration) -> Option<Duration> }
+    norn_alias::method! { DiskMetrics: synced = record_sync(self: &Self, took: Duration, file: &str) }
+    norn_alias::method! { crate::machine::open_files::FdBudget: now = current() -> Self }
+    norn_alias::method! { crate::machine::open_files::FdBudget: beside = for_clients(clients: usize) -> Self }
+    norn_alias::method! { crate::machine::runtime::profile_file::ProfileFile: timed = set_timing(self: &mut Self, began: std::time::SystemTime, period: i64) }
+    norn_alias::method! { crate::runtime::load::ThreadLoad: here = current() -> std::sync::Arc<Self> }
+    norn_alias::method! { GrpcMetrics: started = record_started(self: &mut Self, route: usize) -> crate::metrics::StartedCall }
+    norn_alias::method! { GrpcMetrics: asked = record_client_version(self: &mut Self, is_stream: bool, version: &str) }
+    norn_alias::method! { GrpcMetrics: handled = record_handled(self: &mut Self, call: crate::metrics::StartedCall, code: u8) }
+    norn_alias::method! { GrpcMetrics: answered_elsewhere = record_served_read(self: &mut Self, route: usize, call: &crate::connections::messages::ServedRead) }
+    norn_alias::method! { GrpcMetrics: received = record_received(self: &mut Self, route: usize, bytes: usize) }
+    norn_alias::method! { GrpcMetrics: sent = record_sent(self: &mut Self, route: usize, bytes: usize) }
+    norn_alias::method! { GrpcMetrics: requests = call_counts(self: &Self) -> impl Iterator<Item = crate::telemetry::metrics::grpc::CallCounts> }
+    norn_alias::method! { RequestInfo: at = started_at(at: Instant, method: Method, body: &Bytes) -> Self }
+    norn_alias::method! { RequestInfo: keeping = with_body(self: Self, body: &Bytes) -> Self }
+    norn_alias::method! { RequestInfo: took = elapsed(self: &Self) -> Duration }
+    norn_alias::method! { TurnMetrics: answered = record_completed(self: &Self, info: RequestInfo, error: Option<&norn_node::Error>, disk: &DiskMetrics) }
+    norn_alias::method! { TurnMetrics: read_elsewhere = record_io_thread_reads(self: &Self, calls: &[crate::connections::messages::ServedRead]) }
+    norn_alias::method! { TurnMetrics: ranges_elsewhere = io_thread_ranges(self: &Self) -> u64 }
+    norn_alias::method! { TurnMetrics: requested = record_request(self: &Self, kind: &'static str, is_ok: bool, took: Duration) }
+    norn_alias::method! { TurnMetrics: turned = record_turn<R: norn_node::Reader>(self: &Self, began: Instant, node: &Node<R>) -> Option<Duration> }
+    norn_alias::method! { crate::metrics::HealthMetrics: answered = record_health(self: &Self, is_healthy: bool) }
+    norn_alias::method! { crate::metrics::HealthMetrics: checked = record_check(self: &Self, kind: &'static str, check: &'static str, passed: bool) }
+    norn_alias::method! { Transport: async get_with = get_with_body(self: &Self, url: &str, path: &str, body: Bytes) -> Result<(u16, Bytes), DialError> }
+    norn_alias::method! { Transport: async post_body = post_pooled(self: &Self, url: &str, path: &str, content_type: &str, body: Bytes) -> Result<(u16, Bytes), DialError> }
+    norn_alias::method! { Transport: async post_for = post_with_token(self: &Self, url: &str, path: &str, token: Option<&str>) -> Result<(u16, Bytes), DialError> }
+    norn_alias::method! { Transport: knows = has_peer(self: &Self, id: u64) -> bool }
+    norn_alias::method! { Transport: meet = add_unknown_peer(self: &Self, from: u64, urls: &str) }
+    norn_alias::method! { Transport: async watch_versions = poll_versions(self: Rc<Self>, local: Rc<impl crate::members::peer::transport::LocalMember>) }
+    norn_alias::method! { crate::members::peer::codec::SnapshotHeaderDecoder: take = try_decode(self: &mut Self) -> Result<Option<(norn_raft::Message, Bytes)>, crate::members::peer::codec::SnapshotHeaderError> }
+    norn_alias::method! { crate::members::peer::codec::ChunkedBuffer: into_whole = into_chunks(self: Self) -> Vec<Bytes> }
+    norn_alias::method! { NetworkMetrics: answered = record_round_trip(self: &Self, peer: u64, took: Duration) }
+    norn_alias::method! { NetworkMetrics: active = set_active(self: &Self, peer: u64, is_active: bool) }
+    norn_alias::method! { NetworkMetrics: snapshot_begins = snapshot_send_started(self: &Self, to: u64) }
+    norn_alias::method! { NetworkMetrics: snapshot_comes = snapshot_receive_started(self: &Self, from: u64) }
+    norn_alias::method! { PendingCalls: into_callers = into_waiters(self: Self) -> impl Iterator<Item = crate::members::core::pending_calls::Waiter> }
 }

@@ -3,10 +3,6 @@
 // The deprecation notes name the documented items.
 #![allow(missing_docs)]
 
-#[doc(hidden)]
-impl crate::Cluster {
-    #[deprecated(note = "renamed to `partition`")]
-    pub fn cut(&mut self, one: usize, other: usize) {
-        self.partition(one, other);
-    }
+mod methods {
+    norn_alias::method! { crate::Cluster: cut = partition(self: &mut Self, one: usize, other: usize) }
 }

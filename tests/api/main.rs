@@ -32,7 +32,9 @@ fn main() -> anyhow::Result<ExitCode> {
             let problems = check(&Api::load(dir.as_ref())?, &released, &read(exceptions)?);
             if !problems.is_empty() {
                 println!("{}", problems.join("\n"));
-                println!("Keep a deprecated alias or wrapper in the crate's compat.rs.");
+                println!(
+                    "Keep a deprecated alias or wrapper in the crate's compat.rs (see src/alias)."
+                );
                 return Ok(ExitCode::FAILURE);
             }
             println!("{} facts of the released API checked", released.lines().count());

@@ -1,6 +1,7 @@
 //! Deprecated names from earlier releases, for the items that exist only in the real runtime.
 
 pub(crate) mod in_machine_runtime {
+    use crate::machine::runtime::*;
     #[deprecated(note = "renamed to `run_on_helper`")]
     pub async fn beside<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
         crate::machine::runtime::run_on_helper(work).await
@@ -9,18 +10,9 @@ pub(crate) mod in_machine_runtime {
     pub async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
         crate::machine::runtime::run_blocking(work).await
     }
-    #[deprecated(note = "renamed to `secure_random`")]
-    pub fn secret() -> [u8; 16] {
-        crate::machine::runtime::secure_random()
-    }
-    #[deprecated(note = "renamed to `observe_messages`")]
-    pub fn sends(messages: &[norn_raft::Message]) {
-        crate::machine::runtime::observe_messages(messages);
-    }
-    #[deprecated(note = "renamed to `adjust_config`")]
-    pub fn shape(config: norn_node::Config) -> norn_node::Config {
-        crate::machine::runtime::adjust_config(config)
-    }
+    norn_alias::function! { secret = secure_random() -> [u8; 16] }
+    norn_alias::function! { sends = observe_messages(messages: &[norn_raft::Message]) }
+    norn_alias::function! { shape = adjust_config(config: norn_node::Config) -> norn_node::Config }
     #[allow(deprecated)]
     pub use self::observe_inputs as takes;
     #[deprecated(note = "use `observe_turn_inputs`")]
@@ -29,32 +21,20 @@ pub(crate) mod in_machine_runtime {
         let inputs: Vec<_> = inputs.iter().cloned().map(Into::into).collect();
         crate::machine::runtime::observe_turn_inputs(&inputs);
     }
-    #[deprecated(note = "renamed to `observe_turn`")]
-    pub fn turned<R: norn_node::Reader>(node: &norn_node::Node<R>) {
-        crate::machine::runtime::observe_turn(node);
-    }
+    norn_alias::function! { turned = observe_turn<R: norn_node::Reader>(node: &norn_node::Node<R>) }
 }
 
 pub(crate) mod in_machine_runtime_real_load {
-    #[deprecated(note = "renamed to `ThreadLoad`")]
-    pub type Load = crate::machine::runtime::load::ThreadLoad;
+    use crate::machine::runtime::load::*;
+    norn_alias::ty! { Load = ThreadLoad }
 }
 
 pub(crate) mod in_machine_runtime_real_net {
-    #[deprecated(note = "renamed to `resolve`")]
-    pub async fn addresses_of(name: &str) -> Vec<std::net::IpAddr> {
-        crate::machine::runtime::net::resolve(name).await
-    }
-    #[deprecated(note = "renamed to `reverse_lookup`")]
-    pub async fn name_of(address: std::net::IpAddr) -> Option<String> {
-        crate::machine::runtime::net::reverse_lookup(address).await
-    }
+    use crate::machine::runtime::net::*;
+    norn_alias::function! { async addresses_of = resolve(name: &str) -> Vec<std::net::IpAddr> }
+    norn_alias::function! { async name_of = reverse_lookup(address: std::net::IpAddr) -> Option<String> }
 }
 
-#[doc(hidden)]
-impl super::net::Stream {
-    #[deprecated(note = "renamed to `register_here`")]
-    pub fn settle(&mut self) -> std::io::Result<()> {
-        self.register_here()
-    }
+mod methods {
+    norn_alias::method! { crate::machine::runtime::real::net::Stream: settle = register_here(self: &mut Self) -> std::io::Result<()> }
 }
