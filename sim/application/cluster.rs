@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use norn_proto::etcdserverpb::MoveLeaderRequest;
 use norn_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use norn_server::machine::runtime::net::address;
-use norn_server::machine::runtime::simulated::{self as world, Clock, CrashKind};
+use norn_server::platform::runtime::net::address;
+use norn_server::platform::runtime::simulated as world;
+use norn_server::platform::runtime::simulated::{Clock, CrashKind};
 
 use super::channel::Channel;
 use super::environment::{MemberStatus, Observations, SeededEnvironment};

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use norn_node::{Config, Node, NodeInput};
 use norn_raft::Message;
-use norn_server::machine::runtime::disk::Reader;
-use norn_server::machine::runtime::simulated::{Environment, Host};
+use norn_server::platform::runtime::disk::Reader;
+use norn_server::platform::runtime::simulated::{Environment, Host};
 
 use crate::rng::Rng;
 

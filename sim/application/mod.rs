@@ -16,9 +16,9 @@ use std::any::Any;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use norn_server::machine::runtime::simulated as world;
-pub use norn_server::machine::runtime::task::spawn_local as spawn;
-pub use norn_server::machine::runtime::time::{Instant, sleep, timeout};
+use norn_server::platform::runtime::simulated as world;
+pub use norn_server::platform::runtime::task::spawn_local as spawn;
+pub use norn_server::platform::runtime::time::{Instant, sleep, timeout};
 
 pub use self::channel::{Channel, Unreachable};
 pub use self::cluster::Cluster;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
-use norn_server::runtime::simulated::{self as world, CrashKind};
+use norn_server::platform::runtime::simulated::{self as world, CrashKind};
 use prost::Message;
 
 use super::addresses::url;

@@ -1,6 +1,6 @@
 //! URLs of members, for each other and for clients.
 
-use norn_server::runtime::net::address;
+use norn_server::platform::runtime::net::address;
 
 use super::state::state;
 

@@ -5,8 +5,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use norn_server::runtime::simulated as world;
-use norn_server::runtime::time::timeout;
+use norn_server::platform::runtime::simulated as world;
+use norn_server::platform::runtime::time::timeout;
 use norn_storage::{Disk, DiskOp, FileName};
 use norn_utl::database::Database;
 use norn_utl::hash_kv::hash_kv;

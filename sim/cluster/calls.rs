@@ -7,7 +7,7 @@ use bytes::Bytes;
 use madsim::task::spawn_local;
 use norn_node::{AuthCall, Method};
 use norn_proto::etcdserverpb as pb;
-use norn_server::runtime::time::timeout;
+use norn_server::platform::runtime::time::timeout;
 use prost::Message as _;
 
 use super::channel::{CallError, Channel, Rpc, SNAPSHOT_CHECKSUM_BYTES, decode};

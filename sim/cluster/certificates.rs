@@ -8,8 +8,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use norn_server::runtime::net::address;
-use norn_server::tls::{Options, PeerTlsConnector};
+use norn_server::connections::tls::{Options, PeerTlsConnector};
+use norn_server::platform::runtime::net::address;
 use norn_trust::KeyPairPaths;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair,

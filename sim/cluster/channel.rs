@@ -15,9 +15,9 @@ use bytes::Bytes;
 use madsim::task::spawn_local;
 use norn_node::{Error, Method};
 use norn_proto::etcdserverpb as pb;
-use norn_server::runtime::net::{Stream, address};
-use norn_server::runtime::time::timeout;
-use norn_server::tls::MaybeTlsStream;
+use norn_server::connections::tls::MaybeTlsStream;
+use norn_server::platform::runtime::net::{Stream, address};
+use norn_server::platform::runtime::time::timeout;
 use prost::Message;
 use tokio::sync::mpsc;
 

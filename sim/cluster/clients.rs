@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_server::runtime::simulated as world;
-use norn_server::runtime::time::Instant;
+use norn_server::platform::runtime::simulated as world;
+use norn_server::platform::runtime::time::Instant;
 
 use super::channel::{CallError, Channel, Style};
 use super::state::{State, state};

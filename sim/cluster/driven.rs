@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use norn_node::Method;
-use norn_server::runtime::simulated::{self as world, CrashKind};
+use norn_server::platform::runtime::simulated::{self as world, CrashKind};
 
 use super::events::{DrivenCluster, run_until};
 use super::relay_queue::Request;

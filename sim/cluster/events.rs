@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use madsim::task::spawn_local;
-use norn_server::runtime::simulated as world;
+use norn_server::platform::runtime::simulated as world;
 
 use super::members;
 use super::state::{Event, State};

@@ -14,9 +14,9 @@ use norn_client::method::{self, Method};
 use norn_client::{Client, Error, Options, ResumedWatch, Session};
 use norn_node::Method as Asked;
 use norn_proto::etcdserverpb as pb;
-use norn_server::client_runtime::LocalClientRuntime;
-use norn_server::runtime::net::address;
-use norn_server::runtime::simulated as world;
+use norn_server::connections::client_runtime::LocalClientRuntime;
+use norn_server::platform::runtime::net::address;
+use norn_server::platform::runtime::simulated as world;
 use prost::Message;
 
 use super::channel::CLIENT_PORT;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use madsim::task::spawn_local;
 use norn_server::config::MemberConfig;
-use norn_server::flags;
+use norn_server::config::flags;
 use norn_server::log::Log;
-use norn_server::runtime::simulated::{self as world, Corruption, CrashKind};
+use norn_server::platform::runtime::simulated::{self as world, Corruption, CrashKind};
 use norn_server::serve::{self, ProcessExit};
 
 use super::fault::ClusterFault;

@@ -1,6 +1,6 @@
 //! The cluster's membership, according to the member that has applied most.
 
-use norn_server::runtime::net::address;
+use norn_server::platform::runtime::net::address;
 
 #[derive(Default)]
 pub struct Membership {
@@ -18,7 +18,7 @@ impl Membership {
 
     /// The member on a machine, at whichever port.
     pub fn member_on(&self, host: usize) -> Option<&norn_node::Member> {
-        let at = |url: &String| norn_server::url::host(url) == address(host).to_string();
+        let at = |url: &String| norn_go::urls::host(url) == address(host).to_string();
         self.members.iter().find(|member| member.peer_urls.first().is_some_and(at))
     }
 }

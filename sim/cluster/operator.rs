@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use norn_node::{Method, Node};
 use norn_proto::etcdserverpb as pb;
-use norn_server::runtime::disk::Reader;
+use norn_server::platform::runtime::disk::Reader;
 use prost::Message;
 
 use super::addresses::peer_url;

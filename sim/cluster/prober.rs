@@ -7,7 +7,7 @@ use bytes::Bytes;
 use madsim::task::spawn_local;
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
-use norn_server::runtime::simulated as world;
+use norn_server::platform::runtime::simulated as world;
 use prost::Message;
 
 use super::channel::{CallError, Channel};

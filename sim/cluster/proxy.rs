@@ -3,10 +3,10 @@
 use std::ops::Range;
 use std::rc::Rc;
 
-use norn_server::grpc_proxy;
 use norn_server::log::Log;
-use norn_server::runtime::net::address;
-use norn_server::runtime::simulated as world;
+use norn_server::platform::runtime::net::address;
+use norn_server::platform::runtime::simulated as world;
+use norn_server::proxies::grpc_proxy;
 
 use super::addresses::url;
 use super::certificates::Certificates;

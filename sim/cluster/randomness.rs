@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use norn_node::{Config, Node, NodeInput};
 use norn_raft::{Message, MessageKind};
-use norn_server::runtime::disk::Reader;
-use norn_server::runtime::simulated::{Environment, Host};
+use norn_server::platform::runtime::disk::Reader;
+use norn_server::platform::runtime::simulated::{Environment, Host};
 
 use super::state::{Event, State};
 use super::{operator, recordings};

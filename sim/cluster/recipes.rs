@@ -8,7 +8,7 @@ use madsim::task::spawn_local;
 use norn_node::Method;
 use norn_proto::mvccpb::KeyValue;
 use norn_proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
-use norn_server::runtime::time::timeout;
+use norn_server::platform::runtime::time::timeout;
 use prost::Message as _;
 
 use super::channel::{CallError, Channel, Rpc, Style, decode};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
-use norn_server::runtime::simulated as world;
+use norn_server::platform::runtime::simulated as world;
 use prost::Message;
 
 use super::addresses::peer_url;

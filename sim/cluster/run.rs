@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use madsim::task::spawn_local;
-use norn_server::runtime::simulated::{self as world, Clock};
+use norn_server::platform::runtime::simulated::{self as world, Clock};
 
 use super::events::{DrivenCluster, run_until};
 use super::fault::{self, ClusterFault};

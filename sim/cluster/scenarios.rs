@@ -32,7 +32,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use norn_node::Method;
-use norn_server::runtime::simulated::{self as world, CrashKind};
+use norn_server::platform::runtime::simulated::{self as world, CrashKind};
 use prost::Message;
 
 use self::parts::{Stop, check_part};

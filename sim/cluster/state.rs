@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_server::runtime::simulated as world;
-use norn_server::tls::PeerTlsConnector;
+use norn_server::connections::tls::PeerTlsConnector;
+use norn_server::platform::runtime::simulated as world;
 use tempfile::TempDir;
 use tokio::sync::Notify;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use norn_server::runtime::simulated as world;
+use norn_server::platform::runtime::simulated as world;
 
 use super::channel::{CallError, Channel, Style, WatchStream};
 use super::state::{State, state};

@@ -1,4 +1,5 @@
-//! Names that moved items had in earlier versions, for programs that were written for them.
+//! The paths and names of earlier releases. `api`, `members` and `machine` re-export modules that
+//! have moved, and `in_*` holds the old names in a module that has not.
 
 pub(crate) mod server_config;
 
@@ -203,102 +204,6 @@ pub fn health_watch(core: &std::rc::Rc<core::Core>, message: &[u8]) -> reply::Bo
 norn_alias::reexport! { client_world = crate::client_runtime }
 norn_alias::reexport! { signed_tokens = crate::jwt }
 
-pub(crate) mod in_api_auth {
-    use crate::api::auth::*;
-    norn_alias::ty! { Expiring = ExpiringToken }
-    norn_alias::function! { lasting_credentials = stream_credentials(core: &crate::members::core::Core, headers: &impl crate::connections::metadata::Metadata, extensions: &http::Extensions) -> norn_node::Credentials }
-}
-
-pub(crate) mod in_api_auth_passwords {
-    use crate::api::auth::passwords::*;
-    norn_alias::function! { async change = change_password(caller: &crate::auth::Caller, message: bytes::Bytes) -> Result<bytes::Bytes, crate::grpc::Status> }
-}
-
-pub(crate) mod in_api_grpc {
-    use crate::api::grpc::*;
-    norn_alias::ty! { Question = RequestStream }
-    norn_alias::function! { has_grpc = has_grpc_content_type(metadata: &impl crate::connections::metadata::Metadata) -> bool }
-}
-
-pub(crate) mod in_api_grpc_framing {
-    use crate::api::grpc::framing::*;
-    norn_alias::ty! { Frames = MessageReader }
-}
-
-pub(crate) mod in_api_grpc_streams {
-    #[deprecated(note = "renamed to `validate_message`")]
-    pub fn checked<M: prost::Message + Default>(
-        message: bytes::Bytes,
-    ) -> Result<bytes::Bytes, crate::grpc::Status> {
-        crate::api::grpc::streams::validate_message::<M>(message)
-    }
-}
-
-pub(crate) mod in_api_http_client_api {
-    #[allow(deprecated)]
-    pub use super::server_config::serve_http as serve;
-    use crate::api::http::client_api::*;
-    norn_alias::function! { async look = serve_status_endpoints<B>(core: &std::rc::Rc<crate::members::core::Core>, request: &http::Request<B>) -> http::Response<crate::reply::Body> }
-}
-
-pub(crate) mod in_api_http_gateway {
-    use crate::api::http::gateway::*;
-    norn_alias::constant! { FOLDER = PATH_PREFIX: &str }
-    norn_alias::constant! { JSON_TIMES = JSON_SIZE_FACTOR: usize }
-    norn_alias::ty! { Lines = JsonLines }
-    norn_alias::ty! { Metadata = GatewayMetadata }
-    norn_alias::function! { bound = method_for_path(path: &str) -> Option<(&'static str, &'static str)> }
-    norn_alias::function! { metadata = extract_metadata(given: &::http::HeaderMap) -> Result<GatewayMetadata, String> }
-    norn_alias::function! { serves = is_gateway_path(path: &str) -> bool }
-}
-
-pub(crate) mod in_api_http_paths {
-    use crate::api::http::paths::*;
-    norn_alias::function! { asked = query_values(query: &str, name: &str) -> Vec<String> }
-    norn_alias::function! { current = without_v3beta(path: &str) -> String }
-    norn_alias::function! { elsewhere = redirect_to_canonical(method: &http::Method, uri: &http::Uri, folder: Option<&str>) -> Option<http::Response<crate::reply::Body>> }
-    norn_alias::function! { refused = reject_invalid(uri: &http::Uri) -> Option<http::Response<crate::reply::Body>> }
-    norn_alias::reexport! { unescaped = crate::api::http::paths::percent_decode }
-}
-
-pub(crate) mod in_api_http_profiles {
-    use crate::api::http::profiles::*;
-    norn_alias::constant! { MOMENTS = INSTANT_PROFILES: &[(&str, &str)] }
-    norn_alias::ty! { Moment = InstantProfile }
-    norn_alias::function! { status_bytes = proc_status_bytes(key: &str) -> u64 }
-}
-
-pub(crate) mod in_api_http_websocket {
-    use crate::api::http::websocket::*;
-    norn_alias::ty! { Call = UpgradedCall }
-    norn_alias::function! { begin = handshake<B>(request: &http::Request<B>) -> http::Response<crate::reply::Body> }
-    norn_alias::function! { is_asked = is_upgrade_request(headers: &::http::HeaderMap) -> bool }
-}
-
-pub(crate) mod in_api_http2 {
-    #[allow(deprecated)]
-    pub use super::server_config::serve_http2 as serve;
-    use crate::api::http2::*;
-    norn_alias::ty! { Manners = Http2Limits }
-    norn_alias::function! { async requests = serve_requests(stream: (crate::tls::MaybeTlsStream, Vec<u8>), limits: Http2Limits, stop: tokio::sync::watch::Receiver<bool>, threads: Option<&std::rc::Rc<crate::connections::threads::IoThreadPool>>, accept: crate::connections::threads::RequestHandler) }
-}
-
-pub(crate) mod in_api_listen {
-    #[allow(deprecated)]
-    pub use super::server_config::accept;
-    use crate::api::listen::*;
-    norn_alias::ty! { Entrance = ListenerContext }
-    norn_alias::reexport! { seats = crate::api::listen::limiter }
-}
-
-pub(crate) mod in_api_listen_limiter {
-    use crate::api::listen::limiter::*;
-    norn_alias::constant! { DOORWAY_MAX = ACCEPT_BATCH_MAX: usize }
-    norn_alias::ty! { Pace = RateLimiter }
-    norn_alias::ty! { Seat = Permit }
-    norn_alias::ty! { Seats = ConnectionLimiter }
-}
-
 pub(crate) mod in_config_file {
     use crate::config::file::*;
     norn_alias::reexport! { Problem = crate::config::file::ConfigFileError }
@@ -472,59 +377,6 @@ pub(crate) mod in_formats_prometheus {
     norn_alias::ty! { Page = MetricsPage }
 }
 
-pub(crate) mod in_machine_disk_cpu_yield {
-    use crate::machine::disk::cpu_yield::*;
-    norn_alias::function! { begin = enable() }
-}
-
-pub(crate) mod in_machine_disk_received_snapshot {
-    use crate::machine::disk::received_snapshot::*;
-    norn_alias::ty! { Received = SnapshotReceiver }
-}
-
-pub(crate) mod in_machine_open_files {
-    use crate::machine::open_files::*;
-    norn_alias::ty! { Shares = FdBudget }
-    norn_alias::function! { claim = raise_limit() -> usize }
-}
-
-pub(crate) mod in_machine_runtime_profile_file {
-    norn_alias::reexport! { Kind = crate::machine::runtime::profile_file::SampleType }
-}
-
-pub(crate) mod in_machine_runtime_write_buffer {
-    use crate::machine::runtime::write_buffer::*;
-    norn_alias::ty! { Flush<S> = Flusher }
-    norn_alias::reexport! { Pipe = crate::machine::runtime::write_buffer::CorkableStream }
-}
-
-pub(crate) mod in_members_core {
-    use crate::members::core::*;
-    norn_alias::ty! { Answer = UnaryResponder }
-}
-
-pub(crate) mod in_members_core_pending_calls {
-    use crate::members::core::pending_calls::*;
-    norn_alias::constant! { GRACE = DEADLINE_GRACE: std::time::Duration }
-    norn_alias::function! { given_up_at = client_deadline(now: std::time::Duration, timeout: std::time::Duration) -> norn_node::Time }
-}
-
-pub(crate) mod in_members_peer {
-    norn_alias::reexport! { Local = crate::members::peer::LocalMember }
-}
-
-pub(crate) mod in_members_peer_codec {
-    use crate::members::peer::codec::*;
-    norn_alias::reexport! { BadHead = crate::members::peer::codec::SnapshotHeaderError }
-    norn_alias::reexport! { BadStream = crate::members::peer::codec::StreamDecodeError }
-    norn_alias::ty! { Pieces = ChunkedBuffer }
-    norn_alias::ty! { SnapshotHead = SnapshotHeaderDecoder }
-}
-
-pub(crate) mod in_members_peer_transport {
-    norn_alias::reexport! { Local = crate::members::peer::transport::LocalMember }
-}
-
 pub(crate) mod in_serve {
     #[allow(deprecated)]
     pub use super::server_config::{run, serve};
@@ -671,4 +523,162 @@ mod methods {
     norn_alias::method! { NetworkMetrics: snapshot_begins = snapshot_send_started(self: &Self, to: u64) }
     norn_alias::method! { NetworkMetrics: snapshot_comes = snapshot_receive_started(self: &Self, from: u64) }
     norn_alias::method! { PendingCalls: into_callers = into_waiters(self: Self) -> impl Iterator<Item = crate::members::core::pending_calls::Waiter> }
+}
+
+pub mod api {
+    pub mod auth {
+        pub use crate::client_api::auth::*;
+        norn_alias::ty! { Expiring = ExpiringToken }
+        norn_alias::function! { lasting_credentials = stream_credentials(core: &crate::members::core::Core, headers: &impl crate::connections::metadata::Metadata, extensions: &http::Extensions) -> norn_node::Credentials }
+        pub mod passwords {
+            pub use crate::client_api::auth::passwords::*;
+            norn_alias::function! { async change = change_password(caller: &crate::auth::Caller, message: bytes::Bytes) -> Result<bytes::Bytes, crate::grpc::Status> }
+        }
+    }
+    pub mod grpc {
+        pub use crate::client_api::grpc::*;
+        norn_alias::ty! { Question = RequestStream }
+        norn_alias::function! { has_grpc = has_grpc_content_type(metadata: &impl crate::connections::metadata::Metadata) -> bool }
+        pub mod framing {
+            pub use crate::client_api::grpc::framing::*;
+            norn_alias::ty! { Frames = MessageReader }
+        }
+        pub mod streams {
+            pub use crate::client_api::grpc::streams::*;
+            #[allow(deprecated)]
+            pub use crate::compat::health_watch;
+            #[deprecated(note = "renamed to `validate_message`")]
+            pub fn checked<M: prost::Message + Default>(
+                message: bytes::Bytes,
+            ) -> Result<bytes::Bytes, crate::grpc::Status> {
+                crate::api::grpc::streams::validate_message::<M>(message)
+            }
+        }
+    }
+    pub mod http {
+        pub use crate::client_api::http::*;
+        pub mod client_api {
+            pub use crate::client_api::http::routes::*;
+            #[allow(deprecated)]
+            pub use crate::compat::server_config::serve_http as serve;
+            norn_alias::function! { async look = serve_status_endpoints<B>(core: &std::rc::Rc<crate::members::core::Core>, request: &http::Request<B>) -> http::Response<crate::reply::Body> }
+        }
+        pub mod debug {
+            pub use crate::client_api::http::debug::*;
+            #[allow(deprecated)]
+            pub use crate::compat::server_config::serve_debug as serve;
+        }
+        pub mod gateway {
+            pub use crate::client_api::http::gateway::*;
+            norn_alias::constant! { FOLDER = PATH_PREFIX: &str }
+            norn_alias::constant! { JSON_TIMES = JSON_SIZE_FACTOR: usize }
+            norn_alias::ty! { Lines = JsonLines }
+            norn_alias::ty! { Metadata = GatewayMetadata }
+            norn_alias::function! { bound = method_for_path(path: &str) -> Option<(&'static str, &'static str)> }
+            norn_alias::function! { metadata = extract_metadata(given: &::http::HeaderMap) -> Result<GatewayMetadata, String> }
+            norn_alias::function! { serves = is_gateway_path(path: &str) -> bool }
+        }
+        pub mod paths {
+            pub use crate::client_api::http::paths::*;
+            norn_alias::function! { asked = query_values(query: &str, name: &str) -> Vec<String> }
+            norn_alias::function! { current = without_v3beta(path: &str) -> String }
+            norn_alias::function! { elsewhere = redirect_to_canonical(method: &http::Method, uri: &http::Uri, folder: Option<&str>) -> Option<http::Response<crate::reply::Body>> }
+            norn_alias::function! { refused = reject_invalid(uri: &http::Uri) -> Option<http::Response<crate::reply::Body>> }
+            norn_alias::reexport! { unescaped = crate::api::http::paths::percent_decode }
+        }
+        pub mod peer_api {
+            pub use crate::peer_api::*;
+        }
+        pub mod profiles {
+            pub use crate::client_api::http::profiles::*;
+            norn_alias::constant! { MOMENTS = INSTANT_PROFILES: &[(&str, &str)] }
+            norn_alias::ty! { Moment = InstantProfile }
+            norn_alias::function! { status_bytes = proc_status_bytes(key: &str) -> u64 }
+        }
+        pub mod websocket {
+            pub use crate::client_api::http::websocket::*;
+            norn_alias::ty! { Call = UpgradedCall }
+            norn_alias::function! { begin = handshake<B>(request: &http::Request<B>) -> http::Response<crate::reply::Body> }
+            norn_alias::function! { is_asked = is_upgrade_request(headers: &::http::HeaderMap) -> bool }
+        }
+    }
+    pub mod http2 {
+        pub use crate::client_api::http2::*;
+        #[allow(deprecated)]
+        pub use crate::compat::server_config::serve_http2 as serve;
+        norn_alias::ty! { Manners = Http2Limits }
+        norn_alias::function! { async requests = serve_requests(stream: (crate::tls::MaybeTlsStream, Vec<u8>), limits: Http2Limits, stop: tokio::sync::watch::Receiver<bool>, threads: Option<&std::rc::Rc<crate::connections::threads::IoThreadPool>>, accept: crate::connections::threads::RequestHandler) }
+    }
+    pub mod listen {
+        #[allow(deprecated)]
+        pub use crate::compat::server_config::accept;
+        pub use crate::listener::*;
+        norn_alias::ty! { Entrance = ListenerContext }
+        norn_alias::reexport! { seats = crate::api::listen::limiter }
+        pub mod limiter {
+            pub use crate::admission::connection_limiter::*;
+            norn_alias::constant! { DOORWAY_MAX = ACCEPT_BATCH_MAX: usize }
+            norn_alias::ty! { Pace = RateLimiter }
+            norn_alias::ty! { Seat = Permit }
+            norn_alias::ty! { Seats = ConnectionLimiter }
+        }
+    }
+}
+
+pub mod members {
+    pub mod core {
+        pub use crate::event_loop::*;
+        norn_alias::ty! { Answer = UnaryResponder }
+        pub mod pending_calls {
+            pub use crate::event_loop::pending_calls::*;
+            norn_alias::constant! { GRACE = DEADLINE_GRACE: std::time::Duration }
+            norn_alias::function! { given_up_at = client_deadline(now: std::time::Duration, timeout: std::time::Duration) -> norn_node::Time }
+        }
+    }
+    pub mod peer {
+        pub use crate::peers::*;
+        norn_alias::reexport! { Local = crate::peers::LocalMember }
+        pub mod codec {
+            pub use crate::peers::codec::*;
+            norn_alias::reexport! { BadHead = crate::peers::codec::SnapshotHeaderError }
+            norn_alias::reexport! { BadStream = crate::peers::codec::StreamDecodeError }
+            norn_alias::ty! { Pieces = ChunkedBuffer }
+            norn_alias::ty! { SnapshotHead = SnapshotHeaderDecoder }
+        }
+        pub mod transport {
+            pub use crate::peers::transport::*;
+            norn_alias::reexport! { Local = crate::peers::transport::LocalMember }
+        }
+    }
+}
+
+pub mod machine {
+    pub mod disk {
+        pub use crate::platform::disk::*;
+        pub mod cpu_yield {
+            pub use crate::platform::disk::cpu_yield::*;
+            norn_alias::function! { begin = enable() }
+        }
+        pub mod received_snapshot {
+            pub use crate::platform::disk::received_snapshot::*;
+            norn_alias::ty! { Received = SnapshotReceiver }
+        }
+    }
+    pub mod open_files {
+        pub use crate::platform::open_files::*;
+        norn_alias::ty! { Shares = FdBudget }
+        norn_alias::function! { claim = raise_limit() -> usize }
+    }
+    pub mod runtime {
+        pub use crate::platform::runtime::*;
+        pub mod profile_file {
+            pub use crate::platform::runtime::profile_file::*;
+            norn_alias::reexport! { Kind = crate::platform::runtime::profile_file::SampleType }
+        }
+        pub mod write_buffer {
+            pub use crate::platform::runtime::write_buffer::*;
+            norn_alias::ty! { Flush<S> = Flusher }
+            norn_alias::reexport! { Pipe = crate::platform::runtime::write_buffer::CorkableStream }
+        }
+    }
 }

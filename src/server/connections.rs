@@ -1,10 +1,8 @@
 //! Building blocks of client and peer connections: TLS, HTTP/2 streams and gRPC messages.
 
-pub(crate) mod budget;
 pub mod client_runtime;
 pub mod compression;
 pub mod dialer;
-pub(crate) mod fair_queue;
 pub(crate) mod grpc_client;
 pub(crate) mod grpc_deadline;
 pub(crate) mod grpc_frames;
@@ -22,8 +20,6 @@ pub mod reply;
 pub mod threads;
 pub mod tls;
 pub mod traffic;
-mod upload;
-pub(crate) mod weak_map;
 
 #[doc(hidden)]
 pub use crate::compat::in_connections::*;

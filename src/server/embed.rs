@@ -35,9 +35,9 @@ use crate::config::MemberConfig;
 use crate::config::flags::{self, FlagsError};
 use crate::connections::links::LinkFaults;
 use crate::log::Log;
-use crate::machine::runtime::sync::{Notify, mpsc};
-use crate::members::owner::{EmbedderLink, FaultCommand, PauseRequest, ServerEvent};
+use crate::platform::runtime::sync::{Notify, mpsc};
 use crate::serve;
+use crate::serve::owner::{EmbedderLink, FaultCommand, PauseRequest, ServerEvent};
 
 /// A server on a thread of its own. When it is dropped, it stops as with [`Server::stop`].
 ///
@@ -175,7 +175,7 @@ mod tests {
     use std::net::TcpStream;
 
     use super::*;
-    use crate::machine::runtime::{load, task};
+    use crate::platform::runtime::{load, task};
 
     const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -1,20 +1,28 @@
 //! The daemon around `norn-node`: connections, files, clocks and peers.
 //!
-//! One thread serves all requests: connections are tasks on it, and so is the node's turn (see
-//! [`members::core`]). When it is busy, I/O threads take over connections (see
-//! [`connections::threads`]). Two more threads write and sync (see [`machine::disk`]).
+//! One thread serves all requests: connections are tasks on it, and so is the node's turn
+//! (`event_loop`). When it is busy, I/O threads take over connections (see
+//! [`connections::threads`]). Two more threads write and sync (see [`platform::disk`]).
+//!
+//! Other programs run a server with [`embed`]. `docs/modules.md` lists the private modules too.
 
-pub mod api;
+mod admission;
+mod bootstrap;
+mod client_api;
 mod compat;
 pub mod config;
 pub mod connections;
 pub mod embed;
+mod event_loop;
 pub mod formats;
+mod listener;
 pub mod log;
-pub mod machine;
-pub mod members;
 pub mod panic_hook;
+mod peer_api;
+mod peers;
+pub mod platform;
 pub mod proxies;
+mod repair;
 pub mod serve;
 pub mod telemetry;
 

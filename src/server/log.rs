@@ -19,7 +19,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use self::file::{LogFile, Rotation};
 use self::lines::{LineWriter, LogLayer, Output, TARGET, quoted};
 use self::sampler::Sampler;
-use crate::machine::runtime::time;
+use crate::platform::runtime::time;
 
 /// Maximum wait for queued lines before an exit. A blocked output must not keep the process alive.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);

@@ -6,8 +6,8 @@ use norn_server::config::flags::{self, FlagsError, ParseArgsError};
 use norn_server::config::removed_flags::removed_flag_advice;
 use norn_server::config::{MemberConfig, default_host};
 use norn_server::log::{Level, Log, LogError, Value};
-use norn_server::machine::open_files;
 use norn_server::panic_hook;
+use norn_server::platform::open_files;
 use norn_server::proxies::{grpc_proxy, tcp_gateway};
 use norn_server::serve::{self, ProcessExit};
 

@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use crate::log::{Level, Log};
-use crate::machine::supervisor::{Panic, Supervisor};
+use crate::platform::supervisor::{Panic, Supervisor};
 
 /// The same status as for any other fatal error.
 const EXIT_STATUS: i32 = 1;
@@ -58,7 +58,7 @@ mod tests {
     use std::process::Command;
 
     use super::*;
-    use crate::machine::runtime::{self, task};
+    use crate::platform::runtime::{self, task};
 
     /// Set in the child process to select where it panics.
     const PANIC_SITE_VAR: &str = "NORN_TEST_PANIC_IN";
@@ -73,7 +73,7 @@ mod tests {
                 "thread" => drop(std::thread::spawn(|| panic!("on purpose"))),
                 _ => {
                     let body = || panic!("on purpose");
-                    std::thread::spawn(crate::machine::supervisor::supervise_thread(body));
+                    std::thread::spawn(crate::platform::supervisor::supervise_thread(body));
                     // Like a main thread that waits for a stalled disk.
                     loop {
                         std::thread::park();

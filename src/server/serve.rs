@@ -1,5 +1,9 @@
 //! The server's lifecycle: startup, serving and graceful shutdown.
 
+mod data_dir;
+mod flight;
+pub(crate) mod owner;
+
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -9,8 +13,8 @@ use norn_go::urls::host;
 use norn_node::{Config, Host, Limits, NodeInput, RepairSource, SERVER_VERSION, Time, WatchLimits};
 use norn_storage::{DiskError, placeholder};
 
-use crate::api::listen::limiter::ConnectionLimiter;
-use crate::api::listen::{self, ListenerContext};
+use crate::admission::connection_limiter::ConnectionLimiter;
+use crate::bootstrap::{self, discovery};
 use crate::config::MemberConfig;
 use crate::config::discovery::Discovery;
 use crate::config::start_line::{self, FieldValue};
@@ -18,22 +22,21 @@ use crate::connections::dialer::Dialer;
 use crate::connections::threads::IoThreadPool;
 use crate::connections::tls;
 use crate::connections::traffic::ListenerKind;
+use crate::event_loop::{Core, Phase};
+use crate::listener::{self, ListenerContext};
 use crate::log::{Level, Log, Value};
-use crate::machine::disk::DiskMetrics;
-use crate::machine::open_files::FdBudget;
-use crate::machine::runtime::signal::ShutdownSignals;
-use crate::machine::runtime::sync::{Notify, watch};
-use crate::machine::runtime::time::Instant;
-use crate::machine::runtime::{self, task, time};
-use crate::members::cluster::{bootstrap, corruption_alarms, corruption_check, discovery};
-use crate::members::core::{Core, Phase};
-use crate::members::data_dir;
-use crate::members::flight;
-use crate::members::owner::EmbedderLink;
-use crate::members::peer::Transport;
-use crate::members::repair::startup::Startup;
-use crate::members::repair::{presence, scrub};
-use crate::members::version_limit;
+use crate::peer_api::version_limit;
+use crate::peers::Transport;
+use crate::platform::disk::DiskMetrics;
+use crate::platform::open_files::FdBudget;
+use crate::platform::runtime::signal::ShutdownSignals;
+use crate::platform::runtime::sync::{Notify, watch};
+use crate::platform::runtime::time::Instant;
+use crate::platform::runtime::{self, task, time};
+use crate::repair::startup::Startup;
+use crate::repair::{corruption_alarms, corruption_check};
+use crate::repair::{presence, scrub};
+use crate::serve::owner::EmbedderLink;
 use crate::telemetry::spans::RequestTracer;
 
 #[doc(hidden)]
@@ -363,7 +366,7 @@ async fn run_once(
         for listener in listeners {
             let (core, config, limiter) =
                 (Rc::clone(&core), Rc::clone(&config), Rc::clone(&limiter));
-            task::spawn_local(listen::accept_connections(
+            task::spawn_local(listener::accept_connections(
                 core,
                 listener,
                 config,

@@ -7,7 +7,7 @@ use h2::SendStream;
 use h2::client::{ResponseFuture, SendRequest};
 use http::{HeaderMap, Request};
 use madsim::task::spawn_local;
-use norn_server::tls::MaybeTlsStream;
+use norn_server::connections::tls::MaybeTlsStream;
 use tokio::sync::mpsc;
 
 use super::Exchange;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use norn_client::{Access, Client, Error, EventKind, Keys, Permission, prefix};
-use norn_server::runtime::time::timeout;
+use norn_server::platform::runtime::time::timeout;
 
 use super::parts::PART_TIMEOUT;
 use super::{Stop, check_part, has_default_limits, run_client, running_voters};

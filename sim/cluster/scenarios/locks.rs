@@ -8,7 +8,7 @@ use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 
 use norn_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
-use norn_server::runtime::time::timeout;
+use norn_server::platform::runtime::time::timeout;
 use prost::Message;
 
 use super::{

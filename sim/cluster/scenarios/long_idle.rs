@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
-use norn_server::runtime::simulated::{self as world, CrashKind};
-use norn_server::runtime::time::timeout;
+use norn_server::platform::runtime::simulated::{self as world, CrashKind};
+use norn_server::platform::runtime::time::timeout;
 use prost::Message;
 
 use super::{

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use norn_server::runtime::time::timeout;
+use norn_server::platform::runtime::time::timeout;
 
 use super::REQUEST_TIMEOUT;
 use crate::cluster::channel::{CallError, connect_http2};

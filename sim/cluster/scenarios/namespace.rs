@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use norn_node::Method;
 use norn_proto::{etcdserverpb as pb, mvccpb, v3electionpb as election, v3lockpb as lock};
-use norn_server::runtime::simulated::{self as world, CrashKind};
+use norn_server::platform::runtime::simulated::{self as world, CrashKind};
 use pb::request_op::Request;
 use pb::response_op::Response;
 use prost::Message;

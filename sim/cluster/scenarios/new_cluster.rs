@@ -5,7 +5,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use norn_node::{Error, Method};
 use norn_proto::etcdserverpb as pb;
-use norn_server::runtime::simulated::{self as world, CrashKind};
+use norn_server::platform::runtime::simulated::{self as world, CrashKind};
 use norn_server::serve::ProcessExit;
 use prost::Message;
 

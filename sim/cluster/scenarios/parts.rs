@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use norn_server::runtime::time::timeout;
+use norn_server::platform::runtime::time::timeout;
 
 use super::fail_if_all_run;
 use crate::cluster::channel::CallError;

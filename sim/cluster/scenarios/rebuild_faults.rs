@@ -10,7 +10,7 @@ use bytes::Bytes;
 use madsim::task::spawn_local;
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
-use norn_server::runtime::simulated::{self as world, CrashKind};
+use norn_server::platform::runtime::simulated::{self as world, CrashKind};
 use prost::Message;
 
 use super::POLL_INTERVAL;

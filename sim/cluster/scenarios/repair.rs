@@ -4,8 +4,8 @@
 use std::rc::Rc;
 
 use norn_proto::nornpb::{ScrubRequest, ScrubResponse};
-use norn_server::runtime::simulated::{self as world, CrashKind};
-use norn_server::runtime::time::timeout;
+use norn_server::platform::runtime::simulated::{self as world, CrashKind};
+use norn_server::platform::runtime::time::timeout;
 use tokio::sync::oneshot;
 
 use super::{REQUEST_TIMEOUT, fail, has_default_limits, is_selected, run_client, running_voters};

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_server::runtime::simulated::{self as world, CrashKind};
+use norn_server::platform::runtime::simulated::{self as world, CrashKind};
 
 use super::is_selected;
 use super::new_cluster::{

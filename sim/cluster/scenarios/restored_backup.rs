@@ -3,8 +3,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_server::runtime::simulated::CrashKind;
-use norn_server::runtime::time::timeout;
+use norn_server::platform::runtime::simulated::CrashKind;
+use norn_server::platform::runtime::time::timeout;
 
 use super::new_cluster::{
     InitialCluster, abandon_old_cluster, check_matches_old_cluster, read_all,

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use madsim::task::spawn_local;
 use norn_node::{Error, Method};
 use norn_proto::etcdserverpb as pb;
-use norn_server::runtime::time::timeout;
+use norn_server::platform::runtime::time::timeout;
 use pb::compare::TargetUnion;
 use pb::request_op::Request;
 use pb::response_op::Response;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use madsim::task::spawn_local;
 use norn_node::{Error, Limits, Method};
 use norn_proto::etcdserverpb as pb;
-use norn_server::runtime::time::timeout;
+use norn_server::platform::runtime::time::timeout;
 use prost::Message;
 
 use super::{

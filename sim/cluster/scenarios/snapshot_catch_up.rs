@@ -9,7 +9,7 @@ use madsim::time::timeout;
 
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
-use norn_server::runtime::simulated::{self as world, CrashKind};
+use norn_server::platform::runtime::simulated::{self as world, CrashKind};
 use prost::Message;
 
 use super::{REQUEST_TIMEOUT, fail, has_default_limits, put_probe, run_client, running_voters};

@@ -11,7 +11,7 @@ use h2::SendStream;
 use madsim::task::{JoinHandle, spawn_local};
 use madsim::time::sleep;
 use norn_grpc::call::message;
-use norn_server::runtime::time::timeout;
+use norn_server::platform::runtime::time::timeout;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::metrics::Metrics;

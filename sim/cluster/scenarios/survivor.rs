@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use norn_node::{Error, Method};
 use norn_proto::etcdserverpb as pb;
-use norn_server::runtime::simulated::{self as world, CrashKind};
+use norn_server::platform::runtime::simulated::{self as world, CrashKind};
 
 use super::new_cluster::{
     InitialCluster, abandon_old_cluster, call_with_retries, check_matches_old_cluster,

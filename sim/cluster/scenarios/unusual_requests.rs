@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use h2::client::SendRequest;
 use http::HeaderMap;
-use norn_server::runtime::time::timeout;
+use norn_server::platform::runtime::time::timeout;
 
 use self::requests::Request;
 use super::metrics::Metrics;

@@ -13,10 +13,9 @@ use bytes::Bytes;
 use http::{Request, Response, Uri};
 use norn_node::{AutoCompaction, Host};
 
-use crate::api::http::{client_api, debug};
-use crate::api::http2::{self, Http2Limits};
-use crate::api::listen::limiter::ConnectionLimiter;
-use crate::api::listen::{self, ListenerContext};
+use crate::admission::connection_limiter::ConnectionLimiter;
+use crate::client_api::http::{debug, routes};
+use crate::client_api::http2::{self, Http2Limits};
 use crate::config::discovery::Discovery;
 use crate::config::flags::FlagValues;
 use crate::config::gates::Gates;
@@ -27,14 +26,15 @@ use crate::connections::reply::Body;
 use crate::connections::tls::{self, MaybeTlsStream, TlsPeerIdentity};
 use crate::connections::traffic::ListenerKind;
 use crate::embed::Server;
+use crate::event_loop::Core;
 use crate::formats::jwt::JwtProvider;
+use crate::listener::{self, ListenerContext};
 use crate::log::Log;
-use crate::machine::disk::DiskMetrics;
-use crate::machine::runtime::disk::{Disk, Reader};
-use crate::machine::runtime::sync::{Notify, watch};
-use crate::machine::runtime::time::Instant;
-use crate::members::core::Core;
-use crate::members::peer::Transport;
+use crate::peers::Transport;
+use crate::platform::disk::DiskMetrics;
+use crate::platform::runtime::disk::{Disk, Reader};
+use crate::platform::runtime::sync::{Notify, watch};
+use crate::platform::runtime::time::Instant;
 use crate::serve::{ProcessExit, run_member, serve_member};
 
 #[deprecated(note = "use `MemberConfig`")]
@@ -218,7 +218,7 @@ pub async fn accept(
     limiter: Rc<ConnectionLimiter>,
     stop: watch::Receiver<bool>,
 ) {
-    listen::accept_connections(core, context, convert(&config), limiter, stop).await;
+    listener::accept_connections(core, context, convert(&config), limiter, stop).await;
 }
 
 #[deprecated(note = "use `serve_connection`")]
@@ -242,7 +242,7 @@ pub async fn serve_http<B>(
 where
     B: http_body::Body<Data = Bytes> + 'static,
 {
-    client_api::serve_request(core, &convert(config), request).await
+    routes::serve_request(core, &convert(config), request).await
 }
 
 #[deprecated(note = "use `serve_page`")]

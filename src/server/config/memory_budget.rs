@@ -1,6 +1,6 @@
 //! `--memory-budget`.
 
-use crate::machine::runtime;
+use crate::platform::runtime;
 
 /// The least budget: a few of the largest requests, with their responses.
 const BYTES_MIN: u64 = 16_000_000;

@@ -8,9 +8,9 @@ use std::time::Duration;
 use norn_client::DialTarget;
 use norn_client::runtime::{AsyncStream, BoxFuture, Runtime};
 
-use crate::machine::runtime::net::Stream;
-use crate::machine::runtime::task::spawn_local;
-use crate::machine::runtime::time::{Instant, sleep};
+use crate::platform::runtime::net::Stream;
+use crate::platform::runtime::task::spawn_local;
+use crate::platform::runtime::time::{Instant, sleep};
 
 #[doc(hidden)]
 pub use crate::compat::in_connections_client_runtime::*;

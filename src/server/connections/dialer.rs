@@ -14,8 +14,8 @@ use hyper_util::rt::TokioIo;
 
 use crate::connections::links::LinkFaults;
 use crate::connections::tls::{self, MaybeTlsStream, PeerTlsConnector};
-use crate::machine::runtime::net::Stream;
-use crate::machine::runtime::{self, task, time};
+use crate::platform::runtime::net::Stream;
+use crate::platform::runtime::{self, task, time};
 use norn_go::urls::{address, host, socket_path};
 
 #[doc(hidden)]

@@ -17,7 +17,7 @@ use crate::connections::reply::Status;
 use crate::connections::tls;
 use crate::log::Log;
 use crate::log::throttle::LogThrottle;
-use crate::machine::runtime::{self, select};
+use crate::platform::runtime::{self, select};
 
 /// Time to find a reachable member, after which the caller gets an error and may retry. etcd's
 /// client library waits as long: 100 attempts, 25 ms apart.

@@ -11,8 +11,8 @@ use norn_node::Error;
 use super::grpc_timeout::DEADLINE_GRACE;
 use super::http2_stream::{self, Responder};
 use super::reply::{Body, BodyPart, Status, grpc_response};
-use crate::machine::runtime::select;
-use crate::machine::runtime::time::{self, Instant};
+use crate::platform::runtime::select;
+use crate::platform::runtime::time::{self, Instant};
 
 /// The deadline of a call. `None`: it has none.
 #[derive(Clone, Copy, Debug)]

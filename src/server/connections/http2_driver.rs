@@ -14,10 +14,10 @@ use norn_grpc::Connection;
 use norn_knobs::Knob;
 
 use self::meter::{CHECK_INTERVAL, Meter};
-use crate::connections::budget::Account;
+use crate::admission::budget::Account;
 use crate::connections::tls::MaybeTlsStream;
-use crate::machine::runtime::io::{AsyncRead, AsyncWrite, ReadBuf};
-use crate::machine::runtime::time::{Instant, sleep};
+use crate::platform::runtime::io::{AsyncRead, AsyncWrite, ReadBuf};
+use crate::platform::runtime::time::{Instant, sleep};
 
 #[doc(hidden)]
 pub use crate::compat::in_connections_http2_driver::*;
@@ -192,7 +192,7 @@ mod tests {
     use norn_grpc::{Limits, Time};
 
     use super::*;
-    use crate::machine::runtime::io::{BufWriter, duplex};
+    use crate::platform::runtime::io::{BufWriter, duplex};
 
     impl ConnectionOwner for RefCell<Connection> {
         fn with<R>(&self, change: impl FnOnce(&mut Connection) -> R) -> R {

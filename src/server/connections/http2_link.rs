@@ -12,11 +12,11 @@ use norn_grpc::connection::Field;
 use norn_grpc::{Connection, Inbound, Reason, StreamEvent, Time};
 use norn_knobs::Knob;
 
-use super::budget::{Account, Use};
-use super::fair_queue::Client;
 use super::mailbox::BatchSender;
 use super::messages::{ConnectionCommand, ConnectionEvent, ConnectionId, Fields};
 use super::reply::frame_head;
+use crate::admission::budget::{Account, Use};
+use crate::admission::fair_queue::Client;
 
 #[doc(hidden)]
 pub use crate::compat::in_connections_http2_link::*;

@@ -17,11 +17,11 @@ use norn_grpc::connection::{self, Field};
 use norn_grpc::{Reason, RequestHead};
 use norn_knobs::Knob;
 
-use super::fair_queue::Client;
 use super::http2_link::ConnectionHandle;
-use super::upload::Upload;
+use crate::admission::fair_queue::Client;
+use crate::admission::upload::Upload;
 use crate::connections::reply::{Body, JSON, Status};
-use crate::machine::runtime::{task, time};
+use crate::platform::runtime::{task, time};
 
 #[doc(hidden)]
 pub use crate::compat::in_connections_http2_stream::*;

@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use norn_go::urls::address;
 
-use crate::machine::runtime::sync::Notify;
+use crate::platform::runtime::sync::Notify;
 
 #[doc(hidden)]
 pub use crate::compat::in_connections_links::*;

@@ -5,8 +5,8 @@ use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::machine::runtime::sync::Notify;
-use crate::machine::runtime::time;
+use crate::platform::runtime::sync::Notify;
+use crate::platform::runtime::time;
 
 #[doc(hidden)]
 pub use crate::compat::in_connections_mailbox::*;

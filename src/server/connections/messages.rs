@@ -9,7 +9,7 @@ use norn_grpc::{Connection, Reason, RequestHead};
 use norn_node::Error;
 
 use crate::connections::tls::MaybeTlsStream;
-use crate::machine::runtime::time::Instant;
+use crate::platform::runtime::time::Instant;
 
 #[doc(hidden)]
 pub use crate::compat::in_connections_messages::*;

@@ -27,10 +27,10 @@ use super::messages::{
     NO_CONNECTION, ServedRead,
 };
 use crate::connections::tls::MaybeTlsStream;
-use crate::machine::runtime::load::{self, ThreadLoad};
-use crate::machine::runtime::sync::oneshot;
-use crate::machine::runtime::task;
-use crate::machine::runtime::time::Instant;
+use crate::platform::runtime::load::{self, ThreadLoad};
+use crate::platform::runtime::sync::oneshot;
+use crate::platform::runtime::task;
+use crate::platform::runtime::time::Instant;
 
 #[doc(hidden)]
 pub use crate::compat::in_connections_threads::*;

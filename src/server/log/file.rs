@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use serde::Deserialize;
 
-use crate::machine::runtime::time;
+use crate::platform::runtime::time;
 
 /// The options of `--log-rotation-config-json`.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use tracing_subscriber::layer::Context;
 
 use crate::log::file::LogFile;
 use crate::log::queue::{Line, LineQueue};
-use crate::machine::runtime;
+use crate::platform::runtime;
 
 /// Target of the events that become log lines. Events of other crates that use `tracing` have other
 /// targets; they are switched off and cost nothing.

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::machine::runtime::time::Instant;
+use crate::platform::runtime::time::Instant;
 
 /// Interval at which a persistent error is logged again, with its count.
 const RELOG_INTERVAL: Duration = Duration::from_secs(60);

@@ -32,16 +32,16 @@ use self::calls::UnaryProxy;
 use self::namespace::Namespace;
 use self::options::{FLAGS, Options};
 use self::shared_watches::SharedWatches;
-use crate::api::http2::Http2Limits;
-use crate::api::listen::ListenerContext;
-use crate::api::listen::limiter::ConnectionLimiter;
+use crate::admission::connection_limiter::ConnectionLimiter;
+use crate::client_api::http2::Http2Limits;
 use crate::connections::dialer::Dialer;
 use crate::connections::grpc_client::{GrpcClient, UpstreamCall};
 use crate::connections::tls;
 use crate::connections::traffic::ListenerKind;
+use crate::listener::ListenerContext;
 use crate::log::Log;
-use crate::machine::open_files;
-use crate::machine::runtime::{self, task, time};
+use crate::platform::open_files;
+use crate::platform::runtime::{self, task, time};
 use crate::proxies::{command_flags, discovered_endpoints};
 
 /// A running proxy.

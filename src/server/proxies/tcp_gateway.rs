@@ -9,9 +9,9 @@ use norn_go::urls;
 
 use crate::config::flags::{Flag, FlagKind, flag};
 use crate::log::{Log, Value};
-use crate::machine::runtime::io::copy_bidirectional;
-use crate::machine::runtime::net::{Listener, Stream};
-use crate::machine::runtime::{self, task, time};
+use crate::platform::runtime::io::copy_bidirectional;
+use crate::platform::runtime::net::{Listener, Stream};
+use crate::platform::runtime::{self, task, time};
 use crate::proxies::command_flags::{self, CommandFlags};
 use crate::proxies::discovered_endpoints::{self, SrvDiscovery};
 

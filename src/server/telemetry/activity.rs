@@ -16,7 +16,7 @@ use norn_proto::nornpb::top_request::Order;
 
 use self::heavy_hitters::{HeavyHitters, NAMES_KEPT, Row};
 pub(crate) use self::usage::{Usage, request_key};
-use crate::machine::runtime::time::Instant;
+use crate::platform::runtime::time::Instant;
 
 /// Maximum number of concurrent measurements. Each adds work to every request, and holds up to a
 /// megabyte.

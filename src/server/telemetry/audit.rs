@@ -158,7 +158,7 @@ impl AuditLog {
 
     /// Queues records. It never blocks.
     pub(crate) fn write(&self, mut records: Vec<Record>) {
-        let now = crate::machine::runtime::time::unix();
+        let now = crate::platform::runtime::time::unix();
         records.iter_mut().for_each(|record| record.time = now);
         self.queue.push(records);
     }

@@ -24,8 +24,8 @@ pub use turns::{RequestInfo, TurnMetrics};
 use norn_node::Node;
 
 use crate::formats::prometheus::{Histogram, MetricsPage};
-pub use crate::machine::disk::DiskMetrics;
-use crate::machine::runtime::disk::Reader;
+pub use crate::platform::disk::DiskMetrics;
+use crate::platform::runtime::disk::Reader;
 
 #[doc(hidden)]
 pub use crate::compat::in_telemetry_metrics::*;

@@ -29,8 +29,8 @@ use self::operations::emit;
 use crate::config::tracing_flags::TracingConfig;
 use crate::connections::metadata::Metadata;
 use crate::log::Log;
-use crate::machine::runtime::time::{self, Instant};
-use crate::machine::runtime::{self, task};
+use crate::platform::runtime::time::{self, Instant};
+use crate::platform::runtime::{self, task};
 
 /// Maximum number of requests traced at once. Tracing more would cost as much as serving them.
 const TRACED_MAX: usize = 10_000;

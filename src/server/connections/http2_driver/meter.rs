@@ -8,7 +8,7 @@ use std::time::Duration;
 use norn_grpc::{Backpressure, Connection};
 use norn_knobs::Knob;
 
-use crate::connections::budget::{Account, Charge, SHARE_MIN, Use};
+use crate::admission::budget::{Account, Charge, SHARE_MIN, Use};
 
 /// Interval at which a connection that holds memory is checked.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -9,7 +9,7 @@ use futures_util::Stream;
 use http_body::{Frame, SizeHint};
 
 use super::Status;
-use crate::machine::runtime::sync::mpsc;
+use crate::platform::runtime::sync::mpsc;
 
 /// A part of a response that is streamed.
 #[derive(Debug)]

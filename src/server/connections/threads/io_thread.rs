@@ -14,7 +14,7 @@ use norn_node::Error;
 
 use super::reads::{LocalReads, ReadResponder, ReceivedCall};
 use super::shared_node::SharedNode;
-use crate::connections::budget::{Account, Use};
+use crate::admission::budget::{Account, Use};
 use crate::connections::http2_driver::{ConnectionOwner, DriveOutcome, drive_metered};
 use crate::connections::http2_link::{self, charge_unary, execute_command, send_unary};
 use crate::connections::http2_stream::{header_fields, status_headers};
@@ -23,8 +23,8 @@ use crate::connections::messages::{
     ConnectionCommand, ConnectionEvent, ConnectionId, MigratingConnection,
 };
 use crate::connections::tls::MaybeTlsStream;
-use crate::machine::runtime::task;
-use crate::machine::runtime::time::Instant;
+use crate::platform::runtime::task;
+use crate::platform::runtime::time::Instant;
 
 #[doc(hidden)]
 pub use crate::compat::in_connections_threads_io_thread::*;

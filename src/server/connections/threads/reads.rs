@@ -24,7 +24,7 @@ use norn_node::{Error, ShortRange};
 
 use super::shared_node::SharedNode;
 use super::slow_reads::SlowRead;
-use crate::connections::budget::Account;
+use crate::admission::budget::Account;
 use crate::connections::grpc_head;
 use crate::connections::grpc_timeout::{self, DEADLINE_GRACE};
 use crate::connections::mailbox::BatchSender;
@@ -33,9 +33,9 @@ use crate::connections::messages::{
 };
 use crate::connections::reply::FRAME_HEAD_BYTES;
 use crate::formats::response_count::range_count;
-use crate::machine::runtime::sync::Notify;
-use crate::machine::runtime::task;
-use crate::machine::runtime::time::{self, Instant};
+use crate::platform::runtime::sync::Notify;
+use crate::platform::runtime::task;
+use crate::platform::runtime::time::{self, Instant};
 
 const PATH: &[u8] = b"/etcdserverpb.KV/Range";
 /// Maximum size of a request that is served here. Keys are much shorter.

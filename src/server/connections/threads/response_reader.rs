@@ -9,10 +9,10 @@ use bytes::Bytes;
 use norn_node::Node;
 
 use super::shared_node::SharedNode;
-use crate::connections::budget::{Account, Charge, Use, hold_with};
-use crate::machine::runtime::disk::Reader;
-use crate::machine::runtime::sync::Notify;
-use crate::machine::runtime::{self, task, time};
+use crate::admission::budget::{Account, Charge, Use, hold_with};
+use crate::platform::runtime::disk::Reader;
+use crate::platform::runtime::sync::Notify;
+use crate::platform::runtime::{self, task, time};
 
 /// Number of retries at the end of the next turn, before the backoff begins. On an idle member that
 /// is the turn that the completed prefetch causes.

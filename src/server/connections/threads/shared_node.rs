@@ -9,8 +9,8 @@ use std::time::Duration;
 use norn_node::Node;
 
 use super::slow_reads::SlowReads;
-use crate::machine::runtime::disk::Reader;
-use crate::machine::runtime::sync::Notify;
+use crate::platform::runtime::disk::Reader;
+use crate::platform::runtime::sync::Notify;
 
 /// Number of times that a reader waits for the end of a turn before it blocks on the lock. Under
 /// load the gap between turns is short, and a thread that is merely woken would keep missing it.

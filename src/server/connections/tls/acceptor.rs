@@ -19,8 +19,8 @@ use super::{CertNames, MaybeTlsStream, Options, TlsPeerIdentity, member_address}
 use crate::connections::traffic::ListenerKind;
 use crate::log::throttle::LogThrottle;
 use crate::log::{Level, Log, Value};
-use crate::machine::runtime::net::Stream;
-use crate::machine::runtime::{self, time};
+use crate::platform::runtime::net::Stream;
+use crate::platform::runtime::{self, time};
 
 /// Time for a client to finish its handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -12,7 +12,7 @@ use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair, KeyUsag
 
 use super::Options;
 use crate::log::Log;
-use crate::machine::runtime::time;
+use crate::platform::runtime::time;
 use norn_go::urls::host;
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);

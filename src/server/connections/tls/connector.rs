@@ -13,7 +13,7 @@ use tokio_rustls::TlsConnector;
 use super::allowed_names::PeerCertPolicy;
 use super::loader::FileLoader;
 use super::{MaybeTlsStream, Options};
-use crate::machine::runtime::net::Stream;
+use crate::platform::runtime::net::Stream;
 
 #[derive(Debug)]
 pub struct PeerTlsConnector {

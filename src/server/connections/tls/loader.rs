@@ -6,8 +6,8 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::machine::runtime::sync::{Semaphore, oneshot};
-use crate::machine::runtime::{self, time};
+use crate::platform::runtime::sync::{Semaphore, oneshot};
+use crate::platform::runtime::{self, time};
 
 /// Time after which the last contents are used. Both sides may wait this long within one dial
 /// timeout.

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::CertNames;
-use crate::machine::runtime::net::{resolve, reverse_lookup};
+use crate::platform::runtime::net::{resolve, reverse_lookup};
 
 /// Matches the address against the certificate's IP SANs, and then against its DNS names: the
 /// reverse lookup of the address must match one, or one must resolve to the address. A certificate

@@ -9,7 +9,7 @@ use std::time::Duration;
 use norn_trust::{Certificate, ReloadingKeyPair, ReloadingTrustStore, RevocationList};
 
 use super::Options;
-use crate::machine::runtime;
+use crate::platform::runtime;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 

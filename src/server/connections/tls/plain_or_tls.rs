@@ -2,9 +2,9 @@
 
 use tokio_rustls::TlsStream;
 
-use crate::machine::runtime::either::Either;
-use crate::machine::runtime::net::Stream;
-use crate::machine::runtime::write_buffer::CorkableStream;
+use crate::platform::runtime::either::Either;
+use crate::platform::runtime::net::Stream;
+use crate::platform::runtime::write_buffer::CorkableStream;
 
 pub type MaybeTlsStream = Either<Stream, Box<TlsStream<Stream>>>;
 

@@ -16,13 +16,10 @@ use prost::Message;
 
 use super::client_streams::{self, RequestMessages};
 use super::{Proxy, http_endpoints, renewals, watch_stream};
-use crate::api::grpc::streams::decode;
-use crate::api::grpc::{has_grpc_content_type, is_grpc, route};
-use crate::api::http2;
-use crate::api::listen::limiter::ConnectionLimiter;
-use crate::api::listen::{
-    ACCEPT_RETRY, HEADER_TIMEOUT, HTTP2_PREFACE, ListenerContext, WRITE_STALL_TIMEOUT,
-};
+use crate::admission::connection_limiter::ConnectionLimiter;
+use crate::client_api::grpc::streams::decode;
+use crate::client_api::grpc::{has_grpc_content_type, is_grpc, route};
+use crate::client_api::http2;
 use crate::connections::compression::{Compression, FromHeaders as _};
 use crate::connections::grpc_client::UpstreamCall;
 use crate::connections::grpc_deadline::Deadline;
@@ -35,11 +32,14 @@ use crate::connections::reply::{Body, BodyPart, Status, framed};
 use crate::connections::tls::MaybeTlsStream;
 use crate::connections::traffic::ListenerKind;
 use crate::connections::{grpc_head, grpc_timeout};
-use crate::machine::runtime::net::Stream;
-use crate::machine::runtime::sync::watch;
-use crate::machine::runtime::time::HyperTimer;
-use crate::machine::runtime::write_buffer::WriteBuffer;
-use crate::machine::runtime::{select, task, time};
+use crate::listener::{
+    ACCEPT_RETRY, HEADER_TIMEOUT, HTTP2_PREFACE, ListenerContext, WRITE_STALL_TIMEOUT,
+};
+use crate::platform::runtime::net::Stream;
+use crate::platform::runtime::sync::watch;
+use crate::platform::runtime::time::HyperTimer;
+use crate::platform::runtime::write_buffer::WriteBuffer;
+use crate::platform::runtime::{select, task, time};
 
 /// Accepts connections until the process ends.
 pub async fn accept(proxy: Rc<Proxy>, context: ListenerContext, limiter: Rc<ConnectionLimiter>) {

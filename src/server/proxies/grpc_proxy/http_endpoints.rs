@@ -11,10 +11,10 @@ use prost::Message;
 
 use super::Proxy;
 use super::member_watch::{MemberWatch, WatchKey};
-use crate::api::http::debug;
+use crate::client_api::http::debug;
 use crate::connections::reply::{Body, JSON, PLAIN, page};
 use crate::formats::prometheus::MetricsPage;
-use crate::machine::runtime::time;
+use crate::platform::runtime::time;
 
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Key that health checks read. etcd's proxy reads the same.

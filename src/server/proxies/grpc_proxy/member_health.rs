@@ -11,9 +11,9 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{HeaderMap, HeaderValue};
 
-use crate::api::grpc::HAS_LEADER;
+use crate::client_api::grpc::HAS_LEADER;
 use crate::connections::grpc_client::{GrpcClient, UpstreamCall};
-use crate::machine::runtime::time;
+use crate::platform::runtime::time;
 
 /// Pause between two rounds of probes, and between the attempts of one probe.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);

@@ -10,11 +10,11 @@ use norn_proto::etcdserverpb::watch_request::RequestUnion;
 use norn_proto::etcdserverpb::{self as pb, WatchCreateRequest, WatchRequest, WatchResponse};
 use prost::Message;
 
-use crate::api::grpc::HAS_LEADER;
-use crate::api::grpc::streams::decode;
+use crate::client_api::grpc::HAS_LEADER;
+use crate::client_api::grpc::streams::decode;
 use crate::connections::grpc_client::{GrpcClient, UpstreamCall, UpstreamStream, is_no_leader};
 use crate::connections::reply::Status;
-use crate::machine::runtime::time;
+use crate::platform::runtime::time;
 
 const PATH: &str = "/etcdserverpb.Watch/Watch";
 /// Delay before another attempt to open a watch.

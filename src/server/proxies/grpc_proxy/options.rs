@@ -7,7 +7,7 @@ use norn_trust::KeyPairPaths;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-use crate::api::http2::Http2Limits;
+use crate::client_api::http2::Http2Limits;
 use crate::config::flags::{Flag, FlagKind, flag};
 use crate::connections::grpc_client::UpstreamKeepalive;
 use crate::connections::tls::{self, TlsVersions};

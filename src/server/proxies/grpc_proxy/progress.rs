@@ -7,7 +7,7 @@
 
 use std::cell::Cell;
 
-use crate::machine::runtime::sync::Notify;
+use crate::platform::runtime::sync::Notify;
 
 /// Maximum number of rounds per request. A round fails if a watch starts during it or an event
 /// overtakes a progress report. The limit keeps a busy stream from polling forever. Past it the

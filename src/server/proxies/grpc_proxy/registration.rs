@@ -14,7 +14,7 @@ use super::options::ResolverOptions;
 use crate::connections::grpc_client::{GrpcClient, UpstreamCall};
 use crate::connections::reply::Status;
 use crate::log::Log;
-use crate::machine::runtime::time;
+use crate::platform::runtime::time;
 
 /// Delay before retrying a failed call to the cluster.
 const RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -15,7 +15,7 @@ use super::client_streams::RequestMessages;
 use super::response_queue::ResponseQueue;
 use crate::connections::grpc_client::{GrpcClient, UpstreamCall, UpstreamStream};
 use crate::connections::reply::{Body, Status};
-use crate::machine::runtime::{select, time};
+use crate::platform::runtime::{select, time};
 
 /// Size of the renewals in flight from which no more are read. It holds about 20,000, and is a
 /// quarter of a member's window for one stream.

@@ -11,8 +11,8 @@ use futures_util::stream::poll_fn;
 use norn_knobs::Knob;
 
 use crate::connections::reply::{Body, BodyPart, Status, framed};
-use crate::machine::runtime::sync::{Notify, mpsc};
-use crate::machine::runtime::{select, task};
+use crate::platform::runtime::sync::{Notify, mpsc};
+use crate::platform::runtime::{select, task};
 
 /// Size from which a queue is full. It is twice the window of an upstream stream, so that one burst
 /// does not fill the queue of a client that keeps up.

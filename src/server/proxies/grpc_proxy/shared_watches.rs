@@ -17,8 +17,8 @@ use super::namespace::Namespace;
 use super::watch_receiver::WatchReceiver;
 use crate::connections::grpc_client::GrpcClient;
 use crate::connections::reply::Status;
-use crate::machine::runtime::sync::Notify;
-use crate::machine::runtime::{select, task, time};
+use crate::platform::runtime::sync::Notify;
+use crate::platform::runtime::{select, task, time};
 
 /// How long a watch that started in the history may be silent before the member is asked whether
 /// it has caught up. Members read the history every 100 ms.

@@ -10,9 +10,9 @@ use norn_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnio
 use norn_proto::etcdserverpb::{self as pb, request_op::Request};
 use prost::Message;
 
-use crate::api::grpc::locks_and_elections::{prefix_end, queue_key, queue_prefix};
+use crate::client_api::grpc::locks_and_elections::{prefix_end, queue_key, queue_prefix};
 use crate::connections::grpc_client::{GrpcClient, UpstreamCall};
-use crate::machine::runtime::time;
+use crate::platform::runtime::time;
 
 /// How long the waiter's error is delayed at most. It covers an election.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -15,7 +15,7 @@ use super::member_watch::{MemberWatch, WatchKey};
 use super::progress::{ProgressRound, ResumeBounds};
 use super::response_queue::ResponseQueue;
 use crate::connections::reply::Status;
-use crate::machine::runtime::sync::mpsc;
+use crate::platform::runtime::sync::mpsc;
 
 /// The watch ID of responses that are not about one watch: progress responses and refusals.
 pub const NO_WATCH_ID: i64 = -1;

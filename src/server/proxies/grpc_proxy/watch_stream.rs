@@ -27,11 +27,11 @@ use super::progress::{ProgressRound, ROUNDS_MAX, common_revision};
 use super::response_queue::ResponseQueue;
 use super::shared_watches::SharedWatches;
 use super::watch_receiver::{NO_WATCH_ID, ReceiverOutput, WatchReceiver};
-use crate::api::grpc::HAS_LEADER;
-use crate::api::grpc::streams::decode;
+use crate::client_api::grpc::HAS_LEADER;
+use crate::client_api::grpc::streams::decode;
 use crate::connections::reply::{Body, Status};
-use crate::machine::runtime::sync::mpsc;
-use crate::machine::runtime::{select, task, time};
+use crate::platform::runtime::sync::mpsc;
+use crate::platform::runtime::{select, task, time};
 
 /// Maximum number of watches on one stream. More than any client needs, and a few hundred megabytes
 /// of memory.

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use super::{Field, Record};
-use crate::machine::runtime::time;
+use crate::platform::runtime::time;
 
 /// Maximum length of a torn line. It is ten times that of the longest record.
 const FRAGMENT_BYTES_MAX: u64 = 1 << 20;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{Field, Record};
 use crate::log::Log;
 use crate::log::file::LogFile;
-use crate::machine::runtime::time;
+use crate::platform::runtime::time;
 
 /// Maximum size of the queued records: about a second of writes at full speed, and many minutes of
 /// a large Kubernetes cluster's.

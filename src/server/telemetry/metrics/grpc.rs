@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::connections::grpc_methods::{Labels, route_labels};
 use crate::connections::messages::ServedRead;
 use crate::formats::prometheus::{Histogram, MetricsPage};
-use crate::machine::runtime::time::Instant;
+use crate::platform::runtime::time::Instant;
 
 /// Maximum number of distinct client versions. Clients choose the label, so any further ones count
 /// as `unknown`.

@@ -1,7 +1,7 @@
 //! Process metrics, read from `/proc`.
 
 use crate::formats::prometheus::MetricsPage;
-use crate::machine::runtime::HAS_PROCFS;
+use crate::platform::runtime::HAS_PROCFS;
 
 pub(super) fn write(page: &mut MetricsPage) {
     if !HAS_PROCFS {

@@ -15,8 +15,8 @@ use prost::encoding::{WireType, decode_key, decode_varint};
 
 use crate::connections::messages::ServedRead;
 use crate::formats::prometheus::{Histogram, MetricsPage};
-use crate::machine::disk::DiskMetrics;
-use crate::machine::runtime::time::{self, Instant};
+use crate::platform::disk::DiskMetrics;
+use crate::platform::runtime::time::{self, Instant};
 use crate::telemetry::audit::Origin;
 
 /// A request's method, etcd metric label and start time.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use norn_node::Code;
 
 use super::{RequestTracer, SampledRequest};
-use crate::machine::runtime::time::Instant;
+use crate::platform::runtime::time::Instant;
 
 /// A sampled RPC. Its span ends when the last clone is dropped.
 #[derive(Clone)]

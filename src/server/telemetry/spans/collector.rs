@@ -15,8 +15,8 @@ use crate::config::tracing_flags::TracingConfig;
 use crate::connections::dialer::Dialer;
 use crate::connections::reply::{Status, framed};
 use crate::connections::tls;
-use crate::machine::runtime::task;
-use crate::machine::runtime::write_buffer::WriteBuffer;
+use crate::platform::runtime::task;
+use crate::platform::runtime::write_buffer::WriteBuffer;
 
 const PATH: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 

@@ -19,7 +19,7 @@ use super::collector::CollectorClient;
 use super::messages::{self as otlp, ExportRequest, Span};
 use crate::config::tracing_flags::TracingConfig;
 use crate::log::Log;
-use crate::machine::runtime::time;
+use crate::platform::runtime::time;
 
 /// The `tracing` target of the exported spans.
 pub const SPAN_TARGET: &str = "norn::request";

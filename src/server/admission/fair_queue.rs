@@ -1,0 +1,526 @@
+//! Fair queuing of client requests: deficit round robin between users, and between the connections
+//! of each user. A request costs one unit, and more for its bytes and those of its response.
+//!
+//! A connection with few calls at a time is *light*: its client waits for each response, so latency
+//! matters to it. While there is one, a turn takes only a small batch from the others. Their
+//! backlog then waits here, instead of in the log ahead of the light connection's next call.
+//! Connections that *flood* the member are also limited in rate, or they would keep its cores and
+//! its disk busy.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use norn_knobs::Knob;
+use norn_node::{CallId, Credentials, NodeInput, Time};
+
+use super::budget::{Account, Use};
+use super::weak_map::WeakMap;
+
+/// Bytes that cost as much time as a request.
+const BYTES_PER_UNIT: Knob<usize> = Knob::new(4 << 10, 64..=512);
+/// Units that a connection or a user may spend before the next one's turn.
+const QUANTUM: Knob<i64> = Knob::new(32, 1..=3);
+/// Limit of a debt, which bounds the rounds that one very large response costs.
+const DEBT_MAX: i64 = 4_096;
+/// Units per turn. Together with the connections' work between turns, this takes about a tenth of a
+/// heartbeat interval. With 250, the throughput of a thousand clients dropped by 10%.
+const TURN_UNITS: Knob<i64> = Knob::new(1_000, 1..=8);
+/// The same for connections that are not light, while one is: less than an fsync takes.
+const CONTENDED_TURN_UNITS: Knob<i64> = Knob::new(32, 1..=3);
+/// Number of concurrent calls from which a connection is not light.
+const HEAVY_CALLS: usize = 4;
+/// Number of concurrent calls from which a connection floods the member. kube-apiserver has half as
+/// many with 100,000 nodes.
+const FLOOD_CALLS: Knob<usize> = Knob::new(512, 4..=8);
+/// Units per millisecond for all floods together, while a connection is light. That is about the
+/// peak write throughput of etcd.
+const FLOOD_UNITS_PER_MS: Knob<i64> = Knob::new(24, 1..=3);
+/// How long a connection stays heavy, and how long a light one keeps the batches small.
+const CLASS_MS: u64 = 250;
+/// Number of calls of one connection that the node works on at a time. With an fsync of 10 ms, that
+/// is 200,000 writes per second.
+const IN_FLIGHT_MAX: usize = 2_048;
+
+/// Whose share of the member a connection uses.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Owner {
+    User(Arc<str>),
+    /// Without authentication, the host. `None` on a Unix socket.
+    Host(Option<IpAddr>),
+    /// The member itself, whose calls are never held back.
+    Server,
+}
+
+#[derive(Debug, Default)]
+struct Group {
+    credit: Cell<i64>,
+    /// Connections that can be served, in round-robin order.
+    active: RefCell<VecDeque<Rc<Client>>>,
+}
+
+/// One connection, as the node thread schedules it.
+#[derive(Debug)]
+pub(crate) struct Client {
+    pub(crate) account: Arc<Account>,
+    pub(crate) remote: Option<SocketAddr>,
+    is_server: bool,
+    /// The group, and the credentials from which it was determined.
+    group: RefCell<Option<(Credentials, Rc<Group>)>>,
+    queue: RefCell<VecDeque<NodeInput>>,
+    /// Whether it is in its group's list, or waits to return there.
+    is_scheduled: Cell<bool>,
+    credit: Cell<i64>,
+    /// Number of calls that are queued or in the node.
+    calls: Cell<usize>,
+    heavy_until: Cell<Time>,
+    /// Number of inputs that have left the queue.
+    taken: Cell<u64>,
+}
+
+/// Counts a call of a client until it is dropped.
+#[derive(Debug)]
+pub(crate) struct ClientCall(Rc<Client>);
+
+impl Drop for ClientCall {
+    fn drop(&mut self) {
+        self.0.calls.set(self.0.calls.get() - 1);
+    }
+}
+
+impl ClientCall {
+    pub(crate) fn client(&self) -> &Rc<Client> {
+        &self.0
+    }
+}
+
+impl Client {
+    pub(crate) fn new(account: Arc<Account>, remote: Option<SocketAddr>) -> Client {
+        Client {
+            account,
+            remote,
+            is_server: false,
+            group: RefCell::default(),
+            queue: RefCell::default(),
+            is_scheduled: Cell::new(false),
+            credit: Cell::new(0),
+            calls: Cell::new(0),
+            heavy_until: Cell::default(),
+            taken: Cell::new(0),
+        }
+    }
+
+    /// The client for the member's own calls.
+    pub(crate) fn server(account: Arc<Account>) -> Client {
+        Client { is_server: true, ..Client::new(account, None) }
+    }
+
+    pub(crate) fn begin_call(self: &Rc<Client>) -> ClientCall {
+        self.calls.set(self.calls.get() + 1);
+        ClientCall(Rc::clone(self))
+    }
+
+    /// Charges work that was not known when its request was taken.
+    pub(crate) fn charge_bytes(&self, bytes: usize) {
+        if bytes >= BYTES_PER_UNIT.get() {
+            self.spend(units(bytes));
+        }
+    }
+
+    fn spend(&self, units: i64) {
+        let spend = |credit: &Cell<i64>| credit.set((credit.get() - units).max(-DEBT_MAX));
+        spend(&self.credit);
+        if let Some((_, group)) = &*self.group.borrow() {
+            spend(&group.credit);
+        }
+    }
+
+    /// Number of inputs that were queued so far, for [`Client::has_taken`].
+    pub(crate) fn pushed(&self) -> u64 {
+        self.taken.get() + self.queue.borrow().len() as u64
+    }
+
+    pub(crate) fn has_taken(&self, pushed: u64) -> bool {
+        self.taken.get() >= pushed
+    }
+
+    /// Whether backpressure has failed to keep its requests within the memory budget.
+    pub(crate) fn must_reject_calls(&self) -> bool {
+        !self.is_server && self.account.must_reject(Use::Requests)
+    }
+
+    fn has_too_many_in_flight(&self) -> bool {
+        !self.is_server
+            && self.calls.get().saturating_sub(self.queue.borrow().len()) >= IN_FLIGHT_MAX
+    }
+}
+
+fn units(bytes: usize) -> i64 {
+    (bytes / BYTES_PER_UNIT.get()) as i64
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct FairQueue {
+    /// Groups with active connections, in round-robin order.
+    active: VecDeque<Rc<Group>>,
+    groups: WeakMap<Owner, Group>,
+    /// Connections that wait for some of their calls to complete.
+    saturated: Vec<Rc<Client>>,
+    /// Flooding connections that wait for the next millisecond, and the units left for them in this
+    /// one.
+    paced: Vec<Rc<Client>>,
+    flood_units: i64,
+    /// The time of the last turn.
+    now: Time,
+    /// Until when a light connection keeps the batches small.
+    contended_until: Time,
+    /// Whether a light connection may be active.
+    has_light: bool,
+}
+
+impl FairQueue {
+    /// Whether a turn would take anything.
+    pub(crate) fn has_runnable(&self) -> bool {
+        !self.active.is_empty()
+            || self.saturated.iter().any(|client| !client.has_too_many_in_flight())
+    }
+
+    /// When connections that are limited in rate can be served again.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        (!self.paced.is_empty()).then(|| self.now + 1)
+    }
+
+    /// Whether a light connection was active recently.
+    pub(crate) fn is_contended(&self) -> bool {
+        self.now < self.contended_until
+    }
+
+    /// Assigns an idle connection to the user of these credentials. `user` is only called if they
+    /// have changed.
+    pub(crate) fn identify(
+        &mut self,
+        client: &Client,
+        by: &Credentials,
+        user: impl FnOnce() -> Option<Arc<str>>,
+    ) {
+        let mut group = client.group.borrow_mut();
+        let is_fixed = client.is_server || client.is_scheduled.get();
+        if group.as_ref().is_some_and(|(known, _)| is_fixed || known == by) {
+            return;
+        }
+        let owner = match client.is_server {
+            true => Owner::Server,
+            false => user().map_or(Owner::Host(client.remote.map(|at| at.ip())), Owner::User),
+        };
+        *group = Some((by.clone(), self.groups.get_or_insert(owner, Group::default)));
+    }
+
+    /// Queues an input of a connection.
+    pub(crate) fn push(&mut self, client: &Rc<Client>, input: NodeInput) {
+        if client.group.borrow().is_none() {
+            self.identify(client, &Credentials::None, || None);
+        }
+        let is_call = matches!(input, NodeInput::Call { .. });
+        let mut queue = client.queue.borrow_mut();
+        queue.push_back(input);
+        if client.calls.get().max(queue.len()) >= HEAVY_CALLS && !client.is_server {
+            client.heavy_until.set(self.now + CLASS_MS);
+        }
+        drop(queue);
+        if client.heavy_until.get() <= self.now {
+            self.has_light = true;
+            if is_call && !client.is_server {
+                self.contended_until = self.now + CLASS_MS;
+            }
+        }
+        if !client.is_scheduled.replace(true) {
+            self.activate(Rc::clone(client));
+        }
+    }
+
+    /// Lets a connection with queued inputs compete again. It keeps its debt, but saves no credit.
+    pub(crate) fn activate(&mut self, client: Rc<Client>) {
+        let refill =
+            |credit: &Cell<i64>| credit.set((credit.get() + QUANTUM.get()).min(QUANTUM.get()));
+        refill(&client.credit);
+        self.has_light |= client.heavy_until.get() <= self.now;
+        if let Some(group) = self.append(client) {
+            refill(&group.credit);
+        }
+    }
+
+    /// Appends the inputs of one turn, except calls that are no longer wanted. Returns the
+    /// connections that must wait for memory, and then be [activated](Self::activate).
+    pub(crate) fn take(
+        &mut self,
+        now: Time,
+        inputs: &mut Vec<NodeInput>,
+        is_wanted: impl Fn(CallId) -> bool,
+    ) -> Vec<Rc<Client>> {
+        let resumed: Vec<_> =
+            self.saturated.extract_if(.., |c| !c.has_too_many_in_flight()).collect();
+        resumed.into_iter().for_each(|client| self.activate(client));
+        // Connections are classified as of the last turn, when their inputs were queued.
+        let queued_at = std::mem::replace(&mut self.now, now);
+        let is_contended = queued_at < self.contended_until;
+        // Timers fire up to a millisecond late.
+        if let elapsed @ 1.. = now.since(queued_at).min(2) {
+            self.flood_units = self.flood_units.min(0) + FLOOD_UNITS_PER_MS.get() * elapsed as i64;
+            std::mem::take(&mut self.paced)
+                .into_iter()
+                .for_each(|client| drop(self.append(client)));
+        }
+        let mut left = TURN_UNITS.get();
+        let mut heavy_left = if is_contended { CONTENDED_TURN_UNITS.get() } else { left };
+        let (mut blocked, mut passed_over) = (Vec::new(), Vec::new());
+        while left > 0
+            && (heavy_left > 0 || self.has_light)
+            && let Some((group, client)) = self.next_client()
+        {
+            let is_heavy = client.heavy_until.get() > queued_at;
+            let is_flood = is_contended && is_heavy && client.calls.get() >= FLOOD_CALLS.get();
+            let mut has_more = false;
+            if is_flood && self.flood_units <= 0 {
+                self.paced.push(client);
+            } else if is_heavy && heavy_left <= 0 {
+                passed_over.push(client);
+            } else if client.has_too_many_in_flight() {
+                self.saturated.push(client);
+            } else if !client.is_server && !client.account.may_start_call() {
+                blocked.push(client);
+            } else {
+                let most = if is_heavy { left.min(heavy_left) } else { left };
+                let most = if is_flood { most.min(self.flood_units) } else { most };
+                let most = most.min(client.credit.get()).min(group.credit.get());
+                let spent = take_from(&client, most, inputs, &is_wanted);
+                left -= spent;
+                self.flood_units -= if is_flood { spent } else { 0 };
+                heavy_left -= if is_heavy { spent } else { 0 };
+                has_more = !client.queue.borrow().is_empty();
+                client.is_scheduled.set(has_more);
+            }
+            if !has_more {
+                let mut active = group.active.borrow_mut();
+                active.pop_front();
+                if active.is_empty() {
+                    self.active.pop_front();
+                }
+            }
+        }
+        self.has_light &= !self.active.is_empty();
+        passed_over.into_iter().for_each(|client| drop(self.append(client)));
+        blocked
+    }
+
+    /// Appends a connection to its group's list. Returns the group if that makes it active.
+    fn append(&mut self, client: Rc<Client>) -> Option<Rc<Group>> {
+        let group = Rc::clone(&client.group.borrow().as_ref().expect("it was identified").1);
+        group.active.borrow_mut().push_back(client);
+        let is_first = group.active.borrow().len() == 1;
+        is_first.then_some(group).inspect(|group| self.active.push_back(Rc::clone(group)))
+    }
+
+    /// Rotates both levels until the first connection of the first group may spend.
+    fn next_client(&mut self) -> Option<(Rc<Group>, Rc<Client>)> {
+        let group = Rc::clone(rotate_to_credit(&mut self.active, |group| &group.credit)?);
+        let client = Rc::clone(rotate_to_credit(&mut group.active.borrow_mut(), |c| &c.credit)?);
+        Some((group, client))
+    }
+}
+
+fn rotate_to_credit<T>(
+    round: &mut VecDeque<Rc<T>>,
+    credit: impl Fn(&T) -> &Cell<i64>,
+) -> Option<&Rc<T>> {
+    loop {
+        let first = credit(round.front()?);
+        if first.get() > 0 {
+            return round.front();
+        }
+        first.set(first.get() + QUANTUM.get());
+        round.rotate_left(1);
+    }
+}
+
+/// Takes inputs until `most` units are spent. Returns how many were.
+fn take_from(
+    client: &Client,
+    most: i64,
+    inputs: &mut Vec<NodeInput>,
+    is_wanted: impl Fn(CallId) -> bool,
+) -> i64 {
+    let (mut queue, mut spent) = (client.queue.borrow_mut(), 0);
+    while spent < most
+        && let Some(input) = queue.pop_front()
+    {
+        client.taken.set(client.taken.get() + 1);
+        spent += 1;
+        match &input {
+            NodeInput::Call { id: token, .. } if !is_wanted(*token) => continue,
+            NodeInput::Call { body, .. } | NodeInput::WatchRequest { body, .. } => {
+                spent += units(body.len());
+            }
+            _ => {}
+        }
+        inputs.push(input);
+    }
+    if queue.is_empty() && queue.capacity() > IN_FLIGHT_MAX {
+        *queue = VecDeque::new();
+    }
+    client.spend(spent);
+    spent
+}
+
+impl Drop for FairQueue {
+    fn drop(&mut self) {
+        // A group and its active connections refer to each other.
+        self.active.iter().for_each(|group| group.active.borrow_mut().clear());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use norn_node::Method;
+
+    use super::*;
+    use crate::admission::budget::MemoryBudget;
+
+    struct Bench {
+        queue: FairQueue,
+        budget: Arc<MemoryBudget>,
+        calls: Vec<ClientCall>,
+        now: Time,
+    }
+
+    impl Bench {
+        fn new() -> Bench {
+            let budget = MemoryBudget::new(64 << 20);
+            Bench { queue: FairQueue::default(), budget, calls: Vec::new(), now: Time::default() }
+        }
+
+        fn connect(&mut self, user: &str) -> Rc<Client> {
+            let client = Rc::new(Client::new(self.budget.open_account(), None));
+            self.queue.identify(&client, &Credentials::None, || Some(user.into()));
+            client
+        }
+
+        /// Queues calls whose token is `label`.
+        fn push(&mut self, client: &Rc<Client>, label: u64, count: usize, bytes: usize) {
+            for _ in 0..count {
+                self.calls.push(client.begin_call());
+                let (token, method, body) = (CallId(label), Method::Put, vec![0; bytes].into());
+                self.queue.push(
+                    client,
+                    NodeInput::Call { id: token, method, body, credentials: Credentials::None },
+                );
+            }
+        }
+
+        /// Runs a turn, and counts the calls that it takes by label.
+        fn turn<const N: usize>(&mut self) -> ([usize; N], Vec<Rc<Client>>) {
+            self.now = self.now + 1;
+            let (mut inputs, mut counts) = (Vec::new(), [0; N]);
+            let blocked = self.queue.take(self.now, &mut inputs, |_| true);
+            for input in inputs {
+                let NodeInput::Call { id: token, .. } = input else { unreachable!() };
+                counts[token.0 as usize] += 1;
+            }
+            (counts, blocked)
+        }
+
+        /// Lets the time pass for which the first calls of new connections count as light.
+        fn end_contention(&mut self) {
+            self.queue.contended_until = Time::default();
+        }
+    }
+
+    #[test]
+    fn users_share_equally_however_many_connections_they_have() {
+        let mut bench = Bench::new();
+        for _ in 0..20 {
+            let client = bench.connect("many");
+            bench.push(&client, 0, 100, 0);
+        }
+        let one = bench.connect("one");
+        bench.push(&one, 1, 1_000, 0);
+        bench.end_contention();
+        let ([many, one], _) = bench.turn();
+        assert!(
+            many + one == 1_000 && many.abs_diff(one) <= QUANTUM.get() as usize,
+            "{many} and {one}"
+        );
+    }
+
+    #[test]
+    fn connections_of_a_user_share_by_cost() {
+        let mut bench = Bench::new();
+        let (events, leases) = (bench.connect("apiserver"), bench.connect("apiserver"));
+        bench.push(&events, 0, 1_000, 9 * BYTES_PER_UNIT.get());
+        bench.push(&leases, 1, 1_000, 0);
+        bench.end_contention();
+        let ([events, leases], _) = bench.turn();
+        assert!((48..=52).contains(&events) && leases >= 480, "{events} and {leases}");
+    }
+
+    #[test]
+    fn large_response_delays_only_its_connection() {
+        let mut bench = Bench::new();
+        let (lists, gets) = (bench.connect("a"), bench.connect("a"));
+        lists.charge_bytes(1_000 * BYTES_PER_UNIT.get());
+        bench.push(&lists, 0, 1_000, 0);
+        bench.push(&gets, 1, 1_000, 0);
+        bench.end_contention();
+        let ([lists, gets], _) = bench.turn();
+        assert!(lists <= QUANTUM.get() as usize && gets >= 990, "{lists} and {gets}");
+    }
+
+    #[test]
+    fn light_connection_is_served_at_once_and_keeps_batches_small() {
+        let mut bench = Bench::new();
+        for _ in 0..100 {
+            let client = bench.connect("a");
+            bench.push(&client, 0, 100, 0);
+        }
+        let quiet = bench.connect("a");
+        bench.push(&quiet, 1, 1, 0);
+        let small = CONTENDED_TURN_UNITS.get() as usize;
+        assert_eq!(bench.turn().0, [small, 1]);
+        assert_eq!(bench.turn().0, [small, 0]);
+        bench.now = bench.now + CLASS_MS;
+        bench.turn::<2>();
+        assert_eq!(bench.turn().0, [TURN_UNITS.get() as usize, 0]);
+    }
+
+    #[test]
+    fn flood_is_limited_in_rate_only_beside_a_light_connection() {
+        let mut bench = Bench::new();
+        let (flood, quiet) = (bench.connect("a"), bench.connect("a"));
+        bench.push(&flood, 0, 3 * FLOOD_CALLS.get(), 0);
+        bench.push(&quiet, 1, 1, 0);
+        assert_eq!(bench.turn().0, [FLOOD_UNITS_PER_MS.get() as usize, 1]);
+        assert!(!bench.queue.has_runnable());
+        assert_eq!(bench.queue.deadline(), Some(bench.now + 1));
+        bench.end_contention();
+        assert_eq!(bench.turn().0, [TURN_UNITS.get() as usize, 0]);
+    }
+
+    #[test]
+    fn connection_waits_for_its_calls_and_for_memory() {
+        let mut bench = Bench::new();
+        let client = bench.connect("a");
+        bench.push(&client, 0, 2 * IN_FLIGHT_MAX, 0);
+        bench.end_contention();
+        let taken: usize = (0..9).map(|_| bench.turn::<1>().0[0]).sum();
+        assert!(taken == IN_FLIGHT_MAX && !bench.queue.has_runnable(), "{taken}");
+        bench.calls.truncate(IN_FLIGHT_MAX);
+        assert!(bench.queue.has_runnable());
+        let unread = client.account.charge(Use::Responses, 32 << 20);
+        let ([taken], mut blocked) = bench.turn();
+        assert!(taken == 0 && blocked.len() == 1 && !bench.queue.has_runnable());
+        drop(unread);
+        bench.queue.activate(blocked.remove(0));
+        assert_eq!(bench.turn().0, [TURN_UNITS.get() as usize]);
+    }
+}

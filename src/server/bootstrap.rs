@@ -1,0 +1,445 @@
+//! Cluster bootstrap: starts a member either as an initial member of a new cluster or by joining an
+//! existing one.
+
+pub(crate) mod discovery;
+mod registry_client;
+mod same_address;
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use norn_node::{LogOrigin, Member, Members, Node, NodeInput, SERVER_VERSION, Start};
+
+use crate::config::MemberConfig;
+use crate::connections::dialer::Dialer;
+use crate::event_loop::Core;
+use crate::peers::transport::server_version;
+use crate::platform::runtime::{task, time};
+
+/// Timeout for asking a peer whether it knows this member.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for the same query before bootstrapping a new cluster. A running cluster responds
+/// faster, and the other initial members are not up yet. Each initial member is queried again
+/// before the node accepts its messages.
+const PRECHECK_TIMEOUT: Duration = Duration::from_millis(100);
+/// Timeout for asking whether a downgrade is in progress. The leader must confirm with a quorum
+/// first. When the second member joins there is no quorum without it, so no response can arrive
+/// until it has started.
+const DOWNGRADE_QUERY_TIMEOUT: Duration = Duration::from_millis(300);
+/// Delay before querying an unresponsive member again. At most a tenth of an election timeout.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+
+/// Decides how the node starts. Also returns the peers that it must reach before its log contains
+/// them.
+///
+/// # Errors
+/// A message for the operator if the flags or the other members rule out this start.
+pub async fn choose_start(
+    config: &MemberConfig,
+    dialer: &Dialer,
+    is_initialized: bool,
+) -> Result<(Start, Vec<Member>), String> {
+    if is_initialized {
+        return Ok((new_cluster_start(config), Vec::new()));
+    }
+    if !config.is_new_cluster {
+        return join(config, dialer).await;
+    }
+    check_initial_cluster(config).await?;
+    check_not_bootstrapped(config, dialer).await?;
+    Ok((new_cluster_start(config), Vec::new()))
+}
+
+fn new_cluster_start(config: &MemberConfig) -> Start {
+    let members = config
+        .initial_cluster
+        .iter()
+        .map(|(name, urls)| Member::new(name, urls.clone(), &config.token, None))
+        .collect();
+    Start::New { members, token: config.token.clone() }
+}
+
+/// Checks that the entry of this member in `--initial-cluster` has the URLs that it advertises.
+async fn check_initial_cluster(config: &MemberConfig) -> Result<(), String> {
+    let (name, text) = (&config.name, &config.initial_cluster_text);
+    let own = own_urls(config)?;
+    let is_same = same_address::urls_match(own, &config.advertise_peer_urls).await;
+    for url in own.iter().filter(|_| !is_same) {
+        if !config.advertise_peer_urls.contains(url) {
+            return Err(format!(
+                "--initial-cluster has {name}={url} but missing from \
+                 --initial-advertise-peer-urls={} ({url} is not advertised)",
+                config.advertise_peer_urls.join(",")
+            ));
+        }
+    }
+    for url in config.advertise_peer_urls.iter().filter(|_| !is_same) {
+        if !own.contains(url) {
+            return Err(format!(
+                "--initial-advertise-peer-urls has {url} but missing from --initial-cluster={text}"
+            ));
+        }
+    }
+    let mut ids = BTreeMap::new();
+    for (name, urls) in &config.initial_cluster {
+        let id = Member::new(name, urls.clone(), &config.token, None).id;
+        if ids.insert(id, name).is_some() {
+            return Err(format!(
+                "member exists with identical ID {id:x}: two names in --initial-cluster have the same URLs"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn own_urls(config: &MemberConfig) -> Result<&Vec<String>, String> {
+    let name = &config.name;
+    config.initial_cluster.get(name).ok_or_else(|| {
+        format!(
+            "couldn't find local name \"{name}\" in the initial cluster configuration: --initial-cluster needs an entry \
+             {name}={}, or --name one of its names",
+            config.advertise_peer_urls.join(",")
+        )
+    })
+}
+
+pub(crate) fn other_urls(config: &MemberConfig) -> Vec<String> {
+    let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
+    let mut urls: Vec<String> = others.flat_map(|(_, urls)| urls.clone()).collect();
+    urls.sort();
+    urls
+}
+
+fn parse_members(body: &[u8]) -> Option<Vec<Member>> {
+    serde_json::from_slice(body).ok()
+}
+
+/// What a peer knows about this member.
+enum PeerKnowledge {
+    /// The peer is unreachable or has no member list yet.
+    Unavailable,
+    /// This member has never published its client URLs to the peer. Holds the peer's cluster ID
+    /// and members.
+    NeverStarted { cluster: u64, members: Vec<Member> },
+    /// A member with this ID has run before, in the cluster `cluster`.
+    AlreadyStarted { cluster: u64 },
+    /// A running cluster has added a member with our URLs under a different ID. Holds that
+    /// cluster's members.
+    AddedToCluster(Vec<Member>),
+}
+
+/// Asks the member at `url` whether the member `id` has run before.
+async fn query_peer(
+    dialer: &Dialer,
+    url: &str,
+    id: u64,
+    own: &[String],
+    timeout: Duration,
+) -> PeerKnowledge {
+    let result = time::timeout(timeout, dialer.get_with_cluster(url, "/members")).await;
+    let Ok(Ok((200, body, cluster))) = result else { return PeerKnowledge::Unavailable };
+    let Some(members) = parse_members(&body) else { return PeerKnowledge::Unavailable };
+    let is_awaited = |member: &Member| !has_run(member) && sorted(&member.peer_urls) == sorted(own);
+    match members.iter().find(|member| member.id == id) {
+        Some(member) if has_run(member) => PeerKnowledge::AlreadyStarted { cluster },
+        None if members.iter().any(is_awaited) => PeerKnowledge::AddedToCluster(members),
+        _ => PeerKnowledge::NeverStarted { cluster, members },
+    }
+}
+
+/// Whether a member has run before. A member publishes its client URLs on its first start.
+fn has_run(member: &Member) -> bool {
+    !member.client_urls.is_empty()
+}
+
+/// The error for a member that has lost its data and must not continue under its old ID.
+fn lost_data_error(id: u64, data_dir: &Path) -> String {
+    format!(
+        "member {id:x} has already been bootstrapped, and its data is not in {}: it has lost the votes and acknowledgements that it gave to \
+         the others. Start it with its data, or remove it (nornctl member remove {id:x}), add it again (nornctl member \
+         add; nornctl member replace does both) and start it with an empty directory and --initial-cluster-state=existing",
+        data_dir.display()
+    )
+}
+
+/// The error for a member that was added to a running cluster but is configured to bootstrap a new
+/// one.
+fn must_join_error(config: &MemberConfig, members: &[Member]) -> String {
+    format!(
+        "the cluster is already running and this member was added to it: it must join that cluster, not bootstrap a new one. Start it with an \
+         empty data directory (--data-dir={} now) and {}",
+        config.data_dir.display(),
+        joining_flags(config, members)
+    )
+}
+
+/// The flags with which this member joins a cluster of these members.
+fn joining_flags(config: &MemberConfig, members: &[Member]) -> String {
+    let own = sorted(&config.advertise_peer_urls);
+    let mut entries = Vec::new();
+    for member in members {
+        let name = match &member.name {
+            _ if sorted(&member.peer_urls) == own => config.name.clone(),
+            // The member has not published its name yet. Any name works because only URLs are
+            // compared.
+            name if name.is_empty() => format!("{:x}", member.id),
+            name => name.clone(),
+        };
+        entries.extend(member.peer_urls.iter().map(|url| format!("{name}={url}")));
+    }
+    format!("--initial-cluster-state=existing --initial-cluster={}", entries.join(","))
+}
+
+/// Refuses to bootstrap if another initial member knows that this member has run before, which
+/// means that it has lost its disk.
+async fn check_not_bootstrapped(config: &MemberConfig, dialer: &Dialer) -> Result<(), String> {
+    let own = own_urls(config)?;
+    let id = Member::new(&config.name, own.clone(), &config.token, None).id;
+    for url in other_urls(config) {
+        match query_peer(dialer, &url, id, own, PRECHECK_TIMEOUT).await {
+            PeerKnowledge::AlreadyStarted { .. } => {
+                return Err(lost_data_error(id, &config.data_dir));
+            }
+            PeerKnowledge::AddedToCluster(members) => {
+                return Err(must_join_error(config, &members));
+            }
+            PeerKnowledge::Unavailable | PeerKnowledge::NeverStarted { .. } => {}
+        }
+    }
+    Ok(())
+}
+
+/// Runs the bootstrap check: asks each peer, once it is reachable, whether this member has run
+/// before. This continues until a leader has written to the log. The node ignores messages from a
+/// peer until that peer has denied it, so a member that lost its disk cannot vote even if all
+/// members start at once.
+///
+/// The peers are those of the membership, and any that have joined since. The flags may list
+/// others.
+pub fn spawn_bootstrap_checks(core: &Rc<Core>, config: &Rc<MemberConfig>) {
+    let (core, config) = (Rc::clone(core), Rc::clone(config));
+    task::spawn_local(async move {
+        let (mut asked, reported) = (BTreeSet::new(), ReportedUrls::default());
+        while core.with_node(|node| node.log_origin().is_some()) {
+            let is_needed = core.with_node(Node::needs_bootstrap_check);
+            for id in core.transport.peer_urls().into_keys() {
+                if is_needed && asked.insert(id) {
+                    task::spawn_local(ask_peer(
+                        Rc::clone(&core),
+                        Rc::clone(&config),
+                        id,
+                        Rc::clone(&reported),
+                    ));
+                }
+            }
+            time::sleep(RETRY_DELAY).await;
+        }
+    });
+}
+
+/// The members' URLs according to the peers that have responded. The local log may be outdated.
+type ReportedUrls = Rc<RefCell<BTreeMap<u64, BTreeSet<String>>>>;
+
+async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, reported: ReportedUrls) {
+    let (own, own_urls) = (core.transport.id(), &config.advertise_peer_urls);
+    let is_ours = |cluster| cluster == core.transport.cluster_id();
+    for attempt in 0_usize.. {
+        let Some(origin) = core.with_node(Node::log_origin) else { return };
+        let mut urls = core.transport.peer_urls().remove(&peer).unwrap_or_default();
+        urls.extend(reported.borrow().get(&peer).into_iter().flatten().cloned());
+        let Some(url) = urls.iter().nth(attempt % urls.len().max(1)) else { return };
+        let known = query_peer(&core.transport.dialer, url, own, own_urls, MEMBERS_TIMEOUT).await;
+        let input = match known {
+            PeerKnowledge::NeverStarted { cluster, members } if is_ours(cluster) => {
+                for member in members {
+                    reported.borrow_mut().entry(member.id).or_default().extend(member.peer_urls);
+                }
+                NodeInput::BootstrapConfirmed { peer }
+            }
+            PeerKnowledge::AlreadyStarted { cluster } if is_ours(cluster) => {
+                let reason = match origin {
+                    LogOrigin::Restore => survivor_error(own, url),
+                    _ => lost_data_error(own, &config.data_dir),
+                };
+                NodeInput::BootstrapRejected { reason }
+            }
+            PeerKnowledge::AddedToCluster(members) if origin != LogOrigin::Restore => {
+                NodeInput::BootstrapRejected { reason: must_join_error(&config, &members) }
+            }
+            // A member of an earlier cluster at this URL knows nothing about this member's votes.
+            _ => {
+                time::sleep(RETRY_DELAY).await;
+                continue;
+            }
+        };
+        return core.enqueue(input);
+    }
+}
+
+/// The error for a restored member whose cluster ID is also that of a member with other data.
+fn survivor_error(id: u64, url: &str) -> String {
+    format!(
+        "member {id:x} has already been bootstrapped, according to the member at {url}, which has the same cluster ID but was not \
+         restored with it. To restore the cluster, stop all its members, and restore each with a new --initial-cluster-token. To \
+         repair only this member, replace it (nornctl member replace {id:x})"
+    )
+}
+
+/// Checks that a data directory belongs to this member.
+///
+/// # Errors
+/// The data directory belongs to another member.
+pub fn check_directory(config: &MemberConfig, id: u64, members: &Members) -> Result<(), String> {
+    let urls = sorted(&config.advertise_peer_urls);
+    let Some(owner) = members.member(id) else { return Ok(()) };
+    let Some(configured) = members.iter().find(|m| sorted(&m.peer_urls) == urls) else {
+        return Ok(());
+    };
+    // Both the name and the URLs may change. The directory belongs to someone else if the
+    // configured URLs are another member's and the stored name is not ours.
+    if configured.id == id || !owner.is_started() || owner.name == config.name {
+        return Ok(());
+    }
+    Err(format!(
+        "the data directory {} belongs to member {id:x} ({}), but --initial-advertise-peer-urls={} is member {:x} ({}): two \
+         members with one identity would lose data. Start this member with its own directory (--data-dir); if that is lost, \
+         remove the member, add it again, and start it with an empty one and --initial-cluster-state=existing",
+        config.data_dir.display(),
+        owner.name,
+        config.advertise_peer_urls.join(","),
+        configured.id,
+        configured.name
+    ))
+}
+
+/// Joins a cluster: asks it for its members, and finds this one among them.
+async fn join(config: &MemberConfig, dialer: &Dialer) -> Result<(Start, Vec<Member>), String> {
+    let own = own_urls(config)?;
+    let mut found = None;
+    for url in other_urls(config) {
+        if let Ok((200, body, cluster_id)) = dialer.get_with_cluster(&url, "/members").await
+            && let Some(members) = parse_members(&body)
+        {
+            found = Some((members, cluster_id));
+            break;
+        }
+    }
+    let Some((members, cluster_id)) = found else {
+        return Err("cannot fetch cluster info from peer urls: could not retrieve cluster \
+             information from the given URLs. With --initial-cluster-state=existing one of the other members in \
+             --initial-cluster must be running. To bootstrap a new cluster, use --initial-cluster-state=new"
+            .into());
+    };
+    if members.len() != config.initial_cluster.len() {
+        return Err(format!(
+            "error validating peerURLs {{ClusterID:{cluster_id:x}}}: member count is unequal. {}",
+            join_hint(config, &members)
+        ));
+    }
+    for member in &members {
+        if !is_listed(config, member).await {
+            return Err(format!(
+                "error validating peerURLs {{ClusterID:{cluster_id:x}}}: PeerURLs: no match found \
+                 for existing member ({:x}, {:?}). {}",
+                member.id,
+                member.peer_urls,
+                join_hint(config, &members)
+            ));
+        }
+    }
+    let mut local = None;
+    for member in &members {
+        if same_address::urls_match(&member.peer_urls, own).await {
+            local = Some(member);
+        }
+    }
+    let Some(member) = local else {
+        let name = &config.name;
+        let how = join_hint(config, &members);
+        return Err(format!("could not find local member {name} in the cluster. {how}"));
+    };
+    if has_run(member) {
+        return Err(lost_data_error(member.id, &config.data_dir));
+    }
+    // The first member that responded may be lagging, so query the others too.
+    for url in other_urls(config) {
+        if let PeerKnowledge::AlreadyStarted { .. } =
+            query_peer(dialer, &url, member.id, own, MEMBERS_TIMEOUT).await
+        {
+            return Err(lost_data_error(member.id, &config.data_dir));
+        }
+    }
+    check_versions(&other_urls(config), dialer).await?;
+    let start = Start::Join { cluster_id, member_id: member.id, members: members.clone() };
+    Ok((start, members))
+}
+
+/// Advice for the operator when the flags do not list the members of the cluster to join.
+fn join_hint(config: &MemberConfig, members: &[Member]) -> String {
+    let own = sorted(&config.advertise_peer_urls);
+    if members.iter().any(|member| sorted(&member.peer_urls) == own) {
+        return format!("Start it with {}", joining_flags(config, members));
+    }
+    format!(
+        "The cluster does not know this member: add it first (nornctl member add {} --peer-urls={}). The command prints the flags to start \
+         it with",
+        config.name,
+        own.join(",")
+    )
+}
+
+async fn is_listed(config: &MemberConfig, member: &Member) -> bool {
+    for urls in config.initial_cluster.values() {
+        if same_address::urls_match(urls, &member.peer_urls).await {
+            return true;
+        }
+    }
+    false
+}
+
+fn sorted(urls: &[String]) -> Vec<String> {
+    let mut urls = urls.to_vec();
+    urls.sort();
+    urls
+}
+
+async fn check_versions(urls: &[String], dialer: &Dialer) -> Result<(), String> {
+    const INCOMPATIBLE: &str = "incompatible with current running cluster";
+    let mut has_responded = false;
+    for url in urls {
+        let result = time::timeout(DOWNGRADE_QUERY_TIMEOUT, dialer.get(url, "/downgrade/enabled"));
+        if let Ok(Ok((200, body))) = result.await
+            && body == "true"
+        {
+            return Err(format!(
+                "{INCOMPATIBLE}: a downgrade is in progress. Wait for it to finish, or cancel it with `nornctl downgrade \
+                 cancel`"
+            ));
+        }
+        if let Ok((200, body)) = dialer.get(url, "/version").await {
+            has_responded = true;
+            let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+            let cluster = json.get("etcdcluster").and_then(|v| v.as_str()).unwrap_or_default();
+            if norn_node::parse_version(cluster) > norn_node::parse_version(SERVER_VERSION) {
+                return Err(format!(
+                    "{INCOMPATIBLE}: its version is {cluster}, this program's is {SERVER_VERSION}. Use a newer binary"
+                ));
+            }
+            if server_version(&body).is_none() {
+                return Err(format!(
+                    "{INCOMPATIBLE}: {url}/version does not report an etcd version"
+                ));
+            }
+        }
+    }
+    match has_responded {
+        true => Ok(()),
+        false => Err(format!(
+            "{INCOMPATIBLE}: no other member reported its version ({}). At least one must be running",
+            urls.join(", ")
+        )),
+    }
+}

@@ -1,0 +1,184 @@
+//! Discovers the initial members through DNS or a discovery service when the flags do not list
+//! them.
+
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use norn_client::method;
+use norn_node::Member;
+use norn_proto::etcdserverpb as pb;
+use pb::range_request::{SortOrder, SortTarget};
+
+use super::registry_client::{POLL_INTERVAL, RegistryClient};
+use super::same_address;
+use crate::config::MemberConfig;
+use crate::config::discovery::{Discovery, Registry};
+use crate::log::Log;
+use crate::platform::runtime::time;
+
+/// Maximum backoff while the discovery service is unreachable. The backoff starts at one second and
+/// doubles.
+const MAX_BACKOFF: Duration = Duration::from_secs(256);
+const RETRIES_MAX: u32 = 8;
+
+/// Returns the configuration with the initial cluster filled in.
+///
+/// # Errors
+/// Discovery failed. The message is etcd's.
+pub async fn resolve_initial_cluster(
+    config: &MemberConfig,
+    log: &Rc<Log>,
+) -> Result<MemberConfig, String> {
+    let (text, token) = match &config.discovery {
+        Discovery::Flags => return Ok(config.clone()),
+        Discovery::Domain { domain, service_name } => {
+            (discover_from_dns(config, domain, service_name, log).await?, config.token.clone())
+        }
+        Discovery::Registry(registry) => {
+            (discover_from_registry(config, registry, log).await?, registry.token.clone())
+        }
+    };
+    Ok(MemberConfig {
+        initial_cluster: norn_go::urls::parse_initial_cluster(&text)?,
+        initial_cluster_text: text,
+        token,
+        ..config.clone()
+    })
+}
+
+async fn discover_from_dns(
+    config: &MemberConfig,
+    domain: &str,
+    service_name: &str,
+    log: &Rc<Log>,
+) -> Result<String, String> {
+    let targets = norn_dns::targets("etcd-server", service_name, domain)?;
+    let (mut members, mut unnamed, mut has_own) = (Vec::new(), 0, false);
+    for (scheme, target) in targets {
+        let host = match target.host.parse::<IpAddr>() {
+            Ok(IpAddr::V6(address)) => format!("[{address}]"),
+            _ => target.host.clone(),
+        };
+        let url = format!("{scheme}://{host}:{}", target.port);
+        let mut is_own = false;
+        for own in &config.advertise_peer_urls {
+            is_own |=
+                same_address::urls_match(std::slice::from_ref(own), std::slice::from_ref(&url))
+                    .await;
+        }
+        let name = if is_own {
+            has_own = true;
+            config.name.clone()
+        } else {
+            unnamed += 1;
+            (unnamed - 1).to_string()
+        };
+        log.info(
+            "got bootstrap from DNS for etcd-server",
+            &[("host", (&target.host).into()), ("url", (&url).into()), ("name", (&name).into())],
+        );
+        members.push(format!("{name}={url}"));
+    }
+    if !has_own {
+        return Err(format!("cannot find local etcd member {:?} in SRV records", config.name));
+    }
+    Ok(members.join(","))
+}
+
+/// This cluster's key prefix in the discovery service.
+struct DiscoveryClient<'a> {
+    registry: &'a Registry,
+    cluster: RegistryClient,
+}
+
+impl DiscoveryClient<'_> {
+    fn key(&self, rest: &str) -> String {
+        format!("/_etcd/registry/{}/{rest}", self.registry.token)
+    }
+
+    async fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, String> {
+        let mut wait = Duration::from_secs(1);
+        for _ in 0..RETRIES_MAX {
+            if let Ok(reply) = self.cluster.call(&method::RANGE, request).await {
+                return Ok(reply);
+            }
+            time::sleep(wait).await;
+            wait = (wait * 2).min(MAX_BACKOFF);
+        }
+        Err("discovery: too many retries".to_owned())
+    }
+
+    async fn size(&self) -> Result<usize, String> {
+        let key = self.key("_config/size").into();
+        let reply = self.range(&pb::RangeRequest { key, ..Default::default() }).await?;
+        let size = reply.kvs.first().ok_or("discovery: size key not found")?;
+        let size = std::str::from_utf8(&size.value).ok().and_then(|text| text.trim().parse().ok());
+        size.filter(|size| *size > 0).ok_or_else(|| "discovery: size key is bad".to_owned())
+    }
+
+    /// The registered members in order: the id in hexadecimal, and `name=url`.
+    async fn members(&self) -> Result<Vec<(String, String)>, String> {
+        let prefix = self.key("members/");
+        let request = pb::RangeRequest {
+            // `0` is the character after `/`, so this key ends the range of all keys with the
+            // prefix.
+            range_end: prefix.replace("members/", "members0").into(),
+            key: prefix.clone().into(),
+            sort_target: SortTarget::Create as i32,
+            sort_order: SortOrder::Ascend as i32,
+            ..Default::default()
+        };
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let member = |kv: &norn_proto::mvccpb::KeyValue| {
+            (text(&kv.key[prefix.len().min(kv.key.len())..]), text(&kv.value))
+        };
+        Ok(self.range(&request).await?.kvs.iter().map(member).collect())
+    }
+}
+
+async fn discover_from_registry(
+    config: &MemberConfig,
+    registry: &Registry,
+    log: &Rc<Log>,
+) -> Result<String, String> {
+    let endpoints = registry.endpoints.join(",");
+    log.info("Bootstrapping cluster using v3 discovery", &[("endpoints", (&endpoints).into())]);
+    let discovery = DiscoveryClient { registry, cluster: RegistryClient::new(registry).await? };
+    let own = Member::new(&config.name, config.advertise_peer_urls.clone(), &registry.token, None);
+    let own_id = format!("{:x}", own.id);
+    let size = discovery.size().await?;
+    let is_registered =
+        |members: &[(String, String)]| members.iter().take(size).any(|(id, _)| *id == own_id);
+    let mut members = discovery.members().await?;
+    if members.len() >= size && !is_registered(&members) {
+        return Err("discovery: cluster is full".to_owned());
+    }
+    if !is_registered(&members) {
+        let urls = config.advertise_peer_urls.iter().map(|url| format!("{}={url}", config.name));
+        let request = pb::PutRequest {
+            key: discovery.key(&format!("members/{own_id}")).into(),
+            value: urls.collect::<Vec<_>>().join(",").into(),
+            ..Default::default()
+        };
+        discovery.cluster.call(&method::PUT, &request).await?;
+        log.info("register member itself succeeded", &[("memberId", (&own_id).into())]);
+        members = discovery.members().await?;
+    }
+    while members.len() < size {
+        let found = i64::try_from(members.len()).unwrap_or(i64::MAX);
+        let needed = i64::try_from(size).unwrap_or(i64::MAX);
+        log.info(
+            "waiting for peers from discovery service",
+            &[("clusterSize", needed.into()), ("found-peers", found.into())],
+        );
+        time::sleep(POLL_INTERVAL).await;
+        members = discovery.members().await?;
+    }
+    if !is_registered(&members) {
+        return Err("discovery: cluster is full".to_owned());
+    }
+    let initial_members: Vec<String> =
+        members.into_iter().take(size).map(|(_, text)| text).collect();
+    Ok(initial_members.join(","))
+}

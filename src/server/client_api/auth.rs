@@ -1,0 +1,8 @@
+//! Authentication: identifies the user of a call and verifies passwords.
+
+mod caller;
+pub mod passwords;
+mod user_from_certificate;
+
+pub use caller::{Caller, ExpiringToken, credentials, stream_credentials};
+pub use user_from_certificate::user_from_certificate;

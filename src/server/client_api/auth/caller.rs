@@ -1,0 +1,104 @@
+//! Client calls, which go to the core with the client's credentials.
+
+use std::ops::Deref;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Extensions;
+use norn_node::{Credentials, Error, Method, StreamId};
+
+use super::user_from_certificate;
+use crate::connections::metadata::Metadata;
+use crate::connections::reply::BodyPart;
+use crate::event_loop::Core;
+use crate::formats::jwt::Claims;
+use crate::platform::runtime::sync::mpsc;
+use crate::platform::runtime::time;
+
+/// The core, bound to one client's credentials. The server's own calls go to the core directly.
+#[derive(Clone)]
+pub struct Caller {
+    pub core: Rc<Core>,
+    #[doc(alias = "credentials")]
+    pub by: Credentials,
+}
+
+impl Deref for Caller {
+    type Target = Core;
+
+    fn deref(&self) -> &Core {
+        &self.core
+    }
+}
+
+impl Caller {
+    /// Like [`Core::call`], on behalf of the client.
+    pub async fn call(&self, method: Method, body: Bytes) -> Result<Bytes, Error> {
+        self.core.call_as(self.by.clone(), method, body).await
+    }
+
+    /// Like [`Core::open_watch`], on behalf of the client.
+    pub fn open_watch(&self) -> (StreamId, mpsc::UnboundedReceiver<BodyPart>) {
+        self.core.open_watch(self.by.clone())
+    }
+}
+
+/// A JWT and its expiry time. The stream that uses it may outlive it.
+#[derive(Clone, Debug)]
+pub struct ExpiringToken {
+    token: Arc<str>,
+    /// Unix time.
+    expires_at: Duration,
+}
+
+impl ExpiringToken {
+    /// The token of a streaming call. `None` if the call has no valid JWT.
+    pub fn from_metadata(core: &Core, headers: &impl Metadata) -> Option<ExpiringToken> {
+        let (tokens, token) = (core.signed_tokens.as_ref()?, token(headers)?);
+        let (_, end) = tokens.claims_and_expiry(token, time::unix())?;
+        Some(ExpiringToken { token: token.into(), expires_at: end })
+    }
+
+    /// Once the token has expired, returns credentials that the node rejects, because it does not
+    /// know the token.
+    pub fn expired_credentials(&self) -> Option<Credentials> {
+        (self.expires_at <= time::unix()).then(|| Credentials::Token(Arc::clone(&self.token)))
+    }
+}
+
+/// The first token in a call's metadata. A non-ASCII value counts as an empty token, which belongs
+/// to no user.
+fn token(headers: &impl Metadata) -> Option<&str> {
+    let name = ["token", "authorization"].into_iter().find(|name| headers.value(name).is_some())?;
+    let token = headers.text(name).unwrap_or_default();
+    Some(token.strip_prefix("Bearer ").unwrap_or(token))
+}
+
+/// Credentials of a call: the first token in its metadata, or else the certificate of its
+/// connection. While authentication is off there are none, because no check needs them.
+pub fn credentials(core: &Core, headers: &impl Metadata, extensions: &Extensions) -> Credentials {
+    match core.with_node(|node| node.is_auth_enabled()) {
+        true => stream_credentials(core, headers, extensions),
+        false => Credentials::None,
+    }
+}
+
+/// Credentials of a stream. They are read even while authentication is off, because it may be
+/// turned on before the stream ends.
+pub fn stream_credentials(
+    core: &Core,
+    headers: &impl Metadata,
+    extensions: &Extensions,
+) -> Credentials {
+    let Some(token) = token(headers) else {
+        return user_from_certificate(core, extensions)
+            .map_or(Credentials::None, Credentials::Name);
+    };
+    let claims = core.signed_tokens.as_ref().and_then(|tokens| tokens.claims(token, time::unix()));
+    match claims {
+        Some(Claims { user, revision }) => Credentials::Signed { user: user.into(), revision },
+        None => Credentials::Token(token.into()),
+    }
+}

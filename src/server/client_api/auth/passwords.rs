@@ -1,0 +1,114 @@
+//! Password hashing and verification. They run on separate threads, because bcrypt takes a tenth of
+//! a second by design. The node and the log see only hashes.
+
+use std::rc::Rc;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use norn_node::{AuthCall, Code, Error, Method};
+use norn_proto::etcdserverpb as pb;
+use prost::Message;
+
+use super::Caller;
+use crate::connections::reply::Status;
+use crate::event_loop::Core;
+use crate::formats::jwt::Claims;
+use crate::platform::runtime::{self, time};
+
+/// Maximum password length. bcrypt would ignore any further bytes.
+const PASSWORD_BYTES_MAX: usize = 72;
+const TOKEN_LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
+
+fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
+    M::decode(message).map_err(|error| Error::Malformed(error.to_string()).into())
+}
+
+pub async fn add_user(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
+    let mut request: pb::AuthUserAddRequest = decode(message)?;
+    let has_none = request.options.is_some_and(|options| options.no_password);
+    request.hashed_password.clear();
+    if !has_none {
+        request.hashed_password = hash(&caller.core, std::mem::take(&mut request.password)).await?;
+    }
+    request.password.clear();
+    let method = Method::Auth(AuthCall::UserAdd);
+    Ok(caller.call(method, request.encode_to_vec().into()).await?)
+}
+
+pub async fn change_password(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
+    let mut request: pb::AuthUserChangePasswordRequest = decode(message)?;
+    // As in etcd, without a password the hash in the client's request is used.
+    if !request.password.is_empty() {
+        request.hashed_password = hash(&caller.core, std::mem::take(&mut request.password)).await?;
+    }
+    let method = Method::Auth(AuthCall::UserChangePassword);
+    Ok(caller.call(method, request.encode_to_vec().into()).await?)
+}
+
+/// Verifies the password against the hash from a linearizable read, and then replicates the new
+/// token. If the auth store changed in between, it starts over, because the password may have
+/// changed.
+pub async fn authenticate(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
+    let request: pb::AuthenticateRequest = decode(message)?;
+    let issued = issue_token(caller, &request).await;
+    issued.inspect_err(|status| caller.audit_failed_authentication(&request.name, &status.message))
+}
+
+async fn issue_token(caller: &Caller, request: &pb::AuthenticateRequest) -> Result<Bytes, Status> {
+    loop {
+        // Calls as the server itself: the client has no token yet, or an expired one.
+        let known = caller.core.call(Method::Password, request.name.clone().into()).await?;
+        let (known, revision) = known.split_at(known.len().saturating_sub(8));
+        let (known, password) =
+            (String::from_utf8_lossy(known).into_owned(), request.password.clone());
+        let is_right = move || bcrypt::verify(password, &known).unwrap_or(false);
+        if !runtime::run_blocking(is_right).await {
+            return Err(Error::AuthFailed.into());
+        }
+        let authenticate = pb::InternalAuthenticateRequest {
+            name: request.name.clone(),
+            // With JWTs this is empty, so that the node creates no simple token that it would have
+            // to store.
+            simple_token: match caller.core.signed_tokens {
+                Some(_) => String::new(),
+                None => token_letters(&runtime::secure_random()),
+            },
+            // The log needs no password.
+            password: String::new(),
+        };
+        let method = Method::Auth(AuthCall::Authenticate);
+        let reply = caller.core.call(method, authenticate.encode_to_vec().into()).await?;
+        let now = caller.with_node(|node| node.auth_revision());
+        if now.to_be_bytes() == *revision {
+            return attach_jwt(&caller.core, request.name.clone(), now, reply);
+        }
+    }
+}
+
+/// Puts a JWT into the reply, if the server uses JWTs.
+fn attach_jwt(core: &Core, user: String, revision: u64, reply: Bytes) -> Result<Bytes, Status> {
+    let Some(tokens) = &core.signed_tokens else { return Ok(reply) };
+    let token = tokens.issue(&Claims { user, revision }, time::unix()).ok_or_else(|| {
+        Status::new(Code::Unknown, "auth: token signing attempted with verify-only key")
+    })?;
+    let reply: pb::AuthenticateResponse = decode(reply)?;
+    Ok(pb::AuthenticateResponse { token, ..reply }.encode_to_vec().into())
+}
+
+/// Hashes a password into the form used in the log: the bcrypt string in base64.
+async fn hash(core: &Rc<Core>, password: String) -> Result<String, Status> {
+    if password.len() > PASSWORD_BYTES_MAX {
+        return Err(Status::new(Code::Unknown, "bcrypt: password length exceeds 72 bytes"));
+    }
+    let (cost, salt) = (core.bcrypt_cost, runtime::secure_random());
+    let hashed = runtime::run_blocking(move || bcrypt::hash_with_salt(password, cost, salt)).await;
+    let hashed = hashed.map_err(|error| Status::new(Code::Unknown, format!("bcrypt: {error}")))?;
+    Ok(BASE64_STANDARD.encode(hashed.format_for_version(bcrypt::Version::TwoA)))
+}
+
+/// Maps random bytes to letters. 256 is not a multiple of 52, so there is a slight bias: 5.6 of 5.7
+/// bits per letter remain.
+fn token_letters(secret: &[u8; 16]) -> String {
+    secret.iter().map(|byte| char::from(TOKEN_LETTERS[usize::from(*byte) % 52])).collect()
+}

@@ -1,0 +1,15 @@
+//! With `--client-cert-auth`, the CommonName of a client's certificate is the name of a user.
+
+use std::sync::Arc;
+
+use http::Extensions;
+
+use crate::connections::tls::TlsPeerIdentity;
+use crate::event_loop::Core;
+
+/// The user's name from a client's certificate. `None`: `--client-cert-auth` is off, or there is no
+/// name.
+pub fn user_from_certificate(core: &Core, extensions: &Extensions) -> Option<Arc<str>> {
+    let secured = extensions.get::<TlsPeerIdentity>().filter(|_| core.certificates_name_users)?;
+    secured.common_name.clone().filter(|name| !name.is_empty())
+}

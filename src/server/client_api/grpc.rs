@@ -1,0 +1,430 @@
+//! gRPC over HTTP/2: routing, framing and status. Messages stay encoded, because only the node
+//! interprets them, so the transport can be replaced without changing any service.
+
+mod counted;
+mod extensions;
+pub mod framing;
+mod generator;
+pub(crate) mod health;
+mod leader_calls;
+pub mod locks_and_elections;
+mod request_stream;
+mod root_check;
+mod scrub;
+pub mod streams;
+mod top;
+
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::HeaderName;
+use http::{Extensions, HeaderMap, Request};
+use norn_node::{Code, Error, Method};
+
+use self::counted::{CancelOnDrop, MeteredStream};
+use self::framing::MessageReader;
+use self::request_stream::MessageSource;
+pub use self::request_stream::RequestStream;
+use crate::client_api::auth::{Caller, ExpiringToken, credentials, passwords, stream_credentials};
+use crate::connections::compression::{Compression, FromHeaders as _};
+use crate::connections::grpc_deadline::Deadline;
+use crate::connections::grpc_methods::{ROUTES, Route};
+use crate::connections::http2_stream::{self, Responder, refuse_stream_after_goaway, send_status};
+use crate::connections::metadata::Metadata;
+use crate::connections::reply::{Body, Status};
+use crate::connections::traffic::RemoteAddress;
+use crate::connections::{grpc_head, grpc_timeout};
+use crate::event_loop::{Core, UnaryResponder, UnaryResponse};
+use crate::telemetry::metrics::{CLIENT_API_VERSION, StartedCall};
+// The alias makes `tokio::select!` work with the simulation's runtime, too.
+use crate::platform::runtime as tokio;
+use crate::platform::runtime::sync::mpsc;
+use crate::platform::runtime::time::Instant;
+use crate::telemetry::spans::{self, CallSpan};
+
+pub const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+
+pub fn is_grpc<B>(request: &Request<B>) -> bool {
+    has_grpc_content_type(request.headers())
+}
+
+/// Whether the metadata has a gRPC content type, in any letter case.
+pub fn has_grpc_content_type(metadata: &impl Metadata) -> bool {
+    const GRPC: &[u8] = b"application/grpc";
+    let start = metadata.value("content-type").and_then(|value| value.get(..GRPC.len()));
+    start.is_some_and(|start| start.eq_ignore_ascii_case(GRPC))
+}
+
+/// Serves one gRPC request. The common unary case needs no task: [`UnaryResponder`] sends its
+/// response.
+pub fn accept(
+    core: &Rc<Core>,
+    request: http2_stream::Request,
+    extensions: &Extensions,
+    respond: Responder,
+) {
+    if core.is_removed() {
+        return refuse_stream_after_goaway(respond);
+    }
+    let http2_stream::Request { head, body } = request;
+    let head = &*head;
+    if let Err(invalid) = grpc_head::check(head) {
+        return invalid.send(respond);
+    }
+    let deadline = match grpc_timeout::read(head) {
+        Ok(Some(Duration::ZERO)) => return send_status(respond, &Error::DeadlineExceeded.into()),
+        Ok(deadline) => deadline,
+        Err(status) => return grpc_head::InvalidHead::malformed(status).send(respond),
+    };
+    if let Some(own) = extensions::Extension::at(head.path()) {
+        let caller = Caller { core: Rc::clone(core), by: credentials(core, head, extensions) };
+        match Compression::of(head) {
+            Ok(compression) => {
+                let frames = MessageReader::new(core, compression);
+                tokio::task::spawn_local(own.serve(caller, frames, body, deadline, respond));
+            }
+            Err(status) => send_status(respond, &status),
+        }
+        return;
+    }
+    let at = match route(&String::from_utf8_lossy(head.path())) {
+        Ok(at) => at,
+        Err(status) => return send_status(respond, &status),
+    };
+    let call = match start_call(core, at, head) {
+        Ok(call) => call,
+        Err((call, status)) => {
+            return UnaryResponder { respond, call }.finish(&core.grpc_metrics, Err(status));
+        }
+    };
+    let needs_leader = head.value(HAS_LEADER.as_str()) == Some(b"true");
+    let response = UnaryResponder { respond, call };
+    if needs_leader && !core.with_node(|node| node.has_leader()) {
+        return response.finish(&core.grpc_metrics, Err(Error::NoLeader.into()));
+    }
+    let compression = match Compression::of(head) {
+        Ok(compression) => compression,
+        Err(status) => return response.finish(&core.grpc_metrics, Err(status)),
+    };
+    let source = MessageSource::Client { frames: MessageReader::new(core, compression), body };
+    let stream_request = request_stream(core, at, source, head, extensions);
+    match ROUTES[at].3 {
+        Route::Unary(method) => {
+            let (service, name, ..) = ROUTES[at];
+            let telemetry = core.telemetry();
+            let span = telemetry.and_then(|t| t.sample(head, (service, name)));
+            serve_unary(method, stream_request, deadline, response, span);
+        }
+        _ => {
+            let stream_request =
+                RequestStream { span: sample_call(core, at, head), ..stream_request };
+            let served = serve_in_task(stream_request, response, needs_leader, deadline);
+            tokio::task::spawn_local(served);
+        }
+    }
+}
+
+/// Builds a call's request stream with the client's credentials. A stream may outlive its token.
+fn request_stream(
+    core: &Rc<Core>,
+    route: usize,
+    source: MessageSource,
+    headers: &impl Metadata,
+    extensions: &Extensions,
+) -> RequestStream {
+    let (by, expiring) = match ROUTES[route].3 {
+        Route::Watch | Route::KeepAlive => (
+            stream_credentials(core, headers, extensions),
+            ExpiringToken::from_metadata(core, headers),
+        ),
+        _ => (credentials(core, headers, extensions), None),
+    };
+    let (caller, remote) = (Caller { core: Rc::clone(core), by }, RemoteAddress::of(extensions));
+    RequestStream { caller, route, source, expiring, remote, span: None, accepts_parts: true }
+}
+
+/// Starts the span of a call that a task serves, if the call is sampled.
+fn sample_call(core: &Core, route: usize, headers: &impl Metadata) -> Option<CallSpan> {
+    let (tracer, (service, method, ..)) = (core.telemetry()?, ROUTES[route]);
+    Some(CallSpan::new(tracer, tracer.sample(headers, (service, method))?))
+}
+
+/// Records the status of a call in its span. A stream gets its status when it ends.
+fn end_span(span: Option<&CallSpan>, result: &Result<Reply, Status>) {
+    match (span, result) {
+        (Some(span), Ok(Reply::Message(_))) => span.set_code(0),
+        (Some(span), Err(status)) => span.set_code(status.code),
+        _ => {}
+    }
+}
+
+/// Records the start of a call and its client's API version. Calls that a learner does not serve
+/// are rejected first.
+fn start_call(
+    core: &Core,
+    at: usize,
+    headers: &impl Metadata,
+) -> Result<StartedCall, (StartedCall, Status)> {
+    let mut metrics = core.grpc_metrics.borrow_mut();
+    let call = metrics.record_started(at);
+    if !is_allowed_on_learner(at) && core.with_node(|node| node.is_learner()) {
+        return Err((call, Error::NotSupportedForLearner.into()));
+    }
+    let version = match headers.value(CLIENT_API_VERSION) {
+        None => "unknown",
+        Some(bytes) => {
+            std::str::from_utf8(bytes).map_err(|_| (call, Error::InvalidClientApiVersion.into()))?
+        }
+    };
+    metrics.record_client_version(ROUTES[at].2 != "unary", version);
+    Ok(call)
+}
+
+/// Whether a learner serves this method. The node checks that a range is serializable.
+fn is_allowed_on_learner(at: usize) -> bool {
+    let (service, method, ..) = ROUTES[at];
+    matches!(
+        (service, method),
+        ("etcdserverpb.KV", "Range") | ("etcdserverpb.Maintenance", "Status" | "Snapshot")
+    )
+}
+
+/// Index in `ROUTES` for a path.
+pub fn route(path: &str) -> Result<usize, Status> {
+    let path = path.strip_prefix('/').unwrap_or_default();
+    let (service, method) = path.split_once('/').unwrap_or((path, ""));
+    let known = ROUTES.iter().position(|(s, m, _, _)| *m == method && *s == service);
+    known.ok_or_else(|| {
+        let knows_service = ROUTES.iter().any(|(s, _, _, _)| *s == service);
+        let message = if knows_service {
+            format!("unknown method {method} for service {service}")
+        } else {
+            format!("unknown service {service}")
+        };
+        Status::new(Code::Unimplemented, message)
+    })
+}
+
+fn serve_unary(
+    method: Method,
+    mut stream_request: RequestStream,
+    deadline: Option<Duration>,
+    response: UnaryResponder,
+    span: Option<spans::SampledRequest>,
+) {
+    let observed = (stream_request.remote, span);
+    // The message usually arrives together with the headers.
+    match stream_request.poll_unary(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(Ok(message)) => {
+            let Caller { core, by } = stream_request.caller;
+            core.submit_traced(by, method, message, deadline, response, observed);
+        }
+        Poll::Ready(Err(status)) => {
+            response.finish(&stream_request.caller.grpc_metrics, Err(status));
+        }
+        Poll::Pending => {
+            let deadline = Deadline::after(deadline);
+            tokio::task::spawn_local(async move {
+                let message = deadline.run(poll_fn(|cx| stream_request.poll_unary(cx))).await;
+                let deadline = deadline.remaining();
+                let Caller { core, by } = stream_request.caller;
+                match message {
+                    Ok(message) => {
+                        core.submit_traced(by, method, message, deadline, response, observed);
+                    }
+                    Err(status) => response.finish(&core.grpc_metrics, Err(status)),
+                }
+            });
+        }
+    }
+}
+
+/// Serves every call that is not a plain unary request to the node.
+async fn serve_in_task(
+    stream_request: RequestStream,
+    response: UnaryResponder,
+    needs_leader: bool,
+    deadline: Option<Duration>,
+) {
+    let UnaryResponder { mut respond, call } = response;
+    let (core, span) = (Rc::clone(&stream_request.caller.core), stream_request.span.clone());
+    let deadline = Deadline::after(deadline);
+    let served = deadline.run(dispatch(stream_request, needs_leader));
+    let result = tokio::select! {
+        result = served => result,
+        () = http2_stream::cancelled(&mut respond) => {
+            return core.grpc_metrics.borrow_mut().record_handled(call, Code::Canceled as u8);
+        }
+    };
+    end_span(span.as_ref(), &result);
+    match result {
+        Ok(Reply::Message(message)) => {
+            UnaryResponder { respond, call }.finish(&core.grpc_metrics, Ok(message));
+        }
+        Ok(Reply::Stream(body)) => {
+            let body = MeteredStream::body(core, call, deadline.limit(body), span);
+            deadline.send(respond, body).await;
+        }
+        Err(status) => UnaryResponder { respond, call }.finish(&core.grpc_metrics, Err(status)),
+    }
+}
+
+/// The response to a call: one message or a stream.
+pub enum Reply {
+    Message(Bytes),
+    Stream(Body),
+}
+
+async fn dispatch(mut stream_request: RequestStream, needs_leader: bool) -> Result<Reply, Status> {
+    let route = ROUTES[stream_request.route].3;
+    match route {
+        Route::Watch => {
+            return Ok(stream_request.attribute_stream(|r| streams::watch(r, needs_leader)));
+        }
+        Route::KeepAlive => {
+            return Ok(stream_request.attribute_stream(|r| streams::keep_alive(r, needs_leader)));
+        }
+        _ => {}
+    }
+    let message = poll_fn(|cx| stream_request.poll_unary(cx)).await?;
+    let _span = stream_request.span.as_ref().map(|span| span.operation(&message));
+    let RequestStream { caller, remote, route: at, .. } = &stream_request;
+    let (began, request_bytes) = (Instant::now(), message.len());
+    let served = pin!(serve_message(&stream_request, route, message.clone()));
+    let result = caller.on_behalf_of(stream_request.origin(), served).await;
+    let result = result.map(|reply| stream_request.attribute_reply(message, reply));
+    // The node's turn logs a plain request. A stream, like a contended lock, is expected to last.
+    if ROUTES[*at].2 == "unary" && !matches!(route, Route::Unary(_) | Route::Recipe(_)) {
+        let response_bytes = match &result {
+            Ok(Reply::Message(response)) => Some(response.len()),
+            _ => None,
+        };
+        caller.log_composite_request(
+            (*at, *remote),
+            began.elapsed(),
+            request_bytes,
+            response_bytes,
+        );
+    }
+    result
+}
+
+/// Serves a call that has one request message.
+async fn serve_message(
+    request: &RequestStream,
+    route: Route,
+    message: Bytes,
+) -> Result<Reply, Status> {
+    let (caller, remote) = (&request.caller, request.remote);
+    Ok(match route {
+        Route::Unary(method) if request.accepts_parts => {
+            match caller.call_streamed(remote, caller.by.clone(), method, message).await? {
+                UnaryResponse::Whole(response) => Reply::Message(response),
+                UnaryResponse::Parts(body) => Reply::Stream(body),
+            }
+        }
+        Route::Unary(method) => {
+            Reply::Message(caller.call_from(remote, caller.by.clone(), method, message).await?)
+        }
+        Route::TimeToLive => Reply::Message(leader_calls::time_to_live(caller, message).await?),
+        Route::Downgrade => Reply::Message(leader_calls::downgrade(caller, message).await?),
+        Route::Promote => Reply::Message(leader_calls::promote(caller, message).await?),
+        Route::HealthCheck => Reply::Message(health::check(message)?),
+        Route::HealthList => Reply::Message(Bytes::from_static(health::LIST)),
+        Route::Recipe(recipe) => {
+            Reply::Message(locks_and_elections::run(caller, recipe, message).await?)
+        }
+        Route::Observe => Reply::Stream(locks_and_elections::observe(caller, message)?),
+        Route::HealthWatch => Reply::Stream(health::watch(&caller.core, message)?),
+        Route::RangeStream => Reply::Stream(streams::range_from(remote, caller, message).await?),
+        Route::Snapshot => {
+            streams::decode::<norn_proto::etcdserverpb::SnapshotRequest>(message)?;
+            Reply::Stream(streams::snapshot(caller).await?)
+        }
+        Route::Authenticate => Reply::Message(passwords::authenticate(caller, message).await?),
+        Route::UserAdd => Reply::Message(passwords::add_user(caller, message).await?),
+        Route::ChangePassword => Reply::Message(passwords::change_password(caller, message).await?),
+        Route::Watch | Route::KeepAlive => unreachable!("these have a stream of requests"),
+    })
+}
+
+/// Runs a call that did not arrive over gRPC, for example as JSON or over a WebSocket. `messages`
+/// yields its requests.
+///
+/// # Errors
+/// The status that a gRPC client would get.
+pub async fn call(
+    core: &Rc<Core>,
+    at: usize,
+    messages: mpsc::Receiver<Bytes>,
+    headers: &HeaderMap,
+    deadline: Option<Duration>,
+    needs_leader: bool,
+) -> Result<Reply, Status> {
+    let caller = InProcessCaller { remote: None, accepts_parts: false };
+    call_from(core, (at, caller), messages, headers, deadline, needs_leader).await
+}
+
+/// The client of a call that did not arrive over gRPC.
+pub(crate) struct InProcessCaller {
+    pub(crate) remote: Option<SocketAddr>,
+    /// Whether it takes gRPC frames that are divided into body parts in any way. A long response of
+    /// a unary call is then a [`Reply::Stream`].
+    pub(crate) accepts_parts: bool,
+}
+
+/// Like [`call`], for a known client.
+pub(crate) async fn call_from(
+    core: &Rc<Core>,
+    (at, InProcessCaller { remote, accepts_parts }): (usize, InProcessCaller),
+    messages: mpsc::Receiver<Bytes>,
+    headers: &HeaderMap,
+    deadline: Option<Duration>,
+    needs_leader: bool,
+) -> Result<Reply, Status> {
+    let call = match start_call(core, at, headers) {
+        Ok(call) => call,
+        Err((call, status)) => {
+            core.grpc_metrics.borrow_mut().record_handled(call, status.code);
+            return Err(status);
+        }
+    };
+    let stream_request =
+        request_stream(core, at, MessageSource::Channel(messages), headers, &Extensions::new());
+    let span = sample_call(core, at, headers);
+    let stream_request =
+        RequestStream { remote, accepts_parts, span: span.clone(), ..stream_request };
+    let deadline = Deadline::after(deadline);
+    let served = async {
+        if needs_leader && !core.with_node(|node| node.has_leader()) {
+            return Err(Error::NoLeader.into());
+        }
+        deadline.run(dispatch(stream_request, needs_leader)).await
+    };
+    // The gateway drops this future when its client disconnects.
+    let pending = CancelOnDrop::new(core, call);
+    let result = served.await;
+    pending.disarm();
+    end_span(span.as_ref(), &result);
+    let mut metrics = core.grpc_metrics.borrow_mut();
+    match &result {
+        Ok(Reply::Message(message)) => {
+            metrics.record_handled(call, 0);
+            metrics.record_sent(at, message.len());
+        }
+        Ok(Reply::Stream(_)) => {}
+        Err(status) => metrics.record_handled(call, status.code),
+    }
+    drop(metrics);
+    Ok(match result? {
+        Reply::Stream(body) => {
+            Reply::Stream(MeteredStream::body(Rc::clone(core), call, deadline.limit(body), span))
+        }
+        message => message,
+    })
+}

@@ -1,0 +1,234 @@
+//! Calls that only the leader can serve, which other members forward to it. Downgrade is handled
+//! here too.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use norn_node::{Credentials, Error, Method};
+use norn_proto::etcdserverpb::downgrade_request::DowngradeAction;
+use norn_proto::{etcdserverpb as pb, leasepb};
+use prost::Message;
+
+use crate::client_api::auth::Caller;
+use crate::connections::reply::Status;
+use crate::event_loop::Core;
+use crate::log::Value;
+use crate::platform::runtime::{self, time};
+
+/// Pause between two attempts to reach the leader.
+const FORWARD_RETRY: Duration = Duration::from_millis(50);
+
+/// Renews a lease.
+pub async fn renew(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
+    // Most renewals arrive at the leader. The forwarding future is boxed, so that it takes no
+    // memory unless it is needed.
+    match caller.call(Method::LeaseKeepAlive, message.clone()).await {
+        Err(Error::NotPrimaryLessor | Error::LeaderChanged) => {
+            Box::pin(renew_at_leader(caller, message)).await
+        }
+        result => result.map_err(Status::from),
+    }
+}
+
+async fn renew_at_leader(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
+    let header = header(caller);
+    let from_leader = |body: Bytes| {
+        let reply = pb::LeaseKeepAliveResponse::decode(body).ok()?;
+        let reply = pb::LeaseKeepAliveResponse { header: Some(header), ..reply };
+        Some(Bytes::from(reply.encode_to_vec()))
+    };
+    let not_found = || {
+        let id = pb::LeaseKeepAliveRequest::decode(message.clone()).map_or(0, |r| r.id);
+        let reply = pb::LeaseKeepAliveResponse { header: Some(header), id, ttl: 0 };
+        Bytes::from(reply.encode_to_vec())
+    };
+    let call = (Method::LeaseKeepAlive, message.clone());
+    call_or_forward(caller, call, "/leases", message.clone(), from_leader, not_found).await
+}
+
+pub async fn time_to_live(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
+    let request = pb::LeaseTimeToLiveRequest::decode(message.clone())
+        .map_err(|error| Status::from(Error::Malformed(error.to_string())))?;
+    let header = header(caller);
+    let id = request.id;
+    let forwarded = leasepb::LeaseInternalRequest { lease_time_to_live_request: Some(request) };
+    let from_leader = |body: Bytes| {
+        let reply = leasepb::LeaseInternalResponse::decode(body).ok()?;
+        let reply = reply.lease_time_to_live_response?;
+        let reply = pb::LeaseTimeToLiveResponse { header: Some(header), ..reply };
+        Some(Bytes::from(reply.encode_to_vec()))
+    };
+    let not_found = || {
+        let ttl = -1;
+        let reply =
+            pb::LeaseTimeToLiveResponse { header: Some(header), id, ttl, ..Default::default() };
+        Bytes::from(reply.encode_to_vec())
+    };
+    let call = (Method::LeaseTimeToLive, message);
+    let body = forwarded.encode_to_vec().into();
+    call_or_forward(caller, call, "/leases/internal", body, from_leader, not_found).await
+}
+
+pub(super) fn header(core: &Core) -> pb::ResponseHeader {
+    let header = core.with_node(|node| node.header());
+    pb::ResponseHeader {
+        cluster_id: header.cluster_id,
+        member_id: header.member_id,
+        revision: header.revision,
+        raft_term: header.raft_term,
+    }
+}
+
+/// Tries the local node first. While this member is not the leader, it also forwards the call,
+/// retrying until one of them responds.
+async fn call_or_forward(
+    caller: &Caller,
+    (method, message): (Method, Bytes),
+    path: &str,
+    forwarded: Bytes,
+    from_leader: impl Fn(Bytes) -> Option<Bytes>,
+    not_found: impl Fn() -> Bytes,
+) -> Result<Bytes, Status> {
+    let timeout_ms = caller.with_node(|node| node.config().request_timeout_ms());
+    let attempts = async {
+        loop {
+            match caller.call(method, message.clone()).await {
+                Err(Error::NotPrimaryLessor | Error::LeaderChanged) => {}
+                result => return result.map_err(Status::from),
+            }
+            for url in leader_urls(caller) {
+                let body = forwarded.clone();
+                let pending =
+                    caller.transport.post_pooled(&url, path, "application/protobuf", body);
+                let response = runtime::select! {
+                    response = pending => response,
+                    () = wait_for_leader_change(caller) => break,
+                };
+                match response {
+                    Ok((200, body)) => {
+                        if let Some(reply) = from_leader(body) {
+                            return Ok(reply);
+                        }
+                    }
+                    Ok((404, _)) => return Ok(not_found()),
+                    _ => {}
+                }
+            }
+            time::sleep(FORWARD_RETRY).await;
+        }
+    };
+    match time::timeout(Duration::from_millis(timeout_ms), attempts).await {
+        Ok(result) => result,
+        Err(_) if caller.with_node(|node| node.has_leader()) => Err(Error::Timeout.into()),
+        Err(_) => Err(Error::NoLeader.into()),
+    }
+}
+
+/// Resolves when the leader changes. A leader that has lost power never responds, and a short lease
+/// would expire before the request times out.
+async fn wait_for_leader_change(core: &Core) {
+    let leader = || core.with_node(|node| node.raft().leader());
+    let pending = leader();
+    while leader() == pending {
+        time::sleep(FORWARD_RETRY).await;
+    }
+}
+
+fn leader_urls(core: &Core) -> Vec<String> {
+    core.with_node(|node| {
+        let leader = node.raft().leader().0;
+        if leader == node.id() {
+            return Vec::new();
+        }
+        node.members().member(leader).map(|m| m.peer_urls.clone()).unwrap_or_default()
+    })
+}
+
+/// Promotion errors that a retry would not change.
+const PERMANENT_PROMOTION_ERRORS: [Error; 7] = [
+    Error::LearnerNotReady,
+    Error::MemberNotLearner,
+    Error::MemberNotEnoughStarted,
+    Error::PermissionDenied,
+    Error::UserEmpty,
+    Error::InvalidAuthToken,
+    Error::AuthOldRevision,
+];
+
+/// Promotes a learner. The leader decides, because only it knows the learner's progress.
+pub async fn promote(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
+    let id = pb::MemberPromoteRequest::decode(message.clone())
+        .map_err(|error| Status::from(Error::Malformed(error.to_string())))?
+        .id;
+    let timeout_ms = caller.with_node(|node| node.config().request_timeout_ms());
+    let token = match &caller.by {
+        Credentials::Token(token) => Some(&**token),
+        _ => None,
+    };
+    let attempts = async {
+        loop {
+            match caller.call(Method::MemberPromote, message.clone()).await {
+                Err(Error::NotLeader) => {}
+                result => return result.map_err(Status::from),
+            }
+            for url in leader_urls(caller) {
+                let path = format!("/members/promote/{id}");
+                match caller.transport.post_with_token(&url, &path, token).await {
+                    Ok((200, _)) => {
+                        // A linearizable list returns the new members once this member has applied
+                        // the change.
+                        let list = pb::MemberListRequest { linearizable: true };
+                        let body = list.encode_to_vec().into();
+                        return caller.call(Method::MemberList, body).await.map_err(Status::from);
+                    }
+                    Ok((404, _)) => return Err(Error::MemberNotFound.into()),
+                    // Other errors may be transient: that member may have lost leadership.
+                    Ok((_, body)) => {
+                        let text = String::from_utf8_lossy(&body).into_owned();
+                        let is_mentioned = |error: &&Error| text.contains(&error.to_string());
+                        if let Some(error) = PERMANENT_PROMOTION_ERRORS.iter().find(is_mentioned) {
+                            return Err(error.clone().into());
+                        }
+                    }
+                    Err(_) => {}
+                }
+            }
+            time::sleep(FORWARD_RETRY).await;
+        }
+    };
+    match time::timeout(Duration::from_millis(timeout_ms), attempts).await {
+        Ok(result) => result,
+        Err(_) => Err(Error::Timeout.into()),
+    }
+}
+
+/// Changes the target of a downgrade. Cancelling always succeeds, even if there was nothing to
+/// cancel, as in etcd.
+pub async fn downgrade(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
+    let action = pb::DowngradeRequest::decode(message.clone())
+        .map_err(|error| Status::from(Error::Malformed(error.to_string())))?
+        .action;
+    let error = match caller.call(Method::Downgrade, message).await {
+        Err(error) if error != Error::NotSupportedForLearner => error,
+        done => return Ok(done?),
+    };
+    // A client without permission gets that error, whatever it asked for.
+    if matches!(
+        error,
+        Error::UserEmpty | Error::UserNotFound | Error::PermissionDenied | Error::InvalidAuthToken
+    ) {
+        return Err(error.into());
+    }
+    let fields = [("error", Value::Text(&error.to_string()))];
+    match DowngradeAction::try_from(action) {
+        Ok(DowngradeAction::Cancel) => {
+            caller.log.warn("failed to cancel downgrade", &fields);
+            Ok(caller.with_node(|node| node.downgrade_reply()))
+        }
+        Ok(DowngradeAction::Enable) => {
+            caller.log.warn("reject downgrade request", &fields);
+            Err(error.into())
+        }
+        _ => Err(error.into()),
+    }
+}

@@ -1,0 +1,111 @@
+//! The request messages of a call, from gRPC or from the gateway.
+
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker, ready};
+
+use bytes::Bytes;
+use norn_node::Code;
+
+use super::Reply;
+use super::framing::{MessageReader, check_len, message_bytes_max};
+use crate::admission::fair_queue::Client;
+use crate::client_api::auth::{Caller, ExpiringToken};
+use crate::connections::grpc_methods::ROUTES;
+use crate::connections::http2_stream::RequestBody;
+use crate::connections::reply::{Body, Status};
+use crate::platform::runtime::sync::mpsc;
+use crate::telemetry::audit::Origin;
+use crate::telemetry::spans::CallSpan;
+
+/// A client's call, whose messages are read one by one.
+pub struct RequestStream {
+    pub caller: Caller,
+    pub(super) route: usize,
+    pub(super) source: MessageSource,
+    /// The caller's JWT, if it may expire before the last message arrives.
+    pub(super) expiring: Option<ExpiringToken>,
+    pub(super) remote: Option<SocketAddr>,
+    /// `None` if the call is not traced, or if the node's turns trace it.
+    pub(super) span: Option<CallSpan>,
+    /// Whether a body part may hold several responses, and a response may take several parts.
+    pub(super) accepts_parts: bool,
+}
+
+pub(super) enum MessageSource {
+    Client { frames: MessageReader, body: RequestBody },
+    Channel(mpsc::Receiver<Bytes>),
+}
+
+impl RequestStream {
+    /// The connection on which the call arrived.
+    pub(super) fn client(&self) -> Rc<Client> {
+        match &self.source {
+            MessageSource::Client { body, .. } => body.client().cloned(),
+            MessageSource::Channel(_) => None,
+        }
+        .unwrap_or_else(|| self.caller.client_at(self.remote))
+    }
+
+    /// Reads the only message of a unary request.
+    pub(super) fn poll_unary(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
+        self.poll_next(cx)
+            .map(|next| next.unwrap_or_else(|| Err(Status::new(Code::Unknown, "unexpected EOF"))))
+    }
+
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+        let next = match &mut self.source {
+            MessageSource::Client { frames, body } => ready!(frames.poll_message(body, cx)),
+            MessageSource::Channel(given) => ready!(given.poll_recv(cx)).map(|message| {
+                let bytes_max = message_bytes_max(&self.caller);
+                check_len(message.len(), bytes_max).map(|()| message).map_err(Status::from)
+            }),
+        };
+        if let Some(expired) = self.expiring.as_ref().and_then(ExpiringToken::expired_credentials) {
+            self.caller.by = expired;
+        }
+        if let Some(Ok(message)) = &next {
+            self.caller.core.grpc_metrics.borrow_mut().record_received(self.route, message.len());
+            self.caller.count_request((self.route, self.remote), &self.caller.by, message);
+        }
+        Poll::Ready(next)
+    }
+
+    /// The client, for the calls that its RPC makes.
+    pub(super) fn origin(&self) -> Origin {
+        Origin { address: self.remote, rpc: Some(ROUTES[self.route].1) }
+    }
+
+    /// Makes a reply from the response stream that `open` returns, and attributes it to the client.
+    pub(super) fn attribute_stream(self, open: impl FnOnce(RequestStream) -> Body) -> Reply {
+        let (Caller { core, by }, remote) = (self.caller.clone(), self.remote);
+        let request = (ROUTES[self.route].3, Bytes::new());
+        Reply::Stream(core.count_stream(remote, &by, request, open(self)))
+    }
+
+    /// Attributes a reply to the client, if it is a stream. A turn attributes other replies.
+    pub(super) fn attribute_reply(&self, request: Bytes, reply: Reply) -> Reply {
+        let Reply::Stream(body) = reply else { return reply };
+        let (Caller { core, by }, route) = (&self.caller, ROUTES[self.route].3);
+        Reply::Stream(core.count_stream(self.remote, by, (route, request), body))
+    }
+
+    /// Whether the caller's token has expired since the call began.
+    pub fn has_expired(&self) -> bool {
+        self.expiring.as_ref().is_some_and(|token| token.expired_credentials().is_some())
+    }
+
+    /// Returns the next message without waiting. `None` if it has not arrived.
+    pub fn try_next(&mut self) -> Option<Option<Result<Bytes, Status>>> {
+        match self.poll_next(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(next) => Some(next),
+            Poll::Pending => None,
+        }
+    }
+
+    /// Waits for the next message. `None`: the client sends no more.
+    pub async fn next(&mut self) -> Option<Result<Bytes, Status>> {
+        poll_fn(|cx| self.poll_next(cx)).await
+    }
+}

@@ -1,0 +1,388 @@
+//! The JSON gateway: gRPC calls as JSON over HTTP. The body of a POST is the request. A unary
+//! response is the response body, and a stream has one response per line. See api.md 1.2.
+
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use base64::DecodeError;
+use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD, Engine as _};
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _, stream};
+use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
+use http::{HeaderMap, Method, Request, Response, StatusCode};
+use http_body_util::BodyExt as _;
+use norn_node::{Code, Error};
+use serde_json::json;
+
+use super::json_requests::JsonRequests;
+use super::json_responses::{JsonResponses, error_line};
+use super::paths;
+use crate::client_api::grpc::framing::message_bytes_max;
+use crate::client_api::grpc::{self, Reply};
+use crate::connections::reply::{Body, BodyPart, JSON, Status, page};
+use crate::connections::traffic::RemoteAddress;
+use crate::event_loop::Core;
+use crate::formats::json::MethodTypes;
+use crate::platform::runtime::sync::mpsc;
+use crate::platform::runtime::task;
+
+/// Number of stream requests buffered for the call before reading the body pauses.
+const REQUEST_BUFFER: usize = 4;
+/// Factor by which JSON may be larger than the message: base64 and field names take space.
+pub const JSON_SIZE_FACTOR: usize = 2;
+const FORM: &str = "application/x-www-form-urlencoded";
+const METADATA_PREFIX: &str = "grpc-metadata-";
+const GRPC_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
+
+/// Path, service and method.
+#[rustfmt::skip]
+const BINDINGS: &[(&str, &str, &str)] = &[
+    ("/kv/range", "etcdserverpb.KV", "Range"),
+    ("/kv/put", "etcdserverpb.KV", "Put"),
+    ("/kv/deleterange", "etcdserverpb.KV", "DeleteRange"),
+    ("/kv/txn", "etcdserverpb.KV", "Txn"),
+    ("/kv/compaction", "etcdserverpb.KV", "Compact"),
+    ("/watch", "etcdserverpb.Watch", "Watch"),
+    ("/lease/grant", "etcdserverpb.Lease", "LeaseGrant"),
+    ("/lease/revoke", "etcdserverpb.Lease", "LeaseRevoke"),
+    ("/kv/lease/revoke", "etcdserverpb.Lease", "LeaseRevoke"),
+    ("/lease/keepalive", "etcdserverpb.Lease", "LeaseKeepAlive"),
+    ("/lease/timetolive", "etcdserverpb.Lease", "LeaseTimeToLive"),
+    ("/kv/lease/timetolive", "etcdserverpb.Lease", "LeaseTimeToLive"),
+    ("/lease/leases", "etcdserverpb.Lease", "LeaseLeases"),
+    ("/kv/lease/leases", "etcdserverpb.Lease", "LeaseLeases"),
+    ("/cluster/member/add", "etcdserverpb.Cluster", "MemberAdd"),
+    ("/cluster/member/remove", "etcdserverpb.Cluster", "MemberRemove"),
+    ("/cluster/member/update", "etcdserverpb.Cluster", "MemberUpdate"),
+    ("/cluster/member/list", "etcdserverpb.Cluster", "MemberList"),
+    ("/cluster/member/promote", "etcdserverpb.Cluster", "MemberPromote"),
+    ("/maintenance/alarm", "etcdserverpb.Maintenance", "Alarm"),
+    ("/maintenance/status", "etcdserverpb.Maintenance", "Status"),
+    ("/maintenance/defragment", "etcdserverpb.Maintenance", "Defragment"),
+    ("/maintenance/hash", "etcdserverpb.Maintenance", "Hash"),
+    ("/maintenance/hashkv", "etcdserverpb.Maintenance", "HashKV"),
+    ("/maintenance/snapshot", "etcdserverpb.Maintenance", "Snapshot"),
+    ("/maintenance/transfer-leadership", "etcdserverpb.Maintenance", "MoveLeader"),
+    ("/maintenance/downgrade", "etcdserverpb.Maintenance", "Downgrade"),
+    ("/auth/enable", "etcdserverpb.Auth", "AuthEnable"),
+    ("/auth/disable", "etcdserverpb.Auth", "AuthDisable"),
+    ("/auth/status", "etcdserverpb.Auth", "AuthStatus"),
+    ("/auth/authenticate", "etcdserverpb.Auth", "Authenticate"),
+    ("/auth/user/add", "etcdserverpb.Auth", "UserAdd"),
+    ("/auth/user/get", "etcdserverpb.Auth", "UserGet"),
+    ("/auth/user/list", "etcdserverpb.Auth", "UserList"),
+    ("/auth/user/delete", "etcdserverpb.Auth", "UserDelete"),
+    ("/auth/user/changepw", "etcdserverpb.Auth", "UserChangePassword"),
+    ("/auth/user/grant", "etcdserverpb.Auth", "UserGrantRole"),
+    ("/auth/user/revoke", "etcdserverpb.Auth", "UserRevokeRole"),
+    ("/auth/role/add", "etcdserverpb.Auth", "RoleAdd"),
+    ("/auth/role/get", "etcdserverpb.Auth", "RoleGet"),
+    ("/auth/role/list", "etcdserverpb.Auth", "RoleList"),
+    ("/auth/role/delete", "etcdserverpb.Auth", "RoleDelete"),
+    ("/auth/role/grant", "etcdserverpb.Auth", "RoleGrantPermission"),
+    ("/auth/role/revoke", "etcdserverpb.Auth", "RoleRevokePermission"),
+    ("/lock/lock", "v3lockpb.Lock", "Lock"),
+    ("/lock/unlock", "v3lockpb.Lock", "Unlock"),
+    ("/election/campaign", "v3electionpb.Election", "Campaign"),
+    ("/election/proclaim", "v3electionpb.Election", "Proclaim"),
+    ("/election/leader", "v3electionpb.Election", "Leader"),
+    ("/election/observe", "v3electionpb.Election", "Observe"),
+    ("/election/resign", "v3electionpb.Election", "Resign"),
+];
+
+/// Prefix of the gateway's paths.
+pub const PATH_PREFIX: &str = "/v3/";
+
+/// Whether a path belongs to the gateway.
+pub fn is_gateway_path(path: &str) -> bool {
+    let path = paths::without_v3beta(path);
+    let first_segment = path.split('/').nth(1).and_then(paths::percent_decode);
+    first_segment.as_deref() == Some("v3") && path.matches('/').count() > 1
+}
+
+/// The path without `/v3`.
+fn strip_version(path: &str) -> Option<String> {
+    let path = paths::percent_decode(&paths::without_v3beta(path))?;
+    path.strip_prefix("/v3").map(str::to_owned)
+}
+
+/// The service and method of a path.
+pub fn method_for_path(path: &str) -> Option<(&'static str, &'static str)> {
+    let path = strip_version(path)?;
+    let entry = BINDINGS.iter().find(|(bound, _, _)| *bound == path)?;
+    Some((entry.1, entry.2))
+}
+
+pub async fn serve<B>(core: &Rc<Core>, request: Request<B>) -> Response<Body>
+where
+    B: http_body::Body<Data = Bytes> + 'static,
+{
+    let (mut head, body) = request.into_parts();
+    let mut body = Box::pin(body);
+    if let Some(method) = overridden_method(&head) {
+        // The body holds the form. It is drained, not treated as a request.
+        while let Some(Ok(_)) = body.frame().await {}
+        head.method = method;
+    }
+    let Some((service, method)) = method_for_path(head.uri.path()) else {
+        return error_response(&Status::new(Code::NotFound, "Not Found"));
+    };
+    if head.method != Method::POST {
+        return error_response(&Status::new(Code::Unimplemented, "Method Not Allowed"));
+    }
+    let descriptors = MethodTypes::lookup(service, method);
+    let at = grpc::route(&format!("/{service}/{method}"));
+    let (Some(descriptors), Ok(at)) = (descriptors, at) else {
+        return error_response(&Status::new(
+            Code::Internal,
+            format!("{service}/{method} has no descriptor"),
+        ));
+    };
+    let GatewayMetadata { headers, deadline } = match extract_metadata(&head.headers) {
+        Ok(metadata) => metadata,
+        Err(text) => return error_response(&Status::new(Code::InvalidArgument, text)),
+    };
+    let (sender, given) = mpsc::channel(REQUEST_BUFFER);
+    let remote = RemoteAddress::of(&head.extensions);
+    // This keeps the account of an HTTP/1.1 connection for the whole call.
+    let client = core.client_at(remote);
+    let json_bytes_max = message_bytes_max(core) * JSON_SIZE_FACTOR;
+    let requests = JsonRequests::new(core, (&head, body), descriptors.question, json_bytes_max);
+    if descriptors.asks_many {
+        task::spawn_local(requests.forward_stream(sender));
+    } else {
+        match requests.read_unary().await {
+            // The channel is empty, so this cannot fail.
+            Ok(question) => drop(sender.try_send(question)),
+            Err(status) => return error_response(&status),
+        }
+    }
+    if deadline == Some(Duration::ZERO) {
+        return error_response(&Error::DeadlineExceeded.into());
+    }
+    let needs_leader = headers.get(grpc::HAS_LEADER).is_some_and(|value| value == "true");
+    let caller = grpc::InProcessCaller { remote, accepts_parts: true };
+    match grpc::call_from(core, (at, caller), given, &headers, deadline, needs_leader).await {
+        Ok(Reply::Message(message)) => {
+            unary_response(JsonResponses::from_message(message, descriptors.answer, client)).await
+        }
+        Ok(Reply::Stream(body)) => {
+            let format = (descriptors.answer, descriptors.answers_many);
+            let responses = JsonResponses::from_frames(body, format, client);
+            match descriptors.answers_many {
+                true => stream_response(responses).await,
+                false => unary_response(responses).await,
+            }
+        }
+        // A stream reports an error as a line too.
+        Err(status) if descriptors.answers_many => {
+            error_response_with_body(&status, &error_line(&status))
+        }
+        Err(status) => error_response(&status),
+    }
+}
+
+/// The method in `X-HTTP-Method-Override`. It applies only to forms, whose clients can only send
+/// POST.
+fn overridden_method(head: &http::request::Parts) -> Option<Method> {
+    let is_form = head.headers.get(CONTENT_TYPE).is_some_and(|value| value == FORM);
+    let other = head.headers.get("x-http-method-override").filter(|other| !other.is_empty())?;
+    let is_override = is_form && head.method == Method::POST;
+    // An invalid method becomes one that is not POST, and so the request is refused.
+    let name = other.to_str().unwrap_or("-").to_ascii_uppercase();
+    is_override.then(|| Method::from_bytes(name.as_bytes()).unwrap_or(Method::TRACE))
+}
+
+/// A client's headers for gRPC: the deadline, the token, and all headers with the prefix
+/// `Grpc-Metadata-`.
+pub struct GatewayMetadata {
+    pub headers: HeaderMap,
+    pub deadline: Option<Duration>,
+}
+
+/// # Errors
+/// A message for the client: a timeout or a binary header is malformed, or there are too many
+/// headers.
+pub fn extract_metadata(given: &HeaderMap) -> Result<GatewayMetadata, String> {
+    let mut headers = HeaderMap::new();
+    for (name, value) in given {
+        let name = match name.as_str() {
+            "authorization" => name.clone(),
+            other => match other.strip_prefix(METADATA_PREFIX).map(HeaderName::try_from) {
+                Some(Ok(name)) => name,
+                _ => continue,
+            },
+        };
+        if name.as_str().ends_with("-bin") {
+            check_binary(&name, value)?;
+        }
+        headers.try_append(name, value.clone()).map_err(|_| "too many metadata headers")?;
+    }
+    let timeout = given.get("grpc-timeout").filter(|text| !text.is_empty());
+    let text = String::from_utf8_lossy(timeout.map_or(b"0n", |text| text.as_bytes()));
+    let nanos = timeout_ns(&text).ok_or_else(|| format!("invalid grpc-timeout: {text}"))?;
+    // A negative timeout expires immediately. 0 means no timeout.
+    let deadline = (nanos != 0).then(|| Duration::from_nanos(nanos.try_into().unwrap_or(0)));
+    Ok(GatewayMetadata { headers, deadline })
+}
+
+/// Reads a timeout in nanoseconds. Large numbers overflow as in Go.
+fn timeout_ns(text: &str) -> Option<i64> {
+    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let unit: i64 = match unit {
+        "H" => 3_600_000_000_000,
+        "M" => 60_000_000_000,
+        "S" => 1_000_000_000,
+        "m" => 1_000_000,
+        "u" => 1_000,
+        "n" => 1,
+        _ => return None,
+    };
+    number.parse::<i64>().ok().map(|number| number.wrapping_mul(unit))
+}
+
+fn check_binary(name: &HeaderName, value: &HeaderValue) -> Result<(), String> {
+    let engine = match value.len() % 4 {
+        0 => &BASE64_STANDARD,
+        _ => &BASE64_STANDARD_NO_PAD,
+    };
+    let at = match engine.decode(value.as_bytes()) {
+        Ok(_) => return Ok(()),
+        Err(DecodeError::InvalidByte(at, _) | DecodeError::InvalidLastSymbol(at, _)) => at,
+        Err(_) => value.len(),
+    };
+    // Go writes header names in this form.
+    let words = name.as_str().split('-').map(|word| {
+        let (first, rest) = word.split_at(word.len().min(1));
+        first.to_ascii_uppercase() + rest
+    });
+    let name = words.collect::<Vec<_>>().join("-");
+    Err(format!(
+        "invalid binary header Grpc-Metadata-{name}: illegal base64 data at input byte {at}"
+    ))
+}
+
+/// A response that fits into one chunk has a `Content-Length`.
+async fn unary_response(mut responses: JsonResponses) -> Response<Body> {
+    match responses.next_chunk().await {
+        Ok(Some(first)) if responses.is_within_response() => {
+            json_response(JsonLines::body(first, responses))
+        }
+        Ok(whole) => {
+            responses.finish().await;
+            json_response(Body::Full(whole))
+        }
+        Err(status) => error_response(&status),
+    }
+}
+
+/// Waits for the first message of a stream, because the HTTP status depends on it.
+async fn stream_response(mut responses: JsonResponses) -> Response<Body> {
+    match responses.next_chunk().await {
+        Ok(Some(first)) => json_response(JsonLines::body(first, responses)),
+        // A stream without responses has no content type.
+        Ok(None) => Response::new(Body::from_stream(stream::empty())),
+        Err(status) => error_response_with_body(&status, &error_line(&status)),
+    }
+}
+
+/// The responses of a call as newline-delimited JSON. A long line takes several parts.
+pub struct JsonLines {
+    /// The first chunk, which was converted before the HTTP response started.
+    first: Option<Bytes>,
+    rest: Pin<Box<dyn Stream<Item = BodyPart>>>,
+}
+
+impl JsonLines {
+    fn body(first: Bytes, rest: JsonResponses) -> Body {
+        Body::from_stream(JsonLines {
+            first: Some(first),
+            rest: Box::pin(rest.into_parts().fuse()),
+        })
+    }
+}
+
+impl Stream for JsonLines {
+    type Item = BodyPart;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<BodyPart>> {
+        match self.first.take() {
+            Some(first) => Poll::Ready(Some(BodyPart::Raw(first))),
+            None => self.rest.as_mut().poll_next(cx),
+        }
+    }
+}
+
+fn json_response(body: Body) -> Response<Body> {
+    let mut response = Response::new(body);
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
+    headers.insert(GRPC_CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    response
+}
+
+fn error_response(status: &Status) -> Response<Body> {
+    let text = json!({ "code": status.code, "message": status.message });
+    error_response_with_body(status, &text.to_string().into())
+}
+
+fn error_response_with_body(status: &Status, text: &Bytes) -> Response<Body> {
+    let mut response = page(http_status(status.code).as_u16(), JSON, text.clone());
+    if status.code == Code::Unauthenticated as u8
+        && let Ok(message) = HeaderValue::from_str(&status.message)
+    {
+        response.headers_mut().insert(http::header::WWW_AUTHENTICATE, message);
+    }
+    response
+}
+
+/// The HTTP status for a gRPC code.
+fn http_status(code: u8) -> StatusCode {
+    StatusCode::from_u16(match code {
+        0 => 200,
+        1 => 499,
+        3 | 9 | 11 => 400,
+        4 => 504,
+        5 => 404,
+        6 | 10 => 409,
+        7 => 403,
+        8 => 429,
+        12 => 501,
+        14 => 503,
+        16 => 401,
+        _ => 500,
+    })
+    .unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_binding_has_a_route_and_descriptors() {
+        for (path, service, method) in BINDINGS {
+            assert!(MethodTypes::lookup(service, method).is_some(), "{path}");
+            assert!(grpc::route(&format!("/{service}/{method}")).is_ok(), "{path}");
+            assert_eq!(strip_version(&format!("/v3{path}")).as_deref(), Some(*path));
+            assert_eq!(strip_version(&format!("/v3beta{path}")).as_deref(), Some(*path));
+        }
+        for own in ["/v3/", "/v3/kv/put", "/v3beta/kv/put", "/%76%33/no"] {
+            assert!(is_gateway_path(own), "{own}");
+        }
+        for other in ["/v3", "/v3beta", "/v3x/kv/put", "/health", "/v2/keys", "/v3%2fkv/put"] {
+            assert!(!is_gateway_path(other), "{other}");
+        }
+    }
+
+    #[test]
+    fn timeouts_are_parsed_as_in_go() {
+        assert_eq!((timeout_ns("5S"), timeout_ns("-2u")), (Some(5_000_000_000), Some(-2_000)));
+        assert_eq!(
+            (timeout_ns("S"), timeout_ns("5"), timeout_ns("x"), timeout_ns("é")),
+            (None, None, None, None)
+        );
+    }
+}

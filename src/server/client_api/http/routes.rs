@@ -1,0 +1,293 @@
+//! HTTP requests of clients, browsers and dashboards: health, version, metrics, and calls as JSON.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use http::header::{
+    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST,
+    HeaderMap, HeaderValue, ORIGIN, X_CONTENT_TYPE_OPTIONS,
+};
+use http::{Method as HttpMethod, Request, Response, StatusCode};
+use norn_node::{Error, Method};
+use norn_proto::etcdserverpb as pb;
+use prost::Message;
+
+use super::{debug, gateway, paths, websocket};
+use crate::client_api::auth::user_from_certificate;
+use crate::config::MemberConfig;
+use crate::connections::reply::{Body, JSON, PLAIN, page};
+use crate::connections::tls::TlsPeerIdentity;
+use crate::event_loop::Core;
+
+/// Serves a client's HTTP request: a gateway call, a debug page, or health, version and metrics.
+pub async fn serve_request<B>(
+    core: Rc<Core>,
+    config: &MemberConfig,
+    request: Request<B>,
+) -> Response<Body>
+where
+    B: http_body::Body<Data = Bytes> + 'static,
+{
+    if let Some(refused) = paths::reject_invalid(request.uri()) {
+        return refused;
+    }
+    if let Some(refused) = reject_unlisted_host(config, &request) {
+        return refused;
+    }
+    let origin = allowed_origin(config, request.headers());
+    let is_gateway_path = config.gateway && gateway::is_gateway_path(request.uri().path());
+    if is_gateway_path
+        && core.with_node(|node| node.is_auth_enabled())
+        && user_from_certificate(&core, request.extensions()).is_some()
+    {
+        return page(400, PLAIN, format!("{COMMON_NAME_IGNORED}\n"));
+    }
+    let subtree = config.gateway.then_some(gateway::PATH_PREFIX);
+    let redirect = paths::redirect_to_canonical(request.method(), request.uri(), subtree);
+    let mut response = if request.method() == HttpMethod::OPTIONS {
+        Response::new(Body::empty())
+    } else if let Some(redirect) = redirect {
+        redirect
+    } else if is_gateway_path && websocket::is_upgrade_request(request.headers()) {
+        websocket::handshake(&request)
+    } else if is_gateway_path {
+        gateway::serve(&core, request).await
+    } else if let Some(page) = debug::serve_page(&core, config, request.uri()).await {
+        page
+    } else {
+        serve_status_endpoints(&core, &request).await
+    };
+    // CORS headers are meaningless after an upgrade to a WebSocket.
+    if let Some(origin) = origin
+        && response.status() != StatusCode::SWITCHING_PROTOCOLS
+    {
+        let headers = response.headers_mut();
+        headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+        let methods = HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE");
+        headers.insert(ACCESS_CONTROL_ALLOW_METHODS, methods);
+        let allowed = HeaderValue::from_static("accept, content-type, authorization");
+        headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, allowed);
+    }
+    response
+}
+
+/// Rejects a request for a host that is not in `--host-whitelist`. This protects against DNS
+/// rebinding.
+fn reject_unlisted_host<B>(config: &MemberConfig, request: &Request<B>) -> Option<Response<Body>> {
+    // With TLS the certificate has already proved the server's name.
+    if request.extensions().get::<TlsPeerIdentity>().is_some() {
+        return None;
+    }
+    let named = request.headers().get(HOST).and_then(|host| host.to_str().ok());
+    let host = named.or(request.uri().authority().map(|a| a.as_str())).unwrap_or_default();
+    let name = match host.rsplit_once(':') {
+        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
+        _ => host,
+    };
+    let is_listed = |listed: &String| listed == "*" || listed == name;
+    if config.host_whitelist.is_empty() || config.host_whitelist.iter().any(is_listed) {
+        return None;
+    }
+    let text = format!(
+        "A request for the host {name:?}, which --host-whitelist does not name, is refused: \
+         against DNS rebinding. Start the server with --host-whitelist={name} to allow it.\n"
+    );
+    Some(page(421, PLAIN, text))
+}
+
+/// etcd's error for a client certificate at the gateway. The gateway is a client of its own, so the
+/// certificate's user would be ignored.
+const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
+
+/// The value of `Access-Control-Allow-Origin`. `None` if the origin is not allowed.
+fn allowed_origin(config: &MemberConfig, headers: &HeaderMap) -> Option<HeaderValue> {
+    let allows = |origin: &str| config.cors.iter().any(|allowed| allowed == origin);
+    if config.cors.is_empty() || allows("*") {
+        return Some(HeaderValue::from_static("*"));
+    }
+    let origin = headers.get(ORIGIN)?;
+    origin.to_str().is_ok_and(allows).then(|| origin.clone())
+}
+
+/// Serves the health, version and metrics endpoints.
+pub async fn serve_status_endpoints<B>(core: &Rc<Core>, request: &Request<B>) -> Response<Body> {
+    let path = paths::percent_decode(request.uri().path()).unwrap_or_default();
+    let query = request.uri().query().unwrap_or_default().to_owned();
+    let is_get = request.method() == HttpMethod::GET;
+    match path.as_str() {
+        "/version" | "/health" if !is_get => method_not_allowed(),
+        "/version" => page(200, JSON, version(core)),
+        "/health" => health(core, &query).await,
+        "/metrics" => {
+            let text = crate::telemetry::metrics::render(&**core);
+            page(200, "text/plain; version=0.0.4; charset=utf-8; escaping=underscores", text)
+        }
+        _ => match parse_probe_path(&path) {
+            Some(_) if !is_get => method_not_allowed(),
+            Some((kind, check)) => serve_probe(core, kind, check, &query).await,
+            None => not_found(),
+        },
+    }
+}
+
+fn not_found() -> Response<Body> {
+    let mut response = page(404, PLAIN, "404 page not found\n");
+    response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}
+
+/// The checks of `livez` or `readyz`.
+fn probe_checks(kind: &str) -> Option<&'static [&'static str]> {
+    match kind {
+        "livez" => Some(&["serializable_read"]),
+        "readyz" => {
+            Some(&["data_corruption", "serializable_read", "linearizable_read", "non_learner"])
+        }
+        _ => None,
+    }
+}
+
+/// Parses a path such as `/readyz` or `/readyz/CHECK`. Without `CHECK`, all checks are selected.
+fn parse_probe_path(path: &str) -> Option<(&'static str, Option<&str>)> {
+    let path = path.strip_prefix('/')?;
+    let (kind, check) = match path.split_once('/') {
+        None => (path, None),
+        Some((kind, check)) => (kind, Some(check)),
+    };
+    let kind = ["livez", "readyz"].into_iter().find(|known| *known == kind)?;
+    let is_known =
+        check.is_none_or(|check| probe_checks(kind).unwrap_or_default().contains(&check));
+    is_known.then_some((kind, check))
+}
+
+fn method_not_allowed() -> Response<Body> {
+    let mut response = page(405, PLAIN, "Method Not Allowed\n");
+    let headers = response.headers_mut();
+    headers.insert(http::header::ALLOW, http::HeaderValue::from_static("GET"));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}
+
+pub fn version(core: &Core) -> String {
+    version_of(core, norn_node::SERVER_VERSION)
+}
+
+/// The body of `/version`, with `server` as this member's version.
+pub(crate) fn version_of(core: &Core, server: &str) -> String {
+    core.with_node(|node| {
+        format!(
+            "{{\"etcdserver\":\"{}\",\"etcdcluster\":\"{}\",\"storage\":\"{}\"}}",
+            server,
+            node.cluster_version().unwrap_or("not_decided"),
+            node.storage_version().unwrap_or_else(|| "unknown".to_owned()),
+        )
+    })
+}
+
+async fn health(core: &Rc<Core>, query: &str) -> Response<Body> {
+    let excluded = paths::query_values(query, "exclude");
+    let serializable = paths::query_values(query, "serializable");
+    let is_serializable = serializable.first().is_some_and(|value| value == "true");
+    let reason = match first_active_alarm(core, |name| excluded.iter().any(|other| other == name)) {
+        Some(alarm) => Some(format!("ALARM {alarm}")),
+        None if !is_serializable && !core.with_node(|node| node.has_leader()) => {
+            Some("RAFT NO LEADER".to_owned())
+        }
+        None => probe_read(core, is_serializable)
+            .await
+            .err()
+            .map(|error| format!("RANGE ERROR:{error}")),
+    };
+    core.health_metrics.record_health(reason.is_none());
+    match reason {
+        None => page(200, PLAIN, "{\"health\":\"true\",\"reason\":\"\"}"),
+        Some(reason) => {
+            let text = format!("{{\"health\":\"false\",\"reason\":\"{reason}\"}}\n");
+            core.log.warn("/health error", &[("output", (&text).into())]);
+            let mut response = page(503, PLAIN, text);
+            let nosniff = HeaderValue::from_static("nosniff");
+            response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, nosniff);
+            response
+        }
+    }
+}
+
+fn first_active_alarm(core: &Core, is_excluded: impl Fn(&str) -> bool) -> Option<&'static str> {
+    core.with_node(|node| {
+        node.alarms()
+            .map(|(_, kind)| match pb::AlarmType::try_from(kind) {
+                Ok(pb::AlarmType::Nospace) => "NOSPACE",
+                Ok(pb::AlarmType::Corrupt) => "CORRUPT",
+                _ => "UNKNOWN",
+            })
+            .find(|name| !is_excluded(name))
+    })
+}
+
+async fn probe_read(core: &Rc<Core>, is_serializable: bool) -> Result<Bytes, Error> {
+    if !is_serializable {
+        return core.call(Method::Barrier, Bytes::new()).await;
+    }
+    let request = pb::RangeRequest {
+        key: Bytes::from_static(&[0]),
+        limit: 1,
+        keys_only: true,
+        serializable: true,
+        ..Default::default()
+    };
+    core.call(Method::Range, request.encode_to_vec().into()).await
+}
+
+async fn serve_probe(
+    core: &Rc<Core>,
+    kind: &'static str,
+    only: Option<&str>,
+    query: &str,
+) -> Response<Body> {
+    let excluded = paths::query_values(query, "exclude");
+    let is_verbose = !paths::query_values(query, "verbose").is_empty();
+    let mut lines = String::new();
+    let mut failed = false;
+    for check in probe_checks(kind).unwrap_or_default() {
+        // A check that is named in the path is not excluded.
+        let is_selected = match only {
+            Some(only) => only == *check,
+            None => !excluded.iter().any(|name| name == check),
+        };
+        if !is_selected {
+            continue;
+        }
+        let result = match *check {
+            "data_corruption" => match first_active_alarm(core, |name| name != "CORRUPT") {
+                Some(_) => Err("alarm activated: CORRUPT".to_owned()),
+                None => Ok(()),
+            },
+            "non_learner" => match core.with_node(|node| node.is_learner()) {
+                true => Err("not supported for learner".to_owned()),
+                false => Ok(()),
+            },
+            "linearizable_read" => {
+                probe_read(core, false).await.map(drop).map_err(|e| e.to_string())
+            }
+            _ => probe_read(core, true).await.map(drop).map_err(|e| e.to_string()),
+        };
+        core.health_metrics.record_check(kind, check, result.is_ok());
+        match result {
+            Ok(()) => lines.push_str(&format!("[+]{check} ok\n")),
+            Err(error) => {
+                failed = true;
+                lines.push_str(&format!("[-]{check} failed: {error}\n"));
+            }
+        }
+    }
+    let mut response = if failed {
+        core.log.error("Health check error", &[("output", (&lines).into())]);
+        page(503, PLAIN, lines + "\n")
+    } else if is_verbose {
+        page(200, PLAIN, lines + "ok\n")
+    } else {
+        page(200, PLAIN, "ok\n")
+    };
+    response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}

@@ -1,0 +1,251 @@
+//! Serves one HTTP/2 connection.
+//!
+//! A unary call has no task of its own: its request is read where the connection accepts it, and
+//! its response is written from the turn that produced it (see [`grpc`]). The connection's task
+//! then flushes all responses of a turn together.
+
+use std::cell::Cell;
+use std::future::{Future, poll_fn};
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::Waker;
+use std::time::Duration;
+
+use http::Extensions;
+use norn_grpc::keepalive::KeepaliveConfig;
+use norn_grpc::{Connection, Limits, Reason, Time};
+use norn_knobs::Knob;
+
+use crate::admission::fair_queue::Client;
+use crate::client_api::grpc;
+use crate::client_api::http::routes;
+use crate::config::MemberConfig;
+use crate::connections::http2_driver::{ConnectionOwner, DriveOutcome, drive_metered};
+use crate::connections::http2_link::ConnectionHandle;
+use crate::connections::http2_stream::{Request, RequestBody, Responder, cancelled, send_page};
+use crate::connections::threads::{IoThreadPool, RequestHandler};
+use crate::connections::tls::{MaybeTlsStream, TlsPeerIdentity};
+use crate::connections::traffic::{ListenerKind, RemoteAddress};
+use crate::event_loop::Core;
+// The alias makes tokio's macros work with the simulation's runtime, too.
+use super::eager_client;
+use crate::platform::runtime as tokio;
+use crate::platform::runtime;
+use crate::platform::runtime::sync::watch;
+use crate::platform::runtime::time::Instant;
+
+/// Receive windows of a stream and of the connection. Requests are at most two megabytes, so larger
+/// windows only cost memory.
+const STREAM_WINDOW: Knob<u32> = Knob::new(1 << 20, 65_536..=70_000);
+const CONNECTION_WINDOW: u32 = 4 << 20;
+/// With a smaller budget than 1 GB, the windows of 256 connections add up to it, and the small
+/// requests of one connection can at most fill it.
+const BUDGET_PER_WINDOW_BYTE: usize = 1 << 10;
+const STREAM_WINDOW_MIN: u32 = 64 << 10;
+const BUDGET_PER_STREAM: usize = 16 << 10;
+const STREAMS_UNLIMITED_FROM: u32 = 60_000;
+/// Maximum size of a request's header list, as in grpc-go's server.
+const HEADERS_BYTES_MAX: u32 = 16 << 20;
+
+/// Per-connection HTTP/2 limits and keepalive settings.
+#[derive(Clone, Copy, Debug)]
+pub struct Http2Limits {
+    pub streams_max: u32,
+    /// Minimum interval between client pings. Zero disables enforcement.
+    pub keepalive_min: Duration,
+    /// Idle time after which we ping the client, which must respond within `keepalive_timeout`.
+    pub keepalive: Duration,
+    pub keepalive_timeout: Duration,
+}
+
+impl From<&MemberConfig> for Http2Limits {
+    fn from(config: &MemberConfig) -> Http2Limits {
+        Http2Limits {
+            streams_max: config.streams_max,
+            keepalive_min: config.keepalive_min,
+            keepalive: Duration::from_millis(config.keepalive_ms),
+            keepalive_timeout: Duration::from_millis(config.keepalive_timeout_ms),
+        }
+    }
+}
+
+impl Http2Limits {
+    fn limits(&self) -> Limits {
+        Limits {
+            streams_max: self.streams_max,
+            stream_window: STREAM_WINDOW.get(),
+            connection_window: CONNECTION_WINDOW,
+            header_bytes_max: HEADERS_BYTES_MAX,
+            keepalive: KeepaliveConfig {
+                ping_min: self.keepalive_min,
+                interval: self.keepalive,
+                timeout: self.keepalive_timeout,
+            },
+        }
+    }
+}
+
+/// Lowers the limits for a small budget. A client can use them up before it learns of backpressure.
+fn scale_to_budget(limits: Limits, budget: usize) -> Limits {
+    let per = |bytes: usize| u32::try_from(budget / bytes).unwrap_or(u32::MAX);
+    let stream_window = per(BUDGET_PER_WINDOW_BYTE).clamp(STREAM_WINDOW_MIN, limits.stream_window);
+    let streams = Some(per(BUDGET_PER_STREAM)).filter(|streams| *streams < STREAMS_UNLIMITED_FROM);
+    Limits {
+        streams_max: limits.streams_max.min(streams.unwrap_or(u32::MAX)),
+        stream_window,
+        connection_window: stream_window * (CONNECTION_WINDOW / STREAM_WINDOW.production()),
+        ..limits
+    }
+}
+
+/// Serves a connection until either side closes it. `read` holds the bytes read to detect the
+/// protocol. `tls_peer` is the peer's identity, if the connection uses TLS.
+///
+/// Where etcd serves gRPC and HTTP on one port with TLS, Go's HTTP server has the connection, and
+/// that one allows any number of pings.
+pub async fn serve_connection(
+    core: Rc<Core>,
+    (mut wire, mut read): (MaybeTlsStream, Vec<u8>),
+    tls_peer: Option<TlsPeerIdentity>,
+    serves: ListenerKind,
+    config: &Rc<MemberConfig>,
+    mut stop: watch::Receiver<bool>,
+) {
+    if core.closes_channels() && !eager_client::sends_request_first(&mut wire, &mut read).await {
+        return;
+    }
+    let mut limits = Http2Limits::from(&**config);
+    if tls_peer.is_some() && serves == ListenerKind::GrpcAndHttp {
+        limits.keepalive_min = Duration::ZERO;
+    }
+    let mut extensions = Extensions::new();
+    if let Some(tls_peer) = tls_peer {
+        extensions.insert(tls_peer);
+    }
+    if let Some(address) = wire.remote_address() {
+        extensions.insert(RemoteAddress(address));
+    }
+    let client = core.connect_client(wire.remote_address());
+    let (server, config) = (Rc::clone(&core), Rc::clone(config));
+    let accept = move |request, respond| accept(&server, &config, request, &extensions, respond);
+    let served = Some(Rc::clone(&client));
+    let stop = async {
+        runtime::select! {
+            _ = stop.wait_for(|stop| *stop) => {}
+            () = core.wait_until_channel_closes(client.remote) => {}
+        }
+    };
+    serve_client((wire, read), limits, stop, core.threads(), Rc::new(accept), served).await;
+    core.disconnect_client(&client);
+}
+
+/// A connection whose requests are served on this thread.
+struct LocalConnection<'a> {
+    link: &'a ConnectionHandle,
+    accept: &'a RequestHandler,
+    threads: Option<&'a Rc<IoThreadPool>>,
+    /// The interval in which the connection was last active.
+    seen: Cell<u64>,
+}
+
+impl ConnectionOwner for LocalConnection<'_> {
+    fn with<R>(&self, change: impl FnOnce(&mut Connection) -> R) -> R {
+        self.link.with(change)
+    }
+
+    fn set_writer(&self, writer: Option<Waker>) {
+        self.link.set_writer(writer);
+    }
+
+    fn hand_on(&self) -> bool {
+        let mut has_any = false;
+        while let Some((id, head)) = self.link.with(Connection::next_request) {
+            has_any = true;
+            let body = RequestBody::new(self.link.clone(), id);
+            (self.accept)(Request { head, body }, Responder::new(self.link.clone(), id));
+        }
+        has_any
+    }
+
+    fn is_called_away(&self) -> bool {
+        self.threads.is_some_and(|threads| threads.on_connection_polled(&self.seen))
+    }
+}
+
+/// Passes each request of a connection to `accept` until either side closes it.
+pub async fn serve_requests(
+    stream: (MaybeTlsStream, Vec<u8>),
+    limits: Http2Limits,
+    mut stop: watch::Receiver<bool>,
+    threads: Option<&Rc<IoThreadPool>>,
+    accept: RequestHandler,
+) {
+    let stop = async { drop(stop.wait_for(|stop| *stop).await) };
+    serve_client(stream, limits, stop, threads, accept, None).await;
+}
+
+/// Like [`serve_requests`]. With a `client`, the connection is subject to the memory budget.
+async fn serve_client(
+    (mut wire, read): (MaybeTlsStream, Vec<u8>),
+    limits: Http2Limits,
+    stop: impl Future<Output = ()>,
+    threads: Option<&Rc<IoThreadPool>>,
+    accept: RequestHandler,
+    client: Option<Rc<Client>>,
+) {
+    let began = Instant::now();
+    let budget = client.as_ref().map(|client| client.account.budget().limit());
+    let limits = budget.map_or(limits.limits(), |budget| scale_to_budget(limits.limits(), budget));
+    let link = ConnectionHandle::for_client(Connection::new(limits, Time::ZERO), client);
+    link.with(|connection| connection.receive(&read, Time::ZERO));
+    let served = async {
+        let owner = LocalConnection { link: &link, accept: &accept, threads, seen: Cell::new(0) };
+        while let (DriveOutcome::CalledAway, Some(threads)) =
+            (drive_metered(&owner, &mut wire, began, link.account()).await, threads)
+        {
+            let moving = threads.migrate(&link, wire, began, Rc::clone(&accept));
+            let Some(back) = moving.await else { return };
+            wire = back;
+            // If it cannot be registered with this thread's reactor, its previous thread keeps
+            // delivering its readiness events.
+            let _ = wire.register_here();
+        }
+    };
+    let (mut served, mut stopped) = (pin!(served), pin!(stop));
+    let mut is_shutting_down = false;
+    poll_fn(|cx| {
+        if !is_shutting_down && stopped.as_mut().poll(cx).is_ready() {
+            is_shutting_down = true;
+            link.graceful_shutdown(began.elapsed());
+        }
+        served.as_mut().poll(cx)
+    })
+    .await;
+    link.close();
+}
+
+fn accept(
+    core: &Rc<Core>,
+    config: &Rc<MemberConfig>,
+    request: Request,
+    extensions: &Extensions,
+    mut respond: Responder,
+) {
+    if grpc::has_grpc_content_type(&*request.head) {
+        return grpc::accept(core, request, extensions, respond);
+    }
+    let Some(mut request) = request.into_http() else {
+        return respond.reset(Reason::ProtocolError);
+    };
+    *request.extensions_mut() = extensions.clone();
+    let (core, config) = (Rc::clone(core), Rc::clone(config));
+    tokio::task::spawn_local(async move {
+        let method = request.method().clone();
+        let page = routes::serve_request(core, &config, request);
+        let page = tokio::select! {
+            page = page => page,
+            () = cancelled(&mut respond) => return,
+        };
+        send_page(respond, &method, page).await;
+    });
+}

@@ -1,0 +1,172 @@
+//! Attributes requests and responses to their clients, for `nornctl top` and the logs.
+
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::Poll;
+
+use bytes::Bytes;
+use futures_util::stream;
+use norn_node::{Credentials, Method};
+use norn_proto::nornpb::TopResponse;
+use norn_proto::nornpb::top_request::Order;
+
+use super::Core;
+use super::auditing::Auditing;
+use super::slow_work::{CompletedCall, ResponseStats};
+use crate::connections::grpc_methods::{ROUTES, Route};
+use crate::connections::reply::{Body, BodyPart, FRAME_HEAD_BYTES, frame_lengths};
+use crate::connections::traffic::ListenerKind;
+use crate::platform::runtime::time;
+use crate::telemetry::activity::{Activity, OpenConnection, Usage, request_key};
+use crate::telemetry::audit::Origin;
+use crate::telemetry::metrics::RequestInfo;
+
+#[derive(Default)]
+pub(super) struct Diagnostics {
+    activity: Rc<Activity>,
+    pub(super) auditing: RefCell<Option<Auditing>>,
+    /// The client of the future that is being polled. See [`Core::on_behalf_of`].
+    current_origin: Cell<Origin>,
+}
+
+impl Core {
+    /// Runs `work`, and attributes the calls that it makes to `origin`. This is a task-local value:
+    /// `Caller` cannot carry it, because its fields are public.
+    pub(crate) async fn on_behalf_of<T>(
+        &self,
+        origin: Origin,
+        mut work: Pin<&mut impl Future<Output = T>>,
+    ) -> T {
+        let current = &self.diagnostics.current_origin;
+        poll_fn(|cx| {
+            let outer = current.replace(origin);
+            let polled = work.as_mut().poll(cx);
+            current.set(outer);
+            polled
+        })
+        .await
+    }
+
+    pub(crate) fn current_origin(&self) -> Origin {
+        self.diagnostics.current_origin.get()
+    }
+
+    /// Measures the load for `duration`. `None` if too many measurements are running.
+    pub(crate) async fn measure_load(
+        &self,
+        duration: std::time::Duration,
+        (depth, limit): (usize, usize),
+        order: Order,
+    ) -> Option<TopResponse> {
+        let measurement = self.diagnostics.activity.measure(depth, order)?;
+        let _reads = self.node.slow_reads.report_all();
+        time::sleep(duration).await;
+        Some(measurement.finish(limit))
+    }
+
+    /// Counts a client's connection as open until the result is dropped.
+    pub(crate) fn count_connection(
+        &self,
+        serves: ListenerKind,
+        remote: Option<SocketAddr>,
+    ) -> Option<OpenConnection> {
+        (serves != ListenerKind::Peers).then(|| self.diagnostics.activity.open_connection(remote))
+    }
+
+    /// Counts a request message. `route` is the index in [`ROUTES`].
+    pub(crate) fn count_request(
+        &self,
+        (route, remote): (usize, Option<SocketAddr>),
+        by: &Credentials,
+        message: &[u8],
+    ) {
+        if self.diagnostics.activity.is_measuring() {
+            let route = ROUTES[route].3;
+            let usage = Usage::of_request(route, message, self.bcrypt_cost);
+            self.count(remote, by, request_key(route, message), &usage);
+        }
+    }
+
+    /// Counts the responses of a turn.
+    pub(super) fn count_responses(&self, completed: &[CompletedCall]) {
+        if self.diagnostics.activity.is_measuring() {
+            for call in completed {
+                self.count_response(&call.info, call.result.as_ref().ok().copied());
+            }
+        }
+    }
+
+    pub(super) fn count_response(&self, info: &RequestInfo, response: Option<ResponseStats>) {
+        let Some(ResponseStats { bytes, count, .. }) = response else { return };
+        let method = info.method();
+        // These are steps of streams, whose messages are counted when they are sent.
+        let is_step = matches!(method, Method::LeaseKeepAlive | Method::Export) || bytes == 0;
+        let is_client = *info.credentials() != Credentials::Server;
+        if self.diagnostics.activity.is_measuring() && is_client && !is_step {
+            let usage = Usage::of_response(method, info.body(), bytes, count);
+            let key = request_key(Route::Unary(method), info.body());
+            self.count(info.remote(), info.credentials(), key, &usage);
+        }
+    }
+
+    /// Counts a long response to a call while it is sent, which may take longer than a measurement.
+    pub(super) fn count_long_response(self: &Rc<Core>, info: &RequestInfo, body: Body) -> Body {
+        let request = (Route::Unary(info.method()), info.body().clone());
+        self.count_stream(info.remote(), info.credentials(), request, body)
+    }
+
+    /// Counts the parts of a response stream while they are sent. `request` is empty if the call
+    /// has a stream of them.
+    pub(crate) fn count_stream(
+        self: &Rc<Core>,
+        remote: Option<SocketAddr>,
+        by: &Credentials,
+        (route, request): (Route, Bytes),
+        mut body: Body,
+    ) -> Body {
+        // The stream may outlive its token.
+        let name = self.with_node(|node| node.user_name(by).map(Into::into));
+        let (core, by) = (Rc::clone(self), name.map_or_else(|| by.clone(), Credentials::Name));
+        Body::from_stream(stream::poll_fn(move |cx| {
+            let part = body.poll_part(cx);
+            if core.diagnostics.activity.is_measuring()
+                && let Poll::Ready(Some(BodyPart::Message(bytes) | BodyPart::Raw(bytes))) = &part
+            {
+                // A large watch response continues in raw parts.
+                if route == Route::Watch && matches!(part, Poll::Ready(Some(BodyPart::Message(_))))
+                {
+                    core.count_watch_responses(remote, &by, bytes);
+                } else {
+                    let usage = Usage::of_sent_bytes(bytes.len());
+                    core.count(remote, &by, request_key(route, &request), &usage);
+                }
+            }
+            part
+        }))
+    }
+
+    fn count_watch_responses(&self, remote: Option<SocketAddr>, by: &Credentials, frames: &Bytes) {
+        let mut start = 0;
+        for len in frame_lengths(frames) {
+            let response = start + FRAME_HEAD_BYTES..start + FRAME_HEAD_BYTES + len;
+            start = response.end;
+            let (usage, key) =
+                Usage::of_watch_response(&frames[response.start..response.end.min(frames.len())]);
+            self.count(remote, by, key, &usage);
+        }
+    }
+
+    fn count(
+        &self,
+        remote: Option<SocketAddr>,
+        by: &Credentials,
+        key: Option<&[u8]>,
+        usage: &Usage,
+    ) {
+        let activity = &self.diagnostics.activity;
+        self.with_node(|node| activity.record(remote, node.user_name(by), key, usage));
+    }
+}

@@ -1,0 +1,58 @@
+//! Reads served on I/O threads. The node thread runs the read barrier for them and records their
+//! metrics.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use norn_node::{Credentials, Method};
+
+use super::Core;
+use super::slow_work::ResponseStats;
+use crate::connections::grpc_methods::{ROUTES, Route};
+use crate::connections::messages::{BarrierResult, ServedRead};
+use crate::connections::threads::ReadService;
+use crate::connections::threads::shared_node::SharedNode;
+use crate::platform::runtime::task;
+use crate::telemetry::metrics::RequestInfo;
+
+impl ReadService for Core {
+    fn node(&self) -> Option<Arc<SharedNode>> {
+        // Distributed tracing measures each request on this thread.
+        self.telemetry().is_none().then(|| Arc::clone(&self.node))
+    }
+
+    fn may_read(self: Rc<Self>, then: Box<dyn FnOnce(BarrierResult)>) {
+        if self.is_removed() {
+            return then(None);
+        }
+        task::spawn_local(async move {
+            let confirmed = self.call(Method::Barrier, Bytes::new()).await;
+            then(Some(confirmed.map(|_| ())));
+        });
+    }
+
+    fn answered(&self, calls: Vec<ServedRead>) {
+        let route = ROUTES.iter().position(|route| route.3 == Route::Unary(Method::Range));
+        let route = route.expect("Range is a method");
+        let mut metrics = self.grpc_metrics.borrow_mut();
+        for call in &calls {
+            metrics.record_served_read(route, call);
+        }
+        drop(metrics);
+        self.turn_metrics.record_io_thread_reads(&calls);
+        for read in self.node.slow_reads.take() {
+            let info = RequestInfo::new(Method::Range, &read.request).with_body(&read.request);
+            let stats =
+                read.response.map(|(bytes, count)| ResponseStats { bytes, count, succeeded: true });
+            let info = info.with_remote(read.remote);
+            self.log_request_that_took(read.took, &info, stats);
+            self.count_request((route, read.remote), &Credentials::None, &read.request);
+            self.count_response(&info, stats);
+        }
+        for ServedRead { question: request, asked_at, answer: response, .. } in calls {
+            let info = RequestInfo::started_at(asked_at, Method::Range, &request);
+            self.turn_metrics.record_completed(info, response.as_ref().err(), &self.disk_metrics);
+        }
+    }
+}

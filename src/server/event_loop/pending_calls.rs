@@ -1,0 +1,238 @@
+//! The table of calls that the node has not completed yet, with their waiters and deadlines.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use norn_node::{CallId, Error, Time};
+
+use super::responder::UnaryResponder;
+use crate::admission::fair_queue::ClientCall;
+pub use crate::connections::grpc_timeout::DEADLINE_GRACE;
+use crate::connections::http2_stream;
+use crate::platform::runtime::sync::oneshot;
+use crate::telemetry::metrics::RequestInfo;
+
+/// Maximum number of pending calls. Further calls are rejected: each costs memory, and none would
+/// complete in time.
+const CALLS_MAX: usize = 200_000;
+
+/// Interval at which calls without a deadline are checked for a client that has gone. The node
+/// never times some calls out, such as a membership change that raft has ignored.
+const ABANDONED_CHECK_MS: u64 = 5_000;
+
+/// The time, measured from server start, by which a client with this timeout has certainly given
+/// up. Rounded up because it is compared with the node's clock, which is rounded down.
+pub fn client_deadline(now: Duration, timeout: Duration) -> Time {
+    let at = now.saturating_add(timeout).saturating_add(DEADLINE_GRACE);
+    Time::from_ms(millis(at).saturating_add(1))
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// The recipient of a call's result.
+pub enum Waiter {
+    Task(oneshot::Sender<Result<Bytes, Error>>),
+    Client(UnaryResponder),
+}
+
+impl Waiter {
+    /// Resolves when nobody waits for the result any more.
+    pub(super) async fn cancelled(&mut self) {
+        match self {
+            Waiter::Task(sender) => sender.closed().await,
+            Waiter::Client(responder) => http2_stream::cancelled(&mut responder.respond).await,
+        }
+    }
+}
+
+struct PendingCall {
+    token: CallId,
+    waiter: Waiter,
+    info: RequestInfo,
+    deadline: Option<Time>,
+    is_overdue: bool,
+    client: Option<ClientCall>,
+}
+
+/// Number of low bits of a call ID that hold its index in `slots`. The high bits are a sequence
+/// number that is never reused.
+const SLOT_BITS: u32 = 20;
+const _: () = assert!(CALLS_MAX <= 1 << SLOT_BITS);
+
+/// Pending calls, indexed by call ID.
+#[derive(Default)]
+pub struct PendingCalls {
+    slots: Vec<Option<PendingCall>>,
+    free: Vec<u32>,
+    deadlines: BTreeSet<(Time, CallId)>,
+    last_sequence: u64,
+    /// The time of the last check for abandoned calls, and `last_sequence` then.
+    checked: (Time, u64),
+}
+
+impl PendingCalls {
+    /// Adds a call. At the limit of `CALLS_MAX` it returns the waiter instead.
+    pub fn add(
+        &mut self,
+        waiter: Waiter,
+        info: RequestInfo,
+        deadline: Option<Time>,
+    ) -> Result<CallId, Waiter> {
+        self.add_for(None, waiter, info, deadline)
+    }
+
+    /// Like [`add`](Self::add). The call counts for its client until it is taken.
+    pub(super) fn add_for(
+        &mut self,
+        client: Option<ClientCall>,
+        waiter: Waiter,
+        info: RequestInfo,
+        deadline: Option<Time>,
+    ) -> Result<CallId, Waiter> {
+        let slot = match self.free.pop() {
+            Some(slot) => slot,
+            None if self.slots.len() >= CALLS_MAX => return Err(waiter),
+            None => {
+                self.slots.push(None);
+                self.slots.len() as u32 - 1
+            }
+        };
+        self.last_sequence += 1;
+        let token = CallId(self.last_sequence << SLOT_BITS | u64::from(slot));
+        self.slots[slot as usize] =
+            Some(PendingCall { token, waiter, info, deadline, is_overdue: false, client });
+        if let Some(deadline) = deadline {
+            self.deadlines.insert((deadline, token));
+        }
+        Ok(token)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.free.len() == self.slots.len()
+    }
+
+    fn slot_index(token: CallId) -> usize {
+        (token.0 & ((1 << SLOT_BITS) - 1)) as usize
+    }
+
+    /// Whether the call is still pending and its deadline has not passed.
+    pub fn is_live(&self, token: CallId) -> bool {
+        let call = self.slots.get(PendingCalls::slot_index(token)).and_then(Option::as_ref);
+        call.is_some_and(|call| call.token == token && !call.is_overdue)
+    }
+
+    pub(super) fn info(&self, token: CallId) -> Option<&RequestInfo> {
+        let call = self.slots.get(PendingCalls::slot_index(token))?.as_ref()?;
+        (call.token == token).then_some(&call.info)
+    }
+
+    pub fn take(&mut self, token: CallId) -> Option<(Waiter, RequestInfo)> {
+        self.take_with_client(token).map(|(waiter, info, _)| (waiter, info))
+    }
+
+    pub(super) fn take_with_client(
+        &mut self,
+        token: CallId,
+    ) -> Option<(Waiter, RequestInfo, Option<ClientCall>)> {
+        let slot = PendingCalls::slot_index(token);
+        let call = self.slots.get_mut(slot)?.take_if(|call| call.token == token)?;
+        self.free.push(slot as u32);
+        if let Some(deadline) = call.deadline {
+            self.deadlines.remove(&(deadline, token));
+        }
+        Some((call.waiter, call.info, call.client))
+    }
+
+    /// Makes the calls overdue whose client has gone. Calls since the last check are skipped,
+    /// because nearly all of them complete by themselves.
+    pub(super) fn expire_abandoned(&mut self, now: Time) {
+        if now.since(self.checked.0) < ABANDONED_CHECK_MS {
+            return;
+        }
+        let (_, sequence) = std::mem::replace(&mut self.checked, (now, self.last_sequence));
+        for call in self.slots.iter_mut().flatten() {
+            let is_old = call.deadline.is_none() && call.token.0 >> SLOT_BITS <= sequence;
+            if is_old
+                && matches!(&call.waiter, Waiter::Client(client) if client.respond.is_cancelled())
+            {
+                call.deadline = Some(now);
+                self.deadlines.insert((now, call.token));
+            }
+        }
+    }
+
+    /// Returns the next call whose deadline has passed, once. The call stays in the table until the
+    /// node completes it.
+    pub fn pop_overdue(&mut self, now: Time) -> Option<CallId> {
+        let (_, token) = *self.deadlines.first().filter(|(deadline, _)| *deadline <= now)?;
+        self.deadlines.pop_first();
+        if let Some(call) = self.slots[PendingCalls::slot_index(token)].as_mut() {
+            call.is_overdue = true;
+        }
+        Some(token)
+    }
+
+    /// The earliest deadline of all calls.
+    pub fn deadline(&self) -> Option<Time> {
+        self.deadlines.first().map(|(deadline, _)| *deadline)
+    }
+
+    /// Removes all calls. The sequence counter is kept so that no call ID is reused.
+    pub fn take_all(&mut self) -> PendingCalls {
+        let last_sequence = self.last_sequence;
+        std::mem::replace(self, PendingCalls { last_sequence, ..PendingCalls::default() })
+    }
+
+    pub fn into_waiters(self) -> impl Iterator<Item = Waiter> {
+        self.slots.into_iter().flatten().map(|call| call.waiter)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request_info() -> RequestInfo {
+        RequestInfo::new(norn_node::Method::Put, &[])
+    }
+
+    fn waiter() -> Waiter {
+        Waiter::Task(oneshot::channel().0)
+    }
+
+    #[test]
+    fn call_id_completes_once_and_is_not_reused() {
+        let mut calls = PendingCalls::default();
+        let first = calls.add(waiter(), request_info(), None).ok().unwrap();
+        assert!(calls.take(first).is_some());
+        assert!(calls.take(first).is_none());
+        let second = calls.add(waiter(), request_info(), None).ok().unwrap();
+        assert_ne!(first, second);
+        assert!(calls.take(first).is_none(), "the slot holds another call now");
+        assert!(calls.take(second).is_some());
+    }
+
+    #[test]
+    fn calls_expire_in_deadline_order() {
+        let mut calls = PendingCalls::default();
+        let at = |ms| Some(Time::from_ms(ms));
+        let late = calls.add(waiter(), request_info(), at(30)).ok().unwrap();
+        let early = calls.add(waiter(), request_info(), at(10)).ok().unwrap();
+        let completed = calls.add(waiter(), request_info(), at(5)).ok().unwrap();
+        calls.add(waiter(), request_info(), None).ok().unwrap();
+        assert!(calls.take(completed).is_some());
+        assert_eq!(calls.deadline(), at(10));
+        assert!(calls.is_live(early) && !calls.is_live(completed));
+        assert!(calls.pop_overdue(Time::from_ms(9)).is_none());
+        let overdue: Vec<CallId> =
+            std::iter::from_fn(|| calls.pop_overdue(Time::from_ms(30))).collect();
+        assert_eq!(overdue, [early, late]);
+        assert_eq!(calls.deadline(), None);
+        assert!(!calls.is_live(early));
+        assert!(calls.take(early).is_some(), "an overdue call stays pending until it completes");
+        assert_eq!(calls.into_waiters().count(), 2);
+    }
+}

@@ -1,0 +1,78 @@
+//! The parts of scrub and repair that access the node and its disk.
+
+use std::sync::Arc;
+
+use norn_files::lock::Presence;
+use norn_node::Error;
+use norn_storage::DiskError;
+use norn_storage::scrub::ScrubTarget;
+
+use super::Core;
+use crate::platform::runtime::disk;
+use crate::platform::runtime::sync::{Mutex, Notify, Semaphore};
+
+/// Maximum number of scrub requests running or queued. More would only reread the same files.
+const SCRUB_REQUESTS_MAX: usize = 4;
+/// Maximum number of concurrent snapshot transfers for repairs. Each is a file as large as the
+/// database.
+const TRANSFERS_MAX: usize = 2;
+
+pub(crate) struct Repairs {
+    /// Held while a scrub runs.
+    pub(crate) scrubbing: Mutex<()>,
+    pub(crate) scrub_requests: Semaphore,
+    pub(crate) transfers: Arc<Semaphore>,
+    /// Asks the server to restart, so that the start replaces the store.
+    pub(crate) restart: Notify,
+    /// Triggers an immediate scrub.
+    pub(crate) scrub_now: Notify,
+}
+
+impl Default for Repairs {
+    fn default() -> Repairs {
+        Repairs {
+            scrubbing: Mutex::new(()),
+            scrub_requests: Semaphore::new(SCRUB_REQUESTS_MAX),
+            transfers: Arc::new(Semaphore::new(TRANSFERS_MAX)),
+            restart: Notify::new(),
+            scrub_now: Notify::new(),
+        }
+    }
+}
+
+impl Core {
+    /// Handles a failed export. A storage error triggers a scrub.
+    pub(crate) fn export_failed(&self, error: &Error) {
+        // A member with an unrepaired file scrubs often enough.
+        if matches!(error, Error::Storage(_)) && !self.disk_metrics.repair.has_unrepaired() {
+            self.repairs.scrub_now.notify_one();
+        }
+    }
+
+    /// Makes the node rewrite a damaged file.
+    pub(crate) fn rewrite(&self, target: &ScrubTarget) {
+        if let Some(recorder) = self.outbox.borrow_mut().flight.take() {
+            let fields = [("error", "a repair cannot be replayed".into())];
+            self.log.warn("the flight recorder has stopped; the member keeps running", &fields);
+            drop(recorder);
+        }
+        self.node.lock_for_turn().rewrite(target);
+        self.wake.notify_one();
+    }
+
+    pub(crate) fn presence(&self) -> impl Future<Output = Presence> + use<> {
+        disk::presence(&self.disk.borrow())
+    }
+
+    /// Writes markers for the next start. The server must be closed. `is_suspect` means that a
+    /// scrub found a damaged revision.
+    pub(crate) fn write_restart_markers(&self, is_suspect: bool) -> Result<(), DiskError> {
+        let mut disk = self.disk.borrow_mut();
+        // Drain the completions of the last batches.
+        while norn_storage::Disk::poll(&mut *disk).is_some() {}
+        self.with_node(|node| match is_suspect {
+            true => node.mark_store_suspect(&mut *disk),
+            false => node.record_failure(&mut *disk),
+        })
+    }
+}

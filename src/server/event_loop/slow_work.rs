@@ -1,0 +1,180 @@
+//! Slow-operation log lines, worded as in etcd because operators search for them.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use norn_node::{CallId, Error, Method};
+
+use super::Core;
+use super::request_text::{count_operations, describe_request};
+use crate::connections::grpc_methods::{ROUTES, Route};
+use crate::formats::response_count::{deleted_count, has_succeeded, range_count};
+use crate::log::Level;
+use crate::platform::runtime::time;
+use crate::telemetry::metrics::RequestInfo;
+
+/// A WAL sync that takes longer than this indicates disk trouble.
+const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(1);
+
+/// Durations above which an operation is logged as slow.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SlowLogThresholds {
+    pub(super) apply: Duration,
+    pub(super) request: Duration,
+}
+
+/// A call that a turn has completed.
+pub(super) struct CompletedCall {
+    pub(super) token: CallId,
+    pub(super) info: RequestInfo,
+    pub(super) result: Result<ResponseStats, Error>,
+    /// False for a long range, whose response is read after the turn and logged then.
+    pub(super) is_complete: bool,
+}
+
+/// What the log says about a response.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ResponseStats {
+    pub(super) bytes: usize,
+    /// Number of keys in the range, or of deleted keys.
+    pub(super) count: i64,
+    /// Whether the comparisons of a transaction held.
+    pub(super) succeeded: bool,
+}
+
+impl ResponseStats {
+    pub(super) fn of(method: Method, response: &[u8]) -> ResponseStats {
+        let count = match method {
+            Method::Range => range_count(response),
+            Method::DeleteRange => deleted_count(response),
+            _ => 0,
+        };
+        let succeeded = method == Method::Txn && has_succeeded(response);
+        ResponseStats { bytes: response.len(), count, succeeded }
+    }
+}
+
+/// The fields of a `request stats` line.
+struct RequestStats {
+    took: Duration,
+    remote: Option<SocketAddr>,
+    name: String,
+    request_count: i64,
+    request_bytes: i64,
+    content: String,
+    /// `None`: the request failed.
+    response: Option<ResponseStats>,
+}
+
+impl Core {
+    /// Logs slow work after a turn. `apply` is the time per applied request, and `completed` lists
+    /// the calls that the turn completed.
+    pub(super) fn log_slow_turn(&self, apply: Option<Duration>, completed: &[CompletedCall]) {
+        if let Some(took) = apply.filter(|took| *took > self.slow_log_thresholds.apply) {
+            let (took, expected) = (
+                norn_go::format_duration(took),
+                norn_go::format_duration(self.slow_log_thresholds.apply),
+            );
+            // If several requests were applied together, it is unknown which of them took the time.
+            let request = match completed {
+                [CompletedCall { info, .. }] => describe_request(info.method(), info.body()),
+                [] => "from another member, or the cluster's own".to_owned(),
+                several => format!("one of {}", several.len()),
+            };
+            let fields = [
+                ("took", (&took).into()),
+                ("expected-duration", (&expected).into()),
+                ("request", (&request).into()),
+            ];
+            self.log.warn("apply request took too long", &fields);
+        }
+        if let Some(took) = self.disk_metrics.take_slow_sync(SLOW_SYNC_THRESHOLD) {
+            let (took, expected) =
+                (norn_go::format_duration(took), norn_go::format_duration(SLOW_SYNC_THRESHOLD));
+            let fields = [("took", (&took).into()), ("expected-duration", (&expected).into())];
+            self.log.warn("slow fdatasync", &fields);
+        }
+    }
+
+    /// Logs a request to the node if it was slow, or if the log level is debug. `response` is
+    /// `None` if it failed.
+    pub(super) fn log_request(&self, info: &RequestInfo, response: Option<ResponseStats>) {
+        self.log_request_that_took(info.elapsed(), info, response);
+    }
+
+    pub(super) fn log_request_that_took(
+        &self,
+        took: Duration,
+        info: &RequestInfo,
+        response: Option<ResponseStats>,
+    ) {
+        let Some(level) = self.request_log_level(took) else { return };
+        let (method, body) = (info.method(), info.body());
+        let route = ROUTES.iter().position(|route| route.3 == Route::Unary(method));
+        // Other methods are steps of an RPC that has its own line.
+        let Some(route) = route else { return };
+        let stats = RequestStats {
+            took,
+            remote: info.remote(),
+            name: method_path(route),
+            request_count: count_operations(method, body, response.is_some_and(|r| r.succeeded)),
+            request_bytes: info.bytes(),
+            content: describe_request(method, body),
+            response,
+        };
+        self.write_request_stats(level, &stats);
+    }
+
+    /// Like [`log_request`](Self::log_request), for an RPC that a task serves, such as
+    /// Authenticate. `route` is its index in [`ROUTES`].
+    pub(crate) fn log_composite_request(
+        &self,
+        (route, remote): (usize, Option<SocketAddr>),
+        took: Duration,
+        request_bytes: usize,
+        response_bytes: Option<usize>,
+    ) {
+        let Some(level) = self.request_log_level(took) else { return };
+        let stats = RequestStats {
+            took,
+            remote,
+            name: method_path(route),
+            request_count: 0,
+            request_bytes: i64::try_from(request_bytes).unwrap_or(i64::MAX),
+            content: String::new(),
+            response: response_bytes.map(|bytes| ResponseStats { bytes, ..Default::default() }),
+        };
+        self.write_request_stats(level, &stats);
+    }
+
+    fn request_log_level(&self, took: Duration) -> Option<Level> {
+        let is_slow = took > self.slow_log_thresholds.request;
+        Some(if is_slow { Level::Warn } else { Level::Debug })
+            .filter(|level| self.log.is_enabled(*level))
+    }
+
+    fn write_request_stats(&self, level: Level, stats: &RequestStats) {
+        let began = norn_go::timestamp(time::unix().saturating_sub(stats.took));
+        let took = norn_go::format_duration(stats.took);
+        let remote = stats.remote.map(|remote| remote.to_string()).unwrap_or_default();
+        let response = stats.response.unwrap_or_default();
+        let fields = [
+            ("start time", (&began).into()),
+            ("time spent", (&took).into()),
+            ("remote", (&remote).into()),
+            ("response type", (&stats.name).into()),
+            ("request count", stats.request_count.into()),
+            ("request size", stats.request_bytes.into()),
+            ("response count", response.count.into()),
+            ("response size", i64::try_from(response.bytes).unwrap_or(i64::MAX).into()),
+            ("request content", (&stats.content).into()),
+            ("success", stats.response.is_some().into()),
+        ];
+        self.log.line(level, None, "request stats", &fields);
+    }
+}
+
+fn method_path(route: usize) -> String {
+    let (service, method, ..) = ROUTES[route];
+    format!("/{service}/{method}")
+}

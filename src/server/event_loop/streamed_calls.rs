@@ -1,0 +1,81 @@
+//! Unary calls of tasks that take a long response in parts instead of as a whole.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use futures_util::stream;
+use norn_node::{CallId, Credentials, Error, Method};
+
+use super::Core;
+use crate::connections::reply::{Body, BodyPart};
+use crate::platform::runtime::sync::mpsc;
+
+/// The calls in flight, each with its long response once that has begun.
+#[derive(Default)]
+pub(super) struct StreamedCalls(RefCell<BTreeMap<CallId, Option<mpsc::Receiver<BodyPart>>>>);
+
+impl StreamedCalls {
+    /// Begins a long response, if the caller takes it in parts. The call must then be completed.
+    pub(super) fn begin(&self, token: CallId, capacity: usize) -> Option<mpsc::Sender<BodyPart>> {
+        let mut calls = self.0.borrow_mut();
+        let response = calls.get_mut(&token)?;
+        let (sender, parts) = mpsc::channel(capacity);
+        *response = Some(parts);
+        Some(sender)
+    }
+}
+
+pub(crate) enum UnaryResponse {
+    Whole(Bytes),
+    /// One gRPC frame in several parts, followed by the status.
+    Parts(Body),
+}
+
+/// Removes a call from [`StreamedCalls`] when its caller is gone.
+struct Registration<'a> {
+    calls: &'a StreamedCalls,
+    token: Cell<Option<CallId>>,
+}
+
+impl Registration<'_> {
+    fn remove(&self) -> Option<mpsc::Receiver<BodyPart>> {
+        self.calls.0.borrow_mut().remove(&self.token.take()?)?
+    }
+}
+
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        self.remove();
+    }
+}
+
+impl Core {
+    /// Like [`call_from`](Self::call_from), but a long response is read only as it is consumed.
+    pub(crate) async fn call_streamed(
+        &self,
+        remote: Option<SocketAddr>,
+        by: Credentials,
+        method: Method,
+        body: Bytes,
+    ) -> Result<UnaryResponse, Error> {
+        let call = Registration { calls: &self.long_ranges.streamed, token: Cell::new(None) };
+        let register = |token| {
+            call.token.set(Some(token));
+            call.calls.0.borrow_mut().insert(token, None);
+        };
+        let response = self.call_with_token(remote, by, method, body, register).await?;
+        let Some(mut parts) = call.remove() else { return Ok(UnaryResponse::Whole(response)) };
+        let mut is_first = true;
+        Ok(UnaryResponse::Parts(Body::from_stream(stream::poll_fn(move |cx| {
+            parts.poll_recv(cx).map(|part| match part {
+                // Metrics count a message by the part that has its length prefix.
+                Some(BodyPart::Raw(prefix)) if std::mem::take(&mut is_first) => {
+                    Some(BodyPart::Message(prefix))
+                }
+                part => part,
+            })
+        }))))
+    }
+}

@@ -1,0 +1,104 @@
+//! Sends clients to other members while this one cannot apply entries.
+//!
+//! A stall may end at any moment, so only calls and streams are rejected. A full disk lasts, and
+//! gRPC channels keep using a connection for as long as it is open, so those are closed too.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use norn_node::{Error, Method, Node, NodeInput, Reader, StreamId, Time};
+
+use super::{Core, TurnOutputs};
+use crate::platform::runtime::sync::watch;
+use crate::platform::runtime::time;
+
+/// A client that returns within this time after its watch was ended has found no other member.
+/// Official clients back off for at most 400 ms.
+const RETRY_GAP_MS: u64 = 1_000;
+/// Election timeouts of such retries after which a watch that requires a leader ends for good on a
+/// full member, as it does on one without a leader. After a stall it resumes, as with etcd.
+const RETRY_FOR_TIMEOUTS: u64 = 3;
+
+#[derive(Default)]
+pub(super) struct Unavailability {
+    /// Whether the node could not apply entries at the end of the last turn.
+    is_active: Cell<bool>,
+    /// Whether that is for lack of space, and other voters exist.
+    closes_channels: watch::Sender<bool>,
+    /// By connection: when the first and the last of its streams that require a leader were ended.
+    ended: RefCell<BTreeMap<Option<SocketAddr>, (Time, Time)>>,
+}
+
+impl Core {
+    /// Whether a call is refused at the HTTP/2 level. Clients retry a read after `Unavailable`, but
+    /// a write only if its stream was refused.
+    pub(super) fn must_redirect(&self, method: Method) -> bool {
+        use Method::{DeleteRange, LeaseGrant, LeaseRevoke, Put, Txn};
+        self.unavailability.is_active.get()
+            && matches!(method, Put | DeleteRange | Txn | LeaseGrant | LeaseRevoke)
+    }
+
+    pub(crate) fn closes_channels(&self) -> bool {
+        *self.unavailability.closes_channels.borrow()
+    }
+
+    /// Completes when the connection from `remote` is to be closed. One that keeps retrying a watch
+    /// is first told that there is no leader.
+    pub(crate) async fn wait_until_channel_closes(&self, remote: Option<SocketAddr>) {
+        let Unavailability { closes_channels, ended, .. } = &self.unavailability;
+        let mut changes = closes_channels.subscribe();
+        while changes.changed().await.is_ok() {
+            let (tick_ms, timeout_ms) =
+                self.with_node(|n| (n.config().tick_ms, n.config().election_ms()));
+            let is_retrying = |(first, _): &(Time, Time)| {
+                self.now().since(*first) < RETRY_FOR_TIMEOUTS * timeout_ms + RETRY_GAP_MS
+            };
+            while ended.borrow().get(&remote).is_some_and(is_retrying) {
+                time::sleep(Duration::from_millis(tick_ms)).await;
+            }
+            if self.closes_channels() {
+                return;
+            }
+        }
+    }
+
+    /// Records that the client of a watch stream wants it to end when it is cut off.
+    pub(crate) fn require_leader(&self, stream: StreamId) {
+        if let Some(sender) = self.outbox.borrow_mut().streams.get_mut(&stream) {
+            sender.requires_leader = true;
+        }
+    }
+
+    /// Called at the end of a turn. Watch streams would stay silent, so they are ended. etcd's
+    /// client resumes them on its next endpoint after any `Unavailable` but "no leader".
+    pub(super) fn update_availability<R: Reader>(&self, node: &Node<R>, outputs: &mut TurnOutputs) {
+        let Unavailability { is_active, closes_channels, ended } = &self.unavailability;
+        let is_unavailable = !node.serves_clients();
+        if !is_active.replace(is_unavailable) && !is_unavailable {
+            return;
+        }
+        let closes =
+            is_unavailable && node.lacks_disk_space() && node.members().voters().count() > 1;
+        closes_channels.send_if_modified(|before| std::mem::replace(before, closes) != closes);
+        let (now, mut ended) = (node.now(), ended.borrow_mut());
+        ended.retain(|_, (_, last)| is_unavailable && now.since(*last) <= RETRY_GAP_MS);
+        if !is_unavailable {
+            return;
+        }
+        for (stream, sender) in std::mem::take(&mut outputs.streams) {
+            // It must follow the stream's requests in their queue.
+            self.input_from(&sender.client, NodeInput::WatchClose { stream });
+            let mut error = Error::TimeoutWaitAppliedIndex;
+            if sender.requires_leader && closes {
+                let (first, last) = ended.entry(sender.client.remote).or_insert((now, now));
+                *last = now;
+                if now.since(*first) >= RETRY_FOR_TIMEOUTS * node.config().election_ms() {
+                    error = Error::NoLeader;
+                }
+            }
+            sender.end(error.into());
+        }
+    }
+}

@@ -1,0 +1,340 @@
+//! Accepts connections. HTTP/1.1 and HTTP/2 share a port; the first bytes tell them apart.
+
+use std::cell::RefCell;
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::time::Duration;
+
+use http::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+
+use crate::admission::connection_limiter::{self, ConnectionLimiter, Permit, RateLimiter};
+use crate::client_api::http::abortable_body::AbortableBody;
+use crate::client_api::http::{eviction, routes, websocket};
+use crate::client_api::http2;
+use crate::config::MemberConfig;
+use crate::connections::tls::{self, Acceptor, MaybeTlsStream, TlsPeerIdentity};
+use crate::connections::traffic::{ListenerKind, RemoteAddress};
+use crate::event_loop::Core;
+use crate::peer_api;
+use crate::platform::runtime::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use crate::platform::runtime::net::{Listener, Stream};
+use crate::platform::runtime::sync::watch;
+use crate::platform::runtime::time::HyperTimer;
+use crate::platform::runtime::write_buffer::WriteBuffer;
+use crate::platform::runtime::{self, task, time};
+use norn_go::urls::{address, socket_path};
+
+/// The first bytes of an HTTP/2 connection. No other request begins like them.
+pub(crate) const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// Pause after a failed accept, for example with too many open files.
+pub(crate) const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+/// Time to send the first headers. A client gets five minutes. Another member gets five seconds, as
+/// in etcd: members have few connections, and a silent one would block the next.
+pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(300);
+const MEMBER_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time after which an HTTP/1 connection is closed if its client reads nothing of a response. It is
+/// short on metrics listeners, whose few permits the probes need, and whose pages are small.
+pub(crate) const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(300);
+const METRICS_WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Limits for draining the rest of a rejected request: see [`linger`].
+const LINGER: Duration = Duration::from_millis(500);
+const LINGER_BYTES: usize = 256 << 10;
+
+/// A listener and what its connections need.
+#[derive(Debug)]
+pub struct ListenerContext {
+    pub listener: Listener,
+    pub serves: ListenerKind,
+    /// `None`: connections have no TLS.
+    pub tls: Option<Acceptor>,
+    /// Whether plaintext connections are accepted next to TLS ones, so that an `http` and an
+    /// `https` URL can share a port.
+    #[doc(alias = "accepts_plaintext")]
+    pub takes_plain_text: bool,
+}
+
+impl ListenerContext {
+    /// Binds the address of a URL.
+    ///
+    /// # Errors
+    /// The address is malformed or taken, or a URL with TLS has no certificate.
+    pub async fn open(
+        url: &str,
+        serves: ListenerKind,
+        options: &tls::Options,
+    ) -> Result<ListenerContext, String> {
+        ListenerContext::open_with_reuse(url, serves, options, false).await
+    }
+
+    /// Like [`open`](Self::open). With `reuse_port`, other processes may listen on the same
+    /// address.
+    ///
+    /// # Errors
+    /// The same causes as for [`open`](Self::open).
+    pub async fn open_with_reuse(
+        url: &str,
+        serves: ListenerKind,
+        options: &tls::Options,
+        reuse_port: bool,
+    ) -> Result<ListenerContext, String> {
+        // A socket file for members has no TLS, even if its URL says `unixs`, as in etcd.
+        let is_secure = match serves {
+            ListenerKind::Peers => url.starts_with("https:"),
+            _ => tls::is_tls_url(url),
+        };
+        if is_secure && !options.has_certificate() {
+            let target = address(url);
+            return Err(format!(
+                "cannot listen on TLS for {target}: KeyFile and CertFile are not presented"
+            ));
+        }
+        let tls = is_secure.then(|| Acceptor::new(options, serves)).transpose()?;
+        Ok(ListenerContext {
+            listener: bind(url, reuse_port).await?,
+            serves,
+            tls,
+            takes_plain_text: false,
+        })
+    }
+}
+
+async fn bind(url: &str, reuse_port: bool) -> Result<Listener, String> {
+    if let Some(path) = socket_path(url) {
+        return Listener::bind_unix(path);
+    }
+    let target = address(url);
+    let port = target.rsplit_once(':').map_or("", |(_, port)| port);
+    if port.parse::<u16>().is_err() {
+        return Err(format!("listen tcp: address {port}: invalid port"));
+    }
+    Listener::bind_with_reuse(target, reuse_port).await.map_err(|error| match error.kind() {
+        // Scripts match on Go's message.
+        std::io::ErrorKind::AddrInUse => {
+            format!("listen tcp {target}: bind: address already in use")
+        }
+        _ => format!("listen tcp {target}: {error}"),
+    })
+}
+
+/// Accepts connections until `stop` is true.
+pub async fn accept_connections(
+    core: Rc<Core>,
+    context: ListenerContext,
+    config: Rc<MemberConfig>,
+    limiter: Rc<ConnectionLimiter>,
+    mut stop: watch::Receiver<bool>,
+) {
+    let context = Rc::new(context);
+    let handshake_rate = RateLimiter::default();
+    for count in 1_usize.. {
+        if count.is_multiple_of(connection_limiter::ACCEPT_BATCH_MAX) {
+            task::yield_now().await;
+        }
+        // A flood of connections would keep this thread busy, and delay the clients that it has.
+        let is_client_listener =
+            !matches!(context.serves, ListenerKind::Peers | ListenerKind::Metrics);
+        if context.tls.is_some() || (is_client_listener && core.has_light_client()) {
+            handshake_rate.throttle().await;
+        }
+        let permit = runtime::select! {
+            permit = limiter.acquire() => permit,
+            _ = stop.wait_for(|stop| *stop) => return,
+        };
+        let accepted = runtime::select! {
+            accepted = context.listener.accept() => accepted,
+            _ = stop.wait_for(|stop| *stop) => return,
+        };
+        match accepted {
+            Ok(stream) => {
+                // Otherwise every reply waits for the client's delayed acknowledgement.
+                let _ = stream.set_nodelay(true);
+                let (core, config) = (Rc::clone(&core), Rc::clone(&config));
+                let context = Rc::clone(&context);
+                task::spawn_local(serve_connection(
+                    core,
+                    stream,
+                    context,
+                    config,
+                    stop.clone(),
+                    permit,
+                ));
+            }
+            Err(_) => time::sleep(ACCEPT_RETRY).await,
+        }
+    }
+}
+
+async fn serve_connection(
+    core: Rc<Core>,
+    stream: Stream,
+    context: Rc<ListenerContext>,
+    config: Rc<MemberConfig>,
+    mut stop: watch::Receiver<bool>,
+    permit: Permit,
+) {
+    let serves = context.serves;
+    let _counted = core.count_connection(serves, stream.remote_address());
+    // Metrics listeners have few permits, and a probe that gets none restarts the member.
+    let is_scarce = serves == ListenerKind::Metrics && permit.is_scarce();
+    let is_plain = context.takes_plain_text
+        && !time::timeout(header_timeout(serves, is_scarce), stream.begins_with_tls())
+            .await
+            .unwrap_or(false);
+    let (stream, tls_peer) = match &context.tls {
+        None => (MaybeTlsStream::plain(stream), None),
+        Some(_) if is_plain => (MaybeTlsStream::plain(stream), None),
+        Some(tls) => {
+            // Boxed, so that connections without TLS do not carry the size of a handshake.
+            let accepting = Box::pin(tls.accept(stream, &core.log));
+            let accepted = runtime::select! {
+                accepted = accepting => accepted,
+                _ = stop.wait_for(|stop| *stop) => return,
+            };
+            let Some((stream, tls_peer)) = accepted else { return };
+            (stream, Some(tls_peer))
+        }
+    };
+    // The listener closes when the last reference to its context is dropped. That must happen when
+    // it stops accepting, not when its last connection ends.
+    drop(context);
+    permit.wait_for_batch_slot().await;
+    let remote = stream.remote_address().map(RemoteAddress);
+    let (mut stream, flush) = WriteBuffer::new(stream);
+    let is_secure = tls_peer.is_some();
+    let is_http2 = match serves {
+        ListenerKind::GrpcOnly => true,
+        ListenerKind::HttpOnly | ListenerKind::Metrics | ListenerKind::Peers => false,
+        ListenerKind::GrpcAndHttp => {
+            let begins = stream.begins_with(HTTP2_PREFACE);
+            match time::timeout(HEADER_TIMEOUT, begins).await {
+                Ok(Ok(is_http2)) => is_http2,
+                // The client was idle for too long, or has disconnected.
+                _ => return,
+            }
+        }
+    };
+    // Boxed, so that a connection in its handshake is not as large as the largest future that it
+    // may become.
+    if is_http2 {
+        drop(stream);
+        Box::pin(http2::serve_connection(
+            core,
+            flush.into_parts(),
+            tls_peer,
+            serves,
+            &config,
+            stop,
+        ))
+        .await;
+    } else {
+        let served = Box::pin(serve_http1(
+            Rc::clone(&core),
+            config,
+            stream,
+            (remote, tls_peer),
+            (serves, is_scarce),
+            stop,
+        ));
+        let stall_timer = || async {
+            let evicted = eviction::stalled_connection(&core, remote.map(|remote| remote.0));
+            runtime::select! {
+                () = time::sleep(write_stall_timeout(serves)) => {}
+                () = evicted, if serves != ListenerKind::Peers => {}
+            }
+        };
+        flush.run_with_stall_timer(served, stall_timer).await;
+    }
+    if is_secure {
+        permit.throttle_tls_close().await;
+    }
+    permit.wait_for_batch_slot().await;
+}
+
+fn header_timeout(serves: ListenerKind, is_scarce: bool) -> Duration {
+    if serves == ListenerKind::Peers || is_scarce { MEMBER_HEADER_TIMEOUT } else { HEADER_TIMEOUT }
+}
+
+fn write_stall_timeout(serves: ListenerKind) -> Duration {
+    if serves == ListenerKind::Metrics { METRICS_WRITE_STALL_TIMEOUT } else { WRITE_STALL_TIMEOUT }
+}
+
+async fn serve_http1(
+    core: Rc<Core>,
+    config: Rc<MemberConfig>,
+    stream: WriteBuffer<MaybeTlsStream>,
+    (remote, tls_peer): (Option<RemoteAddress>, Option<TlsPeerIdentity>),
+    (serves, is_scarce): (ListenerKind, bool),
+    mut stop: watch::Receiver<bool>,
+) {
+    // The WebSocket call that the connection becomes when HTTP has ended.
+    let upgrade = Rc::new(RefCell::new(None));
+    let (node, kept) = (Rc::clone(&core), Rc::clone(&upgrade));
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        if let Some(remote) = remote {
+            request.extensions_mut().insert(remote);
+        }
+        if let Some(tls_peer) = &tls_peer {
+            request.extensions_mut().insert(tls_peer.clone());
+        }
+        let (core, config) = (Rc::clone(&node), Rc::clone(&config));
+        let upgrade = Rc::clone(&kept);
+        Box::pin(async move {
+            let mut response = match serves {
+                ListenerKind::Peers => peer_api::serve(core, request).await,
+                ListenerKind::Metrics => routes::serve_status_endpoints(&core, &request).await,
+                _ => routes::serve_request(core, &config, request).await,
+            };
+            *upgrade.borrow_mut() = response.extensions_mut().remove::<websocket::UpgradedCall>();
+            Ok::<_, Infallible>(response.map(AbortableBody))
+        })
+    });
+    let mut builder = http1::Builder::new();
+    builder.timer(HyperTimer::new()).header_read_timeout(header_timeout(serves, is_scarce));
+    builder.keep_alive(!is_scarce);
+    // Go writes header names in title case, and scripts look for them so.
+    builder.title_case_headers(true);
+    let mut served = builder.serve_connection(TokioIo::new(stream), service);
+    // Errors at the end of a connection concern only its client.
+    let ended = runtime::select! {
+        ended = poll_fn(|cx| served.poll_without_shutdown(cx)) => ended,
+        _ = stop.wait_for(|stop| *stop) => {
+            std::pin::Pin::new(&mut served).graceful_shutdown();
+            poll_fn(|cx| served.poll_without_shutdown(cx)).await
+        }
+    };
+    let parts = served.into_parts();
+    let mut stream = parts.io.into_inner();
+    let call = upgrade.borrow_mut().take();
+    match call {
+        Some(call) if ended.is_ok() => {
+            websocket::serve(core, stream, parts.read_buf, call, stop).await;
+        }
+        _ => {
+            let _ = stream.shutdown().await;
+            if serves != ListenerKind::Peers && !*stop.borrow() {
+                linger(&mut stream).await;
+            }
+        }
+    }
+}
+
+/// Drains what a client still sends after an early rejection. Closing the connection first would
+/// reset it, and the client would lose the response. Go waits as long.
+async fn linger(stream: &mut WriteBuffer<MaybeTlsStream>) {
+    let rest = async {
+        let mut chunk = [0; 4 << 10];
+        let mut left = LINGER_BYTES;
+        while let Ok(count @ 1..) = stream.read(&mut chunk).await {
+            left = left.saturating_sub(count);
+            if left == 0 {
+                return;
+            }
+        }
+    };
+    let _ = time::timeout(LINGER, rest).await;
+}

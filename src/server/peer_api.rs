@@ -1,0 +1,489 @@
+//! The peer HTTP API: raft streams and messages, snapshots, members and leases.
+
+pub(crate) mod version_limit;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, HeaderValue, Method as HttpMethod, Request, Response};
+use http_body_util::BodyExt;
+use hyper::body::{Frame, Incoming};
+use norn_node::{
+    CLUSTER_VERSION, Credentials, Error, Method, NodeInput, SERVER_VERSION, parse_version,
+};
+use norn_proto::{etcdserverpb as pb, leasepb};
+use norn_raft::codec;
+use norn_storage::FileName;
+use prost::Message;
+
+use crate::client_api::http::routes;
+use crate::connections::dialer::CLUSTER_ID;
+use crate::connections::reply::{Body, JSON, PLAIN, page};
+use crate::event_loop::Core;
+use crate::peers::codec::{SnapshotHeaderDecoder, SnapshotHeaderError, StreamKind};
+use crate::peers::transport::{FAST_FAILOVER, STREAM_ESTABLISHED, hex_header, snapshot_index};
+use crate::platform::runtime::disk::SnapshotReceiver;
+use crate::platform::runtime::task;
+use crate::platform::runtime::time::{self, Instant};
+use crate::repair::transfer;
+
+/// Largest raft message in a POST.
+const POST_BYTES_MAX: usize = 512 << 20;
+const LEASE_BYTES_MAX: usize = 64 << 10;
+
+pub async fn serve(core: Rc<Core>, request: Request<Incoming>) -> Response<Body> {
+    let path = request.uri().path().to_owned();
+    let method = request.method().clone();
+    let mut response = match check_cluster(&core, request.headers()) {
+        Ok(()) => route(&core, &method, &path, request).await,
+        Err(refused) => *refused,
+    };
+    response.headers_mut().insert(CLUSTER_ID, hex_header(core.transport.cluster_id()));
+    if path.starts_with("/raft/stream/") {
+        // Rejections need this header too. Without it etcd ignores the status, so a removed member
+        // would never learn of its removal.
+        let version = HeaderValue::from_static(SERVER_VERSION);
+        response.headers_mut().insert("X-Server-Version", version);
+    }
+    response
+}
+
+async fn route(
+    core: &Rc<Core>,
+    method: &HttpMethod,
+    path: &str,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    let is = |wanted: HttpMethod| *method == wanted;
+    match path {
+        "/version" if is(HttpMethod::GET) => page(200, JSON, version_json(core)),
+        "/members" if is(HttpMethod::GET) => page(200, JSON, members_json(core)),
+        "/raft/probing" if is(HttpMethod::GET) => {
+            let now = norn_go::timestamp(time::unix());
+            page(200, JSON, format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n"))
+        }
+        "/raft" if is(HttpMethod::POST) => serve_raft_message(core, request).await,
+        "/raft/snapshot" if is(HttpMethod::POST) => receive_snapshot(core, request).await,
+        "/leases" if is(HttpMethod::POST) => serve_lease_renewal(core, request).await,
+        "/leases/internal" if is(HttpMethod::POST) => serve_lease_time_to_live(core, request).await,
+        "/members/hashkv" if is(HttpMethod::GET) => hash_kv(core, request).await,
+        "/downgrade/enabled" if is(HttpMethod::GET) => downgrade_enabled(core).await,
+        transfer::PATH if is(HttpMethod::GET) => transfer::serve(core, request.headers()),
+        transfer::PATH
+        | "/version"
+        | "/members"
+        | "/raft/probing"
+        | "/raft"
+        | "/raft/snapshot"
+        | "/leases"
+        | "/leases/internal"
+        | "/members/hashkv"
+        | "/downgrade/enabled" => page(405, PLAIN, "Method Not Allowed\n"),
+        _ => {
+            if let Some(rest) = path.strip_prefix("/raft/stream/") {
+                if !is(HttpMethod::GET) {
+                    return page(405, PLAIN, "Method Not Allowed\n");
+                }
+                return serve_stream(core, rest, request.headers());
+            }
+            if let Some(id) = path.strip_prefix("/members/promote/") {
+                if !is(HttpMethod::POST) {
+                    return page(405, PLAIN, "Method Not Allowed\n");
+                }
+                return promote(core, id, request.headers()).await;
+            }
+            page(404, PLAIN, "404 page not found\n")
+        }
+    }
+}
+
+/// Reports whether a downgrade is in progress. A linearizable barrier comes first, so the result
+/// holds for the cluster and not only for this member.
+async fn downgrade_enabled(core: &Core) -> Response<Body> {
+    match core.call(Method::Barrier, Bytes::new()).await {
+        Ok(_) => {
+            let is_enabled = core.with_node(|node| node.downgrade_target().is_some());
+            page(200, "text/plain", is_enabled.to_string())
+        }
+        Err(error) => page(500, PLAIN, format!("failed linearized read: {error}\n")),
+    }
+}
+
+fn version_json(core: &Core) -> String {
+    match version_limit::advertised_version(core) {
+        Some((major, minor)) => routes::version_of(core, &format!("{major}.{minor}.0")),
+        None => routes::version(core),
+    }
+}
+
+fn members_json(core: &Core) -> String {
+    core.with_node(|node| {
+        let members = node.members_in_log();
+        let members: Vec<String> = members.iter().map(norn_node::Member::to_json).collect();
+        format!("[{}]\n", members.join(","))
+    })
+}
+
+const CLUSTER_MISMATCH_HINT: &str = "the two members belong to different clusters. If the cluster was restored, one of them still \
+    has its old data directory, or was restored from another snapshot or by another tool: restore it as the others were";
+
+/// Rejects members of another cluster, which may have been given one of our addresses.
+fn check_cluster(core: &Core, headers: &HeaderMap) -> Result<(), Box<Response<Body>>> {
+    let Some(theirs) = headers.get(CLUSTER_ID) else { return Ok(()) };
+    let theirs = String::from_utf8_lossy(theirs.as_bytes());
+    let ours = core.transport.cluster_id();
+    if u64::from_str_radix(&theirs, 16) == Ok(ours) {
+        return Ok(());
+    }
+    let ours = format!("{ours:x}");
+    let fields = [
+        ("local-member-cluster-id", (&ours).into()),
+        ("remote-peer-cluster-id", (&*theirs).into()),
+        ("hint", CLUSTER_MISMATCH_HINT.into()),
+    ];
+    core.log.warn("request cluster ID mismatch", &fields);
+    Err(Box::new(page(412, PLAIN, "cluster ID mismatch\n")))
+}
+
+/// Rejects members whose version is incompatible with ours.
+fn check_versions(core: &Core, headers: &HeaderMap) -> Result<(), Box<Response<Body>>> {
+    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    let version = text("X-Server-Version").map_or(Some((2, 0)), parse_version);
+    let min_cluster = text("X-Min-Cluster-Version").map_or(Some((2, 0)), parse_version);
+    let own = parse_version(SERVER_VERSION);
+    if version < Some((3, 0)) || min_cluster > own || parse_version(CLUSTER_VERSION) > own {
+        let from = text("X-Server-From").and_then(|id| u64::from_str_radix(id, 16).ok());
+        core.transport.log_drop(&core.log, from.unwrap_or(0), "incompatible version");
+        return Err(Box::new(page(412, PLAIN, "incompatible version\n")));
+    }
+    Ok(())
+}
+
+/// Records the sender's URLs. It may need a response before this member's log knows it.
+fn record_sender_urls(core: &Core, headers: &HeaderMap) {
+    let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+    let from = text("X-Server-From").and_then(|id| u64::from_str_radix(id, 16).ok());
+    if let (Some(from), Some(urls)) = (from, text("X-PeerURLs").filter(|urls| !urls.is_empty())) {
+        core.transport.add_unknown_peer(from, urls);
+    }
+}
+
+fn serve_stream(core: &Rc<Core>, path: &str, headers: &HeaderMap) -> Response<Body> {
+    if let Err(refused) = check_versions(core, headers) {
+        return *refused;
+    }
+    record_sender_urls(core, headers);
+    let parsed = path.split_once('/').and_then(|(kind, id)| {
+        let kind = match kind {
+            "msgapp" => StreamKind::MsgApp,
+            "message" => StreamKind::Message,
+            _ => return None,
+        };
+        Some((kind, u64::from_str_radix(id, 16).ok()?))
+    });
+    let Some((kind, from)) = parsed else { return page(404, PLAIN, "invalid path\n") };
+    if core.transport.is_removed(from) {
+        return page(410, PLAIN, "removed member\n");
+    }
+    let to = headers.get("X-Raft-To").and_then(|value| value.to_str().ok());
+    if to.and_then(|id| u64::from_str_radix(id, 16).ok()) != Some(core.transport.id()) {
+        core.transport.log_id_mismatch(&core.log, from, to.unwrap_or_default());
+        return page(412, PLAIN, "to field mismatch\n");
+    }
+    let Some(parts) = core.transport.attach(from, kind) else {
+        return page(404, PLAIN, "error sender not found\n");
+    };
+    let (local, remote) = (format!("{:x}", core.transport.id()), format!("{from:x}"));
+    let fields = [
+        ("stream-writer-type", kind.log_name().into()),
+        ("local-member-id", (&local).into()),
+        ("remote-peer-id", (&remote).into()),
+    ];
+    core.log.info(STREAM_ESTABLISHED, &fields);
+    let mut response = Response::new(Body::Stream(parts));
+    response.headers_mut().insert(FAST_FAILOVER, HeaderValue::from_static("1"));
+    response
+}
+
+async fn read_body(request: Request<Incoming>, max: usize) -> Result<Bytes, u16> {
+    let body = http_body_util::Limited::new(request.into_body(), max);
+    match body.collect().await {
+        Ok(body) => Ok(body.to_bytes()),
+        Err(error) if error.is::<http_body_util::LengthLimitError>() => Err(413),
+        Err(_) => Err(400),
+    }
+}
+
+async fn serve_raft_message(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
+    if let Err(refused) = check_versions(core, request.headers()) {
+        return *refused;
+    }
+    record_sender_urls(core, request.headers());
+    let body = match read_body(request, POST_BYTES_MAX).await {
+        Ok(body) => body,
+        Err(status) => {
+            core.transport.log_drop(&core.log, 0, "a POST is too large or incomplete");
+            return page(status, PLAIN, "error reading raft message\n");
+        }
+    };
+    let len = body.len();
+    let Ok(message) = codec::decode_message(body) else {
+        core.transport.log_drop(&core.log, 0, "a POST is not a raft message");
+        return page(400, PLAIN, "error unmarshalling raft message\n");
+    };
+    if let Some(refused) = check_addresses(core, &message) {
+        return refused;
+    }
+    if core.transport.has_peer(message.from.0) {
+        core.transport.metrics.received(message.from.0, len);
+    }
+    match message.kind.is_local() {
+        true => core.transport.log_drop(&core.log, message.from.0, "its type is local to a member"),
+        false => core.enqueue(NodeInput::Message(message)),
+    }
+    empty_response(204)
+}
+
+/// Rejects messages from removed members, and those addressed to another member. Status 403 makes
+/// the sender stop permanently, so no other error may use it.
+fn check_addresses(core: &Core, message: &norn_raft::Message) -> Option<Response<Body>> {
+    let refuse = |why: &str| {
+        core.transport.log_drop(&core.log, message.from.0, why);
+        page(403, JSON, format!("{{\"message\":\"{why}\"}}"))
+    };
+    if core.transport.is_removed(message.from.0) {
+        return Some(refuse("cannot process message from removed member"));
+    }
+    if message.to.0 != core.transport.id() {
+        return Some(refuse("cannot process message to mismatch member"));
+    }
+    None
+}
+
+fn empty_response(status: u16) -> Response<Body> {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() =
+        http::StatusCode::from_u16(status).unwrap_or(http::StatusCode::NO_CONTENT);
+    response
+}
+
+/// Receives a database from the leader. It is stored in the snapshot directory and synced before
+/// raft is notified.
+async fn receive_snapshot(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
+    if let Err(refused) = check_versions(core, request.headers()) {
+        return *refused;
+    }
+    record_sender_urls(core, request.headers());
+    let mut body = request.into_body();
+    let mut head = SnapshotHeaderDecoder::default();
+    let (message, first) = loop {
+        match head.try_decode() {
+            Ok(Some(found)) => break found,
+            Ok(None) => {}
+            Err(SnapshotHeaderError::TooLarge) => {
+                return page(400, PLAIN, "snapshot message too large\n");
+            }
+            Err(SnapshotHeaderError::NoSnapshot) => {
+                return page(400, PLAIN, "failed to decode raft message\n");
+            }
+        }
+        match body.frame().await {
+            Some(Ok(frame)) => {
+                if let Ok(data) = frame.into_data() {
+                    head.push(&data);
+                }
+            }
+            _ => return page(400, PLAIN, "failed to read raft message\n"),
+        }
+    };
+    if let Some(refused) = check_addresses(core, &message) {
+        return refused;
+    }
+    // The connection drops this future when it breaks. A task outlives it, so a complete file
+    // always reaches the node, which removes it.
+    let core = Rc::clone(core);
+    let stored =
+        task::spawn_local(async move { store_snapshot(&core, message, first, body).await });
+    stored.await.unwrap_or_else(|_| page(500, PLAIN, "failed to save KV snapshot\n"))
+}
+
+async fn store_snapshot(
+    core: &Core,
+    message: norn_raft::Message,
+    first: Bytes,
+    body: Incoming,
+) -> Response<Body> {
+    let index = snapshot_index(&message);
+    let name = FileName::new(format!("member/snap/{index:016x}.snap.db"));
+    let (from, metrics) = (message.from.0, &core.transport.metrics);
+    let began = Instant::now();
+    let (local, sender) = (format!("{:x}", core.transport.id()), format!("{from:x}"));
+    let mut fields = vec![
+        ("local-member-id", (&local).into()),
+        ("remote-snapshot-sender-id", (&sender).into()),
+        ("incoming-snapshot-index", index.cast_signed().into()),
+    ];
+    core.log.info("receiving database snapshot", &fields);
+    metrics.snapshot_receive_started(from);
+    let stored = save_database(core, &name, index, first, body).await;
+    metrics.snapshot_received(from, began.elapsed(), stored.is_ok());
+    match stored {
+        Ok(len) => {
+            let took = norn_go::format_duration(began.elapsed());
+            let size = i64::try_from(len).unwrap_or(i64::MAX);
+            fields.push(("incoming-snapshot-size-bytes", size.into()));
+            fields.push(("download-took", (&took).into()));
+            core.log.info("received and saved database snapshot", &fields);
+            metrics.received(from, len);
+            core.disk_metrics.received.observe(began.elapsed());
+            core.enqueue(NodeInput::SnapshotReceived { message, file: name });
+            empty_response(204)
+        }
+        Err(error) => {
+            let text = error.to_string();
+            fields.push(("error", (&text).into()));
+            core.log.warn("failed to save incoming database snapshot", &fields);
+            page(500, PLAIN, format!("failed to save KV snapshot: {text}\n"))
+        }
+    }
+}
+
+/// Interval at which a transfer without data is reviewed.
+const SNAPSHOT_IDLE_CHECK: Duration = Duration::from_secs(1);
+/// Consecutive intervals without data after which a transfer is abandoned. etcd waits for 5 s.
+const SNAPSHOT_IDLE_CHECKS_MAX: usize = 10;
+
+/// The next part of the snapshot of the entry `index`. A connection may break without either end
+/// noticing, so a silent transfer ends when it is obsolete, or after a while.
+async fn next_frame(
+    core: &Core,
+    index: u64,
+    body: &mut Incoming,
+) -> Result<Option<Frame<Bytes>>, Box<dyn std::error::Error>> {
+    for _ in 0..SNAPSHOT_IDLE_CHECKS_MAX {
+        if let Ok(frame) = time::timeout(SNAPSHOT_IDLE_CHECK, body.frame()).await {
+            return Ok(frame.transpose()?);
+        }
+        if core.with_node(|node| node.applied()) >= index {
+            break;
+        }
+    }
+    Err("the transfer has stalled".into())
+}
+
+async fn save_database(
+    core: &Core,
+    name: &FileName,
+    index: u64,
+    first: Bytes,
+    mut body: Incoming,
+) -> Result<usize, Box<dyn std::error::Error>> {
+    let mut file = SnapshotReceiver::create(core.data_dir(), name)?;
+    file.write(&first).await?;
+    let mut len = first.len();
+    while let Some(frame) = next_frame(core, index, &mut body).await? {
+        if let Ok(data) = frame.into_data() {
+            file.write(&data).await?;
+            len += data.len();
+        }
+    }
+    let began = Instant::now();
+    file.finish().await?;
+    core.disk_metrics.received_sync.observe(began.elapsed());
+    Ok(len)
+}
+
+const NOT_APPLIED: &str = "waiting for node to catch up its applied index has timed out\n";
+
+async fn serve_lease_renewal(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
+    let body = match read_body(request, LEASE_BYTES_MAX).await {
+        Ok(body) => body,
+        Err(status) => return page(status, PLAIN, "error reading body\n"),
+    };
+    match core.call(Method::LeaseKeepAlive, body).await {
+        Ok(reply) => {
+            let Ok(reply) = pb::LeaseKeepAliveResponse::decode(reply) else {
+                return page(500, PLAIN, "bad reply\n");
+            };
+            if reply.ttl <= 0 {
+                return page(404, PLAIN, "lease not found\n");
+            }
+            let reply = pb::LeaseKeepAliveResponse { header: None, ..reply };
+            page(200, "application/protobuf", reply.encode_to_vec())
+        }
+        Err(Error::TimeoutWaitAppliedIndex) => page(408, PLAIN, NOT_APPLIED),
+        Err(error) => page(400, PLAIN, format!("{error}\n")),
+    }
+}
+
+async fn serve_lease_time_to_live(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
+    let body = match read_body(request, LEASE_BYTES_MAX).await {
+        Ok(body) => body,
+        Err(status) => return page(status, PLAIN, "error reading body\n"),
+    };
+    let Some(inner) =
+        leasepb::LeaseInternalRequest::decode(body).ok().and_then(|r| r.lease_time_to_live_request)
+    else {
+        return page(400, PLAIN, "error unmarshalling request\n");
+    };
+    match core.call(Method::LeaseTimeToLive, inner.encode_to_vec().into()).await {
+        Ok(reply) => {
+            let Ok(reply) = pb::LeaseTimeToLiveResponse::decode(reply) else {
+                return page(500, PLAIN, "bad reply\n");
+            };
+            if reply.granted_ttl == 0 {
+                return page(404, PLAIN, "lease not found\n");
+            }
+            let header = Some(pb::ResponseHeader::default());
+            let reply = pb::LeaseTimeToLiveResponse { header, ..reply };
+            let reply = leasepb::LeaseInternalResponse { lease_time_to_live_response: Some(reply) };
+            page(200, "application/protobuf", reply.encode_to_vec())
+        }
+        Err(Error::TimeoutWaitAppliedIndex) => page(408, PLAIN, NOT_APPLIED),
+        Err(error) => page(500, PLAIN, format!("{error}\n")),
+    }
+}
+
+/// Promotes a learner on behalf of another member's client, whose token is forwarded.
+async fn promote(core: &Rc<Core>, id: &str, headers: &HeaderMap) -> Response<Body> {
+    let Ok(id) = id.parse::<u64>() else {
+        return page(400, PLAIN, "member id is not a number\n");
+    };
+    let body = pb::MemberPromoteRequest { id }.encode_to_vec().into();
+    let token = headers.get(AUTHORIZATION).and_then(|token| token.to_str().ok());
+    let by = token.map_or(Credentials::None, |token| Credentials::Token(token.into()));
+    match core.call_as(by, Method::MemberPromote, body).await {
+        Ok(_) => page(200, JSON, members_json(core)),
+        Err(error @ Error::MemberNotFound) => page(404, PLAIN, format!("{error}\n")),
+        Err(error @ (Error::MemberNotLearner | Error::LearnerNotReady)) => {
+            page(412, PLAIN, format!("{error}\n"))
+        }
+        Err(error) => page(500, PLAIN, format!("{error}\n")),
+    }
+}
+
+async fn hash_kv(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
+    let body = match read_body(request, LEASE_BYTES_MAX).await {
+        Ok(body) => body,
+        Err(status) => return page(status, PLAIN, "error reading body\n"),
+    };
+    let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+    let revision = json.get("revision").and_then(serde_json::Value::as_i64).unwrap_or(0);
+    let body = pb::HashKvRequest { revision }.encode_to_vec().into();
+    let reply = match core.call(Method::HashKv, body).await {
+        Ok(reply) => reply,
+        Err(error) => return page(400, PLAIN, format!("{error}\n")),
+    };
+    let Ok(reply) = pb::HashKvResponse::decode(reply) else {
+        return page(500, PLAIN, "bad reply\n");
+    };
+    let json = serde_json::json!({
+        "header": { "revision": reply.header.unwrap_or_default().revision },
+        "hash": reply.hash,
+        "compact_revision": reply.compact_revision,
+        "hash_revision": reply.hash_revision,
+    });
+    page(200, JSON, json.to_string())
+}

@@ -1,0 +1,8 @@
+//! Connections to other members, in the format of etcd's package rafthttp.
+
+pub mod codec;
+mod pool;
+mod requests;
+pub mod transport;
+
+pub use transport::{LocalMember, Transport};

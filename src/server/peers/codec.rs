@@ -1,0 +1,429 @@
+//! Encoding of raft messages on the two streams between members: etcd's `message` and `msgapp v2`.
+//!
+//! ```text
+//!   message    u64 length, raftpb.Message                               length big endian
+//!   msgapp     0                                                        keep-alive
+//!              1, u64 count, count x (u64 length, raftpb.Entry), u64 commit
+//!                                                                       continues the last append
+//!              2, u64 length, raftpb.Message                            anything else
+//! ```
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use norn_knobs::Knob;
+use norn_raft::{Index, Message, MessageKind, NodeId, Term, codec};
+
+/// Maximum message size, the same as etcd's. Memory is only allocated as the bytes arrive.
+const MESSAGE_BYTES_MAX: u64 = 512 << 20;
+/// An empty message: a heartbeat with no sender or receiver.
+const KEEP_ALIVE: [u8; 2] = [0x08, 0x08];
+
+/// Size at which a new chunk is started. A member that catches up is sent megabytes at once. In a
+/// single buffer, they were copied on every reallocation, which took half of the leader's time.
+const CHUNK_BYTES: Knob<usize> = Knob::new(64 << 10, 30..=500);
+
+/// Maximum size of the message that precedes a snapshot's database. Many times what a cluster with
+/// very many members and a large v2 store needs.
+const SNAPSHOT_HEADER_BYTES_MAX: u64 = 64 << 20;
+
+/// Decodes the header of a posted snapshot: a length-prefixed raft message. The database follows
+/// it.
+#[derive(Debug, Default)]
+pub struct SnapshotHeaderDecoder(BytesMut);
+
+/// Why a posted snapshot is rejected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SnapshotHeaderError {
+    TooLarge,
+    #[doc(alias = "NotASnapshot")]
+    NoSnapshot,
+}
+
+impl SnapshotHeaderDecoder {
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.0.extend_from_slice(bytes);
+    }
+
+    /// Returns the message and the first bytes of the database, or `None` if more bytes are needed.
+    ///
+    /// # Errors
+    /// The length exceeds the limit, or the bytes are not a snapshot message.
+    pub fn try_decode(&mut self) -> Result<Option<(Message, Bytes)>, SnapshotHeaderError> {
+        let Some(len) = self.0.first_chunk() else { return Ok(None) };
+        let len = u64::from_be_bytes(*len);
+        if len > SNAPSHOT_HEADER_BYTES_MAX {
+            return Err(SnapshotHeaderError::TooLarge);
+        }
+        if (self.0.len() as u64) < 8 + len {
+            return Ok(None);
+        }
+        let mut bytes = std::mem::take(&mut self.0);
+        bytes.advance(8);
+        let message = codec::decode_message(bytes.split_to(len as usize).freeze());
+        match message {
+            Ok(message) if message.kind == MessageKind::Snap => Ok(Some((message, bytes.freeze()))),
+            _ => Err(SnapshotHeaderError::NoSnapshot),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StreamKind {
+    Message,
+    MsgApp,
+}
+
+impl StreamKind {
+    /// The stream's name in etcd's log.
+    pub(crate) fn log_name(self) -> &'static str {
+        match self {
+            StreamKind::MsgApp => "stream MsgApp v2",
+            StreamKind::Message => "stream Message",
+        }
+    }
+
+    pub fn path(self) -> &'static str {
+        match self {
+            StreamKind::Message => "message",
+            StreamKind::MsgApp => "msgapp",
+        }
+    }
+
+    pub fn keep_alive(self) -> Bytes {
+        match self {
+            StreamKind::MsgApp => Bytes::from_static(&[0]),
+            StreamKind::Message => {
+                let mut out = BytesMut::with_capacity(10);
+                out.put_u64(KEEP_ALIVE.len() as u64);
+                out.put_slice(&KEEP_ALIVE);
+                out.freeze()
+            }
+        }
+    }
+}
+
+/// Where the last append ended. Both ends of a `msgapp` stream track it, so it need not be sent.
+#[derive(Clone, Copy, Debug, Default)]
+struct AppendPosition {
+    term: u64,
+    index: u64,
+}
+
+#[derive(Clone, Debug)]
+pub struct Encoder {
+    kind: StreamKind,
+    at: AppendPosition,
+}
+
+impl Encoder {
+    pub fn new(kind: StreamKind) -> Encoder {
+        Encoder { kind, at: AppendPosition::default() }
+    }
+
+    pub fn encode(&mut self, message: &Message, out: &mut ChunkedBuffer) {
+        if self.kind == StreamKind::Message {
+            return put_message(message, out);
+        }
+        let is_continuation = message.index.0 == self.at.index
+            && message.log_term.0 == self.at.term
+            && message.term.0 == self.at.term;
+        if is_continuation {
+            let header = out.reserve(9);
+            header.put_u8(1);
+            header.put_u64(message.entries.len() as u64);
+            for entry in &message.entries {
+                let len = codec::entry_len(entry);
+                let body = out.reserve(8 + len);
+                body.put_u64(len as u64);
+                codec::encode_entry_into(entry, body);
+            }
+            out.reserve(8).put_u64(message.commit.0);
+            self.at.index += message.entries.len() as u64;
+        } else {
+            out.reserve(1).put_u8(2);
+            put_message(message, out);
+            self.at = position_after(message);
+        }
+    }
+}
+
+fn position_after(message: &Message) -> AppendPosition {
+    let index = message.entries.last().map_or(message.index.0, |entry| entry.index.0);
+    AppendPosition { term: message.term.0, index }
+}
+
+fn put_message(message: &Message, out: &mut ChunkedBuffer) {
+    let len = codec::message_len(message);
+    let body = out.reserve(8 + len);
+    body.put_u64(len as u64);
+    codec::encode_message_into(message, body);
+}
+
+/// Output buffer for a stream, split into chunks. A chunk may end between any two writes.
+#[derive(Clone, Debug, Default)]
+pub struct ChunkedBuffer {
+    finished: Vec<Bytes>,
+    current: Vec<u8>,
+}
+
+impl ChunkedBuffer {
+    /// Returns a buffer with capacity for `len` more bytes.
+    fn reserve(&mut self, len: usize) -> &mut Vec<u8> {
+        if !self.current.is_empty() && self.current.len() + len > CHUNK_BYTES.get() {
+            let next = Vec::with_capacity(CHUNK_BYTES.get().max(len));
+            self.finished.push(std::mem::replace(&mut self.current, next).into());
+        }
+        self.current.reserve(len);
+        &mut self.current
+    }
+
+    pub fn into_chunks(mut self) -> Vec<Bytes> {
+        self.finished.push(self.current.into());
+        self.finished
+    }
+}
+
+/// Splits a stream into messages, dropping keep-alives.
+#[derive(Debug)]
+pub struct Decoder {
+    kind: StreamKind,
+    at: AppendPosition,
+    from: NodeId,
+    to: NodeId,
+    buffer: BytesMut,
+}
+
+/// The stream contains bytes that no member would send.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StreamDecodeError(pub String);
+
+impl Decoder {
+    /// Creates a decoder for the stream from member `from` to the local member `to`.
+    pub fn new(kind: StreamKind, from: u64, to: u64) -> Decoder {
+        Decoder {
+            kind,
+            at: AppendPosition::default(),
+            from: NodeId(from),
+            to: NodeId(to),
+            buffer: BytesMut::new(),
+        }
+    }
+
+    pub fn push(&mut self, data: &[u8]) {
+        self.buffer.extend_from_slice(data);
+    }
+
+    pub fn next_message(&mut self) -> Result<Option<Message>, StreamDecodeError> {
+        loop {
+            let step = match self.kind {
+                StreamKind::Message => self.next_full_message(0)?,
+                StreamKind::MsgApp => match self.buffer.first() {
+                    None => return Ok(None),
+                    Some(0) => {
+                        self.buffer.advance(1);
+                        continue;
+                    }
+                    Some(1) => self.next_append()?,
+                    Some(2) => {
+                        let step = self.next_full_message(1)?;
+                        if let Some(message) = &step {
+                            self.at = position_after(message);
+                        }
+                        step
+                    }
+                    Some(kind) => return Err(StreamDecodeError(format!("message type {kind}"))),
+                },
+            };
+            match step {
+                Some(m) if m.kind == MessageKind::Heartbeat && m.from.is_none() => {}
+                step => return Ok(step),
+            }
+        }
+    }
+
+    fn next_full_message(&mut self, skip: usize) -> Result<Option<Message>, StreamDecodeError> {
+        let Some(len) = peek_u64(&self.buffer, skip) else { return Ok(None) };
+        let len = checked_len(len)?;
+        if self.buffer.len() < skip + 8 + len {
+            return Ok(None);
+        }
+        self.buffer.advance(skip + 8);
+        let bytes = self.buffer.split_to(len).freeze();
+        let message = codec::decode_message(bytes).map_err(|e| StreamDecodeError(e.to_string()))?;
+        Ok(Some(message))
+    }
+
+    fn next_append(&mut self) -> Result<Option<Message>, StreamDecodeError> {
+        let Some(count) = peek_u64(&self.buffer, 1) else { return Ok(None) };
+        if count > MESSAGE_BYTES_MAX / 8 {
+            return Err(StreamDecodeError(format!("{count} entries")));
+        }
+        // First check that all bytes have arrived, and only then consume them.
+        let mut end = 9;
+        for _ in 0..count {
+            let Some(len) = peek_u64(&self.buffer, end) else { return Ok(None) };
+            end += 8 + checked_len(len)?;
+            if end as u64 > MESSAGE_BYTES_MAX {
+                return Err(StreamDecodeError("entries of more than 512 MiB".into()));
+            }
+            if self.buffer.len() < end {
+                return Ok(None);
+            }
+        }
+        let Some(commit) = peek_u64(&self.buffer, end) else { return Ok(None) };
+        let Some(last) = self.at.index.checked_add(count) else {
+            return Err(StreamDecodeError(format!(
+                "{count} entries after index {}",
+                self.at.index
+            )));
+        };
+        self.buffer.advance(9);
+        let mut entries = Vec::new();
+        for _ in 0..count {
+            let len = self.buffer.get_u64() as usize;
+            let bytes = self.buffer.split_to(len).freeze();
+            entries.push(codec::decode_entry(bytes).map_err(|e| StreamDecodeError(e.to_string()))?);
+        }
+        self.buffer.advance(8);
+        let message = Message {
+            kind: MessageKind::App,
+            to: self.to,
+            from: self.from,
+            term: Term(self.at.term),
+            log_term: Term(self.at.term),
+            index: Index(self.at.index),
+            entries,
+            commit: Index(commit),
+            ..Message::default()
+        };
+        self.at.index = last;
+        Ok(Some(message))
+    }
+}
+
+fn checked_len(len: u64) -> Result<usize, StreamDecodeError> {
+    if len > MESSAGE_BYTES_MAX {
+        return Err(StreamDecodeError(format!("message of {len} bytes")));
+    }
+    Ok(len as usize)
+}
+
+fn peek_u64(buffer: &[u8], at: usize) -> Option<u64> {
+    let bytes = buffer.get(at..at + 8)?;
+    Some(u64::from_be_bytes(bytes.try_into().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use norn_raft::Entry;
+
+    use super::*;
+
+    fn append(term: u64, log_term: u64, index: u64, count: u64, commit: u64) -> Message {
+        let entry = |i| Entry {
+            term: Term(term),
+            index: Index(index + i),
+            data: Bytes::from(vec![7; i as usize]),
+            ..Entry::default()
+        };
+        Message {
+            kind: MessageKind::App,
+            to: NodeId(2),
+            from: NodeId(1),
+            term: Term(term),
+            log_term: Term(log_term),
+            index: Index(index),
+            entries: (1..=count).map(entry).collect(),
+            commit: Index(commit),
+            ..Message::default()
+        }
+    }
+
+    #[test]
+    fn messages_round_trip_at_any_chunk_size() {
+        let heartbeat = Message {
+            kind: MessageKind::Heartbeat,
+            to: NodeId(2),
+            from: NodeId(1),
+            term: Term(3),
+            commit: Index(9),
+            ..Message::default()
+        };
+        let appends = vec![
+            append(3, 2, 10, 2, 9),
+            append(3, 3, 12, 3, 10),
+            append(3, 3, 15, 0, 15),
+            append(4, 3, 15, 1, 15),
+            append(4, 4, 16, 1, 16),
+        ];
+        for (kind, messages) in
+            [(StreamKind::MsgApp, appends), (StreamKind::Message, vec![heartbeat; 3])]
+        {
+            let mut encoder = Encoder::new(kind);
+            let mut wire = Vec::new();
+            for message in &messages {
+                wire.put_slice(&kind.keep_alive());
+                wire.extend(encoded(&mut encoder, message).concat());
+            }
+            for step in [1, 2, 7, 1000] {
+                let mut decoder = Decoder::new(kind, 1, 2);
+                let mut got = Vec::new();
+                for chunk in wire.chunks(step) {
+                    decoder.push(chunk);
+                    while let Some(message) = decoder.next_message().unwrap() {
+                        got.push(message);
+                    }
+                }
+                assert_eq!(got, messages, "in chunks of {step}");
+            }
+        }
+    }
+
+    fn encoded(encoder: &mut Encoder, message: &Message) -> Vec<Bytes> {
+        let mut chunks = ChunkedBuffer::default();
+        encoder.encode(message, &mut chunks);
+        chunks.into_chunks()
+    }
+
+    #[test]
+    fn large_append_is_split_into_chunks() {
+        let mut large = append(3, 3, 12, 2_000, 10);
+        large.entries[7].data = Bytes::from(vec![8; 3 * CHUNK_BYTES.get()]);
+        for (kind, first) in [(StreamKind::MsgApp, 12), (StreamKind::Message, 0)] {
+            let mut encoder = Encoder::new(kind);
+            encoder.at = AppendPosition { term: 3, index: first };
+            let chunks = encoded(&mut encoder, &large);
+            if kind == StreamKind::MsgApp {
+                let sizes: Vec<usize> = chunks.iter().map(Bytes::len).collect();
+                let (longest, others) =
+                    (3 * CHUNK_BYTES.get(), CHUNK_BYTES.get() - 2_100..=CHUNK_BYTES.get());
+                assert_eq!(sizes.iter().filter(|len| **len > longest).count(), 1, "{sizes:?}");
+                let like_others = sizes.iter().filter(|len| others.contains(*len)).count();
+                assert!(like_others > 25 && like_others + 3 >= sizes.len(), "{sizes:?}");
+            }
+            let mut decoder = Decoder::new(kind, 1, 2);
+            decoder.at = AppendPosition { term: 3, index: first };
+            for chunk in chunks {
+                assert_eq!(
+                    decoder.next_message(),
+                    Ok(None),
+                    "no message until all chunks have arrived"
+                );
+                decoder.push(&chunk);
+            }
+            assert!(decoder.next_message() == Ok(Some(large.clone())));
+        }
+    }
+
+    #[test]
+    fn oversized_lengths_and_unknown_types_are_rejected() {
+        let mut decoder = Decoder::new(StreamKind::Message, 1, 2);
+        decoder.push(&[0xff; 8]);
+        assert!(decoder.next_message().is_err());
+        let mut decoder = Decoder::new(StreamKind::MsgApp, 1, 2);
+        decoder.push(&[1, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]);
+        assert!(decoder.next_message().is_err());
+        let mut decoder = Decoder::new(StreamKind::MsgApp, 1, 2);
+        decoder.push(&[9]);
+        assert!(decoder.next_message().is_err());
+    }
+}

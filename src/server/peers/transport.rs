@@ -1,0 +1,858 @@
+//! Sending to other members, like etcd's package rafthttp. Each member opens two streams to every
+//! other one, and reads raft messages from them. A message without a stream goes as a single POST.
+//! A snapshot goes as a POST together with its database.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderValue, StatusCode};
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::client::conn::http1::SendRequest;
+use norn_knobs::Knob;
+use norn_node::{Member, NodeInput, SERVER_VERSION, parse_version};
+use norn_raft::{Message, MessageKind, NodeId, codec};
+use norn_storage::{DiskRead, FileName};
+
+use super::codec::{ChunkedBuffer, Decoder, Encoder, StreamKind};
+use super::pool::ConnectionPool;
+use crate::connections::dialer::{self, Dialer};
+use crate::connections::reply::{Body, BodyPart};
+use crate::log::throttle::LogThrottle;
+use crate::log::{Level, Log, Value};
+use crate::platform::runtime::disk::Reader;
+use crate::platform::runtime::sync::mpsc;
+use crate::platform::runtime::task::JoinHandle;
+use crate::platform::runtime::time::Instant;
+use crate::platform::runtime::{self, task, time};
+use crate::telemetry::metrics::NetworkMetrics;
+
+/// Maximum number of chunks queued per stream. Each turn adds one, or more if there are many
+/// entries. When the queue is full, messages are dropped and raft resends them.
+pub const QUEUE_MAX: usize = 4096;
+/// Maximum number of POSTs in flight to one member, as in etcd. Each uses its own connection, and
+/// an unresponsive member blocks them for seconds. Raft resends messages that are dropped
+/// meanwhile.
+const POSTS_MAX: usize = 4;
+/// Maximum number of messages queued for a POST, as in etcd. A member sends fewer than this before
+/// its peer has opened the streams.
+const WAITING_POSTS_MAX: usize = 64;
+/// Maximum number of unknown senders that are remembered. Far more than ever join at once.
+const UNKNOWN_PEERS_MAX: usize = 16;
+/// Time after which a silent stream counts as broken.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time between two keep-alives. Three fit into [`READ_TIMEOUT`].
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(1_667);
+/// Sends messages by POST to a member that has no open stream, like etcd's pipeline.
+#[derive(Default)]
+struct Pipeline {
+    in_flight: Cell<usize>,
+    waiting: RefCell<VecDeque<Message>>,
+    /// Number of messages that the member has accepted.
+    accepted: Cell<u64>,
+    /// The last message's connection and its URL. With TLS, a new connection takes three round
+    /// trips, which can be longer than an election.
+    idle: RefCell<Option<(String, SendRequest<Full<Bytes>>)>>,
+}
+
+impl Pipeline {
+    /// Keeps the connection for the next message. Returns whether the member accepted this one.
+    fn finish_post(&self, url: &str, sender: SendRequest<Full<Bytes>>, status: StatusCode) -> bool {
+        self.idle.replace(Some((url.to_owned(), sender)));
+        let is_accepted = status == StatusCode::NO_CONTENT;
+        self.accepted.set(self.accepted.get() + u64::from(is_accepted));
+        is_accepted
+    }
+}
+
+/// Time from the start of one attempt to open a stream to the start of the next.
+const REDIAL_INTERVAL: Duration = Duration::from_millis(100);
+const VERSION_POLL_INTERVAL: Duration = Duration::from_secs(4);
+/// Time between two probes: a second less than [`READ_TIMEOUT`], as in etcd.
+const PROBE_INTERVAL: Duration = Duration::from_secs(4);
+/// Size of the chunks in which a snapshot is read and sent.
+const SNAPSHOT_CHUNK_BYTES: Knob<usize> = Knob::new(256 << 10, 1_000..=8_000);
+/// Delay between chunks under client load. It limits a snapshot to 200 MB/s, a small share
+/// of this thread's capacity.
+const SNAPSHOT_PAUSE: Duration = Duration::from_millis(1);
+/// A snapshot transfer is aborted after this long without progress. The receiver may have lost
+/// power and would never respond.
+const SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum number of bytes read from the error body when a member rejects a request.
+const ERROR_BODY_BYTES_MAX: usize = 1 << 10;
+/// Oldest cluster version that we can talk to.
+const MIN_CLUSTER_VERSION: &str = "3.0.0";
+
+/// etcd's log message for a new stream. Start scripts wait for it to tell whether a member still
+/// belongs to its cluster.
+pub(crate) const STREAM_ESTABLISHED: &str = "established TCP streaming connection with remote peer";
+
+/// Header of a stream whose sender renews leases only with a recent confirmation of its leadership.
+/// Only such a leader may be replaced before the election timeout.
+pub(crate) const FAST_FAILOVER: &str = "X-Norn-Fast-Failover";
+/// Minimum time between two reports that part of an append has arrived: half a default heartbeat.
+const PARTIAL_APPEND_INTERVAL: Duration = Duration::from_millis(50);
+
+/// What the transport needs from the local member.
+pub trait LocalMember {
+    /// Queues an input for the node.
+    #[allow(deprecated)]
+    fn enqueue(&self, input: NodeInput) {
+        norn_node::Input::from_node_input(input).into_iter().for_each(|input| self.input(input));
+    }
+    #[doc(hidden)]
+    #[deprecated(note = "use `enqueue`")]
+    #[allow(deprecated)]
+    fn input(&self, input: norn_node::Input);
+    fn log(&self) -> &Log;
+    /// Returns another handle for reading the disk.
+    fn reader(&self) -> Reader;
+    fn knows_cluster_version(&self) -> bool;
+    /// Whether clients send so many requests that a snapshot must be throttled.
+    #[doc(alias = "is_under_load")]
+    fn is_asked(&self) -> bool {
+        true
+    }
+    /// Records that a peer reported this member as removed from the cluster.
+    #[doc(alias = "mark_removed")]
+    fn removed(&self);
+}
+
+/// The sending end of a stream that a peer has opened.
+struct StreamWriter {
+    parts: mpsc::Sender<BodyPart>,
+    encoder: Encoder,
+}
+
+struct Peer {
+    urls: Vec<String>,
+    /// The URLs in its last request. They may be newer than those in the local log.
+    announced_urls: Vec<String>,
+    writers: BTreeMap<StreamKind, StreamWriter>,
+    /// Tasks that read the member's streams, and the task that probes it.
+    readers: Vec<JoinHandle<()>>,
+    /// Number of the member's streams that are currently being read.
+    live_streams: Rc<Cell<usize>>,
+    pipeline: Rc<Pipeline>,
+}
+
+impl Drop for Peer {
+    fn drop(&mut self) {
+        for reader in &self.readers {
+            reader.abort();
+        }
+    }
+}
+
+pub struct Transport {
+    pub metrics: NetworkMetrics,
+    pub dialer: Dialer,
+    pub(super) pool: ConnectionPool,
+    id: Cell<u64>,
+    cluster_id: Cell<u64>,
+    /// The local member's peer URLs, sent to peers so that they can reach it.
+    urls: Vec<String>,
+    peers: RefCell<BTreeMap<u64, Peer>>,
+    /// Members of the cluster being joined. Used until the local log contains the membership.
+    remotes: RefCell<BTreeMap<u64, Vec<String>>>,
+    removed: RefCell<BTreeSet<u64>>,
+    /// Senders that belong to the cluster but are not in the local log yet, because they joined
+    /// while this member was down. One of them may be the leader, and without responding to it this
+    /// member would never learn of them.
+    unknown_peers: RefCell<BTreeMap<u64, UnknownPeer>>,
+    /// Throttles repeated log lines about streams that cannot be opened.
+    dial_errors: LogThrottle,
+}
+
+struct UnknownPeer {
+    urls: Vec<String>,
+    pipeline: Rc<Pipeline>,
+}
+
+impl Transport {
+    pub fn new(urls: Vec<String>, dialer: Dialer) -> Rc<Transport> {
+        Rc::new(Transport {
+            metrics: NetworkMetrics::default(),
+            dialer,
+            pool: ConnectionPool::default(),
+            id: Cell::new(0),
+            cluster_id: Cell::new(0),
+            urls,
+            peers: RefCell::default(),
+            remotes: RefCell::default(),
+            removed: RefCell::default(),
+            unknown_peers: RefCell::default(),
+            dial_errors: LogThrottle::default(),
+        })
+    }
+
+    pub fn set_identity(&self, id: u64, cluster_id: u64, remotes: &[Member]) {
+        self.id.set(id);
+        self.cluster_id.set(cluster_id);
+        let others = remotes.iter().filter(|m| m.id != id);
+        self.remotes.borrow_mut().extend(others.map(|m| (m.id, m.peer_urls.clone())));
+    }
+
+    pub fn id(&self) -> u64 {
+        self.id.get()
+    }
+
+    pub fn cluster_id(&self) -> u64 {
+        self.cluster_id.get()
+    }
+
+    pub fn is_removed(&self, id: u64) -> bool {
+        self.removed.borrow().contains(&id)
+    }
+
+    pub fn has_peer(&self, id: u64) -> bool {
+        self.peers.borrow().contains_key(&id)
+    }
+
+    pub fn set_members(
+        self: &Rc<Self>,
+        local: &Rc<impl LocalMember + 'static>,
+        members: Vec<Member>,
+        removed: Vec<u64>,
+    ) {
+        self.removed.borrow_mut().extend(removed);
+        let mut wanted: BTreeMap<u64, Vec<String>> = self.remotes.borrow().clone();
+        wanted.extend(members.into_iter().map(|m| (m.id, m.peer_urls)));
+        wanted.retain(|id, _| *id != self.id() && !self.is_removed(*id));
+        let mut peers = self.peers.borrow_mut();
+        self.unknown_peers
+            .borrow_mut()
+            .retain(|id, _| !wanted.contains_key(id) && !self.is_removed(*id));
+        let is_unchanged = |urls: &Vec<String>, peer: &Peer| *urls == peer.urls;
+        peers.retain(|id, peer| wanted.get(id).is_some_and(|urls| is_unchanged(urls, peer)));
+        for (id, urls) in wanted {
+            if peers.contains_key(&id) {
+                continue;
+            }
+            let live_streams = Rc::new(Cell::new(0));
+            let readers = [StreamKind::MsgApp, StreamKind::Message].map(|kind| {
+                let reader = StreamReader {
+                    transport: Rc::clone(self),
+                    local: Rc::clone(local),
+                    peer: id,
+                    urls: urls.clone(),
+                    kind,
+                    live_streams: Rc::clone(&live_streams),
+                };
+                task::spawn_local(reader.run())
+            });
+            let pipeline = Rc::default();
+            let prober = Rc::clone(self).probe(id, urls.clone());
+            let readers: Vec<_> = readers.into_iter().chain([task::spawn_local(prober)]).collect();
+            let writers = BTreeMap::new();
+            let announced_urls = Vec::new();
+            peers.insert(
+                id,
+                Peer { urls, announced_urls, writers, readers, live_streams, pipeline },
+            );
+        }
+    }
+
+    /// Remembers the ID and URLs of a request's sender.
+    pub fn add_unknown_peer(&self, from: u64, urls: &str) {
+        let urls = urls.split(',').map(str::to_owned).collect();
+        if let Some(peer) = self.peers.borrow_mut().get_mut(&from) {
+            peer.announced_urls = urls;
+            return;
+        }
+        let mut unknown_peers = self.unknown_peers.borrow_mut();
+        if from == self.id() || self.is_removed(from) || unknown_peers.len() >= UNKNOWN_PEERS_MAX {
+            return;
+        }
+        unknown_peers.entry(from).or_insert_with(|| UnknownPeer { urls, pipeline: Rc::default() });
+    }
+
+    /// Logs that the member `from` has taken this one for the member `to`.
+    pub(crate) fn log_id_mismatch(&self, log: &Log, from: u64, to: &str) {
+        let (local, from) = (format!("{:x}", self.id()), format!("{from:x}"));
+        if self.dial_errors.count("ID mismatch", &from).is_some() {
+            let fields = [
+                ("local-member-id", (&local).into()),
+                ("remote-peer-id-from", (&from).into()),
+                ("remote-peer-id-header", to.into()),
+            ];
+            log.warn("ignored streaming request; ID mismatch", &fields);
+        }
+    }
+
+    /// Creates the outgoing stream that a peer has requested.
+    pub fn attach(&self, peer: u64, kind: StreamKind) -> Option<mpsc::Receiver<BodyPart>> {
+        let mut peers = self.peers.borrow_mut();
+        let peer = peers.get_mut(&peer)?;
+        let (parts, receiver) = mpsc::channel(QUEUE_MAX);
+        let encoder = Encoder::new(kind);
+        peer.writers.insert(kind, StreamWriter { parts, encoder });
+        Some(receiver)
+    }
+
+    /// Completes when the connections that a peer has opened to this member are closed. They break
+    /// when its process ends, but not when a proxy in front of it restarts.
+    async fn wait_for_writers_closed(&self, peer: u64) {
+        let senders = |peer: &Peer| Vec::from_iter(peer.writers.values().map(|w| w.parts.clone()));
+        let senders = self.peers.borrow().get(&peer).map(senders).unwrap_or_default();
+        for sender in senders {
+            sender.closed().await;
+        }
+    }
+
+    /// All known URLs by peer, including senders that are not in the local log.
+    pub(crate) fn peer_urls(&self) -> BTreeMap<u64, BTreeSet<String>> {
+        let (peers, unknown) = (self.peers.borrow(), self.unknown_peers.borrow());
+        let all = |peer: &Peer| peer.urls.iter().chain(&peer.announced_urls).cloned().collect();
+        let unknown = unknown.iter().map(|(id, peer)| (*id, peer.urls.iter().cloned().collect()));
+        peers.iter().map(|(id, peer)| (*id, all(peer))).chain(unknown).collect()
+    }
+
+    /// Logs that a message to or from `peer` is dropped. Repeats are counted.
+    pub(crate) fn log_drop(&self, log: &Log, peer: u64, reason: &str) {
+        let Some(repeated) = self.dial_errors.count("dropped", reason) else { return };
+        let (peer, count) = (format!("{peer:x}"), repeated.saturating_add(1).cast_signed());
+        let fields = [
+            ("reason", reason.into()),
+            ("remote-peer-id", (&peer).into()),
+            ("count", count.into()),
+        ];
+        log.warn("dropped a raft message", &fields);
+    }
+
+    /// Records that messages to a peer were lost. Raft sends them again.
+    fn on_send_failed(&self, local: &impl LocalMember, peer: u64, reason: &str) {
+        self.metrics.send_failed(peer);
+        self.log_drop(local.log(), peer, reason);
+        local.enqueue(NodeInput::PeerUnreachable { peer });
+    }
+
+    /// Sends the messages of one turn.
+    pub fn send(self: &Rc<Self>, local: &Rc<impl LocalMember + 'static>, messages: Vec<Message>) {
+        let mut chunks: BTreeMap<(u64, StreamKind), ChunkedBuffer> = BTreeMap::new();
+        let mut peers = self.peers.borrow_mut();
+        for message in messages {
+            let to = message.to.0;
+            let Some(peer) = peers.get_mut(&to) else {
+                match self.unknown_peers.borrow().get(&to) {
+                    Some(unknown) => self.post(local, &unknown.urls, &unknown.pipeline, message),
+                    None => self.log_drop(local.log(), to, "the recipient's URLs are not known"),
+                }
+                continue;
+            };
+            let is_append = message.kind == MessageKind::App;
+            let kind = match is_append && peer.writers.contains_key(&StreamKind::MsgApp) {
+                true => StreamKind::MsgApp,
+                false => StreamKind::Message,
+            };
+            match peer.writers.get_mut(&kind) {
+                Some(writer) => {
+                    writer.encoder.encode(&message, chunks.entry((to, kind)).or_default());
+                }
+                None => self.post(local, &peer.urls, &peer.pipeline, message),
+            }
+        }
+        for ((to, kind), chunks) in chunks {
+            let Some(peer) = peers.get_mut(&to) else { continue };
+            let Some(writer) = peer.writers.get_mut(&kind) else { continue };
+            let chunks = chunks.into_chunks();
+            let len = chunks.iter().map(Bytes::len).sum();
+            let mut chunks = chunks.into_iter();
+            if chunks.all(|chunk| writer.parts.try_send(BodyPart::Raw(chunk)).is_ok()) {
+                self.metrics.sent(to, len);
+            } else {
+                // The queue is full or closed. The decoder is now out of sync with the encoder, so
+                // the peer has to open a new stream.
+                peer.writers.remove(&kind);
+                self.on_send_failed(&**local, to, "the stream to the peer is full or closed");
+            }
+        }
+    }
+
+    fn post(
+        self: &Rc<Self>,
+        local: &Rc<impl LocalMember + 'static>,
+        urls: &[String],
+        pipeline: &Rc<Pipeline>,
+        message: Message,
+    ) {
+        let to = message.to.0;
+        if pipeline.in_flight.get() >= POSTS_MAX {
+            // Queue the message, because raft does not resend proposals. A lost one would keep its
+            // client waiting until the request times out.
+            let mut waiting = pipeline.waiting.borrow_mut();
+            if waiting.len() < WAITING_POSTS_MAX {
+                return waiting.push_back(message);
+            }
+            drop(waiting);
+            return self.on_send_failed(&**local, to, "too many messages wait for the peer");
+        }
+        pipeline.in_flight.set(pipeline.in_flight.get() + 1);
+        let (pipeline, transport) = (Rc::clone(pipeline), Rc::clone(self));
+        let (local, urls) = (Rc::clone(local), urls.to_vec());
+        task::spawn_local(async move {
+            let mut next = Some(message);
+            while let Some(message) = next {
+                let mut body = Vec::new();
+                codec::encode_message_into(&message, &mut body);
+                let (len, taken) = (body.len(), pipeline.accepted.get());
+                let is_proposal = message.kind == MessageKind::Prop;
+                if transport.try_post(&urls, &pipeline, body.into(), is_proposal).await {
+                    transport.metrics.sent(to, len);
+                } else {
+                    // The queued messages would fail too, unless the member has accepted others in
+                    // the meantime.
+                    let is_silent = pipeline.accepted.get() == taken;
+                    let queued = if is_silent { pipeline.waiting.take().len() } else { 0 };
+                    (0..queued).for_each(|_| transport.metrics.send_failed(to));
+                    transport.on_send_failed(&*local, to, "the peer did not accept a POST");
+                }
+                next = pipeline.waiting.borrow_mut().pop_front();
+            }
+            pipeline.in_flight.set(pipeline.in_flight.get() - 1);
+        });
+    }
+
+    /// Posts a message, reusing the previous connection if possible. The next URL is tried only if
+    /// nothing was sent, because a proposal that arrives twice is applied twice. Proposals always
+    /// get a new connection: a restarted member resets the old one, and nothing would resend the
+    /// proposal.
+    async fn try_post(
+        &self,
+        urls: &[String],
+        pipeline: &Pipeline,
+        body: Bytes,
+        is_proposal: bool,
+    ) -> bool {
+        let request = |url: &str| {
+            self.add_peer_headers(dialer::request("POST", url, "/raft"))
+                .header("Content-Type", "application/protobuf")
+                .body(Full::new(body.clone()))
+        };
+        let sent = async {
+            if !is_proposal
+                && let Some((url, mut sender)) = pipeline.idle.take()
+                && sender.ready().await.is_ok()
+                && let Ok(request) = request(&url)
+            {
+                match sender.try_send_request(request).await {
+                    Ok(response) => return pipeline.finish_post(&url, sender, response.status()),
+                    // The member had closed the connection and has not seen the message.
+                    Err(error) if error.message().is_some() => {}
+                    Err(_) => return false,
+                }
+            }
+            for url in urls {
+                // A URL may contain characters that are invalid in a header.
+                let Ok(request) = request(url) else { continue };
+                let Ok(mut sender) = self.dialer.connect(url).await else { continue };
+                let response = sender.send_request(request).await;
+                return response
+                    .is_ok_and(|response| pipeline.finish_post(url, sender, response.status()));
+            }
+            false
+        };
+        time::timeout(READ_TIMEOUT, sent).await.unwrap_or(false)
+    }
+
+    /// Adds the headers that all requests between members have.
+    fn add_peer_headers(&self, request: http::request::Builder) -> http::request::Builder {
+        request
+            .header("X-Server-From", format!("{:x}", self.id()))
+            .header("X-Server-Version", SERVER_VERSION)
+            .header("X-Min-Cluster-Version", MIN_CLUSTER_VERSION)
+            .header(dialer::CLUSTER_ID, format!("{:x}", self.cluster_id()))
+            .header("X-PeerURLs", self.urls.join(","))
+    }
+
+    pub fn send_snapshot(
+        self: &Rc<Self>,
+        local: &Rc<impl LocalMember + 'static>,
+        message: Message,
+        file: FileName,
+    ) {
+        let to = message.to.0;
+        let urls = self.peers.borrow().get(&to).map(|peer| peer.urls.clone()).unwrap_or_default();
+        let (transport, local) = (Rc::clone(self), Rc::clone(local));
+        task::spawn_local(async move {
+            let len = local.reader().len(&file).ok().flatten().unwrap_or(0);
+            let fields = [
+                ("snapshot-index", Value::Number(snapshot_index(&message).cast_signed())),
+                ("remote-peer-id", Value::Text(&format!("{to:x}"))),
+                ("bytes", Value::Number(len.cast_signed())),
+            ];
+            local.log().info("sending database snapshot", &fields);
+            transport.metrics.snapshot_send_started(to);
+            let began = Instant::now();
+            let mut failures = Vec::new();
+            let mut ok = false;
+            for url in &urls {
+                match transport.try_snapshot(&local, url, &message, &file).await {
+                    Ok(()) => {
+                        ok = true;
+                        local.log().info("sent database snapshot", &fields);
+                        break;
+                    }
+                    Err(error) => failures.push(format!("{url}: {error}")),
+                }
+            }
+            if !ok {
+                let why = match failures.is_empty() {
+                    true => "the member has no peer URL".to_owned(),
+                    false => failures.join("; "),
+                };
+                let [index, to, bytes] = fields;
+                let fields = [index, to, bytes, ("error", Value::Text(&why))];
+                local.log().warn("failed to send database snapshot", &fields);
+            }
+            transport.metrics.snapshot_sent(to, began.elapsed(), ok);
+            match ok {
+                true => transport.metrics.sent(to, usize::try_from(len).unwrap_or(usize::MAX)),
+                false => transport.metrics.send_failed(to),
+            }
+            local.enqueue(NodeInput::SnapshotSent { peer: to, is_ok: ok });
+            local.enqueue(NodeInput::ExportDone { file });
+        });
+    }
+
+    async fn try_snapshot(
+        &self,
+        local: &Rc<impl LocalMember + 'static>,
+        url: &str,
+        message: &Message,
+        file: &FileName,
+    ) -> Result<(), dialer::DialError> {
+        let (parts, body) = mpsc::channel(4);
+        let mut sender = self.dialer.connect::<Body>(url).await?;
+        let mut header = Vec::new();
+        codec::encode_message_into(message, &mut header);
+        let mut first = (header.len() as u64).to_be_bytes().to_vec();
+        first.extend_from_slice(&header);
+        let reader = local.reader();
+        // The length prevents the receiver from mistaking a truncated file for a complete one.
+        let len = first.len() as u64 + reader.len(file)?.unwrap_or(0);
+        let request = self
+            .add_peer_headers(dialer::request("POST", url, "/raft/snapshot"))
+            .header("Content-Type", "application/octet-stream")
+            .header("Content-Length", len)
+            .body(Body::Stream(body))?;
+        let taken = Rc::new(Cell::new(0));
+        let count = Rc::clone(&taken);
+        let (file, node) = (file.clone(), Rc::clone(local));
+        let feed = task::spawn_local(async move {
+            if parts.send(BodyPart::Raw(first.into())).await.is_err() {
+                return;
+            }
+            let mut at = 0;
+            while let Ok(chunk) = reader.read_at(&file, at, SNAPSHOT_CHUNK_BYTES.get()) {
+                at += chunk.len() as u64;
+                if chunk.is_empty() || parts.send(BodyPart::Raw(chunk)).await.is_err() {
+                    return;
+                }
+                count.set(at);
+                if node.is_asked() {
+                    time::sleep(SNAPSHOT_PAUSE).await;
+                } else {
+                    task::yield_now().await;
+                }
+            }
+        });
+        let stalled = async {
+            let mut before = None;
+            while before != Some(taken.get()) {
+                before = Some(taken.get());
+                time::sleep(SNAPSHOT_STALL_TIMEOUT).await;
+            }
+        };
+        let response = runtime::select! {
+            response = sender.send_request(request) => response,
+            () = stalled => {
+                feed.abort();
+                return Err("no progress".into());
+            }
+        };
+        feed.abort();
+        let response = response?;
+        let status = response.status().as_u16();
+        if status == 204 {
+            return Ok(());
+        }
+        Err(format!("status {status}: {}", error_text(response.into_body()).await).into())
+    }
+
+    /// Sends keep-alives, so that idle streams stay open.
+    pub async fn keep_alive(self: Rc<Self>) {
+        loop {
+            time::sleep(KEEP_ALIVE_INTERVAL).await;
+            self.pool.close_idle();
+            for peer in self.peers.borrow_mut().values_mut() {
+                peer.writers.retain(|kind, writer| {
+                    writer.parts.try_send(BodyPart::Raw(kind.keep_alive())).is_ok()
+                });
+            }
+        }
+    }
+
+    /// Probes a member for as long as it is a peer, and records the round-trip time.
+    async fn probe(self: Rc<Self>, peer: u64, urls: Vec<String>) {
+        for url in urls.iter().cycle() {
+            time::sleep(PROBE_INTERVAL).await;
+            let began = Instant::now();
+            if let Ok((200, _)) = self.get(url, "/raft/probing").await {
+                self.metrics.record_round_trip(peer, began.elapsed());
+            }
+        }
+    }
+
+    /// Polls the other members for their versions. The leader derives the cluster version from
+    /// them.
+    pub async fn poll_versions(self: Rc<Self>, local: Rc<impl LocalMember>) {
+        loop {
+            let peers: Vec<(u64, Vec<String>)> =
+                self.peers.borrow().iter().map(|(id, peer)| (*id, peer.urls.clone())).collect();
+            for (id, urls) in peers {
+                let mut version = None;
+                for url in urls {
+                    if let Ok((200, body)) = self.get(&url, "/version").await {
+                        version = server_version(&body);
+                        break;
+                    }
+                }
+                local.enqueue(NodeInput::PeerVersion { peer: id, version });
+            }
+            let pause =
+                if local.knows_cluster_version() { VERSION_POLL_INTERVAL } else { REDIAL_INTERVAL };
+            time::sleep(pause).await;
+        }
+    }
+
+    pub fn active_peers(&self) -> usize {
+        self.peers.borrow().values().filter(|peer| peer.live_streams.get() > 0).count()
+    }
+}
+
+/// Reads the reason from the body of an error response.
+async fn error_text(body: Incoming) -> String {
+    let body = http_body_util::Limited::new(body, ERROR_BODY_BYTES_MAX).collect();
+    let body = time::timeout(READ_TIMEOUT, body).await.ok().and_then(Result::ok);
+    let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+    String::from_utf8_lossy(&body).trim_end().to_owned()
+}
+
+pub fn snapshot_index(message: &Message) -> u64 {
+    message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index.0)
+}
+
+pub fn server_version(body: &[u8]) -> Option<(u64, u64)> {
+    let json: serde_json::Value = serde_json::from_slice(body).ok()?;
+    parse_version(json.get("etcdserver")?.as_str()?)
+}
+
+/// Opens one kind of stream to one member, and opens it again whenever it breaks.
+struct StreamReader<L> {
+    transport: Rc<Transport>,
+    local: Rc<L>,
+    peer: u64,
+    urls: Vec<String>,
+    kind: StreamKind,
+    live_streams: Rc<Cell<usize>>,
+}
+
+impl<L: LocalMember> StreamReader<L> {
+    async fn run(self) {
+        let mut attempt = 0;
+        // After a stream broke: the number of URLs that must still fail for the peer to count as
+        // down. `None` once that is reported, or if it must not be.
+        let mut urls_left = None;
+        loop {
+            // The delay counts from the start of the attempt, so a stream that breaks later is
+            // reopened immediately. It may have been closed because this member was removed, which
+            // it only learns from a new attempt while its clients are waiting.
+            let mut pause = pin!(time::sleep(REDIAL_INTERVAL));
+            let url = self.urls.get(attempt % self.urls.len().max(1));
+            attempt += 1;
+            if let Some(url) = url {
+                match self.open(url).await {
+                    Ok(response) => {
+                        let may_fail_over = response.headers().contains_key(FAST_FAILOVER);
+                        urls_left = may_fail_over.then_some(self.urls.len());
+                        self.log_stream(Level::Info, STREAM_ESTABLISHED, None);
+                        let error = self.read(response.into_body()).await.err();
+                        let error =
+                            error.map_or_else(|| "EOF".to_owned(), |error| error_chain(&*error));
+                        let text = "lost TCP streaming connection with remote peer";
+                        self.log_stream(Level::Warn, text, Some(&error));
+                    }
+                    Err(error) => {
+                        self.log_dial_error(url, &error_chain(&*error));
+                        urls_left = urls_left.map(|left| left.saturating_sub(1));
+                        match urls_left {
+                            Some(1..) => continue,
+                            // While the other stream is open, its reader will report.
+                            Some(0) if self.live_streams.get() == 0 => runtime::select! {
+                                () = self.transport.wait_for_writers_closed(self.peer) => {
+                                    self.local.enqueue(NodeInput::PeerDown { peer: self.peer });
+                                    urls_left = None;
+                                }
+                                () = &mut pause => continue,
+                            },
+                            _ => {}
+                        }
+                    }
+                }
+            }
+            pause.await;
+        }
+    }
+
+    fn log_stream(&self, level: Level, text: &str, error: Option<&str>) {
+        let (local, remote) = (format!("{:x}", self.transport.id()), format!("{:x}", self.peer));
+        let mut fields = vec![
+            ("stream-reader-type", self.kind.log_name().into()),
+            ("local-member-id", (&local).into()),
+            ("remote-peer-id", (&remote).into()),
+        ];
+        fields.extend(error.map(|error| ("error", error.into())));
+        self.local.log().line(level, None, text, &fields);
+    }
+
+    /// Logs each cause once. Repeats are counted.
+    fn log_dial_error(&self, url: &str, error: &str) {
+        let id = format!("{:x}", self.peer);
+        let Some(suppressed) = self.transport.dial_errors.count(&id, &format!("{url} {error}"))
+        else {
+            return;
+        };
+        let suppressed = i64::try_from(suppressed).unwrap_or(i64::MAX);
+        let fields = [
+            ("remote-peer-id", (&id).into()),
+            ("url", url.into()),
+            ("error", error.into()),
+            ("repeated", suppressed.into()),
+        ];
+        self.local.log().warn("cannot connect to a member", &fields);
+    }
+
+    async fn open(&self, url: &str) -> Result<http::Response<Incoming>, dialer::DialError> {
+        let mut sender = self.transport.dialer.connect::<Full<Bytes>>(url).await?;
+        let path = format!("/raft/stream/{}/{:x}", self.kind.path(), self.transport.id());
+        let request = self
+            .transport
+            .add_peer_headers(dialer::request("GET", url, &path))
+            .header("X-Raft-To", format!("{:x}", self.peer))
+            .body(Full::default())?;
+        let result = time::timeout(READ_TIMEOUT, sender.send_request(request)).await?;
+        let response = result?;
+        match response.status().as_u16() {
+            200 => {}
+            410 => {
+                self.local.removed();
+                return Err("removed member".into());
+            }
+            // The body is the whole error, as in etcd's log: "cluster ID mismatch", for example.
+            412 => return Err(error_text(response.into_body()).await.into()),
+            status => return Err(format!("status {status}").into()),
+        }
+        let version = response.headers().get("X-Server-Version").and_then(|v| v.to_str().ok());
+        if version.and_then(parse_version).is_none() {
+            return Err("no version".into());
+        }
+        Ok(response)
+    }
+
+    async fn read(&self, mut body: Incoming) -> Result<(), dialer::DialError> {
+        let live = ActiveStreamGuard::new(self);
+        let mut decoder = Decoder::new(self.kind, self.peer, self.transport.id());
+        let keep_alive_len = self.kind.keep_alive().len();
+        let mut last_report = Instant::now();
+        loop {
+            let frame = time::timeout(READ_TIMEOUT, body.frame()).await?;
+            let Some(frame) = frame else { return Ok(()) };
+            let Ok(data) = frame?.into_data() else { continue };
+            decoder.push(&data);
+            self.transport.metrics.received(self.peer, data.len());
+            let mut is_partial = self.kind == StreamKind::MsgApp && data.len() > keep_alive_len;
+            while let Some(message) = decoder.next_message().map_err(|bad| {
+                self.transport.metrics.receive_failed(self.peer);
+                bad.0
+            })? {
+                is_partial = false;
+                // Messages must come from the stream's peer. Only forwarded requests may have
+                // another sender.
+                let is_forwarded =
+                    matches!(message.kind, MessageKind::Prop | MessageKind::ReadIndex);
+                if (message.from == NodeId(self.peer) || is_forwarded) && !message.kind.is_local() {
+                    live.reader.local.enqueue(NodeInput::Message(message));
+                } else {
+                    let reason = "its sender or type is not possible on this stream";
+                    self.transport.log_drop(self.local.log(), self.peer, reason);
+                }
+            }
+            if is_partial && last_report.elapsed() >= PARTIAL_APPEND_INTERVAL {
+                last_report = Instant::now();
+                self.local.enqueue(NodeInput::PartialAppend { peer: self.peer });
+            }
+        }
+    }
+}
+
+/// Counts a stream as active until dropped.
+struct ActiveStreamGuard<'a, L: LocalMember> {
+    reader: &'a StreamReader<L>,
+}
+
+impl<'a, L: LocalMember> ActiveStreamGuard<'a, L> {
+    fn new(reader: &'a StreamReader<L>) -> ActiveStreamGuard<'a, L> {
+        let count = reader.live_streams.get();
+        reader.live_streams.set(count + 1);
+        if count == 0 {
+            let id = reader.peer;
+            reader.transport.metrics.set_active(id, true);
+            reader.local.enqueue(NodeInput::PeerActive { peer: id, is_active: true });
+            let text = format!("{id:x}");
+            let mut fields = vec![("peer-id", Value::Text(&text))];
+            if let Some(suppressed @ 1..) = reader.transport.dial_errors.clear(&text) {
+                fields.push((
+                    "repeated-failures",
+                    i64::try_from(suppressed).unwrap_or(i64::MAX).into(),
+                ));
+            }
+            reader.local.log().info("peer became active", &fields);
+        }
+        ActiveStreamGuard { reader }
+    }
+}
+
+impl<L: LocalMember> Drop for ActiveStreamGuard<'_, L> {
+    fn drop(&mut self) {
+        let count = self.reader.live_streams.get() - 1;
+        self.reader.live_streams.set(count);
+        if count == 0 {
+            let id = self.reader.peer;
+            self.reader.transport.metrics.set_active(id, false);
+            self.reader.local.enqueue(NodeInput::PeerActive { peer: id, is_active: false });
+            let text = format!("{id:x}");
+            self.reader.local.log().warn(
+                "peer became inactive (message send to peer failed)",
+                &[("peer-id", Value::Text(&text))],
+            );
+        }
+    }
+}
+
+/// Formats an error followed by its causes.
+fn error_chain(error: &dyn std::error::Error) -> String {
+    let causes = std::iter::successors(Some(error), |error| error.source());
+    let mut texts: Vec<String> = causes.map(ToString::to_string).collect();
+    // Some errors repeat the text of their cause.
+    texts.dedup_by(|cause, error| error.contains(&**cause));
+    texts.join(": ")
+}
+
+pub fn hex_header(id: u64) -> HeaderValue {
+    HeaderValue::from_str(&format!("{id:x}")).expect("hex digits are a header value")
+}

@@ -1,0 +1,10 @@
+//! The operating system: disk and files, threads, clocks, sockets and signals. `runtime` has a
+//! simulated twin of each.
+
+pub mod disk;
+#[allow(dead_code, reason = "the simulated runtime has its own")]
+mod memory;
+pub mod open_files;
+pub mod runtime;
+#[allow(dead_code, reason = "the simulated runtime has no use for it: there a panic ends the run")]
+pub(crate) mod supervisor;

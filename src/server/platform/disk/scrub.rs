@@ -1,0 +1,211 @@
+//! The file operations of a scrub. Each runs on a thread of its own: it may take long, or hang with
+//! the disk.
+
+use std::cell::Cell;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use norn_files::lock::Presence;
+use norn_files::{LayeredDisk, to_disk_error};
+use norn_storage::scrub::{ScrubError, ScrubTarget};
+use norn_storage::{Disk, DiskError, DiskRead, FileName, quarantine};
+use rustix::fs::{Advice, Mode, OFlags};
+use rustix::io::Errno;
+use tokio::sync::oneshot;
+
+use super::{FileDisk, FileReader};
+use crate::platform::supervisor::supervise_thread;
+
+/// Alignment of offset, length and buffer for `O_DIRECT`: the largest usual logical block.
+const ALIGN: usize = 4096;
+/// Bytes per read. A sync of the WAL waits for at most one such read.
+const READ_BYTES: usize = 64 << 10;
+/// A scrub pauses for this many times the duration of each read and its verification. It thus takes
+/// a tenth of the disk and of a core, and less of a busy disk.
+const PAUSE_FACTOR: u32 = 9;
+/// Longest pause, so that one slow read does not stop the scrub.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// Runs blocking work on a new thread at the lowest priority. The work can check whether its result
+/// is still wanted.
+pub(crate) async fn in_background<T: Send + 'static>(
+    work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
+) -> Result<T, DiskError> {
+    let (sender, result) = oneshot::channel();
+    let name = FileName::new("norn-scrub");
+    let spawned =
+        std::thread::Builder::new().name(name.to_string()).spawn(supervise_thread(move || {
+            // On Linux this concerns the calling thread only. A scrub works without it, too.
+            let _ = rustix::process::nice(19);
+            let result = work(&|| !sender.is_closed());
+            let _ = sender.send(result);
+        }));
+    spawned.map_err(|error| to_disk_error(&name, "spawn", &error))?;
+    result.await.map_err(|_| DiskError::Latched)
+}
+
+/// Verifies a file as stored on the device, bypassing the page cache. Returns the bytes read.
+pub(crate) async fn verify(reader: &FileReader, target: ScrubTarget) -> Result<u64, ScrubError> {
+    let path = reader.root.paths.path(target.file());
+    in_background(move |is_wanted| {
+        let open = |flags| {
+            let flags = OFlags::RDONLY | OFlags::CLOEXEC | flags;
+            rustix::io::retry_on_intr(|| rustix::fs::open(&path, flags, Mode::empty()))
+        };
+        let (opened, is_direct) = match open(OFlags::DIRECT) {
+            Err(Errno::INVAL) => (open(OFlags::empty()), false),
+            opened => (opened, true),
+        };
+        let file = File::from(
+            opened.map_err(|error| to_disk_error(target.file(), "open", &error.into()))?,
+        );
+        let (bytes, resumed) = (Cell::new(0), Cell::new(Instant::now()));
+        let reader = DeviceReader { file, is_direct, is_wanted, bytes, resumed };
+        target.verify(&reader).map(|()| reader.bytes.get())
+    })
+    .await?
+}
+
+/// Keeps a damaged file for the operator, before the node replaces it. Returns the name of the
+/// copy.
+pub(crate) async fn preserve(
+    reader: &FileReader,
+    target: &ScrubTarget,
+    quarantine_dir: FileName,
+) -> Result<FileName, DiskError> {
+    let (paths, file, is_wal) = (reader.root.paths.clone(), target.file().clone(), target.is_wal());
+    in_background(move |_| {
+        let (mut disk, mut ops) = (LayeredDisk::plain(paths.clone()), Vec::new());
+        let to = match is_wal {
+            true => quarantine::reserve_wal_copy(&disk, &file, &mut ops)?,
+            false => quarantine::reserve(&disk, &quarantine_dir, file.base(), &mut ops)?,
+        };
+        ops.iter().try_for_each(|op| disk.execute(op))?;
+        // A link needs no space, and no read of a sector that may be unreadable. The identity file
+        // is the only one that is replaced in place.
+        let (from, copy) = (paths.path(&file), paths.path(&to));
+        if file.base() == norn_storage::identity::FILE || std::fs::hard_link(&from, &copy).is_err()
+        {
+            std::fs::copy(from, &copy).map_err(|error| {
+                // A partial copy may have taken the last free space.
+                let _ = std::fs::remove_file(&copy);
+                to_disk_error(&file, "copy", &error)
+            })?;
+        }
+        Ok(to)
+    })
+    .await?
+}
+
+/// Free space on the file system of the store. `None`: it is unknown.
+pub(crate) async fn free_bytes(reader: &FileReader) -> Option<u64> {
+    let dir = reader.root.paths.data_dir.join("member");
+    let stat = in_background(move |_| rustix::fs::statvfs(dir)).await.ok()?.ok()?;
+    // Some file systems report no size at all.
+    (stat.f_blocks > 0).then(|| stat.f_bavail.saturating_mul(stat.f_frsize))
+}
+
+/// Checks that the files that the server writes to have not been removed or replaced.
+pub(crate) fn presence(disk: &FileDisk) -> impl Future<Output = Presence> + use<> {
+    let lock = Arc::clone(&disk.lock);
+    async move { tokio::task::spawn_blocking(move || lock.presence()).await.unwrap_or(Presence::Intact) }
+}
+
+/// An open file that is read with pauses, bypassing the page cache. It stays the same file even if
+/// another takes its name.
+struct DeviceReader<'a> {
+    file: File,
+    /// Whether the file system supports `O_DIRECT`. If not, cached pages are dropped before a read.
+    is_direct: bool,
+    is_wanted: &'a dyn Fn() -> bool,
+    bytes: Cell<u64>,
+    /// End of the last pause.
+    resumed: Cell<Instant>,
+}
+
+impl DeviceReader<'_> {
+    fn read_aligned(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        std::thread::sleep((self.resumed.get().elapsed() * PAUSE_FACTOR).min(PAUSE_MAX));
+        self.resumed.set(Instant::now());
+        if !self.is_direct {
+            let len = std::num::NonZeroU64::new(buffer.len() as u64);
+            // A rejected advice says nothing about the file, so it must not count as damage.
+            let _ = rustix::fs::fadvise(&self.file, offset, len, Advice::DontNeed);
+        }
+        loop {
+            match self.file.read_at(buffer, offset) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                read => return read,
+            }
+        }
+    }
+}
+
+impl DiskRead for DeviceReader<'_> {
+    fn list(&self, _: &FileName) -> Result<Vec<String>, DiskError> {
+        Ok(Vec::new())
+    }
+
+    fn len(&self, name: &FileName) -> Result<Option<u64>, DiskError> {
+        let metadata = self.file.metadata().map_err(|error| to_disk_error(name, "stat", &error))?;
+        Ok(metadata.is_file().then_some(metadata.len()))
+    }
+
+    fn read_at(&self, name: &FileName, offset: u64, len: usize) -> Result<Bytes, DiskError> {
+        let end = self.len(name)?.unwrap_or(0).min(offset.saturating_add(len as u64));
+        let mut memory = vec![0; READ_BYTES + ALIGN];
+        let aligned = memory.as_ptr().align_offset(ALIGN);
+        let (mut at, mut data) = (offset, Vec::with_capacity(end.saturating_sub(offset) as usize));
+        while at < end {
+            if !(self.is_wanted)() {
+                return Err(DiskError::Latched);
+            }
+            let (skipped, left) = ((at % ALIGN as u64) as usize, (end - at) as usize);
+            let wanted = (skipped + left).next_multiple_of(ALIGN).min(READ_BYTES);
+            let buffer = &mut memory[aligned..aligned + wanted];
+            let read = self.read_aligned(buffer, at - skipped as u64).map_err(|error| {
+                // An invalid request says nothing about the medium.
+                let is_invalid = error.kind() == io::ErrorKind::InvalidInput;
+                to_disk_error(name, if is_invalid { "read directly from" } else { "read" }, &error)
+            })?;
+            if read <= skipped {
+                break;
+            }
+            let chunk = &buffer[skipped..read.min(skipped + left)];
+            data.extend_from_slice(chunk);
+            at += chunk.len() as u64;
+        }
+        self.bytes.set(self.bytes.get() + data.len() as u64);
+        Ok(data.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unaligned_reads_return_the_bytes_of_the_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, name) = (dir.path().join("file"), FileName::new("file"));
+        let content: Vec<u8> = (0..3 * READ_BYTES + 77).map(|at| (at % 251) as u8).collect();
+        std::fs::write(&path, &content).unwrap();
+        let direct = rustix::fs::open(&path, OFlags::RDONLY | OFlags::DIRECT, Mode::empty());
+        let files = direct.map(|fd| (File::from(fd), true)).into_iter();
+        for (file, is_direct) in files.chain([(File::open(&path).unwrap(), false)]) {
+            let (bytes, resumed) = (Cell::new(0), Cell::new(Instant::now()));
+            let reader = DeviceReader { file, is_direct, is_wanted: &|| true, bytes, resumed };
+            for (offset, len) in
+                [(0, 1), (4095, 2), (7, 2 * READ_BYTES), (ALIGN, usize::MAX), (1 << 30, 5)]
+            {
+                let expected = content.get(offset..).unwrap_or_default();
+                let read = reader.read_at(&name, offset as u64, len).unwrap();
+                assert!(read == expected[..len.min(expected.len())], "{len} bytes at {offset}");
+            }
+        }
+    }
+}

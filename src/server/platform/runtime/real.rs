@@ -1,0 +1,222 @@
+//! The real runtime: tokio, threads and files.
+
+use std::future::{Future, poll_fn};
+use std::sync::{Arc, OnceLock};
+use std::thread::available_parallelism;
+
+use norn_node::{Config, Node, NodeInput};
+use norn_raft::Message;
+use tokio::runtime::{Builder, Runtime};
+pub use tokio::select;
+
+#[doc(hidden)]
+pub use compat::in_machine_runtime::*;
+use tokio::task::JoinSet;
+
+use crate::platform::disk::cpu_yield;
+use crate::platform::supervisor::Supervisor;
+
+mod compat;
+pub mod load;
+pub mod net;
+#[cfg(feature = "pprof")]
+pub mod profile;
+
+pub mod time {
+    use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+    pub use hyper_util::rt::TokioTimer as HyperTimer;
+    pub use tokio::time::{Instant, Sleep, sleep, timeout};
+
+    /// The wall clock, as Unix time.
+    pub fn unix() -> Duration {
+        SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+    }
+
+    /// A hook where the simulator delays messages between threads.
+    #[inline(always)]
+    pub async fn between_threads() {}
+}
+
+pub mod task {
+    use std::future::Future;
+
+    pub use tokio::task::{JoinHandle, yield_now};
+
+    use crate::platform::supervisor::SupervisedTask;
+
+    /// Starts a task. If it panics, [`block_on`](super::block_on) fails.
+    ///
+    /// It is boxed, because the runtime's own code would otherwise be compiled again
+    /// for each type of task. That was a tenth of this crate.
+    pub fn spawn_local<T: 'static>(task: impl Future<Output = T> + 'static) -> JoinHandle<T> {
+        tokio::task::spawn_local(SupervisedTask::new(Box::pin(task)))
+    }
+}
+
+pub(crate) use crate::platform::memory::memory_limit;
+
+/// Whether `/proc` describes this process.
+pub(crate) const HAS_PROCFS: bool = true;
+
+pub mod disk {
+    #[deprecated(note = "renamed to `SnapshotReceiver`")]
+    pub type Received = crate::platform::runtime::disk::SnapshotReceiver;
+    pub(crate) use crate::platform::disk::disable_prefetch;
+    pub use crate::platform::disk::received_snapshot::SnapshotReceiver;
+    pub(crate) use crate::platform::disk::scrub::{
+        free_bytes, in_background, presence, preserve, verify,
+    };
+    pub use crate::platform::disk::{FileDisk as Disk, FileReader as Reader};
+    pub(crate) use norn_files::lock::misplaced_wal;
+
+    /// The flight recorder needs no copy of real files.
+    pub const MIRROR: Option<norn_flight::MirrorFn> = None;
+}
+
+pub mod signal {
+    #[deprecated(note = "renamed to `ShutdownSignals`")]
+    pub type Ends = crate::platform::runtime::signal::ShutdownSignals;
+    use tokio::signal::unix::{Signal, SignalKind, signal};
+
+    /// The two signals that ask the process to shut down.
+    pub struct ShutdownSignals {
+        terminate: Signal,
+        interrupt: Signal,
+    }
+
+    impl ShutdownSignals {
+        /// Catches the signals. From now on they no longer end the process by themselves.
+        pub fn catch() -> std::io::Result<ShutdownSignals> {
+            let terminate = signal(SignalKind::terminate())?;
+            Ok(ShutdownSignals { terminate, interrupt: signal(SignalKind::interrupt())? })
+        }
+
+        /// Waits for the next signal. Returns its number and its name.
+        pub async fn next(&mut self) -> (i32, &'static str) {
+            tokio::select! {
+                _ = self.terminate.recv() => (SignalKind::terminate().as_raw_value(), "terminated"),
+                _ = self.interrupt.recv() => (SignalKind::interrupt().as_raw_value(), "interrupt"),
+            }
+        }
+    }
+}
+
+/// Runs a program on this thread until it ends.
+///
+/// # Errors
+/// The runtime cannot be created, or the program or one of its tasks or threads has panicked.
+pub fn block_on<F: Future>(program: F) -> std::io::Result<F::Output> {
+    let runtime = load::runtime(&load::ThreadLoad::current())?;
+    let supervisor = Arc::new(Supervisor::default());
+    let until_panic = async {
+        select! {
+            biased;
+            () = supervisor.panicked() => None,
+            output = program => Some(output),
+        }
+    };
+    let output = supervisor.run(|| tokio::task::LocalSet::new().block_on(&runtime, until_panic));
+    Ok(output.map_err(std::io::Error::other)?.expect("`run` fails after a panic"))
+}
+
+/// A number for random choices. It differs for every process and start.
+pub fn seed() -> u64 {
+    rand::random()
+}
+
+/// Cryptographically secure random bytes.
+pub fn secure_random() -> [u8; 16] {
+    rand::random()
+}
+
+/// Calls `poll` at this interval until it returns false. It has its own thread, so it may block.
+pub(crate) fn poll_in_background(
+    name: &str,
+    interval: std::time::Duration,
+    mut poll: impl FnMut() -> bool + Send + 'static,
+) -> std::io::Result<()> {
+    let run = move || {
+        while poll() {
+            std::thread::sleep(interval);
+        }
+    };
+    std::thread::Builder::new().name(name.to_owned()).spawn(run).map(drop)
+}
+
+/// Runs a long computation on a blocking thread.
+pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    // Two at a time, because this thread and the one that writes the log need cores, too.
+    static AT_ONCE: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(2);
+    let _turn = AT_ONCE.acquire().await.expect("the semaphore is never closed");
+    tokio::task::spawn_blocking(work).await.expect("it does not panic")
+}
+
+/// Number of threads for expensive work that clients cause. Four need a second or two for five
+/// thousand handshakes. Most other cores stay free for members on the same machine.
+const HELPERS_MAX: usize = 4;
+
+/// Runs a task on a small shared pool of helper threads. They yield the CPU often, because the node
+/// thread and the WAL thread may need their cores. Dropping the future cancels the task.
+pub async fn run_on_helper<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
+    static HELPERS: OnceLock<Option<Runtime>> = OnceLock::new();
+    let helpers = HELPERS.get_or_init(|| {
+        // This thread and the one that writes the log need cores, too.
+        let threads = available_parallelism().map_or(1, |cores| cores.get() / 2);
+        Builder::new_multi_thread()
+            .worker_threads(threads.clamp(1, HELPERS_MAX))
+            .thread_name("norn-clients")
+            .enable_time()
+            .on_thread_start(cpu_yield::enable)
+            .build()
+            .ok()
+    });
+    // `None`: no thread could be started.
+    let Some(helpers) = helpers else { return work.await };
+    let mut running = JoinSet::new();
+    let mut work = Box::pin(work);
+    let gentle = poll_fn(move |context| {
+        cpu_yield::if_due();
+        work.as_mut().poll(context)
+    });
+    running.spawn_on(gentle, helpers.handle());
+    let done = running.join_next().await.expect("there is one");
+    done.expect("it does not panic, and is not canceled")
+}
+
+/// Locks all memory of the process, so that it is never swapped out. Memory that is taken later is
+/// locked, too.
+///
+/// # Errors
+/// The system does not allow it. The text tells the operator how to change that.
+pub fn lock_memory() -> Result<(), String> {
+    use rustix::mm::{MlockAllFlags, mlockall};
+    use rustix::process::{Resource, getrlimit};
+    let remedy = "--memory-mlock needs an unlimited size of locked memory (ulimit -l unlimited, or LimitMEMLOCK=infinity for systemd)";
+    if getrlimit(Resource::Memlock).current.is_some() {
+        return Err(remedy.to_owned());
+    }
+    mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE)
+        .map_err(|error| format!("{remedy}: {error}"))
+}
+
+/// The default output of the log.
+pub fn stderr() -> std::io::Stderr {
+    std::io::stderr()
+}
+
+/// A hook where the simulator shrinks the node's size limits. It does nothing on real machines.
+pub fn adjust_config(config: Config) -> Config {
+    config
+}
+
+/// Hooks through which the simulator observes the node: its inputs, its messages, and its state
+/// after each turn.
+#[inline(always)]
+pub fn observe_turn_inputs(_: &[NodeInput]) {}
+
+#[inline(always)]
+pub fn observe_messages(_: &[Message]) {}
+
+#[inline(always)]
+pub fn observe_turn<R: norn_node::Reader>(_: &Node<R>) {}

@@ -1,0 +1,423 @@
+//! A simulated world of machines in one thread, on madsim's executor. Each machine has an address,
+//! a clock and a disk, and runs at most one process at a time. The [`Environment`] decides what
+//! happens to them.
+//!
+//! madsim provides the executor, which runs ready tasks in a seeded order, and the true time. It
+//! also intercepts the libc calls that return hash seeds and times. Machines, connections and disks
+//! are our own, because madsim's are unrealistic: its connections learn of a dead peer at once,
+//! even across partitions; its network refuses connections instead of letting them time out; and
+//! its nodes share one clock.
+//!
+//! A process is a madsim node, and each start creates a new one. Destructors of a killed process
+//! run late but harmlessly: its connections were closed when it was killed, and its disk handle
+//! belongs to an earlier start.
+
+mod address;
+mod clock;
+pub(crate) mod compat;
+mod connection;
+mod corruption;
+pub mod disk;
+pub mod load;
+pub mod net;
+pub mod signal;
+pub mod time;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::time::Duration;
+
+pub use clock::Clock;
+pub use corruption::Corruption;
+use madsim::task::NodeId;
+use norn_node::{Config, Node, NodeInput};
+use norn_raft::Message;
+use norn_storage::MemDisk;
+
+#[doc(hidden)]
+pub use crate::platform::runtime::simulated::compat::in_machine_runtime_simulated::*;
+
+pub mod task {
+    use std::future::Future;
+    use std::pin::Pin;
+
+    pub use madsim::task::{JoinHandle, yield_now};
+
+    /// Starts a task. It is boxed as in the real runtime, so there is less to compile.
+    pub fn spawn_local<T: 'static>(task: impl Future<Output = T> + 'static) -> JoinHandle<T> {
+        let task: Pin<Box<dyn Future<Output = T>>> = Box::pin(task);
+        madsim::task::spawn_local(task)
+    }
+}
+
+/// `select!` that polls its branches in their order. tokio's own choice is random, and no seed
+/// controls it.
+macro_rules! select {
+    ($($branches:tt)*) => { ::tokio::select! { biased; $($branches)* } };
+}
+pub(crate) use select;
+
+/// A machine, by its index in the world.
+pub type Host = usize;
+
+/// The source of all random decisions in a simulation, and the observer of its events.
+pub trait Environment {
+    /// Latency of one segment on a link.
+    fn link_delay(&mut self, from: Host, to: Host) -> Duration;
+    /// Bandwidth of one connection on a link, in bytes per second. `None` means unlimited.
+    fn link_rate(&mut self, _from: Host, _to: Host) -> Option<u64> {
+        None
+    }
+    /// Size of a small socket buffer, which causes short writes. `None` for a large one.
+    fn link_buffer(&mut self, _from: Host, _to: Host) -> Option<usize> {
+        None
+    }
+    /// Time from the repair of a link until held data is retransmitted.
+    fn resend_delay(&mut self) -> Duration;
+    /// Time that a batch takes on the disk.
+    fn disk_delay(&mut self, host: Host) -> Duration;
+    /// Reports that the disk failed during a write that is not the node's. A node that writes
+    /// nothing itself would never notice.
+    #[doc(alias = "on_disk_failure")]
+    fn disk_stopped(&mut self, host: Host);
+    /// The seed of a process that starts.
+    fn seed(&mut self, host: Host) -> u64;
+    /// Changes the limits of a node that starts.
+    #[doc(alias = "adjust_config")]
+    fn shape(&mut self, config: Config) -> Config;
+    /// Observes the node after each turn.
+    #[doc(alias = "on_turn")]
+    fn turned(&mut self, host: Host, node: &Node<disk::Reader>);
+    /// Observes a log line of a process.
+    #[doc(alias = "on_log_line")]
+    fn said(&mut self, host: Host, line: &str);
+    /// Observes data being sent.
+    #[doc(alias = "on_data_sent")]
+    fn carried(&mut self, from: Host, to: Host, data: &[u8]);
+    /// Reports that data was corrupted in transit.
+    #[doc(alias = "on_data_corrupted")]
+    fn spoilt(&mut self, from: Host, to: Host);
+    /// Reports that a reader kept reading after corrupt data as if it were valid.
+    #[doc(alias = "on_corruption_accepted")]
+    fn swallowed(&mut self, from: Host, to: Host);
+    /// Observes the inputs that a node is about to handle.
+    #[allow(deprecated)]
+    fn on_inputs(&mut self, host: Host, inputs: &[NodeInput]) {
+        let inputs = inputs.iter().cloned().filter_map(norn_node::Input::from_node_input);
+        self.takes(host, &Vec::from_iter(inputs));
+    }
+    #[doc(hidden)]
+    #[deprecated(note = "use `on_inputs`")]
+    #[allow(deprecated)]
+    fn takes(&mut self, _host: Host, _inputs: &[norn_node::Input]) {}
+    /// Observes the messages that a node sends to other members.
+    #[doc(alias = "on_messages")]
+    fn sends(&mut self, host: Host, messages: &[Message]);
+}
+
+struct Machine {
+    clock: Clock,
+    disk: MemDisk,
+    is_powered: bool,
+    process: Option<NodeId>,
+    shutdown_signal: signal::PendingSignal,
+}
+
+struct World {
+    fate: Box<dyn Environment>,
+    machines: Vec<Machine>,
+    /// Processes by madsim node, including those that have ended.
+    processes: BTreeMap<NodeId, Host>,
+    net: net::Net,
+}
+
+thread_local! {
+    static WORLD: RefCell<Option<World>> = const { RefCell::new(None) };
+}
+
+/// # Panics
+/// There is no world on this thread, because no simulation started the caller.
+fn with_world<T>(act: impl FnOnce(&mut World) -> T) -> T {
+    WORLD.with_borrow_mut(|world| act(world.as_mut().expect("a world was made")))
+}
+
+/// Like [`with_world`], for destructors, which may run after the world has ended.
+fn with_world_if_any(act: impl FnOnce(&mut World)) {
+    let _ = WORLD.try_with(|world| {
+        if let Ok(mut world) = world.try_borrow_mut()
+            && let Some(world) = world.as_mut()
+        {
+            act(world);
+        }
+    });
+}
+
+/// The true time since the beginning of the simulation.
+pub fn now() -> Duration {
+    madsim::time::TimeHandle::try_current().map_or(Duration::ZERO, |time| time.elapsed())
+}
+
+/// The machine of the current task. `None`: the task belongs to the simulation itself.
+pub fn current_host() -> Option<Host> {
+    let node = madsim::plugin::node();
+    with_world(|world| world.processes.get(&node).copied())
+}
+
+/// Makes an empty world on this thread. It replaces the one before.
+pub fn begin(env: Box<dyn Environment>) {
+    let world = World {
+        fate: env,
+        machines: Vec::new(),
+        processes: BTreeMap::new(),
+        net: net::Net::default(),
+    };
+    WORLD.set(Some(world));
+}
+
+/// Ends the world and returns its [`Environment`].
+pub fn end() -> Option<Box<dyn Environment>> {
+    WORLD.take().map(|world| world.fate)
+}
+
+/// Calls a function with the world's [`Environment`].
+pub fn with_environment<T>(act: impl FnOnce(&mut dyn Environment) -> T) -> T {
+    with_world(|world| act(world.fate.as_mut()))
+}
+
+/// Adds a machine. Its address is [`net::address`].
+pub fn add_machine(clock: Clock) -> Host {
+    with_world(|world| {
+        world.machines.push(Machine {
+            clock,
+            disk: MemDisk::new(),
+            is_powered: true,
+            process: None,
+            shutdown_signal: signal::PendingSignal::default(),
+        });
+        world.machines.len() - 1
+    })
+}
+
+/// Starts a process on a machine, powering it on if necessary.
+pub fn start<F>(host: Host, name: &str, program: impl FnOnce() -> F + Send + 'static)
+where
+    F: Future<Output = ()> + 'static,
+{
+    let node = madsim::runtime::Handle::current().create_node().name(name).build();
+    with_world(|world| {
+        let machine = &mut world.machines[host];
+        assert!(machine.process.is_none(), "one process at a time");
+        machine.process = Some(node.id());
+        machine.is_powered = true;
+        machine.shutdown_signal = signal::PendingSignal::default();
+        world.processes.insert(node.id(), host);
+    });
+    node.spawn(async move {
+        // The program lives only on this thread, but madsim's nodes accept only what could move to
+        // another one.
+        let _ = madsim::task::spawn_local(program()).await;
+    });
+}
+
+/// How a process is killed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CrashKind {
+    /// The process is killed. Its machine closes its connections, and keeps everything it wrote.
+    Process,
+    /// The machine loses power, without notifying its peers. `seed` decides how much unsynced data
+    /// survives.
+    Power,
+}
+
+/// Kills the process of a machine immediately.
+pub fn kill(host: Host, death: CrashKind, seed: u64) {
+    let node = with_world(|world| {
+        world.net.on_process_end(host, death == CrashKind::Process, world.fate.as_mut());
+        let machine = &mut world.machines[host];
+        machine.is_powered = death == CrashKind::Process;
+        match death {
+            CrashKind::Process => machine.disk.kill(seed),
+            CrashKind::Power => machine.disk.crash(seed),
+        }
+        machine.process.take()
+    });
+    if let Some(node) = node {
+        madsim::runtime::Handle::current().kill(node);
+    }
+}
+
+/// Pauses all tasks of a machine's process. Time keeps advancing.
+pub fn pause(host: Host) {
+    if let Some(node) = with_world(|world| world.machines[host].process) {
+        madsim::runtime::Handle::current().pause(node);
+    }
+}
+
+pub fn resume(host: Host) {
+    if let Some(node) = with_world(|world| world.machines[host].process) {
+        madsim::runtime::Handle::current().resume(node);
+    }
+}
+
+/// Sends SIGTERM to a process.
+pub fn terminate(host: Host) {
+    with_world(|world| world.machines[host].shutdown_signal.raise());
+}
+
+pub fn is_running(host: Host) -> bool {
+    with_world(|world| world.machines[host].process.is_some())
+}
+
+/// Returns the machine's disk, so that it can be made to fail.
+pub fn disk_of(host: Host) -> MemDisk {
+    with_world(|world| world.machines[host].disk.clone())
+}
+
+/// Replaces the disk of a machine by an empty one. The machine must have no process.
+pub fn replace_disk(host: Host) {
+    with_world(|world| {
+        let machine = &mut world.machines[host];
+        assert!(machine.process.is_none(), "a process of machine {host} uses its disk");
+        machine.disk = MemDisk::new();
+    });
+}
+
+/// Moves a machine's clock forward.
+pub fn jump_clock(host: Host, by: Duration) {
+    let at = now();
+    with_world(|world| world.machines[host].clock.jump(at, by));
+}
+
+/// Sets a machine's wall clock back. Its monotonic clock is unaffected.
+pub fn set_wall_clock_back(host: Host, by: Duration) {
+    with_world(|world| world.machines[host].clock.set_back(by));
+}
+
+/// Changes the rate of a machine's clock. `ppm` is how much it is too fast, in parts per million.
+pub fn set_clock_rate(host: Host, ppm: i64) {
+    let at = now();
+    with_world(|world| world.machines[host].clock.set_rate(at, ppm));
+}
+
+/// Cuts links. Each leads from one machine to another, in one direction.
+pub fn cut(links: impl IntoIterator<Item = (Host, Host)>) {
+    with_world(|world| world.net.cut(links));
+}
+
+/// Resets the connections between these pairs of machines, and refuses new ones, as a firewall may.
+pub fn reject(links: impl IntoIterator<Item = (Host, Host)>) {
+    with_world(|world| links.into_iter().for_each(|(a, b)| world.net.reject(a, b)));
+}
+
+/// Repairs all links.
+pub fn heal_links() {
+    with_world(|world| world.net.heal(world.fate.as_mut()));
+}
+
+/// Corrupts the next data from one machine to another, at a position where the reader can detect
+/// it. `None` cancels that.
+pub fn corrupt_next(from: Host, to: Host, corruption: Option<Corruption>) {
+    with_world(|world| world.net.corrupt_next(from, to, corruption));
+}
+
+/// Breaks all connections between two machines.
+pub fn reset_connections(a: Host, b: Host) {
+    with_world(|world| world.net.reset_between(a, b));
+}
+
+/// Fails, because the simulation starts programs itself.
+///
+/// # Errors
+/// Always: this build does not run on real machines.
+pub fn block_on<F: Future>(_: F) -> std::io::Result<F::Output> {
+    Err(std::io::Error::other("built for the simulation (--cfg madsim): norn-sim runs this"))
+}
+
+pub fn seed() -> u64 {
+    let host = current_host();
+    with_world(|world| host.map_or(1, |host| world.fate.seed(host)))
+}
+
+/// Random bytes for secrets. They are predictable from the simulation's seed.
+pub fn secure_random() -> [u8; 16] {
+    (u128::from(seed()) << 64 | u128::from(seed())).to_be_bytes()
+}
+
+pub async fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
+    work()
+}
+
+/// Calls `poll` at this interval until it returns false, in a task instead of a thread.
+pub(crate) fn poll_in_background(
+    _: &str,
+    interval: Duration,
+    mut poll: impl FnMut() -> bool + 'static,
+) -> std::io::Result<()> {
+    task::spawn_local(async move {
+        while poll() {
+            time::sleep(interval).await;
+        }
+    });
+    Ok(())
+}
+
+pub async fn run_on_helper<T>(work: impl Future<Output = T>) -> T {
+    work.await
+}
+
+/// `/proc` describes the simulator, and differs between two runs of one seed.
+pub(crate) const HAS_PROCFS: bool = false;
+
+/// The memory of a simulated machine.
+pub(crate) fn memory_limit() -> Option<u64> {
+    Some(4 << 30)
+}
+
+/// Does nothing, because simulated machines do not swap.
+pub fn lock_memory() -> Result<(), String> {
+    Ok(())
+}
+
+/// The log output of the current machine.
+pub fn stderr() -> HostLog {
+    HostLog(current_host())
+}
+
+pub struct HostLog(Option<Host>);
+
+impl std::io::Write for HostLog {
+    fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
+        if let Some(host) = self.0 {
+            let text = String::from_utf8_lossy(line);
+            with_world(|world| world.fate.said(host, text.trim_end()));
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+pub fn adjust_config(config: Config) -> Config {
+    with_world(|world| world.fate.shape(config))
+}
+
+pub fn observe_turn_inputs(inputs: &[NodeInput]) {
+    if let Some(host) = current_host() {
+        with_world(|world| world.fate.on_inputs(host, inputs));
+    }
+}
+
+pub fn observe_messages(messages: &[Message]) {
+    if let Some(host) = current_host() {
+        with_world(|world| world.fate.sends(host, messages));
+    }
+}
+
+pub fn observe_turn(node: &Node<disk::Reader>) {
+    if let Some(host) = current_host() {
+        with_world(|world| world.fate.turned(host, node));
+    }
+}

@@ -1,0 +1,245 @@
+//! The disk of a simulated machine, on a `MemDisk`. Batches take time, so everything that arrives
+//! during a sync is the next batch, as on real disks.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use norn_files::lock::Presence;
+use norn_storage::scrub::{ScrubError, ScrubTarget};
+use norn_storage::{
+    BatchId, Completion, DiskBatch, DiskError, DiskOp, DiskQueue, FileName, MemDisk,
+};
+use tokio::sync::oneshot;
+
+use super::{Host, current_host, with_world};
+use crate::platform::disk::DiskMetrics;
+
+#[doc(hidden)]
+pub use crate::platform::runtime::simulated::compat::in_machine_runtime_simulated_disk::*;
+
+pub type Reader = MemDisk;
+
+/// Makes all reads find their bytes in the page cache.
+pub(crate) fn disable_prefetch(reader: &Reader) {
+    reader.miss_page_cache(0);
+}
+
+/// Copies the disk of the current machine into real files, for the flight recorder.
+pub const MIRROR: Option<norn_flight::MirrorFn> = Some(|to| {
+    // Recordings have hard links to the last copy, so it must not be overwritten.
+    if to.exists() {
+        std::fs::remove_dir_all(to)?;
+    }
+    norn_files::copy_to_dir(&super::disk_of(current_host().expect("disks belong to machines")), to)
+});
+
+/// One in so many reads misses the page cache. Each start of a member draws one. 0: none.
+const PAGE_CACHE_MISSES: [u64; 4] = [0, 0, 1, 5];
+
+/// Batch ids from this one on are not the node's.
+const FIRST_FOREIGN_BATCH_ID: u64 = 1 << 60;
+
+type CompletionSenders = BTreeMap<u64, oneshot::Sender<Result<(), DiskError>>>;
+
+#[derive(Clone)]
+pub struct Disk {
+    host: Host,
+    inner: MemDisk,
+    wake: Rc<dyn Fn()>,
+    /// Whether each queue has a batch in flight.
+    is_busy: Rc<[Cell<bool>; 2]>,
+    foreign: Rc<RefCell<CompletionSenders>>,
+    next_foreign: Rc<Cell<u64>>,
+}
+
+thread_local! {
+    /// Open disks by machine, for databases that other members send.
+    static OPEN: RefCell<BTreeMap<Host, Disk>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+impl Disk {
+    /// Opens the machine's disk. The arguments are those of the real disk, and are not used.
+    ///
+    /// # Panics
+    /// The caller does not run on a machine.
+    pub fn open(
+        _: &Path,
+        _: Option<&Path>,
+        _: bool,
+        _: Arc<DiskMetrics>,
+        wake: impl Fn() + Clone + Send + 'static,
+    ) -> Result<Disk, DiskError> {
+        let host = current_host().expect("disks belong to machines");
+        let inner = with_world(|world| world.machines[host].disk.clone());
+        inner.defer(true);
+        inner.miss_page_cache(PAGE_CACHE_MISSES[super::seed() as usize % PAGE_CACHE_MISSES.len()]);
+        let disk = Disk {
+            host,
+            inner,
+            wake: Rc::new(wake),
+            is_busy: Rc::default(),
+            foreign: Rc::default(),
+            next_foreign: Rc::new(Cell::new(FIRST_FOREIGN_BATCH_ID)),
+        };
+        OPEN.with_borrow_mut(|open| open.insert(host, disk.clone()));
+        Ok(disk)
+    }
+
+    pub fn reader(&self) -> Reader {
+        self.inner.clone()
+    }
+
+    /// Lets the disk finish its batches.
+    pub fn close(&mut self) {
+        self.inner.defer(false);
+    }
+
+    /// Works through a queue, one batch at a time.
+    fn process_queue(&self, queue: DiskQueue) {
+        if self.is_busy[queue as usize].replace(true) {
+            return;
+        }
+        let disk = self.clone();
+        madsim::task::spawn_local(async move {
+            while disk.inner.waiting(queue) > 0 {
+                let delay = with_world(|world| world.fate.disk_delay(disk.host));
+                madsim::time::sleep(delay).await;
+                disk.inner.complete_next(queue);
+                (disk.wake)();
+            }
+            disk.is_busy[queue as usize].set(false);
+        });
+    }
+
+    fn complete_foreign(&self, done: Completion) {
+        if !matches!(done.result, Ok(()) | Err(DiskError::NoSpace { .. })) {
+            with_world(|world| world.fate.disk_stopped(self.host));
+        }
+        if let Some(waiting) = self.foreign.borrow_mut().remove(&done.id.0) {
+            // An error means that the sender of the file has gone.
+            let _ = waiting.send(done.result);
+        }
+    }
+}
+
+norn_storage::reads_through! { Disk, inner }
+
+impl norn_storage::Disk for Disk {
+    fn execute(&mut self, op: &DiskOp) -> Result<(), DiskError> {
+        // The node only executes single operations while none of its batches is in flight. Foreign
+        // batches are completed first.
+        while !self.foreign.borrow().is_empty()
+            && self.inner.complete_next(DiskQueue::Bulk).is_some()
+        {
+            while let Some(done) = norn_storage::Disk::poll(&mut self.inner) {
+                assert!(
+                    done.id.0 >= FIRST_FOREIGN_BATCH_ID,
+                    "execute beside a batch of the node: {:?}",
+                    done.id
+                );
+                self.complete_foreign(done);
+            }
+        }
+        self.inner.execute(op)
+    }
+
+    fn submit(&mut self, batch: DiskBatch) {
+        let queue = batch.queue;
+        self.inner.submit(batch);
+        self.process_queue(queue);
+    }
+
+    fn poll(&mut self) -> Option<Completion> {
+        loop {
+            let done = norn_storage::Disk::poll(&mut self.inner)?;
+            if done.id.0 < FIRST_FOREIGN_BATCH_ID {
+                return Some(done);
+            }
+            self.complete_foreign(done);
+        }
+    }
+}
+
+// The operations of a scrub, as in `machine::disk::scrub`. A simulated disk has no page cache to
+// bypass, and no threads.
+
+#[allow(clippy::unused_async)]
+pub(crate) async fn in_background<T>(
+    work: impl FnOnce(&dyn Fn() -> bool) -> T,
+) -> Result<T, DiskError> {
+    Ok(work(&|| true))
+}
+
+pub(crate) async fn verify(reader: &Reader, target: ScrubTarget) -> Result<u64, ScrubError> {
+    let host = current_host().expect("disks belong to machines");
+    madsim::time::sleep(with_world(|world| world.fate.disk_delay(host))).await;
+    target.verify(reader)?;
+    Ok(norn_storage::DiskRead::len(reader, target.file())?.unwrap_or(0))
+}
+
+/// A simulated disk has no hard links, so no copy is kept.
+#[allow(clippy::unused_async)]
+pub(crate) async fn preserve(
+    _: &Reader,
+    target: &ScrubTarget,
+    _: FileName,
+) -> Result<FileName, DiskError> {
+    let (file, reason) = (target.file().clone(), "not supported".to_owned());
+    Err(DiskError::Io { file, action: "link", reason })
+}
+
+#[allow(clippy::unused_async)]
+pub(crate) async fn free_bytes(_: &Reader) -> Option<u64> {
+    None
+}
+
+/// A simulated disk has only one location for the WAL.
+pub(crate) fn misplaced_wal(_: &Path, _: &Path) -> Option<std::path::PathBuf> {
+    None
+}
+
+pub(crate) fn presence(_: &Disk) -> impl Future<Output = Presence> + use<> {
+    std::future::ready(Presence::Intact)
+}
+
+/// A database that another member sends. It is written to a temporary file, synced, and then
+/// renamed.
+pub struct SnapshotReceiver {
+    name: FileName,
+    data: Vec<u8>,
+}
+
+impl SnapshotReceiver {
+    pub fn create(_: &Path, name: &FileName) -> std::io::Result<SnapshotReceiver> {
+        Ok(SnapshotReceiver { name: name.clone(), data: Vec::new() })
+    }
+
+    #[allow(clippy::unused_async)] // As the real one.
+    pub async fn write(&mut self, data: &[u8]) -> std::io::Result<()> {
+        self.data.extend_from_slice(data);
+        Ok(())
+    }
+
+    pub async fn finish(self) -> Result<(), Box<dyn std::error::Error>> {
+        let host = current_host().ok_or("not on a machine")?;
+        let disk = OPEN.with_borrow(|open| open.get(&host).cloned()).ok_or("no disk is open")?;
+        let number = disk.next_foreign.replace(disk.next_foreign.get() + 1);
+        let (dir, base) = self.name.as_str().rsplit_once('/').unwrap_or(("", self.name.as_str()));
+        let aside = FileName::new(format!("{dir}/tmp-received-{base}-{number:x}"));
+        let ops = vec![
+            DiskOp::Create { file: aside.clone() },
+            DiskOp::Write { file: aside.clone(), offset: 0, data: self.data.into() },
+            DiskOp::Sync { file: aside.clone() },
+            DiskOp::Rename { from: aside, to: self.name.clone() },
+            DiskOp::SyncDir { dir: FileName::new(dir) },
+        ];
+        let (done, waiting) = oneshot::channel();
+        disk.foreign.borrow_mut().insert(number, done);
+        let batch = DiskBatch { id: BatchId(number), queue: DiskQueue::Bulk, ops };
+        norn_storage::Disk::submit(&mut disk.clone(), batch);
+        Ok(waiting.await??)
+    }
+}

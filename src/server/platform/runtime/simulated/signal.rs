@@ -1,0 +1,41 @@
+//! The signal that asks a simulated process to shut down.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use tokio::sync::Notify;
+
+#[doc(hidden)]
+pub use crate::platform::runtime::simulated::compat::in_machine_runtime_simulated_signal::*;
+
+/// One process's signal. It stays pending until the process catches it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PendingSignal(Rc<(Cell<bool>, Notify)>);
+
+impl PendingSignal {
+    pub(super) fn raise(&self) {
+        self.0.0.set(true);
+        self.0.1.notify_one();
+    }
+}
+
+/// The shutdown signals, as in the real runtime. They stay pending until they are caught.
+pub struct ShutdownSignals(PendingSignal);
+
+impl ShutdownSignals {
+    pub fn catch() -> std::io::Result<ShutdownSignals> {
+        let host = super::current_host();
+        Ok(ShutdownSignals(super::with_world(|world| {
+            host.map_or_else(PendingSignal::default, |host| {
+                world.machines[host].shutdown_signal.clone()
+            })
+        })))
+    }
+
+    pub async fn next(&mut self) -> (i32, &'static str) {
+        while !self.0.0.0.replace(false) {
+            self.0.0.1.notified().await;
+        }
+        (15, "terminated")
+    }
+}

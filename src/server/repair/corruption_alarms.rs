@@ -1,0 +1,277 @@
+//! Optional corruption checks: before a member serves, periodically, and after every compaction.
+//!
+//! A member with diverging data triggers the CORRUPT alarm, which stops writes until an operator
+//! disarms it.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use norn_node::Method;
+use norn_proto::etcdserverpb as pb;
+use pb::alarm_request::AlarmAction;
+use prost::Message;
+
+use super::data_hash::{self, DataHash};
+use crate::event_loop::Core;
+use crate::log::Value;
+use crate::platform::runtime::time;
+
+/// Runs the check of `--feature-gates=InitialCorruptCheck=true` before a member serves clients.
+///
+/// # Errors
+/// This member's data differs from its peers', so it must not start.
+pub async fn check_before_serving(core: &Rc<Core>) -> Result<(), String> {
+    let id = hex(core.transport.id());
+    let fields = [("local-member-id", Value::Text(&id))];
+    core.log.info("starting initial corruption check", &fields);
+    let own = data_hash::local_hash(core, 0).await?;
+    let mut differing = 0;
+    for (peer, urls) in data_hash::other_members(core) {
+        let peer = hex(peer);
+        let theirs = match data_hash::fetch_from_member(core, &urls, own.revision).await {
+            Ok(theirs) => theirs,
+            Err(error) => {
+                let text = "failed hash kv request";
+                core.log
+                    .warn(text, &[("remote-peer-id", (&peer).into()), ("error", (&error).into())]);
+                continue;
+            }
+        };
+        let fields = [
+            ("local-member-id", Value::Text(&id)),
+            ("local-member-revision", own.revision.into()),
+            ("local-member-hash", i64::from(own.hash).into()),
+            ("remote-peer-id", (&peer).into()),
+            ("remote-peer-revision", theirs.revision.into()),
+            ("remote-peer-hash", i64::from(theirs.hash).into()),
+        ];
+        if theirs.conflicts_with(&own) {
+            core.log.warn("found different hash values from remote peer", &fields);
+            differing += 1;
+        } else if theirs.compacted != own.compacted {
+            core.log.warn("found different compact revision values from remote peer", &fields);
+        }
+    }
+    if differing > 0 {
+        let error = format!("{id} found data inconsistency with peers");
+        core.log.warn("checkInitialHashKV failed", &[("error", (&error).into())]);
+        return Err(error);
+    }
+    let text = "initial corruption checking passed; no corruption";
+    core.log.info(text, &[("local-member-id", (&id).into())]);
+    Ok(())
+}
+
+/// Runs the check of `--corrupt-check-time` for the life of the server: while this member leads, it
+/// compares the newest data.
+pub async fn run_periodic_check(core: Rc<Core>, every: Duration) {
+    let interval = norn_go::format_duration(every);
+    let fields = [("interval", (&interval).into())];
+    core.log.info("enabled corruption checking", &fields);
+    loop {
+        time::sleep(every).await;
+        if core.with_node(|node| node.is_leader())
+            && let Err(error) = compare_newest(&core).await
+        {
+            core.log.warn("failed to check hash KV", &[("error", (&error).into())]);
+        }
+    }
+}
+
+async fn compare_newest(core: &Rc<Core>) -> Result<(), String> {
+    let first = data_hash::local_hash(core, 0).await?;
+    let mut peer_hashes = Vec::new();
+    for (id, urls) in data_hash::other_members(core) {
+        match data_hash::fetch_from_member(core, &urls, first.revision).await {
+            Ok(hash) => peer_hashes.push((id, hash)),
+            Err(error) => {
+                let id = hex(id);
+                let fields = [("remote-peer-id", (&id).into()), ("error", (&error).into())];
+                core.log.warn("failed hash kv request", &fields);
+            }
+        }
+    }
+    core.call(Method::Barrier, Bytes::new()).await.map_err(|error| error.to_string())?;
+    let second = data_hash::local_hash(core, 0).await?;
+    // `second.compacted` may be older: the hash stored by a compaction names the previous
+    // compaction.
+    let compacted = core.with_node(|node| node.store().compacted());
+    if let Some(id) =
+        find_corrupt_member(core.transport.id(), &first, &second, compacted, &peer_hashes)
+    {
+        raise_corrupt_alarm(core, id).await?;
+    }
+    let count = [("number-of-peers-checked", Value::Number(peer_hashes.len() as i64))];
+    core.log.info("finished peer corruption check", &count);
+    Ok(())
+}
+
+/// The first member whose data cannot be right. One is enough, because the alarm stops writes on
+/// all members. `compacted` is the revision of the cluster's last compaction.
+fn find_corrupt_member(
+    own: u64,
+    first: &DataHash,
+    second: &DataHash,
+    compacted: i64,
+    peer_hashes: &[(u64, DataHash)],
+) -> Option<u64> {
+    if first.conflicts_with(second) {
+        return Some(own);
+    }
+    let is_wrong = |theirs: &DataHash| {
+        theirs.newest > second.newest
+            || theirs.compacted > compacted
+            || theirs.conflicts_with(first)
+    };
+    peer_hashes.iter().find(|(_, theirs)| is_wrong(theirs)).map(|(id, _)| *id)
+}
+
+async fn raise_corrupt_alarm(core: &Core, member_id: u64) -> Result<(), String> {
+    let id = hex(member_id);
+    let fields = [("member-id", (&id).into())];
+    core.log.error("found data corruption; raising the alarm CORRUPT", &fields);
+    let request = pb::AlarmRequest {
+        action: AlarmAction::Activate as i32,
+        member_id,
+        alarm: pb::AlarmType::Corrupt as i32,
+    };
+    let result = core.call(Method::Alarm, request.encode_to_vec().into()).await;
+    result.map(drop).map_err(|error| error.to_string())
+}
+
+/// Runs the check of `--feature-gates=CompactHashCheck=true` for the life of the server: while this
+/// member leads, it compares the hashes stored by the last compactions. Every member already has
+/// them, so the check is cheap.
+pub async fn run_compact_hash_check(core: Rc<Core>, every: Duration) {
+    let interval = norn_go::format_duration(every);
+    let fields = [("interval", (&interval).into())];
+    core.log.info("enabled compact hash checking", &fields);
+    // Up to this revision all members had the same data.
+    let mut verified = 0;
+    loop {
+        time::sleep(every).await;
+        if !core.with_node(|node| node.is_leader()) {
+            continue;
+        }
+        core.log.info("starting compact hash check", &[]);
+        if let Err(error) = compare_compactions(&core, &mut verified).await {
+            core.log.warn("failed compact hash check", &[("error", (&error).into())]);
+        }
+    }
+}
+
+async fn compare_compactions(core: &Rc<Core>, verified: &mut i64) -> Result<(), String> {
+    let hashes: Vec<_> = core.with_node(|node| {
+        let hashes = node.store().compaction_hashes().copied();
+        hashes.filter(|hash| hash.hash_revision > *verified).collect()
+    });
+    let others = data_hash::other_members(core);
+    let mut checked = 0;
+    for own in hashes {
+        let (revision, compacted) = (own.hash_revision, own.compact_revision);
+        checked += 1;
+        let mut peer_hashes = BTreeMap::from([(core.transport.id(), own.hash)]);
+        for (id, urls) in &others {
+            match data_hash::fetch_from_member(core, urls, revision).await {
+                Ok(theirs) if theirs.compacted == compacted => {
+                    peer_hashes.insert(*id, theirs.hash);
+                }
+                other => {
+                    let reason =
+                        other.err().unwrap_or_else(|| "it was compacted differently".to_owned());
+                    let id = hex(*id);
+                    let fields = [
+                        ("remote-peer-id", (&id).into()),
+                        ("revision", revision.into()),
+                        ("reason", (&reason).into()),
+                    ];
+                    core.log.warn("Skipped peer's hash", &fields);
+                }
+            }
+        }
+        if peer_hashes.len() <= others.len() {
+            let text = "skipped revision in compaction hash check; was not able to check all peers";
+            core.log.warn(text, &[("revision", revision.into())]);
+            continue;
+        }
+        let minority = minority(&peer_hashes);
+        if minority.is_empty() {
+            *verified = revision;
+            let text = "successfully checked hash on whole cluster";
+            core.log.info(text, &[("revision", revision.into())]);
+            break;
+        }
+        if data_hash::is_ambiguous(core, revision, compacted) {
+            continue;
+        }
+        core.log.error("Detected compaction hash mismatch", &[("revision", revision.into())]);
+        for id in minority {
+            raise_corrupt_alarm(core, id).await?;
+        }
+        break;
+    }
+    let count = [("number-of-hashes-checked", Value::Number(checked))];
+    core.log.info("finished compaction hash check", &count);
+    Ok(())
+}
+
+/// The members whose hash differs from the majority's. Without a majority the result is the invalid
+/// member id 0.
+fn minority(peer_hashes: &BTreeMap<u64, u32>) -> Vec<u64> {
+    let count = |hash: u32| peer_hashes.values().filter(|other| **other == hash).count();
+    match peer_hashes.values().find(|hash| count(**hash) > peer_hashes.len() / 2) {
+        Some(right) => {
+            let others = peer_hashes.iter().filter(|(_, hash)| *hash != right);
+            others.map(|(id, _)| *id).collect()
+        }
+        None => vec![0],
+    }
+}
+
+fn hex(id: u64) -> String {
+    format!("{id:x}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hash(hash: u32, revision: i64, compacted: i64) -> DataHash {
+        DataHash { hash, revision, compacted, newest: revision, is_ambiguous: false }
+    }
+
+    #[test]
+    fn first_corrupt_member_is_found() {
+        let good = hash(1, 10, 5);
+        let find = |second: DataHash, theirs: DataHash| {
+            find_corrupt_member(1, &good, &second, 5, &[(2, good), (3, theirs)])
+        };
+        assert_eq!(find(good, good), None);
+        assert_eq!(find(hash(2, 10, 5), good), Some(1));
+        assert_eq!(find(good, hash(2, 10, 5)), Some(3));
+        // Data that was compacted at another revision cannot be compared. But no member can have
+        // compacted further than the leader.
+        assert_eq!(find(good, hash(2, 10, 4)), None);
+        assert_eq!(find(good, hash(2, 10, 6)), Some(3));
+        assert_eq!(find(good, DataHash { newest: 11, ..good }), Some(3));
+        assert_eq!(find(DataHash { newest: 11, ..good }, DataHash { newest: 11, ..good }), None);
+    }
+
+    /// The leader has the hash stored by the compaction at 10. The other member has none.
+    #[test]
+    fn a_compaction_of_the_newest_revision_raises_no_alarm() {
+        let left = hash(1, 10, 5);
+        assert_eq!(find_corrupt_member(1, &left, &left, 10, &[(2, hash(2, 10, 10))]), None);
+    }
+
+    #[test]
+    fn members_that_differ_from_the_majority_are_reported() {
+        let of = |hashes: &[u32]| minority(&(1..).zip(hashes.iter().copied()).collect());
+        assert!(of(&[7, 7, 7]).is_empty());
+        assert_eq!(of(&[7, 8, 7]), [2]);
+        assert_eq!(of(&[7, 8]), [0]);
+        assert_eq!(of(&[7, 8, 9]), [0]);
+    }
+}

@@ -1,0 +1,151 @@
+//! Periodic corruption check: the leader compares its KV hash with that of every other member and
+//! logs an error on a mismatch.
+//!
+//! Raft keeps replicas identical only as long as each one retains what it has stored. A restored
+//! old copy of a data directory, or a disk that returns wrong bytes, can leave members with
+//! different data at the same revision. Nothing else would detect that.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use norn_node::{Method, NodeInput, Time};
+use norn_storage::REMEDY;
+
+use super::data_hash;
+use crate::event_loop::Core;
+use crate::log::{Level, Value};
+use crate::platform::runtime::time;
+
+/// How often to check which members are connected and due for a comparison.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between comparisons with a member that stays connected. A member that reconnects is
+/// compared immediately.
+const COMPARE_INTERVAL_MS: u64 = 300_000;
+/// Largest store that is hashed on demand, which costs some CPU time. Larger stores are compared by
+/// the hashes that compaction computes anyway.
+const HASHED_BYTES_MAX: u64 = 4 << 20;
+/// Time after which a compaction on the leader is assumed to have finished on the other members
+/// too.
+const COMPACTION_SETTLE_MS: u64 = 60_000;
+/// First version that computes the same hash. Older members use a different one.
+const SAME_HASH_SINCE: (u64, u64) = (3, 6);
+
+/// The last comparison with one member.
+struct LastComparison {
+    at: Time,
+    revision: i64,
+}
+
+/// Runs the check for the lifetime of the server, whenever this member is the leader.
+pub async fn run(core: Rc<Core>) {
+    let mut compared = BTreeMap::new();
+    let mut compacted = (0, core.now());
+    loop {
+        time::sleep(POLL_INTERVAL).await;
+        if !core.with_node(|node| node.is_leader()) {
+            compared.clear();
+            continue;
+        }
+        let known = core.with_node(|node| node.store().compacted());
+        if known != compacted.0 {
+            compacted = (known, core.now());
+        }
+        let Some((revision, since)) = pick_revision(&core, compacted) else { continue };
+        for (id, urls) in connected_members(&core, since) {
+            let active = core.with_node(|node| node.active_since(id)).unwrap_or_default();
+            let is_known = compared.get(&id).is_some_and(|last: &LastComparison| {
+                let is_recent = core.now().since(last.at) < COMPARE_INTERVAL_MS;
+                last.at > active && (is_recent || last.revision == revision)
+            });
+            if !is_known && compare(&core, id, &urls, revision).await.is_some() {
+                compared.insert(id, LastComparison { at: core.now(), revision });
+            }
+        }
+    }
+}
+
+/// Compares a store that was rebuilt from the WAL with the peers', before it serves clients. One
+/// that agrees is enough. Returns false, and stops the node, if all that can be compared differ.
+pub(crate) async fn verify_rebuilt_store(core: &Rc<Core>) -> bool {
+    let mut differing = Vec::new();
+    for (id, urls) in connected_members(core, core.now()) {
+        let Ok(theirs) = data_hash::fetch_from_member(core, &urls, 0).await else { continue };
+        // Under load the peer is ahead. A read barrier brings this member to its revision.
+        let _ = core.call(Method::Barrier, Bytes::new()).await;
+        let ours = data_hash::local_hash(core, theirs.revision).await.ok();
+        match ours {
+            Some(ours) if ours.conflicts_with(&theirs) => differing.push(format!("{id:x}")),
+            Some(ours) if ours.hash == theirs.hash => {
+                let id = format!("{id:x}");
+                core.log.info(
+                    "the rebuilt store matches a peer's",
+                    &[("remote-peer-id", (&id).into())],
+                );
+                return true;
+            }
+            _ => {}
+        }
+    }
+    if differing.is_empty() {
+        core.log.info("no peer's hash can be compared with the rebuilt store", &[]);
+        return true;
+    }
+    let (dir, peers) = (core.data_dir().display(), differing.join(", "));
+    let reason = format!(
+        "{dir}: the store that was rebuilt from the write-ahead log differs from that of {peers}; keep a copy of the directory, and {REMEDY}"
+    );
+    core.enqueue(NodeInput::DataLost { reason });
+    false
+}
+
+/// Picks a revision that is cheap to compare. Members that have been connected since the returned
+/// time can hash it cheaply too.
+fn pick_revision(core: &Core, (compacted, since): (i64, Time)) -> Option<(i64, Time)> {
+    core.with_node(|node| {
+        let store = node.store();
+        if node.db_bytes().1 <= HASHED_BYTES_MAX {
+            return Some((store.current(), core.now()));
+        }
+        let is_done = core.now().since(since) >= COMPACTION_SETTLE_MS;
+        (is_done && store.compaction_hash(compacted).is_some()).then_some((compacted, since))
+    })
+}
+
+/// Ids and peer URLs of the members that have been connected at least since `since`.
+fn connected_members(core: &Core, since: Time) -> Vec<(u64, Vec<String>)> {
+    core.with_node(|node| {
+        let others = node.members().iter().filter(|member| member.id != node.id());
+        let eligible = others.filter(|member| {
+            let is_connected = node.active_since(member.id).is_some_and(|active| active <= since);
+            is_connected && node.version_of(member.id) >= Some(SAME_HASH_SINCE)
+        });
+        eligible.map(|member| (member.id, member.peer_urls.clone())).collect()
+    })
+}
+
+/// Compares hashes with one member and logs a mismatch. Returns `None` if no comparable hash was
+/// obtained.
+async fn compare(core: &Rc<Core>, id: u64, urls: &[String], revision: i64) -> Option<()> {
+    let theirs = data_hash::fetch_from_member(core, urls, revision).await.ok()?;
+    let ours = data_hash::local_hash(core, revision).await.ok()?;
+    if ours.compacted != theirs.compacted {
+        return None;
+    }
+    if ours.conflicts_with(&theirs) {
+        let own = format!("{:x}", core.transport.id());
+        let fields = [
+            ("revision", Value::Number(revision)),
+            ("leader-id", Value::Text(&own)),
+            ("leader-hash", Value::Text(&ours.hash.to_string())),
+            ("member-id", Value::Text(&format!("{id:x}"))),
+            ("member-hash", Value::Text(&theirs.hash.to_string())),
+            ("remedy", "find out which of them is right (nornctl endpoint hashkv --cluster), keep a copy of the other's directory, \
+              remove that member and add it again".into()),
+        ];
+        let text = "corrupt: members hold different data at the same revision";
+        core.log.line(Level::Error, None, text, &fields);
+    }
+    Some(())
+}

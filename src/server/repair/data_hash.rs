@@ -1,0 +1,104 @@
+//! KV hashes up to a revision, from this member and from its peers.
+
+use std::rc::Rc;
+
+use norn_node::Method;
+use norn_proto::etcdserverpb as pb;
+use prost::Message;
+
+use crate::event_loop::Core;
+
+/// A member's response to a hash request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DataHash {
+    pub hash: u32,
+    /// Revision up to which data was hashed.
+    pub revision: i64,
+    /// Revision of the last compaction. Hashes can be compared only if it is the same.
+    pub compacted: i64,
+    /// The member's current revision.
+    pub newest: i64,
+    /// Whether identical data can yield a different hash. Only known for the local member's hashes.
+    pub is_ambiguous: bool,
+}
+
+impl DataHash {
+    /// Whether two members hold different data, although both hashed the same revisions.
+    pub fn conflicts_with(&self, other: &DataHash) -> bool {
+        self.revision == other.revision
+            && self.compacted == other.compacted
+            && self.hash != other.hash
+            && !self.is_ambiguous
+            && !other.is_ambiguous
+    }
+}
+
+/// Computes the local member's hash. Revision 0 means the current revision.
+///
+/// # Errors
+/// The revision is compacted, or does not exist yet.
+pub async fn local_hash(core: &Core, revision: i64) -> Result<DataHash, String> {
+    let body = pb::HashKvRequest { revision }.encode_to_vec().into();
+    let reply = core.call(Method::HashKv, body).await.map_err(|error| error.to_string())?;
+    let reply = pb::HashKvResponse::decode(reply).map_err(|error| error.to_string())?;
+    Ok(DataHash {
+        hash: reply.hash,
+        revision: reply.hash_revision,
+        compacted: reply.compact_revision,
+        newest: reply.header.unwrap_or_default().revision,
+        is_ambiguous: is_ambiguous(core, reply.hash_revision, reply.compact_revision),
+    })
+}
+
+/// Whether the hash at `revision` depends on whether a member has compacted there yet.
+pub fn is_ambiguous(core: &Core, revision: i64, compacted: i64) -> bool {
+    core.with_node(|node| node.store().is_hash_ambiguous(revision, compacted))
+}
+
+/// Fetches the hash of a peer, trying its URLs in order.
+///
+/// # Errors
+/// The member is down, is lagging, or has compacted the revision.
+pub async fn fetch_from_member(
+    core: &Rc<Core>,
+    urls: &[String],
+    revision: i64,
+) -> Result<DataHash, String> {
+    let mut reason = "it has no peer URL".to_owned();
+    for url in urls {
+        match fetch_from_url(core, url, revision).await {
+            Ok(hash) => return Ok(hash),
+            Err(error) => reason = error,
+        }
+    }
+    Err(reason)
+}
+
+async fn fetch_from_url(core: &Rc<Core>, url: &str, revision: i64) -> Result<DataHash, String> {
+    let body = format!("{{\"revision\":{revision}}}").into();
+    let response = core.transport.get_with_body(url, "/members/hashkv", body).await;
+    let (status, body) = response.map_err(|error| error.to_string())?;
+    if status != 200 {
+        return Err(String::from_utf8_lossy(&body).trim().to_owned());
+    }
+    let json: serde_json::Value =
+        serde_json::from_slice(&body).map_err(|error| error.to_string())?;
+    let number = |name: &str| json.get(name).and_then(serde_json::Value::as_i64);
+    let newest = json.get("header").and_then(|header| header.get("revision")?.as_i64());
+    Ok(DataHash {
+        hash: number("hash").and_then(|hash| u32::try_from(hash).ok()).ok_or("no hash")?,
+        // etcd 3.5 omits the revision and hashes the requested one.
+        revision: number("hash_revision").unwrap_or(revision),
+        compacted: number("compact_revision").ok_or("no compact revision")?,
+        newest: newest.unwrap_or(revision),
+        is_ambiguous: false,
+    })
+}
+
+/// Ids and peer URLs of all other members.
+pub fn other_members(core: &Core) -> Vec<(u64, Vec<String>)> {
+    core.with_node(|node| {
+        let others = node.members().iter().filter(|member| member.id != node.id());
+        others.map(|member| (member.id, member.peer_urls.clone())).collect()
+    })
+}

@@ -1,0 +1,39 @@
+//! Detects that the files of a running member were removed.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use norn_files::lock::Presence;
+use norn_node::NodeInput;
+
+use super::scrub;
+use crate::event_loop::Core;
+use crate::platform::runtime::time;
+
+/// Interval between checks, and thus the longest time for which writes to a removed file are
+/// acknowledged. etcd notices within 30 seconds.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Runs the check for the lifetime of the server.
+pub(crate) async fn monitor(core: Rc<Core>) {
+    let reason = loop {
+        time::sleep(CHECK_INTERVAL).await;
+        match core.presence().await {
+            Presence::Intact => {}
+            // The member still has its log in memory, so a scrub can rewrite it.
+            Presence::SegmentGone => {
+                scrub::repair_wal(&core).await;
+                if core.presence().await != Presence::Intact {
+                    break "the newest segment of the write-ahead log was removed, and cannot be written again";
+                }
+            }
+            _ => break "the data directory was removed, renamed or unmounted",
+        }
+    };
+    let reason = format!(
+        "{}: {reason}, so writes would not be durable. Put it back; if it is lost, {}",
+        core.data_dir().display(),
+        norn_storage::REMEDY
+    );
+    core.enqueue(NodeInput::Fail { reason });
+}

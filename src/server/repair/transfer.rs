@@ -1,0 +1,221 @@
+//! Transfer of a member's state to a peer whose store is damaged.
+//!
+//! Raft cannot do this, because a leader sends no snapshot to a follower whose log is up to date.
+//! The damaged member requests it on the peer port instead, where etcd responds with 404.
+//!
+//! ```text
+//!   GET /norn/snapshot     X-Etcd-Cluster-ID, X-Server-From
+//!   200                    0x00 ...  0x01  database  SHA-256 of the database
+//! ```
+//!
+//! The zeros are heartbeats while the database is exported, which may take minutes.
+
+use std::fmt;
+use std::path::Path;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use http::{HeaderMap, Response};
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use norn_knobs::Knob;
+use norn_node::{Credentials, Members};
+use norn_proto::etcdserverpb::AlarmType;
+use norn_storage::{DiskRead, FileName};
+use sha2::{Digest, Sha256};
+
+use crate::connections::dialer::{self, CLUSTER_ID, Dialer, RESPONSE_TIMEOUT};
+use crate::connections::reply::{Body, BodyPart, PLAIN, page};
+use crate::event_loop::Core;
+use crate::log::Log;
+use crate::platform::runtime::disk::{Reader, SnapshotReceiver};
+use crate::platform::runtime::sync::{OwnedSemaphorePermit, mpsc};
+use crate::platform::runtime::{self, task, time};
+
+pub(crate) const PATH: &str = "/norn/snapshot";
+const FROM: &str = "X-Server-From";
+
+const HEARTBEAT: Duration = Duration::from_secs(1);
+/// Time without progress after which either side gives up.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+const CHUNK_BYTES: Knob<usize> = Knob::new(64 << 10, 1_000..=8_000);
+/// Maximum number of chunks queued for the connection.
+const CHUNKS_MAX: usize = 4;
+const HASH_BYTES: usize = 32;
+
+/// Peer URLs of all members but `own`.
+pub(crate) fn peer_urls(members: &Members, own: u64) -> Vec<String> {
+    let others = members.iter().filter(|member| member.id != own);
+    others.flat_map(|member| member.peer_urls.clone()).collect()
+}
+
+/// Handles a peer's request. The caller has checked the cluster ID if the request has one.
+pub(crate) fn serve(core: &Rc<Core>, headers: &HeaderMap) -> Response<Body> {
+    let from = headers.get(FROM).and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok());
+    let Some(from) = from.filter(|_| headers.contains_key(CLUSTER_ID)) else {
+        return page(400, PLAIN, "the request names no member and cluster\n");
+    };
+    let refusal = core.with_node(|node| {
+        let is_corrupt = node.alarms().any(|alarm| alarm == (node.id(), AlarmType::Corrupt.into()));
+        if node.members().is_removed(from) {
+            Some((410, "removed member\n"))
+        } else if node.members().member(from).is_none() {
+            Some((412, "unknown member\n"))
+        } else if is_corrupt || core.disk_metrics.repair.has_unrepaired() {
+            Some((503, "this member's data is damaged, too\n"))
+        } else {
+            None
+        }
+    });
+    if let Some((status, text)) = refusal {
+        return page(status, PLAIN, text);
+    }
+    let Ok(permit) = Arc::clone(&core.repairs.transfers).try_acquire_owned() else {
+        return page(429, PLAIN, "too many snapshots are being sent\n");
+    };
+    let id = format!("{from:x}");
+    core.log.info("sending a snapshot for a repair", &[("remote-peer-id", (&id).into())]);
+    let (parts, body) = mpsc::channel(CHUNKS_MAX);
+    task::spawn_local(export(Rc::clone(core), parts, permit));
+    Response::new(Body::Stream(body))
+}
+
+async fn export(core: Rc<Core>, parts: mpsc::Sender<BodyPart>, _permit: OwnedSemaphorePermit) {
+    let mut exported = pin!(core.export(Credentials::Server));
+    let file = loop {
+        match time::timeout(HEARTBEAT, &mut exported).await {
+            Ok(Ok(file)) => break file,
+            Ok(Err(_)) => return,
+            Err(_) => drop(parts.try_send(BodyPart::Raw(Bytes::from_static(&[0])))),
+        }
+    };
+    // The peer detects a failure by the missing hash.
+    let _ = send_file(core.reader(), file.name(), &parts).await;
+}
+
+async fn send_file(reader: Reader, file: &FileName, parts: &mpsc::Sender<BodyPart>) -> Option<()> {
+    let send =
+        async |data| time::timeout(IDLE_TIMEOUT, parts.send(BodyPart::Raw(data))).await.ok()?.ok();
+    send(Bytes::from_static(&[1])).await?;
+    let (mut hash, mut offset) = (Sha256::new(), 0);
+    loop {
+        let (reader, file) = (reader.clone(), file.clone());
+        let read = async move {
+            let chunk = reader.read_at(&file, offset, CHUNK_BYTES.get()).ok()?;
+            hash.update(&chunk);
+            Some((chunk, hash))
+        };
+        let chunk;
+        (chunk, hash) = runtime::run_on_helper(read).await?;
+        if chunk.is_empty() {
+            return send(Bytes::copy_from_slice(&hash.finalize())).await;
+        }
+        offset += chunk.len() as u64;
+        send(chunk).await?;
+    }
+}
+
+/// Reason why a peer's state was not fetched.
+#[derive(Debug)]
+pub(crate) enum FetchError {
+    /// The peer runs etcd, or a Norn without repairs.
+    Unsupported,
+    /// The cluster has removed this member.
+    Removed,
+    /// A failure that may be transient.
+    Failed(Box<dyn std::error::Error>),
+}
+
+impl fmt::Display for FetchError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            FetchError::Unsupported => f.write_str("the peer runs etcd or an older Norn"),
+            FetchError::Removed => {
+                f.write_str("the member has been permanently removed from the cluster")
+            }
+            FetchError::Failed(error) => error.fmt(f),
+        }
+    }
+}
+
+fn failed(error: impl Into<Box<dyn std::error::Error>>) -> FetchError {
+    FetchError::Failed(error.into())
+}
+
+/// Fetches a peer's snapshot into `file`.
+pub(crate) struct SnapshotFetcher<'a> {
+    pub(crate) dialer: &'a Dialer,
+    pub(crate) log: &'a Log,
+    pub(crate) member: u64,
+    pub(crate) cluster: u64,
+    pub(crate) data_dir: &'a Path,
+    pub(crate) file: &'a FileName,
+}
+
+impl SnapshotFetcher<'_> {
+    /// Fetches the snapshot of the peer at `url`. The file is renamed into place only when it is
+    /// complete.
+    pub(crate) async fn fetch(&self, url: &str) -> Result<(), FetchError> {
+        let peer = ("remote-peer-url", url.into());
+        let fetched = async { self.download(self.request(url).await?).await }.await;
+        match &fetched {
+            Ok(()) => self.log.info("fetched a snapshot for a repair", &[peer]),
+            Err(error) => {
+                let error = error.to_string();
+                self.log.warn(
+                    "failed to fetch a snapshot for a repair",
+                    &[peer, ("error", (&error).into())],
+                );
+            }
+        }
+        fetched
+    }
+
+    async fn request(&self, url: &str) -> Result<Incoming, FetchError> {
+        let cluster = format!("{:x}", self.cluster);
+        let request = dialer::request("GET", url, PATH)
+            .header(CLUSTER_ID, &cluster)
+            .header(FROM, format!("{:x}", self.member))
+            .body(Full::<Bytes>::default())
+            .map_err(failed)?;
+        let mut sender = self.dialer.connect(url).await.map_err(FetchError::Failed)?;
+        let response = time::timeout(RESPONSE_TIMEOUT, sender.send_request(request)).await;
+        let response = response.map_err(|_| failed("no response"))?.map_err(failed)?;
+        let is_ours = response.headers().get(CLUSTER_ID).is_some_and(|id| *id == cluster);
+        match response.status().as_u16() {
+            404 => Err(FetchError::Unsupported),
+            _ if !is_ours => Err(failed("the peer belongs to another cluster")),
+            200 => Ok(response.into_body()),
+            410 => Err(FetchError::Removed),
+            503 => Err(failed("the peer's data is damaged, too")),
+            status => Err(failed(format!("the peer responds with status {status}"))),
+        }
+    }
+
+    async fn download(&self, mut body: Incoming) -> Result<(), FetchError> {
+        let mut file = SnapshotReceiver::create(self.data_dir, self.file).map_err(failed)?;
+        // The last bytes are held back: they may be the hash.
+        let (mut held, mut hash, mut has_begun) = (BytesMut::new(), Sha256::new(), false);
+        while let Some(frame) = time::timeout(IDLE_TIMEOUT, body.frame())
+            .await
+            .map_err(|_| failed("the transfer has stalled"))?
+        {
+            let Ok(mut data) = frame.map_err(failed)?.into_data() else { continue };
+            if !has_begun {
+                let Some(at) = data.iter().position(|byte| *byte != 0) else { continue };
+                (data, has_begun) = (data.slice(at + 1..), true);
+            }
+            held.extend_from_slice(&data);
+            let chunk = held.split_to(held.len().saturating_sub(HASH_BYTES));
+            hash.update(&chunk);
+            file.write(&chunk).await.map_err(failed)?;
+        }
+        if held[..] != hash.finalize()[..] {
+            return Err(failed("the snapshot is incomplete, or its checksum is wrong"));
+        }
+        file.finish().await.map_err(FetchError::Failed)
+    }
+}

@@ -1,0 +1,42 @@
+//! Starts the flight recorder if `--flight-recorder` is set.
+
+use norn_flight::{MemberDirs, Recorder};
+use norn_node::{Config, Time};
+
+use crate::config::MemberConfig;
+use crate::log::Log;
+use crate::platform::runtime::disk;
+use crate::platform::runtime::time::{self, Instant};
+
+/// Starts the recording, or returns `None` if the recorder is disabled. Call it before opening the
+/// node; `now` is the time at which the node is opened.
+///
+/// # Errors
+/// The recording cannot be written.
+pub fn start_recorder(
+    config: &MemberConfig,
+    node: &Config,
+    now: Time,
+    started: Instant,
+    log: &Log,
+) -> Result<Option<Recorder>, String> {
+    let Some(options) = &config.flight_recorder else { return Ok(None) };
+    let directory =
+        MemberDirs { data_dir: config.data_dir.clone(), wal_dir: config.wal_dir.clone() };
+    let zero = time::unix().saturating_sub(started.elapsed());
+    let zero_unix_us = u64::try_from(zero.as_micros()).unwrap_or(u64::MAX);
+    // Members on one machine may share the directory, so each gets a subdirectory named after it.
+    let name = match config.name.as_str() {
+        // As directory names, `.` and `..` would refer to the shared directory or its parent.
+        "." | ".." => config.name.replace('.', "_"),
+        name => name.replace('/', "_"),
+    };
+    let dir = options.dir.join(name);
+    let options = norn_flight::Options { dir, ..options.clone() };
+    let dir = options.dir.display().to_string();
+    let recorder =
+        Recorder::start_with_mirror(disk::MIRROR, options, directory, node, now, zero_unix_us)
+            .map_err(|error| format!("--flight-recorder: {error}"))?;
+    log.info("recording everything that this member receives", &[("dir", (&dir).into())]);
+    Ok(Some(recorder))
+}
