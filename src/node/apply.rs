@@ -10,12 +10,13 @@ use crate::backend::BackendError;
 use crate::calls::Proposals;
 use crate::calls::quota::check_quota_at_apply;
 use crate::chunked_range::{Layout, PairsKind};
-use crate::cost::{put_cost, txn_cost};
-use crate::counters::OpCounts;
+use crate::command::cost::{put_cost, txn_cost};
+use crate::encoding::convert;
 use crate::state::State;
 use crate::turn::Turn;
+use crate::turn::counters::OpCounts;
 use crate::watch::watchers::Watchers;
-use crate::{Error, Reader, convert};
+use crate::{Error, Reader};
 
 /// The response to a write.
 pub(crate) enum Response {

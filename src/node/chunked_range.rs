@@ -18,7 +18,7 @@ use norn_mvcc::{RangeScan, SortTarget};
 use self::layout::{Item, Pairs};
 pub(crate) use self::layout::{Layout, PairsKind};
 use crate::backend::{LimitedValues, ReadLimits, ReadView, Unread};
-use crate::wire::{Writer, field_bytes};
+use crate::encoding::wire::{Writer, field_bytes};
 use crate::{Error, Reader};
 
 /// Number of keys that can be visited in the time it takes to read one record.

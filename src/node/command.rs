@@ -1,6 +1,7 @@
 //! Commands: the payload of normal log entries. The format is etcd's `InternalRaftRequest`, but
 //! only the header and one request are built, never the whole forty-field message.
 
+pub(crate) mod cost;
 pub(crate) mod v2_request;
 
 use bytes::{Buf, Bytes};
@@ -117,7 +118,7 @@ impl Command {
         if field < HEADER {
             self.put_body(field, len, &mut out);
         }
-        let mut w = crate::wire::Writer::default();
+        let mut w = crate::encoding::wire::Writer::default();
         w.uint(1, header.id);
         w.bytes(2, header.username.as_bytes());
         w.uint(3, header.auth_revision);

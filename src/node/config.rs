@@ -1,9 +1,12 @@
 //! Node configuration. The program that parses the flags validates it; the node does not.
 
+pub(crate) mod layout;
+pub(crate) mod limits;
+
 use norn_storage::FileName;
 use norn_storage::revlog::RevLogOptions;
 
-use crate::limits::Limits;
+use crate::config::limits::Limits;
 use crate::members::Member;
 use crate::watch::limits::WatchLimits;
 use crate::watch::watchers::Watchers;

@@ -1,5 +1,7 @@
 //! Client-facing errors, with etcd's codes and messages in one table.
 
+pub(crate) mod boot;
+
 use std::fmt;
 
 /// The gRPC status codes that a service can return.

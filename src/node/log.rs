@@ -5,9 +5,9 @@ pub(crate) mod writes;
 use norn_raft::{Index, Message, MessageKind, RawNode, SafetyViolation, StepError};
 use norn_storage::wal::{Wal, WalSnapshot};
 
-use crate::dropped::DropReason;
 use crate::log::writes::WriteQueues;
 use crate::turn::Turn;
+use crate::turn::dropped::DropReason;
 
 /// The raft log and everything that makes it durable.
 pub(crate) struct Log {

@@ -13,9 +13,9 @@ use bytes::Bytes;
 use norn_raft::{Index, RawNode};
 
 use crate::auth::Credentials;
-use crate::dispatch::ReadKind;
 use crate::ids::CallId;
 use crate::turn::Turn;
+use crate::turn::dispatch::ReadKind;
 use crate::{Error, Time};
 
 /// Time after which an unanswered round is retried with a new id.

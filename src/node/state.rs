@@ -1,9 +1,11 @@
 //! The replicated state: the result of applying committed entries, identical on every member.
 
+pub(crate) mod alarms;
 mod authorization;
 pub(crate) mod buckets;
 mod downgrade;
 pub(crate) mod index_image;
+pub(crate) mod lessor;
 pub(crate) mod restored;
 
 use bytes::Bytes;
@@ -11,15 +13,15 @@ use norn_mvcc::Store;
 use norn_raft::{ConfState, Index, NodeId, Snapshot, Term};
 
 use crate::Reader;
-use crate::alarms::Alarms;
 use crate::auth::AuthStore;
 use crate::backend::{Backend, ReadView};
-use crate::lessor::Lessor;
+use crate::encoding::wire::Header;
 use crate::log::writes::WriteQueues;
 use crate::members::Members;
+use crate::state::alarms::Alarms;
+use crate::state::lessor::Lessor;
 use crate::state::restored::RestoredState;
 use crate::turn::Turn;
-use crate::wire::Header;
 
 /// The state of a member, as of the entry `applied`.
 pub(crate) struct State<R> {

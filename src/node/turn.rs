@@ -1,18 +1,26 @@
 //! The context that all subsystems share during a turn: configuration, time, the caller, and the
 //! output for the host.
 
+pub(crate) mod counters;
+pub(crate) mod dispatch;
+pub(crate) mod dropped;
+pub(crate) mod journal;
+pub(crate) mod pacing;
+pub(crate) mod request_ids;
+pub(crate) mod request_rate;
+
 use bytes::Bytes;
 use norn_raft::{Message, MessageKind};
 
 use crate::auth::Credentials;
 use crate::config::Config;
-use crate::counters::Counters;
-use crate::dropped::{DropCounts, DropReason};
 use crate::ids::CallId;
 use crate::input::{NodeEvent, NodeInput, NodeOutput, Severity};
-use crate::journal::Journal;
-use crate::request_ids::RequestIds;
-use crate::request_rate::RequestRate;
+use crate::turn::counters::Counters;
+use crate::turn::dropped::{DropCounts, DropReason};
+use crate::turn::journal::Journal;
+use crate::turn::request_ids::RequestIds;
+use crate::turn::request_rate::RequestRate;
 use crate::{Error, Time};
 
 /// Time without requests after which clients count as idle. The time since the last step would not

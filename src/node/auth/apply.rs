@@ -7,7 +7,7 @@ use prost::Message as _;
 
 use super::request::{AuthCall, AuthRequest};
 use super::{AuthStore, Caller, ROOT};
-use crate::wire::Writer;
+use crate::encoding::wire::Writer;
 use crate::{Error, Time};
 
 /// Requests that do not require the `root` role: they are open to all, or have their own check.

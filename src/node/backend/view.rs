@@ -3,7 +3,7 @@
 use norn_mvcc::Store;
 
 use super::Backend;
-use crate::wire::Header;
+use crate::encoding::wire::Header;
 
 /// A consistent, read-only view of the keys and their history. It needs nothing else of the node,
 /// so any number of threads may read it between two turns.

@@ -12,9 +12,9 @@ use norn_storage::wal::WalSnapshot;
 
 use crate::backend::Backend;
 use crate::log::writes::{BulkPart, WriteQueues};
-use crate::pacing::Pacer;
 use crate::state::State;
 use crate::turn::Turn;
+use crate::turn::pacing::Pacer;
 use crate::{Reader, Time};
 
 /// Bytes appended to the revision log after which a checkpoint is taken even if the entries were

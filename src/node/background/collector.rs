@@ -5,9 +5,9 @@ use norn_knobs::Knob;
 use norn_storage::revlog::GcProgress;
 
 use crate::log::writes::{BulkPart, WriteQueues};
-use crate::pacing::Pacer;
 use crate::state::State;
 use crate::turn::Turn;
+use crate::turn::pacing::Pacer;
 use crate::{Reader, Time};
 
 /// Bytes that the collector reads per step, on the node's thread: about a millisecond of a fast

@@ -8,9 +8,9 @@ use norn_storage::revlog::Table;
 
 use crate::ids::CallId;
 use crate::log::writes::WriteQueues;
-use crate::pacing::Pacer;
 use crate::state::State;
 use crate::turn::Turn;
+use crate::turn::pacing::Pacer;
 use crate::{Error, Reader, Time};
 
 /// Time after which a compaction shortens its pauses, and the divisor. kube-apiserver compacts

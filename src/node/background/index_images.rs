@@ -15,10 +15,10 @@ use norn_storage::revlog::IndexWriter;
 
 use crate::backend::Backend;
 use crate::log::writes::{BulkPart, WriteQueues};
-use crate::pacing::Pacer;
 use crate::state::State;
 use crate::state::index_image::{VERSION, encode_leases};
 use crate::turn::Turn;
+use crate::turn::pacing::Pacer;
 use crate::{Reader, Time};
 
 /// Bytes of history verified per turn. A slow disk delivers them in a millisecond.

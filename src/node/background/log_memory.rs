@@ -5,8 +5,8 @@ use bytes::Bytes;
 use norn_knobs::Knob;
 use norn_raft::{Index, ProgressState};
 
-use crate::liveness::PeerLiveness;
 use crate::log::Log;
+use crate::peers::liveness::PeerLiveness;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::{Reader, Time};

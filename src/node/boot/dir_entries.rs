@@ -4,7 +4,7 @@ use norn_storage::snap_file::SnapName;
 use norn_storage::{DiskError, DiskRead, FileName, identity, revlog};
 
 use crate::config::Config;
-use crate::layout::{TAKEN_OVER_DB_PREFIX, UNUSED_DB_PREFIX};
+use crate::config::layout::{TAKEN_OVER_DB_PREFIX, UNUSED_DB_PREFIX};
 
 /// Maximum number of names in one log line. An operator needs examples, not the whole directory.
 const UNKNOWN_LISTED_MAX: usize = 20;

@@ -6,8 +6,8 @@ use norn_raft::{ConfChange, ConfChangeKind, Entry, EntryKind, Index, NodeId, Ter
 use norn_storage::Disk;
 use norn_storage::wal::{Save, Wal, WalEntry, WalHardState};
 
-use crate::boot_error::BootError;
 use crate::config::Config;
+use crate::error::boot::BootError;
 use crate::log::writes::wal_entry;
 use crate::members::learner_limit::LearnerEvidence;
 use crate::members::recorded::{Note, replay_change};

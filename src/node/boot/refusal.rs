@@ -3,8 +3,8 @@
 use norn_storage::{ACCESS_REMEDY, DiskError, REMEDY};
 
 use super::plan::{BootRefusal, CandidateState, CandidateStates, Owner, StateSource, WalFit};
-use crate::boot_error::BootError;
 use crate::config::Config;
+use crate::error::boot::BootError;
 
 pub(super) fn explain(refusal: BootRefusal, config: &Config) -> BootError {
     let Config { wal_dir: wal, rev_dir: rev, .. } = config;

@@ -4,7 +4,7 @@
 use norn_raft::{ConfState, Entry, EntryKind, Index, codec};
 use norn_storage::wal::WalSnapshot;
 
-use crate::boot_error::BootError;
+use crate::error::boot::BootError;
 use crate::members::Members;
 use crate::members::learner_limit::LearnerEvidence;
 use crate::members::recorded::replay_change;

@@ -7,8 +7,8 @@ use norn_storage::{DiskRead, FileName};
 
 use super::identity::decode_entries;
 use super::survey::LogOnDisk;
-use crate::boot_error::BootError;
 use crate::config::Config;
+use crate::error::boot::BootError;
 use crate::members::recorded::RecordedMembership;
 
 /// Reads the snapshot at the start of `log`, and its entries up to `applied`.

@@ -10,9 +10,9 @@ use norn_raft::Message;
 
 use super::proposals::PROPOSAL_BYTES;
 use crate::Time;
-use crate::dropped::DropReason;
-use crate::outbox::payload_bytes;
+use crate::peers::outbox::payload_bytes;
 use crate::turn::Turn;
+use crate::turn::dropped::DropReason;
 
 /// Maximum payload bytes of queued proposals; further ones are dropped. A leadership transfer takes
 /// milliseconds, in which no member forwards that much.

@@ -9,12 +9,12 @@ use norn_mvcc::{HashScan, KvHash};
 use norn_proto::etcdserverpb as pb;
 
 use super::state_hash::StateHash;
-use crate::convert::decode;
-use crate::dispatch::Dispatch;
+use crate::encoding::convert::decode;
+use crate::encoding::wire::{Header, Writer};
 use crate::ids::CallId;
 use crate::state::State;
 use crate::turn::Turn;
-use crate::wire::{Header, Writer};
+use crate::turn::dispatch::Dispatch;
 use crate::{Error, Reader, Time};
 
 /// Maximum number of queued hash calls; further ones are rejected. Each may take seconds, and no

@@ -7,13 +7,13 @@ use super::Proposals;
 use super::cold::{put_would_block, txn_would_block};
 use super::quota::check_quota;
 use crate::command::Command;
-use crate::convert::{self, decode};
-use crate::cost::{put_cost, txn_cost};
-use crate::dispatch::{Dispatch, ReadKind};
+use crate::command::cost::{put_cost, txn_cost};
+use crate::encoding::convert::{self, decode};
 use crate::ids::CallId;
 use crate::reads::long::LongRanges;
 use crate::state::State;
 use crate::turn::Turn;
+use crate::turn::dispatch::{Dispatch, ReadKind};
 use crate::{Error, Reader};
 
 pub(crate) fn range<R: Reader>(

@@ -4,11 +4,11 @@ use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
 use norn_raft::{NodeId, RawNode};
 
-use crate::convert::decode;
-use crate::dispatch::Dispatch;
+use crate::encoding::convert::decode;
 use crate::ids::CallId;
 use crate::members::Members;
 use crate::turn::Turn;
+use crate::turn::dispatch::Dispatch;
 use crate::{Error, Time};
 
 /// Calls that wait for a transfer: call id, transferee and deadline.

@@ -5,7 +5,7 @@ use norn_knobs::Knob;
 
 use super::layout::Layout;
 use crate::backend::{LimitedValues, ReadLimits, ReadView, Unread};
-use crate::wire::Writer;
+use crate::encoding::wire::Writer;
 use crate::{Error, Reader};
 
 /// Bytes reserved for the fields around the pairs, per part of the layout.

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use norn_mvcc::{OpResult, RangeScan, TxnResult};
 
-use crate::convert::{self, revision_only_header};
-use crate::wire::{Header, Writer, field_bytes};
+use crate::encoding::convert::{self, revision_only_header};
+use crate::encoding::wire::{Header, Writer, field_bytes};
 
 /// A part of a response, in the order of its encoding.
 #[derive(Debug)]

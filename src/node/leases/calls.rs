@@ -10,15 +10,15 @@ use crate::auth::Access;
 use crate::calls::Proposals;
 use crate::calls::quota::check_quota;
 use crate::command::Command;
-use crate::convert::decode;
-use crate::cost::LEASE_COST;
-use crate::dispatch::{Dispatch, ReadKind};
+use crate::command::cost::LEASE_COST;
+use crate::encoding::convert::decode;
+use crate::encoding::wire::{Header, Writer};
 use crate::ids::{CallId, LeaseId};
-use crate::lessor::{EXPIRED_MAX, RenewError};
-use crate::liveness::PeerLiveness;
+use crate::peers::liveness::PeerLiveness;
 use crate::state::State;
+use crate::state::lessor::{EXPIRED_MAX, RenewError};
 use crate::turn::Turn;
-use crate::wire::{Header, Writer};
+use crate::turn::dispatch::{Dispatch, ReadKind};
 use crate::{Error, Reader, Time};
 
 /// Interval at which the leader scans for expired leases.

@@ -9,16 +9,17 @@ use crate::apply::record_changes;
 use crate::backend::Backend;
 use crate::calls::Proposals;
 use crate::calls::quota::check_quota_at_apply;
-use crate::cost::LEASE_COST;
-use crate::counters::OpCounts;
+use crate::command::cost::LEASE_COST;
+use crate::encoding::convert;
+use crate::encoding::wire::Writer;
 use crate::ids::LeaseId;
 use crate::leases::calls::{Leases, keep_alive_reply};
-use crate::lessor::TTL_MAX;
 use crate::state::State;
+use crate::state::lessor::TTL_MAX;
 use crate::turn::Turn;
+use crate::turn::counters::OpCounts;
 use crate::watch::watchers::Watchers;
-use crate::wire::Writer;
-use crate::{Error, Reader, convert};
+use crate::{Error, Reader};
 
 pub(crate) fn grant<R: Reader>(
     turn: &mut Turn,

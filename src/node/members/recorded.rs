@@ -10,9 +10,9 @@ use bytes::Bytes;
 use norn_raft::{ConfChange, Entry, EntryKind, NodeId, Snapshot, codec};
 use norn_storage::revlog::{Table, TableRecord};
 
-use crate::boot_error::BootError;
 use crate::command::published_attributes;
 use crate::command::v2_request::V2Request;
+use crate::error::boot::BootError;
 use crate::members::learner_limit::LearnerEvidence;
 use crate::members::v2_store::V2Store;
 use crate::members::{ChangeContext, Member, Members};

@@ -11,12 +11,13 @@ use crate::auth::{self, Access, Caller};
 use crate::calls::Proposal;
 use crate::command::v2_request::V2Request;
 use crate::command::{Command, CommandError, CommandHeader, OPS};
+use crate::encoding::convert;
+use crate::encoding::wire::Writer;
 use crate::ids::LeaseId;
 use crate::input::NodeEvent;
 use crate::leases::entries as leases;
 use crate::members::recorded::v2_key_error;
-use crate::wire::Writer;
-use crate::{Error, Reader, apply, convert};
+use crate::{Error, Reader, apply};
 
 type DecodedRequest = Result<(CommandHeader, Command), CommandError>;
 

@@ -9,7 +9,7 @@ use norn_mvcc::{KeyRange, RangeRequest};
 use norn_proto::etcdserverpb as pb;
 
 use super::Node;
-use crate::convert::{self, decode};
+use crate::encoding::convert::{self, decode};
 use crate::reads::long::{Read, at_once_limits, read_range};
 use crate::{Error, Reader};
 

@@ -8,13 +8,13 @@ use crate::auth::{AuthRequest, Credentials};
 use crate::calls::cold::Retries;
 use crate::calls::{keys, status};
 use crate::command::Command;
-use crate::convert::{self, decode};
-use crate::dispatch::{Dispatch, ReadKind};
+use crate::encoding::convert::{self, decode};
 use crate::ids::CallId;
 use crate::input::Method;
 use crate::leases::calls as leases;
-use crate::membership::{changes, downgrade};
 use crate::reads::PendingRead;
+use crate::reconfiguration::{changes, downgrade};
+use crate::turn::dispatch::{Dispatch, ReadKind};
 use crate::{Error, Reader};
 
 impl<R: Reader> Node<R> {

@@ -4,7 +4,7 @@ use norn_storage::Disk;
 
 use super::Node;
 use crate::Reader;
-use crate::boot_error::BootError;
+use crate::error::boot::BootError;
 use crate::input::NodeEvent;
 use crate::log::writes::PendingInstall;
 use crate::snapshot::replace;

@@ -11,11 +11,12 @@ use norn_mvcc::{KeyRange, OpResult, RangeRequest, RangeResult, TxnRequest, TxnRe
 
 use crate::backend::{LimitedValues, ReadLimits, ReadView, Unread};
 use crate::chunked_range::{ChunkedRange, Layout, PairsKind};
-use crate::counters::OpCounts;
-use crate::dispatch::Dispatch;
+use crate::encoding::convert;
 use crate::ids::CallId;
 use crate::turn::Turn;
-use crate::{Error, Reader, Time, convert};
+use crate::turn::counters::OpCounts;
+use crate::turn::dispatch::Dispatch;
+use crate::{Error, Reader, Time};
 
 /// Limits of a response that a turn reads: a few hundredths of a millisecond, and little enough
 /// memory that the host need not admit it.

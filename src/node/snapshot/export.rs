@@ -18,14 +18,14 @@ use norn_storage::revlog::{Rows, Table};
 use norn_storage::{DiskOp, FileName};
 
 use crate::auth::FIRST_REVISION;
-use crate::dispatch::Dispatch;
 use crate::ids::CallId;
 use crate::input::NodeEvent;
 use crate::log::writes::{BulkPart, WriteQueues};
-use crate::pacing::Pacer;
 use crate::state::State;
 use crate::state::buckets::{KEY_BUCKET, TABLES, bucket_name};
 use crate::turn::Turn;
+use crate::turn::dispatch::Dispatch;
+use crate::turn::pacing::Pacer;
 use crate::{Error, Reader, Time};
 
 /// Maximum number of queued exports. If a member's export does not fit, raft retries later.

@@ -18,8 +18,8 @@ use norn_storage::{Disk, DiskOp, FileName};
 use prost::Message as _;
 
 use crate::Reader;
-use crate::boot_error::BootError;
 use crate::config::Config;
+use crate::error::boot::BootError;
 use crate::members::Members;
 use crate::members::recorded::{Note, RecordedMembership, stored_members};
 use crate::state::buckets::{KEY_BUCKET, TABLES, bucket_name};

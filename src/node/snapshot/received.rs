@@ -7,10 +7,10 @@ use norn_raft::{Index, Message};
 use norn_storage::{DiskOp, FileName, snap_file};
 
 use crate::Reader;
-use crate::dropped::DropReason;
 use crate::log::Log;
 use crate::log::writes::{BulkPart, PendingInstall, WriteQueues};
 use crate::turn::Turn;
+use crate::turn::dropped::DropReason;
 
 /// Maximum number of pending databases: one about to be read, and a newer one that superseded it in
 /// raft. More would fill a stalled disk while leaders keep sending.

@@ -18,15 +18,15 @@ use norn_mvcc::Revision;
 use norn_storage::revlog::{AppendId, CheckpointTicket, Recovered, RevisionLog};
 use norn_storage::{Disk, DiskOp, DiskRead, FileName};
 
-use crate::boot_error::BootError;
 use crate::config::Config;
+use crate::error::boot::BootError;
 use crate::log::writes::{BulkPart, PendingInstall, WriteQueues};
 use crate::members::recorded::{Note, RecordedMembership};
-use crate::pacing::Pacer;
 use crate::snapshot::Snapshots;
 use crate::snapshot::import::{Import, execute_ops, import};
 use crate::state::restored::{KeyLoader, RestoredState};
 use crate::turn::Turn;
+use crate::turn::pacing::Pacer;
 use crate::{Reader, Time};
 
 /// Divisor for the usual background pause, since this member lags until the last step is done.

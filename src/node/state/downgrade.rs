@@ -5,9 +5,9 @@ use norn_proto::membershippb;
 use norn_storage::revlog::Table;
 
 use crate::Reader;
+use crate::encoding::wire::Writer;
 use crate::state::State;
 use crate::versions::short_version;
-use crate::wire::Writer;
 
 /// A downgrade in the form in which it is stored.
 #[derive(serde::Deserialize)]

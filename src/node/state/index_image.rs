@@ -16,7 +16,7 @@ use std::ops::Bound;
 use bytes::{BufMut, Bytes};
 use norn_mvcc::KeyIndex;
 
-use crate::lessor::Lessor;
+use crate::state::lessor::Lessor;
 
 /// Version of this format. An image of another version is ignored, which only slows down startup.
 pub(crate) const VERSION: u8 = 2;

@@ -13,10 +13,10 @@ use prost::Message;
 use crate::Reader;
 use crate::auth::AuthStore;
 use crate::backend::Backend;
-use crate::boot_error::BootError;
 use crate::config::Config;
-use crate::lessor::Lessor;
+use crate::error::boot::BootError;
 use crate::members::{Member, Members};
+use crate::state::lessor::Lessor;
 use crate::state::{State, index_image};
 use crate::versions::{CLUSTER_VERSION, parse_version};
 

@@ -7,8 +7,8 @@ use norn_knobs::Knob;
 use norn_mvcc::{Event, KeyRange, KeyValue, Revision, Store, Values};
 
 use crate::Error;
+use crate::encoding::wire::{Writer, field_bytes};
 use crate::watch::limits::WatchLimits;
-use crate::wire::{Writer, field_bytes};
 
 /// Maximum number of history records read per catch-up step. A byte limit alone is not enough: this
 /// many small records also take a millisecond. A revision with more is read in a step of its own.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::wire::{Header, Writer, field_bytes, varint_len};
+use crate::encoding::wire::{Header, Writer, field_bytes, varint_len};
 
 /// Allowance for the fields of a response other than its events.
 const RESPONSE_OVERHEAD_BYTES: usize = 48;

@@ -14,7 +14,7 @@ use super::events::{EventFilter, encode_event, encoded_len, previous_revision, s
 use super::part::{WatchOutput, WatchPart};
 use super::responses::EventResponseEncoder;
 use crate::Error;
-use crate::wire::{Writer, field_bytes};
+use crate::encoding::wire::{Writer, field_bytes};
 
 /// Number of history records that one step visits: a quarter of a millisecond.
 const STEP_RECORDS_MAX: Knob<usize> = Knob::new(1_000, 1..=8);

@@ -23,13 +23,13 @@ use norn_words::{Codec, DecodeError, Image};
 
 use super::part::WatchOutput;
 use crate::auth::Credentials;
+use crate::encoding::wire::Header;
 use crate::ids::StreamId;
 use crate::watch::by_key::WatcherIndex;
 use crate::watch::events::EventFilter;
 use crate::watch::limits::WatchLimits;
 use crate::watch::responses::encode_response;
 use crate::watch::stream::{Outbox, StreamResponses, WatchStream, Watcher, WatcherId};
-use crate::wire::Header;
 use crate::{Error, Time};
 
 /// Pause between catch-up steps while clients are active. Without it, a client with thousands of

@@ -9,13 +9,13 @@ use norn_mvcc::{Event, Store, Values};
 
 use super::Watchers;
 use crate::Error;
+use crate::encoding::wire::Header;
 use crate::ids::StreamId;
 use crate::watch::delivery::{Delivery, Target};
 use crate::watch::events::{EncodedEvent, read_history};
 use crate::watch::part::{WatchOutput, WatchPart};
 use crate::watch::responses::{EventResponseEncoder, encode_response};
 use crate::watch::stream::WatcherId;
-use crate::wire::Header;
 
 /// Number of matches of a watcher and an event that are collected through the index. Beyond it, a
 /// search in the sorted events for each watcher takes less time and memory.

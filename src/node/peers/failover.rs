@@ -7,8 +7,8 @@
 use norn_raft::{Message, MessageKind, NodeId, RawNode, Role, Term};
 
 use crate::Time;
-use crate::liveness::PeerLiveness;
 use crate::members::quorum;
+use crate::peers::liveness::PeerLiveness;
 use crate::turn::Turn;
 
 /// Voters start their pre-votes one after the other, this many per heartbeat interval. That

@@ -9,8 +9,8 @@ use prost::Message;
 
 use crate::backend::Backend;
 use crate::command::Command;
-use crate::cost::txn_cost;
-use crate::wire::{Header, Writer};
+use crate::command::cost::txn_cost;
+use crate::encoding::wire::{Header, Writer};
 use crate::{Error, Reader};
 
 /// Number of alarm counters above which those at zero are dropped. Clients choose the member ids in

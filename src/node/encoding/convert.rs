@@ -8,7 +8,7 @@ use pb::request_op::Request as OpRequest;
 use prost::Message;
 
 use crate::Error;
-use crate::wire::{Header, LengthPrefixFn, Writer, field_bytes};
+use crate::encoding::wire::{Header, LengthPrefixFn, Writer, field_bytes};
 
 pub(crate) fn range_request(r: &pb::RangeRequest) -> Result<mvcc::RangeRequest, Error> {
     if r.key.is_empty() {

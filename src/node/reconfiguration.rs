@@ -9,8 +9,8 @@ pub(crate) mod version;
 use crate::Time;
 use crate::config::Config;
 use crate::members::learner_limit::LearnerEvidence;
-use crate::membership::changes::PendingChanges;
-use crate::membership::publish::PublishState;
+use crate::reconfiguration::changes::PendingChanges;
+use crate::reconfiguration::publish::PublishState;
 
 /// Membership state: pending changes, attribute publishing and version checks.
 pub(crate) struct Membership {

@@ -9,17 +9,17 @@ use crate::auth::AuthStore;
 use crate::backend::Backend;
 use crate::background::BackgroundTasks;
 use crate::calls::Calls;
-use crate::counters::Counters;
 use crate::input::NodeOutput;
-use crate::journal::Journal;
 use crate::leases::calls::Leases;
-use crate::liveness::PeerLiveness;
 use crate::log::Log;
-use crate::membership::Membership;
+use crate::peers::liveness::PeerLiveness;
 use crate::reads::long::{LongRanges, ReaderGuards};
+use crate::reconfiguration::Membership;
 use crate::snapshot::Snapshots;
 use crate::state::State;
 use crate::turn::Turn;
+use crate::turn::counters::Counters;
+use crate::turn::journal::Journal;
 use crate::{Node, Reader};
 
 impl<R: Reader> Node<R> {

@@ -10,11 +10,11 @@ use pb::downgrade_request::DowngradeAction;
 
 use crate::calls::Proposals;
 use crate::command::Command;
-use crate::dispatch::{Dispatch, Downgrade, ReadKind};
-use crate::liveness::PeerLiveness;
-use crate::membership::Membership;
+use crate::peers::liveness::PeerLiveness;
+use crate::reconfiguration::Membership;
 use crate::state::State;
 use crate::turn::Turn;
+use crate::turn::dispatch::{Dispatch, Downgrade, ReadKind};
 use crate::versions::parse_version;
 use crate::{Error, Reader};
 

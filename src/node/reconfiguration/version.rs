@@ -9,9 +9,9 @@ use crate::Reader;
 use crate::calls::Proposals;
 use crate::command::Command;
 use crate::input::NodeEvent;
-use crate::liveness::PeerLiveness;
-use crate::membership::Membership;
-use crate::membership::downgrade::downgraded_version;
+use crate::peers::liveness::PeerLiveness;
+use crate::reconfiguration::Membership;
+use crate::reconfiguration::downgrade::downgraded_version;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::versions::{

@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use norn_raft::{Index, NodeId};
 
 use super::condition::Condition;
-use crate::failover::Reason;
 use crate::members::quorum;
+use crate::peers::failover::Reason;
 
 /// Election timeouts after which a stalled member rejects clients. Shorter stalls are common with
 /// network disks, and end before a client's deadline.

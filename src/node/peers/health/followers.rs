@@ -6,7 +6,7 @@ use norn_raft::{Index, Message, NodeId, Progress, ProgressState, RawNode, Term};
 
 use super::condition::Report;
 use super::policy::Voter;
-use crate::liveness::PeerLiveness;
+use crate::peers::liveness::PeerLiveness;
 
 #[derive(Debug, Default)]
 pub(crate) struct Followers {

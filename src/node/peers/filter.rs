@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use norn_raft::{EntryKind, Index, Message, MessageKind, NodeId, RawNode, Term};
 
 use crate::Reader;
-use crate::dropped::DropReason;
 use crate::state::State;
 use crate::turn::Turn;
+use crate::turn::dropped::DropReason;
 
 /// The term of bootstrap entries and of a restored snapshot. Every leader has a later one.
 const BOOTSTRAP_TERM: Term = Term(1);

@@ -22,8 +22,8 @@ use norn_knobs::Knob;
 use norn_raft::{Index, Message, MessageKind, NodeId, RawNode};
 
 use crate::Time;
-use crate::health::Report;
 use crate::members::Members;
+use crate::peers::health::Report;
 use crate::turn::Turn;
 
 /// Maximum delay of messages to a learner. Its election timeout is a hundred times as long.

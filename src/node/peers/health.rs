@@ -20,9 +20,9 @@ use norn_raft::{Index, NodeId, RawNode};
 
 use self::followers::Followers;
 use self::policy::Leader;
-use crate::failover::Reason;
-use crate::liveness::PeerLiveness;
 use crate::log::Log;
+use crate::peers::failover::Reason;
+use crate::peers::liveness::PeerLiveness;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::{Reader, Time};

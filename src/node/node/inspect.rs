@@ -7,14 +7,14 @@ use norn_mvcc::{KeyRange, KvHash, Store};
 use norn_raft::{NodeId, RawNode};
 
 use crate::calls::state_hash;
-use crate::counters::Counters;
-use crate::health::Condition;
-use crate::lessor::Lessor;
+use crate::encoding::wire::Header;
 use crate::members::Members;
-use crate::membership::publish::members_in_log;
-use crate::peer_filter::{LogOrigin, log_origin, needs_bootstrap_check};
+use crate::peers::filter::{LogOrigin, log_origin, needs_bootstrap_check};
+use crate::peers::health::Condition;
+use crate::reconfiguration::publish::members_in_log;
+use crate::state::lessor::Lessor;
+use crate::turn::counters::Counters;
 use crate::watch::watchers::Watchers;
-use crate::wire::Header;
 use crate::{Config, Credentials, Error, JournalEvent, Node, Reader, Time};
 
 /// Accessors that do not affect the node's behaviour.

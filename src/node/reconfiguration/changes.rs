@@ -11,16 +11,16 @@ use norn_raft::{
 use norn_storage::revlog::Table;
 use prost::Message as _;
 
-use crate::dispatch::{Dispatch, ReadKind};
 use crate::ids::CallId;
 use crate::input::NodeEvent;
-use crate::liveness::PeerLiveness;
 use crate::log::Log;
 use crate::members::learner_limit::{LearnerEvidence, context_with_limit};
 use crate::members::{ChangeContext, Member, Members, is_peer_url, quorum};
-use crate::outbox::Outbox;
+use crate::peers::liveness::PeerLiveness;
+use crate::peers::outbox::Outbox;
 use crate::state::State;
 use crate::turn::Turn;
+use crate::turn::dispatch::{Dispatch, ReadKind};
 use crate::{Error, Reader, Time};
 
 /// Minimum age of a connection for a member to count as connected in the reconfiguration check.

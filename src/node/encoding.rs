@@ -1,0 +1,4 @@
+//! Protobuf for clients: decodes requests into MVCC types, and encodes responses without copies.
+
+pub(crate) mod convert;
+pub(crate) mod wire;
