@@ -50,14 +50,12 @@ impl crate::TurnObserver {
 }
 
 #[deprecated(note = "use `RecordedTurn`")]
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub struct TurnInput {
     pub now: norn_node::Time,
     pub at_us: u64,
     pub inputs: Vec<norn_node::Input>,
 }
-
-norn_words::fields! { TurnInput { now, at_us, inputs } }
 
 #[deprecated(note = "use `RunEvent`")]
 #[derive(Debug)]

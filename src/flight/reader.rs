@@ -10,10 +10,10 @@ use norn_node::{Config, Time};
 use crate::capture::{STATE_DIR, received_path};
 use crate::frames;
 use crate::turn::{RecordedTurn, TurnOutcome};
-use norn_words::{Codec, fields};
+use norn_words::Codec;
 
 /// The first frame of a part: the member's configuration and clock.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Codec)]
 pub struct PartHeader {
     /// Whether this part continues a run that started in an earlier part.
     pub goes_on: bool,
@@ -26,8 +26,6 @@ pub struct PartHeader {
     /// [`TurnOutcome::sum`] before the first turn.
     pub sum: u32,
 }
-
-fields! { PartHeader { goes_on, has_digests, now, zero_unix_us, config, sum } }
 
 impl PartHeader {
     /// The start time in microseconds since the Unix epoch.

@@ -4,10 +4,10 @@ use norn_node::{CallId, ChunkedRange, HostEvent, Node, NodeInput, NodeOutput, Re
 use norn_raft::Message;
 use norn_storage::{Completion, DiskOp};
 
-use norn_words::{Codec, fields};
+use norn_words::Codec;
 
 /// Time and inputs of a turn.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Codec)]
 #[non_exhaustive]
 pub struct RecordedTurn {
     /// Time by the node's clock.
@@ -18,7 +18,7 @@ pub struct RecordedTurn {
 }
 
 /// What happened during a turn, and the resulting state.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Codec)]
 pub struct TurnOutcome {
     /// Disk completions, each with the number of times that the node had polled the disk before it.
     pub done: Vec<(u32, Completion)>,
@@ -34,7 +34,7 @@ pub struct TurnOutcome {
 }
 
 /// State of a member after a turn.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Codec)]
 pub struct NodeStatus {
     pub role: u8,
     pub term: u64,
@@ -45,10 +45,6 @@ pub struct NodeStatus {
     pub revision: i64,
     pub has_failed: bool,
 }
-
-fields! { RecordedTurn { now, at_us, inputs } }
-fields! { TurnOutcome { done, ranges_over, sum, standing, sent, answered } }
-fields! { NodeStatus { role, term, leader, commit, applied, revision, has_failed } }
 
 impl RecordedTurn {
     /// Encodes the same bytes as [`Word::put`], from borrowed inputs that the node is about to

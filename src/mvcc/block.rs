@@ -19,7 +19,7 @@ use crate::history::KeyHistory;
 /// inserts. For keys of 16 to 60 bytes, 128 measured best among 32 to 512.
 pub(crate) const KEYS_MAX: Knob<usize> = Knob::new(128, 4..=12);
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub(crate) struct Block {
     prefix: Box<[u8]>,
     suffixes: Vec<u8>,
@@ -223,5 +223,3 @@ impl LiveCount for Block {
 pub(crate) fn common_prefix(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(x, y)| x == y).count()
 }
-
-norn_words::fields! { Block { prefix, suffixes, ends, slots, live_count } }

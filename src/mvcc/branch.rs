@@ -30,7 +30,7 @@ pub(crate) struct Branch<T> {
 
 /// Separator keys, stored contiguously. Each is greater than all keys to its left, and not greater
 /// than any key to its right.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Codec)]
 struct Fences {
     bytes: Vec<u8>,
     /// Fence `i` is `bytes[ends[i - 1]..ends[i]]`.
@@ -205,8 +205,6 @@ impl<T: LiveCount> Branch<T> {
         }
     }
 }
-
-norn_words::fields! { Fences { bytes, ends } }
 
 impl<T: Codec> Codec for Branch<T> {
     fn put(&self, out: &mut Vec<u8>) {

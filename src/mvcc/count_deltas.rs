@@ -15,7 +15,7 @@ const CHANGES_MAX: Knob<usize> = Knob::new(32_768, 1..=40);
 /// Maximum total size of the keys kept.
 const KEY_BYTES_MAX: Knob<usize> = Knob::new(4 << 20, 8..=200);
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, norn_words::Codec)]
 pub(crate) struct KeyCountDeltas {
     /// Changes, oldest first.
     changes: VecDeque<Change>,
@@ -24,7 +24,7 @@ pub(crate) struct KeyCountDeltas {
     since: i64,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 struct Change {
     main: i64,
     key: Vec<u8>,
@@ -65,9 +65,6 @@ impl KeyCountDeltas {
         Some(changes.map(|change| if change.is_create { 1 } else { -1 }).sum())
     }
 }
-
-norn_words::fields! { KeyCountDeltas { changes, key_bytes, since } }
-norn_words::fields! { Change { main, key, is_create } }
 
 #[cfg(test)]
 mod tests {

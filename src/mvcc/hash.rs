@@ -20,7 +20,7 @@ use crate::{Error, KeyIndex, KeyRange, KeyValue, Revision, Values};
 const BYTES_PER_RECORD_COST: Knob<usize> = Knob::new(1 << 10, 16..=128);
 
 /// A hash, with the two revisions it depends on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
 pub struct KvHash {
     /// The CRC-32C checksum.
     pub hash: u32,
@@ -31,7 +31,7 @@ pub struct KvHash {
 }
 
 /// An incremental HashKV computation that handles a bounded number of records per step.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub struct HashScan {
     main: i64,
     compacted: i64,
@@ -147,6 +147,3 @@ pub(crate) fn keeps_any(index: &KeyIndex, main: i64, tombstones: TombstonePolicy
 fn crc32c(crc: u32, bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(crc, bytes)
 }
-
-norn_words::fields! { KvHash { hash, compact_revision, hash_revision } }
-norn_words::fields! { HashScan { main, compacted, tombstones, keeps_any, next, crc } }

@@ -19,7 +19,7 @@ use crate::Revision;
 
 /// A key's metadata at some revision. It suffices for `keys_only`, counts, filters, and sorting by
 /// anything but the value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
 pub struct KeyMeta {
     /// The revision of the last put.
     pub modified: Revision,
@@ -31,7 +31,7 @@ pub struct KeyMeta {
 
 /// Whether a tombstone at exactly the compacted revision counts as kept. Compaction keeps it, but
 /// HashKV omits it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
 pub enum TombstonePolicy {
     /// The tombstone counts as kept.
     Kept,
@@ -42,7 +42,7 @@ pub enum TombstonePolicy {
 
 /// All retained revisions of a key. The newest is stored inline, so a read at the current revision
 /// never follows a pointer, however long the history is.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
 pub struct KeyHistory {
     /// The live version. If the key is deleted, the tombstone, with version 0.
     newest: KeyMeta,
@@ -51,7 +51,7 @@ pub struct KeyHistory {
     older: Option<Arc<OlderRevisions>>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 struct OlderRevisions {
     /// Finished generations, oldest first.
     finished: Vec<Generation>,
@@ -60,7 +60,7 @@ struct OlderRevisions {
 }
 
 /// One lifetime of a key, from its creation to its deletion.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub(crate) struct Generation {
     pub(crate) created: i64,
     /// Version after the last revision; a tombstone counts as one.
@@ -352,15 +352,6 @@ impl KeyHistory {
 fn tombstone(revision: Revision) -> KeyMeta {
     KeyMeta { modified: revision, created: 0, version: 0 }
 }
-
-norn_words::fields! { KeyMeta { modified, created, version } }
-norn_words::variants! { TombstonePolicy:
-    0 Kept;
-    1 Left;
-}
-norn_words::fields! { KeyHistory { newest, older } }
-norn_words::fields! { OlderRevisions { finished, current } }
-norn_words::fields! { Generation { created, version, revisions } }
 
 #[cfg(test)]
 mod tests {

@@ -23,7 +23,7 @@ use crate::{KeyIndex, KeyRange, Revision};
 ///
 /// Nothing is copied, even while the index changes: each history can be read as of an older
 /// revision until it is compacted. So no compaction may run between the first step and the last.
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 pub struct IndexEncoder {
     main: i64,
     /// The last key encoded.
@@ -193,8 +193,6 @@ fn take_len(from: &mut &[u8]) -> Option<usize> {
 fn take_i64(from: &mut &[u8]) -> Option<i64> {
     i64::try_from(take_varint(from)?).ok()
 }
-
-norn_words::fields! { IndexEncoder { main, last } }
 
 #[cfg(test)]
 mod tests {

@@ -23,7 +23,7 @@ fn merge_threshold() -> usize {
 }
 
 /// An ordered map from keys to their histories. Clones are cheap, copy-on-write snapshots.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, norn_words::Codec)]
 pub struct KeyIndex {
     groups: Branch<Branch<Block>>,
     live_count: usize,
@@ -466,8 +466,6 @@ impl KeyIndex {
         }
     }
 }
-
-norn_words::fields! { KeyIndex { groups, live_count, key_count } }
 
 #[cfg(test)]
 mod tests {

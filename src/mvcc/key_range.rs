@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 /// A set of keys, as `key` and `range_end` name it on the wire.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
 pub enum KeyRange {
     /// One key.
     Key(Bytes),
@@ -60,10 +60,4 @@ impl KeyRange {
     pub fn is_empty(&self) -> bool {
         matches!(self, KeyRange::Between(start, end) if end <= start)
     }
-}
-
-norn_words::variants! { KeyRange:
-    0 Key (0 value);
-    1 Between (0 first, 1 second);
-    2 From (0 value);
 }

@@ -7,7 +7,7 @@ use crate::history::KeyMeta;
 use crate::{Error, KeyIndex, KeyRange, KeyValue, Revision};
 
 /// The sort direction of a range request.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub enum SortOrder {
     /// No explicit order. With a target other than the key, the keys within the limit are sorted
     /// ascending.
@@ -20,7 +20,7 @@ pub enum SortOrder {
 }
 
 /// The field by which a range is sorted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub enum SortTarget {
     /// The key.
     #[default]
@@ -37,7 +37,7 @@ pub enum SortTarget {
 
 /// Inclusive bounds on a revision. 0 means unbounded; any other value, even a negative one, is a
 /// bound.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub struct Bounds {
     /// The lower bound, or 0.
     pub min: i64,
@@ -56,7 +56,7 @@ impl Bounds {
 }
 
 /// A range read, as etcd's `RangeRequest`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub struct RangeRequest {
     /// The keys to read.
     pub range: KeyRange,
@@ -208,21 +208,3 @@ where
         Ok(())
     }
 }
-
-norn_words::variants! { SortOrder:
-    0 None;
-    1 Ascend;
-    2 Descend;
-}
-norn_words::variants! { SortTarget:
-    0 Key;
-    1 Version;
-    2 Create;
-    3 Mod;
-    4 Value;
-}
-norn_words::fields! { Bounds { min, max } }
-norn_words::fields! { RangeRequest {
-    range, revision, limit, sort_order, sort_target, keys_only, count_only, mod_revision,
-    create_revision,
-} }

@@ -5,7 +5,7 @@ use std::fmt;
 
 /// `main` counts transactions that changed something, from 2 (1 is the empty store); `sub` counts
 /// the changes within one transaction, from 0. Ordered by time.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, norn_words::Codec)]
 pub struct Revision {
     /// The transaction's revision, which is what clients see.
     pub main: i64,
@@ -60,8 +60,6 @@ impl fmt::Display for Revision {
         write!(f, "{}.{}", self.main, self.sub)
     }
 }
-
-norn_words::fields! { Revision { main, sub } }
 
 #[cfg(test)]
 mod tests {

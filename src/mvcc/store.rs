@@ -19,7 +19,7 @@ pub const COMPACTION_HASHES_MAX: usize = 10;
 
 /// The MVCC key space; see the crate documentation. Methods that need values take a [`Values`]
 /// implementation.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub struct Store {
     index: KeyIndex,
     count_deltas: KeyCountDeltas,
@@ -35,7 +35,7 @@ pub struct Store {
 
 /// A compaction in progress. It first computes its hash, which reads records that are about to be
 /// removed, and then compacts the index.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 struct Compaction {
     main: i64,
     hash: Option<HashScan>,
@@ -441,6 +441,3 @@ impl WriteTxn<'_> {
         });
     }
 }
-
-norn_words::fields! { Store { index, count_deltas, current, compacted, purged, compactions, hashes } }
-norn_words::fields! { Compaction { main, hash, next_key } }

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The operator of a comparison, with the stored value on the left.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
 pub enum CompareOp {
     /// `==`
     Equal,
@@ -31,7 +31,7 @@ pub enum CompareOp {
 }
 
 /// The field that a comparison tests, with the operand.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
 pub enum CompareTarget {
     /// The key's version.
     Version(i64),
@@ -48,7 +48,7 @@ pub enum CompareTarget {
 }
 
 /// A condition that must hold for every key in a range.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub struct Compare {
     /// The keys to test.
     pub range: KeyRange,
@@ -59,7 +59,7 @@ pub struct Compare {
 }
 
 /// A put, as etcd's `PutRequest`.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, norn_words::Codec)]
 pub struct PutRequest {
     /// The key, which must not be empty.
     pub key: Bytes,
@@ -76,7 +76,7 @@ pub struct PutRequest {
 }
 
 /// A delete, as etcd's `DeleteRangeRequest`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub struct DeleteRequest {
     /// The keys to delete.
     pub range: KeyRange,
@@ -85,7 +85,7 @@ pub struct DeleteRequest {
 }
 
 /// An operation of a transaction.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub enum Op {
     /// A read.
     Range(RangeRequest),
@@ -101,7 +101,7 @@ pub enum Op {
 }
 
 /// A transaction, as etcd's `TxnRequest`.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, norn_words::Codec)]
 pub struct TxnRequest {
     /// The conditions, all of which must hold.
     pub compare: Vec<Compare>,
@@ -218,7 +218,7 @@ impl ResponseReads {
 }
 
 /// Why [`check_txn`] rejects a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
 pub enum CheckError {
     /// A key is empty.
     EmptyKey,
@@ -655,42 +655,6 @@ fn check_overlap(ops: &[Op]) -> Result<WriteSet, CheckError> {
         }
     }
     Ok(all)
-}
-
-norn_words::variants! { CompareOp:
-    0 Equal;
-    1 Greater;
-    2 Less;
-    3 NotEqual;
-    4 Unknown;
-}
-norn_words::variants! { CompareTarget:
-    0 Version (0 value);
-    1 Create (0 value);
-    2 Mod (0 value);
-    3 Value (0 value);
-    4 Lease (0 value);
-    5 Unknown;
-}
-norn_words::fields! { Compare { range, op, target } }
-norn_words::fields! { PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease } }
-norn_words::fields! { DeleteRequest { range, prev_kv } }
-norn_words::variants! { Op:
-    0 Range (0 value);
-    1 Put (0 value);
-    2 Delete (0 value);
-    3 Txn (0 value);
-    4 Bad (0 value);
-}
-norn_words::fields! { TxnRequest { compare, success, failure } }
-norn_words::variants! { CheckError:
-    0 EmptyKey;
-    1 KeyNotFound;
-    2 TooManyOps;
-    3 DuplicateKey;
-    4 ValueProvided;
-    5 LeaseProvided;
-    6 InvalidSortOption;
 }
 
 #[cfg(test)]

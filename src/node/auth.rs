@@ -21,7 +21,7 @@ pub(crate) use tokens::log_index;
 pub(crate) const ROOT: &str = "root";
 
 /// Identity that comes with a call.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub enum Credentials {
     #[default]
     None,
@@ -48,12 +48,4 @@ pub(crate) struct Caller {
 pub(crate) enum Access {
     Read,
     Write,
-}
-
-norn_words::variants! { Credentials:
-    0 None;
-    1 Token (0 value);
-    2 Signed { user, revision };
-    3 Name (0 value);
-    4 Server;
 }

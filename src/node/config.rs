@@ -17,7 +17,7 @@ const OFFLINE_TICK_MS: u64 = 1 << 40;
 /// derived from its own timeout would be stored, and would last for centuries.
 const OFFLINE_LEASE_TTL_MIN: i64 = 2;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub struct Config {
     pub name: String,
     /// Directories of the WAL, the snapshot files and the revision log, relative to the root of the
@@ -101,7 +101,7 @@ pub struct Config {
 
 /// How a member starts when it has no WAL yet. Later starts ignore it, unless the first one did not
 /// get past bootstrap.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub enum Start {
     /// Bootstraps a cluster of these members. This member is the one with its name.
     New { members: Vec<Member>, token: String },
@@ -109,7 +109,7 @@ pub enum Start {
     Join { cluster_id: u64, member_id: u64, members: Vec<Member> },
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub enum AutoCompaction {
     #[default]
     Off,
@@ -237,24 +237,4 @@ pub fn effective_quota(quota_bytes: i64) -> i64 {
         0 => 2 << 30,
         bytes => bytes,
     }
-}
-
-norn_words::fields! { Config {
-    name, wal_dir, snap_dir, rev_dir, start, asks_founders, force_new_cluster, peer_urls,
-    client_urls, tick_ms, election_ticks, tick_advance, pre_vote, strict_reconfig_check,
-    learners_max, quota_bytes, request_bytes_max, txn_ops_max, message_bytes_max, snapshot_count,
-    checkpoint_interval_ms, catch_up_entries, memory_entries, wals_max, snapshots_max,
-    wal_segment_bytes, wal_spare_pieces, revlog_segment_bytes, cache_bytes, image_debt_bytes,
-    image_step_bytes, auto_compaction, compact_records, compact_pause_ms, work_pause_ms,
-    watch_progress_interval_ms, watch_limits, limits, lease_checkpoint, auth_token_ttl_ms,
-    downgrade_check_ms, seed, unix_ms_at_zero,
-} }
-norn_words::variants! { Start:
-    0 New { members, token };
-    1 Join { cluster_id, member_id, members };
-}
-norn_words::variants! { AutoCompaction:
-    0 Off;
-    1 Periodic { retention_ms };
-    2 Revision { retention };
 }

@@ -1,17 +1,13 @@
 //! Ids of calls and streams. The server assigns them and uses them to route the node's responses.
 
 /// Identifies a call until its reply. Assigned by the server, never reused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, norn_words::Codec)]
 pub struct CallId(pub u64);
 
 /// Identifies a watch stream. Assigned by the server, never reused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, norn_words::Codec)]
 pub struct StreamId(pub u64);
 
 /// Id of a lease, as in etcd's API. [`crate::Lessor`] takes and returns the plain number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
 pub(crate) struct LeaseId(pub(crate) i64);
-
-norn_words::fields! { CallId (0 number) }
-norn_words::fields! { StreamId (0 number) }
-norn_words::fields! { LeaseId (0 number) }

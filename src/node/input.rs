@@ -11,7 +11,7 @@ use crate::watch::part::WatchOutput;
 use crate::{Error, Time};
 
 /// The unary methods that a node serves. Requests and responses are encoded messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
 pub enum Method {
     Range,
     Put,
@@ -52,7 +52,7 @@ pub enum Method {
 }
 
 /// Something that has happened to a node.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 #[non_exhaustive]
 pub enum NodeInput {
     /// Starts a turn. Possibly nothing has happened except that time has passed.
@@ -226,60 +226,4 @@ pub enum Severity {
     Info,
     Warn,
     Error,
-}
-
-norn_words::variants! { Method:
-    0 Range;
-    1 Put;
-    2 DeleteRange;
-    3 Txn;
-    4 Compact;
-    5 LeaseGrant;
-    6 LeaseRevoke;
-    7 LeaseKeepAlive;
-    8 LeaseTimeToLive;
-    9 LeaseLeases;
-    10 MemberAdd;
-    11 MemberRemove;
-    12 MemberUpdate;
-    13 MemberList;
-    14 MemberPromote;
-    15 Alarm;
-    16 Status;
-    17 Defragment;
-    18 Hash;
-    19 HashKv;
-    20 MoveLeader;
-    21 Auth (0 value);
-    22 Password;
-    23 Identify;
-    24 MayRead;
-    25 Downgrade;
-    26 Barrier;
-    27 Export;
-}
-norn_words::variants! { NodeInput:
-    0 Wake;
-    1 Call { id, method, body, credentials };
-    2 Cancel { id };
-    3 DeadlineExceeded { id };
-    4 Message (0 value);
-    5 BootstrapConfirmed { peer };
-    6 BootstrapRejected { reason };
-    7 PeerUnreachable { peer };
-    8 PeerActive { peer, is_active };
-    9 PeerVersion { peer, version };
-    10 SnapshotSent { peer, is_ok };
-    11 SnapshotReceived { message, file };
-    12 ExportDone { file };
-    13 DiskCompleted (0 value);
-    14 WatchOpen { stream, credentials };
-    15 WatchRequest { stream, body };
-    16 WatchClose { stream };
-    17 WatchDrained { stream, count };
-    18 Fail { reason };
-    19 TransferLeadership;
-    20 PeerDown { peer };
-    21 PartialAppend { peer };
-    22 DataLost { reason };
 }

@@ -16,7 +16,7 @@ use sha1::{Digest, Sha1};
 use crate::Error;
 
 /// A member, in the field order of etcd's JSON.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, norn_words::Codec)]
 pub struct Member {
     pub id: u64,
     #[serde(rename = "peerURLs", deserialize_with = "nullable")]
@@ -127,7 +127,7 @@ pub fn cluster_id(members: impl IntoIterator<Item = u64>) -> u64 {
 }
 
 /// The current members, and the ids of all removed ones.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub struct Members {
     members: BTreeMap<u64, Member>,
     removed: BTreeSet<u64>,
@@ -375,9 +375,6 @@ pub fn is_peer_url(url: &str) -> bool {
         _ => false,
     }
 }
-
-norn_words::fields! { Member { id, peer_urls, is_learner, name, client_urls } }
-norn_words::fields! { Members { members, removed } }
 
 #[cfg(test)]
 mod tests {

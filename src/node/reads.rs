@@ -26,7 +26,7 @@ const RETRY_MS: u64 = 500;
 const APPLY_WAIT_MS: u64 = 1_000;
 
 /// A pending read. `kind` is what it does when released.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub(crate) struct PendingRead {
     pub(crate) token: CallId,
     pub(crate) started: Time,
@@ -41,7 +41,7 @@ impl PendingRead {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 struct ReadIndexRound {
     /// Contexts of all requests sent for this round. A response to any of them confirms it.
     contexts: Vec<Bytes>,
@@ -50,7 +50,7 @@ struct ReadIndexRound {
     reads: Vec<PendingRead>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct ReadQueue {
     waiting: Vec<PendingRead>,
     round: Option<ReadIndexRound>,
@@ -218,7 +218,3 @@ impl ReadQueue {
         }
     }
 }
-
-norn_words::fields! { PendingRead { token, started, credentials, kind } }
-norn_words::fields! { ReadIndexRound { contexts, started, retry_at, reads } }
-norn_words::fields! { ReadQueue { waiting, round, confirmed, awaiting_apply } }

@@ -1,5 +1,5 @@
-//! Membership: the members of the cluster, their names and URLs, and the version that they have in
-//! common.
+//! Changes of the cluster that this member proposes: to its members, their names and URLs, and the
+//! cluster version. `members` holds the result.
 
 pub(crate) mod changes;
 pub(crate) mod downgrade;

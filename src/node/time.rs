@@ -2,7 +2,7 @@
 
 use std::ops::{Add, Sub};
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
 pub struct Time {
     pub ms: u64,
 }
@@ -33,5 +33,3 @@ impl Sub<u64> for Time {
         Time { ms: self.ms.saturating_sub(ms) }
     }
 }
-
-norn_words::fields! { Time { ms } }

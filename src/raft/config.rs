@@ -5,7 +5,7 @@ use std::fmt;
 use crate::types::{Index, NodeId};
 
 /// How a leader confirms its leadership before it serves a read.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub enum ReadOnly {
     /// ReadIndex: confirm with a quorum. Needs no clock.
     #[default]
@@ -15,7 +15,7 @@ pub enum ReadOnly {
 }
 
 /// Parameters of a node. Construct with [`Config::new`] and overwrite fields.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub struct Config {
     /// Id of this node. Neither [`NodeId::NONE`] nor that of a storage thread.
     pub id: NodeId,
@@ -215,14 +215,3 @@ impl fmt::Display for ConfigError {
 }
 
 impl std::error::Error for ConfigError {}
-
-norn_words::variants! { ReadOnly:
-    0 Safe;
-    1 LeaseBased;
-}
-norn_words::fields! { Config {
-    id, election_ticks, heartbeat_ticks, seed, applied, message_bytes_max, committed_bytes_max,
-    uncommitted_bytes_max, inflight_messages_max, inflight_bytes_max, reads_max, check_quorum,
-    pre_vote, read_only, async_storage_writes, disable_proposal_forwarding,
-    disable_conf_change_validation, step_down_on_removal,
-} }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use crate::types::Index;
 
 /// Appends sent and not acknowledged, oldest first, bounded by count and by payload bytes.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
 pub struct Inflights {
     /// Last index and payload bytes of each append.
     window: VecDeque<(Index, u64)>,
@@ -66,8 +66,6 @@ impl Inflights {
         self.bytes = 0;
     }
 }
-
-norn_words::fields! { Inflights { window, bytes, count_max, bytes_max } }
 
 #[cfg(test)]
 mod tests {

@@ -17,7 +17,7 @@ use crate::types::{Entry, EntryKind, Index, Snapshot, Term};
 use crate::unstable::Unstable;
 
 /// Entries with their cursors.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub(crate) struct Log {
     pub(crate) storage: MemStorage,
     unstable: Unstable,
@@ -409,8 +409,3 @@ impl Log {
         self.unstable.restore(snapshot);
     }
 }
-
-norn_words::fields! { Log {
-    storage, unstable, committed, applying, applied, applying_bytes, applying_bytes_max,
-    applying_paused,
-} }

@@ -8,7 +8,7 @@ use crate::quorum::{VoteResult, Voters};
 use crate::types::{ConfState, Index, NodeId};
 
 /// Ways in which a leader sends entries to a follower.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub enum ProgressState {
     /// The leader does not know where the logs diverge. It sends one append at a time.
     #[default]
@@ -31,7 +31,7 @@ impl ProgressState {
 }
 
 /// A leader's view of one member. `matched < next` always.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
 pub struct Progress {
     /// Highest index known to be durable on the member and equal to ours. Never falls within a
     /// term.
@@ -205,7 +205,7 @@ impl fmt::Display for Progress {
 ///
 /// Learners are in neither half of the voters; `learners_next` are voters of the outgoing half
 /// only.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub struct Membership {
     /// The voters, with both halves if the configuration is joint.
     pub voters: Voters,
@@ -266,7 +266,7 @@ impl fmt::Display for Membership {
 }
 
 /// The members with their progress, and the votes of the current election.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub struct Tracker {
     /// The membership in force.
     pub membership: Membership,
@@ -379,17 +379,3 @@ impl Tracker {
         (granted, rejected, self.membership.voters.vote(vote))
     }
 }
-
-norn_words::variants! { ProgressState:
-    0 Probe;
-    1 Replicate;
-    2 Snapshot;
-}
-norn_words::fields! { Progress {
-    matched, next, sent_commit, state, pending_snapshot, recent_active, flow_paused, inflights,
-    is_learner,
-} }
-norn_words::fields! { Membership { voters, learners, learners_next, auto_leave } }
-norn_words::fields! { Tracker {
-    membership, progress, votes, inflight_messages_max, inflight_bytes_max,
-} }

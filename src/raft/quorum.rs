@@ -6,7 +6,7 @@
 use crate::types::{Index, NodeId};
 
 /// The voters: incoming half, and outgoing half while joint. Both sorted, without duplicates.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub struct Voters {
     /// The voters of the new, or only, configuration.
     pub incoming: Vec<NodeId>,
@@ -120,5 +120,3 @@ fn majority_vote(voters: &[NodeId], votes: impl Fn(NodeId) -> Option<bool>) -> V
         VoteResult::Lost
     }
 }
-
-norn_words::fields! { Voters { incoming, outgoing } }

@@ -13,7 +13,7 @@ use crate::quorum::Voters;
 use crate::types::{Entry, Index, NodeId};
 
 /// Pending ReadIndex requests. The queue is discarded when the leader steps down.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, norn_words::Codec)]
 pub(crate) struct ReadQueue {
     /// Number of reads released so far. Read number n (from 1) is at `queue[n - 1 - confirmed]`.
     confirmed: u64,
@@ -25,7 +25,7 @@ pub(crate) struct ReadQueue {
 }
 
 /// A read request, with the commit index at which it may be served.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub(crate) struct PendingRead {
     pub(crate) from: NodeId,
     pub(crate) entries: Vec<Entry>,
@@ -86,6 +86,3 @@ impl ReadQueue {
         std::mem::take(&mut self.postponed)
     }
 }
-
-norn_words::fields! { ReadQueue { confirmed, queue, acks, postponed } }
-norn_words::fields! { PendingRead { from, entries, index } }

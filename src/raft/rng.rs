@@ -4,7 +4,7 @@
 //! SplitMix64 (Steele, Lea, Flood 2014). Not for secrets.
 
 /// State of the generator; any value is a good start.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub(crate) struct Rng(u64);
 
 impl Rng {
@@ -23,8 +23,6 @@ impl Rng {
         ((high * u64::from(bound)) >> 32) as u32
     }
 }
-
-norn_words::fields! { Rng (0 number) }
 
 #[cfg(test)]
 mod tests {

@@ -4,7 +4,7 @@
 //! below the threshold, which is `Off` at first.
 
 /// Severity of a [`LogLine`], and threshold below which lines are not collected.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
 pub enum LogLevel {
     /// Replication details.
     Debug,
@@ -33,7 +33,7 @@ impl LogLevel {
 }
 
 /// One line, in etcd's wording where etcd has one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
 pub struct LogLine {
     /// The severity.
     pub level: LogLevel,
@@ -46,11 +46,12 @@ pub struct LogLine {
 const LINES_MAX: usize = 65_536;
 
 /// Collects lines at or above a threshold until they are drained.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, norn_words::Codec)]
 pub(crate) struct LogSink {
     threshold: LogLevel,
     lines: Vec<LogLine>,
     /// Not part of an image: the application sets it again after decoding one.
+    #[codec(skip)]
     pub(crate) mutes_stale_acks: bool,
 }
 
@@ -91,13 +92,3 @@ macro_rules! note {
     };
 }
 pub(crate) use note;
-
-norn_words::variants! { LogLevel:
-    0 Debug;
-    1 Info;
-    2 Warn;
-    3 Error;
-    4 Off;
-}
-norn_words::fields! { LogLine { level, text } }
-norn_words::fields! { LogSink { threshold, lines } else { mutes_stale_acks = false } }

@@ -18,7 +18,7 @@ use crate::codec;
 use crate::types::{ConfState, Entry, HardState, Index, Snapshot, Term};
 
 /// The stable log. Indexes `base + 1 ..= last` are contiguous and their terms never fall.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, norn_words::Codec)]
 pub struct MemStorage {
     hard_state: HardState,
     /// The newest snapshot this log was restored from or that was created from it.
@@ -326,11 +326,6 @@ impl fmt::Display for StorageError {
 }
 
 impl std::error::Error for StorageError {}
-
-norn_words::fields! { MemStorage {
-    hard_state, snapshot, base_index, base_term, base_end, entries, ends, offered,
-    snapshot_unavailable,
-} }
 
 #[cfg(test)]
 mod tests {

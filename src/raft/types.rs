@@ -8,7 +8,7 @@ use std::fmt;
 use bytes::Bytes;
 
 /// A member of the group, or one of the two local storage threads. Prints as hex without padding.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, norn_words::Codec)]
 pub struct NodeId(pub u64);
 
 impl NodeId {
@@ -39,7 +39,7 @@ impl fmt::Display for NodeId {
 }
 
 /// Election term. 0 means "before any election" and, in a message, for "no term attached".
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, norn_words::Codec)]
 pub struct Term(pub u64);
 
 impl fmt::Display for Term {
@@ -49,7 +49,7 @@ impl fmt::Display for Term {
 }
 
 /// Position in the log. The first entry has index 1; 0 means "before the log".
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, norn_words::Codec)]
 pub struct Index(pub u64);
 
 impl Index {
@@ -99,7 +99,7 @@ impl fmt::Display for Index {
 }
 
 /// Kind of an [`Entry`]: tells how to read its payload.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, norn_words::Codec)]
 pub enum EntryKind {
     /// Application data, or empty for a new leader's first entry.
     #[default]
@@ -111,7 +111,7 @@ pub enum EntryKind {
 }
 
 /// One log entry. Cloning costs a reference count, never a copy of the payload.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub struct Entry {
     /// How to interpret `data`.
     pub kind: EntryKind,
@@ -131,7 +131,7 @@ impl Entry {
 }
 
 /// State that must survive a crash besides the log itself.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub struct HardState {
     /// The current term.
     pub term: Term,
@@ -149,7 +149,7 @@ impl HardState {
 }
 
 /// State that the application should learn at once, but that need not survive a crash.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub struct SoftState {
     /// The leader of the current term, or [`NodeId::NONE`] while unknown.
     pub leader: NodeId,
@@ -158,7 +158,7 @@ pub struct SoftState {
 }
 
 /// A node's role in its current term.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub enum Role {
     /// Replicates the leader's log.
     #[default]
@@ -185,7 +185,7 @@ impl Role {
 }
 
 /// Membership at some index. Lists are sorted when produced by this crate.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub struct ConfState {
     /// The voters; the incoming half when joint.
     pub voters: Vec<NodeId>,
@@ -216,7 +216,7 @@ impl ConfState {
 }
 
 /// The state machine up to and including `index`, opaque to this crate.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub struct Snapshot {
     /// The application's state.
     pub data: Bytes,
@@ -237,7 +237,7 @@ impl Snapshot {
 }
 
 /// One kind of membership change.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub enum ConfChangeKind {
     /// Add a voter, or promote a learner.
     #[default]
@@ -286,7 +286,7 @@ impl ConfChangeTransition {
 }
 
 /// The original, single-member change (the only one etcd's server proposes).
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub struct ConfChange {
     /// Id by which the application recognises its own change. Raft ignores it.
     pub id: u64,
@@ -376,38 +376,10 @@ pub struct Peer {
 }
 
 /// A linearizable read that may be served once the state machine has applied `index`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub struct ReadState {
     /// The read index.
     pub index: Index,
     /// Context that the caller passed to [`crate::RawNode::read_index`].
     pub context: Bytes,
 }
-
-norn_words::fields! { NodeId (0 number) }
-norn_words::fields! { Term (0 number) }
-norn_words::fields! { Index (0 number) }
-norn_words::variants! { EntryKind:
-    0 Normal;
-    1 ConfChange;
-    2 ConfChangeV2;
-}
-norn_words::fields! { Entry { kind, term, index, data } }
-norn_words::fields! { HardState { term, vote, commit } }
-norn_words::fields! { SoftState { leader, role } }
-norn_words::variants! { Role:
-    0 Follower;
-    1 PreCandidate;
-    2 Candidate;
-    3 Leader;
-}
-norn_words::fields! { ConfState { voters, learners, voters_outgoing, learners_next, auto_leave } }
-norn_words::fields! { Snapshot { data, index, term, conf_state } }
-norn_words::variants! { ConfChangeKind:
-    0 AddNode;
-    1 RemoveNode;
-    2 UpdateNode;
-    3 AddLearnerNode;
-}
-norn_words::fields! { ConfChange { id, kind, node_id, context } }
-norn_words::fields! { ReadState { index, context } }

@@ -12,7 +12,7 @@ use crate::types::{Entry, Index, Snapshot, Term};
 /// Entries and possibly a snapshot on their way to the disk.
 ///
 /// `offset <= offset_in_progress <= offset + entries.len()`; `entries[i]` has index `offset + i`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub(crate) struct Unstable {
     snapshot: Option<Snapshot>,
     snapshot_in_progress: bool,
@@ -186,7 +186,3 @@ impl Unstable {
         assert!(last.is_none_or(|last| last == end), "{last:?} follows the last entry, not {end}");
     }
 }
-
-norn_words::fields! { Unstable {
-    snapshot, snapshot_in_progress, entries, offset, offset_in_progress,
-} }

@@ -72,7 +72,7 @@ impl fmt::Debug for FileName {
 
 /// One change to the disk. Nothing is durable before a later [`DiskOp::Sync`] of the file (data and
 /// length) and, for names, a [`DiskOp::SyncDir`] of the directory have succeeded.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
 pub enum DiskOp {
     /// Makes a directory and its parents; an existing one is fine.
     MakeDir {
@@ -176,7 +176,7 @@ impl DiskOp {
 }
 
 /// The two independent queues for batches.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
 pub enum DiskQueue {
     /// WAL appends: a client waits for each of them.
     Log,
@@ -185,11 +185,11 @@ pub enum DiskQueue {
 }
 
 /// Identifies a submitted batch; chosen by the submitter, unique for the life of the disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
 pub struct BatchId(pub u64);
 
 /// Operations submitted together and completed together.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
 pub struct DiskBatch {
     /// Returned in the batch's [`Completion`].
     pub id: BatchId,
@@ -203,7 +203,7 @@ pub struct DiskBatch {
 /// have in part. All later batches in the same queue fail too, because they depend on it. After
 /// `NoSpace`, exactly the operations that did not run may be resubmitted, in order: a rename must
 /// happen only once.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
 pub struct Completion {
     /// The batch's ID.
     pub id: BatchId,
@@ -214,7 +214,7 @@ pub struct Completion {
 }
 
 /// Error of the disk, with the file that it concerns.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
 pub enum DiskError {
     /// The disk or quota is full. This is the only recoverable error.
     NoSpace {
@@ -333,34 +333,6 @@ pub trait Disk: DiskRead {
     fn submit(&mut self, batch: DiskBatch);
     /// The next completion, if there is one.
     fn poll(&mut self) -> Option<Completion>;
-}
-
-norn_words::variants! { DiskOp:
-    0 MakeDir { dir };
-    1 Create { file };
-    2 Write { file, offset, data };
-    3 Zero { file, offset, len };
-    4 SetLen { file, len };
-    5 Reserve { file, len };
-    6 Sync { file };
-    7 Rename { from, to };
-    8 Remove { file };
-    9 SyncDir { dir };
-    10 Close { file };
-}
-norn_words::variants! { DiskQueue:
-    0 Log;
-    1 Bulk;
-}
-norn_words::fields! { BatchId (0 number) }
-norn_words::fields! { DiskBatch { id, queue, ops } }
-norn_words::fields! { Completion { id, ran, result } }
-norn_words::variants! { DiskError:
-    0 NoSpace { file };
-    1 NotFound { file };
-    2 Locked { file };
-    3 Io { file, action, reason };
-    4 Latched;
 }
 
 impl norn_words::Codec for FileName {

@@ -27,7 +27,7 @@ const MAGIC: [u8; 8] = *b"NORNIDN1";
 const BYTES: usize = 48;
 
 /// Content of the file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
 #[non_exhaustive]
 pub struct Identity {
     /// The member that owns the revision log.
@@ -84,5 +84,3 @@ impl Identity {
         DiskOp::Write { file: dir.join(FILE), offset: 0, data: bytes.freeze() }
     }
 }
-
-norn_words::fields! { Identity { member_id, cluster_id, synced } }

@@ -1,8 +1,8 @@
 //! A binary encoding of a member's state. Integers and strings are encoded as in bincode 2, and
 //! everything else as its fields in order.
 //!
-//! A type lists its fields with [`fields!`] or [`variants!`], and the compiler rejects a list that
-//! misses one. This encoding is for recordings, not for stored data: see `norn_flight::VERSION`.
+//! This encoding is for recordings, not for stored data: see `norn_flight::VERSION`. Adding,
+//! removing or reordering a field or a variant changes it.
 
 mod compat;
 mod image;
@@ -13,6 +13,27 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 pub use bytes::Bytes;
+/// Implements the trait for a struct or an enum. A variant is encoded as its position, in one byte,
+/// and its fields. A field with `#[codec(skip)]` is not encoded, and is decoded as its default.
+///
+/// ```
+/// use norn_words::Codec;
+///
+/// #[derive(Codec, Debug, PartialEq)]
+/// enum Shape {
+///     Empty,
+///     Circle(u8),
+///     Box { width: u8, #[codec(skip)] is_drawn: bool, height: u8 },
+/// }
+///
+/// let mut out = Vec::new();
+/// Shape::Box { width: 5, is_drawn: true, height: 7 }.put(&mut out);
+/// assert_eq!(out, [2, 5, 7]);
+/// let decoded = Shape::take(&mut out.into());
+/// assert_eq!(decoded, Ok(Shape::Box { width: 5, is_drawn: false, height: 7 }));
+/// assert!(Shape::take(&mut vec![3].into()).is_err());
+/// ```
+pub use norn_derive::Codec;
 
 pub use image::Image;
 pub use primitives::{mix64, put_varint, splitmix64};
@@ -238,74 +259,4 @@ impl<A: Codec, B: Codec, C: Codec> Codec for (A, B, C) {
     fn take(from: &mut Bytes) -> Result<(A, B, C), DecodeError> {
         Ok((A::take(from)?, B::take(from)?, C::take(from)?))
     }
-}
-
-/// Implements [`Codec`] for a struct from the list of its fields. Fields after `else` are not
-/// encoded, and get the given values when decoded.
-///
-/// ```
-/// struct Place { x: u32, y: u32, seen: bool }
-/// norn_words::fields! { Place { x, y } else { seen = false } }
-/// # use norn_words::Word;
-/// # let mut out = Vec::new();
-/// # Place { x: 1, y: 2, seen: true }.put(&mut out);
-/// # let place = Place::take(&mut out.into()).unwrap();
-/// # assert_eq!((place.x, place.y, place.seen), (1, 2, false));
-/// ```
-#[macro_export]
-macro_rules! fields {
-    (
-        $type:ident $({ $($field:ident),* $(,)? })? $(($($place:tt $value:ident),*))?
-        $(else { $($left:ident = $new:expr),* $(,)? })?
-    ) => {
-        impl $crate::Codec for $type {
-            fn put(&self, out: &mut Vec<u8>) {
-                let $type {
-                    $($($field,)*)? $($($place: $value,)*)? $($($left: _,)*)?
-                } = self;
-                $($($crate::Codec::put($field, out);)*)?
-                $($($crate::Codec::put($value, out);)*)?
-            }
-
-            fn take(from: &mut $crate::Bytes) -> Result<$type, $crate::DecodeError> {
-                $($(let $field = $crate::Codec::take(from)?;)*)?
-                $($(let $value = $crate::Codec::take(from)?;)*)?
-                Ok($type { $($($field,)*)? $($($place: $value,)*)? $($($left: $new,)*)? })
-            }
-        }
-    };
-}
-
-/// Implements [`Codec`] for an enum from the list of its variants and their fields.
-#[macro_export]
-macro_rules! variants {
-    (
-        $type:ident:
-        $($number:literal $name:ident $({ $($field:ident),* })? $(($($place:tt $value:ident),*))?;)*
-    ) => {
-        impl $crate::Codec for $type {
-            fn put(&self, out: &mut Vec<u8>) {
-                match self {
-                    $($type::$name { $($($field),*)? $($($place: $value),*)? } => {
-                        out.push($number);
-                        $($($crate::Codec::put($field, out);)*)?
-                        $($($crate::Codec::put($value, out);)*)?
-                    })*
-                }
-            }
-
-            fn take(from: &mut $crate::Bytes) -> Result<$type, $crate::DecodeError> {
-                match <u8 as $crate::Codec>::take(from)? {
-                    $($number => {
-                        $($(let $field = $crate::Codec::take(from)?;)*)?
-                        $($(let $value = $crate::Codec::take(from)?;)*)?
-                        Ok($type::$name { $($($field),*)? $($($place: $value),*)? })
-                    })*
-                    other => {
-                        Err($crate::DecodeError(format!("{} number {other} is unknown", stringify!($type))))
-                    }
-                }
-            }
-        }
-    };
 }

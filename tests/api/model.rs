@@ -99,7 +99,10 @@ impl Api {
     /// The name that listings use for what `path` names, or `None` if it is not a public path.
     pub(crate) fn canonical(&self, path: &str) -> Option<String> {
         Some(match self.public.get(path)?.as_slice() {
-            [Target::Item(item)] => self.shortest[item].clone(),
+            // A trait may share its name with a derive macro, whose crate is not loaded.
+            [Target::Item(item)]
+            | [Target::Item(item), Target::Foreign(_)]
+            | [Target::Foreign(_), Target::Item(item)] => self.shortest[item].clone(),
             [Target::Foreign(name)] => name.clone(),
             _ => path.to_owned(),
         })

@@ -12,13 +12,13 @@ use crate::Time;
 /// costs 0.1 s of CPU for bcrypt, so legitimate clients cannot reach this within a token's TTL.
 const TOKENS_MAX: usize = 100_000;
 
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 struct TokenInfo {
     user: String,
     expires_at: Time,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct SimpleTokens {
     all: BTreeMap<String, TokenInfo>,
 }
@@ -69,6 +69,3 @@ pub(crate) fn log_index(token: &str) -> Option<Index> {
     let (_, before) = token.split_once('.')?;
     before.parse::<u64>().ok()?.checked_add(1).map(Index)
 }
-
-norn_words::fields! { TokenInfo { user, expires_at } }
-norn_words::fields! { SimpleTokens { all } }

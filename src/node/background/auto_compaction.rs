@@ -19,7 +19,7 @@ const REVISION_CHECK_MS: u64 = 300_000;
 /// Samples per compaction interval of the periodic mode.
 const SAMPLES_PER_INTERVAL: u64 = 10;
 
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 pub(crate) struct AutoCompactor {
     mode: AutoCompaction,
     next_check: Time,
@@ -107,10 +107,6 @@ impl AutoCompactor {
         proposals.propose_internal(turn, &state.auth, &Command::Compaction(request));
     }
 }
-
-norn_words::fields! { AutoCompactor {
-    mode, next_check, samples, last_success, last_target, interval_ms,
-} }
 
 #[cfg(test)]
 mod tests {

@@ -31,7 +31,7 @@ const COMPACTING_BYTES_PER_REVISION: u64 = 80;
 /// quickly.
 const MANY_REVISIONS: Knob<u64> = Knob::new(50_000, 10..=200);
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct Checkpoints {
     /// Applied index of the last checkpoint.
     index: Index,
@@ -181,7 +181,3 @@ impl Checkpoints {
         self.to_record = Some(snapshot);
     }
 }
-
-norn_words::fields! { Checkpoints {
-    index, appended, taken_at, is_writing, is_saving, pacer, is_wanted, to_record,
-} }

@@ -14,7 +14,7 @@ use crate::{Reader, Time};
 /// disk.
 const COLLECT_BYTES: Knob<u64> = Knob::new(512 << 10, 200..=4_000);
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct GarbageCollector {
     /// Whether a step's write is in flight.
     pub(crate) is_writing: bool,
@@ -73,5 +73,3 @@ impl GarbageCollector {
         is_idle
     }
 }
-
-norn_words::fields! { GarbageCollector { is_writing, has_more, pace } }

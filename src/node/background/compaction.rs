@@ -19,12 +19,13 @@ use crate::{Error, Reader, Time};
 const SPEED_UP_AFTER_MS: Knob<u64> = Knob::new(120_000, 50..=1_000);
 const PAUSE_DIVISOR: u64 = 5;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct CompactionTask {
     pace: Pacer,
     /// Time when the running compaction began, and `Counters::keys_compacted` at that time.
     started: Option<(Time, u64)>,
     /// Calls waiting for a physical compaction: revision, call id and reply.
+    #[codec(skip)]
     waiting: Vec<(i64, CallId, Result<Bytes, Error>)>,
 }
 
@@ -115,5 +116,3 @@ impl CompactionTask {
         }
     }
 }
-
-norn_words::fields! { CompactionTask { pace, started } else { waiting = Vec::new() } }

@@ -31,7 +31,7 @@ const REWRITE_FACTOR: u64 = 4;
 /// was 7 ms with full steps and 5 ms with quarter steps.
 const TARGET_STEPS: Knob<usize> = Knob::new(1_000, 2..=20);
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct IndexImages {
     job: Option<ImageJob>,
     pace: Pacer,
@@ -45,7 +45,7 @@ pub(crate) struct IndexImages {
     unverified: Option<(Revision, i64)>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 struct ImageJob {
     writer: IndexWriter,
     part: ImageSection,
@@ -53,7 +53,7 @@ struct ImageJob {
     is_writing: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 enum ImageSection {
     Index {
         encoder: IndexEncoder,
@@ -215,12 +215,4 @@ impl IndexImages {
         self.scanned_bytes = 0;
         self.appended_at = job.appended_at;
     }
-}
-
-norn_words::fields! { IndexImages { job, pace, scanned_bytes, appended_at, unverified } }
-norn_words::fields! { ImageJob { writer, part, appended_at, is_writing } }
-norn_words::variants! { ImageSection:
-    0 Index { encoder, bytes };
-    1 Leases { after, index_bytes };
-    2 Complete;
 }

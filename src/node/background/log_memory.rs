@@ -24,7 +24,7 @@ const GRACE_BYTES_PER_S: u64 = 5 << 20;
 /// pause should not cost a snapshot of gigabytes.
 const DATABASE_TO_LOG_RATIO: u64 = 16;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct LogRetention {
     /// Applied index at the last retention decision.
     decided_at: Index,
@@ -166,5 +166,3 @@ fn follower_positions<'a>(
     });
     positions.filter(move |position| *position >= compacted)
 }
-
-norn_words::fields! { LogRetention { decided_at, trim_to, trimmed_at, sending, keep_until } }

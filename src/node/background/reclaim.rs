@@ -23,7 +23,7 @@ use crate::turn::Turn;
 /// Dead bytes that trigger a round without a Defragment call.
 const DEAD_BYTES_MIN: Knob<u64> = Knob::new(1 << 20, 100..=10_000);
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct SpaceReclaimer {
     stage: ReclaimStage,
     /// Calls of Defragment that wait for the end of a round.
@@ -34,7 +34,7 @@ pub(crate) struct SpaceReclaimer {
     dead_record_count: Option<u64>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 enum ReclaimStage {
     #[default]
     Idle,
@@ -157,11 +157,4 @@ fn size_log_fields<R: Reader>(turn: &Turn, state: &State<R>) -> Vec<(&'static st
         ("current-db-size-bytes", all.to_string()),
         ("current-db-size-in-use-bytes", used.to_string()),
     ]
-}
-
-norn_words::fields! { SpaceReclaimer { stage, callers, served, dead_record_count } }
-norn_words::variants! { ReclaimStage:
-    0 Idle;
-    1 Saving { is_taken };
-    2 Collecting;
 }

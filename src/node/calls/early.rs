@@ -12,7 +12,7 @@ use crate::turn::Turn;
 use crate::{Error, Reader, Time};
 
 /// A call whose auth token comes from the entry `index`.
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 pub(crate) struct EarlyCall {
     pub(crate) token: CallId,
     pub(crate) method: Method,
@@ -22,7 +22,7 @@ pub(crate) struct EarlyCall {
     deadline: Time,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct EarlyCalls {
     waiting: Vec<EarlyCall>,
 }
@@ -63,6 +63,3 @@ impl EarlyCalls {
         self.waiting.retain(|early| early.token != token);
     }
 }
-
-norn_words::fields! { EarlyCalls { waiting } }
-norn_words::fields! { EarlyCall { token, method, body, credentials, index, deadline } }

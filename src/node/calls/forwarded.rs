@@ -19,7 +19,7 @@ use crate::turn::dropped::DropReason;
 const QUEUED_BYTES_MAX: u64 = 16 * PROPOSAL_BYTES.production() as u64;
 
 /// Queued forwarded proposals, oldest first, and their payload bytes.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct ForwardedProposals {
     waiting: VecDeque<(Time, Message)>,
     bytes: u64,
@@ -55,5 +55,3 @@ impl ForwardedProposals {
         fresh
     }
 }
-
-norn_words::fields! { ForwardedProposals { waiting, bytes } }

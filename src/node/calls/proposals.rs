@@ -37,7 +37,7 @@ pub(crate) fn bind_to_term(proposal: &mut Message, raft: &RawNode) {
 }
 
 /// Proposals of this member's clients, and its own, until they are applied.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct Proposals {
     /// Proposals that are not applied yet, by request id.
     pending: BTreeMap<u64, Proposal>,
@@ -52,7 +52,7 @@ pub(crate) struct Proposals {
     retained_bytes: usize,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub(crate) struct Proposal {
     /// The call that waits for the response. `None` for an internal proposal, or if the caller is
     /// gone.
@@ -323,6 +323,3 @@ impl Proposals {
         }
     }
 }
-
-norn_words::fields! { Proposals { pending, deadlines, held, oldest_term, retained_bytes } }
-norn_words::fields! { Proposal { token, started, is_physical, term, retained } }

@@ -12,7 +12,7 @@ use crate::turn::dispatch::Dispatch;
 use crate::{Error, Time};
 
 /// Calls that wait for a transfer: call id, transferee and deadline.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct LeaderTransfers {
     waiting: Vec<(CallId, u64, Time)>,
 }
@@ -65,5 +65,3 @@ impl LeaderTransfers {
         self.waiting.retain(|(other, _, _)| *other != token);
     }
 }
-
-norn_words::fields! { LeaderTransfers { waiting } }

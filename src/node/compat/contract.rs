@@ -12,7 +12,7 @@ use crate::{
 };
 
 #[deprecated(note = "use `NodeInput`")]
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub enum Input {
     Wake,
     Call { token: CallId, method: Method, body: Bytes, by: Credentials },
@@ -143,29 +143,6 @@ impl From<Input> for NodeInput {
             Input::TransferLeadership => NodeInput::TransferLeadership,
         }
     }
-}
-
-norn_words::variants! { Input:
-    0 Wake;
-    1 Call { token, method, body, by };
-    2 Forget { token };
-    3 Overdue { token };
-    4 Peer (0 value);
-    5 Vouched { by };
-    6 Disowned { reason };
-    7 Unreachable { id };
-    8 PeerActive { id, active };
-    9 PeerVersion { id, version };
-    10 SnapshotSent { to, ok };
-    11 SnapshotReceived { message, file };
-    12 ExportDone { file };
-    13 Disk (0 value);
-    14 WatchOpen { stream, by };
-    15 WatchRequest { stream, body };
-    16 WatchClose { stream };
-    17 WatchDrained { stream, count };
-    18 ReadFailed { reason };
-    19 TransferLeadership;
 }
 
 impl From<NodeOutput> for Ready {

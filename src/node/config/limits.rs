@@ -6,7 +6,7 @@
 
 /// Limits on what is buffered for clients and peers. They are not flags, because only simulations
 /// need other values.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
 pub struct Limits {
     /// Proposals queued while no leader is known. Further ones are rejected as overload. A busy
     /// server receives 16 k in the few seconds that an election takes.
@@ -63,9 +63,3 @@ impl Default for Limits {
         }
     }
 }
-
-norn_words::fields! { Limits {
-    held_proposals, apply_gap, unwritten_bytes, unapplied_bytes, uncommitted_bytes,
-    inflight_messages, inflight_bytes, turn_bytes, request_ms, reads, log_bytes,
-    export_unsynced_bytes,
-} }

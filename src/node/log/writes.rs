@@ -39,7 +39,7 @@ pub(crate) const RETRY_MS: u64 = 500;
 /// one. Until then they are read from memory.
 const BULK_BYTES_MIN: Knob<usize> = Knob::new(256 << 10, 200..=4_000);
 
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 pub(crate) struct WriteQueues {
     next_batch: u64,
     /// Raft append messages not yet submitted to the disk.
@@ -60,10 +60,12 @@ pub(crate) struct WriteQueues {
     unsaved: Option<WalHardState>,
     /// Membership changes whose commit index is not synced, and the replies that wait for it,
     /// oldest first.
+    #[codec(skip)]
     changes: VecDeque<PendingConfChange>,
     /// Whether something was applied that the revision log does not have yet.
     pub(crate) has_applied: bool,
     /// A durable snapshot that will replace the state.
+    #[codec(skip)]
     pub(crate) install: Option<PendingInstall>,
     /// The desired content of the identity file, which names the newest synced WAL record.
     pub(crate) identity: Identity,
@@ -74,7 +76,7 @@ pub(crate) struct WriteQueues {
 }
 
 /// The next bulk batch: operations that no client waits for.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct PendingBulkBatch {
     ops: Vec<DiskOp>,
     /// The parts of the batch, which determine what happens on completion.
@@ -152,7 +154,7 @@ struct PendingConfChange {
     reply: Option<(CallId, Result<Bytes, Error>)>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 struct LogWrite {
     batch: DiskBatch,
     is_synced: bool,
@@ -164,7 +166,7 @@ struct LogWrite {
     retry_at: Option<Time>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 struct BulkWrite {
     batch: DiskBatch,
     parts: Vec<BulkPart>,
@@ -172,7 +174,7 @@ struct BulkWrite {
 }
 
 /// One part of a bulk batch. It determines what happens when the batch completes.
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 pub(crate) enum BulkPart {
     Appended(AppendId),
     Checkpoint { ticket: CheckpointTicket, snapshot: WalSnapshot },
@@ -727,26 +729,4 @@ impl WriteQueues {
     pub(crate) fn can_run_background_tasks(&self, turn: &Turn) -> bool {
         !self.bulk_is_busy() && self.install.is_none() && !turn.is_failed
     }
-}
-
-norn_words::fields! { WriteQueues {
-    next_batch, appends, applies, log, bulk, next_bulk, is_preparing_spare, saved, synced_commit,
-    unsaved, has_applied, identity, identity_on_disk, rewrites_wal,
-} else {
-    changes = VecDeque::new(),
-    install = None,
-} }
-norn_words::fields! { PendingBulkBatch { ops, parts, bytes, is_due } }
-norn_words::fields! { LogWrite { batch, is_synced, appends, recorded, state, mark, retry_at } }
-norn_words::fields! { BulkWrite { batch, parts, retry_at } }
-norn_words::variants! { BulkPart:
-    0 Appended (0 value);
-    1 Checkpoint { ticket, snapshot };
-    2 Prepared;
-    3 Collected (0 value);
-    4 Removed (0 value);
-    5 ExportStep;
-    6 ImageStep;
-    7 Other;
-    8 Replacement;
 }

@@ -39,7 +39,7 @@ pub(crate) fn limit_in_entry(change: &ConfChange) -> Option<usize> {
 }
 
 /// What a member's records show about the entries that carry no limit.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct LearnerEvidence {
     /// IDs that have been learners.
     accepted: BTreeSet<u64>,
@@ -121,5 +121,3 @@ impl LearnerEvidence {
             .or_else(|| (index <= self.complete_until).then_some(0))
     }
 }
-
-norn_words::fields! { LearnerEvidence { accepted, added_as_voters, voters_at_join, complete_until } }

@@ -18,7 +18,7 @@ const SLOTS_PER_TICK: u64 = 5;
 const REASON_VALID_TIMEOUTS: u64 = 3;
 
 /// Why the leader changed, as far as this member can tell.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
 pub(crate) enum Reason {
     Startup,
     ElectionTimeout,
@@ -43,7 +43,7 @@ const REASON_NAMES: [&str; 8] = [
 ];
 
 /// The pre-votes of a member whose leader seems to be down.
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 struct EarlyElection {
     term: Term,
     leader: NodeId,
@@ -55,7 +55,7 @@ struct EarlyElection {
     ends: Time,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct Failover {
     election: Option<EarlyElection>,
     /// The likely reason for the next leader change, and when it arose.
@@ -65,6 +65,7 @@ pub(crate) struct Failover {
     /// When this member, as a learner, last received a message from its leader.
     learner_heard_at: Option<Time>,
     /// Leader changes by [`Reason`].
+    #[codec(skip)]
     counts: [u64; REASON_NAMES.len()],
 }
 
@@ -231,18 +232,3 @@ impl EarlyElection {
         raft.leader().is_none() && raft.term() == self.term && turn.now < self.ends
     }
 }
-
-norn_words::variants! { Reason:
-    0 Startup;
-    1 ElectionTimeout;
-    2 LeaderDown;
-    3 Transfer;
-    4 DiskStalled;
-    5 DiskSlow;
-    6 AppendsLost;
-    7 DiskFull;
-}
-norn_words::fields! { EarlyElection { term, leader, next_attempt, backoff_ms, ends } }
-norn_words::fields! { Failover { election, reason, leader_term, learner_heard_at } else {
-    counts = [0; REASON_NAMES.len()],
-} }

@@ -15,7 +15,7 @@ use crate::turn::dropped::DropReason;
 /// The term of bootstrap entries and of a restored snapshot. Every leader has a later one.
 const BOOTSTRAP_TERM: Term = Term(1);
 
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 pub(crate) struct PeerFilter {
     /// Whether the log was complete at startup, so that it does not come from a restore.
     was_bootstrapped_here: bool,
@@ -111,5 +111,3 @@ fn stop_if_superseded(turn: &mut Turn, raft: &RawNode, message: &Message) {
         ));
     }
 }
-
-norn_words::fields! { PeerFilter { was_bootstrapped_here, confirmations } }

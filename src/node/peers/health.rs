@@ -38,7 +38,7 @@ const DOUBLINGS_MAX: u32 = 3;
 /// Election timeouts after a probation from which the next one is short again.
 const BACKOFF_RESET_TIMEOUTS: u64 = 1_000;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct Health {
     pub(crate) disk: DiskMonitor,
     pub(crate) followers: Followers,
@@ -182,8 +182,3 @@ fn transfer_fields(raft: &RawNode, successor: NodeId) -> Vec<(&'static str, Stri
     let (local, successor) = (raft.id().to_string(), successor.to_string());
     vec![("local-member-id", local), ("transferee-member-id", successor)]
 }
-
-norn_words::fields! { Health {
-    disk, followers, condition, is_receiving, next_resignation, probation_until, doublings,
-    has_alarm, next_alarm,
-} }

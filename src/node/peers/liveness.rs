@@ -30,7 +30,7 @@ pub(crate) struct PeerLiveness {
 }
 
 /// The leader's proof, from ReadIndex rounds, that it had no successor at some recent time.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct Confirmation {
     /// A request id and the time when it was drawn. A round with a higher id began later.
     requested: Option<(u64, Time)>,
@@ -52,7 +52,7 @@ impl Confirmation {
 }
 
 /// What is known about one peer.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, norn_words::Codec)]
 pub(crate) struct PeerInfo {
     pub(crate) active_since: Option<Time>,
     pub(crate) version: Option<(u64, u64)>,
@@ -224,6 +224,3 @@ impl PeerLiveness {
         if is_cut_off { Error::TimeoutDueToConnectionLost } else { Error::Timeout }
     }
 }
-
-norn_words::fields! { Confirmation { requested, at } }
-norn_words::fields! { PeerInfo { active_since, version, is_lost } }

@@ -45,7 +45,7 @@ const LARGE_APPEND_BYTES: Knob<u64> = Knob::new(8 << 10, 100..=1_000);
 const REPEAT_TIMEOUTS_MAX: u64 = 8;
 
 /// The last large append to a member, which has not responded to any append since.
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 struct LargeAppend {
     index: Index,
     /// When it was last sent, or last reported to be arriving.
@@ -54,7 +54,7 @@ struct LargeAppend {
 }
 
 /// The messages queued for one member.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 struct PeerQueue {
     messages: VecDeque<Message>,
     /// Payload bytes of `messages`.
@@ -157,7 +157,7 @@ impl PeerQueue {
 }
 
 /// The per-member send queues.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct Outbox {
     queues: BTreeMap<NodeId, PeerQueue>,
     /// Payload bytes of all entries that this member has appended since startup.
@@ -281,12 +281,6 @@ fn is_learner_member(raft: &RawNode, member: NodeId) -> bool {
 pub(crate) fn payload_bytes(message: &Message) -> u64 {
     message.entries.iter().map(|entry| entry.data.len() as u64).sum()
 }
-
-norn_words::fields! { PeerQueue {
-    messages, bytes, heartbeat, since, sent_at, sent_in_turn, log_bytes_at_send, overshoot, large,
-} }
-norn_words::fields! { LargeAppend { index, since, backoff_ms } }
-norn_words::fields! { Outbox { queues, log_bytes } }
 
 #[cfg(test)]
 mod tests {

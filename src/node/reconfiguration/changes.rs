@@ -30,7 +30,7 @@ const CONNECTED_MS: u64 = 5_000;
 const HELD_MAX: usize = 64;
 
 /// Membership changes requested by this member's clients.
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 pub(crate) struct PendingChanges {
     /// Changes not yet submitted to a leader: the call, its start time and the change.
     pub(crate) held: Vec<(CallId, Time, ConfChange)>,
@@ -415,5 +415,3 @@ fn to_proto(member: &Member) -> pb::Member {
         is_learner: member.is_learner,
     }
 }
-
-norn_words::fields! { PendingChanges { held, proposed, evidence } }

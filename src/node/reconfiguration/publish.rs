@@ -16,7 +16,7 @@ use crate::turn::Turn;
 use crate::{Reader, Time};
 
 /// State of publishing this member's name and client URLs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
 pub(crate) enum PublishState {
     Wanted,
     Proposed { id: u64, again_at: Time },
@@ -120,10 +120,4 @@ impl Membership {
         let again_at = turn.now + turn.config.request_timeout_ms();
         self.publish = PublishState::Proposed { id, again_at };
     }
-}
-
-norn_words::variants! { PublishState:
-    0 Wanted;
-    1 Proposed { id, again_at };
-    2 Done;
 }

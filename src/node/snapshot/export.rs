@@ -49,9 +49,11 @@ enum ExportTarget {
     Member(Message),
 }
 
-#[derive(Default)]
+#[derive(Default, norn_words::Codec)]
 pub(crate) struct Exports {
+    #[codec(skip)]
     queue: VecDeque<ExportTarget>,
+    #[codec(skip)]
     job: Option<ExportJob>,
     files: u64,
     pace: Pacer,
@@ -396,5 +398,3 @@ fn conf_state_json(conf_state: &ConfState) -> String {
     json.push_str("\"auto_leave\":false}");
     json
 }
-
-norn_words::fields! { Exports { files, pace, in_flight } else { queue = VecDeque::new(), job = None } }

@@ -16,7 +16,7 @@ use crate::turn::dropped::DropReason;
 /// raft. More would fill a stalled disk while leaders keep sending.
 pub(crate) const WAITING_MAX: usize = 2;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct ReceivedDatabases {
     /// Pending databases by the index of their snapshot.
     pub(crate) waiting: BTreeMap<u64, FileName>,
@@ -138,5 +138,3 @@ impl ReceivedDatabases {
         work.next_bulk.add(remove, BulkPart::Removed(file));
     }
 }
-
-norn_words::fields! { ReceivedDatabases { waiting, removing } }

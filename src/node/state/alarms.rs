@@ -20,7 +20,7 @@ const ALARM_COUNTS_MAX: usize = 1_000;
 /// An alarm: the member id and the `pb::AlarmType`.
 pub(crate) type Alarm = (u64, i32);
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct Alarms {
     pub(crate) raised: BTreeSet<Alarm>,
     /// Activations minus deactivations of each alarm since startup. As in etcd, raising an active
@@ -125,5 +125,3 @@ impl Alarms {
 fn alarm_key((member, kind): (u64, i32)) -> Bytes {
     pb::AlarmMember { member_id: member, alarm: kind }.encode_to_vec().into()
 }
-
-norn_words::fields! { Alarms { raised, counts, proposed } }

@@ -31,7 +31,7 @@ pub(crate) const CHECKPOINT_INTERVAL_MS: Knob<u64> = Knob::new(300_000, 500..=3_
 pub(crate) const CHECKPOINTS_MAX: Knob<usize> = Knob::new(1000, 1..=4);
 
 /// Whether a successor could restart a lease's timer with less than its TTL.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
 enum CheckpointState {
     None,
     /// A checkpoint was proposed or applied.
@@ -40,7 +40,7 @@ enum CheckpointState {
     Resetting,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 struct Lease {
     /// Time to live, in seconds.
     ttl: i64,
@@ -80,7 +80,7 @@ pub struct LeaseTime {
     pub granted: i64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 pub struct Lessor {
     ttl_min: i64,
     leases: BTreeMap<i64, Lease>,
@@ -445,10 +445,6 @@ impl Lessor {
         }
     }
 }
-
-norn_words::variants! { CheckpointState: 0 None; 1 Set; 2 Resetting; }
-norn_words::fields! { Lease { ttl, remaining_ttl, checkpoint, expires, due, checkpoint_due, keys } }
-norn_words::fields! { Lessor { ttl_min, leases, keys, is_primary, due, backlog, checkpoints_due } }
 
 #[cfg(test)]
 mod tests {

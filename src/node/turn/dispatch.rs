@@ -26,7 +26,7 @@ pub(crate) enum Dispatch {
 }
 
 /// What a read does once its barrier is passed.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub(crate) enum ReadKind {
     Range(norn_mvcc::RangeRequest),
     Txn(norn_mvcc::TxnRequest),
@@ -54,28 +54,9 @@ pub(crate) enum ReadKind {
 }
 
 /// A validated downgrade request. The numbers are the major and minor of the target version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
 pub(crate) enum Downgrade {
     Validate((u64, u64)),
     Enable((u64, u64)),
     Cancel,
-}
-
-norn_words::variants! { ReadKind:
-    0 Range (0 value);
-    1 Txn (0 value);
-    2 MemberList;
-    3 LeaseRenew (0 value);
-    4 LeaseRenewApplied (0 value);
-    5 LeaseTimeToLive { id, keys };
-    6 Downgrade (0 value);
-    7 Password (0 value);
-    8 Barrier;
-    9 LeaseTimeToLiveApplied { id, keys };
-    10 LearnerAdd (0 value);
-}
-norn_words::variants! { Downgrade:
-    0 Validate (0 value);
-    1 Enable (0 value);
-    2 Cancel;
 }

@@ -40,7 +40,7 @@ impl DropReason {
 }
 
 /// By cause: when it was last logged, and the drops since then.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct DropCounts(BTreeMap<u8, (Time, u64)>);
 
 impl DropCounts {
@@ -55,5 +55,3 @@ impl DropCounts {
         }
     }
 }
-
-norn_words::fields! { DropCounts (0 causes) }

@@ -5,7 +5,7 @@ use crate::Time;
 use crate::turn::Turn;
 
 /// Paces one background task.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, norn_words::Codec)]
 pub(crate) struct Pacer {
     /// When the last step ran.
     stepped_at: Time,
@@ -28,5 +28,3 @@ impl Pacer {
         (self.stepped_at + turn.request_rate.scale(turn.now, pause_ms)).max(turn.now)
     }
 }
-
-norn_words::fields! { Pacer { stepped_at } }

@@ -8,7 +8,7 @@
 //! from that run could then be mistaken for a new request, whose caller would get a response before
 //! anything was done.
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, norn_words::Codec)]
 pub(crate) struct RequestIds {
     prefix: u64,
     suffix: u64,
@@ -25,5 +25,3 @@ impl RequestIds {
         self.prefix | (self.suffix & ((1 << 48) - 1))
     }
 }
-
-norn_words::fields! { RequestIds { prefix, suffix } }

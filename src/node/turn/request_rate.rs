@@ -10,7 +10,7 @@ const WINDOW_MS: u64 = 100;
 const LOADED_REQUESTS: Knob<u64> = Knob::new(1_000, 1..=10);
 
 /// Counts client requests in the current window and the one before.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, norn_words::Codec)]
 pub(crate) struct RequestRate {
     /// Number of the window of the last request.
     window: u64,
@@ -43,8 +43,6 @@ impl RequestRate {
         }
     }
 }
-
-norn_words::fields! { RequestRate { window, current, previous } }
 
 #[cfg(test)]
 mod tests {

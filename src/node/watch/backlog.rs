@@ -6,13 +6,13 @@ use bytes::Bytes;
 
 use super::streamed::StreamedResponse;
 
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 pub(super) enum QueuedResponse {
     Encoded(Bytes),
     Streamed(Box<StreamedResponse>),
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(super) struct Backlog {
     /// Responses with the ids of their watchers, oldest first.
     queue: VecDeque<(i64, QueuedResponse)>,
@@ -103,9 +103,3 @@ impl Backlog {
         streamed.min()
     }
 }
-
-norn_words::variants! { QueuedResponse:
-    0 Encoded (0 value);
-    1 Streamed (0 value);
-}
-norn_words::fields! { Backlog { queue, replies, bytes } }

@@ -15,7 +15,7 @@ use crate::watch::limits::WatchLimits;
 pub(super) const CATCH_UP_RECORDS_MAX: Knob<usize> = Knob::new(4096, 1..=16);
 
 /// The events that a watcher wants.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub(super) struct EventFilter {
     pub(super) range: KeyRange,
     pub(super) no_put: bool,
@@ -160,5 +160,3 @@ pub(super) fn encoded_len(event: &Event, prev_kv: Option<usize>) -> usize {
     let field = |len: usize| field_bytes(len as u64) as usize;
     2 * usize::from(event.tombstone) + field(event.kv.len()) + prev_kv.map_or(0, field)
 }
-
-norn_words::fields! { EventFilter { range, no_put, no_delete } }

@@ -4,7 +4,7 @@
 /// stream's watchers fall back to reading history.
 pub const RESPONSES_IN_FLIGHT_MAX: usize = 128;
 /// Limits on what is buffered for the watchers of one stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
 pub struct WatchLimits {
     /// Responses in flight: see [`RESPONSES_IN_FLIGHT_MAX`].
     pub responses_in_flight: usize,
@@ -30,7 +30,3 @@ impl Default for WatchLimits {
         }
     }
 }
-
-norn_words::fields! { WatchLimits {
-    responses_in_flight, bytes_in_flight, catch_up_revisions, catch_up_bytes,
-} }

@@ -19,7 +19,7 @@ pub(super) fn encode_response(header: &Header, id: i64, rest: impl FnOnce(&mut W
 }
 
 /// Encodes event responses for many watchers. The shared header is encoded once.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub(super) struct EventResponseEncoder {
     head: Bytes,
     /// Encoded size at which a response is fragmented, if its watcher requested that.
@@ -95,5 +95,3 @@ impl EventResponseEncoder {
         w.finish()
     }
 }
-
-norn_words::fields! { EventResponseEncoder { head, fragment_bytes } }

@@ -27,7 +27,7 @@ const STALL_MS_MAX: u64 = 15_000;
 /// Id of a watcher: its stream, and its number there.
 pub(super) type WatcherId = (StreamId, i64);
 
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 pub(super) struct Watcher {
     pub(super) filter: EventFilter,
     /// First revision that the client wants. 0: from now on. The watcher gets nothing before this
@@ -46,7 +46,7 @@ pub(super) struct Watcher {
     pub(super) had_events: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 pub(super) struct WatchStream {
     pub(super) credentials: Credentials,
     pub(super) watchers: BTreeMap<i64, Watcher>,
@@ -58,7 +58,7 @@ pub(super) struct WatchStream {
 }
 
 /// The responses of one stream that are not consumed yet.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(super) struct StreamResponses {
     /// Lengths of the responses that the host has, oldest first.
     in_flight: VecDeque<usize>,
@@ -219,11 +219,3 @@ impl StreamResponses {
         assert!(bytes == 0 || !self.in_flight.is_empty(), "{bytes} bytes without a response");
     }
 }
-
-norn_words::fields! { Watcher {
-    filter, start, next, is_synced, is_compacted, prev_kv, fragment, progress_notify, had_events,
-} }
-norn_words::fields! { StreamResponses { in_flight, in_flight_bytes, backlog } }
-norn_words::fields! { WatchStream {
-    credentials, watchers, next_id, progress_due, progress_every_ms, responses,
-} }

@@ -21,7 +21,7 @@ const STEP_RECORDS_MAX: Knob<usize> = Knob::new(1_000, 1..=8);
 /// An event is split into at most this many parts, because each reads all of it again.
 const PARTS_PER_EVENT_MAX: usize = 16;
 
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 pub(super) struct StreamedResponse {
     encoder: EventResponseEncoder,
     filter: EventFilter,
@@ -40,7 +40,7 @@ pub(super) struct StreamedResponse {
     has_begun: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 struct Message {
     /// Sub revision at which the next fragment begins. `None` in the last one.
     end: Option<i64>,
@@ -256,8 +256,3 @@ enum ScanEnd {
     Paused,
     WouldBlock,
 }
-
-norn_words::fields! { Message { end, sent, sent_of_event } }
-norn_words::fields! { StreamedResponse {
-    encoder, filter, with_previous, may_split, main, start, next, event_bytes, message, has_begun,
-} }

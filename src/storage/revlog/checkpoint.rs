@@ -80,6 +80,7 @@ impl Manifest {
 }
 
 /// A checkpoint whose operations have not completed.
+#[derive(norn_words::Codec)]
 pub(super) struct PendingCheckpoint {
     ticket: u64,
     applied_index: u64,
@@ -91,6 +92,7 @@ pub(super) struct PendingCheckpoint {
     synced: BTreeSet<u64>,
 }
 
+#[derive(norn_words::Codec)]
 struct PendingSegment {
     dead_count: u64,
     live_version: u32,
@@ -98,6 +100,7 @@ struct PendingSegment {
 }
 
 /// A `.live` file that is being written incrementally, ahead of the next checkpoint.
+#[derive(norn_words::Codec)]
 pub(super) struct LiveFileWrite {
     uid: u64,
     version: u32,
@@ -111,7 +114,7 @@ pub(super) struct LiveFileWrite {
 }
 
 /// Index images on the disk.
-#[derive(Default)]
+#[derive(Default, norn_words::Codec)]
 pub(super) struct IndexImages {
     /// Oldest first; all but the last are removed with the next checkpoint.
     pub(super) files: Vec<FileName>,
@@ -427,7 +430,7 @@ impl<R: DiskRead> RevisionLog<R> {
 }
 
 /// An index image being written incrementally, under a temporary name that the next open removes.
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 pub struct IndexWriter {
     name: FileName,
     dead_count: u64,
@@ -440,9 +443,3 @@ impl IndexWriter {
         self.file.write(data, ops);
     }
 }
-
-norn_words::fields! { PendingCheckpoint { ticket, applied_index, active, bytes, segments, synced } }
-norn_words::fields! { PendingSegment { dead_count, live_version, live_records } }
-norn_words::fields! { LiveFileWrite { uid, version, slots, covers, dead_count, next, file } }
-norn_words::fields! { IndexImages { files, bytes, dead_count } }
-norn_words::fields! { IndexWriter { name, dead_count, file } }

@@ -22,6 +22,7 @@ use super::{GcProgress, GcTicket, RevLogError, sealed};
 const AGGRESSIVE_DEAD_DIVISOR: u64 = 16;
 
 /// A garbage collection run in progress.
+#[derive(norn_words::Codec)]
 pub(super) struct GcRun {
     /// Uids of the segments being replaced, with their dead-record counts at the start of the run.
     sources: Vec<(u64, u64)>,
@@ -40,7 +41,7 @@ pub(super) struct GcRun {
     waiting: Option<u64>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
 enum GcStage {
     Copying,
     /// All records are copied. The target's `.live` file is being written.
@@ -401,14 +402,4 @@ impl<R: DiskRead> RevisionLog<R> {
             self.discard(&source);
         }
     }
-}
-
-norn_words::fields! { GcRun {
-    sources, target, tmp, source, slot, slots, bytes, stage, live_file, waiting,
-} }
-norn_words::variants! { GcStage:
-    0 Copying;
-    1 WritingLiveFile;
-    2 Finishing;
-    3 Removing;
 }

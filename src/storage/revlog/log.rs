@@ -96,6 +96,7 @@ pub enum ReadOutcome {
     TooLarge,
 }
 
+#[derive(Codec)]
 struct PendingWrite {
     id: u64,
     uid: u64,
@@ -733,8 +734,6 @@ impl<R: DiskRead> RevisionLog<R> {
         Ok(Some(chunk.bytes.slice(start..start + len)))
     }
 }
-
-norn_words::fields! { PendingWrite { id, uid, offset, bytes } }
 
 impl<R: DiskRead> RevisionLog<R> {
     /// Serializes the log's in-memory state, so that another log can resume from it with a copy of

@@ -143,7 +143,7 @@ enum OnMiss {
 }
 
 /// The small tables: etcd's buckets other than `key`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, norn_words::Codec)]
 #[repr(u8)]
 pub enum Table {
     /// Store metadata, such as the compacted revision.
@@ -202,7 +202,7 @@ impl Table {
 
 /// One revision; `value` is the encoded mvccpb.KeyValue, opaque here. `main` >= 0, `sub` in
 /// `0..2^32`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
 pub struct RevisionRecord {
     /// The main revision.
     pub main: i64,
@@ -215,7 +215,7 @@ pub struct RevisionRecord {
 }
 
 /// One change of a table; `value: None` removes the key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
 pub struct TableRecord {
     /// The table to change.
     pub table: Table,
@@ -240,7 +240,7 @@ pub struct Batch<'a> {
 }
 
 /// Size limits of a revision log.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, norn_words::Codec)]
 pub struct RevLogOptions {
     /// A segment takes no more batches once it has this length. At most 1 GiB.
     pub segment_bytes: u64,
@@ -291,17 +291,17 @@ pub struct TornTail {
 
 /// Identifies an append. IDs ascend. Pass the newest completed one to
 /// [`RevisionLog::mark_written`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
 pub struct AppendId(pub u64);
 
 /// Identifies a checkpoint in flight.
 #[must_use]
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, norn_words::Codec)]
 pub struct CheckpointTicket(u64);
 
 /// Identifies a GC step in flight.
 #[must_use]
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, norn_words::Codec)]
 pub struct GcTicket(u64);
 
 /// The result of [`RevisionLog::collect_garbage`].
@@ -378,21 +378,3 @@ impl From<DiskError> for RevLogError {
         RevLogError::Disk(error)
     }
 }
-
-norn_words::variants! { Table:
-    0 Meta;
-    1 Lease;
-    2 Alarm;
-    3 Cluster;
-    4 Members;
-    5 MembersRemoved;
-    6 Auth;
-    7 AuthUsers;
-    8 AuthRoles;
-}
-norn_words::fields! { RevisionRecord { main, sub, tombstone, value } }
-norn_words::fields! { TableRecord { table, key, value } }
-norn_words::fields! { RevLogOptions { segment_bytes, cache_bytes } }
-norn_words::fields! { AppendId (0 number) }
-norn_words::fields! { CheckpointTicket (0 number) }
-norn_words::fields! { GcTicket (0 number) }

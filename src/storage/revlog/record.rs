@@ -15,7 +15,7 @@ pub const VALUE_BYTES_MAX: usize = DEAD as usize - 1;
 
 /// The location of a revision in its segment. It is packed into 20 bytes, because every revision
 /// has one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
 pub(super) struct Slot {
     main_high: u32,
     main_low: u32,
@@ -270,5 +270,3 @@ pub(super) fn check_record(slot: &Slot, record: &Bytes) -> Option<Bytes> {
         && crc32c::crc32c(&record[4..]) == crc;
     same.then(|| record.slice(RECORD_HEADER_BYTES..))
 }
-
-norn_words::fields! { Slot { main_high, main_low, sub, offset, len } }

@@ -17,7 +17,7 @@ use super::record::{TABLE_HEADER_BYTES, decode_table_record, encode_table_record
 const CHUNK_BYTES: Knob<usize> = Knob::new(4096, 64..=256);
 
 /// The contents of one table: an ordered map that is cheap to clone.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, norn_words::Codec)]
 pub struct Rows {
     table: Table,
     /// Chunks of encoded rows. A chunk's key is not greater than any key in it, and greater than
@@ -175,8 +175,6 @@ fn split_offset(chunk: &[u8]) -> Option<usize> {
     }
     (at < chunk.len()).then_some(at)
 }
-
-norn_words::fields! { Rows { table, chunks, len, bytes } }
 
 #[cfg(test)]
 mod tests {

@@ -51,7 +51,7 @@ pub(super) fn write(
 }
 
 /// Writes a sealed file incrementally, with the header last.
-#[derive(Debug)]
+#[derive(Debug, norn_words::Codec)]
 pub(super) struct SealedWriter {
     file: FileName,
     /// Length of the body so far.
@@ -142,5 +142,3 @@ pub(super) fn visit_body(
     }
     Ok(())
 }
-
-norn_words::fields! { SealedWriter { file, bytes, crc } }

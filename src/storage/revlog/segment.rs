@@ -19,7 +19,7 @@ const LIVE_HEAD_BYTES: usize = 40;
 
 /// Name of a segment file: the segments whose records it holds, and how often they have been
 /// collected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
 pub(super) struct SegmentName {
     pub(super) first: u64,
     pub(super) last: u64,
@@ -85,6 +85,7 @@ const LIVE_CHUNK_SLOTS: Knob<usize> = Knob::new(3_000, 1..=16);
 /// The version that means that no `.live` file has been written.
 pub(super) const NO_VERSION: u32 = u32::MAX;
 
+#[derive(norn_words::Codec)]
 pub(super) struct Segment {
     pub(super) name: SegmentName,
     pub(super) file: FileName,
@@ -99,7 +100,8 @@ pub(super) struct Segment {
     pub(super) low: (i64, i64),
     /// Slots by revision. Dead ones are dropped when the next `.live` file is written. An
     /// [`Image`](norn_words::Image) of the log shares this list until the log or its copy changes
-    /// it.
+    /// it. It is written separately, because it may have millions of slots.
+    #[codec(skip)]
     pub(super) slots: Arc<Vec<Slot>>,
     pub(super) live_records: u64,
     pub(super) live_bytes: u64,
@@ -120,6 +122,7 @@ pub(super) struct Segment {
     /// Whether the file is damaged outside its live records, so that the collector must copy it.
     pub(super) needs_rewrite: bool,
     /// Index of the slot found last. Callers often want the next one.
+    #[codec(skip)]
     last_found: AtomicU32,
 }
 
@@ -354,17 +357,6 @@ pub(super) struct ReadAhead {
     pub(super) offset: u64,
     pub(super) bytes: Bytes,
 }
-
-norn_words::fields! { SegmentName { first, last, generation } }
-// The slots are written separately, because there may be millions.
-norn_words::fields! { Segment {
-    name, file, uid, bytes, written, chain, low, live_records, live_bytes, dead_count, dead_count_saved,
-    dead_count_durable, live_version, live_version_emitted, live_covers, live_durable, is_corrupt,
-    needs_rewrite,
-} else {
-    slots = Arc::default(),
-    last_found = AtomicU32::new(0),
-} }
 
 #[cfg(test)]
 mod tests {

@@ -38,13 +38,16 @@ impl RecordKind {
 pub(super) const FRAME_HEADER_BYTES: u64 = 8;
 
 /// Collects framed records in one growing buffer.
+#[derive(norn_words::Codec)]
 pub(super) struct Encoder {
     /// Checksum of all data so far.
     pub(super) crc: u32,
     /// Length of the last frame, with header and padding.
     pub(super) last_frame_bytes: u64,
+    #[codec(skip)]
     buffer: BytesMut,
     /// Data of small records, kept for its capacity.
+    #[codec(skip)]
     scratch: Vec<u8>,
 }
 
@@ -241,8 +244,3 @@ pub(super) fn parse_entry(data: Bytes) -> Option<(u64, u64)> {
     }
     Some((term, index))
 }
-
-norn_words::fields! { Encoder { crc, last_frame_bytes } else {
-    buffer = BytesMut::new(),
-    scratch = Vec::new(),
-} }

@@ -28,6 +28,7 @@ use super::{
 ///
 /// The operations of `append` go to the Log queue, those of `prepare` and `purge` to the Bulk
 /// queue, each in the order emitted. Operations that ran out of space are resubmitted unchanged.
+#[derive(norn_words::Codec)]
 pub struct Wal {
     dir: FileName,
     opts: WalOptions,
@@ -50,6 +51,7 @@ pub struct Wal {
     spares: u64,
 }
 
+#[derive(norn_words::Codec)]
 enum SpareSegment {
     Absent,
     /// Making the spare failed. The next attempt takes the same name, and empties the file first.
@@ -591,16 +593,4 @@ fn emit_zeroes(file: &FileName, mut offset: u64, to: u64, ops: &mut Vec<DiskOp>)
 /// Whether a name is that of a spare segment, ours or etcd's.
 fn is_spare(name: &str) -> bool {
     name.strip_suffix(".tmp").is_some_and(|number| number.parse::<u64>().is_ok())
-}
-
-norn_words::fields! { Wal {
-    dir, opts, metadata, state, encoder, segments, released, offset, last_index, spare, recycled,
-    spares,
-} }
-norn_words::variants! { SpareSegment:
-    0 Absent;
-    1 Failed (0 value);
-    2 Preparing (0 first, 1 second);
-    3 Partial (0 first, 1 second);
-    4 Ready (0 value);
 }

@@ -71,7 +71,7 @@ pub(crate) use scan::verify_segment;
 pub use crate::compat::in_wal::*;
 
 /// Segment size and preallocation of a WAL.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, norn_words::Codec)]
 pub struct WalOptions {
     /// A segment is cut once this many bytes are written to it.
     pub segment_bytes: u64,
@@ -99,7 +99,7 @@ pub struct WalPosition {
 
 /// Identifies a record, and through its running checksum everything before it. A WAL that lacks a
 /// record which was once synced is damaged, or is an older copy, or is another WAL.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub struct WalMark {
     pub(crate) sequence: u64,
     /// Offset of the record's frame in its segment.
@@ -114,7 +114,7 @@ impl fmt::Display for WalMark {
 }
 
 /// raftpb.HardState.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
 pub struct WalHardState {
     /// The current term.
     pub term: u64,
@@ -136,7 +136,7 @@ pub struct WalEntry {
 }
 
 /// walpb.Snapshot; `conf_state` is an encoded raftpb.ConfState.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
 pub struct WalSnapshot {
     /// Index of the snapshot's last entry.
     pub index: u64,
@@ -294,8 +294,3 @@ impl From<DiskError> for WalError {
         WalError::Disk(error)
     }
 }
-
-norn_words::fields! { WalOptions { segment_bytes, spare_pieces } }
-norn_words::fields! { WalHardState { term, vote, commit } }
-norn_words::fields! { WalSnapshot { index, term, conf_state } }
-norn_words::fields! { WalMark { sequence, offset, crc } }

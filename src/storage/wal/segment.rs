@@ -5,7 +5,7 @@ use crate::disk::{DiskRead, FileName};
 use super::WalError;
 
 /// `<sequence>-<index>.wal`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
 pub(super) struct SegmentName {
     pub(super) sequence: u64,
     /// First raft index that may be in the file.
@@ -52,8 +52,6 @@ pub(super) fn find_start_segment(
     }
     Ok(at)
 }
-
-norn_words::fields! { SegmentName { sequence, index } }
 
 #[cfg(test)]
 mod tests {

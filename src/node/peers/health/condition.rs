@@ -3,7 +3,7 @@
 use norn_raft::{Index, Message, MessageKind};
 
 /// From the best leader to the worst. The numbers are sent to peers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
 pub(crate) enum Condition {
     #[default]
     Healthy = 1,
@@ -19,7 +19,7 @@ pub(crate) enum Condition {
 
 /// What a follower says about itself. It travels in two fields of a heartbeat response that raft
 /// does not use, so etcd ignores it.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, norn_words::Codec)]
 pub(crate) struct Report {
     /// `None` from etcd, and from builds that do not report.
     pub(super) condition: Option<Condition>,
@@ -50,6 +50,3 @@ impl Report {
         response.index = Index(self.is_busy.into());
     }
 }
-
-norn_words::fields! { Report { condition, lacks_space, is_busy } }
-norn_words::variants! { Condition: 0 Healthy; 1 Slow; 2 Full; 3 Repairing; 4 Stalled; }

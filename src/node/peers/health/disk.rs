@@ -26,7 +26,7 @@ const SLOW_FOR_TIMEOUTS: u64 = 2;
 /// Election timeouts without a write after which the slow ones are forgotten.
 const SLOW_EXPIRY_TIMEOUTS: u64 = 3;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct DiskMonitor {
     no_space_at: Option<Time>,
     /// The WAL write that was in flight at the last tick, and for how many ticks it has been.
@@ -148,7 +148,3 @@ impl DiskMonitor {
         }
     }
 }
-
-norn_words::fields! { DiskMonitor {
-    no_space_at, write, write_ticks, applied, blocked_ticks, last_index, timed, slow_writes,
-} }

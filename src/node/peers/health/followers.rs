@@ -8,7 +8,7 @@ use super::condition::Report;
 use super::policy::Voter;
 use crate::peers::liveness::PeerLiveness;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct Followers {
     term: Term,
     /// The commit index at the last tick, and at the one before.
@@ -16,7 +16,7 @@ pub(crate) struct Followers {
     voters: BTreeMap<NodeId, Follower>,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, norn_words::Codec)]
 struct Follower {
     report: Report,
     matched: Index,
@@ -80,6 +80,3 @@ impl Followers {
 fn other_voters(raft: &RawNode) -> impl Iterator<Item = (NodeId, &Progress)> {
     raft.progress().filter(|(id, p)| raft.is_leader() && *id != raft.id() && !p.is_learner)
 }
-
-norn_words::fields! { Followers { term, committed, voters } }
-norn_words::fields! { Follower { report, matched, silent_ticks, starved_ticks } }
