@@ -2,269 +2,10 @@
 
 norn_alias::reexport! { Bug = crate::HarnessMutant }
 
-pub(crate) mod in_checking {
-    norn_alias::reexport! { promises = crate::checking::invariants }
-}
-
-pub(crate) mod in_checking_invariants {
-    norn_alias::reexport! { refusals = crate::checking::invariants::rejections }
-    norn_alias::reexport! { told = crate::checking::invariants::watch_visibility }
-    norn_alias::reexport! { stories = crate::checking::invariants::workloads }
-}
-
-pub(crate) mod in_checking_invariants_bounds {
-    use crate::checking::invariants::bounds::*;
-    norn_alias::constant! { ASKED_FOR = RESPONSE_SLACK: usize }
-    norn_alias::constant! { ASKED_FOR_AT_ONCE = RESPONSE_SLACK_REAL: usize }
-    norn_alias::function! { observe = check_limits<R: norn_node::Reader>(node: &norn_node::Node<R>, response_slack: usize) -> crate::tracing::history::CheckResult }
-    norn_alias::function! { waiting = check_abandoned_calls<R: norn_node::Reader>(node: &norn_node::Node<R>, calls: impl FnOnce() -> usize) -> crate::tracing::history::CheckResult }
-}
-
-pub(crate) mod in_checking_invariants_convergence {
-    use crate::checking::invariants::convergence::*;
-    norn_alias::reexport! { Place = crate::checking::invariants::convergence::MemberProgress }
-    norn_alias::ty! { Standing = ClusterStatus }
-}
-
-pub(crate) mod in_checking_invariants_disks {
-    use crate::checking::invariants::disks::*;
-    norn_alias::ty! { Disks = DurableStateCheck }
-}
-
-pub(crate) mod in_checking_invariants_hash {
-    norn_alias::reexport! { Hashed = crate::checking::invariants::hash::HashPoint }
-    norn_alias::reexport! { Tables = crate::checking::invariants::hash::TableChecksums }
-}
-
-pub(crate) mod in_checking_invariants_inspection {
-    norn_alias::reexport! { Between = crate::checking::invariants::inspection::AppliedRange }
-}
-
-pub(crate) mod in_checking_invariants_lease {
-    use crate::checking::invariants::lease::*;
-    norn_alias::ty! { Times = ApplyTimes }
-    norn_alias::function! { all_gone = check_all_expired(lives: &std::collections::BTreeMap<i64, crate::checking::model::LeaseLifetime>, waited_us: u64) -> crate::tracing::history::CheckResult }
-}
-
-pub(crate) mod in_checking_invariants_linearizable {
-    use crate::checking::invariants::linearizable::*;
-    norn_alias::ty! { Effort = SearchStats }
-}
-
-pub(crate) mod in_checking_invariants_permissions {
-    use crate::checking::invariants::permissions::*;
-    norn_alias::ty! { Visit = AuthAttempt }
-    norn_alias::reexport! { Wish = crate::checking::invariants::permissions::AuthTarget }
-}
-
-pub(crate) mod in_checking_invariants_versions {
-    use crate::checking::invariants::versions::*;
-    norn_alias::function! { stays_behind = stale_version_failure(node: usize, cluster_version: Option<&str>) -> crate::tracing::history::Failure }
-}
-
-pub(crate) mod in_checking_model {
-    use crate::checking::model::*;
-    norn_alias::ty! { Life = LeaseLifetime }
-}
-
-pub(crate) mod in_checking_model_users {
-    use crate::checking::model::users::*;
-    norn_alias::reexport! { Need = crate::checking::model::users::RequiredPermission }
-    norn_alias::ty! { Users = AuthModel }
-    norn_alias::function! { to_delete = needed_for_delete(r: &norn_proto::etcdserverpb::DeleteRangeRequest) -> Vec<RequiredPermission> }
-    norn_alias::function! { to_put = needed_for_put(r: &norn_proto::etcdserverpb::PutRequest, attached: &std::collections::BTreeSet<bytes::Bytes>) -> Vec<RequiredPermission> }
-    norn_alias::function! { to_read = needed_for_range(r: &norn_proto::etcdserverpb::RangeRequest) -> RequiredPermission }
-    norn_alias::function! { to_transact = needed_for_txn(r: &norn_proto::etcdserverpb::TxnRequest, leases: &std::collections::BTreeMap<i64, std::collections::BTreeSet<bytes::Bytes>>) -> Vec<RequiredPermission> }
-}
-
-pub(crate) mod in_checking_model_view {
-    use crate::checking::model::view::*;
-    norn_alias::reexport! { Refusal = crate::checking::model::view::Rejection }
-    norn_alias::ty! { View<'a> = ModelView }
-    norn_alias::function! { contains = range_contains(key: &[u8], end: &[u8], at: &[u8]) -> bool }
-}
-
-pub(crate) mod in_checking_verdict {
-    use crate::checking::verdict::*;
-    norn_alias::ty! { Record<'a> = RunHistory }
-    norn_alias::function! { judge = check_history(record: &RunHistory<'_>, effort: &mut crate::checking::invariants::linearizable::SearchStats) -> crate::tracing::history::CheckResult }
-}
-
 #[cfg(not(target_family = "wasm"))]
 pub(crate) mod in_flight {
     use crate::flight::*;
     norn_alias::ty! { Window = TimeWindow }
-}
-
-#[cfg(not(target_family = "wasm"))]
-pub(crate) mod in_hunting {
-    norn_alias::reexport! { ran = crate::hunting::case_result }
-}
-
-#[cfg(not(target_family = "wasm"))]
-pub(crate) mod in_hunting_case_result {
-    use crate::hunting::case_result::*;
-    norn_alias::ty! { Ran = CaseResult }
-}
-
-#[cfg(not(target_family = "wasm"))]
-pub(crate) mod in_hunting_command {
-    use crate::hunting::command::*;
-    norn_alias::function! { commit = git_commit() -> String }
-    norn_alias::function! { obey = execute(args: &crate::hunting::args::Args) -> Result<crate::tracing::report::RunStatus, String> }
-    norn_alias::function! { say = print_result(ran: &crate::hunting::case_result::CaseResult) -> crate::tracing::report::RunStatus }
-}
-
-#[cfg(not(target_family = "wasm"))]
-pub(crate) mod in_hunting_failure_file {
-    use crate::hunting::failure_file::*;
-    norn_alias::ty! { Kept = SavedFailure }
-}
-
-#[cfg(not(target_family = "wasm"))]
-pub(crate) mod in_hunting_runner {
-    use crate::hunting::runner::*;
-    norn_alias::ty! { Ran = CaseResult }
-    norn_alias::function! { core = run_core(case: &crate::planning::case::Case, keeps_records: bool) -> (crate::hunting::case_result::CaseResult, Option<crate::tracing::recording::Recording>) }
-}
-
-#[cfg(not(target_family = "wasm"))]
-pub(crate) mod in_hunting_shrink {
-    use crate::hunting::shrink::*;
-    norn_alias::ty! { Size = CaseSize }
-}
-
-pub(crate) mod in_planning {
-    norn_alias::reexport! { deed = crate::planning::action }
-    norn_alias::reexport! { words = crate::planning::description }
-    norn_alias::reexport! { hardships = crate::planning::fault_rates }
-    norn_alias::reexport! { leaving_out = crate::planning::reduction_syntax }
-    norn_alias::reexport! { less = crate::planning::reductions }
-}
-
-pub(crate) mod in_planning_action {
-    norn_alias::reexport! { Deed = crate::planning::action::UserAction }
-}
-
-pub(crate) mod in_planning_case {
-    use crate::planning::case::*;
-    norn_alias::function! { cases = parse_seed_file(text: &str) -> Result<Vec<Case>, String> }
-    norn_alias::function! { profile = parse_profile(name: &str) -> Option<crate::planning::profile::Profile> }
-}
-
-pub(crate) mod in_planning_description {
-    norn_alias::reexport! { Words = crate::planning::description::CaseDescription }
-}
-
-pub(crate) mod in_planning_fault {
-    norn_alias::reexport! { Way = crate::planning::fault::Direction }
-    norn_alias::reexport! { Kind = crate::planning::fault::FaultKind }
-    norn_alias::reexport! { Act = crate::planning::fault::TargetedFault }
-}
-
-pub(crate) mod in_planning_fault_rates {
-    use crate::planning::fault_rates::*;
-    norn_alias::ty! { Hardships = FaultRates }
-}
-
-pub(crate) mod in_planning_options {
-    norn_alias::reexport! { Bug = crate::planning::options::HarnessMutant }
-}
-
-pub(crate) mod in_planning_reductions {
-    use crate::planning::reductions::*;
-    norn_alias::ty! { Less = Reductions }
-}
-
-pub(crate) mod in_planning_setting {
-    use crate::planning::setting::*;
-    norn_alias::ty! { Setting = Deployment }
-}
-
-pub(crate) mod in_running {
-    norn_alias::reexport! { rescue = crate::running::disaster_recovery }
-}
-
-pub(crate) mod in_running_disk {
-    use crate::running::disk::*;
-    norn_alias::function! { still = sealed_files(disk: &impl norn_storage::disk::DiskRead) -> Vec<norn_storage::disk::FileName> }
-}
-
-pub(crate) mod in_running_member {
-    use crate::running::member::*;
-    norn_alias::ty! { Seen = TurnOutputs }
-}
-
-pub(crate) mod in_running_panics {
-    use crate::running::panics::*;
-    norn_alias::function! { take = take_message() -> String }
-    norn_alias::function! { watched = capture<T>(run: impl FnOnce() -> T) -> T }
-}
-
-pub(crate) mod in_running_run {
-    use crate::running::run::*;
-    norn_alias::constant! { LEASES_END_US = LEASE_EXPIRY_TIMEOUT_US: u64 }
-}
-
-pub(crate) mod in_running_world {
-    norn_alias::reexport! { CallFor = crate::running::world::CallPurpose }
-}
-
-pub(crate) mod in_tracing {
-    norn_alias::reexport! { heard = crate::tracing::api_coverage }
-    norn_alias::reexport! { span = crate::tracing::watch_history }
-}
-
-pub(crate) mod in_tracing_api_coverage {
-    use crate::tracing::api_coverage::*;
-    norn_alias::ty! { Heard = ApiCoverage }
-    norn_alias::function! { listen = collect(run: impl FnOnce()) -> ApiCoverage }
-}
-
-pub(crate) mod in_tracing_history {
-    norn_alias::reexport! { Verdict = crate::tracing::history::CheckResult }
-    norn_alias::reexport! { Ask = crate::tracing::history::OpRequest }
-    norn_alias::reexport! { Answer = crate::tracing::history::OpResponse }
-}
-
-pub(crate) mod in_tracing_page {
-    use crate::tracing::page::*;
-    norn_alias::ty! { Head = PageHeader }
-    norn_alias::function! { draw = render(recording: &crate::tracing::recording::Recording, head: &PageHeader) -> String }
-}
-
-pub(crate) mod in_tracing_record {
-    use crate::tracing::record::*;
-    norn_alias::reexport! { End = crate::tracing::record::CallOutcome }
-    norn_alias::ty! { Place = NodeStatus }
-    norn_alias::ty! { Record = TraceRecord }
-    norn_alias::reexport! { What = crate::tracing::record::EventKind }
-}
-
-pub(crate) mod in_tracing_recording {
-    use crate::tracing::recording::*;
-    norn_alias::ty! { Broken = RecordedFailure }
-}
-
-pub(crate) mod in_tracing_report {
-    use crate::tracing::report::*;
-    norn_alias::reexport! { Exit = crate::tracing::report::RunStatus }
-    norn_alias::function! { exit_of = exit_status_for(failure: &crate::tracing::history::Failure) -> RunStatus }
-    norn_alias::function! { failed = describe_failure(seed: u64, failure: Option<&crate::tracing::history::Failure>, text: &mut String) -> RunStatus }
-    norn_alias::function! { promise_of = parse_invariant(line: &str) -> Option<&str> }
-    norn_alias::function! { shorten = collapse_padding(text: &str) -> String }
-}
-
-pub(crate) mod in_tracing_tally {
-    use crate::tracing::tally::*;
-    norn_alias::ty! { Tally = EventCounts }
-}
-
-pub(crate) mod in_tracing_watch_history {
-    use crate::tracing::watch_history::*;
-    norn_alias::ty! { Span = WatchHistory }
-    norn_alias::function! { contains = range_contains(key: &[u8], end: &[u8], at: &[u8]) -> bool }
-    norn_alias::function! { header = header_revision(r: &norn_proto::etcdserverpb::WatchResponse) -> i64 }
 }
 
 #[doc(hidden)]
@@ -406,4 +147,262 @@ mod methods {
     norn_alias::method! { World: counted = current_members(self: &Self) -> impl Iterator<Item = (usize, bool)> }
     norn_alias::method! { World: rescue = check_disaster_recovery(self: &Self) -> CheckResult }
     norn_alias::method! { EventKind: words = hash_words(self: &Self) -> [u64; 4] }
+}
+
+#[cfg(not(target_family = "wasm"))]
+pub use hunting::{args, command, failure_file as kept, launch, mutants, runner, shrink};
+pub use {
+    checking::model,
+    planning::{case, fault},
+    tracing::{history, page, record, recording, report, tally},
+};
+
+pub mod check {
+    pub use crate::checking::invariants::*;
+    pub mod lease {
+        norn_alias::ty! { Life = LeaseLifetime }
+        pub use crate::checking::invariants::lease::*;
+        pub use crate::checking::model::LeaseLifetime;
+    }
+    pub mod watch {
+        norn_alias::ty! { Span = WatchHistory }
+        pub use crate::checking::invariants::watch::*;
+        pub use crate::tracing::watch_history::WatchHistory;
+    }
+}
+pub mod options {
+    pub use crate::planning::options::*;
+    pub use crate::planning::profile::Profile;
+}
+pub mod less {
+    norn_alias::ty! { Less = Reductions }
+    pub use crate::planning::reduction_syntax::RATES;
+    pub use crate::planning::reductions::Reductions;
+}
+
+pub mod checking {
+    norn_alias::reexport! { promises = crate::checking::invariants }
+    pub mod invariants {
+        pub use crate::checkers::invariants::*;
+        norn_alias::reexport! { refusals = crate::checking::invariants::rejections }
+        norn_alias::reexport! { told = crate::checking::invariants::watch_visibility }
+        norn_alias::reexport! { stories = crate::checking::invariants::workloads }
+        pub mod bounds {
+            pub use crate::checkers::invariants::bounds::*;
+            norn_alias::constant! { ASKED_FOR = RESPONSE_SLACK: usize }
+            norn_alias::constant! { ASKED_FOR_AT_ONCE = RESPONSE_SLACK_REAL: usize }
+            norn_alias::function! { observe = check_limits<R: norn_node::Reader>(node: &norn_node::Node<R>, response_slack: usize) -> crate::tracing::history::CheckResult }
+            norn_alias::function! { waiting = check_abandoned_calls<R: norn_node::Reader>(node: &norn_node::Node<R>, calls: impl FnOnce() -> usize) -> crate::tracing::history::CheckResult }
+        }
+        pub mod convergence {
+            pub use crate::checkers::invariants::convergence::*;
+            norn_alias::reexport! { Place = crate::checkers::invariants::convergence::MemberProgress }
+            norn_alias::ty! { Standing = ClusterStatus }
+        }
+        pub mod disks {
+            pub use crate::checkers::invariants::disks::*;
+            norn_alias::ty! { Disks = DurableStateCheck }
+        }
+        pub mod hash {
+            pub use crate::checkers::invariants::hash::*;
+            norn_alias::reexport! { Hashed = crate::checkers::invariants::hash::HashPoint }
+            norn_alias::reexport! { Tables = crate::checkers::invariants::hash::TableChecksums }
+        }
+        pub mod inspection {
+            pub use crate::checkers::invariants::inspection::*;
+            norn_alias::reexport! { Between = crate::checkers::invariants::inspection::AppliedRange }
+        }
+        pub mod lease {
+            pub use crate::checkers::invariants::lease::*;
+            norn_alias::ty! { Times = ApplyTimes }
+            norn_alias::function! { all_gone = check_all_expired(lives: &std::collections::BTreeMap<i64, crate::checking::model::LeaseLifetime>, waited_us: u64) -> crate::tracing::history::CheckResult }
+        }
+        pub mod linearizable {
+            pub use crate::checkers::invariants::linearizable::*;
+            norn_alias::ty! { Effort = SearchStats }
+        }
+        pub mod permissions {
+            pub use crate::checkers::invariants::permissions::*;
+            norn_alias::ty! { Visit = AuthAttempt }
+            norn_alias::reexport! { Wish = crate::checkers::invariants::permissions::AuthTarget }
+        }
+        pub mod versions {
+            pub use crate::checkers::invariants::versions::*;
+            norn_alias::function! { stays_behind = stale_version_failure(node: usize, cluster_version: Option<&str>) -> crate::tracing::history::Failure }
+        }
+    }
+    pub mod model {
+        pub use crate::checkers::model::*;
+        norn_alias::ty! { Life = LeaseLifetime }
+        pub mod users {
+            pub use crate::checkers::model::users::*;
+            norn_alias::reexport! { Need = crate::checkers::model::users::RequiredPermission }
+            norn_alias::ty! { Users = AuthModel }
+            norn_alias::function! { to_delete = needed_for_delete(r: &norn_proto::etcdserverpb::DeleteRangeRequest) -> Vec<RequiredPermission> }
+            norn_alias::function! { to_put = needed_for_put(r: &norn_proto::etcdserverpb::PutRequest, attached: &std::collections::BTreeSet<bytes::Bytes>) -> Vec<RequiredPermission> }
+            norn_alias::function! { to_read = needed_for_range(r: &norn_proto::etcdserverpb::RangeRequest) -> RequiredPermission }
+            norn_alias::function! { to_transact = needed_for_txn(r: &norn_proto::etcdserverpb::TxnRequest, leases: &std::collections::BTreeMap<i64, std::collections::BTreeSet<bytes::Bytes>>) -> Vec<RequiredPermission> }
+        }
+        pub mod view {
+            pub use crate::checkers::model::view::*;
+            norn_alias::reexport! { Refusal = crate::checkers::model::view::Rejection }
+            norn_alias::ty! { View<'a> = ModelView }
+            norn_alias::function! { contains = range_contains(key: &[u8], end: &[u8], at: &[u8]) -> bool }
+        }
+    }
+    pub mod verdict {
+        pub use crate::checkers::verdict::*;
+        norn_alias::ty! { Record<'a> = RunHistory }
+        norn_alias::function! { judge = check_history(record: &RunHistory<'_>, effort: &mut crate::checking::invariants::linearizable::SearchStats) -> crate::tracing::history::CheckResult }
+    }
+}
+
+#[cfg(not(target_family = "wasm"))]
+pub mod hunting {
+    pub use crate::cli::*;
+    norn_alias::reexport! { ran = crate::hunting::case_result }
+    pub mod case_result {
+        pub use crate::cli::case_result::*;
+        norn_alias::ty! { Ran = CaseResult }
+    }
+    pub mod command {
+        pub use crate::cli::command::*;
+        norn_alias::function! { commit = git_commit() -> String }
+        norn_alias::function! { obey = execute(args: &crate::hunting::args::Args) -> Result<crate::tracing::report::RunStatus, String> }
+        norn_alias::function! { say = print_result(ran: &crate::hunting::case_result::CaseResult) -> crate::tracing::report::RunStatus }
+    }
+    pub mod failure_file {
+        pub use crate::cli::failure_file::*;
+        norn_alias::ty! { Kept = SavedFailure }
+    }
+    pub mod runner {
+        pub use crate::cli::runner::*;
+        norn_alias::ty! { Ran = CaseResult }
+        norn_alias::function! { core = run_core(case: &crate::planning::case::Case, keeps_records: bool) -> (crate::hunting::case_result::CaseResult, Option<crate::tracing::recording::Recording>) }
+    }
+    pub mod shrink {
+        pub use crate::cli::shrink::*;
+        norn_alias::ty! { Size = CaseSize }
+    }
+}
+
+pub mod planning {
+    pub use crate::run_plan::*;
+    norn_alias::reexport! { deed = crate::planning::action }
+    norn_alias::reexport! { words = crate::planning::description }
+    norn_alias::reexport! { hardships = crate::planning::fault_rates }
+    norn_alias::reexport! { leaving_out = crate::planning::reduction_syntax }
+    norn_alias::reexport! { less = crate::planning::reductions }
+    pub mod action {
+        pub use crate::run_plan::action::*;
+        norn_alias::reexport! { Deed = crate::run_plan::action::UserAction }
+    }
+    pub mod case {
+        pub use crate::run_plan::case::*;
+        norn_alias::function! { cases = parse_seed_file(text: &str) -> Result<Vec<Case>, String> }
+        norn_alias::function! { profile = parse_profile(name: &str) -> Option<crate::planning::profile::Profile> }
+    }
+    pub mod description {
+        pub use crate::run_plan::description::*;
+        norn_alias::reexport! { Words = crate::run_plan::description::CaseDescription }
+    }
+    pub mod fault {
+        pub use crate::run_plan::fault::*;
+        norn_alias::reexport! { Way = crate::run_plan::fault::Direction }
+        norn_alias::reexport! { Kind = crate::run_plan::fault::FaultKind }
+        norn_alias::reexport! { Act = crate::run_plan::fault::TargetedFault }
+    }
+    pub mod fault_rates {
+        pub use crate::run_plan::fault_rates::*;
+        norn_alias::ty! { Hardships = FaultRates }
+    }
+    pub mod options {
+        pub use crate::run_plan::options::*;
+        norn_alias::reexport! { Bug = crate::run_plan::options::HarnessMutant }
+    }
+    pub mod reductions {
+        pub use crate::run_plan::reductions::*;
+        norn_alias::ty! { Less = Reductions }
+    }
+    pub mod setting {
+        pub use crate::run_plan::setting::*;
+        norn_alias::ty! { Setting = Deployment }
+    }
+}
+
+pub mod running {
+    pub use crate::core_tier::*;
+    norn_alias::reexport! { rescue = crate::running::disaster_recovery }
+    pub mod disk {
+        pub use crate::core_tier::disk::*;
+        norn_alias::function! { still = sealed_files(disk: &impl norn_storage::disk::DiskRead) -> Vec<norn_storage::disk::FileName> }
+    }
+    pub mod member {
+        pub use crate::core_tier::member::*;
+        norn_alias::ty! { Seen = TurnOutputs }
+    }
+    pub mod panics {
+        pub use crate::core_tier::panics::*;
+        norn_alias::function! { take = take_message() -> String }
+        norn_alias::function! { watched = capture<T>(run: impl FnOnce() -> T) -> T }
+    }
+    pub mod run {
+        pub use crate::core_tier::run::*;
+        norn_alias::constant! { LEASES_END_US = LEASE_EXPIRY_TIMEOUT_US: u64 }
+    }
+    pub mod world {
+        pub use crate::core_tier::world::*;
+        norn_alias::reexport! { CallFor = crate::core_tier::world::CallPurpose }
+    }
+}
+
+pub mod tracing {
+    pub use crate::event_log::*;
+    norn_alias::reexport! { heard = crate::tracing::api_coverage }
+    norn_alias::reexport! { span = crate::tracing::watch_history }
+    pub mod api_coverage {
+        pub use crate::event_log::api_coverage::*;
+        norn_alias::ty! { Heard = ApiCoverage }
+        norn_alias::function! { listen = collect(run: impl FnOnce()) -> ApiCoverage }
+    }
+    pub mod history {
+        pub use crate::event_log::history::*;
+        norn_alias::reexport! { Verdict = crate::event_log::history::CheckResult }
+        norn_alias::reexport! { Ask = crate::event_log::history::OpRequest }
+        norn_alias::reexport! { Answer = crate::event_log::history::OpResponse }
+    }
+    pub mod page {
+        pub use crate::event_log::page::*;
+        norn_alias::ty! { Head = PageHeader }
+        norn_alias::function! { draw = render(recording: &crate::tracing::recording::Recording, head: &PageHeader) -> String }
+    }
+    pub mod record {
+        pub use crate::event_log::record::*;
+        norn_alias::reexport! { End = crate::event_log::record::CallOutcome }
+        norn_alias::ty! { Place = NodeStatus }
+        norn_alias::ty! { Record = TraceRecord }
+        norn_alias::reexport! { What = crate::event_log::record::EventKind }
+    }
+    pub mod recording {
+        pub use crate::event_log::recording::*;
+        norn_alias::ty! { Broken = RecordedFailure }
+    }
+    pub mod report {
+        pub use crate::event_log::report::*;
+        norn_alias::reexport! { Exit = crate::event_log::report::RunStatus }
+        norn_alias::function! { exit_of = exit_status_for(failure: &crate::tracing::history::Failure) -> RunStatus }
+        norn_alias::function! { failed = describe_failure(seed: u64, failure: Option<&crate::tracing::history::Failure>, text: &mut String) -> RunStatus }
+        norn_alias::function! { promise_of = parse_invariant(line: &str) -> Option<&str> }
+        norn_alias::function! { shorten = collapse_padding(text: &str) -> String }
+    }
+    pub mod tally {
+        pub use crate::event_log::tally::*;
+        norn_alias::ty! { Tally = EventCounts }
+    }
+    pub mod watch_history {
+        pub use crate::event_log::watch_history::*;
+        norn_alias::ty! { Span = WatchHistory }
+        norn_alias::function! { contains = range_contains(key: &[u8], end: &[u8], at: &[u8]) -> bool }
+        norn_alias::function! { header = header_revision(r: &norn_proto::etcdserverpb::WatchResponse) -> i64 }
+    }
 }

@@ -13,64 +13,25 @@
 
 #[cfg(madsim)]
 pub mod application;
-pub mod checking;
+pub mod checkers;
+#[cfg(not(target_family = "wasm"))]
+pub mod cli;
 #[cfg(madsim)]
 pub mod cluster;
 mod compat;
-mod driving;
+pub mod core_tier;
+mod driver;
+pub mod event_log;
 #[cfg(not(target_family = "wasm"))]
 pub mod flight;
-#[cfg(not(target_family = "wasm"))]
-pub mod hunting;
-pub mod planning;
 pub mod playground;
 mod rng;
-pub mod running;
-pub mod tracing;
+pub mod run_plan;
 mod workload;
 
-pub use planning::options::{BUGS, HarnessMutant, Options};
-pub use planning::profile::Profile;
-pub use running::run::{Report, run};
-
-// Earlier paths of these modules, kept for programs that still use them.
-#[cfg(not(target_family = "wasm"))]
-#[doc(hidden)]
-pub use hunting::{args, command, failure_file as kept, launch, mutants, runner, shrink};
-#[doc(hidden)]
-pub use {
-    checking::model,
-    planning::{case, fault},
-    tracing::{history, page, record, recording, report, tally},
-};
+pub use core_tier::run::{Report, run};
+pub use run_plan::options::{BUGS, HarnessMutant, Options};
+pub use run_plan::profile::Profile;
 
 #[doc(hidden)]
 pub use compat::*;
-#[doc(hidden)]
-pub mod check {
-    pub use crate::checking::invariants::*;
-    pub mod lease {
-        #[deprecated(note = "renamed to `LeaseLifetime`")]
-        pub type Life = crate::check::lease::LeaseLifetime;
-        pub use crate::checking::invariants::lease::*;
-        pub use crate::checking::model::LeaseLifetime;
-    }
-    pub mod watch {
-        #[deprecated(note = "renamed to `WatchHistory`")]
-        pub type Span = crate::check::watch::WatchHistory;
-        pub use crate::checking::invariants::watch::*;
-        pub use crate::tracing::watch_history::WatchHistory;
-    }
-}
-#[doc(hidden)]
-pub mod options {
-    pub use crate::planning::options::*;
-    pub use crate::planning::profile::Profile;
-}
-#[doc(hidden)]
-pub mod less {
-    #[deprecated(note = "renamed to `Reductions`")]
-    pub type Less = crate::less::Reductions;
-    pub use crate::planning::reduction_syntax::RATES;
-    pub use crate::planning::reductions::Reductions;
-}

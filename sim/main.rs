@@ -2,9 +2,9 @@
 
 use std::process::ExitCode;
 
-use norn_sim::args::{self, USAGE};
-use norn_sim::command;
-use norn_sim::report::RunStatus;
+use norn_sim::cli::args::{self, USAGE};
+use norn_sim::cli::command;
+use norn_sim::event_log::report::RunStatus;
 
 /// An allocator that is fast for small allocations: a run makes millions of them.
 #[global_allocator]

@@ -13,8 +13,8 @@ use super::channel::Channel;
 use super::members;
 use super::membership::PEER_PORT;
 use super::state::state;
+use crate::event_log::record::EventKind;
 use crate::rng::Rng;
-use crate::tracing::record::EventKind;
 
 /// The other port at which a member can be.
 const OTHER_PORT: u16 = 2480;

@@ -16,8 +16,8 @@ use norn_utl::restore::RestoreOptions;
 use super::addresses::peer_url;
 use super::channel::Channel;
 use super::state::{Backup, State, state};
+use crate::event_log::history::{CheckResult, Failure};
 use crate::rng::Rng;
-use crate::tracing::history::{CheckResult, Failure};
 
 /// Timeout for saving a snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -14,10 +14,10 @@ use super::channel::{CallError, Channel, Rpc, SNAPSHOT_CHECKSUM_BYTES, decode};
 use super::channel_pool::{ChannelPool, REQUEST_TIMEOUT};
 use super::credentials::PASSWORD;
 use super::state::{State, state};
-use crate::driving::calls::{Call, CallGenerator, Caller, Request, Responder, Scene};
-use crate::tracing::history::Failure;
-use crate::tracing::record::EventKind;
-use crate::tracing::watch_history::WatchHistory;
+use crate::driver::calls::{Call, CallGenerator, Caller, Request, Responder, Scene};
+use crate::event_log::history::Failure;
+use crate::event_log::record::EventKind;
+use crate::event_log::watch_history::WatchHistory;
 use crate::workload::inspection::InspectorRequest;
 use crate::workload::{self, wire};
 

@@ -11,10 +11,10 @@ use norn_server::platform::runtime::time::Instant;
 use super::channel::{CallError, Channel, Style};
 use super::state::{State, state};
 use super::{library, proxy};
-use crate::planning::profile::Profile;
+use crate::event_log::history::{Op, OpRequest, Outcome};
+use crate::event_log::record::EventKind;
 use crate::rng::Rng;
-use crate::tracing::history::{Op, OpRequest, Outcome};
-use crate::tracing::record::EventKind;
+use crate::run_plan::profile::Profile;
 use crate::workload::{self, Client, retries};
 
 /// Extra think time once the clients have used up their operations.

@@ -6,8 +6,8 @@ use super::addresses::{peer_url, url};
 use super::certificates::Certificates;
 use super::state::State;
 use super::{recordings, users};
-use crate::planning::options::Options;
 use crate::rng::Rng;
+use crate::run_plan::options::Options;
 
 /// Log entries that members retain in runs where one of them must need a snapshot.
 const SHORT_LOG_ENTRIES: u64 = 20;

@@ -34,8 +34,8 @@ mod grpc_messages;
 mod http2;
 mod json;
 
+use crate::event_log::history::Failure;
 use crate::rng::Rng;
-use crate::tracing::history::Failure;
 
 /// The error describes how the component differs from its model.
 type Check<T = ()> = Result<T, String>;

@@ -10,16 +10,16 @@ use super::events::{DrivenCluster, run_until};
 use super::relay_queue::Request;
 use super::state::State;
 use super::{calls, members};
-use crate::checking::model::Model;
-use crate::driving::calls::CallGenerator;
-use crate::driving::{Cluster, MemberView};
-use crate::planning::disruption::Disruption;
-use crate::planning::fault::Direction;
-use crate::planning::options::Options;
-use crate::planning::profile::Profile;
+use crate::checkers::model::Model;
+use crate::driver::calls::CallGenerator;
+use crate::driver::{Cluster, MemberView};
+use crate::run_plan::disruption::Disruption;
+use crate::run_plan::fault::Direction;
+use crate::run_plan::options::Options;
+use crate::run_plan::profile::Profile;
 
-use crate::tracing::history::{OpRequest, Outcome};
-use crate::tracing::record::EventKind;
+use crate::event_log::history::{OpRequest, Outcome};
+use crate::event_log::record::EventKind;
 
 /// Longer than the read timeout of peer streams, and the delay of a retransmission.
 const SETTLING_US: u64 = 7_000_000;

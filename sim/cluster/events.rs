@@ -8,7 +8,7 @@ use norn_server::platform::runtime::simulated as world;
 
 use super::members;
 use super::state::{Event, State};
-use crate::driving::rules;
+use crate::driver::rules;
 use crate::rng::Rng;
 
 /// What rules and outages act on.

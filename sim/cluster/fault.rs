@@ -1,10 +1,10 @@
 //! The faults of the cluster tier: those of the core tier, plus those that need whole machines.
 
-use crate::planning::fault::{self, Fault, FaultKind};
-use crate::planning::options::Options;
-use crate::planning::profile::Profile;
-use crate::planning::reductions::Reductions;
 use crate::rng::Rng;
+use crate::run_plan::fault::{self, Fault, FaultKind};
+use crate::run_plan::options::Options;
+use crate::run_plan::profile::Profile;
+use crate::run_plan::reductions::Reductions;
 
 /// Bandwidths of a throttled link in bytes per second, from a bad mobile connection to a busy link
 /// between data centres.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::tracing::history::Failure;
+use crate::event_log::history::Failure;
 
 /// Lock holders and elected leaders that have not been notified of a loss.
 #[derive(Default)]

@@ -23,11 +23,11 @@ use super::channel::CLIENT_PORT;
 use super::credentials::{PASSWORD, ROOT};
 use super::state::{State, state};
 use super::watch_ranges;
-use crate::checking::invariants::queues;
+use crate::checkers::invariants::queues;
+use crate::event_log::history::{Failure, OpRequest, Outcome};
+use crate::event_log::record::EventKind;
+use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
-use crate::tracing::history::{Failure, OpRequest, Outcome};
-use crate::tracing::record::EventKind;
-use crate::tracing::watch_history::WatchHistory;
 use crate::workload;
 use crate::workload::lock::CLIENT_LOCK_PREFIX;
 

@@ -13,12 +13,12 @@ use norn_server::serve::{self, ProcessExit};
 use super::fault::ClusterFault;
 use super::state::{Event, State, state};
 use super::{command_line, operator, rot};
-use crate::planning::fault::{Fault, TargetedFault};
+use crate::core_tier::member::CrashPoint;
+use crate::core_tier::network::Network;
+use crate::event_log::history::Failure;
+use crate::event_log::record::EventKind;
 use crate::rng::Rng;
-use crate::running::member::CrashPoint;
-use crate::running::network::Network;
-use crate::tracing::history::Failure;
-use crate::tracing::record::EventKind;
+use crate::run_plan::fault::{Fault, TargetedFault};
 
 /// One in this many partitions rejects connections instead of only dropping packets.
 const PARTITIONS_PER_REJECTION: u64 = 3;

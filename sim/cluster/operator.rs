@@ -12,9 +12,9 @@ use prost::Message;
 use super::addresses::peer_url;
 use super::channel::{CallError, Channel};
 use super::state::{Event, State, state};
-use crate::planning::fault::FaultKind;
+use crate::event_log::record::EventKind;
 use crate::rng::Rng;
-use crate::tracing::record::EventKind;
+use crate::run_plan::fault::FaultKind;
 
 /// The timeout of the operator's requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);

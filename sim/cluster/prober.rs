@@ -13,10 +13,10 @@ use prost::Message;
 use super::channel::{CallError, Channel};
 use super::state::{State, state};
 use super::{address_changes, backups, calls, cert_rotation, operator, recipes, relay, versions};
-use crate::checking::invariants::hash::HashCheck;
+use crate::checkers::invariants::hash::HashCheck;
+use crate::event_log::history::{Failure, OpRequest};
+use crate::event_log::record::EventKind;
 use crate::rng::Rng;
-use crate::tracing::history::{Failure, OpRequest};
-use crate::tracing::record::EventKind;
 use crate::workload;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);

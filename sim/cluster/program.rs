@@ -1,15 +1,15 @@
-//! The cluster tier's entry point: runs one case for [`crate::hunting::launch::Launcher`]. It is
+//! The cluster tier's entry point: runs one case for [`crate::cli::launch::Launcher`]. It is
 //! invoked by `norn-sim`, not by users.
 
 use std::process::ExitCode;
 
 use super::run::{Report, run};
-use crate::hunting::command::print_result;
-use crate::hunting::runner::CaseResult;
-use crate::planning::case::Case;
-use crate::tracing::history::Outcome;
-use crate::tracing::recording::Recording;
-use crate::tracing::report::{RunStatus, Stats, describe_failure};
+use crate::cli::command::print_result;
+use crate::cli::runner::CaseResult;
+use crate::event_log::history::Outcome;
+use crate::event_log::recording::Recording;
+use crate::event_log::report::{RunStatus, Stats, describe_failure};
+use crate::run_plan::case::Case;
 
 pub fn main() -> ExitCode {
     match run_case() {
@@ -42,7 +42,7 @@ fn run_case() -> Result<RunStatus, String> {
         }
         norn_planted::only(case.plant);
     }
-    crate::hunting::launch::limit_cpu_time()?;
+    crate::cli::launch::limit_cpu_time()?;
     let report = run(case.options(), file.is_some());
     let ran = summarize(&report);
     let state = &report.state;

@@ -12,7 +12,7 @@ use super::addresses::url;
 use super::certificates::Certificates;
 use super::channel::CLIENT_PORT;
 use super::state::{State, state};
-use crate::tracing::history::Failure;
+use crate::event_log::history::Failure;
 
 /// Starts the proxy on its machine.
 pub fn start(state: &State, host: usize) {

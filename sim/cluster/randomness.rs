@@ -12,11 +12,11 @@ use norn_server::platform::runtime::simulated::{Environment, Host};
 
 use super::state::{Event, State};
 use super::{operator, recordings};
-use crate::planning::options::{checkpoint_interval_ms, watch_limits};
+use crate::core_tier::member::CrashPoint;
+use crate::event_log::history::Failure;
+use crate::event_log::record::{EventKind, NodeStatus};
 use crate::rng::Rng;
-use crate::running::member::CrashPoint;
-use crate::tracing::history::Failure;
-use crate::tracing::record::{EventKind, NodeStatus};
+use crate::run_plan::options::{checkpoint_interval_ms, watch_limits};
 
 pub struct SeededEnvironment {
     state: Rc<State>,

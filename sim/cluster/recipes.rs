@@ -13,7 +13,7 @@ use prost::Message as _;
 
 use super::channel::{CallError, Channel, Rpc, Style, decode};
 use super::state::{State, state};
-use crate::checking::invariants::queues;
+use crate::checkers::invariants::queues;
 use crate::rng::Rng;
 use crate::workload::lock::CLIENT_LOCK_PREFIX;
 

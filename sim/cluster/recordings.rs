@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use norn_node::NodeEvent;
 
 use super::state::State;
+use crate::event_log::history::{CheckResult, Failure};
 use crate::flight::member::{RecordedMember, ReplayStep};
-use crate::tracing::history::{CheckResult, Failure};
 
 /// Size limit of a member's recording. A part is a 64th of it, so most incarnations have several
 /// parts.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use norn_node::Method;
 use tokio::sync::Notify;
 
-use crate::driving::calls::Call;
+use crate::driver::calls::Call;
 
 pub(super) enum Request {
     /// An operation, by its index in the history.

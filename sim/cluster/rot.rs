@@ -13,9 +13,9 @@ use prost::Message;
 use super::addresses::peer_url;
 use super::channel::Channel;
 use super::state::{State, state};
-use crate::planning::profile::Profile;
-use crate::running::damage;
-use crate::tracing::record::EventKind;
+use crate::core_tier::damage;
+use crate::event_log::record::EventKind;
+use crate::run_plan::profile::Profile;
 
 /// The interval and timeout of attempts to replace a member.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -14,19 +14,19 @@ use super::state::{State, WALL_CLOCK_START, add_exact_machine};
 use super::{
     clients, components, library, members, prober, proxy, recordings, scenarios, watchers,
 };
-use crate::checking::invariants::convergence::{self, ClusterStatus};
-use crate::checking::invariants::linearizable::SearchStats;
-use crate::checking::invariants::{lease, watch};
-use crate::checking::verdict::{self, RunHistory};
-use crate::driving::outage;
-use crate::driving::rules::ArmedRules;
-use crate::planning::options::Options;
-use crate::planning::profile::Profile;
-use crate::planning::rules;
+use crate::checkers::invariants::convergence::{self, ClusterStatus};
+use crate::checkers::invariants::linearizable::SearchStats;
+use crate::checkers::invariants::{lease, watch};
+use crate::checkers::verdict::{self, RunHistory};
+use crate::core_tier::panics;
+use crate::core_tier::run::LEASE_EXPIRY_TIMEOUT_US;
+use crate::driver::outage;
+use crate::driver::rules::ArmedRules;
+use crate::event_log::history::Failure;
 use crate::rng::Rng;
-use crate::running::panics;
-use crate::running::run::LEASE_EXPIRY_TIMEOUT_US;
-use crate::tracing::history::Failure;
+use crate::run_plan::options::Options;
+use crate::run_plan::profile::Profile;
+use crate::run_plan::rules;
 
 /// How long a healed cluster may take until every member serves and all are equal.
 const CONVERGENCE_US: u64 = 60_000_000;

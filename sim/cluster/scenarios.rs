@@ -39,10 +39,10 @@ use self::parts::{Stop, check_part};
 use super::channel::{CallError, Channel};
 use super::state::{Event, Member, State, state};
 use super::versions;
-use crate::planning::options::Options;
-use crate::planning::profile::Profile;
+use crate::event_log::history::Failure;
 use crate::rng::Rng;
-use crate::tracing::history::Failure;
+use crate::run_plan::options::Options;
+use crate::run_plan::profile::Profile;
 use crate::workload;
 
 /// Longer than a member's own request timeout.

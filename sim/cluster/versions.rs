@@ -11,9 +11,9 @@ use prost::Message;
 use super::channel::Channel;
 use super::events::run_until;
 use super::state::{State, state};
-use crate::checking::invariants::versions::{self, OLDER};
+use crate::checkers::invariants::versions::{self, OLDER};
+use crate::event_log::record::EventKind;
 use crate::rng::Rng;
-use crate::tracing::record::EventKind;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Typical time between two decisions, in microseconds.

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::state::State;
+use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
-use crate::tracing::watch_history::WatchHistory;
 
 /// A watch of one key, a range or all keys, perhaps with a filter.
 pub(super) fn draw_watch(state: &State, rng: &mut Rng) -> WatchHistory {

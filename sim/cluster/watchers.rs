@@ -8,10 +8,10 @@ use super::channel::{CallError, Channel, Style, WatchStream};
 use super::state::{State, state};
 use super::watch_ranges::{draw_watch, resume};
 use super::{library, proxy};
-use crate::planning::profile::Profile;
+use crate::event_log::record::EventKind;
+use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
-use crate::tracing::record::EventKind;
-use crate::tracing::watch_history::WatchHistory;
+use crate::run_plan::profile::Profile;
 use crate::workload;
 
 /// Timeout for connecting, and for the response to a create request.

@@ -10,12 +10,12 @@ use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 use prost::Message;
 
-use crate::checking::invariants::{revision, watch};
-use crate::checking::model::Model;
-use crate::tracing::history::{CheckResult, Op, OpRequest, Outcome};
-use crate::tracing::record::{CallOutcome, EventKind};
-use crate::tracing::trace::Trace;
-use crate::tracing::watch_history::WatchHistory;
+use crate::checkers::invariants::{revision, watch};
+use crate::checkers::model::Model;
+use crate::event_log::history::{CheckResult, Op, OpRequest, Outcome};
+use crate::event_log::record::{CallOutcome, EventKind};
+use crate::event_log::trace::Trace;
+use crate::event_log::watch_history::WatchHistory;
 use crate::workload;
 
 /// Maximum number of calls, and of watches, that are kept. They take a few gigabytes. Later ones

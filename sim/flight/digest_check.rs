@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use norn_flight::NodeStatus;
 use norn_raft::Role;
 
-use crate::tracing::history::{CheckResult, Failure};
+use crate::event_log::history::{CheckResult, Failure};
 
 #[derive(Default)]
 pub struct DigestCheck {

@@ -11,13 +11,13 @@ use norn_raft::{Message, NodeId};
 use super::client_history::{HistoryRecorder, Timestamp};
 use super::digest_check::DigestCheck;
 use super::member::{RecordedMember, ReplayStep};
-use crate::checking::invariants::hash::HashCheck;
-use crate::checking::invariants::raft::RaftCheck;
-use crate::tracing::history::{CheckResult, Failure};
-use crate::tracing::record::{EventKind, NodeStatus, TraceRecord};
-use crate::tracing::recording::{RecordedFailure, Recording};
-use crate::tracing::report::collapse_padding;
-use crate::tracing::trace::Trace;
+use crate::checkers::invariants::hash::HashCheck;
+use crate::checkers::invariants::raft::RaftCheck;
+use crate::event_log::history::{CheckResult, Failure};
+use crate::event_log::record::{EventKind, NodeStatus, TraceRecord};
+use crate::event_log::recording::{RecordedFailure, Recording};
+use crate::event_log::report::collapse_padding;
+use crate::event_log::trace::Trace;
 
 /// Largest difference between the clocks of two machines. By that much, a message may seem to
 /// arrive before it was sent.

@@ -4,12 +4,12 @@
 use norn_node::Command;
 use serde::Serialize;
 
-use crate::planning::action::UserAction;
-use crate::planning::options::Options;
-use crate::running::member::Member;
-use crate::running::world::World;
-use crate::tracing::history::Outcome;
-use crate::tracing::record::NodeStatus;
+use crate::core_tier::member::Member;
+use crate::core_tier::world::World;
+use crate::event_log::history::Outcome;
+use crate::event_log::record::NodeStatus;
+use crate::run_plan::action::UserAction;
+use crate::run_plan::options::Options;
 
 /// Number of entries shown of each log.
 const ENTRIES_SHOWN: u64 = 14;

@@ -6,7 +6,7 @@ use norn_proto::etcdserverpb as pb;
 use pb::request_op::Request;
 
 use super::{GeneratorContext, returned_kvs, wire};
-use crate::tracing::history::{OpRequest, Outcome};
+use crate::event_log::history::{OpRequest, Outcome};
 
 /// List length at which clients start the next list.
 const ELEMENTS_MAX: usize = 80;

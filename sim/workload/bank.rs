@@ -8,7 +8,7 @@ use norn_proto::etcdserverpb as pb;
 use pb::request_op::Request;
 
 use super::{GeneratorContext, returned_kvs, wire};
-use crate::tracing::history::{OpRequest, Outcome};
+use crate::event_log::history::{OpRequest, Outcome};
 
 const ACCOUNTS: u64 = 5;
 /// Prefix of the accounts' keys.

@@ -9,7 +9,7 @@ use pb::request_op::Request;
 
 use super::queue::{QueueState, WaitQueue};
 use super::{GeneratorContext, returned_kvs, wire};
-use crate::tracing::history::{OpRequest, OpResponse, Outcome};
+use crate::event_log::history::{OpRequest, OpResponse, Outcome};
 
 pub const PREFIX: &[u8] = b"elect/";
 pub const END: &[u8] = b"elect0";

@@ -12,8 +12,8 @@ use pb::request_op::Request;
 use prost::Message;
 
 use super::wire::{compare_equal, txn};
+use crate::event_log::history::OpRequest;
 use crate::rng::Rng;
-use crate::tracing::history::OpRequest;
 
 /// The reason in the history of an operation that was denied.
 pub const PERMISSION_DENIED: &str = "permission denied";

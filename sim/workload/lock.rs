@@ -7,7 +7,7 @@ use pb::request_op::Request;
 
 use super::queue::{QueueState, WaitQueue};
 use super::{GeneratorContext, wire};
-use crate::tracing::history::{OpRequest, Outcome};
+use crate::event_log::history::{OpRequest, Outcome};
 
 pub const PREFIX: &[u8] = b"lock/";
 pub const END: &[u8] = b"lock0";

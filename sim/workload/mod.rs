@@ -19,9 +19,9 @@ pub mod wire;
 use bytes::Bytes;
 use norn_proto::mvccpb::KeyValue;
 
-use crate::planning::options::Options;
+use crate::event_log::history::{OpRequest, OpResponse, Outcome};
 use crate::rng::Rng;
-use crate::tracing::history::{OpRequest, OpResponse, Outcome};
+use crate::run_plan::options::Options;
 pub use wire::{decode_outcome, encode, put, txn, watch, watch_cancel, watch_progress};
 
 /// The workload that a request belongs to. Each has its own keys, so that none breaks the

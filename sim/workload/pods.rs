@@ -8,7 +8,7 @@ use norn_proto::etcdserverpb as pb;
 use pb::request_op::Request;
 
 use super::{GeneratorContext, returned_kvs, wire};
-use crate::tracing::history::{OpRequest, OpResponse, Outcome};
+use crate::event_log::history::{OpRequest, OpResponse, Outcome};
 
 const PODS: u64 = 10;
 const PAGE: i64 = 3;

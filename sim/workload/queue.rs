@@ -7,7 +7,7 @@ use pb::compare::TargetUnion;
 use pb::request_op::Request;
 
 use super::{GeneratorContext, returned_kvs, wire};
-use crate::tracing::history::{OpRequest, OpResponse, Outcome};
+use crate::event_log::history::{OpRequest, OpResponse, Outcome};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum QueueState {

@@ -8,8 +8,8 @@ use pb::range_request::{SortOrder, SortTarget};
 use pb::request_op::Request;
 
 use super::GeneratorContext;
+use crate::event_log::history::OpRequest;
 use crate::rng::{Rng, mix};
-use crate::tracing::history::OpRequest;
 
 /// Prefix of keys that may be written with `ignore_value`. For all other keys, a value that occurs
 /// twice means that a write was applied twice.

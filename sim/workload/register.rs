@@ -4,9 +4,9 @@
 use bytes::Bytes;
 
 use super::{GeneratorContext, weighted_index};
-use crate::planning::options::Options;
+use crate::event_log::history::{OpRequest, OpResponse, Outcome};
 use crate::rng::mix;
-use crate::tracing::history::{OpRequest, OpResponse, Outcome};
+use crate::run_plan::options::Options;
 
 pub struct RegisterWorkload {
     /// Last value read or written for each key, for compare-and-swap.

@@ -5,7 +5,7 @@
 
 use norn_node::{Code, Error};
 
-use crate::tracing::history::{OpRequest, Outcome};
+use crate::event_log::history::{OpRequest, Outcome};
 
 /// Maximum number of attempts per call.
 pub const ATTEMPTS_MAX: usize = 100;

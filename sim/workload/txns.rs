@@ -8,8 +8,8 @@ use pb::range_request::{SortOrder, SortTarget};
 use pb::request_op::Request;
 
 use super::{GeneratorContext, rare_options};
+use crate::event_log::history::OpRequest;
 use crate::rng::Rng;
-use crate::tracing::history::OpRequest;
 
 const KEYS: u64 = 8;
 const OPS_MAX: u64 = 4;

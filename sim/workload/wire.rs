@@ -6,8 +6,8 @@ use norn_proto::etcdserverpb as pb;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use prost::Message;
 
-use crate::tracing::history::{OpRequest, OpResponse, Outcome};
-use crate::tracing::watch_history::WatchHistory;
+use crate::event_log::history::{OpRequest, OpResponse, Outcome};
+use crate::event_log::watch_history::WatchHistory;
 
 pub fn put(key: &Bytes, value: &Bytes, lease: i64) -> pb::PutRequest {
     pb::PutRequest { key: key.clone(), value: value.clone(), lease, ..Default::default() }

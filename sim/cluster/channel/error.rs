@@ -4,7 +4,7 @@ use h2::Reason;
 use norn_node::{Code, Error};
 
 use crate::cluster::state::try_state;
-use crate::tracing::history::Failure;
+use crate::event_log::history::Failure;
 use crate::workload::retries::AttemptError;
 
 /// HTTP/2 errors that blame the peer.

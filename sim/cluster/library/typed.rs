@@ -10,7 +10,7 @@ use pb::request_op::Request;
 use pb::response_op::Response;
 use prost::Message as _;
 
-use crate::tracing::history::OpRequest;
+use crate::event_log::history::OpRequest;
 use crate::workload;
 
 /// Keys per page of a paginated range.

@@ -12,8 +12,8 @@ use super::parts::PART_TIMEOUT;
 use super::{Stop, check_part, has_default_limits, run_client, running_voters};
 use crate::cluster::library::new_client;
 use crate::cluster::state::{State, state};
-use crate::planning::profile::Profile;
 use crate::rng::Rng;
+use crate::run_plan::profile::Profile;
 use crate::workload::lock::CLIENT_LOCK_PREFIX;
 
 /// Above the minimum TTL of every member.

@@ -17,9 +17,9 @@ use crate::cluster::channel::{CallError, Channel, WatchStream};
 use crate::cluster::events::run_until;
 use crate::cluster::members;
 use crate::cluster::state::{State, state};
-use crate::planning::setting::Deployment;
+use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
-use crate::tracing::watch_history::WatchHistory;
+use crate::run_plan::setting::Deployment;
 use crate::workload;
 
 /// Seconds that a lease lasts, and after which it is renewed.

@@ -10,14 +10,14 @@ use norn_server::serve::ProcessExit;
 use prost::Message;
 
 use super::{POLL_INTERVAL, REQUEST_TIMEOUT};
-use crate::checking::invariants::hash::HashCheck;
+use crate::checkers::invariants::hash::HashCheck;
 use crate::cluster::addresses::peer_url;
 use crate::cluster::channel::{CallError, Channel};
 use crate::cluster::state::{Event, State, state};
 use crate::cluster::{command_line, members};
+use crate::event_log::history::{CheckResult, Failure};
+use crate::event_log::record::EventKind;
 use crate::rng::Rng;
-use crate::tracing::history::{CheckResult, Failure};
-use crate::tracing::record::EventKind;
 use crate::workload;
 
 /// How long an operator retries a request.

@@ -6,8 +6,8 @@ use std::rc::Rc;
 use super::{has_default_limits, running_voters};
 use crate::cluster::events::run_until;
 use crate::cluster::state::State;
+use crate::event_log::history::Failure;
 use crate::rng::Rng;
-use crate::tracing::history::Failure;
 
 /// Longer than the interval of every background check that a seed enables.
 const WINDOW_US: u64 = 1_200_000;

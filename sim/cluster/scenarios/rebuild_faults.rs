@@ -20,10 +20,10 @@ use super::new_cluster::{
 use crate::cluster::channel::Channel;
 use crate::cluster::members;
 use crate::cluster::state::{Event, state};
+use crate::core_tier::network::Network;
+use crate::event_log::history::{CheckResult, Failure};
+use crate::event_log::record::EventKind;
 use crate::rng::Rng;
-use crate::running::network::Network;
-use crate::tracing::history::{CheckResult, Failure};
-use crate::tracing::record::EventKind;
 use crate::workload;
 
 /// Faults after each step of the operator. They end, so that the step can succeed.

@@ -13,8 +13,8 @@ use crate::cluster::channel::{Channel, Rpc};
 use crate::cluster::events::run_until;
 use crate::cluster::state::State;
 use crate::cluster::{members, rot};
+use crate::core_tier::damage;
 use crate::rng::Rng;
-use crate::running::damage;
 
 /// Draws of a corruption, most of which are suitable.
 const DRAWS_MAX: usize = 20;

@@ -11,8 +11,8 @@ use super::new_cluster::{
     unexpected_exit_failure,
 };
 use crate::cluster::state::{Event, State};
+use crate::event_log::history::{CheckResult, Failure};
 use crate::rng::Rng;
-use crate::tracing::history::{CheckResult, Failure};
 
 /// Time in which the members of a new cluster compare their data a few times.
 const CORRUPTION_CHECK_PERIOD: Duration = Duration::from_secs(4);

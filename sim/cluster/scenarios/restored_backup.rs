@@ -14,9 +14,9 @@ use super::{REQUEST_TIMEOUT, is_selected};
 use crate::cluster::backups;
 use crate::cluster::channel::Channel;
 use crate::cluster::state::{Backup, State};
+use crate::event_log::history::{CheckResult, Failure};
+use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
-use crate::tracing::history::{CheckResult, Failure};
-use crate::tracing::watch_history::WatchHistory;
 use crate::workload;
 
 /// The revision bump of every second restored cluster.

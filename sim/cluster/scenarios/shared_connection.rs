@@ -22,8 +22,8 @@ use super::{
 use crate::cluster::channel::{CallError, Channel, WatchStream};
 
 use crate::cluster::state::{State, state};
+use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
-use crate::tracing::watch_history::WatchHistory;
 use crate::workload;
 use crate::workload::wire::{compare_equal, txn};
 

@@ -17,8 +17,8 @@ use super::{
 };
 use crate::cluster::channel::{CallError, Channel};
 use crate::cluster::state::{State, state};
+use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
-use crate::tracing::watch_history::WatchHistory;
 use crate::workload;
 
 /// Number of values. Each is longer by a step than the one before.

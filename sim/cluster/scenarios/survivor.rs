@@ -16,8 +16,8 @@ use super::rebuild_faults::{RebuildFaults, crash};
 use super::{is_selected, running_voters};
 use crate::cluster::addresses::peer_url;
 use crate::cluster::state::State;
+use crate::event_log::history::{CheckResult, Failure};
 use crate::rng::Rng;
-use crate::tracing::history::{CheckResult, Failure};
 
 /// Time until the operator acts. Meanwhile everything that the survivor has applied becomes
 /// durable.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use norn_node::Error;
-use norn_sim::tracing::api_coverage::{ApiCoverage, collect};
+use norn_sim::event_log::api_coverage::{ApiCoverage, collect};
 use norn_sim::{Options, Profile, run};
 use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, Value};
 

@@ -4,13 +4,13 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use norn_sim::case::Case;
-use norn_sim::fault::FaultKind;
-use norn_sim::kept::SavedFailure;
-use norn_sim::less::Reductions;
-use norn_sim::record::EventKind;
-use norn_sim::runner;
-use norn_sim::tally::EventCounts;
+use norn_sim::cli::failure_file::SavedFailure;
+use norn_sim::cli::runner;
+use norn_sim::event_log::record::EventKind;
+use norn_sim::event_log::tally::EventCounts;
+use norn_sim::run_plan::case::Case;
+use norn_sim::run_plan::fault::FaultKind;
+use norn_sim::run_plan::reductions::Reductions;
 use norn_sim::{HarnessMutant, Profile};
 
 fn run_sim(args: &[&str], dir: &Path) -> Output {

@@ -1,6 +1,6 @@
 //! Restores from one member's disk, for many seeds.
 
-use norn_sim::running::restored::restore;
+use norn_sim::core_tier::restored::restore;
 
 #[test]
 fn a_cluster_is_restored_from_any_disk_that_lost_power() {

@@ -1,0 +1,50 @@
+//! Bounded memory: a member's queues stay within their limits, and it keeps nothing for clients
+//! that are gone.
+
+use norn_node::{Node, Reader};
+
+use crate::event_log::history::{CheckResult, Failure};
+
+/// Bytes by which one request may exceed a limit: a transaction with a few of the workloads'
+/// longest values.
+const BYTES_SLACK: usize = 64 << 10;
+/// Responses by which a full stream may exceed its limit, for the simulator's clients. Responses to
+/// requests are always queued, and many watches may share a stream. One event can also take 16
+/// parts.
+pub const RESPONSE_SLACK: usize = 64;
+/// The same for real clients: the server checks the count only once per this many requests.
+pub const RESPONSE_SLACK_REAL: usize = 64;
+
+/// Checks the queues of a member. Call it after every turn. A member that has failed is not
+/// checked: it does nothing more, and still holds what it read when it started.
+pub fn check_limits<R: Reader>(node: &Node<R>, response_slack: usize) -> CheckResult {
+    if node.has_failed() {
+        return Ok(());
+    }
+    for holding in node.resource_usage() {
+        let more = if holding.is_bytes { BYTES_SLACK } else { response_slack };
+        if holding.count > holding.limit.saturating_add(more) {
+            let detail = format!("{:x}: {holding:?}", node.id());
+            return Err(Failure::new("Resource usage stays within its bounds.", detail));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that a member has no calls whose clients are gone. Call it after every turn, with the
+/// number of calls that clients still wait for.
+pub fn check_abandoned_calls<R: Reader>(
+    node: &Node<R>,
+    calls: impl FnOnce() -> usize,
+) -> CheckResult {
+    let held = node.waiting_calls();
+    if held == 0 {
+        return Ok(());
+    }
+    let calls = calls();
+    if held <= calls {
+        return Ok(());
+    }
+    let detail = format!("{:x}: {held} calls, of which {calls} are waited for", node.id());
+    Err(Failure::new("Abandoned requests are released.", detail))
+}

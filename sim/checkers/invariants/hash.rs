@@ -1,0 +1,75 @@
+//! Equal data on all members: HashKV is the same at the same revision and compaction, and the keys
+//! are those of the model.
+
+use std::collections::BTreeMap;
+
+use norn_proto::mvccpb::KeyValue;
+
+use crate::checkers::model::Model;
+use crate::event_log::history::{CheckResult, Failure};
+
+/// State that was hashed: revision, compacted revision, and whether a compaction computed the hash.
+pub type HashPoint = (i64, i64, bool);
+
+/// Checksums of tables, with their names.
+pub type TableChecksums = Vec<(&'static str, u32)>;
+
+#[derive(Default)]
+pub struct HashCheck {
+    /// Hash of each state, with the first member that reported it.
+    hashes: BTreeMap<HashPoint, (u32, usize)>,
+    /// By applied index: checksums of the non-key tables, with the first member that reported them.
+    tables: BTreeMap<u64, (TableChecksums, usize)>,
+    pub compared: u64,
+}
+
+impl HashCheck {
+    pub fn check_hash(&mut self, node: usize, hashed: HashPoint, hash: u32) -> CheckResult {
+        let (first, by) = *self.hashes.entry(hashed).or_insert((hash, node));
+        self.compared += u64::from(by != node);
+        if first != hash {
+            let detail = format!(
+                "(revision, compacted, from compaction) {hashed:?}: {first:08x} on n{}, {hash:08x} on n{}",
+                by + 1,
+                node + 1
+            );
+            return Err(Failure::new("Members with equal revisions have equal hashes.", detail));
+        }
+        Ok(())
+    }
+
+    /// Compares the non-key tables at a log index with those of other members.
+    pub fn check_tables(
+        &mut self,
+        node: usize,
+        (index, tables): (u64, TableChecksums),
+    ) -> CheckResult {
+        let (first, by) = self.tables.entry(index).or_insert_with(|| (tables.clone(), node));
+        let Some((one, _)) = first.iter().zip(&tables).find(|(a, b)| a != b) else {
+            return Ok(());
+        };
+        let detail =
+            format!("applied {index}: {} differs on n{} and n{}", one.0, *by + 1, node + 1);
+        Err(Failure::new("Members with equal applied indexes have equal state.", detail))
+    }
+
+    pub fn check_content(
+        node: usize,
+        revision: i64,
+        kvs: &[KeyValue],
+        model: &Model,
+    ) -> CheckResult {
+        let wanted = model.at(revision);
+        if wanted == kvs {
+            return Ok(());
+        }
+        let differs = wanted.iter().zip(kvs).find(|(a, b)| a != b);
+        let detail = format!(
+            "n{} at revision {revision}: {} keys, expected {}; first difference {differs:?}",
+            node + 1,
+            kvs.len(),
+            wanted.len()
+        );
+        Err(Failure::new("A member's keys at a revision match the committed log.", detail))
+    }
+}

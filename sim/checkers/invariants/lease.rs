@@ -1,0 +1,95 @@
+//! Leases last at least their TTL in real time, whatever leaders and their clocks do. They expire
+//! when not renewed. Keep-alive responses are accurate.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::checkers::model::{LeaseLifetime, Model};
+use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, OpResponse, Outcome};
+
+/// Tolerance for early expiry, in microseconds: members count in milliseconds.
+const RESOLUTION_US: u64 = 5_000;
+
+/// Times at which entries of the log were applied.
+#[derive(Default)]
+pub struct ApplyTimes {
+    /// Time at which a member first applied each entry, in microseconds. The entry of index 1 is
+    /// the first.
+    applied_us: Vec<u64>,
+}
+
+impl ApplyTimes {
+    /// Notes the time of new entries. Call it after every turn. `applied`: the highest index that
+    /// any member has applied.
+    pub fn observe(&mut self, now_us: u64, applied: u64) {
+        if self.applied_us.len() < applied as usize {
+            self.applied_us.resize(applied as usize, now_us);
+        }
+    }
+
+    /// The highest index that any member had applied at a time.
+    pub fn applied_index_at(&self, at_us: u64) -> u64 {
+        self.applied_us.partition_point(|applied| *applied <= at_us) as u64
+    }
+
+    fn time_of(&self, index: u64) -> Option<u64> {
+        self.applied_us.get(index as usize - 1).copied()
+    }
+}
+
+/// Checks all lease responses. `drift_ppm`: how much faster than real time the members' clocks may
+/// run. `None`: clocks may jump, and durations are not checked.
+pub fn check(ops: &[Op], model: &Model, times: &ApplyTimes, drift_ppm: Option<u64>) -> CheckResult {
+    let revoked: BTreeSet<i64> = ops
+        .iter()
+        .filter_map(|op| match op.ask {
+            OpRequest::Revoke { id } => Some(id),
+            _ => None,
+        })
+        .collect();
+    for op in ops {
+        let (OpRequest::Grant { id, .. } | OpRequest::KeepAlive { id }) = op.ask else { continue };
+        let Outcome::Ok { answer: OpResponse::Ttl(ttl), .. } = op.outcome else { continue };
+        let Some(returned) = op.returned else { continue };
+        let life = model.lives.get(&id);
+        if life.is_some_and(|life| life.is_again) {
+            continue;
+        }
+        let granted = life.and_then(|life| times.time_of(life.granted));
+        let ended = life.and_then(|life| life.ended).and_then(|index| times.time_of(index));
+        let describe = |what: String| format!("{op:?}\n{what}");
+        if ttl > 0 {
+            let was_there = granted.is_some_and(|at| at <= returned.0)
+                && ended.is_none_or(|at| at >= op.called.0);
+            if !was_there {
+                let what = format!("granted at {granted:?} us, ended at {ended:?} us");
+                return Err(Failure::new("Only a live lease can be renewed.", describe(what)));
+            }
+        } else if granted.is_some_and(|at| at < op.called.0)
+            && ended.is_none_or(|at| at > returned.0)
+        {
+            let what = format!("granted at {granted:?} us, ended at {ended:?} us");
+            return Err(Failure::new("Renewing a live lease succeeds.", describe(what)));
+        }
+        let Some(drift_ppm) = drift_ppm.filter(|_| ttl > 0 && !revoked.contains(&id)) else {
+            continue;
+        };
+        let min_lifetime_us = ttl.cast_unsigned() * 1_000_000 * 1_000_000 / (1_000_000 + drift_ppm);
+        if let Some(ended) = ended
+            && ended + RESOLUTION_US < op.called.0 + min_lifetime_us
+        {
+            let what = format!("it ended at {ended} us");
+            return Err(Failure::new("A lease never expires early.", describe(what)));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no leases are left after a long time without renewals.
+pub fn check_all_expired(lives: &BTreeMap<i64, LeaseLifetime>, waited_us: u64) -> CheckResult {
+    let left: Vec<_> = lives.iter().filter(|(_, life)| life.ended.is_none()).collect();
+    if left.is_empty() {
+        return Ok(());
+    }
+    let detail = format!("after {} s: {left:?}", waited_us / 1_000_000);
+    Err(Failure::new("A lease that is not renewed expires.", detail))
+}

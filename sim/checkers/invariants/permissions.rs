@@ -1,0 +1,121 @@
+//! Authorization: no user reads, writes or watches without permission, and no permitted request is
+//! denied.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use norn_node::Method;
+use norn_proto::etcdserverpb as pb;
+
+use crate::checkers::model::Model;
+use crate::checkers::model::users::{
+    Access, RequiredPermission, needed_for_delete, needed_for_put, needed_for_range, needed_for_txn,
+};
+use crate::event_log::history::{CheckResult, Failure, Op, OpRequest};
+
+/// An authenticated client's request, and its outcome.
+#[derive(Clone, Debug)]
+pub struct AuthAttempt {
+    pub name: String,
+    pub wish: AuthTarget,
+    /// Log index at which the client's token was issued. `None`: it had no token.
+    pub token: Option<u64>,
+    /// The member's applied index when it received the request. It may deny it immediately.
+    pub here: u64,
+    /// Index that the member must have applied before it accepts the request.
+    pub from: u64,
+    /// The member's applied index when it responded, and whether it permitted the request. `None`:
+    /// there was no such response.
+    pub end: Option<(u64, bool)>,
+}
+
+#[derive(Clone, Debug)]
+pub enum AuthTarget {
+    /// An operation, by its index in the history.
+    Op(usize),
+    /// A watch of a range.
+    Watch(pb::RangeRequest),
+}
+
+/// The permissions that a request needs. `None`: they depend on more than its keys, and the model
+/// checks them.
+fn required_permissions(ask: &OpRequest) -> Option<Vec<RequiredPermission>> {
+    Some(match ask {
+        OpRequest::Get { key, .. } => vec![(Access::Read, key.clone(), Bytes::new())],
+        OpRequest::Query(r) => vec![needed_for_range(r)],
+        OpRequest::Put { key, lease: 0, .. } => needed_for_put(
+            &pb::PutRequest { key: key.clone(), ..Default::default() },
+            &BTreeSet::new(),
+        ),
+        OpRequest::DeleteRange(r) => needed_for_delete(r),
+        OpRequest::Txn(r) => needed_for_txn(r, &Default::default()),
+        _ => return None,
+    })
+}
+
+/// Checks what a method requires regardless of keys. `name` is empty for an anonymous caller. The
+/// member has decided at some index from `from` to `until`.
+pub(crate) fn check_method(
+    (method, body): (Method, &Bytes),
+    name: &str,
+    is_permitted: bool,
+    (from, until): (u64, u64),
+    model: &Model,
+) -> CheckResult {
+    let mut verdicts =
+        model.users_between(from, until).map(|users| users.may_call(name, method, body));
+    let is_justified = match is_permitted {
+        true => verdicts.any(|verdict| verdict != Some(false)),
+        false => verdicts.any(|verdict| verdict != Some(true)),
+    };
+    let invariant = match is_permitted {
+        _ if is_justified => return Ok(()),
+        true => "No administrative call succeeds without permission.",
+        false => "An authorized request is not denied.",
+    };
+    Err(Failure::new(
+        invariant,
+        format!("{method:?} by {name:?}, entries {from} to {until}: {body:?}"),
+    ))
+}
+
+pub fn check(attempts: &[AuthAttempt], ops: &[Op], model: &Model) -> CheckResult {
+    for attempt in attempts {
+        let Some((until, is_permitted)) = attempt.end else { continue };
+        // An invalid token must be rejected as such, before any permission is checked.
+        if let Some(issued) = attempt.token {
+            let is_its_end = |(at, name): &&(u64, Option<String>)| {
+                let concerns = name.as_ref().is_none_or(|name| *name == attempt.name);
+                concerns && issued < *at && *at <= attempt.here
+            };
+            // Tokens are not checked while authentication is disabled. The token of a write is
+            // checked only when the member gets the request, not when it is applied.
+            let mut users = model.users_between(attempt.here, until.max(attempt.here));
+            if let Some((at, _)) = model.token_ends.iter().find(is_its_end)
+                && users.all(|users| users.is_enabled)
+            {
+                let detail = format!("{attempt:?}, over since index {at}");
+                return Err(Failure::new("A password change invalidates earlier tokens.", detail));
+            }
+        }
+        let needs = match &attempt.wish {
+            AuthTarget::Op(op) => required_permissions(&ops[*op].ask),
+            AuthTarget::Watch(r) => Some(vec![needed_for_range(r)]),
+        };
+        let Some(needs) = needs else { continue };
+        let from = if is_permitted { attempt.from } else { attempt.here };
+        let mut may = model
+            .users_between(from, until.max(from))
+            .map(|users| needs.iter().all(|need| users.is_permitted(&attempt.name, need)));
+        if may.any(|may| may == is_permitted) {
+            continue;
+        }
+        let invariant = match is_permitted {
+            true => "No read, write or watch succeeds without permission.",
+            false => "An authorized request is not denied.",
+        };
+        let shown = if let AuthTarget::Op(op) = attempt.wish { vec![&ops[op]] } else { vec![] };
+        return Err(Failure::new(invariant, format!("{attempt:?} {needs:?}")).with_ops(&shown));
+    }
+    Ok(())
+}

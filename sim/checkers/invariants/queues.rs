@@ -1,0 +1,84 @@
+//! Locks and elections: what their clients are told matches the queue of keys in the log.
+
+use bytes::Bytes;
+use norn_proto::mvccpb::KeyValue;
+
+use crate::checkers::model::Model;
+use crate::event_log::history::{CheckResult, Failure};
+
+pub(crate) fn violation(detail: String) -> CheckResult {
+    Err(Failure::new("The oldest key in a queue holds the lock or leads the election.", detail))
+}
+
+/// The oldest key of a queue.
+fn first(model: &Model, name: &[u8], revision: i64) -> Option<KeyValue> {
+    let queue = model.in_range(&[name, b"/"].concat(), &[name, b"0"].concat(), revision);
+    queue.into_iter().min_by_key(|kv| kv.create_revision)
+}
+
+pub(crate) fn check_first(model: &Model, name: &[u8], revision: i64, key: &Bytes) -> CheckResult {
+    match first(model, name, revision) {
+        Some(first) if first.key == *key => Ok(()),
+        first => violation(format!("{key:?} at revision {revision}, but the first is {first:?}")),
+    }
+}
+
+pub(crate) fn check_absent(model: &Model, revision: i64, key: &Bytes) -> CheckResult {
+    model
+        .get_at(key, revision)
+        .map_or(Ok(()), |kv| violation(format!("{kv:?} remains at revision {revision}")))
+}
+
+/// Checks a campaign that has just been won. Its key may have expired since.
+pub(crate) fn check_elected(
+    model: &Model,
+    name: &[u8],
+    (key, created): (&Bytes, i64),
+    value: &Bytes,
+) -> CheckResult {
+    let was_created = model.get_at(key, created).is_some_and(|kv| kv.create_revision == created);
+    match first(model, name, model.revision) {
+        Some(first)
+            if first.create_revision < created
+                || (first.create_revision == created && first.value != *value) =>
+        {
+            violation(format!(
+                "{key:?} of revision {created} won with {value:?}, but the first is {first:?}"
+            ))
+        }
+        _ if !was_created => violation(format!("{key:?} was not created at revision {created}")),
+        _ => Ok(()),
+    }
+}
+
+pub(crate) fn check_leader(
+    model: &Model,
+    name: &[u8],
+    revision: i64,
+    reported: Option<&KeyValue>,
+) -> CheckResult {
+    let first = first(model, name, revision);
+    let essence = |kv: &KeyValue| (kv.key.clone(), kv.value.clone(), kv.mod_revision);
+    match first.as_ref().map(essence) == reported.map(essence) {
+        true => Ok(()),
+        false => {
+            violation(format!("{reported:?} at revision {revision}, but the first is {first:?}"))
+        }
+    }
+}
+
+/// An observer sees only values that a leader had, each once and in order.
+pub(crate) fn check_observed(
+    model: &Model,
+    name: &[u8],
+    last: Option<&KeyValue>,
+    kv: &KeyValue,
+) -> CheckResult {
+    let order = |kv: &KeyValue| (kv.create_revision, kv.mod_revision);
+    let has_led = (kv.mod_revision..=model.revision)
+        .any(|revision| first(model, name, revision).as_ref() == Some(kv));
+    match has_led && last.is_none_or(|last| order(last) < order(kv)) {
+        true => Ok(()),
+        false => violation(format!("observed {kv:?} after {last:?}")),
+    }
+}

@@ -1,0 +1,261 @@
+//! Raft's invariants: one leader per term; equal entries at equal indexes; term, commit and applied
+//! never decrease while a node runs; the same revision after the same index.
+
+use std::collections::BTreeMap;
+
+use norn_node::{Command, Node, Reader};
+use norn_raft::{Entry, Index};
+
+use crate::checkers::invariants::bounds;
+use crate::checkers::invariants::disks::DurableStateCheck;
+use crate::checkers::model::Model;
+use crate::event_log::history::{CheckResult, Failure};
+
+#[derive(Default)]
+pub struct RaftCheck {
+    response_slack: usize,
+    has_real_members: bool,
+    leaders: BTreeMap<u64, u64>,
+    /// Entries that at least one member has applied.
+    log: BTreeMap<u64, Entry>,
+    /// Per member: term, commit index and applied index since its last start.
+    last: BTreeMap<u64, (u64, u64, u64)>,
+    /// Per member: entries of its log that it has not applied. They are kept here because a member
+    /// may drop an entry in the turn that applies it.
+    unapplied: BTreeMap<u64, BTreeMap<u64, Entry>>,
+    /// Per member: the highest commit index on its disk.
+    durable: BTreeMap<u64, u64>,
+    disks: DurableStateCheck,
+    pub model: Model,
+    /// Index of the first applied entry that was not found on any member. The model ends before it.
+    pub lost_at: Option<u64>,
+    revisions: BTreeMap<u64, (i64, u64)>,
+    /// Host by member.
+    hosts: BTreeMap<u64, usize>,
+}
+
+impl RaftCheck {
+    pub fn new() -> RaftCheck {
+        RaftCheck {
+            model: Model::new(),
+            response_slack: bounds::RESPONSE_SLACK,
+            ..RaftCheck::default()
+        }
+    }
+
+    /// A check for real members. Some of them may not be observed, or not from the beginning.
+    pub fn for_real_members() -> RaftCheck {
+        let mut check = RaftCheck {
+            response_slack: bounds::RESPONSE_SLACK_REAL,
+            has_real_members: true,
+            ..RaftCheck::new()
+        };
+        check.disks.misses_some = true;
+        check
+    }
+
+    /// Notes that the last writes of a member were not observed.
+    pub fn mark_unobserved(&mut self, id: u64) {
+        self.disks.mark_unobserved(id);
+    }
+
+    /// Records the state that a member starts with. If it does not derive from the log, as after a
+    /// restore, responses cannot be compared with the model.
+    pub fn observe_initial_state<R: Reader>(&mut self, node: &Node<R>) {
+        for index in self.model.applied + 1..=node.applied() {
+            // A difference is reported later, when the entry is applied.
+            let _ = self.compare_entry(node, index);
+        }
+        if node.is_leader() {
+            self.leaders.entry(node.raft().term().0).or_insert(node.id());
+        }
+        self.advance_model();
+        let expected = self.model.at_index.get(&node.applied());
+        let (revision, applied) = (node.store().current(), node.applied());
+        if applied > 0 && expected.is_none_or(|(wanted, _)| *wanted != revision) {
+            self.lost_at.get_or_insert(applied);
+        }
+    }
+
+    pub fn on_restart(&mut self, id: u64) {
+        self.last.remove(&id);
+        self.disks.on_restart(id);
+    }
+
+    /// Notes a restart of all members of a host.
+    pub fn on_host_restart(&mut self, host: usize) {
+        self.last.retain(|id, _| self.hosts.get(id) != Some(&host));
+        for (id, _) in self.hosts.iter().filter(|(_, lives)| **lives == host) {
+            self.disks.on_restart(*id);
+        }
+    }
+
+    pub fn leader_count(&self) -> usize {
+        self.leaders.len()
+    }
+
+    /// Whether a member was the leader of any term.
+    pub fn has_led(&self, id: u64) -> bool {
+        self.leaders.values().any(|leader| *leader == id)
+    }
+
+    pub fn set_host(&mut self, id: u64, host: usize) {
+        self.hosts.insert(id, host);
+    }
+
+    pub fn host_of(&self, id: u64) -> Option<usize> {
+        self.hosts.get(&id).copied()
+    }
+
+    /// Host of the leader of a term. `None`: no leader was observed.
+    pub fn leader_of(&self, term: u64) -> Option<usize> {
+        self.hosts.get(self.leaders.get(&term)?).copied()
+    }
+
+    /// Checks a member. Call it after every turn.
+    pub fn observe<R: Reader>(&mut self, node: &Node<R>) -> CheckResult {
+        let (id, raft) = (node.id(), node.raft());
+        let term = raft.term().0;
+        let is_elected = raft.is_leader() && !self.leaders.contains_key(&term);
+        if raft.is_leader() {
+            let first = *self.leaders.entry(term).or_insert(id);
+            if first != id {
+                let detail = format!("term {term}: {first:x} and {id:x}");
+                return Err(Failure::new("A term has at most one leader.", detail));
+            }
+        }
+        let now = (term, raft.committed().0, node.applied());
+        let before = self.last.insert(id, now).unwrap_or_default();
+        if now.0 < before.0 || now.1 < before.1 || now.2 < before.2 {
+            let detail = format!("{id:x}: (term, commit, applied) {before:?} then {now:?}");
+            return Err(Failure::new(
+                "Term, commit index and applied index never decrease.",
+                detail,
+            ));
+        }
+        let durable = self.durable.entry(id).or_default();
+        if now.1 < *durable {
+            let detail = format!("{id:x}: had made commit {durable} durable, and is at {}", now.1);
+            return Err(Failure::new("The commit index survives a restart.", detail));
+        }
+        *durable = node.durable_commit().max(*durable);
+        self.disks.observe(node, is_elected)?;
+        bounds::check_limits(node, self.response_slack)?;
+        for index in before.2 + 1..=now.2 {
+            self.compare_entry(node, index)?;
+        }
+        self.record_unapplied_entries(node);
+        if now.2 > before.2 {
+            self.advance_model();
+            // A failed member may have applied half an entry, but no client sees that.
+            if !node.has_failed() {
+                self.compare_revision(node)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn compare_entry<R: Reader>(&mut self, node: &Node<R>, index: u64) -> CheckResult {
+        let storage = node.raft().storage();
+        let stored = storage.entries(Index(index), Index(index + 1), u64::MAX).ok();
+        let stored = stored.and_then(|found| found.into_iter().next());
+        let came = || {
+            // Remembered entries count only if the snapshot that replaced them ends with the entry
+            // that was remembered there. Otherwise it is a snapshot of another history.
+            let base = Index(storage.first_index().0 - 1);
+            let coming = self.unapplied.get(&node.id())?;
+            let is_kept = storage.term(base).ok()? == coming.get(&base.0)?.term;
+            coming.get(&index).filter(|_| is_kept).cloned()
+        };
+        let Some(entry) = stored.or_else(came) else { return Ok(()) };
+        match self.log.get(&index) {
+            None => {
+                self.log.insert(index, entry);
+                Ok(())
+            }
+            Some(first) if *first == entry => Ok(()),
+            // Real initial members write their bootstrap entries from their own flags. Only IDs and
+            // URLs must match there.
+            Some(first) if (first.term.0, entry.term.0) == (1, 1) && self.has_real_members => {
+                Ok(())
+            }
+            Some(first) => {
+                let detail = format!("index {index}: {first:?}; on {:x}: {entry:?}", node.id());
+                Err(Failure::new("An applied entry is the same on every member.", detail))
+            }
+        }
+    }
+
+    /// Index up to which a member's log agrees with the log of the cluster.
+    pub fn common_prefix_with<R: Reader>(&self, node: &Node<R>) -> u64 {
+        let is_same = |index: &u64| {
+            node.raft().entry(Index(*index)).is_some_and(|entry| self.log.get(index) == Some(entry))
+        };
+        node.applied() + (node.applied() + 1..).take_while(is_same).count() as u64
+    }
+
+    fn record_unapplied_entries<R: Reader>(&mut self, node: &Node<R>) {
+        let (raft, coming) = (node.raft(), self.unapplied.entry(node.id()).or_default());
+        // Entries past the log's end were replaced, and stay so if the log grows again.
+        coming.split_off(&(raft.last_index().0 + 1));
+        for index in (node.applied() + 1..=raft.last_index().0).rev() {
+            let Some(entry) = raft.entry(Index(index)) else {
+                // A snapshot will replace the state, and remembered entries may be of another
+                // history.
+                let term = raft.term_at(Index(index));
+                if term.is_none() || coming.get(&index).map(|entry| entry.term) != term {
+                    *coming = coming.split_off(&(index + 1));
+                }
+                break;
+            };
+            // An entry that is known means that all entries before it are known, too.
+            if coming.get(&index).is_some_and(|known| known.term == entry.term) {
+                break;
+            }
+            coming.insert(index, entry.clone());
+        }
+        while coming.first_key_value().is_some_and(|(index, _)| *index <= node.applied()) {
+            coming.pop_first();
+        }
+    }
+
+    fn advance_model(&mut self) {
+        while let Some(entry) = self.log.get(&(self.model.applied + 1)) {
+            self.model.apply_entry(self.model.applied + 1, entry);
+        }
+        let newest = self.log.keys().next_back().copied().unwrap_or(0);
+        if newest > self.model.applied && self.lost_at.is_none() {
+            self.lost_at = Some(self.model.applied + 1);
+        }
+    }
+
+    fn compare_revision<R: Reader>(&mut self, node: &Node<R>) -> CheckResult {
+        let (index, revision, id) = (node.applied(), node.store().current(), node.id());
+        let (first, by) = *self.revisions.entry(index).or_insert((revision, id));
+        if first != revision {
+            let detail = format!("index {index}: {first} on {by:x}, {revision} on {id:x}");
+            return Err(Failure::new("The same log gives the same revision.", detail));
+        }
+        if self.lost_at.is_none()
+            && let Some((wanted, _)) = self.model.at_index.get(&index)
+            && *wanted != revision
+        {
+            let entry =
+                self.log.get(&index).and_then(|entry| Command::decode(entry.data.clone()).ok());
+            let detail = format!(
+                "index {index}: {revision} on {id:x}, {wanted} in the model; there: {entry:?}"
+            );
+            return Err(Failure::new("A member's revision matches the committed log.", detail));
+        }
+        let version = self.model.version_at.range(..=index).next_back();
+        if self.lost_at.is_none()
+            && self.model.applied >= index
+            && version.map(|(_, version)| version.as_str()) != node.cluster_version()
+        {
+            let (is, detail) = (node.cluster_version(), version);
+            let detail = format!("index {index}: {is:?} on {id:x}, {detail:?} in the model");
+            return Err(Failure::new("The same log gives the same cluster version.", detail));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,294 @@
+//! A view of the state at a revision, and the effect of one request on it: ranges, puts, deletes
+//! and transactions by etcd's rules.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use norn_proto::etcdserverpb as pb;
+use norn_proto::mvccpb::KeyValue;
+use pb::compare::{CompareResult, CompareTarget, TargetUnion};
+use pb::range_request::{SortOrder, SortTarget};
+use pb::request_op::Request;
+use pb::response_op::Response;
+
+use super::Model;
+pub use crate::event_log::watch_history::range_contains;
+
+/// Why the model rejects a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rejection {
+    LeaseNotFound,
+    KeyNotFound,
+    Compacted,
+    Future,
+}
+
+pub struct ModelView<'a> {
+    model: &'a Model,
+    base: i64,
+    /// Keys that the request has written so far. `None`: deleted.
+    written: BTreeMap<Bytes, Option<KeyValue>>,
+    /// Changes by the request so far, as events in order.
+    pub changes: Vec<KeyValue>,
+    /// Whether leases and revisions can cause a rejection. False when replaying a request that was
+    /// accepted.
+    may_reject: bool,
+}
+
+impl<'a> ModelView<'a> {
+    /// The state that the next log entry is applied to.
+    pub fn now(model: &'a Model) -> ModelView<'a> {
+        ModelView { may_reject: true, ..ModelView::at(model, model.revision) }
+    }
+
+    /// The state at an earlier revision, for replaying a request that was accepted then.
+    pub fn at(model: &'a Model, base: i64) -> ModelView<'a> {
+        let (written, changes) = (BTreeMap::new(), Vec::new());
+        ModelView { model, base, written, changes, may_reject: false }
+    }
+
+    fn get(&self, key: &Bytes) -> Option<KeyValue> {
+        match self.written.get(key) {
+            Some(written) => written.clone(),
+            None => self.model.get_at(key, self.base),
+        }
+    }
+
+    fn keys_in(&self, key: &[u8], end: &[u8]) -> Vec<KeyValue> {
+        let before = self.model.in_range(key, end, self.base);
+        let mut found: BTreeMap<Bytes, KeyValue> =
+            before.into_iter().map(|kv| (kv.key.clone(), kv)).collect();
+        for (name, kv) in self.written.iter().filter(|(name, _)| range_contains(key, end, name)) {
+            match kv {
+                Some(kv) => found.insert(name.clone(), kv.clone()),
+                None => found.remove(name),
+            };
+        }
+        found.into_values().collect()
+    }
+
+    /// Evaluates a range request.
+    pub fn range(&self, r: &pb::RangeRequest) -> pb::RangeResponse {
+        let mut kvs = match r.revision {
+            0 => self.keys_in(&r.key, &r.range_end),
+            at => self.model.in_range(&r.key, &r.range_end, at),
+        };
+        let count = kvs.len() as i64;
+        if r.count_only {
+            return pb::RangeResponse { count, ..Default::default() };
+        }
+        // `count` is the number of keys in the range, before filters and limit.
+        let is_within = |at: i64, min: i64, max: i64| at >= min && (max == 0 || at <= max);
+        kvs.retain(|kv| {
+            is_within(kv.create_revision, r.min_create_revision, r.max_create_revision)
+                && is_within(kv.mod_revision, r.min_mod_revision, r.max_mod_revision)
+        });
+        let limit = usize::try_from(r.limit).unwrap_or(0);
+        // With a sort target but no order, etcd sorts only the keys within the limit, plus the one
+        // that shows that there are more. With revision filters it reads all keys first.
+        let bounds =
+            [r.min_mod_revision, r.max_mod_revision, r.min_create_revision, r.max_create_revision];
+        let is_late = r.sort_order == i32::from(SortOrder::None) && bounds == [0; 4];
+        let found = kvs.len();
+        if is_late && limit > 0 {
+            kvs.truncate(limit + 1);
+        }
+        match SortTarget::try_from(r.sort_target).unwrap_or_default() {
+            SortTarget::Key => {}
+            SortTarget::Version => kvs.sort_by_key(|kv| kv.version),
+            SortTarget::Create => kvs.sort_by_key(|kv| kv.create_revision),
+            SortTarget::Mod => kvs.sort_by_key(|kv| kv.mod_revision),
+            SortTarget::Value => kvs.sort_by(|a, b| a.value.cmp(&b.value)),
+        }
+        if r.sort_order == i32::from(SortOrder::Descend) {
+            kvs.reverse();
+        }
+        let more = limit > 0 && found > limit;
+        if more {
+            kvs.truncate(limit);
+        }
+        if r.keys_only {
+            for kv in &mut kvs {
+                kv.value = Bytes::new();
+                // Without values, etcd knows the lease of a key only if it had to read the value to
+                // sort by it.
+                if r.sort_target != i32::from(SortTarget::Value) {
+                    kv.lease = 0;
+                }
+            }
+        }
+        pb::RangeResponse { header: None, kvs, more, count }
+    }
+
+    pub fn put(&mut self, r: &pb::PutRequest) -> Result<pb::PutResponse, Rejection> {
+        self.check_put(r)?;
+        let revision = self.base + 1;
+        let old = self.get(&r.key);
+        let kv = KeyValue {
+            key: r.key.clone(),
+            create_revision: old.as_ref().map_or(revision, |kv| kv.create_revision),
+            mod_revision: revision,
+            version: old.as_ref().map_or(1, |kv| kv.version + 1),
+            value: match &old {
+                Some(old) if r.ignore_value => old.value.clone(),
+                _ => r.value.clone(),
+            },
+            lease: match &old {
+                Some(old) if r.ignore_lease => old.lease,
+                _ => r.lease,
+            },
+        };
+        self.written.insert(r.key.clone(), Some(kv.clone()));
+        self.changes.push(kv);
+        Ok(pb::PutResponse { header: None, prev_kv: old.filter(|_| r.prev_kv) })
+    }
+
+    pub fn delete(&mut self, r: &pb::DeleteRangeRequest) -> pb::DeleteRangeResponse {
+        let gone = self.keys_in(&r.key, &r.range_end);
+        for kv in &gone {
+            self.written.insert(kv.key.clone(), None);
+            self.changes.push(KeyValue {
+                key: kv.key.clone(),
+                mod_revision: self.base + 1,
+                ..Default::default()
+            });
+        }
+        let deleted = gone.len() as i64;
+        let prev_kvs = if r.prev_kv { gone } else { Vec::new() };
+        pb::DeleteRangeResponse { header: None, deleted, prev_kvs }
+    }
+
+    /// Runs a transaction, or rejects it as a whole. Every compare, including nested ones, sees the
+    /// state before the transaction.
+    pub fn txn(&mut self, r: &pb::TxnRequest) -> Result<pb::TxnResponse, Rejection> {
+        let mut held = Vec::new();
+        self.evaluate_compares(r, &mut held);
+        self.check_txn(r, &mut held.iter())?;
+        Ok(self.run(r, &mut held.into_iter()))
+    }
+
+    /// Results of the compares in this transaction and in the nested ones on the chosen path, in
+    /// order of execution.
+    fn evaluate_compares(&self, r: &pb::TxnRequest, held: &mut Vec<bool>) {
+        let holds = r.compare.iter().all(|c| self.compare_holds(c));
+        held.push(holds);
+        for op in if holds { &r.success } else { &r.failure } {
+            if let Some(Request::RequestTxn(inner)) = &op.request {
+                self.evaluate_compares(inner, held);
+            }
+        }
+    }
+
+    fn check_put(&self, r: &pb::PutRequest) -> Result<(), Rejection> {
+        if !self.may_reject {
+            return Ok(());
+        }
+        if r.lease != 0 && !self.model.leases.contains_key(&r.lease) {
+            return Err(Rejection::LeaseNotFound);
+        }
+        match (r.ignore_value || r.ignore_lease) && self.get(&r.key).is_none() {
+            true => Err(Rejection::KeyNotFound),
+            false => Ok(()),
+        }
+    }
+
+    fn check_range(&self, r: &pb::RangeRequest) -> Result<(), Rejection> {
+        match r.revision {
+            at if at > self.base && self.may_reject => Err(Rejection::Future),
+            at if at > 0 && at < self.model.compacted && self.may_reject => {
+                Err(Rejection::Compacted)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_txn<'h>(
+        &self,
+        r: &pb::TxnRequest,
+        held: &mut impl Iterator<Item = &'h bool>,
+    ) -> Result<(), Rejection> {
+        let holds = *held.next().expect("one for each transaction");
+        for op in if holds { &r.success } else { &r.failure } {
+            match &op.request {
+                Some(Request::RequestRange(r)) => self.check_range(r)?,
+                Some(Request::RequestPut(put)) => self.check_put(put)?,
+                Some(Request::RequestTxn(inner)) => self.check_txn(inner, held)?,
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn run(
+        &mut self,
+        r: &pb::TxnRequest,
+        held: &mut impl Iterator<Item = bool>,
+    ) -> pb::TxnResponse {
+        let succeeded = held.next().expect("one for each transaction");
+        let mut responses = Vec::new();
+        for op in if succeeded { &r.success } else { &r.failure } {
+            let response = match op.request.as_ref().expect("the workload leaves none empty") {
+                Request::RequestRange(range) => Response::ResponseRange(self.range(range)),
+                Request::RequestPut(put) => {
+                    Response::ResponsePut(self.put(put).expect("it was checked before"))
+                }
+                Request::RequestDeleteRange(d) => Response::ResponseDeleteRange(self.delete(d)),
+                Request::RequestTxn(inner) => Response::ResponseTxn(self.run(inner, held)),
+            };
+            responses.push(pb::ResponseOp { response: Some(response) });
+        }
+        pb::TxnResponse { header: None, succeeded, responses }
+    }
+
+    fn compare_holds(&self, c: &pb::Compare) -> bool {
+        if c.range_end.is_empty() {
+            return compare_holds_for_key(c, self.model.get_at(&c.key, self.base).as_ref());
+        }
+        let all = self.model.in_range(&c.key, &c.range_end, self.base);
+        if all.is_empty() {
+            compare_holds_for_key(c, None)
+        } else {
+            all.iter().all(|kv| compare_holds_for_key(c, Some(kv)))
+        }
+    }
+}
+
+fn compare_holds_for_key(c: &pb::Compare, kv: Option<&KeyValue>) -> bool {
+    let none = KeyValue::default();
+    let stored = kv.unwrap_or(&none);
+    // A compare without an operand uses 0 or the empty string.
+    let given = |pick: fn(&TargetUnion) -> Option<i64>| {
+        c.target_union.as_ref().and_then(pick).unwrap_or_default()
+    };
+    let order = match CompareTarget::try_from(c.target) {
+        Ok(CompareTarget::Version) => stored.version.cmp(&given(|union| match union {
+            TargetUnion::Version(n) => Some(*n),
+            _ => None,
+        })),
+        Ok(CompareTarget::Create) => stored.create_revision.cmp(&given(|union| match union {
+            TargetUnion::CreateRevision(n) => Some(*n),
+            _ => None,
+        })),
+        Ok(CompareTarget::Mod) => stored.mod_revision.cmp(&given(|union| match union {
+            TargetUnion::ModRevision(n) => Some(*n),
+            _ => None,
+        })),
+        Ok(CompareTarget::Lease) => stored.lease.cmp(&given(|union| match union {
+            TargetUnion::Lease(n) => Some(*n),
+            _ => None,
+        })),
+        Ok(CompareTarget::Value) if kv.is_none() => return false,
+        Ok(CompareTarget::Value) => match &c.target_union {
+            Some(TargetUnion::Value(value)) => stored.value.cmp(value),
+            _ => stored.value.cmp(&Bytes::new()),
+        },
+        Err(_) => Ordering::Equal,
+    };
+    match c.result() {
+        CompareResult::Equal => order.is_eq(),
+        CompareResult::NotEqual => order.is_ne(),
+        CompareResult::Greater => order.is_gt(),
+        CompareResult::Less => order.is_lt(),
+    }
+}

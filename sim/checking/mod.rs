@@ -1,8 +1,0 @@
-//! Checkers: one file per invariant, and a reference model to compare responses with.
-
-pub mod invariants;
-pub mod model;
-pub mod verdict;
-
-#[doc(hidden)]
-pub use crate::compat::in_checking::*;

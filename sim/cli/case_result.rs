@@ -1,0 +1,16 @@
+//! Result of a case.
+
+use crate::event_log::report::{RunStatus, Stats};
+use crate::event_log::tally::EventCounts;
+
+/// Result of a case.
+#[derive(Clone, Debug)]
+pub struct CaseResult {
+    pub exit: RunStatus,
+    pub stats: Stats,
+    pub tally: EventCounts,
+    /// The invariant that was violated. `None`: the run passed.
+    pub promise: Option<String>,
+    /// Output of the run.
+    pub text: String,
+}

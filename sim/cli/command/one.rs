@@ -1,0 +1,29 @@
+//! `norn-sim one`: runs one case for a parent `norn-sim`. Prints the run's output, then its
+//! statistics.
+
+use crate::cli::args::Args;
+use crate::cli::runner::{self, CaseResult};
+use crate::event_log::report::RunStatus;
+
+pub fn run_one(args: &Args) -> Result<RunStatus, String> {
+    let case = args.cases.first().ok_or("no case")?;
+    if case.plant.is_some() && !norn_planted::is_switchable() {
+        return Err("this build has no mutants".to_owned());
+    }
+    if case.plant.is_some() {
+        norn_planted::only(case.plant);
+    }
+    crate::cli::launch::limit_cpu_time()?;
+    let (ran, recording) = runner::run_core(case, args.recording.is_some());
+    if let (Some(file), Some(recording)) = (&args.recording, recording) {
+        recording.write(file.as_ref())?;
+    }
+    Ok(print_result(&ran))
+}
+
+/// Prints the result for [`crate::cli::launch::Launcher`].
+pub fn print_result(ran: &CaseResult) -> RunStatus {
+    print!("{}", ran.text);
+    println!("{}\n{}", ran.stats.to_line(), ran.tally.to_line());
+    ran.exit
+}

@@ -1,0 +1,47 @@
+//! `norn-sim replay`: repeats a saved failure. The run must be the same, event for event, and any
+//! difference is reported.
+
+use std::path::Path;
+
+use super::{format_result, git_commit};
+use crate::cli::args::Args;
+use crate::cli::failure_file::SavedFailure;
+use crate::cli::runner::Runner;
+use crate::event_log::report::RunStatus;
+
+pub fn replay(args: &Args) -> Result<RunStatus, String> {
+    let file = args.file.as_ref().ok_or("no file")?;
+    let saved = SavedFailure::read(Path::new(file))?;
+    let case = saved.case().map_err(|error| format!("{file}: {error}"))?;
+    let runner = Runner::new([&case])?;
+    println!(
+        "{file}: {}\nsaved at commit {}, this is {}",
+        case.command_line(),
+        saved.commit,
+        git_commit()
+    );
+    let ran = match &args.trace {
+        None => runner.run(&case)?,
+        Some(to) => {
+            let (ran, recording) = runner.record(&case)?;
+            recording.write_lines(to)?;
+            ran
+        }
+    };
+    print!("{}", format_result(&case, &ran));
+    if ran.stats.hash == saved.hash && ran.promise == saved.promise {
+        println!("the same run as the saved one: trace {:016x}", ran.stats.hash);
+        return Ok(ran.exit);
+    }
+    println!(
+        "NOT THE SAME RUN: trace {:016x} ({}) was saved, and now it is {:016x} ({})",
+        saved.hash,
+        saved.promise.as_deref().unwrap_or("passed"),
+        ran.stats.hash,
+        ran.promise.as_deref().unwrap_or("passed"),
+    );
+    if saved.commit != git_commit() {
+        println!("Another commit may behave differently: try the one that it was saved at.");
+    }
+    Ok(RunStatus::Difference)
+}

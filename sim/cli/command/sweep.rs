@@ -1,0 +1,168 @@
+//! `norn-sim sweep`: runs many cases on several threads, a sample of them twice, and sums up the
+//! results.
+
+use std::path::Path;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Instant;
+
+use super::{format_result, git_commit};
+use crate::cli::args::{Args, Command};
+use crate::cli::failure_file::SavedFailure;
+use crate::cli::progress::Progress;
+use crate::cli::runner::{CaseResult, Runner};
+use crate::event_log::report::{RunStatus, Stats};
+use crate::event_log::tally::EventCounts;
+use crate::run_plan::case::{Case, Tier};
+
+/// One seed in this many is rerun in another process, to check determinism.
+const RERUN_ONE_IN: usize = 10;
+/// The same share for the core tier, whose runs are cheaper than a process.
+const CORE_RERUN_ONE_IN: usize = 50;
+
+/// Number of seeds after which every kind of fault and message should have occurred.
+const FULL_COVERAGE_SEEDS: usize = 100;
+
+#[derive(Default)]
+struct SweepTotals {
+    stats: Stats,
+    tally: EventCounts,
+    ran: usize,
+    passed: usize,
+    twice: usize,
+    exit: Option<RunStatus>,
+    error: Option<String>,
+}
+
+pub fn sweep(args: &Args) -> Result<RunStatus, String> {
+    let runner = Runner::new(&args.cases)?;
+    let (first, last) = (args.cases.first(), args.cases.last());
+    let (first, last) = first.zip(last).ok_or("no seeds to run")?;
+    let count = args.cases.len();
+    println!(
+        "commit {}, profile {:?}, {count} seeds from {} to {}",
+        git_commit(),
+        first.profile,
+        first.seed,
+        last.seed
+    );
+    if let Some(dir) = &args.keep {
+        std::fs::create_dir_all(dir).map_err(|error| format!("{dir}: {error}"))?;
+    }
+    let (started, next, stop) = (Instant::now(), AtomicUsize::new(0), AtomicBool::new(false));
+    let sum = Mutex::new(SweepTotals::default());
+    let progress = Progress::new(count);
+    let is_late = || args.time.is_some_and(|time| started.elapsed() >= time);
+    std::thread::scope(|scope| {
+        for _ in 0..args.jobs.min(count) {
+            scope.spawn(|| {
+                while !stop.load(Ordering::Relaxed) && !is_late() {
+                    let at = next.fetch_add(1, Ordering::Relaxed);
+                    let Some(case) = args.cases.get(at) else { break };
+                    let done = run_case(&runner, case, at);
+                    let mut sum = sum.lock().expect("the mutex is not poisoned");
+                    let reported = done.and_then(|(ran, is_twice)| {
+                        sum.twice += usize::from(is_twice);
+                        sum.add(&ran);
+                        progress.clear();
+                        report_case(args, case, &ran)?;
+                        Ok(ran.exit == RunStatus::Pass || args.keeps_going)
+                    });
+                    match reported {
+                        Ok(proceeds) => stop.fetch_or(!proceeds, Ordering::Relaxed),
+                        Err(error) => {
+                            sum.error.get_or_insert(error);
+                            stop.swap(true, Ordering::Relaxed)
+                        }
+                    };
+                    progress.report(sum.ran, sum.ran - sum.passed);
+                }
+            });
+        }
+    });
+    progress.clear();
+    let sum = sum.into_inner().expect("the mutex is not poisoned");
+    if let Some(error) = sum.error {
+        return Err(error);
+    }
+    sum.print(args, started.elapsed().as_secs_f64());
+    if sum.ran < count {
+        println!("{} of {count} seeds were not started", count - sum.ran);
+    }
+    println!("passed {} of {}", sum.passed, sum.ran);
+    // A sweep whose time ended before any run has shown nothing, and must not pass.
+    Ok(sum.exit.unwrap_or(if sum.ran > 0 { RunStatus::Pass } else { RunStatus::Harness }))
+}
+
+/// Runs a case. Also returns whether it was rerun to check determinism.
+fn run_case(runner: &Runner, case: &Case, at: usize) -> Result<(CaseResult, bool), String> {
+    let mut ran = runner.run(case)?;
+    let every = if case.tier == Tier::Core { CORE_RERUN_ONE_IN } else { RERUN_ONE_IN };
+    let is_twice = at.is_multiple_of(every);
+    if is_twice {
+        let again = runner.run_in_subprocess(case)?;
+        if again.stats.hash != ran.stats.hash || again.promise != ran.promise {
+            ran.exit = RunStatus::Difference;
+            ran.text += &format!(
+                "FAILED seed {}: The same seed produces the same run.\ntrace {:016x}, then, in another process, {:016x}\n",
+                case.seed, ran.stats.hash, again.stats.hash
+            );
+        }
+    }
+    Ok((ran, is_twice))
+}
+
+fn report_case(args: &Args, case: &Case, ran: &CaseResult) -> Result<(), String> {
+    let has_failed = ran.exit != RunStatus::Pass;
+    if !args.is_quiet || has_failed {
+        print!("{}", format_result(case, ran));
+    }
+    if args.command == Command::Bugs && has_failed {
+        println!("(seed {} of the {} tier had failed before)", case.seed, case.tier.name());
+    }
+    if let (Some(dir), true) = (&args.keep, has_failed) {
+        let file = Path::new(dir).join(format!("{}.case", case.name()));
+        SavedFailure::new(case, ran, &git_commit()).write(&file)?;
+        println!("kept: {}", file.display());
+    }
+    Ok(())
+}
+
+impl SweepTotals {
+    fn add(&mut self, ran: &CaseResult) {
+        self.stats.add(&ran.stats);
+        self.tally.add(&ran.tally);
+        self.ran += 1;
+        match ran.exit {
+            RunStatus::Pass => self.passed += 1,
+            exit => self.exit = self.exit.max(Some(exit)),
+        }
+    }
+
+    fn print(&self, args: &Args, seconds: f64) {
+        let stats = &self.stats;
+        let cpu = (stats.cpu_us as f64 / 1e6).max(1e-6);
+        println!(
+            "{:.0} s simulated, {} events, {} operations in {seconds:.1} s ({:.1} seeds/s); given up: {} keys, {} logs",
+            stats.simulated_us as f64 / 1e6,
+            stats.events,
+            stats.ops,
+            self.ran as f64 / seconds,
+            stats.unsearched,
+            stats.unfollowed,
+        );
+        println!(
+            "per second of CPU: {:.0} s simulated, {:.0} operations",
+            stats.simulated_us as f64 / 1e6 / cpu,
+            stats.ops as f64 / cpu
+        );
+        println!("run twice, in two processes, with the same trace: {}", self.twice);
+        let is_cluster = args.cases.iter().any(|case| case.tier == Tier::Cluster);
+        print!("{}", self.tally.summary(is_cluster));
+        let missing = self.tally.missing(is_cluster);
+        // A sweep of few seeds naturally misses kinds.
+        if !missing.is_empty() && self.ran >= FULL_COVERAGE_SEEDS {
+            println!("never seen: {}", missing.join(", "));
+        }
+    }
+}

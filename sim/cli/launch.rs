@@ -1,0 +1,209 @@
+//! Launcher: runs cases in processes of their own. The cluster tier needs a program built with
+//! `--cfg madsim`, in a directory beside the others. For the core tier, this program starts itself.
+
+use std::os::unix::process::ExitStatusExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
+
+use crate::cli::case_result::CaseResult;
+use crate::event_log::history::Failure;
+use crate::event_log::report::{RunStatus, Stats, describe_failure, parse_invariant};
+use crate::event_log::tally::EventCounts;
+use crate::run_plan::case::Case;
+
+const CLUSTER: &str = "norn-sim-cluster";
+const CORE: &str = "norn-sim";
+/// Directory of this package in the checkout that it was built from.
+const SIM_DIR: &str = env!("CARGO_MANIFEST_DIR");
+/// Build directory of the core tier with mutants.
+const MUTANTS_DIR: &str = "planted";
+/// Build directory of the core tier with Raft tracing.
+const TRACED_DIR: &str = "traced";
+
+/// Command that makes `norn-sim` run one case for another `norn-sim`.
+pub const ONE: &str = "one";
+
+/// CPU time after which a run counts as hung: several times that of the longest seed in a debug
+/// build.
+const CPU_SECONDS_MAX: u64 = 600;
+
+/// Makes this process end if its case hangs, so that its [`Launcher`] gets a verdict.
+pub(crate) fn limit_cpu_time() -> Result<(), String> {
+    let limits = getrlimit(Resource::Cpu);
+    let current = Some(limits.current.map_or(CPU_SECONDS_MAX, |limit| limit.min(CPU_SECONDS_MAX)));
+    setrlimit(Resource::Cpu, Rlimit { current, ..limits })
+        .map_err(|error| format!("cannot limit the CPU time: {error}"))
+}
+
+/// A program that runs one case.
+#[derive(Debug)]
+pub struct Launcher {
+    program: PathBuf,
+    subcommand: Option<&'static str>,
+}
+
+impl Launcher {
+    /// This program itself, for the core tier.
+    ///
+    /// # Errors
+    /// The path of the current executable is unavailable.
+    pub fn own() -> Result<Launcher, String> {
+        let program = std::env::current_exe().map_err(|error| error.to_string())?;
+        Ok(Launcher { program, subcommand: Some(ONE) })
+    }
+
+    /// Builds the program of the cluster tier. If `with_mutants` is set, it includes the mutants.
+    ///
+    /// # Errors
+    /// Cargo failed or could not be started.
+    pub fn build(with_mutants: bool) -> Result<Launcher, String> {
+        let (sim, dir) = match with_mutants {
+            true => (mutated_sim()?, "madsim-planted"),
+            false => (SIM_DIR.into(), "madsim"),
+        };
+        Ok(Launcher { subcommand: None, program: build(&sim, CLUSTER, dir, "--cfg madsim", &[])? })
+    }
+
+    /// Builds the core tier with mutants that can be enabled at run time.
+    ///
+    /// # Errors
+    /// Cargo failed or could not be started.
+    pub fn build_planted_core() -> Result<Launcher, String> {
+        Ok(Launcher {
+            subcommand: Some(ONE),
+            program: build(&mutated_sim()?, CORE, MUTANTS_DIR, "", &[])?,
+        })
+    }
+
+    /// Builds the core tier with Raft tracing.
+    ///
+    /// # Errors
+    /// Cargo failed or could not be started.
+    pub fn build_traced_core() -> Result<Launcher, String> {
+        let program = build(SIM_DIR.as_ref(), CORE, TRACED_DIR, "", &["raft-trace"])?;
+        Ok(Launcher { subcommand: None, program })
+    }
+
+    pub fn program(&self) -> &Path {
+        &self.program
+    }
+
+    /// Runs a case. `recording`: file for a record of all its events.
+    ///
+    /// # Errors
+    /// The program cannot be started, or exited without a result.
+    pub fn run(&self, case: &Case, recording: Option<&Path>) -> Result<CaseResult, String> {
+        let mut command = Command::new(&self.program);
+        command.args(self.subcommand).args(case.flags());
+        if let Some(file) = recording {
+            command.arg("--recording").arg(file);
+        }
+        let name = self.program.display();
+        let output = command.output().map_err(|error| format!("{name}: {error}"))?;
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let (mut text, mut stats, mut tally, mut invariant) = (String::new(), None, None, None);
+        for line in stdout.lines() {
+            if let Some(found) = Stats::parse(line) {
+                stats = Some(found);
+            } else if let Some(found) = EventCounts::parse(line) {
+                tally = Some(found);
+            } else {
+                invariant = invariant.or(parse_invariant(line).map(str::to_owned));
+                text += line;
+                text.push('\n');
+            }
+        }
+        if output.status.signal() == Some(Signal::XCPU.as_raw()) {
+            let failure = Failure::new(
+                "Every run terminates.",
+                format!("no verdict after {CPU_SECONDS_MAX} CPU seconds"),
+            );
+            let exit = describe_failure(case.seed, Some(&failure), &mut text);
+            let (stats, tally) = Default::default();
+            return Ok(CaseResult {
+                exit,
+                stats,
+                tally,
+                promise: Some(failure.promise.to_owned()),
+                text,
+            });
+        }
+        let (Some(stats), Some(tally)) = (stats, tally) else {
+            let errors = String::from_utf8_lossy(&output.stderr);
+            let seed = case.seed;
+            return Err(format!("seed {seed}: no result, {}\n{text}{errors}", output.status));
+        };
+        let exit = output.status.code().map_or(RunStatus::Harness, RunStatus::from_code);
+        Ok(CaseResult { exit, stats, tally, promise: invariant, text })
+    }
+}
+
+/// Builds a program with flags and features of its own, in a directory beside the others.
+fn build(
+    sim: &Path,
+    program: &str,
+    dir: &str,
+    flags: &str,
+    features: &[&str],
+) -> Result<PathBuf, String> {
+    let target = builds()?.join(dir);
+    let (profile, out_dir) = profile();
+    eprintln!("building {program} (RUSTFLAGS=\"{flags}\")");
+    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
+    let status = Command::new(cargo)
+        .args(["build", "--quiet", "--profile", profile, "--bin", program])
+        .arg("--manifest-path")
+        .arg(sim.join("Cargo.toml"))
+        .arg("--features")
+        .arg(features.join(","))
+        .arg("--target-dir")
+        .arg(&target)
+        // Cargo prefers this variable to RUSTFLAGS. With a value from the caller, it would build
+        // something else, and the program would not be found.
+        .env_remove("CARGO_ENCODED_RUSTFLAGS")
+        .env("RUSTFLAGS", flags)
+        .stdout(Stdio::null())
+        .status()
+        .map_err(|error| format!("cargo: {error}"))?;
+    if !status.success() {
+        return Err(format!("building {program}: {status}"));
+    }
+    Ok(target.join(out_dir).join(program))
+}
+
+/// Cargo's profile for these builds, and its output directory. If this program is a debug
+/// build, as after `cargo test`, so are they: they build in half the time, which matters more for a
+/// short run than speed.
+fn profile() -> (&'static str, &'static str) {
+    let own = std::env::current_exe().unwrap_or_default();
+    let debug = own
+        .parent()
+        .is_some_and(|out_dir| out_dir.ends_with("debug") && out_dir.join(".fingerprint").is_dir());
+    if debug { ("dev", "debug") } else { ("sim", "sim") }
+}
+
+/// Directory for these builds: beside this program's own, or, for an installed program, in the
+/// user's cache directory.
+fn builds() -> Result<PathBuf, String> {
+    let own = std::env::current_exe().map_err(|error| error.to_string())?;
+    let profile = own.parent().ok_or("no target directory")?;
+    if !profile.join(".fingerprint").is_dir() {
+        let caches = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
+        let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache"));
+        let caches = caches.or_else(home).ok_or("neither XDG_CACHE_HOME nor HOME is set")?;
+        return Ok(caches.join("norn-sim"));
+    }
+    let target = profile.parent().ok_or("no target directory")?;
+    // This program may be one of these builds itself.
+    let target = if target.ends_with(MUTANTS_DIR) { target.parent() } else { Some(target) };
+    Ok(target.ok_or("no target directory")?.to_owned())
+}
+
+/// Updates the mutated copy of the workspace, and returns the directory of this package in it.
+fn mutated_sim() -> Result<PathBuf, String> {
+    let copy = builds()?.join("mutated-source");
+    norn_mutate::write_copy(&copy).map_err(|error| error.to_string())?;
+    Ok(copy.join("sim"))
+}

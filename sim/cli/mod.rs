@@ -1,0 +1,12 @@
+//! The commands of `norn-sim`: finding failing seeds, and shrinking them.
+
+pub mod args;
+pub mod case_result;
+pub mod command;
+pub mod failure_file;
+pub mod launch;
+pub mod mutants;
+pub mod progress;
+mod regressions;
+pub mod runner;
+pub mod shrink;

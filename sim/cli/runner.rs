@@ -1,0 +1,183 @@
+//! Runner: runs cases of both tiers, in this process or in others.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+pub use crate::cli::case_result::CaseResult;
+use crate::cli::launch::Launcher;
+use crate::core_tier::panics;
+use crate::core_tier::run::{Report, run};
+use crate::event_log::recording::Recording;
+use crate::event_log::report::{RunStatus, Stats, describe_failure};
+use crate::event_log::tally::EventCounts;
+use crate::run_plan::case::{Case, Tier};
+
+/// The programs that run cases.
+#[derive(Default)]
+pub struct Runner {
+    own: OnceLock<Launcher>,
+    /// Program of the core tier with mutants.
+    mutated_core: Option<Launcher>,
+    cluster: Option<Launcher>,
+}
+
+impl Runner {
+    /// Builds the programs that the cases need.
+    ///
+    /// # Errors
+    /// A program cannot be built, or a case is impossible.
+    pub fn new<'a>(cases: impl IntoIterator<Item = &'a Case>) -> Result<Runner, String> {
+        let (mut needs_cluster, mut cluster_has_mutant, mut core_has_mutant) =
+            (false, false, false);
+        for case in cases {
+            let is_cluster = case.tier == Tier::Cluster;
+            needs_cluster |= is_cluster;
+            cluster_has_mutant |= is_cluster && case.plant.is_some();
+            core_has_mutant |= !is_cluster && case.plant.is_some();
+            if is_cluster && case.bug.is_some() {
+                return Err("--bug is for the core tier, --plant for both".into());
+            }
+        }
+        let cluster = if needs_cluster { Some(Launcher::build(cluster_has_mutant)?) } else { None };
+        let mutated_core = core_has_mutant.then(Launcher::build_planted_core).transpose()?;
+        Ok(Runner { own: OnceLock::new(), mutated_core, cluster })
+    }
+
+    pub fn run(&self, case: &Case) -> Result<CaseResult, String> {
+        match case.tier {
+            Tier::Core if case.plant.is_none() => Ok(run_core(case, false).0),
+            Tier::Core | Tier::Cluster => self.run_in_subprocess(case),
+        }
+    }
+
+    /// Runs a case in another process, whatever its tier.
+    pub fn run_in_subprocess(&self, case: &Case) -> Result<CaseResult, String> {
+        self.launcher(case)?.run(case, None)
+    }
+
+    /// Runs a case and records all its events.
+    pub fn record(&self, case: &Case) -> Result<(CaseResult, Recording), String> {
+        if case.tier == Tier::Core
+            && case.plant.is_none()
+            && let (ran, Some(recording)) = run_core(case, true)
+        {
+            return Ok((ran, recording));
+        }
+        let file = temp_recording_path();
+        let ran = self.launcher(case)?.run(case, Some(&file));
+        let recording = Recording::read(&file);
+        // The file of a failed run may not exist, so errors are ignored.
+        let _ = std::fs::remove_file(&file);
+        Ok((ran?, recording?))
+    }
+
+    fn launcher(&self, case: &Case) -> Result<&Launcher, String> {
+        match case.tier {
+            Tier::Cluster => self.cluster.as_ref().ok_or("the cluster tier was not built".into()),
+            Tier::Core if case.plant.is_some() => {
+                self.mutated_core.as_ref().ok_or("the core tier was not built with mutants".into())
+            }
+            Tier::Core => match self.own.get() {
+                Some(own) => Ok(own),
+                None => {
+                    let own = Launcher::own()?;
+                    Ok(self.own.get_or_init(|| own))
+                }
+            },
+        }
+    }
+}
+
+/// Path of a temporary file that no other process or thread uses.
+fn temp_recording_path() -> PathBuf {
+    static COUNT: AtomicU64 = AtomicU64::new(0);
+    let number = COUNT.fetch_add(1, Ordering::Relaxed);
+    std::env::temp_dir().join(format!("norn-sim-{}-{number}.recording", std::process::id()))
+}
+
+/// Runs a case of the core tier in this thread.
+pub fn run_core(case: &Case, keeps_records: bool) -> (CaseResult, Option<Recording>) {
+    let started = cpu_us();
+    let report =
+        catch_unwind(AssertUnwindSafe(|| panics::capture(|| run(case.options(), keeps_records))));
+    let Ok(mut report) = report else {
+        let text = format!(
+            "FAILED seed {}: the simulator panicked\n{}\n",
+            case.seed,
+            panics::take_message()
+        );
+        let (stats, tally) = (Stats::default(), EventCounts::default());
+        return (CaseResult { exit: RunStatus::Harness, stats, tally, promise: None, text }, None);
+    };
+    let mut ran = summarize(&report);
+    ran.stats.cpu_us = cpu_us() - started;
+    let recording = report.records.take().map(|records| {
+        Recording::new(&report.options, report.trace_hash, report.failure.as_ref(), records)
+    });
+    (ran, recording)
+}
+
+/// CPU time of this thread, in microseconds.
+fn cpu_us() -> u64 {
+    let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    cpu.tv_sec.cast_unsigned() * 1_000_000 + cpu.tv_nsec.cast_unsigned() / 1000
+}
+
+fn summarize(report: &Report) -> CaseResult {
+    let seed = report.options.seed;
+    let mut text = format!(
+        "seed {seed}: trace {:016x}, {} members, {:.0} s, {} operations ({} unknown), revision {}, {} terms, {}, \
+         {} hashes compared{}{}\n",
+        report.trace_hash,
+        report.options.nodes,
+        report.simulated_us as f64 / 1e6,
+        report.ops,
+        report.unknown,
+        report.revision,
+        report.terms,
+        report.counts,
+        report.hashes_compared,
+        match report.effort.given_up {
+            0 => String::new(),
+            n => format!(", {n} of {} keys given up", report.effort.keys),
+        },
+        report.lost_at.map_or(String::new(), |i| format!(", log not followed from index {i}")),
+    );
+    let exit = describe_failure(seed, report.failure.as_ref(), &mut text);
+    let stats = Stats {
+        hash: report.trace_hash,
+        simulated_us: report.simulated_us,
+        ops: report.ops as u64,
+        events: report.counts.events,
+        unsearched: report.effort.given_up as u64,
+        unfollowed: report.lost_at.is_some().into(),
+        faults: report.counts.faults as u64,
+        drawn: report.drawn as u64,
+        cpu_us: 0,
+    };
+    let invariant = report.failure.as_ref().map(|failure| failure.promise.to_owned());
+    CaseResult { exit, stats, tally: report.tally.clone(), promise: invariant, text }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recording_file_round_trips() {
+        let recording = run_core(&Case { seed: 3, ..Case::default() }, true).1.unwrap();
+        let name = format!("norn-sim-test-{}.recording", std::process::id());
+        let file = std::env::temp_dir().join(name);
+        recording.write(&file).unwrap();
+        let read = Recording::read(&file).unwrap();
+        assert_eq!((read.hash, &read.records), (recording.hash, &recording.records));
+        let whole = std::fs::read(&file).unwrap();
+        for bytes in [&whole[..whole.len() - 1], &[whole.as_slice(), &[0]].concat()] {
+            std::fs::write(&file, bytes).unwrap();
+            assert!(Recording::read(&file).is_err());
+        }
+        std::fs::remove_file(&file).unwrap();
+    }
+}

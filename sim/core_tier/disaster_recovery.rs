@@ -1,0 +1,168 @@
+//! Drill: disaster recovery after permanent quorum loss. A copy of one member's disk loses power
+//! and is started alone with `--force-new-cluster`. Then it is restarted without the flag, as the
+//! manual says.
+
+use bytes::Bytes;
+use norn_node::{CallId, Config, Credentials, Error, Host, Method, Node, NodeInput};
+use norn_proto::etcdserverpb as pb;
+
+use crate::checkers::invariants::hash::HashCheck;
+use crate::checkers::invariants::raft::RaftCheck;
+use crate::core_tier::disk::SimDisk;
+use crate::core_tier::member::{Member, TurnOutputs};
+use crate::event_log::history::{CheckResult, Failure};
+use crate::rng::Rng;
+
+/// Timeout of each step, in milliseconds. A single member's election takes less.
+const STEP_TIMEOUT_MS: u64 = 60_000;
+const STEP_MS: u64 = 10;
+const KEY: &[u8] = b"after the rescue";
+
+struct Survivor {
+    host: Host<SimDisk, SimDisk>,
+    disk: SimDisk,
+    /// Index of the member, for messages.
+    index: usize,
+    now_ms: u64,
+    tokens: u64,
+}
+
+/// Runs the drill with one of these members, which the seed selects.
+pub fn drill(seed: u64, now_us: u64, members: &[Member], raft: &RaftCheck) -> CheckResult {
+    let mut rng = Rng::new(seed ^ 0x5265_7363_7565);
+    let fit = |member: &Member| {
+        member.was_open && member.is_member && !member.is_rotten && !member.disk.ignores_sync
+    };
+    let fit: Vec<usize> = (0..members.len()).filter(|place| fit(&members[*place])).collect();
+    if fit.is_empty() || raft.lost_at.is_some() {
+        return Ok(());
+    }
+    let place = *rng.pick(&fit);
+    let member = &members[place];
+    let mut disk = SimDisk::wrapping(member.disk.inner.snapshot_image());
+    disk.inner.crash(rng.next());
+    let now_ms = member.clock.time_at(now_us).ms;
+
+    let copy = SimDisk::wrapping(disk.inner.snapshot_image());
+    let before = Survivor::start(place, copy, member.config.clone(), now_ms)?;
+    if !before.host.node().members().iter().any(|own| own.id == member.id) {
+        // The member has joined and not heard from the cluster yet, or it knows that it was
+        // removed, which is final.
+        return Ok(());
+    }
+    // All entries must survive up to where the member's log agrees with the cluster's.
+    let index = raft.common_prefix_with(before.host.node());
+    let alone = Config { force_new_cluster: true, ..member.config.clone() };
+    let mut survivor = Survivor::start(place, disk, alone, now_ms)?;
+    // The flag is needed for one start only, even if the power fails right after it.
+    let mut torn = SimDisk::wrapping(survivor.disk.inner.snapshot_image());
+    torn.inner.crash(seed);
+    Survivor::start(place, torn, member.config.clone(), now_ms)?.wait_for_leadership()?;
+    survivor.wait_for_leadership()?;
+    let count = survivor.host.node().members().iter().count();
+    if count != 1 {
+        return Err(violation(place, &format!("it has {count} members")));
+    }
+    // Entries after that index may be the member's own, and may compact the revision.
+    let has_own_entries = before.host.node().raft().last_index().0 > index;
+    let compacted = survivor.host.node().store().compacted();
+    if let Some((revision, _)) = raft.model.at_index.get(&index)
+        && !(has_own_entries && *revision < compacted)
+    {
+        let all = Bytes::from_static(&[0]);
+        let (key, range_end, revision) = (all.clone(), all, *revision);
+        let r = pb::RangeRequest { key, range_end, revision, ..Default::default() };
+        let r: pb::RangeResponse = survivor.call(Method::Range, &r)?;
+        HashCheck::check_content(place, revision, &r.kvs, &raft.model)?;
+    }
+    // The member's disk may have been full, and the alarm must be disarmed before it accepts
+    // writes.
+    let alarms: pb::AlarmResponse = survivor.call(Method::Alarm, &pb::AlarmRequest::default())?;
+    for pb::AlarmMember { member_id, alarm } in alarms.alarms {
+        let action = pb::alarm_request::AlarmAction::Deactivate.into();
+        let over = pb::AlarmRequest { action, member_id, alarm };
+        let _: pb::AlarmResponse = survivor.call(Method::Alarm, &over)?;
+    }
+    let put = pb::PutRequest { key: Bytes::from_static(KEY), ..Default::default() };
+    let _: pb::PutResponse = survivor.call(Method::Put, &put)?;
+
+    let Survivor { mut disk, host, now_ms, .. } = survivor;
+    drop(host);
+    disk.inner.crash(rng.next());
+    let mut survivor = Survivor::start(place, disk, member.config.clone(), now_ms)?;
+    survivor.wait_for_leadership()?;
+    let get = pb::RangeRequest { key: Bytes::from_static(KEY), ..Default::default() };
+    let found: pb::RangeResponse = survivor.call(Method::Range, &get)?;
+    match found.count {
+        1 => Ok(()),
+        _ => Err(violation(place, "what it has acknowledged is gone after a restart")),
+    }
+}
+
+fn violation(place: usize, why: &str) -> Failure {
+    Failure::new(
+        "Forcing a new cluster preserves the survivor's data.",
+        format!("n{}: {why}", place + 1),
+    )
+}
+
+impl Survivor {
+    fn start(
+        place: usize,
+        mut disk: SimDisk,
+        mut config: Config,
+        now_ms: u64,
+    ) -> Result<Survivor, Failure> {
+        // The operator has also made space on the disk.
+        config.quota_bytes = 0;
+        let (reader, now) = (disk.clone(), norn_node::Time::from_ms(now_ms));
+        let node = Node::open(&mut disk, reader, config, now);
+        let node = node.map_err(|error| violation(place, &error.to_string()))?;
+        let host = Host::new(node, disk.clone());
+        Ok(Survivor { host, disk, index: place, now_ms, tokens: 0 })
+    }
+
+    /// Runs the member until the closure returns a value.
+    fn run_until<T>(
+        &mut self,
+        for_what: &str,
+        mut inputs: Vec<NodeInput>,
+        check: impl Fn(&Node<SimDisk>, TurnOutputs) -> Option<T>,
+    ) -> Result<T, Failure> {
+        let until = self.now_ms + STEP_TIMEOUT_MS;
+        while self.now_ms < until {
+            self.now_ms += STEP_MS;
+            let mut seen = TurnOutputs::default();
+            let now = norn_node::Time::from_ms(self.now_ms);
+            self.host.run_turn(now, std::mem::take(&mut inputs), &mut seen);
+            if let Some(found) = check(self.host.node(), seen) {
+                return Ok(found);
+            }
+        }
+        let node = self.host.node();
+        let (raft, members) = (node.raft(), node.members());
+        let (applied, commit, last) = (node.applied(), raft.committed(), raft.last_index());
+        let state = format!("{applied} of {commit} of {last} applied, members {members:?}");
+        Err(violation(self.index, &format!("no {for_what} within a minute; {state}")))
+    }
+
+    fn wait_for_leadership(&mut self) -> CheckResult {
+        self.run_until("leader", vec![], |node, _| node.is_leader().then_some(()))
+    }
+
+    fn call<M: prost::Message + Default>(
+        &mut self,
+        method: Method,
+        request: &impl prost::Message,
+    ) -> Result<M, Failure> {
+        self.tokens += 1;
+        let (token, body) = (CallId(self.tokens), request.encode_to_vec().into());
+        let call = NodeInput::Call { id: token, method, body, credentials: Credentials::Server };
+        let response = self.run_until("response", vec![call], |_, seen| {
+            let mut replies = seen.replies.into_iter();
+            replies.find(|(of, _)| *of == token).map(|(_, result)| result)
+        })?;
+        let body = response.map_err(|error: Error| violation(self.index, &error.to_string()))?;
+        Ok(M::decode(body).expect("a node's reply is the message it should be"))
+    }
+}

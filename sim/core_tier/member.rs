@@ -1,0 +1,136 @@
+//! A simulated member: its disk, its clock, and, while it runs, its node.
+
+use bytes::Bytes;
+use norn_node::{
+    CallId, ChunkedRange, Config, Error, Host, NodeEvent, NodeInput, Ports, StreamId, Time,
+};
+use norn_raft::Message;
+
+use crate::core_tier::disk::SimDisk;
+
+pub struct Member {
+    /// Id in the cluster. 0: not known yet.
+    pub id: u64,
+    /// Whether the member is an initial member. Others join later.
+    pub is_founder: bool,
+    /// Whether the member was started before, so that its disk has its state.
+    pub was_open: bool,
+    /// Whether the member belongs to the cluster.
+    pub is_member: bool,
+    /// Whether the member was removed and its machine still runs.
+    pub is_leaving: bool,
+    /// Whether the member was removed. It never comes back.
+    pub is_retired: bool,
+    pub config: Config,
+    /// Version of the member's program, as other members see it.
+    pub version: (u64, u64),
+    pub disk: SimDisk,
+    pub clock: Clock,
+    pub host: Option<Host<SimDisk, SimDisk>>,
+    /// Applied index before the current or last turn.
+    pub applied_before: u64,
+    /// Number that grows with every start and every end of the process.
+    pub incarnation: u64,
+    /// Time of the next wake-up, in microseconds.
+    pub wake_at: u64,
+    /// Per disk queue: whether the event that completes its next batch is scheduled.
+    pub disk_armed: [bool; 2],
+    /// Inputs that wait while the process is paused.
+    #[allow(deprecated)]
+    pub inbox: Vec<norn_node::Input>,
+    pub paused_until: u64,
+    /// Whether calls come before all other inputs after the pause.
+    pub calls_first: bool,
+    /// Whether the member is getting the inputs that waited during a pause.
+    pub is_waking: bool,
+    /// Whether its disk has bit rot or a misdirected write. The member may refuse to start, or
+    /// stop, and is then replaced. It must not give wrong responses.
+    pub is_rotten: bool,
+    pub is_replaced: bool,
+    /// Crash that is due at one of the next disk batches.
+    pub crash_in: Option<CrashPoint>,
+    /// Number of syncs after which the next start loses power. 0: it does not.
+    pub boot_syncs: u64,
+    /// Number of the read that fails at the next start. 0: none.
+    pub boot_read: u64,
+    /// Whether the member may fail, because a sync was made to fail.
+    pub may_fail: bool,
+}
+
+#[allow(deprecated)]
+impl Member {
+    pub(crate) fn hold_inputs(&mut self, inputs: Vec<NodeInput>) {
+        let convert = |input| norn_node::Input::from_node_input(input).expect("a simulated input");
+        self.inbox.extend(inputs.into_iter().map(convert));
+    }
+
+    pub(crate) fn take_held_inputs(&mut self) -> Vec<NodeInput> {
+        self.inbox.drain(..).map(NodeInput::from).collect()
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct CrashPoint {
+    pub batches: u64,
+    pub power: bool,
+    pub sends: bool,
+    pub down_us: u64,
+}
+
+/// A clock with an offset and a rate of its own.
+#[derive(Clone, Copy, Debug)]
+pub struct Clock {
+    pub offset_ms: u64,
+    pub ppm: i64,
+}
+
+impl Clock {
+    pub fn time_at(self, now_us: u64) -> Time {
+        let rate = (1_000_000 + self.ppm).cast_unsigned();
+        Time::from_ms(self.offset_ms + now_us * rate / 1_000_000_000)
+    }
+
+    /// Earliest simulated time, in microseconds, at which the clock shows `time`.
+    pub fn sim_time_of(self, time: Time) -> u64 {
+        let rate = (1_000_000 + self.ppm).cast_unsigned();
+        (time.ms.saturating_sub(self.offset_ms) * 1_000_000_000).div_ceil(rate)
+    }
+}
+
+/// Outputs of one turn.
+#[derive(Default)]
+pub struct TurnOutputs {
+    pub sent: Vec<Message>,
+    pub replies: Vec<(CallId, Result<Bytes, Error>)>,
+    pub ranges: Vec<(CallId, ChunkedRange)>,
+    pub watch: Vec<(StreamId, Bytes)>,
+    pub events: Vec<NodeEvent>,
+}
+
+impl Ports for TurnOutputs {
+    fn send(&mut self, messages: Vec<Message>) {
+        self.sent.extend(messages);
+    }
+
+    fn reply(&mut self, token: CallId, result: Result<Bytes, Error>) {
+        self.replies.push((token, result));
+    }
+
+    fn range(&mut self, token: CallId, chunks: ChunkedRange) {
+        self.ranges.push((token, chunks));
+    }
+
+    fn watch(&mut self, stream: StreamId, response: Bytes) {
+        self.watch.push((stream, response));
+    }
+
+    // The released `TurnOutputs::watch` holds bytes.
+    #[allow(deprecated)]
+    fn watch_part(&mut self, stream: StreamId, part: norn_node::WatchPart) {
+        self.watch.push((stream, part.encode()));
+    }
+
+    fn event(&mut self, event: NodeEvent) {
+        self.events.push(event);
+    }
+}

@@ -1,0 +1,131 @@
+//! Links between members: delay, loss, late duplicates, and cuts in one or both directions.
+
+use std::collections::BTreeSet;
+
+use norn_raft::{Message, MessageKind};
+
+use crate::rng::Rng;
+use crate::run_plan::options::Options;
+
+pub struct Network {
+    /// Links that are cut, as (from, to).
+    cut: BTreeSet<(usize, usize)>,
+    rng: Rng,
+    latency_us: u64,
+    loss_permille: u64,
+    duplicate_permille: u64,
+    tail_permille: u64,
+    late_reply_permille: u64,
+    election_us: u64,
+    duplicates_proposals: bool,
+}
+
+impl Network {
+    pub fn new(options: &Options, rng: Rng) -> Network {
+        Network {
+            cut: BTreeSet::new(),
+            rng,
+            latency_us: options.latency_us,
+            loss_permille: options.loss_permille,
+            duplicate_permille: options.duplicate_permille,
+            tail_permille: options.tail_permille,
+            late_reply_permille: options.late_reply_permille,
+            election_us: options.election_us(),
+            duplicates_proposals: options.bug
+                == Some(crate::run_plan::options::HarnessMutant::ProposalTwice),
+        }
+    }
+
+    pub fn is_cut(&self, from: usize, to: usize) -> bool {
+        self.cut.contains(&(from, to))
+    }
+
+    pub fn cut(&mut self, links: impl IntoIterator<Item = (usize, usize)>) {
+        self.cut.extend(links);
+    }
+
+    pub fn restore_link(&mut self, one: usize, other: usize) {
+        self.cut.remove(&(one, other));
+        self.cut.remove(&(other, one));
+    }
+
+    /// Restores all links. Loss and long delays stay.
+    pub fn restore_links(&mut self) {
+        self.cut.clear();
+    }
+
+    /// Restores all links, and ends loss, duplicates and long delays.
+    pub fn heal(&mut self) {
+        self.restore_links();
+        self.loss_permille = 0;
+        self.duplicate_permille = 0;
+        self.tail_permille = 0;
+        self.late_reply_permille = 0;
+    }
+
+    /// Delay of each copy of a message, in microseconds. Empty: the message is lost.
+    pub fn delays(&mut self, message: &Message) -> Vec<u64> {
+        let mut delays = Vec::new();
+        if !self.rng.chance_permille(self.loss_permille) {
+            delays.push(self.delay());
+        }
+        // A proposal that arrives twice would be two proposals. The streams between members never
+        // duplicate messages, and etcd relies on that.
+        let is_proposal = message.kind == MessageKind::Prop;
+        if self.rng.chance_permille(self.duplicate_permille) && !is_proposal {
+            delays.push(self.rng.between(0, 2_000_000));
+        }
+        if self.late_reply_permille > 0
+            && message.kind.is_response()
+            && self.rng.chance_permille(self.late_reply_permille)
+        {
+            // Other late replies are limited to half an election timeout. Later ones would keep a
+            // leader without followers in office, and its lease responses are not confirmed by a
+            // quorum.
+            let is_vote = matches!(message.kind, MessageKind::VoteResp | MessageKind::PreVoteResp);
+            let late_us = if is_vote { 2_000_000 } else { self.election_us / 2 };
+            delays.push(self.rng.between(0, late_us));
+        }
+        if is_proposal && self.duplicates_proposals {
+            delays.push(self.delay());
+        }
+        delays
+    }
+
+    pub fn delay(&mut self) -> u64 {
+        let tail = if self.rng.chance_permille(self.tail_permille) {
+            self.rng.heavy_tailed(200_000)
+        } else {
+            0
+        };
+        10 + self.rng.between(self.latency_us / 2, self.latency_us * 2) + tail
+    }
+
+    /// Draws a partition of `nodes` members, as links to cut. `leader` is the preferred victim.
+    pub fn draw_partition(
+        rng: &mut Rng,
+        nodes: usize,
+        leader: Option<usize>,
+    ) -> Vec<(usize, usize)> {
+        let one = rng.below(nodes as u64) as usize;
+        let victim = leader.unwrap_or(one);
+        let all = || (0..nodes).flat_map(move |a| (0..nodes).map(move |b| (a, b)));
+        match rng.below(7) {
+            0 => all().filter(|(a, b)| (*a == victim) != (*b == victim)).collect(),
+            1 => all().filter(|(a, b)| (*a == one) != (*b == one)).collect(),
+            // One direction only: the victim's messages are lost, or those to the victim.
+            2 => all().filter(|(a, b)| *a == victim && *b != victim).collect(),
+            3 => all().filter(|(a, b)| *b == victim && *a != victim).collect(),
+            4 => {
+                let side: Vec<bool> = (0..nodes).map(|_| rng.chance_permille(500)).collect();
+                all().filter(|(a, b)| side[*a] != side[*b]).collect()
+            }
+            // A bridge: two sides, and one member that reaches both.
+            5 => {
+                let side: Vec<bool> = (0..nodes).map(|_| rng.chance_permille(500)).collect();
+                all().filter(|(a, b)| side[*a] != side[*b] && *a != one && *b != one).collect()
+            }
+            _ => all().filter(|(a, b)| a != b && rng.chance_permille(300)).collect(),
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Restores a cluster from one lost member's disk with `nornutl`. A run stops in the middle of its
+//! faults, and one member's disk loses power. Three members of a new cluster are restored from it,
+//! on real files.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use norn_node::{
+    CallId, Config, Credentials, Error, Host, Method, Node, NodeEvent, NodeInput, Start, Time,
+};
+use norn_proto::etcdserverpb as pb;
+use norn_raft::Message;
+use norn_utl::database::Database;
+use norn_utl::layered_disk::{DataDirPaths, LayeredDisk, LayeredReader};
+use norn_utl::offline_member::EntryScope;
+use norn_utl::restore::RestoreOptions;
+use norn_utl::source::SourceDatabase;
+
+use crate::checkers::invariants::hash::HashCheck;
+use crate::core_tier::disk::SimDisk;
+use crate::core_tier::member::TurnOutputs;
+use crate::core_tier::world::World;
+use crate::event_log::history::Failure;
+use crate::run_plan::options::Options;
+use crate::run_plan::profile::Profile;
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+/// Simulated time for an election and a response.
+const REQUEST_TIMEOUT_MS: u64 = 30_000;
+const STEP_MS: u64 = 5;
+/// Time in which the lost cluster applies all committed entries, after its faults have ended.
+const HEALED_US: u64 = 10_000_000;
+/// Number added to the revisions, as `--bump-revision` does it. Only every second seed uses it.
+const REVISION_BUMP: i64 = 1_000_000;
+
+/// A cluster of members on real files, with a network that loses nothing.
+struct RestoredCluster {
+    hosts: BTreeMap<u64, Host<LayeredDisk, LayeredReader>>,
+    in_flight: Vec<Message>,
+    replies: BTreeMap<CallId, Result<Bytes, Error>>,
+    now_ms: u64,
+    tokens: u64,
+}
+
+fn violation(why: impl Into<String>) -> Failure {
+    Failure::new("A restored cluster starts with the snapshot's data.", why)
+}
+
+/// Unwraps results of this machine's own file system, which is not under test.
+fn expect_io<T>(result: io::Result<T>) -> T {
+    result.unwrap_or_else(|error| panic!("a file in the directory for temporary files: {error}"))
+}
+
+impl RestoredCluster {
+    /// Restores three members from a lost one's directory. `gap`: number added to the revisions.
+    fn restore(lost: &Path, saved: &Path, gap: i64) -> Result<RestoredCluster, Failure> {
+        let source =
+            SourceDatabase::open(lost, EntryScope::Committed, Duration::ZERO).map_err(violation)?;
+        let database = Database::open(&source.path).map_err(violation)?;
+        let url = |name: &str| format!("http://{name}:2380");
+        let cluster = NAMES.map(|name| (name.to_owned(), vec![url(name)])).into();
+        let mut hosts = BTreeMap::new();
+        for name in NAMES {
+            let restore = RestoreOptions {
+                name,
+                cluster: &cluster,
+                token: "new",
+                bump_revision: gap.unsigned_abs(),
+                mark_compacted: gap > 0,
+            };
+            let place = DataDirPaths::new(&saved.join(name));
+            let restored = restore.run(&database, &place).map_err(violation)?;
+            let mut disk = LayeredDisk::plain(place);
+            let (members, token) = (restored.members, "new".to_owned());
+            let config =
+                Config { start: Start::New { members, token }, ..Config::new(name, &url(name)) };
+            let reader = disk.reader();
+            let node = Node::open(&mut disk, reader, config, Time::from_ms(1));
+            let node = node.map_err(|error| violation(format!("{name}: {error}")))?;
+            hosts.insert(node.id(), Host::new(node, disk));
+        }
+        let (on_their_way, replies) = (Vec::new(), BTreeMap::new());
+        Ok(RestoredCluster { hosts, in_flight: on_their_way, replies, now_ms: 1, tokens: 0 })
+    }
+
+    fn turn(&mut self, id: u64, inputs: Vec<NodeInput>) -> Result<(), Failure> {
+        let mut seen = TurnOutputs::default();
+        let host = self.hosts.get_mut(&id).expect("a message to a member");
+        host.run_turn(Time::from_ms(self.now_ms), inputs, &mut seen);
+        self.in_flight.append(&mut seen.sent);
+        self.replies.extend(seen.replies);
+        seen.events.into_iter().try_for_each(|event| match event {
+            NodeEvent::Failed { reason } => Err(violation(format!("{id:x} failed: {reason}"))),
+            _ => Ok(()),
+        })
+    }
+
+    fn step(&mut self) -> Result<(), Failure> {
+        self.now_ms += STEP_MS;
+        for message in std::mem::take(&mut self.in_flight) {
+            self.turn(message.to.0, vec![NodeInput::Message(message)])?;
+        }
+        for id in self.hosts.keys().copied().collect::<Vec<_>>() {
+            self.turn(id, vec![])?;
+        }
+        Ok(())
+    }
+
+    /// Retries a call until it succeeds.
+    fn call_with_retries<M: prost::Message + Default>(
+        &mut self,
+        id: u64,
+        method: Method,
+        r: &impl prost::Message,
+    ) -> Result<M, Failure> {
+        let until = self.now_ms + REQUEST_TIMEOUT_MS;
+        let mut last = None;
+        while self.now_ms < until {
+            self.tokens += 1;
+            let (token, body) = (CallId(self.tokens), r.encode_to_vec().into());
+            self.turn(
+                id,
+                vec![NodeInput::Call { id: token, method, body, credentials: Credentials::Server }],
+            )?;
+            while self.now_ms < until && !self.replies.contains_key(&token) {
+                self.step()?;
+            }
+            match self.replies.remove(&token) {
+                Some(Ok(body)) => return Ok(M::decode(body).expect("a response of this method")),
+                Some(Err(error)) => last = Some(error.to_string()),
+                None => {}
+            }
+        }
+        let last = last.unwrap_or_default();
+        Err(violation(format!(
+            "{method:?} of {id:x}: no response within {REQUEST_TIMEOUT_MS} ms; {last}"
+        )))
+    }
+
+    /// Compares the keys of all members with the log of the lost cluster, then writes a key.
+    /// Returns the number of keys. `least`: lowest revision that the members must have.
+    fn check_against_model(
+        &mut self,
+        world: &World,
+        least: i64,
+        gap: i64,
+    ) -> Result<usize, Failure> {
+        let mut found = None;
+        for (place, id) in self.hosts.keys().copied().collect::<Vec<_>>().into_iter().enumerate() {
+            let read: pb::RangeResponse =
+                self.call_with_retries(id, Method::Range, &range_all())?;
+            let revision = read.header.map_or(0, |header| header.revision);
+            if revision < gap + least {
+                return Err(violation(format!("{id:x} begins at {revision}, not {gap} + {least}")));
+            }
+            HashCheck::check_content(place, revision - gap, &read.kvs, &world.raft.model)?;
+            if *found.get_or_insert(revision) != revision {
+                return Err(violation(format!("revisions {found:?} and {revision}")));
+            }
+        }
+        let (first, last) = (*self.hosts.keys().next().expect("three"), found.unwrap_or(0));
+        // The lost cluster may have been full, and its alarms must be disarmed before writes are
+        // accepted.
+        let raised: pb::AlarmResponse =
+            self.call_with_retries(first, Method::Alarm, &pb::AlarmRequest::default())?;
+        for pb::AlarmMember { member_id, alarm } in raised.alarms {
+            let action = pb::alarm_request::AlarmAction::Deactivate.into();
+            let over = pb::AlarmRequest { action, member_id, alarm };
+            let _: pb::AlarmResponse = self.call_with_retries(first, Method::Alarm, &over)?;
+        }
+        let put = pb::PutRequest { key: Bytes::from_static(b"new"), ..Default::default() };
+        let response: pb::PutResponse = self.call_with_retries(first, Method::Put, &put)?;
+        let revision = response.header.map_or(0, |header| header.revision);
+        if revision != last + 1 {
+            return Err(violation(format!("the first write after {last} is revision {revision}")));
+        }
+        for id in self.hosts.keys().copied().collect::<Vec<_>>() {
+            let read: pb::RangeResponse =
+                self.call_with_retries(id, Method::Range, &range_all())?;
+            if !read.kvs.iter().any(|kv| kv.key == put.key) {
+                return Err(violation(format!("{id:x} lacks what was written since")));
+            }
+        }
+        Ok(world.raft.model.at(last - gap).len())
+    }
+}
+
+fn range_all() -> pb::RangeRequest {
+    let all = Bytes::from_static(&[0]);
+    pb::RangeRequest { key: all.clone(), range_end: all, ..Default::default() }
+}
+
+/// Runs one seed. Returns the number of restored keys, or 0 if the member's disk was unsuitable.
+///
+/// # Errors
+/// An invariant was violated.
+pub fn restore(seed: u64) -> Result<usize, Failure> {
+    let options = Options::draw(seed, Profile::Storm, None);
+    // Damaged disks and permissions are tested elsewhere.
+    let options = Options { rot_every_us: 0, stray_every_us: 0, guests: 0, ..options };
+    let mut world = World::new(options, false);
+    world.run_until(world.options.safety_us);
+    if let Some(failure) = world.failure.take() {
+        return Err(failure);
+    }
+    let member = &world.members[seed as usize % world.members.len()];
+    let is_fit = member.was_open && member.is_member && !member.disk.ignores_sync;
+    if !is_fit || world.raft.lost_at.is_some() {
+        return Ok(0);
+    }
+    let (config, mut disk) = (member.config.clone(), member.disk.inner.snapshot_image());
+    disk.crash(seed);
+    // The disk may have committed entries that no member had applied yet. The cluster runs until
+    // they are applied.
+    world.heal();
+    world.run_until(world.options.safety_us + HEALED_US);
+    if let Some(failure) = world.failure.take() {
+        return Err(failure);
+    }
+    let dir = expect_io(tempfile::tempdir());
+    let lost = dir.path().join("lost");
+    expect_io(norn_files::copy_to_dir(&disk, &lost));
+    let mut disk = SimDisk::wrapping(disk);
+    let reader = disk.clone();
+    let node = Node::open(&mut disk, reader, config, Time::default());
+    let commit = node.map_err(|error| violation(error.to_string()))?.raft().committed();
+    let least = world.raft.model.at_index.get(&commit.0).map_or(1, |(revision, _)| *revision);
+    let gap = if seed.is_multiple_of(2) { 0 } else { REVISION_BUMP };
+    RestoredCluster::restore(&lost, &dir.path().join("saved"), gap)?
+        .check_against_model(&world, least, gap)
+}

@@ -1,0 +1,59 @@
+//! Applies a playground user's actions immediately.
+
+use norn_node::NodeInput;
+
+use super::World;
+use crate::run_plan::action::UserAction;
+
+/// Duration of a user's action. It outlasts any run: only another action ends it.
+const FOREVER_US: u64 = 1 << 60;
+
+impl World {
+    /// Carries out an action. Actions on members that do not exist are ignored.
+    pub fn apply_action(&mut self, action: UserAction) {
+        let is_there = |member: usize| member < self.members.len();
+        match action {
+            UserAction::Cut(one, other) | UserAction::Mend(one, other)
+                if !is_there(one) || !is_there(other) => {}
+            UserAction::Cut(one, other) => {
+                self.partition(vec![(one, other), (other, one)], FOREVER_US);
+            }
+            UserAction::Mend(one, other) => {
+                self.network.restore_link(one, other);
+                for (from, to) in [(one, other), (other, one)] {
+                    let id = self.members[to].id;
+                    self.deliver_input_later(
+                        from,
+                        NodeInput::PeerActive { peer: id, is_active: true },
+                    );
+                }
+            }
+            UserAction::Kill(member)
+            | UserAction::Start(member)
+            | UserAction::Pause(member)
+            | UserAction::Resume(member)
+            | UserAction::Fill(member)
+            | UserAction::Clear(member)
+                if !is_there(member) => {}
+            UserAction::Kill(member) if self.members[member].host.is_some() => {
+                self.crash(member, false, FOREVER_US);
+            }
+            UserAction::Kill(_) => {}
+            UserAction::Start(member) => self.start(member),
+            UserAction::Pause(member) => self.pause(member, FOREVER_US),
+            UserAction::Resume(member) => {
+                self.members[member].paused_until = self.now;
+                self.resume(member);
+            }
+            UserAction::Fill(member) => {
+                let disk = &self.members[member].disk.inner;
+                disk.limit_bytes(Some(disk.used_bytes()));
+            }
+            UserAction::Clear(member) => self.members[member].disk.inner.limit_bytes(None),
+        }
+    }
+
+    pub fn is_cut(&self, one: usize, other: usize) -> bool {
+        self.network.is_cut(one, other)
+    }
+}

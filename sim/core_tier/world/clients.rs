@@ -1,0 +1,244 @@
+//! Clients: their calls, with retries, deadlines and responses.
+
+use bytes::Bytes;
+use norn_node::{CallId, Error, Method, NodeInput};
+
+use super::{CallPurpose, InFlightOp, PendingCall, SLOW_THINK_US, ScheduledEvent, World};
+use crate::driver::calls::Request;
+use crate::event_log::api_coverage;
+use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, Outcome};
+use crate::event_log::record::EventKind;
+use crate::rng::mix;
+use crate::run_plan::options::HarnessMutant;
+use crate::workload;
+use crate::workload::retries::{self, AttemptError};
+
+/// One call in this many has a deadline longer than the server's own request timeout, so that the
+/// server's error reaches the client.
+const LONG_DEADLINE_ONE_IN: u64 = 8;
+const LONG_DEADLINE_US: u64 = 12_000_000;
+
+impl World {
+    pub fn call(&mut self, node: usize, waiting: CallPurpose, method: Method, body: Bytes) -> u64 {
+        self.next_token += 1;
+        let token = self.next_token;
+        let waiting = match waiting {
+            CallPurpose::Op(op) => PendingCall::Op { op },
+            CallPurpose::Aside(op) => PendingCall::BackgroundOp { op },
+            CallPurpose::Hash => PendingCall::Hash,
+            CallPurpose::Content => PendingCall::Content,
+            CallPurpose::Probe => PendingCall::Probe,
+            CallPurpose::Change => PendingCall::Change,
+        };
+        if self.members[node].host.is_none() {
+            return token;
+        }
+        self.waiting.insert(token, (node, waiting));
+        let by = self.root_credentials();
+        self.turn(node, NodeInput::Call { id: CallId(token), method, body, credentials: by });
+        token
+    }
+
+    pub(super) fn start_client_op(&mut self, client: usize) {
+        let number = self.clients[client].next_number(&self.options);
+        if self.is_healed || self.options.less.has_reached_op_limit(number) {
+            return;
+        }
+        let node = self.clients[client].choose_node(self.members.len());
+        if self.members[node].is_retired {
+            self.clients[client].sticks_to = None;
+        }
+        if self.members[node].host.is_none() {
+            let think = self.clients[client].think_us(&self.options);
+            self.schedule(think, ScheduledEvent::Client { client });
+            return;
+        }
+        let ask = self.clients[client].next_request(&self.options);
+        self.drawn = self.drawn.max(number + 1);
+        if !self.options.less.keeps_op(number) {
+            let think = self.clients[client].think_us(&self.options);
+            self.schedule(think, ScheduledEvent::Client { client });
+            return;
+        }
+        let op = self.ops.len();
+        self.trace.record_with_detail(self.now, EventKind::Ask { op, client, node }, || {
+            format!("{ask:?}")
+        });
+        self.record_op(client, node, ask);
+        let deadline = self.rng.between(self.options.deadline_us / 2, self.options.deadline_us);
+        let is_patient = mix(number as u64).is_multiple_of(LONG_DEADLINE_ONE_IN);
+        self.schedule(
+            if is_patient { LONG_DEADLINE_US } else { deadline },
+            ScheduledEvent::Deadline { op },
+        );
+        self.in_flight.insert(op, InFlightOp::default());
+        self.attempt(op);
+    }
+
+    /// Sends an operation to its member, for the first time or again.
+    pub(super) fn attempt(&mut self, op: usize) {
+        let node = self.ops[op].node;
+        let Some(asking) = self.in_flight.get_mut(&op) else { return };
+        if self.members[node].host.is_none() {
+            // The member does not run.
+            return self.schedule(retries::BACKOFF_US, ScheduledEvent::Retry { op });
+        }
+        // The member may have restarted since the operation was made.
+        self.ops[op].incarnation = self.members[node].incarnation;
+        asking.attempts += 1;
+        asking.token = self.next_token + 1;
+        let (method, mut body) = workload::encode(&self.ops[op].ask);
+        if let (Some(HarnessMutant::StaleRead), OpRequest::Get { key, .. }) =
+            (self.options.bug, &self.ops[op].ask)
+        {
+            body = workload::encode(&OpRequest::Get { key: key.clone(), serializable: true }).1;
+        }
+        self.call(node, CallPurpose::Op(op), method, body);
+    }
+
+    /// Retries an operation on the next member, if etcd's client would after this error. Returns
+    /// whether it did.
+    pub(super) fn try_retry(&mut self, op: usize, failed: &AttemptError) -> bool {
+        let Some(asking) = self.in_flight.get(&op) else { return false };
+        let made = asking.attempts;
+        if made >= retries::ATTEMPTS_MAX || !retries::should_retry(&self.ops[op].ask, failed) {
+            return false;
+        }
+        let (client, count) = (self.ops[op].client, self.members.len());
+        if self.clients[client].sticks_to.is_none() {
+            let others = (1..=count).map(|step| (self.ops[op].node + step) % count);
+            let next = { others }.find(|node| self.members[*node].host.is_some());
+            self.ops[op].node = next.unwrap_or(self.ops[op].node);
+        }
+        self.schedule(retries::backoff_us(made, self.options.nodes), ScheduledEvent::Retry { op });
+        true
+    }
+
+    pub(super) fn on_deadline(&mut self, op: usize) {
+        let Some(InFlightOp { token, .. }) = self.in_flight.get(&op).copied() else { return };
+        let pending = self.waiting.remove(&token);
+        let mut outcome = Outcome::Unknown;
+        if self.options.bug == Some(HarnessMutant::LostWriteAcked) && self.ops[op].ask.is_write() {
+            let revision = self.clients[self.ops[op].client].revision_seen + 1;
+            outcome = Outcome::Ok { revision, answer: crate::event_log::history::OpResponse::Done };
+        }
+        self.complete_op(op, outcome);
+        if let Some((node, _)) = pending {
+            let token = CallId(token);
+            // A server that knows the call's deadline sees it expire. Otherwise it sees the client
+            // cancel.
+            let reports_deadline = token.0.is_multiple_of(2);
+            let end = if reports_deadline {
+                NodeInput::DeadlineExceeded { id: token }
+            } else {
+                NodeInput::Cancel { id: token }
+            };
+            self.turn(node, end);
+        }
+    }
+
+    pub(super) fn on_reply(&mut self, node: usize, token: CallId, result: Result<Bytes, Error>) {
+        api_coverage::record_reply(&result);
+        let Some((_, waiting)) = self.waiting.remove(&token.0) else { return };
+        match waiting {
+            PendingCall::Op { op } => {
+                if let Err(error) = &result
+                    && self.try_retry(op, &AttemptError::Said(error.clone()))
+                {
+                    return;
+                }
+                let ask = &self.ops[op].ask;
+                let made = self.in_flight.get(&op).map_or(1, |asking| asking.attempts);
+                let outcome =
+                    retries::final_outcome(made, ask, workload::decode_outcome(ask, result));
+                self.complete_op(op, outcome);
+            }
+            PendingCall::BackgroundOp { op } => {
+                self.number += 1;
+                self.errors.extend(result.as_ref().err().map(|error| (op, error.clone())));
+                self.ops[op].outcome = workload::decode_outcome(&self.ops[op].ask, result);
+                self.ops[op].returned = Some((self.now, self.number));
+            }
+            PendingCall::Generated(sent) => self.on_generated_reply(sent, result),
+            PendingCall::Hash => self.on_hash_response(node, result),
+            PendingCall::Content => self.on_content_response(node, result),
+            PendingCall::Probe => self.served[node] |= result.is_ok(),
+            // The result shows in the state of the cluster.
+            PendingCall::Change => {}
+            PendingCall::Donor { to } => self.on_state_fetched(node, to, result),
+        }
+    }
+
+    pub(super) fn complete_op(&mut self, op: usize, outcome: Outcome) {
+        self.in_flight.remove(&op);
+        let client = self.ops[op].client;
+        let (end, revision) = outcome.end();
+        let what = EventKind::Answer { op, client, end, revision };
+        self.trace.record_with_detail(self.now, what, || format!("{outcome:?}"));
+        self.clients[client].observe(&self.ops[op].ask, &outcome);
+        self.number += 1;
+        self.ops[op].outcome = outcome;
+        self.ops[op].returned = Some((self.now, self.number));
+        let mut think = self.clients[client].think_us(&self.options);
+        if self.ops.len() > self.options.ops_max {
+            think += SLOW_THINK_US;
+        }
+        self.schedule(think, ScheduledEvent::Client { client });
+    }
+
+    pub fn last_token(&self) -> u64 {
+        self.next_token
+    }
+
+    /// Checks that all calls up to a token have a response, if their member is running. Call it
+    /// after all faults have ended.
+    pub fn check_all_responded(&self, until: u64) -> CheckResult {
+        for (token, (node, waiting)) in self.waiting.range(..=until) {
+            let member = &self.members[*node];
+            let may_be_lost = match waiting {
+                PendingCall::Change => true,
+                PendingCall::Generated(sent) => {
+                    matches!(&sent.call.request, Request::Inspect(request) if request.may_be_lost())
+                }
+                _ => false,
+            };
+            if member.host.is_some() && member.is_member && !may_be_lost {
+                let detail = format!("n{}, token {token}: {waiting:?}", node + 1);
+                return Err(Failure::new(
+                    "Every request to a running member gets a response.",
+                    detail,
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Renews a lease at a member that has just ended its pause, and may not know that it is not
+    /// the leader any more. The call belongs to none of the clients.
+    pub(super) fn renew_lease_after_pause(&mut self, node: usize) {
+        let leases: Vec<i64> = self.raft.model.leases.keys().copied().collect();
+        if leases.is_empty() || self.members[node].host.is_none() {
+            return;
+        }
+        let ask = OpRequest::KeepAlive { id: *self.rng.pick(&leases) };
+        let (method, body) = workload::encode(&ask);
+        let op = self.ops.len();
+        self.record_op(self.clients.len(), node, ask);
+        self.call(node, CallPurpose::Aside(op), method, body);
+    }
+
+    /// Adds an operation that begins now. It takes an event number, because the order of events
+    /// decides which operation came first.
+    pub(super) fn record_op(&mut self, client: usize, node: usize, ask: OpRequest) {
+        self.ops.push(Op {
+            client,
+            node,
+            incarnation: self.members[node].incarnation,
+            ask,
+            called: (self.now, self.number),
+            returned: None,
+            outcome: Outcome::Unknown,
+        });
+        self.number += 1;
+    }
+}

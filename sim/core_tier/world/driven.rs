@@ -1,0 +1,187 @@
+//! The core tier as a [`Cluster`] for rules and outages.
+
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use norn_node::Method;
+
+use super::{CallPurpose, ScheduledEvent, World};
+use crate::checkers::model::Model;
+use crate::driver::calls::CallGenerator;
+use crate::driver::{Cluster, MemberStatus, MemberView, outage};
+use crate::event_log::history::{OpRequest, Outcome};
+use crate::event_log::record::EventKind;
+use crate::run_plan::disruption::Disruption;
+use crate::run_plan::fault::Direction;
+use crate::run_plan::options::Options;
+
+/// Runs a future that awaits nothing but this tier, which advances its time synchronously.
+pub(super) fn complete<T>(future: impl Future<Output = T>) -> T {
+    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(output) => output,
+        Poll::Pending => unreachable!("the core tier never suspends"),
+    }
+}
+
+impl World {
+    /// `healed_us`: when the fault phase ended.
+    pub(crate) fn run_outages(&mut self, healed_us: u64) {
+        if let Err(failure) = complete(outage::run_all(self, healed_us)) {
+            self.fail(failure);
+        }
+    }
+
+    fn reject(&mut self, links: Vec<(usize, usize)>, for_us: u64) {
+        links.iter().for_each(|(from, to)| self.report_down(*to, *from));
+        self.partition(links, for_us);
+    }
+}
+
+impl Cluster for World {
+    fn options(&self) -> &Options {
+        &self.options
+    }
+
+    fn now_us(&self) -> u64 {
+        self.now
+    }
+
+    fn has_failed(&self) -> bool {
+        self.failure.is_some()
+    }
+
+    fn members(&self) -> Vec<MemberView> {
+        let view = |(node, is_voter): (usize, bool)| {
+            let member = &self.members[node];
+            let status = member.host.as_ref().map(|host| {
+                let (applied, raft) = (host.node().applied(), host.node().raft());
+                MemberStatus { applied, term: raft.term().0, leader: raft.leader().0 }
+            });
+            MemberView { node, id: member.id, is_voter, incarnation: member.incarnation, status }
+        };
+        self.current_members().map(view).collect()
+    }
+
+    fn leader(&self) -> Option<usize> {
+        let term_if_leader = |node: usize| {
+            let raft = self.members[node].host.as_ref()?.node().raft();
+            raft.is_leader().then_some((raft.term(), node))
+        };
+        (0..self.members.len()).filter_map(term_if_leader).max().map(|(_, node)| node)
+    }
+
+    fn with_model<T>(&self, read: impl FnOnce(&Model) -> T) -> T {
+        read(&self.raft.model)
+    }
+
+    fn supports(&self, _: Disruption) -> bool {
+        true
+    }
+
+    fn is_healthy(&self, node: usize) -> bool {
+        self.members[node].host.as_ref().is_some_and(|host| host.node().is_healthy())
+    }
+
+    /// Messages that are still delayed are lost.
+    async fn settle(&mut self, _: u64) {
+        let until = self.now + self.options.election_us();
+        self.queue.retain(|(at, _), event| {
+            *at < until || !matches!(event, ScheduledEvent::Deliver { .. })
+        });
+        self.run_until(until + self.options.election_us());
+    }
+
+    async fn run_for(&mut self, us: u64) {
+        self.run_until(self.now + us);
+    }
+
+    fn note(&mut self, node: usize, text: impl FnOnce() -> String) {
+        self.trace.record_with_detail(self.now, EventKind::Log { node }, text);
+    }
+
+    fn disrupt(&mut self, node: usize, how: Disruption, for_us: u64) {
+        let (machines, until) = (self.members.len(), self.now + for_us);
+        match how {
+            Disruption::Kill | Disruption::PowerLoss => {
+                if self.members[node].host.is_some() {
+                    self.crash(node, matches!(how, Disruption::PowerLoss), for_us);
+                }
+            }
+            Disruption::Pause => self.pause(node, for_us),
+            Disruption::HangDisk => self.hang_disk(node, for_us),
+            Disruption::Isolate(direction) => {
+                self.partition(direction.links(node, machines), for_us);
+            }
+            Disruption::Reject => self.reject(Direction::Both.links(node, machines), for_us),
+            Disruption::RejectLeader => {
+                if let Some(leader) = Cluster::leader(self).filter(|leader| *leader != node) {
+                    self.reject(vec![(leader, node), (node, leader)], for_us);
+                }
+            }
+            Disruption::LoseAppends => drop(self.losing_appends.insert(node, until)),
+            Disruption::Lag => self.lagging = Some((node, until)),
+            Disruption::HangBackgroundWrites => self.stalled = Some((node, until)),
+        }
+    }
+
+    fn end_disruption(&mut self, node: usize, how: Disruption) {
+        match how {
+            Disruption::Kill | Disruption::PowerLoss => self.start(node),
+            Disruption::Pause => {
+                self.members[node].paused_until = self.now;
+                self.resume(node);
+            }
+            Disruption::HangDisk | Disruption::HangBackgroundWrites => {
+                self.hung.remove(&node);
+                (self.stalled, self.members[node].disk_armed) = (None, [false; 2]);
+                self.schedule_disk_completions(node);
+            }
+            Disruption::Isolate(_) | Disruption::Reject | Disruption::RejectLeader => {
+                self.restore_links();
+            }
+            Disruption::LoseAppends => drop(self.losing_appends.remove(&node)),
+            Disruption::Lag => self.lagging = None,
+        }
+    }
+
+    fn lose_next_snapshot(&mut self, is_lost: bool) {
+        self.loses_next_snapshot = is_lost;
+    }
+
+    fn change_membership(&mut self, node: usize) {
+        self.change_members(node);
+    }
+
+    fn submit(&mut self, node: usize, request: OpRequest) -> usize {
+        // A server forwards renewals to the member that it believes is the leader.
+        let host = self.members[node].host.as_ref();
+        let leader = host.and_then(|host| self.by_id.get(&host.node().raft().leader().0));
+        match (&request, leader) {
+            (OpRequest::KeepAlive { .. }, Some(leader)) => self.submit_op(*leader, &request),
+            _ => self.submit_op(node, &request),
+        }
+    }
+
+    fn outcome(&self, op: usize) -> Option<Outcome> {
+        self.ops[op].returned.map(|_| self.ops[op].outcome.clone())
+    }
+
+    fn describe(&self, op: usize) -> String {
+        format!("{:?}\nerror: {:?}", self.ops[op], self.errors.get(&op))
+    }
+
+    fn inspect(&mut self, node: usize) {
+        if let Some(call) = self.with_scene(|calls, scene| calls.draw_required(scene, node)) {
+            self.send_call(call);
+        }
+    }
+
+    fn with_calls<T>(&self, read: impl FnOnce(&CallGenerator) -> T) -> T {
+        read(&self.calls)
+    }
+
+    fn administer(&mut self, node: usize, method: Method, body: Bytes) {
+        self.call(node, CallPurpose::Change, method, body);
+    }
+}

@@ -1,0 +1,259 @@
+//! Injecting faults, and healing them.
+
+use norn_node::{Method, NodeInput};
+use norn_proto::etcdserverpb as pb;
+use prost::Message as _;
+
+use super::{CallPurpose, ScheduledEvent, World};
+use crate::checkers::invariants::versions::NEWEST;
+use crate::core_tier::member::CrashPoint;
+use crate::core_tier::network::Network;
+use crate::event_log::record::EventKind;
+use crate::rng::{Rng, mix};
+use crate::run_plan::fault::{Fault, TargetedFault};
+
+/// Interval at which the operator checks for alarms.
+const ALARM_CHECK_INTERVAL_US: u64 = 700_000;
+/// One in this many pauses hangs the disk instead of the process.
+const PAUSES_PER_HANG: u64 = 4;
+/// Of this many partitions, one only resets connections, and two reject them.
+const PARTITION_STYLES: u64 = 6;
+
+impl World {
+    pub(super) fn inject(&mut self, fault: Fault) {
+        let kind = EventKind::Fault { kind: fault.kind(), node: fault.node() };
+        self.trace.record_with_detail(self.now, kind, || format!("{fault:?}"));
+        match fault {
+            Fault::Crash { node, power, in_batches, sends, down_us, boot_syncs } => {
+                let node = self.fault_target(node);
+                if self.members[node].host.is_none() {
+                    return;
+                }
+                self.members[node].boot_syncs = boot_syncs;
+                if in_batches == 0 {
+                    self.crash(node, power, down_us);
+                } else {
+                    let point = CrashPoint { batches: in_batches, power, sends, down_us };
+                    self.members[node].crash_in = Some(point);
+                }
+            }
+            Fault::Blackout { power, down_us } => {
+                for node in 0..self.members.len() {
+                    if self.members[node].host.is_some() {
+                        self.crash(node, power, down_us + node as u64 * 1_000);
+                    }
+                }
+            }
+            Fault::Partition { draw, for_us } => {
+                let leader = self.leader();
+                let mut rng = Rng::new(draw);
+                let links = Network::draw_partition(&mut rng, self.members.len(), leader);
+                // A firewall may reject instead of dropping. If the links then stay up, only the
+                // connections were reset, as by a proxy that restarts.
+                let style = mix(draw) % PARTITION_STYLES;
+                for (from, to) in links.iter().filter(|_| style <= 2) {
+                    self.report_down(*to, *from);
+                }
+                if style != 0 {
+                    self.partition(links, for_us);
+                }
+            }
+            Fault::Pause { node, for_us } => self.pause_or_hang(self.fault_target(node), for_us),
+            Fault::FailSync { node, nth } => {
+                let node = self.fault_target(node);
+                if self.members[node].host.is_some() {
+                    self.members[node].disk.inner.fail_sync(nth);
+                    self.members[node].may_fail = true;
+                }
+            }
+            Fault::Rot { node, draw, down_us } => {
+                self.corrupt_disk(self.fault_target(node), draw, down_us);
+            }
+            Fault::Unreadable { node, nth, at_start, down_us } => {
+                self.inject_read_error(self.fault_target(node), nth, at_start, down_us);
+            }
+            Fault::Stray { node, nth, draw } => {
+                self.misdirect_write(self.fault_target(node), nth, draw);
+            }
+            Fault::Upgrade { node, down_us } => {
+                self.members[node].version = NEWEST;
+                if self.members[node].host.is_some() {
+                    self.crash(node, false, down_us);
+                }
+            }
+            Fault::Full { node, room_bytes, for_us } => {
+                let node = self.fault_target(node);
+                let disk = &self.members[node].disk.inner;
+                disk.limit_bytes(Some(disk.used_bytes() + room_bytes));
+                self.counts.full_disks += 1;
+                self.schedule(for_us, ScheduledEvent::FreeDiskSpace { node });
+            }
+            Fault::Transfer { node } => {
+                self.turn(self.fault_target(node), NodeInput::TransferLeadership);
+            }
+            Fault::AtElection { act, after_us, for_us } => {
+                self.at_election = Some((act, after_us, for_us));
+            }
+            Fault::Upon { node, act, for_us } => match act {
+                TargetedFault::Pause => self.pause(node, for_us),
+                TargetedFault::Crash if self.members[node].host.is_some() => {
+                    self.crash(node, true, for_us);
+                }
+                TargetedFault::Crash => {}
+                TargetedFault::Isolate(way) => {
+                    self.partition(way.links(node, self.members.len()), for_us);
+                }
+            },
+            Fault::PauseLeader { for_us } => {
+                if let Some(node) = self.leader() {
+                    self.pause_or_hang(node, for_us);
+                }
+            }
+        }
+    }
+
+    /// Pauses a process or, occasionally, hangs only its disk, for twice as long.
+    fn pause_or_hang(&mut self, node: usize, for_us: u64) {
+        match mix(for_us).is_multiple_of(PAUSES_PER_HANG) {
+            true => self.hang_disk(node, 2 * for_us),
+            false => self.pause(node, for_us),
+        }
+    }
+
+    /// The disk's writes neither complete nor fail, while the process keeps running.
+    pub(super) fn hang_disk(&mut self, node: usize, for_us: u64) {
+        self.trace.record_with_detail(self.now, EventKind::Log { node }, || {
+            format!("disk hangs for {for_us} us")
+        });
+        self.hung.insert(node, self.now + for_us);
+    }
+
+    /// Tells `observer` that its connections from `peer` were reset, and a new one refused.
+    pub(super) fn report_down(&mut self, observer: usize, peer: usize) {
+        let latency_us = self.options.latency_us;
+        let delay = latency_us + mix(self.now + observer as u64) % (4 * latency_us + 1);
+        let input = NodeInput::PeerDown { peer: self.members[peer].id };
+        let incarnation = self.members[observer].incarnation;
+        self.schedule(delay, ScheduledEvent::Input { node: observer, incarnation, input });
+    }
+
+    /// Schedules the fault that is waiting for a leader election.
+    pub(super) fn on_elected(&mut self, node: usize) {
+        let Some((act, after_us, for_us)) = self.at_election.take() else { return };
+        if self.options.member_every_us > 0 {
+            // The former leader may have left a membership change unfinished. This one then
+            // overlaps with it.
+            self.schedule(after_us / 2, ScheduledEvent::Change { node });
+        }
+        let fault = Fault::Upon { node, act, for_us };
+        self.schedule(after_us, ScheduledEvent::Fault { fault });
+    }
+
+    /// Pauses a member and queues its inputs. After the pause, client calls may be handled before
+    /// peer messages, because they use different connections.
+    pub(super) fn pause(&mut self, node: usize, for_us: u64) {
+        self.trace.record(self.now, EventKind::Pause { node, for_us });
+        self.members[node].paused_until = self.now + for_us;
+        self.members[node].calls_first = for_us.is_multiple_of(2);
+        self.schedule(for_us, ScheduledEvent::Resume { node });
+    }
+
+    pub(super) fn resume(&mut self, node: usize) {
+        let member = &mut self.members[node];
+        if member.paused_until > self.now {
+            return;
+        }
+        let mut inputs = member.take_held_inputs();
+        if std::mem::take(&mut member.calls_first) {
+            member.is_waking = true;
+            self.renew_lease_after_pause(node);
+            let is_call = |input: &mut NodeInput| matches!(input, NodeInput::Call { .. });
+            let calls = inputs.extract_if(.., is_call).collect();
+            self.turns(node, calls);
+            // Peer messages follow one by one.
+            inputs.into_iter().for_each(|input| self.turn(node, input));
+            self.members[node].is_waking = false;
+            return;
+        }
+        self.turns(node, inputs);
+    }
+
+    pub(super) fn partition(&mut self, links: Vec<(usize, usize)>, for_us: u64) {
+        for (a, b) in &links {
+            self.trace.record(self.now, EventKind::Cut { from: *a, to: *b });
+            let id = self.members[*b].id;
+            self.deliver_input_later(*a, NodeInput::PeerActive { peer: id, is_active: false });
+        }
+        self.network.cut(links);
+        self.counts.partitions += 1;
+        self.partitions += 1;
+        self.schedule(for_us, ScheduledEvent::RestoreLinks { count: self.partitions });
+    }
+
+    /// Ends all faults. From now on, the cluster has to recover.
+    pub fn heal(&mut self) {
+        (self.is_healed, self.lagging, self.stalled) = (true, None, None);
+        self.hung.clear();
+        self.losing_appends.clear();
+        self.trace.record(self.now, EventKind::Heal);
+        self.partitions += 1;
+        self.network.heal();
+        self.restore_links();
+        for node in 0..self.members.len() {
+            self.members[node].crash_in = None;
+            self.members[node].paused_until = 0;
+            self.members[node].disk.inner.limit_bytes(None);
+            self.members[node].disk.inner.clear_media_faults();
+            self.members[node].disk_armed = [false; 2];
+            self.schedule_disk_completions(node);
+            self.schedule(0, ScheduledEvent::Resume { node });
+            self.schedule(1, ScheduledEvent::Start { node });
+        }
+        if self.options.quota_bytes > 0 {
+            self.raise_quotas();
+        }
+    }
+
+    /// Pauses the leader once more, after the cluster has recovered and the clients have finished.
+    /// If it wrongly renews leases because it does not know that it was deposed, no later renewal
+    /// or election masks that.
+    pub fn final_leader_pause(&mut self) {
+        let for_us = self.options.last_pause_us;
+        let Some(node) = self.leader().filter(|_| for_us > 0) else { return };
+        // An even duration makes the member handle client calls first.
+        self.pause(node, for_us & !1);
+        self.run_until(self.now + for_us + 1);
+    }
+
+    /// Raises the quota of all members, which requires a restart.
+    fn raise_quotas(&mut self) {
+        for node in 0..self.members.len() {
+            self.members[node].config.quota_bytes = -1;
+            if self.members[node].host.is_some() {
+                self.crash(node, false, 1_000);
+            }
+        }
+    }
+
+    /// Compacts the history and disarms alarms, so that there is space again.
+    pub(super) fn clear_alarms(&mut self) {
+        self.schedule(ALARM_CHECK_INTERVAL_US, ScheduledEvent::ClearAlarms);
+        // A learner would reject these calls.
+        let full = |node: &usize| {
+            let host = self.members[*node].host.as_ref();
+            host.is_some_and(|host| host.node().alarms().next().is_some())
+                && !self.membership.is_learner(self.members[*node].id)
+        };
+        let Some(node) = (0..self.members.len()).find(full) else { return };
+        let Some(host) = &self.members[node].host else { return };
+        let revision = host.node().store().current();
+        let alarms: Vec<(u64, i32)> = host.node().alarms().collect();
+        let body = pb::CompactionRequest { revision, physical: false }.encode_to_vec();
+        self.call(node, CallPurpose::Change, Method::Compact, body.into());
+        for (member_id, alarm) in alarms {
+            let action = pb::alarm_request::AlarmAction::Deactivate.into();
+            let body = pb::AlarmRequest { action, member_id, alarm }.encode_to_vec();
+            self.call(node, CallPurpose::Change, Method::Alarm, body.into());
+        }
+    }
+}

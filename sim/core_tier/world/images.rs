@@ -1,0 +1,60 @@
+//! State images: between two turns, a member is serialized and replaced by a deserialized copy on
+//! the same disk. No other member or client may notice.
+
+use std::convert::Infallible;
+
+use bytes::Bytes;
+use norn_node::{Host, Node};
+
+use super::World;
+use crate::core_tier::disk::SimDisk;
+use crate::event_log::history::Failure;
+
+/// Maximum number of images per run. Members whose messages are reordered may resend tens of
+/// thousands of them. That makes as many turns, and each image is large.
+const IMAGES_MAX: u64 = 500;
+
+impl World {
+    pub(super) fn resume_from_image(&mut self, node: usize) {
+        self.counts.turns += 1;
+        let every = self.options.image_every_turns;
+        let is_due = every > 0 && self.counts.turns.is_multiple_of(every);
+        if !is_due || self.counts.images >= IMAGES_MAX {
+            return;
+        }
+        let member = &mut self.members[node];
+        let Some(host) = member.host.as_ref().filter(|host| host.node().can_be_imaged()) else {
+            return;
+        };
+        let image = serialize_image(host.node());
+        let image_failure = |why: &str| {
+            Failure::new(
+                "A member can resume from its state image.",
+                format!("n{}: {why}", node + 1),
+            )
+        };
+        let failure = match Node::resume(member.disk.clone(), image.clone()) {
+            // Clients that are reading a large range response would have to switch to the copy.
+            Ok((_, readers)) if !readers.is_empty() => return,
+            Ok((resumed, _)) if serialize_image(&resumed) == image => {
+                member.host = Some(
+                    Host::new(resumed, member.disk.clone()).with_long_ranges().with_watch_parts(),
+                );
+                self.counts.images += 1;
+                return;
+            }
+            Ok(_) => image_failure("the copy serializes differently"),
+            Err(error) => image_failure(&error.to_string()),
+        };
+        self.fail(failure);
+    }
+}
+
+fn serialize_image(node: &Node<SimDisk>) -> Bytes {
+    let mut bytes = Vec::new();
+    let Ok(()) = node.image().write(|chunk| {
+        bytes.extend_from_slice(chunk);
+        Ok::<(), Infallible>(())
+    });
+    bytes.into()
+}

@@ -1,0 +1,66 @@
+//! Large range responses, which a server reads in chunks. The member's state may change between
+//! chunks.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use bytes::Bytes;
+use norn_node::{CallId, ChunkedRange, Error, NodeInput, RangeStep};
+
+use super::{ScheduledEvent, World};
+use crate::core_tier::panics;
+
+/// Time between two chunks for a fast client, in microseconds: only the server's own delay.
+const PAUSE_US: u64 = 300;
+/// The same for a slow client, which is one in `SLOW_ONE_IN`. Long enough for compactions to happen
+/// in between.
+const SLOW_PAUSE_US: u64 = 100_000;
+const SLOW_ONE_IN: u64 = 4;
+
+pub(super) struct LongRange {
+    pub(super) token: CallId,
+    pub(super) chunks: ChunkedRange,
+    pub(super) read: Vec<u8>,
+}
+
+/// Whether the client of a call reads slowly during the fault phase.
+fn is_slow(token: CallId) -> bool {
+    token.0.is_multiple_of(SLOW_ONE_IN)
+}
+
+impl World {
+    pub(super) fn schedule_range_chunk(&mut self, node: usize, range: LongRange) {
+        let incarnation = self.members[node].incarnation;
+        let range = Box::new(range);
+        let is_slow = is_slow(range.token) && !self.is_healed;
+        let pause = self.rng.heavy_tailed(if is_slow { SLOW_PAUSE_US } else { PAUSE_US });
+        self.schedule(pause, ScheduledEvent::Read { node, incarnation, range });
+    }
+
+    pub(super) fn read_range_chunk(&mut self, node: usize, mut range: LongRange) {
+        let member = &self.members[node];
+        let Some(host) = &member.host else { return };
+        if member.paused_until > self.now {
+            return self.schedule_range_chunk(node, range);
+        }
+        let read = || panics::capture(|| range.chunks.next(host.node()));
+        let Ok(chunk) = catch_unwind(AssertUnwindSafe(read)) else {
+            return self.on_panic(node, "in a large range response");
+        };
+        let result = match chunk {
+            Ok(RangeStep::Later | RangeStep::Length(_)) => {
+                return self.schedule_range_chunk(node, range);
+            }
+            Ok(RangeStep::Bytes(bytes)) => {
+                range.read.extend_from_slice(&bytes);
+                return self.schedule_range_chunk(node, range);
+            }
+            Ok(RangeStep::Over) => Ok(Bytes::from(range.read)),
+            Err(Error::Storage(reason)) => {
+                self.turn(node, NodeInput::Fail { reason: reason.clone() });
+                Err(Error::Storage(reason))
+            }
+            Err(error) => Err(error),
+        };
+        self.on_reply(node, range.token, result);
+    }
+}

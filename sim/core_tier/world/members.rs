@@ -1,0 +1,616 @@
+//! Member lifecycle: starts, turns, disk completions and crashes.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use norn_node::{Config, Error, Host, Inspection, Method, Node, NodeEvent, NodeInput, Start};
+use norn_storage::{DiskRead, FileName};
+
+use super::long_ranges::LongRange;
+use super::{PendingCall, QUEUES, ScheduledEvent, World};
+use crate::checkers::invariants::bounds;
+use crate::checkers::invariants::versions::NEWEST;
+use crate::core_tier::disk::SimDisk;
+use crate::core_tier::member::{Clock, CrashPoint, Member, TurnOutputs};
+use crate::core_tier::{damage, panics};
+use crate::event_log::api_coverage;
+use crate::event_log::history::{Failure, Outcome};
+use crate::event_log::record::{EventKind, NodeStatus};
+use crate::rng::{Rng, mix};
+use crate::run_plan::fault::{Fault, TargetedFault};
+use crate::run_plan::options::{HarnessMutant, Options, checkpoint_interval_ms, watch_limits};
+use crate::workload::retries::AttemptError;
+
+/// How long a member keeps running after it learns of its removal.
+const STOP_AFTER_REMOVAL_US: u64 = 1_000_000;
+
+/// Maximum request size in runs with large values. It fits a hundred values of 4 kB.
+const LONG_REQUEST_BYTES: usize = 450_000;
+
+/// Time from the restart after a failed sync to a power loss. Enough for elections and a few
+/// hundred writes.
+const POWER_LOSS_DELAY_US: u64 = 1_000_000;
+/// Number of alternative power losses that are tried on copies of a disk.
+const ALTERNATIVE_POWER_LOSSES: u64 = 24;
+
+/// One in so many reads misses the page cache. Each start of a member draws one. 0: none.
+const PAGE_CACHE_MISSES: [u64; 4] = [0, 0, 1, 5];
+/// A member carries on correctly after this warning, and so would hide the bug that caused it.
+const FALLBACK: &str = "index image not used";
+/// Its valid causes: a failed read, and a power loss between an image and its checkpoint.
+const FALLBACK_CAUSES: [&str; 2] = ["injected", "newer than the revision log"];
+
+impl World {
+    pub(super) fn start(&mut self, node: usize) {
+        let member = &mut self.members[node];
+        if member.host.is_some() || !(member.is_member || member.is_leaving) {
+            return;
+        }
+        if !member.is_founder {
+            match self.membership.join(member.id) {
+                Some(start) => member.config.start = start,
+                None if member.was_open => {}
+                // The member was removed before its first start. It must not bootstrap a cluster of
+                // its own.
+                None => return,
+            }
+        }
+        let boot_syncs = std::mem::take(&mut member.boot_syncs);
+        if boot_syncs > 0 && !self.is_healed {
+            member.disk.inner.freeze_at_sync(boot_syncs);
+            member.may_fail = true;
+        }
+        let boot_read = std::mem::take(&mut member.boot_read);
+        if boot_read > 0 && !self.is_healed {
+            member.disk.inner.fail_read(boot_read);
+        }
+        member.disk.inner.defer(false);
+        let mut disk = member.disk.clone();
+        let (config, clock) = (member.config.clone(), member.clock);
+        let (reader, now) = (disk.clone(), clock.time_at(self.now));
+        let (ops_before, before) = (disk.inner.ops(), disk.inner.snapshot_image());
+        let open = || {
+            let inspection = Inspection::new(reader, &config)?;
+            // An intact disk never has a missing store. If it seems to, `open` reports why.
+            let may_fetch = member.is_rotten && member.disk.inner.unreadable().is_none();
+            if may_fetch && inspection.missing_state().is_some() {
+                return Ok(None);
+            }
+            inspection.open(&mut disk, config, now).map(Some)
+        };
+        let opened = catch_unwind(AssertUnwindSafe(|| panics::capture(open)));
+        if let Ok(Ok(Some(_))) = opened
+            && let Err(failure) =
+                damage::check_quarantine(&before, &member.disk.inner.snapshot_image())
+        {
+            return self.fail(failure);
+        }
+        match opened {
+            Ok(Ok(None)) => return self.fetch_state(node),
+            Err(_) => return self.on_panic(node, "during startup"),
+            Ok(Err(error)) if member.disk.inner.is_frozen() => {
+                self.counts.boot_crashes += 1;
+                self.trace.record_with_detail(self.now, EventKind::StartCut { node }, || {
+                    error.to_string()
+                });
+                return self.crash(node, true, 100_000);
+            }
+            Ok(Err(error)) if member.disk.inner.unreadable().is_some() => {
+                self.trace.record_with_detail(self.now, EventKind::StartCut { node }, || {
+                    error.to_string()
+                });
+                return self.on_read_error(node, &error.to_string());
+            }
+            // There is no space for crash recovery. The operator frees some and retries.
+            Ok(Err(error)) if member.disk.inner.is_limited() => {
+                self.counts.boot_crashes += 1;
+                self.trace.record_with_detail(self.now, EventKind::StartCut { node }, || {
+                    error.to_string()
+                });
+                return self.schedule(500_000, ScheduledEvent::Start { node });
+            }
+            Ok(Err(error)) if self.damaged_wals.contains(&node) => {
+                if member.disk.inner.ops() != ops_before {
+                    let detail = format!("n{}: {error}", node + 1);
+                    return self
+                        .fail(Failure::new("A refused start leaves the disk unchanged.", detail));
+                }
+                self.counts.refused += 1;
+                self.trace.record_with_detail(self.now, EventKind::StartCut { node }, || {
+                    error.to_string()
+                });
+                return self.replace_member(node);
+            }
+            Ok(Err(error)) => {
+                let disk = &member.disk;
+                let files = ["member/wal", "member/snap", "member/rev"]
+                    .map(|dir| (dir, disk.list(&FileName::new(dir)).unwrap_or_default()));
+                return self.fail(Failure::new(
+                    "A member restarts after every crash.",
+                    format!("n{}: {error}\non its disk: {files:?}", node + 1),
+                ));
+            }
+            Ok(Ok(Some(opened))) => {
+                member.disk.inner.defer(true);
+                let draw = crate::rng::mix(
+                    self.options.seed ^ (node as u64) << 48 ^ member.incarnation << 32,
+                );
+                // Like other disk faults, misses depend on what the member's own cache holds.
+                let Options {
+                    unreadable_every_us,
+                    rot_every_us,
+                    sync_failure_every_us,
+                    stray_every_us,
+                    ..
+                } = self.options;
+                if unreadable_every_us | rot_every_us | sync_failure_every_us | stray_every_us > 0 {
+                    member.disk.inner.miss_page_cache(
+                        PAGE_CACHE_MISSES[draw as usize % PAGE_CACHE_MISSES.len()],
+                    );
+                }
+                member.was_open = true;
+                member.incarnation += 1;
+                member.disk_armed = [false; 2];
+                member.inbox.clear();
+                member.paused_until = 0;
+                member.wake_at = u64::MAX;
+                member.host = Some(Host::new(opened, disk).with_long_ranges().with_watch_parts());
+            }
+        }
+        self.raft.on_restart(self.members[node].id);
+        let incarnation_number = self.members[node].incarnation;
+        self.trace.record(self.now, EventKind::Start { node, life: incarnation_number });
+        let mut inputs = vec![NodeInput::Wake];
+        inputs.extend(self.connect_peers(node));
+        self.turns(node, inputs);
+    }
+
+    pub(super) fn deliver_input_later(&mut self, node: usize, input: NodeInput) {
+        let delay = self.network.delay();
+        let incarnation = self.members[node].incarnation;
+        self.schedule(delay, ScheduledEvent::Input { node, incarnation, input });
+    }
+
+    pub fn crash(&mut self, node: usize, power: bool, down_us: u64) {
+        let seed = self.rng.next();
+        let member = &mut self.members[node];
+        if self.options.bug == Some(HarnessMutant::DiskForgotten) {
+            member.disk = SimDisk::new(false);
+        } else if power {
+            member.disk.inner.crash(seed);
+        } else {
+            member.disk.inner.kill(seed);
+        }
+        member.disk.clear_sim_batches();
+        self.counts.crashes += 1;
+        self.trace.record(self.now, EventKind::Crash { node, power });
+        self.on_process_exit(node);
+        // A machine without power resets no connections.
+        for other in (0..self.members.len()).filter(|other| !power && *other != node) {
+            self.report_down(other, node);
+        }
+        self.schedule(down_us, ScheduledEvent::Start { node });
+    }
+
+    /// Handles the exit of a process: its clients, watchers and peers notice it.
+    pub(super) fn on_process_exit(&mut self, node: usize) {
+        let member = &mut self.members[node];
+        member.host = None;
+        member.incarnation += 1;
+        member.crash_in = None;
+        member.may_fail = false;
+        let lost: Vec<u64> = self
+            .waiting
+            .iter()
+            .filter(|(_, (on, _))| *on == node)
+            .map(|(token, _)| *token)
+            .collect();
+        for token in lost {
+            if let Some((_, PendingCall::Op { op })) = self.waiting.remove(&token)
+                && !self.try_retry(op, &AttemptError::Broken)
+            {
+                self.complete_op(op, Outcome::Unknown);
+            }
+        }
+        for watcher in 0..self.watchers.len() {
+            if self.watchers[watcher].on.is_some_and(|(on, _)| on == node) {
+                self.watchers[watcher].on = None;
+                self.trace.record(self.now, EventKind::Unwatch { watcher });
+                let delay = self.rng.heavy_tailed(200_000);
+                self.schedule(delay, ScheduledEvent::Watch { watcher });
+            }
+        }
+        let cut: Vec<u64> =
+            self.transfers.iter().filter(|(_, t)| t.to == node).map(|(n, _)| *n).collect();
+        for number in cut {
+            self.finish_transfer(number, false);
+        }
+        let id = self.members[node].id;
+        for other in (0..self.members.len()).filter(|other| *other != node) {
+            self.deliver_input_later(other, NodeInput::PeerActive { peer: id, is_active: false });
+        }
+    }
+
+    pub(super) fn turn(&mut self, node: usize, input: NodeInput) {
+        self.turns(node, vec![input]);
+    }
+
+    pub(super) fn turns(&mut self, node: usize, inputs: Vec<NodeInput>) {
+        api_coverage::record_inputs(&inputs);
+        let member = &mut self.members[node];
+        let Some(host) = &mut member.host else { return };
+        if member.paused_until > self.now {
+            member.hold_inputs(inputs);
+            return;
+        }
+        let now = member.clock.time_at(self.now);
+        member.applied_before = host.node().applied();
+        let queued = |disk: &SimDisk| QUEUES.iter().map(|q| disk.inner.waiting(*q)).sum::<usize>();
+        let before = queued(&member.disk);
+        let could_read = member.disk.inner.unreadable().is_none();
+        let is_export =
+            |input: &NodeInput| matches!(input, NodeInput::Call { method: Method::Export, .. });
+        let had_exports = host.node().export_count() > 0 || inputs.iter().any(is_export);
+        let mut outputs = TurnOutputs::default();
+        let result = catch_unwind(AssertUnwindSafe(|| {
+            panics::capture(|| host.run_turn(now, inputs, &mut outputs))
+        }));
+        let Ok(deadline) = result else {
+            return self.on_panic(node, "in a turn");
+        };
+        let has_failed = host.node().has_failed();
+        if let (true, false, Some(file)) = (could_read, has_failed, member.disk.inner.unreadable())
+        {
+            // Only an export may fail without stopping the member. The real server then scrubs;
+            // here the disk is repaired.
+            let error = outputs.replies.iter().find_map(|(_, result)| match result {
+                Err(Error::Storage(reason)) if had_exports => Some(reason.clone()),
+                _ => None,
+            });
+            if let Some(reason) = error {
+                return self.on_read_error(node, &reason);
+            }
+            let detail = format!("n{} could not read {file}, but kept running", node + 1);
+            return self.fail(Failure::new("A member that cannot read its disk stops.", detail));
+        }
+        // A failed member keeps its pending calls, and one that is resuming from a pause may not
+        // know yet which clients are gone.
+        let calls = || self.waiting.values().filter(|(at, _)| *at == node).count();
+        let is_excused = has_failed || member.is_waking || !member.inbox.is_empty();
+        let waiting =
+            if is_excused { Ok(()) } else { bounds::check_abandoned_calls(host.node(), calls) };
+        let scrubbed = || match member.is_rotten || has_failed {
+            true => Ok(()),
+            false => super::repair::scrub_new_files(host.node(), &member.disk.inner),
+        };
+        if let Err(failure) =
+            waiting.and_then(|()| self.raft.observe(host.node())).and_then(|()| scrubbed())
+        {
+            self.fail(failure);
+            return;
+        }
+        self.times.observe(self.now, self.raft.model.applied);
+        self.trace.record_status(self.now, node, NodeStatus::from_node(host.node()));
+        let due_steps = match self.is_healed {
+            false => self.rules.observe(self.now, (node, member.incarnation), host.node()),
+            true => Vec::new(),
+        };
+        let stored = member.disk.take_snapshot_completions();
+        let submitted = queued(&member.disk).saturating_sub(before) as u64;
+        let incarnation = member.incarnation;
+        let wake_at = member.clock.sim_time_of(deadline).max(self.now + 60);
+        if wake_at < member.wake_at || member.wake_at <= self.now {
+            member.wake_at = wake_at;
+            self.schedule(
+                wake_at - self.now,
+                ScheduledEvent::Wake { node, incarnation, at: wake_at },
+            );
+        }
+        for due in due_steps {
+            self.schedule(due.step.after_us, ScheduledEvent::RuleStep(due));
+        }
+        for (number, result) in stored {
+            self.schedule(0, ScheduledEvent::Stored { number, result });
+        }
+        let crash = self.crash_point(node, submitted);
+        if crash.is_none_or(|point| point.sends) {
+            self.dispatch_outputs(node, outputs);
+        }
+        if self.members[node].incarnation != incarnation || self.failure.is_some() {
+            return;
+        }
+        if let Some(point) = crash {
+            return self.crash(node, point.power, point.down_us);
+        }
+        self.schedule_disk_completions(node);
+        self.resume_from_image(node);
+    }
+
+    pub(super) fn crash_point(&mut self, node: usize, submitted: u64) -> Option<CrashPoint> {
+        let point = self.members[node].crash_in.as_mut()?;
+        if point.batches > submitted {
+            point.batches -= submitted;
+            return None;
+        }
+        self.members[node].crash_in.take()
+    }
+
+    pub(super) fn schedule_disk_completions(&mut self, node: usize) {
+        for (at, queue) in QUEUES.iter().enumerate() {
+            let member = &self.members[node];
+            if member.disk_armed[at] || member.disk.inner.waiting(*queue) == 0 {
+                continue;
+            }
+            let mut delay = self.rng.between(self.options.disk_us / 4, self.options.disk_us * 2);
+            if self.rng.chance_permille(self.options.slow_disk_permille) && !self.is_healed {
+                delay += self.rng.heavy_tailed(300_000);
+            }
+            self.members[node].disk_armed[at] = true;
+            let incarnation = self.members[node].incarnation;
+            self.schedule(delay, ScheduledEvent::DiskDone { node, incarnation, queue: at });
+        }
+    }
+
+    pub(super) fn on_disk_completion(&mut self, node: usize, incarnation: u64, queue: usize) {
+        let member = &mut self.members[node];
+        if member.incarnation != incarnation {
+            return;
+        }
+        if let Some((_, until)) =
+            self.stalled.filter(|(of, until)| *of == node && *until > self.now)
+            && QUEUES[queue] == norn_storage::DiskQueue::Bulk
+        {
+            return self
+                .schedule(until - self.now, ScheduledEvent::DiskDone { node, incarnation, queue });
+        }
+        if let Some(until) = self.hung.get(&node).filter(|until| **until > self.now) {
+            return self
+                .schedule(until - self.now, ScheduledEvent::DiskDone { node, incarnation, queue });
+        }
+        member.disk_armed[queue] = false;
+        member.disk.inner.complete_next(QUEUES[queue]);
+        self.record_misdirected_write(node);
+        self.turn(node, NodeInput::Wake);
+        if self.members[node].incarnation == incarnation {
+            self.schedule_disk_completions(node);
+        }
+    }
+
+    /// Carries out the outputs of a node, in order.
+    pub(super) fn dispatch_outputs(&mut self, node: usize, outputs: TurnOutputs) {
+        for message in outputs.sent {
+            self.send(node, message);
+        }
+        for (token, result) in outputs.replies {
+            self.on_reply(node, token, result);
+        }
+        for (token, chunks) in outputs.ranges {
+            self.schedule_range_chunk(node, LongRange { token, chunks, read: Vec::new() });
+        }
+        for (stream, response) in outputs.watch {
+            self.on_watch_output(node, stream, response);
+        }
+        for event in outputs.events {
+            self.on_node_event(node, event);
+        }
+    }
+
+    pub(super) fn on_node_event(&mut self, node: usize, event: NodeEvent) {
+        match event {
+            NodeEvent::Raft(line) => {
+                self.trace
+                    .record_with_detail(self.now, EventKind::Log { node }, || line.text.clone());
+            }
+            NodeEvent::Log { text, fields, .. } => {
+                self.trace.record_with_detail(self.now, EventKind::Log { node }, || {
+                    format!("{text} {fields:?}")
+                });
+                if text.starts_with(FALLBACK)
+                    && !self.members[node].is_rotten
+                    && !fields
+                        .iter()
+                        .any(|(_, value)| FALLBACK_CAUSES.iter().any(|end| value.ends_with(end)))
+                {
+                    let detail = format!("n{}: {text} {fields:?}", node + 1);
+                    self.fail(Failure::new(
+                        "A member with an intact disk needs no fallback.",
+                        detail,
+                    ));
+                }
+            }
+            NodeEvent::Proposed { .. } => {}
+            NodeEvent::LeaderChanged { leader } => {
+                self.trace.record_with_detail(self.now, EventKind::Leader { node }, || {
+                    format!("{:x}", leader.0)
+                });
+                if leader.0 == self.members[node].id {
+                    self.on_elected(node);
+                }
+            }
+            NodeEvent::Serving => {}
+            NodeEvent::MembersChanged => self.on_members_changed(node),
+            NodeEvent::SendSnapshot { message, file } => self.send_snapshot(node, message, file),
+            NodeEvent::Removed if !self.membership.has(self.members[node].id) => {
+                self.schedule(STOP_AFTER_REMOVAL_US, ScheduledEvent::Retire { node });
+            }
+            NodeEvent::Removed => {
+                let detail = format!("n{}", node + 1);
+                self.fail(Failure::new("A member is removed only on request.", detail));
+            }
+            NodeEvent::Failed { reason } => {
+                self.trace
+                    .record_with_detail(self.now, EventKind::Failed { node }, || reason.clone());
+                let member = &self.members[node];
+                // A full disk is one of the reasons: a member stops if it has no space for the
+                // snapshot that a leader sent.
+                let has_damage =
+                    member.host.as_ref().is_some_and(|host| host.node().store_damage().is_some());
+                if member.disk.inner.unreadable().is_some() {
+                    self.on_read_error(node, &reason);
+                } else if member.is_rotten && has_damage {
+                    self.restart_to_repair(node, false);
+                } else if member.may_fail {
+                    self.counts.failed_syncs += 1;
+                    self.restart_after_failed_sync(node);
+                } else if member.disk.inner.is_limited() {
+                    self.counts.failed_syncs += 1;
+                    self.crash(node, true, 100_000);
+                } else {
+                    let detail = format!("n{}: {reason}", node + 1);
+                    self.fail(Failure::new("A node does not fail on a working disk.", detail));
+                }
+            }
+        }
+    }
+
+    /// In half of the cases, restarts the machine. Otherwise only the process restarts: it reads
+    /// data from the page cache that never reached the disk, and the power fails soon after it has
+    /// acted on that data.
+    fn restart_after_failed_sync(&mut self, node: usize) {
+        if self.is_healed && self.members[node].disk.inner.is_frozen() {
+            self.check_alternative_power_losses(node);
+        }
+        let power = mix(self.now).is_multiple_of(2);
+        self.crash(node, power, 100_000);
+        if !power {
+            let fault = Fault::Upon { node, act: TargetedFault::Crash, for_us: 100_000 };
+            self.schedule(POWER_LOSS_DELAY_US, ScheduledEvent::Fault { fault });
+        }
+    }
+
+    /// Opens copies of a disk that a drill has frozen, each after a different power loss. This
+    /// state is rare, and few of the ways to tear its writes are harmful.
+    fn check_alternative_power_losses(&mut self, node: usize) {
+        let member = &self.members[node];
+        if member.is_rotten {
+            return;
+        }
+        let error = (0..ALTERNATIVE_POWER_LOSSES).find_map(|number| {
+            let mut disk = member.disk.inner.snapshot_image();
+            disk.crash(mix(self.now + number));
+            let (config, now) = (member.config.clone(), member.clock.time_at(self.now));
+            let disk = SimDisk::wrapping(disk);
+            Node::open(&mut disk.clone(), disk, config, now).err()
+        });
+        if let Some(error) = error {
+            let detail = format!("a copy of n{}: {error}", node + 1);
+            self.fail(Failure::new("A member restarts after every crash.", detail));
+        }
+    }
+
+    pub(super) fn on_panic(&mut self, node: usize, when: &str) {
+        // After a panic, no code of the host may run, not even to drop it.
+        std::mem::forget(self.members[node].host.take());
+        let detail = format!("n{} {when}: {}", node + 1, panics::take_message());
+        self.fail(Failure::new("A node never panics.", detail));
+    }
+
+    pub fn fail(&mut self, failure: Failure) {
+        self.failure.get_or_insert(failure);
+    }
+}
+
+/// Draws settings that may differ between the members of a cluster.
+fn randomize_member_config(config: &mut Config, rng: &mut Rng) {
+    config.pre_vote = rng.chance_permille(500);
+    config.lease_checkpoint = rng.chance_permille(500);
+    config.snapshot_count = *rng.pick(&[10, 25, 60, 200, 2000]);
+    config.checkpoint_interval_ms = checkpoint_interval_ms(config.snapshot_count);
+    config.catch_up_entries = *rng.pick(&[10, 20, 100, 1000]);
+    config.memory_entries = *rng.pick(&[100, 20, 5]);
+    config.message_bytes_max = *rng.pick(&[1 << 20, 200, 1]);
+    config.wal_segment_bytes = *rng.pick(&[4096, 16 << 10, 256 << 10]);
+    config.revlog_segment_bytes = *rng.pick(&[4096, 32 << 10, 1 << 20]);
+    config.cache_bytes = *rng.pick(&[0, 4096, 1 << 20]) as usize;
+    config.image_debt_bytes = *rng.pick(&[1, 500, 5000, u64::MAX]);
+    config.image_step_bytes = *rng.pick(&[1, 60, 4096]) as usize;
+    let (responses, revisions) = (*rng.pick(&[128, 4, 1]), *rng.pick(&[1000, 10, 1]));
+    config.watch_limits = watch_limits(responses as usize, revisions as usize);
+    config.watch_progress_interval_ms = *rng.pick(&[200, 2_000, 600_000]);
+}
+
+/// Peer URL of a machine. `number` counts from 0.
+pub(super) fn peer_url(number: usize) -> String {
+    format!("http://n{}:2380", number + 1)
+}
+
+/// Creates the initial members. None of them is running yet.
+pub(super) fn initial_members(options: &Options, rng: &mut Rng) -> Vec<Member> {
+    let name = |i: usize| format!("n{}", i + 1);
+    let initial_members: Vec<norn_node::Member> = (0..options.nodes)
+        .map(|i| norn_node::Member::new(&name(i), vec![peer_url(i)], "sim", None))
+        .collect();
+    let member = |(number, initial_member): (usize, &norn_node::Member)| {
+        let mut member = empty_machine(options, number, rng);
+        (member.id, member.is_founder, member.is_member) = (initial_member.id, true, true);
+        member.config.start = Start::New { members: initial_members.clone(), token: "sim".into() };
+        member
+    };
+    initial_members.iter().enumerate().map(member).collect()
+}
+
+/// A new machine with an empty disk.
+pub(super) fn empty_machine(options: &Options, number: usize, rng: &mut Rng) -> Member {
+    let mut config = Config::new(&format!("n{}", number + 1), &peer_url(number));
+    config.seed = rng.next();
+    config.unix_ms_at_zero = 1_700_000_000_000;
+    config.tick_ms = options.tick_ms;
+    config.election_ticks = options.election_ticks;
+    config.pre_vote = options.pre_vote;
+    config.strict_reconfig_check = options.strict_reconfig;
+    config.snapshot_count = options.snapshot_count;
+    config.checkpoint_interval_ms = checkpoint_interval_ms(options.snapshot_count);
+    config.catch_up_entries = options.catch_up_entries;
+    config.wal_segment_bytes = options.wal_segment_bytes;
+    config.wal_spare_pieces = options.wal_spare_pieces;
+    config.revlog_segment_bytes = options.revlog_segment_bytes;
+    config.image_debt_bytes = options.image_debt_bytes;
+    config.image_step_bytes = options.image_step_bytes;
+    config.compact_records = options.compact_records;
+    config.compact_pause_ms = options.compact_pause_ms;
+    config.work_pause_ms = options.work_pause_ms;
+    config.quota_bytes = options.quota_bytes.cast_signed();
+    config.cache_bytes = options.cache_bytes;
+    config.message_bytes_max = options.message_bytes;
+    config.memory_entries = options.memory_entries;
+    config.watch_limits = watch_limits(options.watch_responses, options.watch_revisions);
+    config.limits = options.limits;
+    config.lease_checkpoint = options.lease_checkpoint;
+    if options.has_long_values {
+        config.request_bytes_max = LONG_REQUEST_BYTES;
+    }
+    config.watch_progress_interval_ms = options.watch_progress_ms;
+    if options.is_mixed {
+        randomize_member_config(
+            &mut config,
+            &mut Rng::new(options.seed ^ (number as u64 + 1) << 32),
+        );
+    }
+    let ppm = rng.below(2 * options.drift_ppm + 1).cast_signed() - options.drift_ppm.cast_signed();
+    Member {
+        id: 0,
+        is_founder: false,
+        is_member: false,
+        was_open: false,
+        is_rotten: false,
+        is_replaced: false,
+        is_leaving: false,
+        is_retired: false,
+        config,
+        version: NEWEST,
+        disk: SimDisk::new(options.bug == Some(HarnessMutant::SyncIgnored)),
+        clock: Clock { offset_ms: 1 + rng.below(3_600_000), ppm },
+        host: None,
+        applied_before: 0,
+        incarnation: 0,
+        wake_at: u64::MAX,
+        disk_armed: [false; 2],
+        inbox: Vec::new(),
+        paused_until: 0,
+        calls_first: false,
+        is_waking: false,
+        crash_in: None,
+        boot_syncs: 0,
+        boot_read: 0,
+        may_fail: false,
+    }
+}

@@ -1,0 +1,552 @@
+//! The simulated world of the core tier: the cluster, its clients and its faults, driven by one
+//! event queue ordered by (time, sequence number).
+
+mod actions;
+mod calls;
+mod clients;
+mod comparison;
+mod disk_corruption;
+mod drills;
+mod driven;
+mod faults;
+mod images;
+mod long_ranges;
+mod members;
+mod message_corruption;
+mod operator;
+mod repair;
+mod space;
+mod traffic;
+mod unreadable;
+mod versions;
+mod watchers;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use norn_node::{NodeInput, StreamId};
+use norn_proto::mvccpb;
+use norn_raft::Message;
+use norn_storage::{DiskError, DiskQueue, FileName};
+
+use self::calls::{SentCall, StreamedRange};
+use self::long_ranges::LongRange;
+use self::operator::Membership;
+use crate::checkers::invariants::hash::HashCheck;
+use crate::checkers::invariants::lease::ApplyTimes;
+use crate::checkers::invariants::messages::MessageCheck;
+use crate::checkers::invariants::raft::RaftCheck;
+use crate::checkers::invariants::versions::OLDER;
+use crate::core_tier::disaster_recovery;
+use crate::core_tier::member::Member;
+use crate::core_tier::network::Network;
+use crate::driver;
+use crate::driver::calls::CallGenerator;
+use crate::driver::rules::{ArmedRules, DueStep};
+use crate::event_log::history::{CheckResult, Failure, Op};
+use crate::event_log::record::EventKind;
+use crate::event_log::trace::Trace;
+use crate::event_log::watch_history::WatchHistory;
+use crate::rng::Rng;
+use crate::run_plan::fault::{Fault, TargetedFault};
+use crate::run_plan::options::Options;
+use crate::run_plan::reductions::Reductions;
+use crate::run_plan::{fault, rules};
+use crate::workload::Client;
+
+const QUEUES: [DiskQueue; 2] = [DiskQueue::Log, DiskQueue::Bulk];
+/// Time between two comparisons of all members.
+const COMPARE_INTERVAL_US: u64 = 700_000;
+/// Maximum number of events in a run: twenty times as many as in the longest run that passed.
+/// Beyond that, messages are probably triggering each other endlessly.
+const EVENTS_MAX: u64 = 40_000_000;
+/// After the fault phase, the members' state changes little, and is compared this much less often.
+const HEALED_SLOWDOWN: u64 = 10;
+const SLOW_THINK_US: u64 = 400_000;
+
+enum ScheduledEvent {
+    Start {
+        node: usize,
+    },
+    Wake {
+        node: usize,
+        incarnation: u64,
+        at: u64,
+    },
+    Deliver {
+        to: usize,
+        id: u64,
+        message: Message,
+    },
+    Input {
+        node: usize,
+        incarnation: u64,
+        input: NodeInput,
+    },
+    /// The next chunk of a large range response.
+    Read {
+        node: usize,
+        incarnation: u64,
+        range: Box<LongRange>,
+    },
+    /// The next chunk of a streamed range response.
+    Chunk(Box<StreamedRange>),
+    GenerateCall,
+    CancelCall {
+        token: u64,
+    },
+    DiskDone {
+        node: usize,
+        incarnation: u64,
+        queue: usize,
+    },
+    Client {
+        client: usize,
+    },
+    /// The next attempt of an operation.
+    Retry {
+        op: usize,
+    },
+    Deadline {
+        op: usize,
+    },
+    Fault {
+        fault: Fault,
+    },
+    RestoreLinks {
+        count: u64,
+    },
+    Resume {
+        node: usize,
+    },
+    Change {
+        node: usize,
+    },
+    Snapshot {
+        number: u64,
+        body: Bytes,
+    },
+    Stored {
+        number: u64,
+        result: Result<(), DiskError>,
+    },
+    Watch {
+        watcher: usize,
+    },
+    Compare,
+
+    Operator,
+    Version,
+    ClearAlarms,
+    FreeDiskSpace {
+        node: usize,
+    },
+    Replace {
+        node: usize,
+    },
+    Retire {
+        node: usize,
+    },
+    Scrub {
+        node: usize,
+    },
+    ScrubRandomMember,
+    RuleStep(DueStep),
+}
+
+/// Who is waiting for a reply.
+#[derive(Debug)]
+enum PendingCall {
+    Op {
+        op: usize,
+    },
+    /// An operation that belongs to no client.
+    BackgroundOp {
+        op: usize,
+    },
+    Hash,
+    Content,
+    Probe,
+    Change,
+    /// An export for a member that repairs its store.
+    Donor {
+        to: usize,
+    },
+    Generated(Box<SentCall>),
+}
+
+/// Retry state of an operation that has no response yet.
+#[derive(Clone, Copy, Debug, Default)]
+struct InFlightOp {
+    attempts: usize,
+    /// Token of the current attempt.
+    token: u64,
+}
+
+struct SnapshotTransfer {
+    id: u64,
+    from: (usize, u64),
+    to: usize,
+    message: Message,
+    file: FileName,
+}
+
+struct Watcher {
+    stream: StreamId,
+    /// ID of the watch on its stream, which may carry other watches too.
+    id: i64,
+    /// Member and incarnation of the open stream. `None`: there is none.
+    on: Option<(usize, u64)>,
+    span: Option<usize>,
+    /// Events of an incomplete fragmented response, and the revision that all of its fragments
+    /// share.
+    fragments: Vec<mvccpb::Event>,
+    fragment_revision: i64,
+}
+
+/// Ids of the watches on a stream.
+#[derive(Default)]
+struct WatchIds {
+    used: BTreeSet<i64>,
+    /// Watchers whose ID the server chooses and has not sent yet.
+    awaiting_id: VecDeque<usize>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Counts {
+    pub events: u64,
+    /// Faults drawn, whether or not they were injected.
+    pub faults: usize,
+    pub crashes: u64,
+    pub boot_crashes: u64,
+    pub failed_syncs: u64,
+    pub partitions: u64,
+    pub snapshots: u64,
+    pub messages: u64,
+    pub full_disks: u64,
+    pub flipped_bits: u64,
+    /// Injected read errors.
+    pub unread: u64,
+    /// Misdirected writes.
+    pub strays: u64,
+    pub refused: u64,
+    pub joins: u64,
+    pub leaves: u64,
+    pub turns: u64,
+    /// Number of times that a member was resumed from its state image.
+    pub images: u64,
+    /// Watch responses that arrived in fragments.
+    pub pieces: u64,
+}
+
+/// Lists the counts that are not zero.
+impl std::fmt::Display for Counts {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} events", self.events)?;
+        let counts = [
+            (self.turns, "turns"),
+            (self.messages, "messages"),
+            (self.faults as u64, "faults"),
+            (self.crashes, "crashes"),
+            (self.boot_crashes, "crashes during startup"),
+            (self.partitions, "partitions"),
+            (self.failed_syncs, "failed fsyncs"),
+            (self.unread, "failed reads"),
+            (self.strays, "misdirected writes"),
+            (self.full_disks, "full disks"),
+            (self.flipped_bits, "flipped bits"),
+            (self.refused, "refused starts"),
+            (self.snapshots, "snapshots"),
+            (self.joins, "members added"),
+            (self.leaves, "members removed"),
+            (self.images, "resumptions from an image"),
+            (self.pieces, "fragmented watch responses"),
+        ];
+        let mut occurred = counts.iter().filter(|(count, _)| *count > 0);
+        occurred.try_for_each(|(count, name)| write!(f, ", {count} {name}"))
+    }
+}
+
+pub struct World {
+    pub options: Options,
+    pub now: u64,
+    number: u64,
+    queue: BTreeMap<(u64, u64), ScheduledEvent>,
+    rng: Rng,
+    pub members: Vec<Member>,
+    by_id: BTreeMap<u64, usize>,
+    membership: Membership,
+    network: Network,
+    partitions: u64,
+    /// Fault for the next leader: its kind, the time after the election, and the duration, in
+    /// microseconds.
+    at_election: Option<(TargetedFault, u64, u64)>,
+    clients: Vec<Client>,
+    pub ops: Vec<Op>,
+    /// One more than the highest operation number that a client drew, whether or not the operation
+    /// was sent.
+    pub drawn: usize,
+    next_token: u64,
+    waiting: BTreeMap<u64, (usize, PendingCall)>,
+    /// Client operations that have no response yet, by index.
+    in_flight: BTreeMap<usize, InFlightOp>,
+    watchers: Vec<Watcher>,
+    pub spans: Vec<WatchHistory>,
+    by_stream: BTreeMap<(StreamId, i64), usize>,
+    watch_ids: BTreeMap<StreamId, WatchIds>,
+    /// Watch responses of which some parts have arrived.
+    watch_parts: BTreeMap<StreamId, norn_node::WatchAssembler>,
+    transfers: BTreeMap<u64, SnapshotTransfer>,
+    /// Whether the next snapshot that a leader sends is lost.
+    loses_next_snapshot: bool,
+    /// A member that receives all messages but heartbeats late, and until when.
+    lagging: Option<(usize, u64)>,
+    /// A member whose disk completes no bulk I/O, and until when.
+    stalled: Option<(usize, u64)>,
+    /// Members whose disk completes no I/O at all, and until when.
+    hung: BTreeMap<usize, u64>,
+    /// Members whose appends are lost if they have entries, and until when.
+    losing_appends: BTreeMap<usize, u64>,
+    rules: ArmedRules,
+    /// Errors of the operations that belong to no client.
+    errors: BTreeMap<usize, norn_node::Error>,
+    /// Members whose WAL was damaged. Only they may refuse to start.
+    damaged_wals: BTreeSet<usize>,
+    corruption_rng: Rng,
+    calls: CallGenerator,
+    /// Generated watches that have no response yet.
+    generated_watches: BTreeMap<StreamId, SentCall>,
+    messages: MessageCheck,
+    pub raft: RaftCheck,
+    pub times: ApplyTimes,
+    pub hashes: HashCheck,
+    pub served: Vec<bool>,
+    pub is_healed: bool,
+    pub counts: Counts,
+    /// Revision at which the cluster had converged.
+    pub quiet_revision: i64,
+    pub trace: Trace,
+    pub failure: Option<Failure>,
+}
+
+impl World {
+    pub fn new(options: Options, keeps_records: bool) -> World {
+        let mut rng = Rng::new(options.seed ^ 0x0057_6f72_6c64);
+        let network = Network::new(&options, rng.fork(1));
+        let mut fault_rng = rng.fork(2);
+        let whole = options.unreduced();
+        let clients = (0..options.clients).map(|i| Client::new(i, &options, rng.fork(3))).collect();
+        let members = members::initial_members(&options, &mut rng);
+        let by_id = members.iter().enumerate().map(|(i, m)| (m.id, i)).collect();
+        let watchers = (0..options.watchers)
+            .map(|_| Watcher {
+                stream: StreamId(0),
+                id: 0,
+                on: None,
+                span: None,
+                fragments: Vec::new(),
+                fragment_revision: 0,
+            })
+            .collect();
+        let mut world = World {
+            now: 0,
+            number: 0,
+            queue: BTreeMap::new(),
+            rng,
+            members,
+            by_id,
+            membership: Membership::new(Rng::new(options.seed ^ 0x4d65_6d62_6572)),
+            network,
+            partitions: 0,
+            at_election: None,
+            clients,
+            ops: Vec::new(),
+            drawn: 0,
+            next_token: 0,
+            waiting: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
+            watchers,
+            spans: Vec::new(),
+            by_stream: BTreeMap::new(),
+            watch_ids: BTreeMap::new(),
+            watch_parts: BTreeMap::new(),
+            transfers: BTreeMap::new(),
+            loses_next_snapshot: false,
+            lagging: None,
+            stalled: None,
+            hung: BTreeMap::new(),
+            losing_appends: BTreeMap::new(),
+            rules: ArmedRules::default(),
+            errors: BTreeMap::new(),
+            damaged_wals: BTreeSet::new(),
+            corruption_rng: Rng::new(options.seed ^ 0x6761_7262_6c65),
+            calls: calls::generator(&options),
+            generated_watches: BTreeMap::new(),
+            messages: MessageCheck::default(),
+            raft: RaftCheck::new(),
+            times: ApplyTimes::default(),
+            hashes: HashCheck::default(),
+            served: vec![false; options.nodes],
+            is_healed: false,
+            counts: Counts::default(),
+            quiet_revision: 0,
+            trace: Trace::new(keeps_records),
+            failure: None,
+            options,
+        };
+        for node in 0..world.options.nodes {
+            let after = world.rng.below(50_000);
+            world.schedule(after, ScheduledEvent::Start { node });
+        }
+        for client in 0..world.options.clients {
+            let after = world.rng.below(2_000_000);
+            if world.options.less.keeps_client(client) {
+                world.schedule(after, ScheduledEvent::Client { client });
+            }
+        }
+        for watcher in 0..world.options.watchers {
+            let after = world.rng.below(5_000_000);
+            if world.options.less.keeps_watcher(watcher) {
+                world.schedule(after, ScheduledEvent::Watch { watcher });
+            }
+        }
+        let faults = fault::draw(&whole, &mut fault_rng);
+        let (rules, rule_count) = rules::draw(&world.options, faults.len());
+        (world.rules, world.counts.faults) = (ArmedRules::new(rules), faults.len() + rule_count);
+        for (at, fault) in Reductions::filter_faults(&world.options, faults, Fault::node) {
+            if let Fault::Upgrade { node, .. } = fault {
+                world.members[node].version = OLDER;
+            }
+            world.schedule(at, ScheduledEvent::Fault { fault });
+        }
+        world.schedule(0, ScheduledEvent::GenerateCall);
+        world.schedule(COMPARE_INTERVAL_US, ScheduledEvent::Compare);
+        world.schedule(repair::SCRUB_INTERVAL_US, ScheduledEvent::ScrubRandomMember);
+        if world.options.quota_bytes > 0 || world.options.full_every_us > 0 {
+            world.schedule(COMPARE_INTERVAL_US, ScheduledEvent::ClearAlarms);
+        }
+        if world.options.goes_back {
+            world.schedule(COMPARE_INTERVAL_US, ScheduledEvent::Version);
+        }
+        if world.options.member_every_us > 0 {
+            world.schedule(world.options.member_every_us, ScheduledEvent::Operator);
+        }
+        world
+    }
+
+    /// Indexes of the machines that belong to the cluster, and whether each is a voter.
+    pub fn current_members(&self) -> impl Iterator<Item = (usize, bool)> {
+        let members = self.members.iter().enumerate().filter(|(_, member)| member.is_member);
+        members.map(|(node, member)| (node, !self.membership.is_learner(member.id)))
+    }
+
+    /// Runs the disaster recovery drill, for the case that only one member survives. It works on a
+    /// copy.
+    pub fn check_disaster_recovery(&self) -> CheckResult {
+        disaster_recovery::drill(self.options.seed, self.now, &self.members, &self.raft)
+    }
+
+    fn schedule(&mut self, us: u64, event: ScheduledEvent) {
+        self.number += 1;
+        self.queue.insert((self.now + us, self.number), event);
+    }
+
+    /// Runs until the given time, or until the first invariant violation.
+    pub fn run_until(&mut self, until: u64) {
+        while self.failure.is_none() {
+            match self.queue.first_key_value() {
+                Some(((at, _), _)) if *at <= until => {}
+                _ => break,
+            }
+            let ((at, _), event) = self.queue.pop_first().expect("it was there");
+            self.now = at;
+            self.counts.events += 1;
+            if self.counts.events > EVENTS_MAX {
+                let detail = format!("at {} s of simulated time", self.now / 1_000_000);
+                return self.fail(Failure::new("Every run terminates.", detail));
+            }
+            self.handle_event(event);
+        }
+        self.now = self.now.max(until);
+    }
+
+    fn handle_event(&mut self, event: ScheduledEvent) {
+        match event {
+            ScheduledEvent::Start { node } => self.start(node),
+            ScheduledEvent::Wake { node, incarnation, at } => {
+                let member = &mut self.members[node];
+                if member.incarnation == incarnation && member.wake_at == at {
+                    member.wake_at = u64::MAX;
+                    self.turn(node, NodeInput::Wake);
+                }
+            }
+            ScheduledEvent::Deliver { to, id, message } => {
+                let kind = match self.members[to].host {
+                    Some(_) => EventKind::Arrive { id, to },
+                    None => EventKind::Drop { id, is_cut: false },
+                };
+                self.trace.record(self.now, kind);
+                self.turn(to, NodeInput::Message(message));
+            }
+            ScheduledEvent::Input { node, incarnation, input } => {
+                if self.members[node].incarnation == incarnation {
+                    self.turn(node, input);
+                }
+            }
+            ScheduledEvent::Read { node, incarnation, range } => {
+                if self.members[node].incarnation == incarnation {
+                    self.read_range_chunk(node, *range);
+                }
+            }
+            ScheduledEvent::Chunk(streamed) => self.next_chunk(*streamed),
+            ScheduledEvent::GenerateCall => self.generate_call(),
+            ScheduledEvent::CancelCall { token } => self.cancel_call(token),
+            ScheduledEvent::DiskDone { node, incarnation, queue } => {
+                self.on_disk_completion(node, incarnation, queue);
+            }
+            ScheduledEvent::Client { client } => self.start_client_op(client),
+            ScheduledEvent::Retry { op } => self.attempt(op),
+            ScheduledEvent::Deadline { op } => self.on_deadline(op),
+            ScheduledEvent::Fault { fault } if !self.is_healed => self.inject(fault),
+            ScheduledEvent::Fault { .. } => {}
+            ScheduledEvent::RestoreLinks { count } if count == self.partitions => {
+                self.restore_links();
+            }
+            ScheduledEvent::RestoreLinks { .. } => {}
+            ScheduledEvent::Resume { node } => self.resume(node),
+            ScheduledEvent::Change { node } if !self.is_healed => self.change_members(node),
+            ScheduledEvent::Change { .. } => {}
+            ScheduledEvent::Snapshot { number, body } => self.on_snapshot_received(number, body),
+            ScheduledEvent::Stored { number, result } => self.on_snapshot_stored(number, &result),
+            ScheduledEvent::Watch { watcher } => self.open_watch(watcher),
+            ScheduledEvent::Replace { node } => self.replace_member(node),
+            ScheduledEvent::Scrub { node } => self.scrub(node),
+            ScheduledEvent::ScrubRandomMember => self.scrub_random_member(),
+            ScheduledEvent::RuleStep(due) if !self.is_healed => driver::rules::execute(self, due),
+            ScheduledEvent::RuleStep(_) => {}
+            ScheduledEvent::ClearAlarms => self.clear_alarms(),
+            ScheduledEvent::FreeDiskSpace { node } => {
+                self.members[node].disk.inner.limit_bytes(None);
+            }
+
+            ScheduledEvent::Operator => self.run_operator_step(),
+            ScheduledEvent::Version => self.toggle_downgrade(),
+            ScheduledEvent::Retire { node } => self.retire(node),
+            ScheduledEvent::Compare => {
+                self.compare_members();
+                let slowdown = if self.is_healed { HEALED_SLOWDOWN } else { 1 };
+                self.schedule(COMPARE_INTERVAL_US * slowdown, ScheduledEvent::Compare);
+            }
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum CallPurpose {
+    Op(usize),
+    Aside(usize),
+    Hash,
+    Content,
+    Probe,
+    Change,
+}

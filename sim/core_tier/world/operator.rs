@@ -1,0 +1,232 @@
+//! Membership changes: an operator adds, promotes and removes members, and starts and stops their
+//! machines.
+
+use bytes::Bytes;
+use norn_node::{Method, NodeInput, Start};
+use norn_proto::etcdserverpb as pb;
+use prost::Message as _;
+
+use super::{CallPurpose, ScheduledEvent, World, members};
+use crate::event_log::record::EventKind;
+use crate::rng::Rng;
+
+/// Largest number of members.
+const MEMBERS_MAX: usize = 6;
+/// Maximum number of additions in one run. Each needs a new machine.
+const ADDED_MAX: usize = 12;
+
+/// Interval at which to recheck whether a machine may be switched off.
+const RETIRE_RETRY_US: u64 = 500_000;
+
+/// The membership, as the member with the highest applied index knows it.
+pub(super) struct Membership {
+    rng: Rng,
+    applied: u64,
+    cluster_id: u64,
+    members: Vec<norn_node::Member>,
+    added: usize,
+}
+
+impl Membership {
+    pub fn new(rng: Rng) -> Membership {
+        Membership { rng, applied: 0, cluster_id: 0, members: Vec::new(), added: 0 }
+    }
+
+    pub fn members(&self) -> &[norn_node::Member] {
+        &self.members
+    }
+
+    pub fn has(&self, id: u64) -> bool {
+        self.members.iter().any(|member| member.id == id)
+    }
+
+    pub fn is_learner(&self, id: u64) -> bool {
+        self.members.iter().any(|member| member.id == id && member.is_learner)
+    }
+
+    /// How a machine with an empty disk starts. Returns `None` if it no longer belongs to the
+    /// cluster.
+    pub fn join(&self, id: u64) -> Option<Start> {
+        let (cluster_id, members) = (self.cluster_id, self.members.clone());
+        self.has(id).then_some(Start::Join { cluster_id, member_id: id, members })
+    }
+}
+
+impl World {
+    /// Makes the operator's next change, without waiting for the response to the previous one.
+    pub(super) fn run_operator_step(&mut self) {
+        if self.is_healed {
+            return;
+        }
+        let mean = self.options.member_every_us;
+        let after = self.membership.rng.between(mean / 4, mean * 7 / 4);
+        self.schedule(after, ScheduledEvent::Operator);
+        let running: Vec<usize> =
+            (0..self.members.len()).filter(|node| self.members[*node].host.is_some()).collect();
+        if running.is_empty() {
+            return;
+        }
+        let node = *self.membership.rng.pick(&running);
+        self.change_members(node);
+    }
+
+    /// Sends a member a random membership change.
+    pub(super) fn change_members(&mut self, mut node: usize) {
+        let membership = &mut self.membership;
+        let size = membership.members.len();
+        let learner = membership.members.iter().find(|m| m.is_learner).map(|m| m.id);
+        let (method, body) = match (membership.rng.below(10), learner) {
+            (0..4, _) if size < MEMBERS_MAX && membership.added < ADDED_MAX => {
+                let is_learner = membership.rng.chance_permille(600);
+                (Method::MemberAdd, self.new_machine(is_learner).encode_to_vec())
+            }
+            (4..7, Some(id)) => {
+                // A real server forwards this request to the leader.
+                node = self.leader().unwrap_or(node);
+                (Method::MemberPromote, pb::MemberPromoteRequest { id }.encode_to_vec())
+            }
+            (7.., _) if size > 1 => {
+                let at = membership.rng.below(size as u64) as usize;
+                let id = membership.members[at].id;
+                let voters = membership.members.iter().filter(|m| !m.is_learner).count();
+                if voters == 1 && !membership.members[at].is_learner {
+                    return;
+                }
+                (Method::MemberRemove, pb::MemberRemoveRequest { id }.encode_to_vec())
+            }
+            _ => return,
+        };
+        self.trace
+            .record_with_detail(self.now, EventKind::Operate { node }, || format!("{method:?}"));
+        self.call(node, CallPurpose::Change, method, Bytes::from(body));
+    }
+
+    /// Adds a machine that is not a member yet. It starts once the cluster has accepted it.
+    pub(super) fn new_machine(&mut self, is_learner: bool) -> pb::MemberAddRequest {
+        self.membership.added += 1;
+        let number = self.members.len();
+        let rng = &mut self.membership.rng;
+        self.members.push(members::empty_machine(&self.options, number, rng));
+        self.served.push(false);
+        pb::MemberAddRequest { peer_ur_ls: vec![members::peer_url(number)], is_learner }
+    }
+
+    /// Records a membership change that a member has applied.
+    pub(super) fn on_members_changed(&mut self, node: usize) {
+        let Some(host) = &self.members[node].host else { return };
+        let (applied, known) = (host.node().applied(), &mut self.membership);
+        if applied <= known.applied {
+            return;
+        }
+        (known.applied, known.cluster_id) = (applied, host.node().cluster_id());
+        known.members = host.node().members().iter().cloned().collect();
+        for member in known.members.clone() {
+            let url = member.peer_urls.first().cloned().unwrap_or_default();
+            let Some(slot) = (0..self.members.len()).find(|slot| members::peer_url(*slot) == url)
+            else {
+                continue;
+            };
+            if !self.members[slot].is_member && !self.members[slot].is_retired {
+                (self.members[slot].id, self.members[slot].is_member) = (member.id, true);
+                self.by_id.insert(member.id, slot);
+                self.counts.joins += 1;
+                let after = self.membership.rng.heavy_tailed(200_000);
+                self.schedule(after, ScheduledEvent::Start { node: slot });
+            }
+        }
+        for slot in 0..self.members.len() {
+            if self.members[slot].is_member && !self.membership.has(self.members[slot].id) {
+                self.members[slot].is_member = false;
+                self.members[slot].is_retired = true;
+                self.members[slot].is_leaving = true;
+                self.counts.leaves += 1;
+                let after = self.membership.rng.heavy_tailed(400_000);
+                self.schedule(after, ScheduledEvent::Retire { node: slot });
+            }
+        }
+    }
+
+    /// Permanently switches off the machine of a removed member, once a majority has durably
+    /// applied the removal. If the removed member was the leader and stopped earlier, no other
+    /// member might know of the removal, and all would wait for it. etcd assumes that one second is
+    /// enough.
+    pub(super) fn retire(&mut self, node: usize) {
+        if !self.members[node].is_leaving {
+            return;
+        }
+        let knows = |other: usize| {
+            let host = self.members[other].host.as_ref();
+            host.is_some_and(|host| {
+                let id = self.members[node].id;
+                host.node().members().is_removed(id) && host.node().is_membership_durable()
+            })
+        };
+        let voters: Vec<usize> =
+            self.current_members().filter(|(_, votes)| *votes).map(|(other, _)| other).collect();
+        if voters.iter().filter(|other| knows(**other)).count() <= voters.len() / 2 {
+            return self.schedule(RETIRE_RETRY_US, ScheduledEvent::Retire { node });
+        }
+        self.members[node].is_leaving = false;
+        if self.members[node].host.is_some() {
+            self.trace.record(self.now, EventKind::Retire { node });
+            self.on_process_exit(node);
+        }
+        self.by_id.remove(&self.members[node].id);
+    }
+
+    /// The first member that believes it is the leader.
+    pub(super) fn leader(&self) -> Option<usize> {
+        let leads = |member: &crate::core_tier::member::Member| {
+            member.host.as_ref().is_some_and(|host| host.node().is_leader())
+        };
+        self.members.iter().position(leads)
+    }
+
+    /// Whether a member rejects a message because its sender was removed. The rejection informs the
+    /// sender of its removal.
+    pub(super) fn rejects_removed_sender(&mut self, from: usize, to: usize) -> bool {
+        let id = self.members[from].id;
+        let knows = |node: &norn_node::Node<_>| node.members().is_removed(id);
+        let refused = self.members[to].host.as_ref().is_some_and(|host| knows(host.node()));
+        if refused && self.members[from].is_retired {
+            self.schedule(1_000, ScheduledEvent::Retire { node: from });
+        }
+        refused
+    }
+
+    /// The member that a fault targets. `drawn` is any number.
+    pub(super) fn fault_target(&self, drawn: usize) -> usize {
+        let members: Vec<usize> =
+            (0..self.members.len()).filter(|slot| self.members[*slot].is_member).collect();
+        if members.is_empty() { drawn } else { members[drawn % members.len()] }
+    }
+
+    /// Notifies the other members that a newly started member is connected. Returns the
+    /// corresponding inputs for that member.
+    pub(super) fn connect_peers(&mut self, node: usize) -> Vec<NodeInput> {
+        let own = self.members[node].id;
+        let mut inputs = Vec::new();
+        for other in (0..self.members.len()).filter(|other| *other != node) {
+            if !self.members[other].is_member {
+                continue;
+            }
+            let id = self.members[other].id;
+            inputs.push(NodeInput::PeerVersion {
+                peer: id,
+                version: Some(self.members[other].version),
+            });
+            if self.members[other].host.is_some() && !self.network.is_cut(node, other) {
+                inputs.push(NodeInput::PeerActive { peer: id, is_active: true });
+                self.deliver_input_later(
+                    other,
+                    NodeInput::PeerActive { peer: own, is_active: true },
+                );
+                if !self.members[node].is_founder || self.options.is_mixed {
+                    let version = Some(self.members[node].version);
+                    self.deliver_input_later(other, NodeInput::PeerVersion { peer: own, version });
+                }
+            }
+        }
+        inputs
+    }
+}

@@ -1,0 +1,175 @@
+//! Models what a server does around its node to repair a disk: scrubbing, restarting, and fetching
+//! a peer's state. The cluster tier runs the server's real code for this.
+
+use bytes::Bytes;
+use norn_node::{CallId, Credentials, Error, Host, Method, Node, NodeInput, Reader};
+use norn_storage::scrub::ScrubTarget;
+use norn_storage::{Disk, DiskOp, DiskRead, FileName, MemDisk};
+
+use super::{PendingCall, ScheduledEvent, World};
+use crate::core_tier::member::CrashPoint;
+use crate::event_log::history::{CheckResult, Failure};
+use crate::event_log::record::EventKind;
+use crate::rng::{Rng, mix};
+
+/// Time between two scrubs of some member.
+pub(super) const SCRUB_INTERVAL_US: u64 = 1_900_000;
+/// Time until a member without state tries the next peer.
+const FETCH_RETRY_US: u64 = 1_000_000;
+const RESTART_US: u64 = 50_000;
+/// Share of the scrubs after which an intact file is rewritten. That must be harmless, and
+/// exercises rewrites far more often than real damage does.
+const NEEDLESS_REWRITE_PERMILLE: u64 = 400;
+/// Share of the repairs during which the power fails.
+const CRASH_PERMILLE: u64 = 400;
+
+const NO_FALSE_DAMAGE: &str = "A scrub finds no damage on an intact disk.";
+
+/// Scrubs the files that are being created or replaced. A periodic scrub rarely meets one.
+pub(super) fn scrub_new_files<R: Reader>(node: &Node<R>, disk: &MemDisk) -> CheckResult {
+    let ops = node.writes_in_flight().flat_map(|batch| &batch.ops);
+    let new = Vec::from_iter(ops.filter_map(|op| match op {
+        DiskOp::Create { file } | DiskOp::Rename { to: file, .. } => Some(file),
+        _ => None,
+    }));
+    let targets = if new.is_empty() { Vec::new() } else { node.scrub_targets() };
+    for target in targets.iter().filter(|target| new.contains(&target.file())) {
+        if let Some(error) = target.verify(&disk.snapshot_image()).err().filter(|e| e.is_damage()) {
+            return Err(Failure::new(NO_FALSE_DAMAGE, error.to_string()));
+        }
+    }
+    Ok(())
+}
+
+impl World {
+    /// Scrubs one member, and schedules the next scrub.
+    pub(super) fn scrub_random_member(&mut self) {
+        if !self.is_healed {
+            self.schedule(SCRUB_INTERVAL_US, ScheduledEvent::ScrubRandomMember);
+            self.scrub(mix(self.options.seed ^ self.now) as usize % self.members.len());
+        }
+    }
+
+    pub(super) fn scrub(&mut self, node: usize) {
+        let member = &self.members[node];
+        let is_awake = member.paused_until <= self.now;
+        let Some(host) = member.host.as_ref().filter(|_| is_awake) else { return };
+        // Use a copy, so that the scrub's reads do not consume an injected read error.
+        let (disk, targets) = (member.disk.inner.snapshot_image(), host.node().scrub_targets());
+        let damaged =
+            targets.iter().filter_map(|target| Some((target, target.verify(&disk).err()?)));
+        let damaged: Vec<_> = damaged.filter(|(_, error)| error.is_damage()).collect();
+        if let Some((_, error)) = damaged.first().filter(|_| !member.is_rotten) {
+            let detail = format!("n{}: {error}", node + 1);
+            return self.fail(Failure::new(NO_FALSE_DAMAGE, detail));
+        }
+        let mut rng = Rng::new(self.options.seed ^ self.now);
+        let has_faults = !self.is_healed && self.options.crash_every_us > 0;
+        let mut rewrites: Vec<&ScrubTarget> = damaged.iter().map(|(target, _)| *target).collect();
+        if rewrites.iter().any(|target| target.verify_live_revisions(&disk).is_err()) {
+            return self.restart_to_repair(node, true);
+        }
+        if has_faults && !targets.is_empty() && rng.chance_permille(NEEDLESS_REWRITE_PERMILLE) {
+            rewrites.push(rng.pick(&targets));
+        }
+        if rewrites.is_empty() {
+            return;
+        }
+        let Some((mut rewriting, disk)) = self.members[node].host.take().map(Host::into_parts)
+        else {
+            return;
+        };
+        for target in rewrites {
+            self.trace.record_with_detail(self.now, EventKind::Log { node }, || {
+                format!("rewrites {}", target.file())
+            });
+            rewriting.rewrite(target);
+        }
+        let member = &mut self.members[node];
+        member.host = Some(Host::new(rewriting, disk));
+        if has_faults && rng.chance_permille(CRASH_PERMILLE) {
+            let (batches, sends) = (rng.between(1, 8), rng.chance_permille(500));
+            member.crash_in = Some(CrashPoint { batches, power: true, sends, down_us: RESTART_US });
+        }
+        self.turn(node, NodeInput::Wake);
+    }
+
+    /// Restarts a member whose store is damaged. `is_suspect` means that a scrub found the damage,
+    /// not the node.
+    pub(super) fn restart_to_repair(&mut self, node: usize, is_suspect: bool) {
+        let host = self.members[node].host.take();
+        self.crash(node, false, RESTART_US);
+        let Some((ended, _)) = host.map(Host::into_parts) else { return };
+        let disk = &mut self.members[node].disk;
+        // Without the marker, the next process finds the damage again.
+        let _ =
+            if is_suspect { ended.mark_store_suspect(disk) } else { ended.record_failure(disk) };
+    }
+
+    /// Requests the state of a random peer, which may be down, partitioned, lagging or damaged.
+    pub(super) fn fetch_state(&mut self, node: usize) {
+        self.schedule(FETCH_RETRY_US, ScheduledEvent::Start { node });
+        let (id, donor) =
+            (self.members[node].id, self.rng.below(self.members.len() as u64) as usize);
+        let host = self.members[donor].host.as_ref();
+        let knows_it = host.is_some_and(|host| host.node().members().member(id).is_some());
+        if knows_it && !self.network.is_cut(donor, node) {
+            self.next_token += 1;
+            self.waiting.insert(self.next_token, (donor, PendingCall::Donor { to: node }));
+            let (token, by) = (CallId(self.next_token), Credentials::Server);
+            self.turn(
+                donor,
+                NodeInput::Call {
+                    id: token,
+                    method: Method::Export,
+                    body: Bytes::new(),
+                    credentials: by,
+                },
+            );
+        }
+    }
+
+    /// Stores a donor's export on the disk of the member that requested it.
+    pub(super) fn on_state_fetched(
+        &mut self,
+        donor: usize,
+        to: usize,
+        result: Result<Bytes, Error>,
+    ) {
+        let Ok(name) = result else { return };
+        let export = FileName::new(String::from_utf8_lossy(&name));
+        let data = self.members[donor].disk.inner.snapshot_image().read_at(&export, 0, usize::MAX);
+        let incarnation = self.members[donor].incarnation;
+        self.schedule(
+            0,
+            ScheduledEvent::Input {
+                node: donor,
+                incarnation,
+                input: NodeInput::ExportDone { file: export },
+            },
+        );
+        let member = &mut self.members[to];
+        let Some(data) = data.ok().filter(|_| member.host.is_none()) else { return };
+        let (dir, file) = (member.config.snap_dir.clone(), member.config.fetched_database_file());
+        let tmp = dir.join("tmp-received-repair.db");
+        let ops = [
+            DiskOp::Create { file: tmp.clone() },
+            DiskOp::Write { file: tmp.clone(), offset: 0, data },
+            DiskOp::Sync { file: tmp.clone() },
+            DiskOp::Rename { from: tmp, to: file },
+            DiskOp::SyncDir { dir },
+        ];
+        if ops.iter().try_for_each(|op| member.disk.execute(op)).is_ok() {
+            if self.rng.chance_permille(CRASH_PERMILLE) {
+                member.boot_syncs = self.rng.between(1, 40);
+            }
+            self.trace.record_with_detail(self.now, EventKind::Log { node: to }, || {
+                format!("fetched the state of n{}", donor + 1)
+            });
+            self.schedule(0, ScheduledEvent::Start { node: to });
+        } else if member.disk.inner.is_frozen() {
+            // The power loss that was armed for the startup has struck here.
+            self.crash(to, true, RESTART_US);
+        }
+    }
+}

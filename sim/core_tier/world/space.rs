@@ -1,0 +1,95 @@
+//! Checks that members return disk space: a leak fails no request in a short run.
+
+use bytes::Bytes;
+use norn_node::Method;
+use norn_proto::etcdserverpb as pb;
+use norn_storage::{DiskRead as _, FileName};
+use prost::Message as _;
+
+use super::{CallPurpose, World};
+use crate::event_log::history::{CheckResult, Failure};
+use crate::rng::mix;
+
+/// Share of seeds with this check: one in this many.
+const SEEDS_ONE_IN: u64 = 3;
+/// Time for a compaction and a defragmentation, with the smallest steps and the longest pauses.
+const TIMEOUT_US: u64 = 300_000_000;
+const POLL_INTERVAL_US: u64 = 100_000;
+/// A record's header and its entries in the index files.
+const RECORD_OVERHEAD_BYTES: u64 = 200;
+/// Tables of leases, users and members, and the headers of files.
+const STORE_OVERHEAD_BYTES: u64 = 30_000;
+
+impl World {
+    /// Compacts all history and defragments every voter. Little more than the live keys may remain.
+    pub(crate) fn check_space_is_reclaimed(&mut self) {
+        let is_selected = mix(self.options.seed ^ 0x0053_7061_6365).is_multiple_of(SEEDS_ONE_IN);
+        let Some(leader) = self.leader().filter(|_| is_selected && self.raft.lost_at.is_none())
+        else {
+            return;
+        };
+        let revision = self.raft.model.revision;
+        let compact = pb::CompactionRequest { revision, physical: false }.encode_to_vec();
+        self.call(leader, CallPurpose::Change, Method::Compact, compact.into());
+        self.run_until(self.now + self.options.election_us());
+        let is_compacted = |world: &World| {
+            world.members[leader]
+                .host
+                .as_ref()
+                .is_some_and(|host| host.node().store().purged() >= revision)
+        };
+        if self.raft.model.compacted < revision || !self.run_until_true(leader, is_compacted) {
+            return;
+        }
+        let token = self.call(leader, CallPurpose::Change, Method::Defragment, Bytes::new());
+        if self.run_until_true(leader, |world| !world.waiting.contains_key(&token))
+            && let Err(failure) = self.check_files(leader, revision)
+        {
+            self.fail(failure);
+        }
+    }
+
+    /// Returns false if the member has restarted meanwhile, or the run has failed.
+    fn run_until_true(&mut self, node: usize, holds: impl Fn(&World) -> bool) -> bool {
+        let (from, incarnation) = (self.now, self.members[node].incarnation);
+        while self.failure.is_none() && self.members[node].incarnation == incarnation {
+            if holds(self) {
+                return true;
+            }
+            if self.now - from > TIMEOUT_US {
+                self.fail(Failure::new(
+                    "Compactions and defragmentations end.",
+                    format!("n{}", node + 1),
+                ));
+            }
+            self.run_until(self.now + POLL_INTERVAL_US);
+        }
+        false
+    }
+
+    fn check_files(&self, node: usize, revision: i64) -> CheckResult {
+        let (disk, model) = (&self.members[node].disk, &self.raft.model);
+        let newer = model.events.range(revision..).flat_map(|(_, events)| events);
+        let live: u64 = model
+            .at(revision)
+            .iter()
+            .chain(newer)
+            .map(|kv| kv.encoded_len() as u64 + RECORD_OVERHEAD_BYTES)
+            .sum();
+        let names = disk.list(&FileName::new("member/rev")).unwrap_or_default();
+        let length = |name: &String| {
+            disk.len(&FileName::new(format!("member/rev/{name}"))).ok().flatten().unwrap_or(0)
+        };
+        let segments: u64 = names.iter().filter(|name| name.ends_with(".seg")).map(length).sum();
+        if segments <= live + live / 4 + STORE_OVERHEAD_BYTES {
+            return Ok(());
+        }
+        let files: Vec<_> = names.iter().map(|name| (name, length(name))).collect();
+        let detail =
+            format!("n{}: {segments} bytes of segments for {live} live ones: {files:?}", node + 1);
+        Err(Failure::new(
+            "A compaction and a defragmentation free the space of old revisions.",
+            detail,
+        ))
+    }
+}

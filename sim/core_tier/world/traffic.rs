@@ -1,0 +1,167 @@
+//! Peer traffic: Raft messages and snapshot transfers.
+
+use bytes::Bytes;
+use norn_node::NodeInput;
+use norn_raft::{Message, MessageKind};
+use norn_storage::{DiskError, DiskRead, FileName};
+
+use super::{ScheduledEvent, SnapshotTransfer, World};
+use crate::core_tier::member::CrashPoint;
+use crate::event_log::history::Failure;
+use crate::event_log::record::EventKind;
+
+/// Delay of late messages: longer than the half second after which a ReadIndex request is retried.
+pub(super) const LAG_US: u64 = 700_000;
+
+impl World {
+    pub(super) fn send(&mut self, from: usize, message: Message) {
+        if let Err(failure) = self.messages.observe(&message, &self.members[from].config) {
+            return self.fail(failure);
+        }
+        let Some(&to) = self.by_id.get(&message.to.0) else { return };
+        self.counts.messages += 1;
+        let id = self.counts.messages;
+        let is_cut = self.network.is_cut(from, to) || self.is_lost_append(from, &message);
+        let is_running = self.members[to].host.is_some();
+        let is_blocked = is_cut || !is_running || self.rejects_removed_sender(from, to);
+        let mut delays = if is_blocked { Vec::new() } else { self.network.delays(&message) };
+        if !delays.is_empty() && self.maybe_corrupt_message(from, &message) {
+            delays.clear();
+        }
+        let copies = if is_blocked { 1 } else { delays.len() as u8 };
+        let kind = EventKind::sent(id, from, to, &message, copies);
+        self.trace.record_with_detail(self.now, kind, || {
+            if message.reject { "no".into() } else { String::new() }
+        });
+        if is_blocked {
+            self.trace.record(self.now, EventKind::Drop { id, is_cut });
+            if self.rng.chance_permille(200) {
+                let id = self.members[to].id;
+                self.deliver_input_later(from, NodeInput::PeerUnreachable { peer: id });
+            }
+        }
+        let lags = self.lagging.is_some_and(|(node, until)| node == to && self.now < until);
+        let lag = if lags && message.kind != MessageKind::Heartbeat { LAG_US } else { 0 };
+        for delay in delays {
+            self.schedule(
+                delay + lag,
+                ScheduledEvent::Deliver { to, id, message: message.clone() },
+            );
+        }
+    }
+
+    /// Whether this message is lost because it is large, and its sender's large packets are lost.
+    fn is_lost_append(&self, from: usize, message: &Message) -> bool {
+        let has_entries = message.kind == MessageKind::App && !message.entries.is_empty();
+        has_entries && self.losing_appends.get(&from).is_some_and(|until| self.now < *until)
+    }
+
+    pub(super) fn restore_links(&mut self) {
+        self.network.restore_links();
+        self.trace.record(self.now, EventKind::Mend);
+        for a in 0..self.members.len() {
+            for b in (0..self.members.len()).filter(|b| *b != a) {
+                if self.members[b].host.is_some() {
+                    let id = self.members[b].id;
+                    self.deliver_input_later(
+                        a,
+                        NodeInput::PeerActive { peer: id, is_active: true },
+                    );
+                }
+            }
+        }
+    }
+
+    pub(super) fn send_snapshot(&mut self, from: usize, message: Message, file: FileName) {
+        let Some(&to) = self.by_id.get(&message.to.0) else { return };
+        self.next_token += 1;
+        let number = self.next_token;
+        let delay = self.network.delay() * 2;
+        let whole = match self.members[from].disk.read_at(&file, 0, usize::MAX) {
+            Ok(body) => body,
+            // A sender that cannot read the file aborts mid-transfer.
+            Err(_) if self.members[from].disk.inner.unreadable().is_some() => Bytes::new(),
+            Err(error) => {
+                let detail = format!("n{}: {file}: {error}", from + 1);
+                return self.fail(Failure::new("An outgoing snapshot's file exists.", detail));
+            }
+        };
+        let incarnation = self.members[from].incarnation;
+        let ok = !self.network.is_cut(from, to) && !self.network.delays(&message).is_empty();
+        let ok = ok && !std::mem::take(&mut self.loses_next_snapshot);
+        self.counts.messages += 1;
+        let id = self.counts.messages;
+        self.trace.record(self.now, EventKind::sent(id, from, to, &message, ok.into()));
+        let transfer = SnapshotTransfer { id, from: (from, incarnation), to, message, file };
+        self.transfers.insert(number, transfer);
+        let body = if ok { whole } else { Bytes::new() };
+        self.schedule(delay, ScheduledEvent::Snapshot { number, body });
+    }
+
+    pub(super) fn on_snapshot_received(&mut self, number: u64, body: Bytes) {
+        let Some(transfer) = self.transfers.get(&number) else { return };
+        let to = transfer.to;
+        let index = transfer.message.snapshot.as_ref().map_or(0, |s| s.index.0);
+        if body.is_empty() || self.members[to].host.is_none() {
+            return self.finish_transfer(number, false);
+        }
+        self.trace.record(self.now, EventKind::Snapshot { node: to, index });
+        let file = FileName::new(format!("member/snap/{index:016x}.snap.db"));
+        self.members[to].disk.store_snapshot(number, &file, body);
+        self.schedule_disk_completions(to);
+    }
+
+    pub(super) fn on_snapshot_stored(&mut self, number: u64, result: &Result<(), DiskError>) {
+        let ok = result.is_ok();
+        if let (true, Some(transfer)) = (ok, self.transfers.get(&number)) {
+            self.counts.snapshots += 1;
+            let (to, message) = (transfer.to, transfer.message.clone());
+            self.trace.record(self.now, EventKind::Arrive { id: transfer.id, to });
+            self.maybe_crash_during_install(to);
+            let index = message.snapshot.as_ref().map_or(0, |s| s.index.0);
+            let file = FileName::new(format!("member/snap/{index:016x}.snap.db"));
+            self.turn(to, NodeInput::SnapshotReceived { message, file });
+        }
+        let to = self.transfers.get(&number).map(|transfer| transfer.to);
+        let lost = self.options.lost_answer_permille;
+        let is_lost = lost > 0 && !self.is_healed && self.rng.chance_permille(lost);
+        self.finish_transfer(number, ok && !is_lost);
+        let is_latched = !matches!(result, Ok(()) | Err(DiskError::NoSpace { .. }));
+        if let (true, Some(to)) = (is_latched, to) {
+            // The failed sync was in the simulator's own batch. The disk now rejects all writes,
+            // but the node may not write, and so not notice, for a long time.
+            self.counts.failed_syncs += 1;
+            self.crash(to, true, 100_000);
+        }
+    }
+
+    /// Occasionally schedules a power loss while a received snapshot is being installed.
+    fn maybe_crash_during_install(&mut self, node: usize) {
+        let permille = self.options.snapshot_crash_permille;
+        if permille > 0 && !self.is_healed && self.rng.chance_permille(permille) {
+            let batches = self.rng.between(1, 4);
+            let sends = self.rng.chance_permille(500);
+            self.members[node].crash_in =
+                Some(CrashPoint { batches, power: true, sends, down_us: 50_000 });
+        }
+    }
+
+    pub(super) fn finish_transfer(&mut self, number: u64, ok: bool) {
+        let Some(transfer) = self.transfers.remove(&number) else { return };
+        let (node, incarnation) = transfer.from;
+        let to = self.members[transfer.to].id;
+        let file = transfer.file;
+        self.schedule(
+            0,
+            ScheduledEvent::Input { node, incarnation, input: NodeInput::ExportDone { file } },
+        );
+        self.schedule(
+            0,
+            ScheduledEvent::Input {
+                node,
+                incarnation,
+                input: NodeInput::SnapshotSent { peer: to, is_ok: ok },
+            },
+        );
+    }
+}

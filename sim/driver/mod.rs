@@ -1,0 +1,84 @@
+//! Drives a cluster of either tier: rules and generated calls during the fault phase, and outages
+//! after it.
+
+pub(crate) mod calls;
+pub(crate) mod outage;
+mod outage_clients;
+pub(crate) mod rules;
+mod triggers;
+
+use bytes::Bytes;
+use norn_node::Method;
+
+use self::calls::CallGenerator;
+use crate::checkers::model::Model;
+use crate::event_log::history::{OpRequest, Outcome};
+use crate::run_plan::disruption::Disruption;
+use crate::run_plan::options::Options;
+
+/// A member of the cluster, as the simulator sees it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MemberView {
+    /// Index of its machine.
+    pub node: usize,
+    pub id: u64,
+    pub is_voter: bool,
+    pub incarnation: u64,
+    /// `None`: it does not run.
+    pub status: Option<MemberStatus>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MemberStatus {
+    pub applied: u64,
+    pub term: u64,
+    /// ID of the member that it follows. 0: none.
+    pub leader: u64,
+}
+
+/// What a tier provides to rules and outages.
+pub(crate) trait Cluster {
+    fn options(&self) -> &Options;
+    fn now_us(&self) -> u64;
+    fn has_failed(&self) -> bool;
+    fn members(&self) -> Vec<MemberView>;
+    fn leader(&self) -> Option<usize>;
+    fn with_model<T>(&self, read: impl FnOnce(&Model) -> T) -> T;
+    /// Whether the tier can inject this disruption.
+    fn supports(&self, how: Disruption) -> bool;
+    /// Whether the member reports itself as healthy. A degraded leader resigns only for such a one.
+    fn is_healthy(&self, node: usize) -> bool;
+
+    /// Waits until faults that ended at `since_us` have no more effects, such as late messages and
+    /// dead connections.
+    async fn settle(&mut self, since_us: u64);
+
+    /// Advances the simulated time.
+    async fn run_for(&mut self, us: u64);
+    /// Adds a line to the trace.
+    fn note(&mut self, node: usize, text: impl FnOnce() -> String);
+    fn disrupt(&mut self, node: usize, how: Disruption, for_us: u64);
+    /// Ends a disruption early. Those of the network all end together.
+    fn end_disruption(&mut self, node: usize, how: Disruption);
+    fn lose_next_snapshot(&mut self, is_lost: bool);
+    fn change_membership(&mut self, node: usize);
+
+    /// Sends an operation once, and returns its index in the history.
+    fn submit(&mut self, node: usize, request: OpRequest) -> usize;
+    /// `None`: the operation has no response yet.
+    fn outcome(&self, op: usize) -> Option<Outcome>;
+    /// The operation, and its error if it had one.
+    fn describe(&self, op: usize) -> String;
+    /// Sends a generated inspection that the member must serve.
+    fn inspect(&mut self, node: usize);
+    /// Starts a session of `norn-client` with all members as endpoints, if the run uses that
+    /// client.
+    fn start_session(&mut self, _ttl_us: u64) {}
+    /// Ends the session, and returns whether it was lost meanwhile.
+    fn end_session(&mut self) -> bool {
+        false
+    }
+    fn with_calls<T>(&self, read: impl FnOnce(&CallGenerator) -> T) -> T;
+    /// Sends a request that is not part of the history, and ignores its response.
+    fn administer(&mut self, node: usize, method: Method, body: Bytes);
+}

@@ -1,0 +1,442 @@
+//! Checks availability during outages. While a majority is healthy and connected, whatever the
+//! rest does:
+//!
+//! - it elects a leader from its own members, and keeps it;
+//! - from then on, every request to it succeeds or is rejected for a valid reason;
+//! - leases that are renewed through it stay alive.
+
+use bytes::Bytes;
+use norn_node::{Error, Limits};
+use norn_proto::etcdserverpb as pb;
+
+use super::calls::CallGenerator;
+use super::outage_clients::OutageClients;
+use super::{Cluster, MemberStatus, MemberView, rules};
+use crate::event_log::history::{CheckResult, Failure, OpRequest, Outcome};
+use crate::rng::Rng;
+use crate::run_plan::disruption::Disruption;
+use crate::run_plan::options::Options;
+use crate::run_plan::outage::{self, Outage};
+use crate::workload;
+
+/// Outlasts every outage.
+const FOREVER_US: u64 = 1 << 40;
+/// Time for a majority to take writes again. A leader that has resigned before waits for up to 64
+/// election timeouts, and votes may split repeatedly.
+const RECOVERY_TIMEOUT_US: u64 = 80_000_000;
+/// Time for a response from a healthy majority: a member's own request timeout, and a margin.
+const RESPONSE_TIMEOUT_US: u64 = 10_000_000;
+/// Network and disk delays that an election and a write take at most, with one repeated pre-vote.
+const FAILOVER_DELAYS: u64 = 40;
+/// Requests of a client per election timeout.
+const STEPS_PER_ELECTION: u64 = 5;
+/// Election timeouts for which a stable leader is observed.
+const STABLE_ELECTIONS: u64 = 3;
+/// The leases' TTL in election timeouts, on top of two seconds: enough to replace a leader.
+const LEASE_ELECTIONS: u64 = 6;
+const RENEWALS_PER_TTL: u64 = 8;
+/// Election timeouts for which a disrupted leader still gets requests.
+const DEPOSED_ELECTIONS: u64 = 2;
+const KEY: &str = "outage";
+/// ID of the first lease. Each outage has two.
+const FIRST_LEASE: i64 = 1_000;
+
+/// Why an outage ends early.
+enum Abort {
+    Violation(Failure),
+    /// The majority was not healthy after all: a member met corruption from the fault phase and
+    /// restarted, or an earlier membership change took effect. Also if the run has failed.
+    Disturbed,
+}
+
+type Checked<T = ()> = Result<T, Abort>;
+
+fn violation<T>(invariant: &'static str, detail: String) -> Checked<T> {
+    Err(Abort::Violation(Failure::new(invariant, detail)))
+}
+
+/// Runs the outages of a seed. `healed_us`: when the fault phase ended.
+pub(crate) async fn run_all(cluster: &mut impl Cluster, mut healed_us: u64) -> CheckResult {
+    let outages = outage::draw(cluster.options());
+    if outages.is_empty() {
+        return Ok(());
+    }
+    let mut clients = OutageClients::new(cluster);
+    for (nth, plan) in outages.into_iter().enumerate() {
+        cluster.settle(healed_us).await;
+        let Some(leader) = converge(cluster).await? else { return Ok(()) };
+        let lease = FIRST_LEASE + 2 * nth as i64;
+        let mut run = OutageRun::new(cluster, &mut clients, &plan, leader, lease);
+        let checked = run.check().await;
+        let victims = run.victims;
+        cluster.end_session();
+        if let Err(Abort::Violation(mut failure)) = checked {
+            failure.detail += &format!("\nvictims, counted from 0: {victims:?}");
+            return Err(failure);
+        }
+        cluster.lose_next_snapshot(plan.loses_snapshot);
+        victims.into_iter().for_each(|(node, how)| cluster.end_disruption(node, how));
+        healed_us = cluster.now_us();
+        let leader = converge(cluster).await?;
+        cluster.lose_next_snapshot(false);
+        if let Some(leader) = leader {
+            cluster.submit(leader, OpRequest::Revoke { id: lease });
+        }
+    }
+    if let Some(leader) = cluster.leader() {
+        clients.revoke_leases(cluster, leader);
+    }
+    Ok(())
+}
+
+/// Waits until all members follow one leader and have applied the same entries, and no alarm is
+/// active. Returns the leader, or `None` if the run has failed.
+pub(crate) async fn converge(cluster: &mut impl Cluster) -> Result<Option<usize>, Failure> {
+    let from = cluster.now_us();
+    while !cluster.has_failed() {
+        let members = cluster.members();
+        let is_level = members.iter().all(|member| member.status == members[0].status);
+        if let Some((leader, _)) = common_leader(&members)
+            && is_level
+            && cluster.with_model(|model| model.alarms.is_empty())
+        {
+            return Ok(Some(leader));
+        }
+        if cluster.now_us() - from > RECOVERY_TIMEOUT_US {
+            return Err(Failure::new("A lagging member catches up.", format!("{members:?}")));
+        }
+        cluster.run_for(cluster.options().election_us() / STEPS_PER_ELECTION).await;
+    }
+    Ok(None)
+}
+
+/// The machine and the term of the leader, if it is one of `members` and all of them follow it.
+fn common_leader(members: &[MemberView]) -> Option<(usize, u64)> {
+    let MemberStatus { term, leader, .. } = members.first()?.status?;
+    let follows = |member: &MemberView| {
+        member.status.is_some_and(|status| (status.term, status.leader) == (term, leader))
+    };
+    let leader = members.iter().find(|member| member.id == leader)?;
+    members.iter().all(follows).then_some((leader.node, term))
+}
+
+/// A time that is clearly less than an election timeout, if a failover needs no more than that once
+/// the failure is known.
+fn fast_failover_us(options: &Options) -> Option<u64> {
+    let delays_us = FAILOVER_DELAYS * (options.latency_us + options.disk_us);
+    let needed_us = delays_us + 3_000 * options.tick_ms;
+    Some(options.election_us() * 3 / 4).filter(|within_us| needed_us < *within_us)
+}
+
+/// Time after which a client sends its next request. With a shorter one, the clients would overload
+/// members that replicate one entry per round trip.
+fn client_timeout_us(options: &Options) -> u64 {
+    options.election_us().max(2 * FAILOVER_DELAYS * (options.latency_us + options.disk_us))
+}
+
+/// Whether members may reject valid requests, because their limits are small enough to be reached.
+fn has_small_limits(options: &Options) -> bool {
+    options.limits != Limits::default()
+}
+
+struct OutageRun<'a, C> {
+    cluster: &'a mut C,
+    clients: &'a mut OutageClients,
+    plan: &'a Outage,
+    rng: Rng,
+    /// All members, at the start.
+    members: Vec<MemberView>,
+    leader: usize,
+    victims: Vec<(usize, Disruption)>,
+    /// The voters that are not victims.
+    healthy: Vec<usize>,
+    /// Renewed through the healthy members. The next ID is renewed only through the first leader,
+    /// which must not promise more than a successor keeps.
+    lease: i64,
+    ttl_us: u64,
+    renewed_us: u64,
+    inspected_us: u64,
+    disrupted_us: u64,
+}
+
+impl<'a, C: Cluster> OutageRun<'a, C> {
+    fn new(
+        cluster: &'a mut C,
+        clients: &'a mut OutageClients,
+        plan: &'a Outage,
+        leader: usize,
+        lease: i64,
+    ) -> Self {
+        let members = cluster.members();
+        let healthy =
+            members.iter().filter(|member| member.is_voter).map(|member| member.node).collect();
+        let election_us = cluster.options().election_us();
+        let ttl_us = (LEASE_ELECTIONS * election_us).next_multiple_of(1_000_000) + 2_000_000;
+        let (rng, victims) = (Rng::new(plan.seed), Vec::new());
+        OutageRun {
+            cluster,
+            clients,
+            plan,
+            rng,
+            members,
+            leader,
+            victims,
+            healthy,
+            lease,
+            ttl_us,
+            renewed_us: 0,
+            inspected_us: 0,
+            disrupted_us: 0,
+        }
+    }
+
+    async fn check(&mut self) -> Checked {
+        let election_us = self.cluster.options().election_us();
+        let ttl = (self.ttl_us / 1_000_000).cast_signed();
+        for id in [self.lease, self.lease + 1] {
+            self.cluster.submit(self.leader, OpRequest::Grant { id, ttl });
+        }
+        self.cluster.start_session(self.ttl_us);
+        let Some((_, mut term)) = self.healthy_leader() else { return Err(Abort::Disturbed) };
+        self.check_stable(term, election_us).await?;
+        let had_lease = self.has_lease();
+        self.disrupted_us = self.cluster.now_us();
+        let first_term = term;
+        if self.disrupt_minority() {
+            term = self.check_failover(term).await?;
+        }
+        self.check_stable(term, STABLE_ELECTIONS * election_us).await?;
+        let unreachable = self.victims.iter().find(|(_, how)| how.is_unreachable());
+        if let Some(&(victim, _)) = unreachable.filter(|_| self.plan.moves_leader_to_victim) {
+            rules::move_leader(self.cluster, victim);
+            self.run_for(2 * election_us).await?;
+            term = self
+                .wait_for_writes("A leader resumes serving after a failed leadership transfer.")
+                .await?;
+        }
+        if self.plan.is_long {
+            let until_us = self.disrupted_us + self.ttl_us + (DEPOSED_ELECTIONS + 2) * election_us;
+            self.check_stable(term, until_us.saturating_sub(self.cluster.now_us())).await?;
+        }
+        if had_lease && !self.has_lease() {
+            return violation(
+                "A lease that is renewed through a healthy majority stays alive.",
+                format!("lease {}", self.lease),
+            );
+        }
+        // An election may take longer than a client can be certain of its lease.
+        if self.cluster.end_session() && term == first_term && !self.plan.moves_leader_to_victim {
+            return violation("A session outlives the failure of a follower.", String::new());
+        }
+        if self.plan.moves_leader { self.check_transfer().await } else { Ok(()) }
+    }
+
+    /// Checks that a transfer to a healthy member needs no election timeout.
+    async fn check_transfer(&mut self) -> Checked {
+        let options = self.cluster.options();
+        // Without pre-votes, a victim's higher term deposes the first leader that reaches it.
+        let has_pre_votes =
+            options.pre_vote && !options.is_mixed && !options.hardships.has_mixed_flags;
+        let is_safe = has_pre_votes || self.victims.is_empty();
+        let within_us = fast_failover_us(options).filter(|_| is_safe && !has_small_limits(options));
+        let (target, leader) = (*self.rng.pick(&self.healthy), self.healthy_leader());
+        let Some(within_us) = within_us.filter(|_| leader.is_some_and(|(node, _)| node != target))
+        else {
+            return Ok(());
+        };
+        rules::move_leader(self.cluster, target);
+        self.run_for(within_us).await?;
+        match self.healthy_leader() {
+            Some((node, _)) if node == target => Ok(()),
+            _ => violation(
+                "A transfer to a healthy member succeeds.",
+                format!("to n{}: {:?}", target + 1, self.cluster.members()),
+            ),
+        }
+    }
+
+    /// Disrupts the victims. Returns whether the leader is one of them.
+    fn disrupt_minority(&mut self) -> bool {
+        let minority = (self.healthy.len() - 1) / 2;
+        for (nth, how) in self.plan.disruptions.iter().copied().take(minority).enumerate() {
+            let how = match how {
+                _ if !self.cluster.supports(how) => Disruption::Kill,
+                // Without that leader, the victim would be healthy.
+                Disruption::RejectLeader if !self.healthy.contains(&self.leader) => {
+                    Disruption::Reject
+                }
+                _ => how,
+            };
+            let followers = self.healthy.iter().copied().filter(|node| *node != self.leader);
+            let follower = *self.rng.pick(&Vec::from_iter(followers));
+            let hits_leader =
+                nth == 0 && self.plan.hits_leader && !matches!(how, Disruption::RejectLeader);
+            let node = if hits_leader { self.leader } else { follower };
+            self.healthy.retain(|other| *other != node);
+            self.victims.push((node, how));
+            self.cluster.note(node, || format!("outage: {how:?}"));
+            self.cluster.disrupt(node, how, FOREVER_US);
+        }
+        !self.healthy.contains(&self.leader)
+    }
+
+    /// Waits until the healthy members have replaced the leader of `term`, and returns their term.
+    async fn check_failover(&mut self, term: u64) -> Checked<u64> {
+        let options = self.cluster.options();
+        let (election_us, fast_us) = (options.election_us(), fast_failover_us(options));
+        // With more victims, they may keep each other from noticing or vote for each other.
+        match (self.victims.as_slice(), fast_us) {
+            ([(_, Disruption::Kill)], Some(within_us)) => {
+                let op = self.submit_write();
+                self.run_for(within_us).await?;
+                // A request that requires a leader is refused during the election, and so is the
+                // read that precedes a new token.
+                let has = |error: Error| self.cluster.describe(op).contains(&error.to_string());
+                let was_early = (has(Error::NoLeader) || has(Error::LeaderChanged))
+                    && self.healthy_leader().is_some();
+                if !matches!(self.cluster.outcome(op), Some(Outcome::Ok { .. }))
+                    && !was_early
+                    && !has_small_limits(self.cluster.options())
+                {
+                    return violation(
+                        "Writes resume at once when the leader's process ends.",
+                        self.cluster.describe(op),
+                    );
+                }
+            }
+            ([(_, Disruption::LoseAppends)], Some(within_us))
+                if self.members.iter().all(|member| self.cluster.is_healthy(member.node)) =>
+            {
+                self.submit_write();
+                self.run_for(2 * election_us + within_us).await?;
+                if self.healthy_leader().is_none_or(|(_, now)| now == term) {
+                    return violation(
+                        "A leader whose appends are lost resigns.",
+                        format!("{:?}", self.cluster.members()),
+                    );
+                }
+            }
+            _ => {}
+        }
+        self.wait_for_writes("A healthy majority elects a leader and accepts writes.").await
+    }
+
+    /// Waits until a write succeeds that was sent under a healthy leader, and returns its term.
+    async fn wait_for_writes(&mut self, invariant: &'static str) -> Checked<u64> {
+        let from_us = self.cluster.now_us();
+        loop {
+            let (leader, op) = (self.healthy_leader(), self.submit_write());
+            let retry_us = self.cluster.now_us() + client_timeout_us(self.cluster.options());
+            while self.cluster.outcome(op).is_none() && self.cluster.now_us() < retry_us {
+                self.step().await?;
+            }
+            let succeeded = matches!(self.cluster.outcome(op), Some(Outcome::Ok { .. }));
+            if let Some((_, term)) = leader.filter(|_| succeeded && leader == self.healthy_leader())
+            {
+                return Ok(term);
+            }
+            if self.cluster.now_us() - from_us > RECOVERY_TIMEOUT_US {
+                return violation(
+                    invariant,
+                    format!("{}\n{:?}", self.cluster.describe(op), self.cluster.members()),
+                );
+            }
+            self.step().await?;
+        }
+    }
+
+    /// Checks for a while that the leader of `term` stays, and that every request gets a result.
+    async fn check_stable(&mut self, term: u64, for_us: u64) -> Checked {
+        let first_call = self.cluster.with_calls(CallGenerator::next_number);
+        let ops = self.run_for(for_us).await?;
+        let calls = first_call..self.cluster.with_calls(CallGenerator::next_number);
+        let unserved = |cluster: &C| cluster.with_calls(|all| all.first_unserved(calls.clone()));
+        let may_reject = has_small_limits(self.cluster.options());
+        let from_us = self.cluster.now_us();
+        let is_waiting = |cluster: &C| {
+            ops.iter().any(|op| cluster.outcome(*op).is_none())
+                || (!may_reject && unserved(cluster).is_some())
+        };
+        while is_waiting(self.cluster) && self.cluster.now_us() - from_us < RESPONSE_TIMEOUT_US {
+            self.step().await?;
+        }
+        if self.healthy_leader().is_none_or(|(_, now)| now != term) {
+            let detail = format!("after term {term}: {:?}", self.cluster.members());
+            return violation("A minority does not depose a healthy leader.", detail);
+        }
+        let has_failed = |op: &usize| match self.cluster.outcome(*op) {
+            None => true,
+            Some(outcome) => matches!(outcome, Outcome::Unknown) && !may_reject,
+        };
+        let failed = ops.into_iter().find(has_failed).map(|op| self.cluster.describe(op));
+        match failed.or_else(|| unserved(self.cluster).filter(|_| !may_reject)) {
+            Some(detail) => violation("A healthy majority serves every request.", detail),
+            None => Ok(()),
+        }
+    }
+
+    /// Lets the clients work. Returns their operations.
+    async fn run_for(&mut self, us: u64) -> Checked<Vec<usize>> {
+        let (until_us, mut ops) = (self.cluster.now_us() + us, Vec::new());
+        while self.cluster.now_us() < until_us {
+            ops.extend(self.step().await?);
+        }
+        Ok(ops)
+    }
+
+    /// Sends the requests that are due, and advances the time. Returns the operations of healthy
+    /// members.
+    async fn step(&mut self) -> Checked<Vec<usize>> {
+        let (now_us, election_us) = (self.cluster.now_us(), self.cluster.options().election_us());
+        let timeout_us = client_timeout_us(self.cluster.options());
+        let mut ops =
+            self.clients.step(self.cluster, &self.healthy, now_us.saturating_sub(timeout_us));
+        if now_us >= self.renewed_us + self.ttl_us / RENEWALS_PER_TTL && self.has_lease() {
+            self.renewed_us = now_us;
+            let node = *self.rng.pick(&self.healthy);
+            ops.push(self.cluster.submit(node, OpRequest::KeepAlive { id: self.lease }));
+        }
+        if now_us >= self.inspected_us + timeout_us / STEPS_PER_ELECTION {
+            self.inspected_us = now_us;
+            self.cluster.inspect(*self.rng.pick(&self.healthy));
+        }
+        // A deposed leader learns of its successor late, or never.
+        if !self.healthy.contains(&self.leader)
+            && now_us < self.disrupted_us + DEPOSED_ELECTIONS * election_us
+        {
+            self.cluster.submit(self.leader, OpRequest::KeepAlive { id: self.lease + 1 });
+            let read = pb::RangeRequest { key: KEY.into(), ..Default::default() };
+            self.cluster.submit(self.leader, OpRequest::Query(read));
+        }
+        self.cluster.run_for(self.rng.between(1, 2 * election_us / STEPS_PER_ELECTION)).await;
+        let is_same = |(before, now): (&MemberView, &MemberView)| {
+            let is_as_planned = match self.victims.iter().find(|(node, _)| *node == now.node) {
+                // A restart that was scheduled earlier may revive it.
+                Some((_, Disruption::Kill | Disruption::PowerLoss)) => now.status.is_none(),
+                Some(_) => true,
+                None => before.incarnation == now.incarnation && now.status.is_some(),
+            };
+            (before.node, before.is_voter) == (now.node, now.is_voter) && is_as_planned
+        };
+        let members = self.cluster.members();
+        let is_intact =
+            members.len() == self.members.len() && self.members.iter().zip(&members).all(is_same);
+        if is_intact && !self.cluster.has_failed() { Ok(ops) } else { Err(Abort::Disturbed) }
+    }
+
+    fn submit_write(&mut self) -> usize {
+        let value = Bytes::from(format!("outage-{:x}", self.rng.next()));
+        let node = *self.rng.pick(&self.healthy);
+        self.cluster.submit(node, OpRequest::Write(workload::put(&KEY.into(), &value, 0)))
+    }
+
+    fn has_lease(&self) -> bool {
+        self.cluster.with_model(|model| model.leases.contains_key(&self.lease))
+    }
+
+    fn healthy_leader(&self) -> Option<(usize, u64)> {
+        let mut members = self.cluster.members();
+        members.retain(|member| self.healthy.contains(&member.node));
+        common_leader(&members)
+    }
+}

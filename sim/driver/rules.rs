@@ -1,0 +1,137 @@
+//! Fires rules, and executes their steps.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use norn_node::{Method, Node, Reader};
+use norn_proto::etcdserverpb as pb;
+use prost::Message as _;
+
+use super::{Cluster, triggers};
+use crate::event_log::history::OpRequest;
+use crate::rng::mix;
+use crate::run_plan::rules::{Action, Rule, Step, Target, Trigger};
+use crate::workload;
+
+/// Keys that rules write and read.
+const KEYS: u64 = 8;
+
+/// A trigger's last level, and the incarnation that had it, by machine.
+type Levels = BTreeMap<usize, (u64, u64)>;
+
+/// The rules that may still fire.
+#[derive(Default)]
+pub(crate) struct ArmedRules {
+    rules: Vec<(Rule, Levels)>,
+    fired: u64,
+}
+
+/// A step of a rule that has fired.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DueStep {
+    pub step: Step,
+    trigger: Trigger,
+    /// The machine that fired the trigger.
+    node: usize,
+    /// Unique in the run.
+    number: u64,
+}
+
+impl ArmedRules {
+    pub(crate) fn new(rules: Vec<Rule>) -> ArmedRules {
+        let rules = rules.into_iter().map(|rule| (rule, BTreeMap::new())).collect();
+        ArmedRules { rules, fired: 0 }
+    }
+
+    /// Returns the steps of the rules that a member fires. Call it after every turn.
+    pub(crate) fn observe<R: Reader>(
+        &mut self,
+        now_us: u64,
+        (machine, incarnation): (usize, u64),
+        node: &Node<R>,
+    ) -> Vec<DueStep> {
+        let mut due = Vec::new();
+        for (rule, levels) in self.rules.iter_mut().filter(|(rule, _)| rule.times > 0) {
+            let (trigger, level) = (rule.trigger, triggers::level(rule.trigger, node));
+            let fires = match levels.insert(machine, (level, incarnation)) {
+                Some((last, of)) if of == incarnation => level != last && level != 0,
+                _ => trigger == Trigger::Started,
+            };
+            if fires && now_us >= rule.from_us {
+                rule.times -= 1;
+                for step in &rule.steps {
+                    self.fired += 1;
+                    due.push(DueStep { step: *step, trigger, node: machine, number: self.fired });
+                }
+            }
+        }
+        due
+    }
+}
+
+pub(crate) fn execute(cluster: &mut impl Cluster, due: DueStep) {
+    let others = cluster.members().into_iter().map(|member| member.node);
+    let others: Vec<usize> = others.filter(|node| *node != due.node).collect();
+    let targets = match due.step.target {
+        Target::Same => vec![due.node],
+        Target::Leader => Vec::from_iter(cluster.leader()),
+        Target::Other(_) if others.is_empty() => Vec::new(),
+        Target::Other(number) => vec![others[number % others.len()]],
+        Target::AllOthers => others,
+    };
+    for node in targets {
+        cluster.note(node, || {
+            format!("rule: {:?} on n{}, so {:?}", due.trigger, due.node + 1, due.step.action)
+        });
+        act(cluster, node, due);
+    }
+}
+
+fn act(cluster: &mut impl Cluster, node: usize, DueStep { step, number, .. }: DueStep) {
+    match step.action {
+        Action::Disrupt { how, for_us } if cluster.supports(how) => {
+            cluster.disrupt(node, how, for_us);
+        }
+        Action::Disrupt { .. } => {}
+        Action::Write { count } => {
+            for nth in 0..count {
+                let key = Bytes::from(format!("r/{}", nth % KEYS));
+                let value = Bytes::from(format!("rule-{number}-{node}-{nth}"));
+                cluster.submit(node, OpRequest::Write(workload::put(&key, &value, 0)));
+            }
+        }
+        Action::Read => {
+            let range =
+                pb::RangeRequest { key: "r/".into(), range_end: "r0".into(), ..Default::default() };
+            cluster.submit(node, OpRequest::Query(range));
+        }
+        Action::RenewLease => {
+            let lease = cluster.with_model(|model| {
+                let nth = mix(number) as usize % model.leases.len().max(1);
+                model.leases.keys().nth(nth).copied()
+            });
+            if let Some(id) = lease {
+                cluster.submit(node, OpRequest::KeepAlive { id });
+            }
+        }
+        Action::Compact => {
+            let revision = cluster.with_model(|model| model.revision);
+            cluster.submit(node, OpRequest::Compact { revision });
+        }
+        Action::Defragment => cluster.administer(node, Method::Defragment, Bytes::new()),
+        Action::MoveLeader => move_leader(cluster, node),
+        Action::ChangeMembership if cluster.options().member_every_us > 0 => {
+            cluster.change_membership(node);
+        }
+        Action::ChangeMembership => {}
+    }
+}
+
+/// Asks the leader to transfer its leadership to a member.
+pub(super) fn move_leader(cluster: &mut impl Cluster, to: usize) {
+    let target = cluster.members().into_iter().find(|member| member.node == to);
+    if let (Some(leader), Some(target)) = (cluster.leader(), target) {
+        let body = pb::MoveLeaderRequest { target_id: target.id }.encode_to_vec();
+        cluster.administer(leader, Method::MoveLeader, body.into());
+    }
+}

@@ -1,0 +1,184 @@
+//! The report of a run of either tier: exit status, violated invariant, and statistics.
+
+use std::process::ExitCode;
+
+use crate::event_log::history::Failure;
+
+/// Outcome of a run, as an exit status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RunStatus {
+    Pass = 0,
+    /// A safety invariant was violated: something happened that must never happen.
+    Safety = 2,
+    /// A liveness invariant was violated: something did not happen in time.
+    Liveness = 3,
+    Panic = 4,
+    /// Two runs of the same seed were different.
+    Difference = 5,
+    /// The simulator itself failed.
+    Harness = 6,
+}
+
+impl From<RunStatus> for ExitCode {
+    fn from(exit: RunStatus) -> ExitCode {
+        ExitCode::from(exit as u8)
+    }
+}
+
+impl RunStatus {
+    pub fn from_code(code: i32) -> RunStatus {
+        match code {
+            0 => RunStatus::Pass,
+            2 => RunStatus::Safety,
+            3 => RunStatus::Liveness,
+            4 => RunStatus::Panic,
+            5 => RunStatus::Difference,
+            _ => RunStatus::Harness,
+        }
+    }
+}
+
+/// Exit status for an invariant violation.
+pub fn exit_status_for(failure: &Failure) -> RunStatus {
+    match failure.promise {
+        "A healed cluster serves through every member and converges."
+        | "A lease that is not renewed expires."
+        | "A healthy majority elects a leader and accepts writes."
+        | "A healthy majority serves every request."
+        | "A lagging member catches up."
+        | "A leader resumes serving after a failed leadership transfer."
+        | "Every run terminates."
+        | "A watch eventually delivers every event." => RunStatus::Liveness,
+        "A node never panics." | "A member never panics." => RunStatus::Panic,
+        _ => RunStatus::Safety,
+    }
+}
+
+/// Adds a description of the failure to `text`, and returns the exit status.
+pub fn describe_failure(seed: u64, failure: Option<&Failure>, text: &mut String) -> RunStatus {
+    let Some(failure) = failure else { return RunStatus::Pass };
+    text.push_str(&format!("{FAILURE_PREFIX} {seed}: {}\n", failure.promise));
+    text.push_str(&collapse_padding(&failure.detail));
+    text.push('\n');
+    exit_status_for(failure)
+}
+
+/// The violated invariant in a line of output, or `None` if it is not a failure line.
+pub fn parse_invariant(line: &str) -> Option<&str> {
+    Some(line.strip_prefix(FAILURE_PREFIX)?.split_once(": ")?.1)
+}
+
+const FAILURE_PREFIX: &str = "FAILED seed";
+
+/// Shortens runs of dots, which values are padded with, to three.
+pub fn collapse_padding(text: &str) -> String {
+    let mut out = String::new();
+    let mut dots = 0;
+    for c in text.chars() {
+        dots = if c == '.' { dots + 1 } else { 0 };
+        if dots <= 3 {
+            out.push(c);
+        }
+    }
+    out
+}
+
+/// Statistics of a run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stats {
+    pub hash: u64,
+    pub simulated_us: u64,
+    pub ops: u64,
+    /// Number of events in the core tier, and of nodes' turns in the cluster tier.
+    pub events: u64,
+    /// Keys whose history was too long to search. `unfollowed` counts logs that were not known to
+    /// their end.
+    pub unsearched: u64,
+    pub unfollowed: u64,
+    /// Faults that were drawn. `drawn` counts operations that were drawn, whether or not they were
+    /// sent.
+    pub faults: u64,
+    pub drawn: u64,
+    pub cpu_us: u64,
+}
+
+const STATS_PREFIX: &str = "stats";
+
+impl Stats {
+    /// Formats the statistics as a line for another `norn-sim` process.
+    pub fn to_line(&self) -> String {
+        let Stats {
+            hash,
+            simulated_us,
+            ops,
+            events,
+            unsearched,
+            unfollowed,
+            faults,
+            drawn,
+            cpu_us,
+        } = self;
+        format!(
+            "{STATS_PREFIX} {hash} {simulated_us} {ops} {events} {unsearched} {unfollowed} {faults} {drawn} {cpu_us}"
+        )
+    }
+
+    pub fn parse(line: &str) -> Option<Stats> {
+        let mut words = line.strip_prefix(STATS_PREFIX)?.split_whitespace().map(str::parse);
+        let mut next = || words.next()?.ok();
+        Some(Stats {
+            hash: next()?,
+            simulated_us: next()?,
+            ops: next()?,
+            events: next()?,
+            unsearched: next()?,
+            unfollowed: next()?,
+            faults: next()?,
+            drawn: next()?,
+            cpu_us: next()?,
+        })
+    }
+
+    pub fn add(&mut self, other: &Stats) {
+        self.simulated_us += other.simulated_us;
+        self.ops += other.ops;
+        self.events += other.events;
+        self.unsearched += other.unsearched;
+        self.unfollowed += other.unfollowed;
+        self.faults += other.faults;
+        self.drawn += other.drawn;
+        self.cpu_us += other.cpu_us;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stats_line_round_trips() {
+        let stats = Stats {
+            hash: u64::MAX,
+            simulated_us: 1,
+            ops: 2,
+            events: 3,
+            unsearched: 4,
+            unfollowed: 5,
+            faults: 6,
+            drawn: 7,
+            cpu_us: 8,
+        };
+        assert_eq!(Stats::parse(&stats.to_line()), Some(stats));
+        assert_eq!(Stats::parse("statistics"), None);
+        assert_eq!(Stats::parse("stats 1 2 x"), None);
+    }
+
+    #[test]
+    fn failure_line_round_trips() {
+        let mut text = String::new();
+        let failure = Failure::new("Water flows down.", "b1: up......");
+        assert_eq!(describe_failure(7, Some(&failure), &mut text), RunStatus::Safety);
+        assert_eq!(text.lines().find_map(parse_invariant), Some("Water flows down."));
+        assert!(text.ends_with("b1: up...\n"));
+    }
+}

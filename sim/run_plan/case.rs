@@ -1,0 +1,207 @@
+//! A case: a run identified by its tier, profile and seed, with an optional mutant and reductions.
+
+use norn_planted::Mutant;
+
+use crate::run_plan::options::{BUGS, HarnessMutant, Options};
+use crate::run_plan::profile::Profile;
+use crate::run_plan::reductions::Reductions;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Tier {
+    #[default]
+    Core,
+    Cluster,
+}
+
+impl Tier {
+    pub fn name(self) -> &'static str {
+        match self {
+            Tier::Core => "core",
+            Tier::Cluster => "cluster",
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Case {
+    pub tier: Tier,
+    pub profile: Profile,
+    pub seed: u64,
+    /// A mutant in the core tier's harness.
+    pub bug: Option<HarnessMutant>,
+    /// A mutant in the server.
+    pub plant: Option<Mutant>,
+    pub less: Reductions,
+}
+
+pub fn parse_profile(name: &str) -> Option<Profile> {
+    Some(match name {
+        "swarm" => Profile::Swarm,
+        "calm" => Profile::Calm,
+        "storm" => Profile::Storm,
+        "ruin" => Profile::Ruin,
+        "client" => Profile::Client,
+        "busy" => Profile::Busy,
+        _ => return None,
+    })
+}
+
+fn profile_name(profile: Profile) -> &'static str {
+    match profile {
+        Profile::Swarm => "swarm",
+        Profile::Calm => "calm",
+        Profile::Storm => "storm",
+        Profile::Ruin => "ruin",
+        Profile::Client => "client",
+        Profile::Busy => "busy",
+    }
+}
+
+impl Case {
+    pub fn options(&self) -> Options {
+        let mut options = Options::draw(self.seed, self.profile, self.bug);
+        self.less.apply(&mut options);
+        options
+    }
+
+    /// Applies one command-line flag with its value. Returns false if cases have no such flag.
+    ///
+    /// # Errors
+    /// The value is missing or invalid.
+    pub fn apply_flag(
+        &mut self,
+        flag: &str,
+        value: impl FnOnce() -> Result<String, String>,
+    ) -> Result<bool, String> {
+        match flag {
+            "--seed" => {
+                let text = value()?;
+                self.seed = text.parse().map_err(|e| format!("{text}: {e}"))?;
+            }
+            "--tier" => {
+                self.tier = match value()?.as_str() {
+                    "core" => Tier::Core,
+                    "cluster" => Tier::Cluster,
+                    other => return Err(format!("no tier {other}")),
+                };
+            }
+            "--profile" => {
+                let name = value()?;
+                self.profile = parse_profile(&name).ok_or(format!("no profile {name}"))?;
+            }
+            "--bug" => {
+                let name = value()?;
+                let found = BUGS.iter().find(|(n, _)| *n == name);
+                let names = Vec::from_iter(BUGS.iter().map(|(name, _)| *name)).join(", ");
+                self.bug = Some(found.ok_or(format!("no bug {name}; choose one of {names}"))?.1);
+            }
+            "--plant" => {
+                let name = value()?;
+                let found = Mutant::ALL.iter().find(|bug| bug.name() == name);
+                self.plant = Some(*found.ok_or(format!("no planted bug {name}"))?);
+            }
+            "--less" => self.less = Reductions::parse(&value()?)?,
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Flags that describe this case. Defaults are left out.
+    pub fn flags(&self) -> Vec<String> {
+        let mut flags = vec!["--seed".to_owned(), self.seed.to_string()];
+        let mut flag = |name: &str, value: &str| flags.extend([name.to_owned(), value.to_owned()]);
+        if self.profile != Profile::Swarm {
+            flag("--profile", profile_name(self.profile));
+        }
+        if self.tier != Tier::Core {
+            flag("--tier", self.tier.name());
+        }
+        if let Some((name, _)) = BUGS.iter().find(|(_, bug)| Some(*bug) == self.bug) {
+            flag("--bug", name);
+        }
+        if let Some(plant) = self.plant {
+            flag("--plant", plant.name());
+        }
+        if self.less != Reductions::default() {
+            flag("--less", &self.less.to_string());
+        }
+        flags
+    }
+
+    /// Command line that runs this case.
+    pub fn command_line(&self) -> String {
+        format!("cargo sim run {}", self.flags().join(" "))
+    }
+
+    /// Name of this case, for file names.
+    pub fn name(&self) -> String {
+        let (tier, profile) = (self.tier.name(), profile_name(self.profile));
+        let bug = BUGS.iter().find(|(_, bug)| Some(*bug) == self.bug).map(|(name, _)| *name);
+        let injected = bug.or(self.plant.map(Mutant::name));
+        let injected = injected.map_or(String::new(), |name| format!("-{name}"));
+        format!("{tier}-{profile}-{}{injected}", self.seed)
+    }
+}
+
+/// Parses a file of regression seeds. Each line has a seed, `@` tags for tier, profile, mutant and
+/// reductions, and a description of the failure.
+///
+/// # Errors
+/// A line is invalid. The error quotes it.
+pub fn parse_seed_file(text: &str) -> Result<Vec<Case>, String> {
+    let mut cases = Vec::new();
+    for line in text.lines().filter(|line| !line.starts_with('#')) {
+        let mut words = line.split_whitespace();
+        let Some(seed) = words.next() else { continue };
+        let seed = seed.parse().map_err(|e| format!("{line}: {e}"))?;
+        let mut case = Case { seed, ..Case::default() };
+        for word in words.map_while(|word| word.strip_prefix('@')) {
+            if let Some((name @ ("plant" | "less"), value)) = word.split_once('=') {
+                case.apply_flag(&format!("--{name}"), || Ok(value.to_owned()))
+                    .map_err(|e| format!("{line}: {e}"))?;
+                continue;
+            }
+            match (word, parse_profile(word)) {
+                ("cluster", _) => case.tier = Tier::Cluster,
+                (_, Some(profile)) => case.profile = profile,
+                _ => return Err(format!("{line}: no tier or profile {word}")),
+            }
+        }
+        cases.push(case);
+    }
+    Ok(cases)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn seed_file_tags_select_tier_and_profile() {
+        let text = "# seeds\n7 once failed\n8 @cluster @storm also @home\n";
+        let seven = Case { seed: 7, ..Case::default() };
+        let (tier, profile) = (Tier::Cluster, Profile::Storm);
+        let eight = Case { tier, profile, seed: 8, ..Case::default() };
+        assert_eq!(parse_seed_file(text).unwrap(), [seven, eight]);
+        assert!(parse_seed_file("9 @nowhere").is_err());
+    }
+
+    #[test]
+    fn case_round_trips_through_flags() {
+        let case = Case {
+            tier: Tier::Cluster,
+            profile: Profile::Storm,
+            seed: 8,
+            bug: None,
+            plant: Some(Mutant::WatchSkips),
+            less: Reductions { ops: Some(3), ..Reductions::default() },
+        };
+        let line = "--seed 8 --profile storm --tier cluster --plant WatchSkips --less ops=3";
+        assert_eq!(case.flags().join(" "), line);
+        let (mut read, flags) = (Case::default(), case.flags());
+        for pair in flags.chunks(2) {
+            assert_eq!(read.apply_flag(&pair[0], || Ok(pair[1].clone())), Ok(true));
+        }
+        assert_eq!(read, case);
+    }
+}

@@ -1,0 +1,407 @@
+//! The fault schedule of a run, drawn before it starts.
+
+use bincode::{Decode, Encode};
+
+use crate::rng::Rng;
+use crate::run_plan::options::Options;
+use crate::run_plan::profile::Profile;
+
+#[derive(Clone, Copy, Debug)]
+pub enum Fault {
+    /// A process or its machine crashes. With `in_batches` 0, immediately. Otherwise in the middle
+    /// of the turn that submits that many more disk batches.
+    Crash {
+        node: usize,
+        power: bool,
+        in_batches: u64,
+        sends: bool,
+        down_us: u64,
+        boot_syncs: u64,
+    },
+    /// All members crash at once.
+    Blackout {
+        power: bool,
+        down_us: u64,
+    },
+    Partition {
+        draw: u64,
+        for_us: u64,
+    },
+    /// A process pauses. In the core tier, it may be only its disk.
+    Pause {
+        node: usize,
+        for_us: u64,
+    },
+    FailSync {
+        node: usize,
+        nth: u64,
+    },
+    Transfer {
+        node: usize,
+    },
+    /// The fault hits the next leader, some time after its election.
+    AtElection {
+        act: TargetedFault,
+        after_us: u64,
+        for_us: u64,
+    },
+    /// The fault hits this member.
+    Upon {
+        node: usize,
+        act: TargetedFault,
+        for_us: u64,
+    },
+    /// The leader pauses for longer than an election takes.
+    PauseLeader {
+        for_us: u64,
+    },
+    /// A file is corrupted, in the way that `draw` selects. Usually the machine loses power first.
+    Rot {
+        node: usize,
+        draw: u64,
+        down_us: u64,
+    },
+    /// The n-th read from now fails, and all later reads of that file, until the member is
+    /// restarted. `at_start`: the member crashes first, and the n-th read of its next start fails.
+    Unreadable {
+        node: usize,
+        nth: u64,
+        at_start: bool,
+        down_us: u64,
+    },
+    /// The n-th write to the revision log from now is misdirected.
+    Stray {
+        node: usize,
+        nth: u64,
+        draw: u64,
+    },
+    /// A member of an older version stops, and restarts with the current version.
+    Upgrade {
+        node: usize,
+        down_us: u64,
+    },
+    /// A disk has space for this many more bytes.
+    Full {
+        node: usize,
+        room_bytes: u64,
+        for_us: u64,
+    },
+}
+
+/// A fault that targets one member, usually a new leader.
+#[derive(Clone, Copy, Debug)]
+pub enum TargetedFault {
+    Crash,
+    Pause,
+    Isolate(Direction),
+}
+
+/// Directions in which a member is cut off.
+#[derive(Clone, Copy, Debug)]
+pub enum Direction {
+    Both,
+    /// Messages from the member are lost.
+    Out,
+    /// Messages to the member are lost.
+    In,
+}
+
+/// Share of faults that are permanent in the profile `ruin`, where the cluster need not recover.
+/// They end long after the run.
+const ENDLESS_PERMILLE: u64 = 60;
+const ENDLESS_US: u64 = 3_600_000_000;
+
+impl Fault {
+    fn make_permanent(&mut self) {
+        match self {
+            Fault::Crash { down_us: us, .. }
+            | Fault::Blackout { down_us: us, .. }
+            | Fault::Rot { down_us: us, .. }
+            | Fault::Unreadable { down_us: us, .. }
+            | Fault::Upgrade { down_us: us, .. }
+            | Fault::Partition { for_us: us, .. }
+            | Fault::Pause { for_us: us, .. }
+            | Fault::AtElection { for_us: us, .. }
+            | Fault::Upon { for_us: us, .. }
+            | Fault::PauseLeader { for_us: us }
+            | Fault::Full { for_us: us, .. } => *us = ENDLESS_US,
+            Fault::FailSync { .. } | Fault::Transfer { .. } | Fault::Stray { .. } => {}
+        }
+    }
+}
+
+impl Direction {
+    /// Links between a member and all others that are cut, as (from, to).
+    pub fn links(self, node: usize, machines: usize) -> Vec<(usize, usize)> {
+        let others = (0..machines).filter(|other| *other != node);
+        let links = others.flat_map(|other| match self {
+            Direction::Both => vec![(node, other), (other, node)],
+            Direction::Out => vec![(node, other)],
+            Direction::In => vec![(other, node)],
+        });
+        links.collect()
+    }
+}
+
+/// Kinds of faults in both tiers, to name and count them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum FaultKind {
+    Kill,
+    PowerLoss,
+    KillInBatch,
+    PowerLossInBatch,
+    CrashAndCutStart,
+    Blackout,
+    Partition,
+    Pause,
+    FailSync,
+    Transfer,
+    AtElection,
+    PauseLeader,
+    Rot,
+    Full,
+    Unreadable,
+    Stray,
+    Upgrade,
+    Garble,
+    Sever,
+    Deaf,
+    Jump,
+    Drift,
+    Nonsense,
+    Rolling,
+    LongPause,
+    SlowLinks,
+    Quota,
+    NarrowLinks,
+    SetBack,
+    SlowTurns,
+}
+
+impl FaultKind {
+    pub const ALL: [FaultKind; 30] = [
+        FaultKind::Kill,
+        FaultKind::PowerLoss,
+        FaultKind::KillInBatch,
+        FaultKind::PowerLossInBatch,
+        FaultKind::CrashAndCutStart,
+        FaultKind::Blackout,
+        FaultKind::Partition,
+        FaultKind::Pause,
+        FaultKind::FailSync,
+        FaultKind::Transfer,
+        FaultKind::AtElection,
+        FaultKind::PauseLeader,
+        FaultKind::Rot,
+        FaultKind::Full,
+        FaultKind::Unreadable,
+        FaultKind::Stray,
+        FaultKind::Upgrade,
+        FaultKind::Garble,
+        FaultKind::Sever,
+        FaultKind::Deaf,
+        FaultKind::Jump,
+        FaultKind::Drift,
+        FaultKind::Nonsense,
+        FaultKind::Rolling,
+        FaultKind::LongPause,
+        FaultKind::SlowLinks,
+        FaultKind::Quota,
+        FaultKind::NarrowLinks,
+        FaultKind::SetBack,
+        FaultKind::SlowTurns,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            FaultKind::Kill => "kill",
+            FaultKind::PowerLoss => "power loss",
+            FaultKind::KillInBatch => "kill in a batch",
+            FaultKind::PowerLossInBatch => "power loss in a batch",
+            FaultKind::CrashAndCutStart => "crash, also while opening",
+            FaultKind::Blackout => "blackout",
+            FaultKind::Partition => "partition",
+            FaultKind::Pause => "pause",
+            FaultKind::FailSync => "failed sync",
+            FaultKind::Transfer => "transfer",
+            FaultKind::AtElection => "upon an election",
+            FaultKind::PauseLeader => "pause of a leader",
+            FaultKind::Rot => "damaged file",
+            FaultKind::Full => "full disk",
+            FaultKind::Sever => "reset connections",
+            FaultKind::Deaf => "client cut off",
+            FaultKind::Jump => "clock jump",
+            FaultKind::Drift => "clock rate",
+            FaultKind::Unreadable => "failed read",
+            FaultKind::Stray => "misdirected write",
+            FaultKind::Upgrade => "upgrade",
+            FaultKind::Garble => "damaged message",
+            FaultKind::Nonsense => "nonsense between members",
+            FaultKind::Rolling => "rolling restart",
+            FaultKind::LongPause => "long pause",
+            FaultKind::SlowLinks => "slow links",
+            FaultKind::Quota => "quota used up",
+            FaultKind::NarrowLinks => "narrow links",
+            FaultKind::SetBack => "wall clock set back",
+            FaultKind::SlowTurns => "slow turns",
+        }
+    }
+
+    /// Whether a tier has faults of this kind.
+    pub fn occurs_in_tier(self, is_cluster: bool) -> bool {
+        match self {
+            FaultKind::Unreadable | FaultKind::Stray | FaultKind::Upgrade | FaultKind::Garble => {
+                !is_cluster
+            }
+            _ => is_cluster || (self as usize) < FaultKind::Sever as usize,
+        }
+    }
+}
+
+impl Fault {
+    pub fn kind(&self) -> FaultKind {
+        match *self {
+            Fault::Crash { boot_syncs, .. } if boot_syncs > 0 => FaultKind::CrashAndCutStart,
+            Fault::Crash { power: true, in_batches, .. } if in_batches > 0 => {
+                FaultKind::PowerLossInBatch
+            }
+            Fault::Crash { in_batches, .. } if in_batches > 0 => FaultKind::KillInBatch,
+            Fault::Crash { power: true, .. } => FaultKind::PowerLoss,
+            Fault::Crash { .. } => FaultKind::Kill,
+            Fault::Blackout { .. } => FaultKind::Blackout,
+            Fault::Partition { .. } => FaultKind::Partition,
+            Fault::Pause { .. } => FaultKind::Pause,
+            Fault::FailSync { .. } => FaultKind::FailSync,
+            Fault::Transfer { .. } => FaultKind::Transfer,
+            Fault::AtElection { .. } | Fault::Upon { .. } => FaultKind::AtElection,
+            Fault::PauseLeader { .. } => FaultKind::PauseLeader,
+            Fault::Rot { .. } => FaultKind::Rot,
+            Fault::Full { .. } => FaultKind::Full,
+            Fault::Unreadable { .. } => FaultKind::Unreadable,
+            Fault::Stray { .. } => FaultKind::Stray,
+            Fault::Upgrade { .. } => FaultKind::Upgrade,
+        }
+    }
+
+    /// The member that the fault affects. `None`: several members, or one that is not known yet.
+    pub fn node(&self) -> Option<usize> {
+        match *self {
+            Fault::Crash { node, .. }
+            | Fault::Pause { node, .. }
+            | Fault::FailSync { node, .. }
+            | Fault::Upon { node, .. }
+            | Fault::Rot { node, .. }
+            | Fault::Full { node, .. }
+            | Fault::Unreadable { node, .. }
+            | Fault::Stray { node, .. }
+            | Fault::Upgrade { node, .. }
+            | Fault::Transfer { node } => Some(node),
+            Fault::Blackout { .. }
+            | Fault::Partition { .. }
+            | Fault::AtElection { .. }
+            | Fault::PauseLeader { .. } => None,
+        }
+    }
+}
+
+pub fn draw(options: &Options, rng: &mut Rng) -> Vec<(u64, Fault)> {
+    let mut list = Vec::new();
+    let nodes = options.nodes as u64;
+    let mut every = |mean: u64, rng: &mut Rng, make: &mut dyn FnMut(&mut Rng) -> Fault| {
+        if mean == 0 {
+            return;
+        }
+        let mut at = 0;
+        loop {
+            at += rng.between(mean / 4, mean * 7 / 4);
+            if at >= options.safety_us {
+                break;
+            }
+            list.push((at, make(rng)));
+        }
+    };
+    every(options.crash_every_us, rng, &mut |rng| Fault::Crash {
+        node: rng.below(nodes) as usize,
+        power: rng.chance_permille(options.power_off_permille),
+        in_batches: if rng.chance_permille(options.crash_point_permille) {
+            rng.between(1, 6)
+        } else {
+            0
+        },
+        sends: rng.chance_permille(500),
+        down_us: rng.heavy_tailed(300_000),
+        boot_syncs: if rng.chance_permille(options.boot_crash_permille) {
+            rng.between(1, 8)
+        } else {
+            0
+        },
+    });
+    every(options.blackout_every_us, rng, &mut |rng| Fault::Blackout {
+        power: rng.chance_permille(options.power_off_permille),
+        down_us: rng.heavy_tailed(200_000),
+    });
+    every(options.partition_every_us, rng, &mut |rng| Fault::Partition {
+        draw: rng.next(),
+        for_us: rng.heavy_tailed(700_000),
+    });
+    every(options.pause_every_us, rng, &mut |rng| Fault::Pause {
+        node: rng.below(nodes) as usize,
+        for_us: rng.heavy_tailed(400_000),
+    });
+    every(options.sync_failure_every_us, rng, &mut |rng| Fault::FailSync {
+        node: rng.below(nodes) as usize,
+        nth: rng.between(1, 20),
+    });
+    every(options.transfer_every_us, rng, &mut |rng| Fault::Transfer {
+        node: rng.below(nodes) as usize,
+    });
+    let election_us = options.election_us();
+    every(options.election_fault_every_us, rng, &mut |rng| Fault::AtElection {
+        act: *rng.pick(&[
+            TargetedFault::Crash,
+            TargetedFault::Pause,
+            TargetedFault::Isolate(Direction::Both),
+            TargetedFault::Isolate(Direction::Out),
+            TargetedFault::Isolate(Direction::In),
+        ]),
+        after_us: rng.below(3 * (options.latency_us + options.disk_us)),
+        for_us: rng.between(election_us / 2, election_us * 4),
+    });
+    every(options.leader_pause_every_us, rng, &mut |rng| Fault::PauseLeader {
+        for_us: rng.between(election_us, election_us * 5),
+    });
+    every(options.full_every_us, rng, &mut |rng| Fault::Full {
+        node: rng.below(nodes) as usize,
+        room_bytes: rng.heavy_tailed(2_000),
+        for_us: rng.heavy_tailed(500_000),
+    });
+    every(options.rot_every_us, rng, &mut |rng| Fault::Rot {
+        node: rng.below(nodes) as usize,
+        draw: rng.next(),
+        down_us: rng.heavy_tailed(300_000),
+    });
+    every(options.unreadable_every_us, rng, &mut |rng| Fault::Unreadable {
+        node: rng.below(nodes) as usize,
+        nth: rng.between(1, 12),
+        at_start: rng.chance_permille(600),
+        down_us: rng.heavy_tailed(300_000),
+    });
+    every(options.stray_every_us, rng, &mut |rng| Fault::Stray {
+        node: rng.below(nodes) as usize,
+        nth: rng.between(1, 20),
+        draw: rng.next(),
+    });
+    for node in 0..options.nodes {
+        let (at, is_old) = (rng.below(options.safety_us), rng.chance_permille(500));
+        let down_us = rng.heavy_tailed(200_000);
+        if options.is_mixed && options.profile != Profile::Calm && is_old {
+            list.push((at, Fault::Upgrade { node, down_us }));
+        }
+    }
+    if options.profile == Profile::Ruin {
+        list.iter_mut()
+            .filter(|_| rng.chance_permille(ENDLESS_PERMILLE))
+            .for_each(|(_, f)| f.make_permanent());
+    }
+    list
+}

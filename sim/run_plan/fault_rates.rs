@@ -1,0 +1,55 @@
+//! Rates of the faults that only the cluster tier has. They are drawn from their own RNG.
+
+use crate::rng::Rng;
+use crate::run_plan::profile::Profile;
+
+/// Mean times between two faults of each kind, in microseconds. 0: never.
+#[derive(Clone, Debug, Default)]
+pub struct FaultRates {
+    /// Invalid bytes are sent to members.
+    pub nonsense_every_us: u64,
+    /// Rolling restart: all members are stopped gracefully and started again, one after the other.
+    pub rolling_every_us: u64,
+    /// A process pauses for longer than all timeouts.
+    pub long_pause_every_us: u64,
+    /// Some links become slow for a while.
+    pub slow_links_every_us: u64,
+    /// Some links are throttled for a while.
+    pub narrow_links_every_us: u64,
+    /// A wall clock is set back.
+    pub set_back_every_us: u64,
+    /// For a while, each turn of a member takes time. Normally it takes none.
+    pub slow_turns_every_us: u64,
+    /// Whether members have different values for flags that may differ, and other ones after every
+    /// start.
+    pub has_mixed_flags: bool,
+}
+
+impl FaultRates {
+    pub fn draw(profile: Profile, rng: &mut Rng) -> FaultRates {
+        let mut fault = |low: u64, high: u64, permille: u64| {
+            let (value, on) = (rng.between(low, high), rng.chance_permille(permille));
+            if !profile.is_fault_free() && (on || profile.has_all_faults()) { value } else { 0 }
+        };
+        let seconds = 1_000_000;
+        let drawn = FaultRates {
+            nonsense_every_us: fault(seconds / 4, 6 * seconds, 300),
+            rolling_every_us: fault(3 * seconds, 12 * seconds, 250),
+            long_pause_every_us: fault(3 * seconds, 15 * seconds, 200),
+            slow_links_every_us: fault(seconds, 8 * seconds, 300),
+            ..FaultRates::default()
+        };
+        let has_mixed_flags = rng.chance_permille(300) && !profile.is_fault_free();
+        let mut fault = |low: u64, high: u64, permille: u64| {
+            let (value, on) = (rng.between(low, high), rng.chance_permille(permille));
+            if !profile.is_fault_free() && (on || profile.has_all_faults()) { value } else { 0 }
+        };
+        FaultRates {
+            has_mixed_flags,
+            narrow_links_every_us: fault(2 * seconds, 9 * seconds, 250),
+            set_back_every_us: fault(2 * seconds, 9 * seconds, 200),
+            slow_turns_every_us: fault(2 * seconds, 9 * seconds, 250),
+            ..drawn
+        }
+    }
+}

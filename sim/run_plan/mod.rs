@@ -1,0 +1,16 @@
+//! Plan of a run, which the seed decides before it starts: members, clients, faults, and the parts
+//! that are left out.
+
+pub mod action;
+pub mod case;
+pub mod description;
+pub(crate) mod disruption;
+pub mod fault;
+pub mod fault_rates;
+pub mod options;
+pub(crate) mod outage;
+pub mod profile;
+pub mod reduction_syntax;
+pub mod reductions;
+pub(crate) mod rules;
+pub mod setting;

@@ -1,0 +1,48 @@
+//! Outages: a minority of a recovered cluster is disrupted, for as long as the checks take.
+
+use crate::rng::Rng;
+use crate::run_plan::disruption::Disruption;
+use crate::run_plan::options::Options;
+use crate::run_plan::profile::Profile;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Outage {
+    /// One for each victim. Those beyond a minority of the voters are ignored.
+    pub disruptions: Vec<Disruption>,
+    /// Whether the first victim is the leader.
+    pub hits_leader: bool,
+    /// Whether the outage outlasts the TTL of the leases.
+    pub is_long: bool,
+    /// Whether an operator tries to transfer the leadership to a victim.
+    pub moves_leader_to_victim: bool,
+    /// Whether an operator transfers the leadership to a healthy member at the end.
+    pub moves_leader: bool,
+    /// Whether the first snapshot is lost when the victims return.
+    pub loses_snapshot: bool,
+    /// Seed of the remaining choices.
+    pub seed: u64,
+}
+
+/// Draws the outages of a run. They follow each other.
+pub(crate) fn draw(options: &Options) -> Vec<Outage> {
+    let mut rng = Rng::new(options.seed ^ 0x004f_7574_6167);
+    let count = match options.profile {
+        _ if !options.has_drills => 0,
+        Profile::Ruin | Profile::Busy => 0,
+        Profile::Calm | Profile::Client => 1,
+        Profile::Swarm | Profile::Storm => *rng.pick(&[0, 0, 1, 2]),
+    };
+    let outage = |_| {
+        let victims = if options.profile == Profile::Calm { 0 } else { rng.between(1, 2) };
+        Outage {
+            disruptions: (0..victims).map(|_| *rng.pick(&Disruption::MASKED)).collect(),
+            hits_leader: rng.chance_permille(600),
+            is_long: rng.chance_permille(350) || options.profile == Profile::Client,
+            moves_leader_to_victim: rng.chance_permille(250),
+            loses_snapshot: rng.chance_permille(500),
+            seed: rng.next(),
+            moves_leader: rng.chance_permille(400),
+        }
+    };
+    (0..count).map(outage).collect()
+}

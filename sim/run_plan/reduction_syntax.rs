@@ -1,0 +1,162 @@
+//! Parses, prints and applies the reductions of a run.
+
+use std::fmt;
+
+use crate::run_plan::options::Options;
+use crate::run_plan::reductions::{KNOBS, Reductions, keeps};
+
+type DisableRate = fn(&mut Options);
+
+/// The faults and features that are rates rather than scheduled events, each with the function that
+/// disables it.
+pub const RATES: [(&str, DisableRate); 27] = [
+    ("loss", |o| o.loss_permille = 0),
+    ("duplicates", |o| o.duplicate_permille = 0),
+    ("tails", |o| o.tail_permille = 0),
+    ("slow-disks", |o| o.slow_disk_permille = 0),
+    ("drift", |o| o.drift_ppm = 0),
+    ("slow-watchers", |o| o.slow_watcher_permille = 0),
+    ("padding", |o| o.value_bytes = 1),
+    ("operator", |o| o.member_every_us = 0),
+    ("quota", |o| o.quota_bytes = 0),
+    ("mixed-flags", |o| o.hardships.has_mixed_flags = false),
+    ("tls", |o| o.setting.has_tls = false),
+    ("users", |o| o.setting.has_users = false),
+    ("proxy", |o| o.setting.has_proxy = false),
+    ("backups", |o| o.setting.has_backups = false),
+    ("recorder", |o| o.setting.has_recorder = false),
+    ("moves", |o| o.setting.moves_members = false),
+    ("comparisons", |o| o.setting.compares_data = false),
+    ("automatic-compaction", |o| o.setting.compacts_after_s = 0),
+    ("late-replies", |o| o.late_reply_permille = 0),
+    ("lost-answers", |o| o.lost_answer_permille = 0),
+    ("mixture", |o| o.is_mixed = false),
+    ("damaged-messages", |o| o.garble_permille = 0),
+    ("guests", |o| o.guests = 0),
+    ("drills", |o| o.has_drills = false),
+    ("inspector", |o| o.has_inspector = false),
+    ("pre-votes", |o| o.pre_vote = false),
+    ("snapshot-crashes", |o| o.snapshot_crash_permille = 0),
+];
+
+/// Maximum list length. No seed draws a longer list.
+const LIST_MAX: usize = 10_000;
+
+impl Reductions {
+    pub fn apply(&self, options: &mut Options) {
+        options.nodes = self.nodes.unwrap_or(options.nodes).clamp(1, options.nodes);
+        options.keys = self.keys.unwrap_or(options.keys).clamp(1, options.keys);
+        let safety_us = self.safety_us.unwrap_or(options.safety_us);
+        options.safety_us = safety_us.clamp(1, options.safety_us);
+        for (name, off) in RATES {
+            if self.off.contains(&name) {
+                off(options);
+            }
+        }
+        options.less = self.clone();
+    }
+
+    /// Filters the drawn faults to those that are kept, fall within the fault phase, and target an
+    /// existing member.
+    pub fn filter_faults<F>(
+        options: &Options,
+        drawn: Vec<(u64, F)>,
+        node: impl Fn(&F) -> Option<usize>,
+    ) -> Vec<(u64, F)> {
+        let kept = drawn.into_iter().enumerate().filter(|(at, (us, fault))| {
+            keeps(options.less.faults.as_ref(), *at)
+                && *us < options.safety_us
+                && node(fault).is_none_or(|node| node < options.nodes)
+        });
+        kept.map(|(_, fault)| fault).collect()
+    }
+
+    /// # Errors
+    /// The text has an unknown part, which the error quotes.
+    pub fn parse(text: &str) -> Result<Reductions, String> {
+        let mut less = Reductions::default();
+        for part in text.split(':').filter(|part| !part.is_empty()) {
+            let wrong = || format!("{part}: unknown reduction");
+            let (name, value) = part.split_once('=').ok_or_else(wrong)?;
+            let number = || value.parse::<u64>().map_err(|_| wrong());
+            let list = || {
+                let numbers = value.split(',').filter(|number| !number.is_empty());
+                let list: Result<Vec<usize>, _> =
+                    numbers.take(LIST_MAX).map(str::parse::<usize>).collect();
+                list.map_err(|_| wrong())
+            };
+            match name {
+                "nodes" => less.nodes = Some(number()? as usize),
+                "keys" => less.keys = Some(number()?),
+                "ops" => less.ops = Some(number()? as usize),
+                "us" => less.safety_us = Some(number()?),
+                "asks" => less.asks = Some(list()?),
+                "faults" => less.faults = Some(list()?),
+                "clients" => less.clients = Some(list()?),
+                "watchers" => less.watchers = Some(list()?),
+                "off" => {
+                    for word in value.split(',') {
+                        let mut names = RATES.into_iter().map(|(name, _)| name).chain([KNOBS]);
+                        less.off.push(names.find(|name| *name == word).ok_or_else(wrong)?);
+                    }
+                }
+                _ => return Err(wrong()),
+            }
+        }
+        Ok(less)
+    }
+}
+
+impl fmt::Display for Reductions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut parts = Vec::new();
+        let numbers = [
+            ("nodes", self.nodes.map(|n| n as u64)),
+            ("keys", self.keys),
+            ("ops", self.ops.map(|n| n as u64)),
+            ("us", self.safety_us),
+        ];
+        parts.extend(numbers.iter().filter_map(|(name, n)| Some(format!("{name}={}", (*n)?))));
+        let lists = [
+            ("asks", &self.asks),
+            ("faults", &self.faults),
+            ("clients", &self.clients),
+            ("watchers", &self.watchers),
+        ];
+        for (name, list) in lists {
+            if let Some(list) = list {
+                let list: Vec<String> = list.iter().map(usize::to_string).collect();
+                parts.push(format!("{name}={}", list.join(",")));
+            }
+        }
+        if !self.off.is_empty() {
+            parts.push(format!("off={}", self.off.join(",")));
+        }
+        f.write_str(&parts.join(":"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::run_plan::profile::Profile;
+
+    #[test]
+    fn reductions_round_trip_through_text() {
+        let text = "nodes=3:keys=1:ops=40:us=2000000:asks=2,3:faults=0,4,7:clients=1:watchers=:off=loss,tails";
+        assert_eq!(Reductions::parse(text).unwrap().to_string(), text);
+        assert_eq!(Reductions::parse("").unwrap(), Reductions::default());
+        for wrong in ["nodes", "nodes=x", "moons=3", "off=light", "faults=1,-1"] {
+            assert!(Reductions::parse(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn reductions_are_clamped_to_drawn_values() {
+        let drawn = Options::draw(3, Profile::Storm, None);
+        let mut options = drawn.clone();
+        Reductions::parse("nodes=100:keys=0:us=0:off=drift").unwrap().apply(&mut options);
+        assert_eq!((options.nodes, options.keys, options.safety_us), (drawn.nodes, 1, 1));
+        assert_eq!(options.drift_ppm, 0);
+    }
+}

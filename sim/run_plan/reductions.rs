@@ -1,0 +1,47 @@
+//! Reductions of a run: parts that the seed draws but the run omits. The draws stay the same, so
+//! that the remaining parts behave as before.
+
+/// In [`Reductions::off`]: all knobs keep their production values.
+pub(crate) const KNOBS: &str = "knobs";
+
+/// What a run omits; by default nothing. Lists name the parts that are kept, by their index in draw
+/// order.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Reductions {
+    pub nodes: Option<usize>,
+    pub keys: Option<u64>,
+    /// Operations of all clients after which they stop.
+    pub ops: Option<usize>,
+    /// The operations that are sent. For each other one, its client just waits.
+    pub asks: Option<Vec<usize>>,
+    /// Time at which faults and clients end, in microseconds.
+    pub safety_us: Option<u64>,
+    pub faults: Option<Vec<usize>>,
+    pub clients: Option<Vec<usize>>,
+    pub watchers: Option<Vec<usize>>,
+    /// Rates that are set to zero, as names in [`RATES`](crate::run_plan::leaving_out::RATES).
+    pub off: Vec<&'static str>,
+}
+
+pub(super) fn keeps(list: Option<&Vec<usize>>, at: usize) -> bool {
+    list.is_none_or(|list| list.contains(&at))
+}
+
+impl Reductions {
+    pub fn keeps_client(&self, client: usize) -> bool {
+        keeps(self.clients.as_ref(), client)
+    }
+
+    pub fn keeps_watcher(&self, watcher: usize) -> bool {
+        keeps(self.watchers.as_ref(), watcher)
+    }
+
+    /// Whether clients have drawn enough operations.
+    pub fn has_reached_op_limit(&self, drawn: usize) -> bool {
+        self.ops.is_some_and(|most| drawn >= most)
+    }
+
+    pub fn keeps_op(&self, ask: usize) -> bool {
+        keeps(self.asks.as_ref(), ask)
+    }
+}

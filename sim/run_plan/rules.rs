@@ -1,0 +1,199 @@
+//! Rules: "when X happens on a member, do Y". Many bugs need a fault or a request inside a window
+//! of microseconds, which faults at random times almost never hit.
+//!
+//! Trigger, target, action and delay are drawn independently, so every combination can occur.
+
+use crate::rng::Rng;
+use crate::run_plan::disruption::Disruption;
+use crate::run_plan::fault::Direction;
+use crate::run_plan::options::Options;
+use crate::run_plan::profile::Profile;
+use crate::run_plan::reductions::keeps;
+
+/// A change in a member's state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Trigger {
+    Started,
+    Campaigning,
+    NewTerm,
+    Elected,
+    SteppedDown,
+    TransferringLeadership,
+    /// A follower has the first entry of a new term, which may have replaced others.
+    EntryOfNewTerm,
+    UncommittedEntries,
+    WaitingRead,
+    LogCompacted,
+    Exporting,
+    InstallingSnapshot,
+    MembershipChanging,
+    MembershipChanged,
+    CompactionStarted,
+    CompactionFinished,
+    /// A write that ends by renaming a file is in flight.
+    ReplacingFile,
+    LeaseAboutToExpire,
+    LeaseEnded,
+    AlarmChanged,
+}
+
+const TRIGGERS: [Trigger; 22] = [
+    Trigger::Started,
+    Trigger::Campaigning,
+    Trigger::NewTerm,
+    // Logs diverge when leaders fail in quick succession, so this is the most frequent trigger.
+    Trigger::Elected,
+    Trigger::Elected,
+    Trigger::Elected,
+    Trigger::SteppedDown,
+    Trigger::TransferringLeadership,
+    Trigger::EntryOfNewTerm,
+    Trigger::UncommittedEntries,
+    Trigger::WaitingRead,
+    Trigger::LogCompacted,
+    Trigger::Exporting,
+    Trigger::InstallingSnapshot,
+    Trigger::MembershipChanging,
+    Trigger::MembershipChanged,
+    Trigger::CompactionStarted,
+    Trigger::CompactionFinished,
+    Trigger::ReplacingFile,
+    Trigger::LeaseAboutToExpire,
+    Trigger::LeaseEnded,
+    Trigger::AlarmChanged,
+];
+
+/// The members that an action applies to, relative to the one that fired the trigger.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Target {
+    Same,
+    Leader,
+    /// One of the others, selected by this number.
+    Other(usize),
+    AllOthers,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Action {
+    Disrupt {
+        how: Disruption,
+        for_us: u64,
+    },
+    /// Concurrent writes.
+    Write {
+        count: u64,
+    },
+    /// A linearizable read.
+    Read,
+    RenewLease,
+    /// A compaction at the current revision.
+    Compact,
+    Defragment,
+    /// Asks the leader to transfer its leadership to the target.
+    MoveLeader,
+    /// Only in runs with an operator.
+    ChangeMembership,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Step {
+    /// Time since the trigger fired.
+    pub after_us: u64,
+    pub target: Target,
+    pub action: Action,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Rule {
+    /// Time before which the trigger is ignored.
+    pub from_us: u64,
+    pub trigger: Trigger,
+    /// How often the rule fires at most.
+    pub times: u64,
+    pub steps: Vec<Step>,
+}
+
+/// Enough writes for a log to move past what the smallest settings retain.
+const WRITES_MAX: u64 = 40;
+
+/// Draws the rules of a run, and returns those that it keeps and the number of all. To the
+/// shrinker they are faults, numbered from `first_fault`.
+pub(crate) fn draw(options: &Options, first_fault: usize) -> (Vec<Rule>, usize) {
+    let whole = options.unreduced();
+    let mut rng = Rng::new(options.seed ^ 0x0052_756c_6573);
+    let count = match options.profile {
+        Profile::Calm | Profile::Busy => 0,
+        Profile::Swarm if rng.chance_permille(400) => 0,
+        Profile::Swarm | Profile::Storm | Profile::Client => rng.between(1, 6),
+        Profile::Ruin => rng.between(4, 12),
+    } as usize;
+    let rules = (0..count).map(|number| (first_fault + number, draw_rule(&whole, &mut rng)));
+    let kept =
+        rules.filter(|(at, _)| options.has_drills && keeps(options.less.faults.as_ref(), *at));
+    (kept.map(|(_, rule)| rule).collect(), count)
+}
+
+fn draw_rule(options: &Options, rng: &mut Rng) -> Rule {
+    let mut steps = Vec::new();
+    let mut after_us = 0;
+    for _ in 0..rng.between(1, 3) {
+        after_us += draw_delay_us(options, rng);
+        let other = Target::Other(rng.below(8) as usize);
+        let target = *rng.pick(&[
+            Target::Same,
+            Target::Same,
+            Target::Same,
+            Target::Leader,
+            other,
+            Target::AllOthers,
+        ]);
+        let mut push = |action| steps.push(Step { after_us, target, action });
+        let for_us = rng.between(options.election_us() / 4, 4 * options.election_us());
+        let write = Action::Write { count: rng.between(1, WRITES_MAX) };
+        match rng.below(16) {
+            0..6 => push(Action::Disrupt { how: *rng.pick(&Disruption::MASKED), for_us }),
+            6 | 7 => push(Action::Disrupt { how: *rng.pick(&Disruption::SLOWING), for_us }),
+            // On a leader, these two make a log that diverges from its successor's.
+            8 | 9 => {
+                let direction = *rng.pick(&[Direction::Both, Direction::Out]);
+                push(Action::Disrupt { how: Disruption::Isolate(direction), for_us });
+                push(write);
+            }
+            10 => push(write),
+            11 => push(Action::Read),
+            12 => push(Action::RenewLease),
+            13 => push(*rng.pick(&[Action::Compact, Action::Compact, Action::Defragment])),
+            14 => push(Action::MoveLeader),
+            _ => push(Action::ChangeMembership),
+        }
+    }
+    Rule {
+        from_us: rng.below(options.safety_us * 3 / 4),
+        trigger: *rng.pick(&TRIGGERS),
+        times: *rng.pick(&[1, 1, 2, 5]),
+        steps,
+    }
+}
+
+/// No delay, a few network and disk delays, or about an election.
+fn draw_delay_us(options: &Options, rng: &mut Rng) -> u64 {
+    let io_us = 3 * (options.latency_us + options.disk_us);
+    let most_us = *rng.pick(&[1, 1, io_us, io_us, 2 * options.election_us()]);
+    rng.below(most_us)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::run_plan::reductions::Reductions;
+
+    #[test]
+    fn removing_a_rule_keeps_the_others() {
+        let mut options = Options::draw(1, Profile::Ruin, None);
+        let (all, count) = draw(&options, 10);
+        assert_eq!(all.len(), count);
+        Reductions::parse("faults=3,11:us=1000:nodes=1").unwrap().apply(&mut options);
+        let (kept, drawn) = draw(&options, 10);
+        assert_eq!((format!("{kept:?}"), drawn), (format!("{:?}", &all[1..2]), count));
+    }
+}
