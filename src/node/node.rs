@@ -329,7 +329,7 @@ impl<R: Reader> Node<R> {
                 }
                 MessageKind::Snap => {
                     let to = message.to;
-                    if self.snapshots.exports.enqueue_for_member(message) {
+                    if self.snapshots.exports.enqueue_for_member(turn.now, message) {
                         self.tasks.log_memory.sending += 1;
                     } else {
                         log.raft.report_snapshot(to, false);
@@ -415,7 +415,14 @@ impl<R: Reader> Node<R> {
                 parts.into_iter().for_each(|part| self.complete_bulk_part(part));
             }
             Some(WriteOutcome::DiskFull) => {
-                self.health.disk.on_no_space(turn.now);
+                // An export gives way, and the disk is full only if the retry fails too.
+                if !snapshots.exports.is_writing() || self.health.disk.lacks_space(turn) {
+                    self.health.disk.on_no_space(turn.now);
+                }
+                for member in snapshots.exports.on_no_space(turn, &mut log.work) {
+                    self.tasks.log_memory.snapshot_sent(turn.now, false, 0);
+                    log.raft.report_snapshot(member, false);
+                }
                 self.act_on_health();
             }
             Some(WriteOutcome::NoSpaceForReplacement) => {

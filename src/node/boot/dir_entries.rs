@@ -84,9 +84,14 @@ pub(super) fn find_member_file(
 pub(super) fn is_temporary(name: &str) -> bool {
     let is_etcds = name.strip_prefix("tmp").is_some_and(|rest| rest.parse::<u64>().is_ok());
     is_etcds
-        || ["tmp-export-", "tmp-received-", "tmp-placeholder", "db.tmp.norn-"]
-            .iter()
-            .any(|own| name.starts_with(own))
+        || [
+            crate::config::layout::EXPORT_PREFIX,
+            "tmp-received-",
+            "tmp-placeholder",
+            "db.tmp.norn-",
+        ]
+        .iter()
+        .any(|own| name.starts_with(own))
 }
 
 /// Lists entries that neither Norn nor etcd wrote. Startup logs them and leaves them alone.

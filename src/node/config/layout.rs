@@ -9,6 +9,9 @@ pub(crate) const TAKEN_OVER_DB_PREFIX: &str = "old-etcd-db-at-entry-";
 /// Prefix of the name that a database gets when the store is newer.
 pub(crate) const UNUSED_DB_PREFIX: &str = "unused-db-at-entry-";
 
+/// The beginning of the name of an exported database. The rest is a number that is not reused.
+pub(crate) const EXPORT_PREFIX: &str = "tmp-export-";
+
 impl Config {
     /// The file in which etcd keeps its database. Norn keeps a placeholder there.
     pub fn etcd_database_file(&self) -> FileName {

@@ -27,6 +27,7 @@ use norn_storage::snap_file::{self, SnapName};
 use norn_storage::wal::{Save, WalEntry, WalHardState, WalMark, WalSnapshot};
 use norn_storage::{BatchId, Completion, DiskBatch, DiskError, DiskOp, DiskQueue, FileName};
 
+use crate::config::layout::EXPORT_PREFIX;
 use crate::ids::CallId;
 use crate::log::Log;
 use crate::turn::Turn;
@@ -564,12 +565,28 @@ impl Log {
         if let Some(write) = &mut self.work.bulk
             && due(&mut write.retry_at)
         {
+            remove_exports_first(&mut write.batch.ops, &mut self.work.next_bulk.ops);
             self.work.next_batch += 1;
             write.batch.id = BatchId(self.work.next_batch);
             again.push(write.batch.clone());
         }
         turn.out.disk.extend(again);
     }
+}
+
+/// Moves the removals of exported databases to the front of a batch that has failed for lack of
+/// space, and drops the other operations on those files. Otherwise the batch would wait for space
+/// that only the next one frees.
+fn remove_exports_first(failed: &mut Vec<DiskOp>, next: &mut Vec<DiskOp>) {
+    let removed_export = |op: &DiskOp| match op {
+        DiskOp::Remove { file } if file.base().starts_with(EXPORT_PREFIX) => Some(file.clone()),
+        _ => None,
+    };
+    let files: Vec<FileName> = failed.iter().chain(&*next).filter_map(removed_export).collect();
+    let is_kept = |op: &DiskOp| op.file().is_none_or(|file| !files.contains(file));
+    failed.retain(is_kept);
+    next.retain(is_kept);
+    failed.splice(..0, files.into_iter().map(|file| DiskOp::Remove { file }));
 }
 
 /// The raft append messages for one write, and the WAL records that they produce.

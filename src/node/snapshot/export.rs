@@ -12,12 +12,13 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use norn_knobs::Knob;
 use norn_mvcc::{Revision, Values};
-use norn_raft::{ConfState, Message};
+use norn_raft::{ConfState, Message, NodeId};
 use norn_storage::bbolt::{BoltError, BoltWriter, PageSink};
 use norn_storage::revlog::{Rows, Table};
 use norn_storage::{DiskOp, FileName};
 
 use crate::auth::FIRST_REVISION;
+use crate::config::layout::EXPORT_PREFIX;
 use crate::ids::CallId;
 use crate::input::NodeEvent;
 use crate::log::writes::{BulkPart, WriteQueues};
@@ -41,6 +42,9 @@ const STEPS_IN_FLIGHT_MAX: usize = 2;
 /// Size of the buffers in which consecutive pages are collected: one system call each.
 const WRITE_BYTES: Knob<usize> = Knob::new(64 << 10, 4_000..=20_000);
 const PAGE_BYTES: u32 = 4096;
+/// Time without exports for members after one did not fit. Raft would ask again at once, and each
+/// attempt takes all free space for a moment.
+const NO_SPACE_BACKOFF_MS: u64 = 10_000;
 
 #[derive(Debug)]
 enum ExportTarget {
@@ -59,6 +63,7 @@ pub(crate) struct Exports {
     pace: Pacer,
     /// Steps whose writes are in flight. They may be of an export that has failed.
     in_flight: usize,
+    backoff_until: Time,
 }
 
 struct ExportJob {
@@ -219,9 +224,9 @@ impl Exports {
     }
 
     /// Queues an export for a member to which raft sends a snapshot. The member gets the state as
-    /// of the start of its export. Returns `false` if the queue is full.
-    pub(crate) fn enqueue_for_member(&mut self, message: Message) -> bool {
-        let has_capacity = self.queue.len() < QUEUE_MAX;
+    /// of the start of its export. Returns `false` if raft must try again later.
+    pub(crate) fn enqueue_for_member(&mut self, now: Time, message: Message) -> bool {
+        let has_capacity = self.queue.len() < QUEUE_MAX && now >= self.backoff_until;
         if has_capacity {
             self.queue.push_back(ExportTarget::Member(message));
         }
@@ -295,6 +300,37 @@ impl Exports {
         self.in_flight -= 1;
     }
 
+    /// Whether the file of an unfinished export takes space.
+    pub(crate) fn is_writing(&self) -> bool {
+        self.job.is_some()
+    }
+
+    /// Fails all exports because the disk is full, and removes the unfinished file. Returns the
+    /// members that get no snapshot.
+    pub(crate) fn on_no_space(&mut self, turn: &mut Turn, work: &mut WriteQueues) -> Vec<NodeId> {
+        let running = self.job.take().map(|job| {
+            remove_export_file(work, &job.file);
+            job.purpose
+        });
+        let mut members = Vec::new();
+        for target in running.into_iter().chain(std::mem::take(&mut self.queue)) {
+            let reason = format!(
+                "no space for a copy of the database in {}: free as much disk space as the \
+                 database takes, or use another member",
+                turn.config.snap_dir
+            );
+            turn.warn("failed to create a snapshot", vec![("error", reason.clone())]);
+            match target {
+                ExportTarget::Client(token) => turn.reply(token, Err(Error::Storage(reason))),
+                ExportTarget::Member(message) => {
+                    self.backoff_until = turn.now + NO_SPACE_BACKOFF_MS;
+                    members.push(message.to);
+                }
+            }
+        }
+        members
+    }
+
     /// Restarts an unfinished export, because the state was replaced. Its unwritten steps were
     /// discarded.
     pub(crate) fn restart(&mut self, work: &mut WriteQueues) {
@@ -322,7 +358,7 @@ impl Exports {
             message.snapshot = Some(Box::new(state.snapshot(conf_state.clone())));
         }
         self.files += 1;
-        let name = format!("{}/tmp-export-{}", turn.config.snap_dir, self.files);
+        let name = format!("{}/{EXPORT_PREFIX}{}", turn.config.snap_dir, self.files);
         let file = FileName::new(name);
         let pages = Arc::default();
         let sink = MemorySink(Arc::clone(&pages));

@@ -137,3 +137,21 @@ fn leases_expire_in_an_idle_cluster_after_a_pause_of_any_length() {
         }
     }
 }
+
+#[test]
+fn export_that_does_not_fit_fails_and_frees_its_space() {
+    let (mut world, id, _) = cluster(1, |_| {});
+    for key in 0..20 {
+        world.put(id, &key.to_string(), &"v".repeat(100_000));
+    }
+    world.run(ELECTION_MS);
+    let used = world.disks[&id].used_bytes();
+    world.disks[&id].limit_bytes(Some(used + 500_000));
+    for _ in 0..2 {
+        let exported = world.call::<()>(id, Method::Export, &());
+        assert!(matches!(&exported, Err(Error::Storage(text)) if text.contains("no space")));
+        write_for(&mut world, id, 2 * ELECTION_MS);
+        assert!(alarms(&world, id).is_empty());
+        assert!(world.disks[&id].used_bytes() < used + 100_000);
+    }
+}
