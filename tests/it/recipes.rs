@@ -15,7 +15,7 @@ use crate::{assert_refused, revision};
 const TIMEOUT: Duration = Duration::from_secs(20);
 const NO_LEASE: &str = "etcdserver: requested lease not found";
 
-async fn lock(client: &Client, name: &str, lease: i64) -> Result<LockResponse, Status> {
+pub(crate) async fn lock(client: &Client, name: &str, lease: i64) -> Result<LockResponse, Status> {
     let request = LockRequest { name: bytes(name), lease };
     client.lock.clone().lock(request).await.map(|response| response.into_inner())
 }
@@ -49,14 +49,14 @@ async fn leader(client: &Client) -> Result<LeaderResponse, Status> {
     client.election.clone().leader(request).await.map(|response| response.into_inner())
 }
 
-async fn grant_leases(client: &Client, ids: &[i64]) {
+pub(crate) async fn grant_leases(client: &Client, ids: &[i64]) {
     for id in ids {
         client.lease_grant(*id, 600).await.unwrap();
     }
 }
 
 /// Waits until a queue has `count` keys.
-async fn wait_for_queue_len(client: &Client, name: &str, count: i64) {
+pub(crate) async fn wait_for_queue_len(client: &Client, name: &str, count: i64) {
     let request = prefix(&format!("{name}/"));
     let what = format!("{count} keys under {name}");
     until_async(&what, TIMEOUT, async || {

@@ -6,6 +6,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::time::Duration;
 
 use norn_node::{Error, Method, Node, NodeInput, Reader, StreamId, Time};
@@ -38,6 +39,13 @@ impl Core {
         use Method::{DeleteRange, LeaseGrant, LeaseRevoke, Put, Txn};
         self.unavailability.is_active.get()
             && matches!(method, Put | DeleteRange | Txn | LeaseGrant | LeaseRevoke)
+    }
+
+    /// Completes when the node can apply entries.
+    pub(crate) async fn wait_until_available(&self) {
+        while self.unavailability.is_active.get() {
+            time::sleep(Duration::from_millis(self.with_node(|node| node.config().tick_ms))).await;
+        }
     }
 
     pub(crate) fn closes_channels(&self) -> bool {
@@ -87,7 +95,13 @@ impl Core {
         if !is_unavailable {
             return;
         }
-        for (stream, sender) in std::mem::take(&mut outputs.streams) {
+        // The server's own watches serve locks and elections, whose clients cannot resume them.
+        let server = self.client_at(None);
+        let (own, others) = std::mem::take(&mut outputs.streams)
+            .into_iter()
+            .partition(|(_, sender)| !closes && Rc::ptr_eq(&sender.client, &server));
+        outputs.streams = own;
+        for (stream, sender) in others {
             // It must follow the stream's requests in their queue.
             self.input_from(&sender.client, NodeInput::WatchClose { stream });
             let mut error = Error::TimeoutWaitAppliedIndex;

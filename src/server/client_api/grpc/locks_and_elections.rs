@@ -339,6 +339,8 @@ impl Drop for QueueGuard<'_> {
         if let Some(request) = self.cleanup.take() {
             let (caller, origin) = (self.caller.clone(), self.origin);
             task::spawn_local(async move {
+                // A member that cannot apply would reject the call, and the key would get the lock.
+                caller.wait_until_available().await;
                 let call = pin!(caller.call(Method::Txn, request.encode_to_vec().into()));
                 // If the call fails, the key is deleted when its lease expires.
                 let _ = caller.on_behalf_of(origin, call).await;
@@ -371,8 +373,10 @@ impl InternalWatcher<'_> {
     }
 
     async fn next(&mut self) -> Result<pb::WatchResponse, Status> {
-        let Some(BodyPart::Message(frame)) = self.parts.recv().await else {
-            return Err(unknown_status(Error::Stopped));
+        let frame = match self.parts.recv().await {
+            Some(BodyPart::Message(frame)) => frame,
+            Some(BodyPart::End(status)) => return Err(status),
+            _ => return Err(unknown_status(Error::Stopped)),
         };
         self.caller.watch_response_consumed(self.stream);
         let response =
