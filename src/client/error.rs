@@ -141,7 +141,10 @@ impl AttemptError {
                         | Unavailable
                         | Unknown
                 );
-                !may || self.is_leaderless() || self.is_learner() || self.is_auth_rejection()
+                !may || self.is_leaderless()
+                    || self.is_not_applying()
+                    || self.is_learner()
+                    || self.is_auth_rejection()
             }
         }
     }
@@ -150,6 +153,11 @@ impl AttemptError {
     /// the request.
     pub fn is_leaderless(&self) -> bool {
         self.status.etcd_error() == Some(EtcdError::NoLeader)
+    }
+
+    /// Whether the member rejected the call because it lags. It checks this before proposing.
+    fn is_not_applying(&self) -> bool {
+        self.is_transient() && self.status.etcd_error() == Some(EtcdError::NotApplied)
     }
 
     pub fn is_learner(&self) -> bool {

@@ -3,15 +3,19 @@
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use norn_tests::cluster::initial_cluster;
 use norn_tests::command::{etcdctl, nornctl_path, run};
+use norn_tests::pb::LeaseKeepAliveRequest;
 use norn_tests::poll::{until, until_async};
 use norn_tests::req::{get, put, watch};
 use norn_tests::slow_link::{LinkSetup, SlowLink};
 use norn_tests::{Cluster, Server, ServerSetup, http, skip};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 
 use crate::failover::{id_of, metric, term_of, wait_for_streams};
 use crate::peer_relay::{start_behind, start_with_relays};
+use crate::recipes::{grant_leases, lock, wait_for_queue_len};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -70,6 +74,11 @@ async fn follower_that_cannot_apply_ends_watches_and_refuses_writes() {
     let leader = cluster.leader().await;
     let (healthy, stalled) = (cluster.servers[leader].client(), &cluster.servers[(leader + 1) % 3]);
     let mut stream = stalled.client().watch(watch("other")).await;
+    grant_leases(&healthy, &[1, 2]).await;
+    lock(&healthy, "l", 1).await.unwrap();
+    let waiter = stalled.client();
+    let waiter = tokio::spawn(async move { lock(&waiter, "l", 2).await });
+    wait_for_queue_len(&stalled.client(), "l", 2).await;
     let mut strace = inject(stalled, "fdatasync", "delay_enter=60s");
     let ended = until_async("the end of the watch", TIMEOUT, async || {
         healthy.put(put("k", "v")).await.unwrap();
@@ -94,6 +103,9 @@ async fn follower_that_cannot_apply_ends_watches_and_refuses_writes() {
     let read =
         until_async("a read", TIMEOUT, async || stalled.client().range(get("refused")).await.ok());
     assert_eq!(read.await.count, 0);
+    // A waiter cannot resume elsewhere, so it has kept its place.
+    healthy.lease_revoke(1).await.unwrap();
+    waiter.await.unwrap().unwrap();
 }
 
 #[tokio::test]
@@ -115,6 +127,9 @@ async fn etcdctl_uses_the_other_members_while_one_is_full() {
         command.args(["--endpoints", &cluster.urls().join(","), "role", "add", &role.to_string()]);
         run(&mut command, TIMEOUT).ok();
     }
+    let mut add = Command::new(nornctl_path());
+    let full_first = format!("{},{}", full.client_url(), cluster.servers[leader].client_url());
+    run(add.args(["--endpoints", &full_first, "role", "add", "r"]), TIMEOUT).ok();
     let mut status = Command::new(nornctl_path());
     run(status.args(["--endpoints", &full.client_url(), "endpoint", "status"]), TIMEOUT).ok();
     strace.kill().unwrap();
@@ -127,6 +142,49 @@ async fn etcdctl_uses_the_other_members_while_one_is_full() {
         .stdout,
         "v\n"
     );
+}
+
+#[tokio::test]
+async fn full_member_rejects_renewals_at_once_if_it_does_not_know_the_leader() {
+    if !has_strace() {
+        return;
+    }
+    let mut cluster =
+        Cluster::start_with(3, &ServerSetup::default().flag("--strict-reconfig-check=false"));
+    let leader = cluster.leader().await;
+    let (healthy, full) = (cluster.servers[leader].client(), &cluster.servers[(leader + 1) % 3]);
+    grant_leases(&healthy, &[1]).await;
+    let (requests, receiver) = tokio::sync::mpsc::channel(1);
+    let mut client = full.client();
+    let opened = client.lease.lease_keep_alive(ReceiverStream::new(receiver));
+    requests.send(LeaseKeepAliveRequest { id: 1 }).await.unwrap();
+    let mut responses = opened.await.unwrap().into_inner();
+    responses.message().await.unwrap();
+    let mut stream = full.client().watch(watch("other")).await;
+    let mut strace = inject(full, "pwrite64,pwritev", "error=ENOSPC");
+    let ended = until_async("the end of the watch", TIMEOUT, async || {
+        healthy.put(put("k", "v")).await.unwrap();
+        stream.next_within(Duration::from_millis(100)).await
+    });
+    ended.await.unwrap_err();
+    let mut renew = async || {
+        requests.send(LeaseKeepAliveRequest { id: 1 }).await.unwrap();
+        responses.message().await
+    };
+    assert!(renew().await.unwrap().unwrap().ttl > 0, "it still reaches the leader");
+
+    let setup = ServerSetup { name: "new".into(), existing: true, ..ServerSetup::default() };
+    let mut new = Server::prepare(setup);
+    let added = healthy.member_add(&new.peer_port.url(), false).await.unwrap();
+    let members = format!("{},new={}", initial_cluster(&cluster.servers), new.peer_port.url());
+    new.setup.initial_cluster = Some(members);
+    new.launch();
+    new.wait_ready();
+    healthy.move_leader(added.member.unwrap().id).await.unwrap();
+    let rejected = until_async("a rejection", TIMEOUT, async || renew().await.err());
+    assert!(rejected.await.message().contains("waiting for the applied index"));
+    strace.kill().unwrap();
+    strace.wait().unwrap();
 }
 
 #[tokio::test]

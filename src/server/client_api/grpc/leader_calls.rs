@@ -114,6 +114,10 @@ async fn call_or_forward(
                     _ => {}
                 }
             }
+            // The leader's URL may be in an entry that this member cannot apply.
+            if caller.with_node(|node| node.has_leader() && !node.serves_clients()) {
+                return Err(Error::TimeoutWaitAppliedIndex.into());
+            }
             time::sleep(FORWARD_RETRY).await;
         }
     };
