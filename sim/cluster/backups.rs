@@ -8,10 +8,10 @@ use std::time::Duration;
 use norn_server::platform::runtime::simulated as world;
 use norn_server::platform::runtime::time::timeout;
 use norn_storage::{Disk, DiskOp, FileName};
-use norn_utl::database::Database;
-use norn_utl::hash_kv::hash_kv;
+use norn_utl::bbolt::Database;
 use norn_utl::layered_disk::DataDirPaths;
-use norn_utl::restore::RestoreOptions;
+use norn_utl::snapshot::hash_kv::hash_kv;
+use norn_utl::snapshot::restore::RestoreOptions;
 
 use super::addresses::peer_url;
 use super::channel::Channel;

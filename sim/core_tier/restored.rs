@@ -13,11 +13,11 @@ use norn_node::{
 };
 use norn_proto::etcdserverpb as pb;
 use norn_raft::Message;
-use norn_utl::database::Database;
+use norn_utl::bbolt::Database;
+use norn_utl::data_dir::offline_member::EntryScope;
+use norn_utl::data_dir::source::SourceDatabase;
 use norn_utl::layered_disk::{DataDirPaths, LayeredDisk, LayeredReader};
-use norn_utl::offline_member::EntryScope;
-use norn_utl::restore::RestoreOptions;
-use norn_utl::source::SourceDatabase;
+use norn_utl::snapshot::restore::RestoreOptions;
 
 use crate::checkers::invariants::hash::HashCheck;
 use crate::core_tier::disk::SimDisk;

@@ -8,17 +8,20 @@ use norn_command::flags::{CliSpec, CommandLine};
 use norn_command::{API_VERSION, VERSION};
 use norn_go as go;
 
-use crate::arguments::{command_error, lock_timeout, one_argument, required};
-use crate::database::{Database, go_error_message};
+use crate::bbolt::{Database, go_error_message};
+use crate::cli::arguments::{command_error, lock_timeout, one_argument, required};
+use crate::cli::output::{self, OutputFormat};
+use crate::data_dir::migrate::{self, Migration};
+use crate::data_dir::offline_member::{ETCD_DATABASE, EntryScope};
+use crate::data_dir::source::SourceDatabase;
+use crate::data_dir::{bootstrap, defrag, export, placeholder};
+use crate::files::ownership;
 use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::DirectoryLock;
-use crate::migrate::{self, Migration};
-use crate::offline_member::{ETCD_DATABASE, EntryScope};
-use crate::output::{self, OutputFormat};
-use crate::restore::{self, RestoreOptions};
+use crate::log;
 use crate::salvage::{AuthLossPolicy, SalvageError, SalvagedData};
-use crate::source::SourceDatabase;
-use crate::{bootstrap, defrag, export, hash_kv, log, ownership, placeholder, restored_id, status};
+use crate::snapshot::restore::{self, RestoreOptions};
+use crate::snapshot::{hash_kv, restored_id, status};
 
 pub struct Context {
     pub grammar: CliSpec,

@@ -3,8 +3,8 @@
 use norn_command::completion;
 use norn_command::exit::CommandResult;
 use norn_command::flags::ParseOutcome;
+use norn_utl::cli::flag_defaults::cli_spec;
 use norn_utl::commands::{Context, run};
-use norn_utl::flag_defaults::cli_spec;
 
 fn main() {
     norn_command::program::run("nornutl", "etcdutl", start);

@@ -291,7 +291,8 @@ fn nornutl_flags_match_etcdutl() {
     let snapshot = server.dir().join("snapshot.db");
     nornctl(&server, &["put", "k", "v"]);
     nornctl(&server, &["snapshot", "save", snapshot.to_str().unwrap()]);
-    let cases = tool_cases(&norn_utl::flag_defaults::cli_spec("nornutl"), &["snapshot status"]);
+    let cases =
+        tool_cases(&norn_utl::cli::flag_defaults::cli_spec("nornutl"), &["snapshot status"]);
     check(cases, [nornutl_path(), &etcdutl], |program, case| {
         // etcdutl locks the file, and may write to it.
         let copy = tempfile::NamedTempFile::new_in(server.dir()).unwrap().keep().unwrap().1;

@@ -108,5 +108,5 @@ fn nornutl_accepts_flags_where_etcdutl_does() {
     // The help of each command lists the global flags.
     let lines = command_lines(&etcdutl, &[]);
     assert!(has_line(&lines, "snapshot --timeout 1s restore --help"));
-    assert_same_placement(&etcdutl, &norn_utl::flag_defaults::cli_spec("etcdutl"), &lines);
+    assert_same_placement(&etcdutl, &norn_utl::cli::flag_defaults::cli_spec("etcdutl"), &lines);
 }

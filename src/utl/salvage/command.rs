@@ -8,11 +8,13 @@ use norn_command::flags::CommandLine;
 
 use super::error::SalvageError;
 use super::salvaged::{AuthLossPolicy, SalvagedData};
-use crate::arguments::{command_error, lock_timeout, one_argument, required};
+use crate::bbolt;
+use crate::cli::arguments::{command_error, lock_timeout, one_argument, required};
+use crate::data_dir::placeholder;
+use crate::files::replace;
 use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::DirectoryLock;
-use crate::recover::BUMP_AFTER_LOSS;
-use crate::{database, placeholder, replace};
+use crate::snapshot::restore::BUMP_AFTER_LOSS;
 
 pub(crate) fn run(line: &CommandLine) -> CommandResult {
     let data_dir = placeholder::resolve(one_argument(line, "salvage")?).map_err(command_error)?;
@@ -28,7 +30,7 @@ pub(crate) fn run(line: &CommandLine) -> CommandResult {
     let _lock = DirectoryLock::for_tool(&place, lock_timeout(line)).map_err(command_error)?;
     let salvaged = SalvagedData::read(&place, auth_loss).map_err(command_error)?;
     salvaged.write(temporary.path()).map_err(command_error)?;
-    database::append_checksum(temporary.path()).map_err(command_error)?;
+    bbolt::append_checksum(temporary.path()).map_err(command_error)?;
     replace::rename_no_replace(temporary.path(), output).map_err(command_error)?;
     let bump = match salvaged.report.may_have_lost_writes() {
         true => format!(" \\\n    --bump-revision {BUMP_AFTER_LOSS} --mark-compacted"),

@@ -12,11 +12,12 @@ use norn_raft::{Entry, EntryKind, Index, Term, codec};
 use norn_storage::wal::WalEntry;
 
 use super::entries;
-use crate::bootstrap::{self, InitialLog};
-use crate::database::Database;
+use crate::bbolt::Database;
+use crate::data_dir::bootstrap::{self, InitialLog};
+use crate::data_dir::offline_member::OfflineMember;
+use crate::data_dir::source;
 use crate::layered_disk::DataDirPaths;
-use crate::offline_member::OfflineMember;
-use crate::{restore, source};
+use crate::snapshot::restore;
 
 /// The state after a raft entry. These fields take precedence over the values in the database.
 pub(super) struct AppliedState {

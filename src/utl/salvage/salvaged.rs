@@ -17,12 +17,13 @@ use super::rebuild::{RebuildResult, rebuild};
 use super::replay::AppliedState;
 use super::report::Report;
 use super::store::SalvagedStore;
-use crate::bootstrap::LogPosition;
-use crate::database::{self, BucketEdit};
+use crate::bbolt::{self, BucketEdit};
+use crate::data_dir::bootstrap::LogPosition;
+use crate::data_dir::offline_member::{self, MemberIdentity};
+use crate::data_dir::placeholder;
+use crate::data_dir::source::{self, SourceDatabase};
 use crate::layered_disk::{DataDirPaths, LayeredDisk};
-use crate::recover::MemberIdentity;
-use crate::source::{self, SourceDatabase};
-use crate::{offline_member, placeholder, restore};
+use crate::snapshot::restore;
 
 const WAL_DIR: &str = "member/wal";
 const REV_DIR: &str = "member/rev";
@@ -105,7 +106,7 @@ impl SalvagedData {
         if self.turns_auth_off {
             edits.insert(Table::Auth.bucket(), BucketEdit::default().put(AUTH_ENABLED, vec![0]));
         }
-        Ok(database::copy(&self.state.open()?.reader, to, edits)?)
+        Ok(bbolt::copy(&self.state.open()?.reader, to, edits)?)
     }
 
     /// Writes the database into a temporary directory.

@@ -12,9 +12,9 @@ use norn_storage::revlog::Table;
 use norn_storage::revlog::salvage::{IntactRecord, Liveness, SalvagedLog, Tables};
 
 use super::replay::AppliedState;
-use crate::database;
+use crate::bbolt;
+use crate::data_dir::source;
 use crate::layered_disk::LayeredDisk;
-use crate::source;
 
 /// Records from outside the revision log, by revision: the tombstone flag and the value.
 pub(super) type Records = BTreeMap<Revision, (bool, Bytes)>;
@@ -147,7 +147,7 @@ impl<'a> SalvagedStore<'a> {
     ) -> Result<AppliedState, String> {
         let scratch = source::temporary_dir()?;
         let path = scratch.path().join("db");
-        database::create(&path, |writer| {
+        bbolt::create(&path, |writer| {
             for table in Table::ALL {
                 writer.bucket(table.bucket().as_bytes())?;
                 for ((_, key), value) in tables.iter().filter(|((own, _), _)| *own == table) {

@@ -19,13 +19,10 @@ use norn_storage::wal::{Save, Wal, WalEntry, WalHardState, WalOptions, WalSnapsh
 use norn_storage::{Disk as _, DiskOp, FileName};
 use prost::Message as _;
 
-use crate::database::{self, BucketEdit, Database};
+use crate::bbolt::{self, BucketEdit, Database};
+use crate::files::ownership::Owner;
+use crate::files::replace::{parent, rename_no_replace, sync_dir};
 use crate::layered_disk::{DataDirPaths, LayeredDisk};
-use crate::ownership::Owner;
-use crate::replace::{parent, rename_no_replace, sync_dir};
-
-#[doc(hidden)]
-pub use crate::compat::in_bootstrap::*;
 
 /// The initial contents of a member's log.
 pub struct InitialLog {
@@ -171,7 +168,7 @@ fn build(
         wal_dir.map(|dir| temporary_dir_beside(dir, wal_owner, created)).transpose()?;
     let snap_dir = building.path().join("snap");
     create_private_dir(&snap_dir)?;
-    database::copy(&from.reader, &snap_dir.join("db"), edits)?;
+    bbolt::copy(&from.reader, &snap_dir.join("db"), edits)?;
     // The WAL creates its own directory `wal` in this one.
     let wal_parent = wal_building.as_ref().unwrap_or(&building).path();
     write_log(&mut LayeredDisk::plain(DataDirPaths::new(wal_parent)), initial_log)?;

@@ -6,24 +6,24 @@ use std::time::Duration;
 
 use norn_node::Member;
 
+use super::candidate::{self, Candidate, DataLoss};
+use crate::data_dir::offline_member::EntryScope;
+use crate::data_dir::placeholder;
+use crate::data_dir::source::SourceDatabase;
 use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::DirectoryLock;
-use crate::offline_member::EntryScope;
-use crate::placeholder;
-use crate::recover::{self, Candidate, DataLoss};
 use crate::salvage::{AuthLossPolicy, SalvageError, SalvagedData};
-use crate::source::SourceDatabase;
 
-pub(crate) struct RecoveryInput {
-    pub(crate) candidate: Candidate,
+pub(super) struct RecoveryInput {
+    pub(super) candidate: Candidate,
     /// Set if the directory is damaged.
-    pub(crate) salvaged: Option<SalvagedData>,
+    pub(super) salvaged: Option<SalvagedData>,
     /// Keeps a server from starting on the directory while the operator decides.
     _lock: Option<DirectoryLock>,
 }
 
 impl RecoveryInput {
-    pub(crate) fn open(path: &Path, timeout: Duration) -> Result<RecoveryInput, String> {
+    pub(super) fn open(path: &Path, timeout: Duration) -> Result<RecoveryInput, String> {
         let path = &placeholder::resolve(path)?;
         if !path.is_dir() {
             return Ok(RecoveryInput {
@@ -56,7 +56,7 @@ impl RecoveryInput {
     }
 
     /// The member whose directory this is.
-    pub(crate) fn own_member(&self) -> Option<&Member> {
+    pub(super) fn own_member(&self) -> Option<&Member> {
         match &self.salvaged {
             Some(salvaged) => salvaged.own_member(),
             None => {
@@ -67,7 +67,7 @@ impl RecoveryInput {
     }
 
     /// Whose data this is, for the table.
-    pub(crate) fn owner(&self) -> String {
+    pub(super) fn owner(&self) -> String {
         match (&self.salvaged, self.own_member()) {
             (None, _) => self.candidate.owner(),
             (Some(_), Some(own)) => format!("{} (damaged)", own.name),
@@ -87,7 +87,7 @@ impl RecoveryInput {
 
 /// Chooses the input that loses the fewest writes and reads all its data. Returns its index, what
 /// may be lost, and the database.
-pub(crate) fn choose(
+pub(super) fn choose(
     all: &mut Vec<RecoveryInput>,
     timeout: Duration,
 ) -> Result<(usize, DataLoss, SourceDatabase), String> {
@@ -121,13 +121,13 @@ fn rank(all: &[RecoveryInput]) -> Result<(usize, DataLoss), String> {
         all.iter().filter(|one| is_chosen(one)).map(|one| one.candidate.clone()).collect()
     };
     // This refuses directories of different clusters, damaged or not.
-    recover::choose(&candidates_of(&|_| true))?;
+    candidate::choose(&candidates_of(&|_| true))?;
     let eligible = candidates_of(&|one| !all.iter().any(|other| one.is_superseded_by(other)));
-    let (best, loss) = recover::choose(&eligible)?;
+    let (best, loss) = candidate::choose(&eligible)?;
     let at = all.iter().position(|one| one.candidate.path == best.path).expect("one of the inputs");
     // A damaged directory may have lost acknowledged entries, so it never proves that none is lost.
     let loss = match &all[at].salvaged {
-        None => recover::choose(&candidates_of(&|one| one.salvaged.is_none()))?.1,
+        None => candidate::choose(&candidates_of(&|one| one.salvaged.is_none()))?.1,
         Some(_) if loss == DataLoss::Nothing => DataLoss::SinceSnapshot,
         Some(_) => loss,
     };

@@ -5,10 +5,7 @@ use norn_command::table;
 use norn_go as go;
 use norn_mvcc::KvHash;
 
-use crate::status::SnapshotStatus;
-
-#[doc(hidden)]
-pub use crate::compat::in_output::*;
+use crate::snapshot::status::SnapshotStatus;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OutputFormat {

@@ -8,13 +8,16 @@ use norn_mvcc::Revision;
 use norn_node::{Member, Members};
 use norn_storage::bbolt::BoltError;
 
-use crate::bootstrap::{self, InitialLog, LogPosition};
-use crate::database::{BucketEdit, Database};
+use crate::bbolt::{BucketEdit, Database};
+use crate::data_dir::bootstrap::{self, InitialLog, LogPosition};
 use crate::layered_disk::DataDirPaths;
-use crate::{log, restored_id};
+use crate::log;
+use crate::snapshot::restored_id;
 
-#[doc(hidden)]
-pub use crate::compat::in_restore::*;
+/// The revision bump when writes may be lost. It exceeds what a cluster writes before the loss is
+/// noticed, so clients that remember a lost revision resynchronize instead of confusing it with a
+/// new one of the same number.
+pub const BUMP_AFTER_LOSS: u64 = 1_000_000_000;
 
 /// The highest revision that a new cluster may start with. Members accept revisions up to twice
 /// this from each other, which leaves headroom for all future writes.

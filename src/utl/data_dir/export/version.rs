@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use norn_node::{Command, ORIGINAL_VERSION_KEY, parse_version};
 use norn_raft::{Entry, EntryKind};
 
-use crate::database::{BucketEdit, Database};
-use crate::migrate::{self, Version};
+use crate::bbolt::{BucketEdit, Database};
+use crate::data_dir::migrate::{self, Version};
 
 pub(super) struct ExportVersion {
     /// The cluster version of the export, if it is lower than the member's.

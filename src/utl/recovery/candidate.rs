@@ -1,26 +1,16 @@
-//! `recover`: creates a new cluster after quorum is permanently lost, from the surviving data that
-//! loses the fewest writes.
+//! The surviving copies of a cluster's data, and the choice of the most recent one.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use norn_node::{Member, quorum};
-use rustix::fs::{CWD, RenameFlags, renameat_with};
 
-use crate::database::Database;
+use crate::bbolt::Database;
+use crate::data_dir::offline_member::{EntryScope, MemberIdentity, OfflineMember};
+use crate::data_dir::{placeholder, source};
 use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::DirectoryLock;
-use crate::offline_member::{EntryScope, OfflineMember};
-use crate::replace::{is_flag_unsupported, rename_no_replace, sync_dir, unused_backup_path};
-use crate::{placeholder, restore, source};
-
-#[doc(hidden)]
-pub use crate::compat::in_recover::*;
-
-/// The revision bump when writes may be lost. It exceeds what a cluster writes before the loss is
-/// noticed, so clients that remember a lost revision resynchronize instead of confusing it with a
-/// new one of the same number.
-pub const BUMP_AFTER_LOSS: u64 = 1_000_000_000;
+use crate::snapshot::restore;
 
 /// A surviving data directory or snapshot of the old cluster.
 #[derive(Clone, Debug)]
@@ -34,12 +24,6 @@ pub struct Candidate {
     pub revision: i64,
     /// The members according to the last entry.
     pub members: Vec<Member>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MemberIdentity {
-    pub id: u64,
-    pub cluster_id: u64,
 }
 
 impl Candidate {
@@ -149,37 +133,6 @@ pub fn choose(all: &[Candidate]) -> Result<(&Candidate, DataLoss), String> {
     Ok((best, loss))
 }
 
-/// Replaces the old member by the new one. Returns the path where the old one is kept.
-///
-/// # Errors
-/// The directories cannot be renamed. The old member is never removed: the error says where it is.
-pub fn replace_member(data_dir: &Path, new: &Path) -> Result<PathBuf, String> {
-    let member = data_dir.join("member");
-    let kept = unused_backup_path(&member, "recovery")?;
-    let new_member = new.join("member");
-    // `new` is temporary, so the old member must not pass through it.
-    rename_no_replace(&new_member, &kept)?;
-    // Exchange the two atomically, so that a member always exists. A server that found none would
-    // bootstrap an empty cluster.
-    if let Err(error) = renameat_with(CWD, &kept, CWD, &member, RenameFlags::EXCHANGE) {
-        rename_no_replace(&kept, &new_member)?;
-        if !is_flag_unsupported(error) {
-            // For example a mount point, or a directory in a lower layer of an overlay.
-            return Err(format!(
-                "{} cannot be renamed, and is unchanged: {error}. Pass --data-dir to write the new \
-                 member elsewhere",
-                member.display()
-            ));
-        }
-        rename_no_replace(&member, &kept)?;
-        rename_no_replace(&new_member, &member)
-            .map_err(|error| format!("{error}; the old member is in {}", kept.display()))?;
-    }
-    sync_dir(data_dir)?;
-    std::fs::remove_dir(new).map_err(|error| format!("{}: {error}", new.display()))?;
-    Ok(kept)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -217,20 +170,5 @@ mod tests {
         let all = [candidate(None, 3, 31), candidate(Some(1), 3, 30)];
         assert_eq!(choose(&all).unwrap().1, DataLoss::SinceSnapshot);
         assert!(choose(&[]).is_err());
-    }
-
-    #[test]
-    fn replace_keeps_the_old_member() {
-        let dir = tempfile::tempdir().unwrap();
-        let new = dir.path().join("new");
-        for (at, text) in [(dir.path(), "old"), (&new, "new")] {
-            std::fs::create_dir_all(at.join("member")).unwrap();
-            std::fs::write(at.join("member/text"), text).unwrap();
-        }
-        let kept = replace_member(dir.path(), &new).unwrap();
-        let read = |dir: &Path| std::fs::read_to_string(dir.join("text")).unwrap();
-        assert_eq!(read(&kept), "old");
-        assert_eq!(read(&dir.path().join("member")), "new");
-        assert!(!new.exists());
     }
 }

@@ -11,7 +11,7 @@ use norn_node::{Member, cluster_id};
 use norn_storage::bbolt::BoltError;
 use sha2::{Digest as _, Sha256};
 
-use crate::database::Database;
+use crate::bbolt::Database;
 
 /// The id that etcd gives a cluster of these initial members.
 pub(crate) fn etcd_cluster_id(members: &[Member]) -> u64 {

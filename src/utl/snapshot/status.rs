@@ -7,10 +7,7 @@ use bytes::Bytes;
 use norn_mvcc::{KeyValue, Revision};
 use norn_storage::bbolt::BoltError;
 
-use crate::database::Database;
-
-#[doc(hidden)]
-pub use crate::compat::in_status::*;
+use crate::bbolt::Database;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotStatus {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use norn_storage::placeholder::TEXT;
 
-use crate::replace;
+use crate::files::replace;
 
 /// Whether `path`, at which a database is expected, is a placeholder of either form.
 pub(crate) fn is_placeholder(path: &Path) -> bool {

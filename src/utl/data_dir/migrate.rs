@@ -13,14 +13,12 @@ use norn_storage::FileName;
 use norn_storage::wal::{Wal, WalPosition};
 use prost::Message as _;
 
-use crate::database::{self, BucketEdit, Database};
+use crate::bbolt::{self, BucketEdit, Database};
+use crate::data_dir::offline_member::{self, ETCD_DATABASE};
+use crate::files::replace;
 use crate::layered_disk::lock::DirectoryLock;
 use crate::layered_disk::{DataDirPaths, LayeredDisk};
-use crate::offline_member::{self, ETCD_DATABASE};
-use crate::{log, replace};
-
-#[doc(hidden)]
-pub use crate::compat::in_migrate::*;
+use crate::log;
 
 /// Major and minor version.
 pub type Version = (u64, u64);
@@ -138,7 +136,7 @@ impl Migration {
     fn write_version(&self, path: &std::path::Path, version: Version) -> Result<(), String> {
         let edits = BTreeMap::from([("meta", storage_version_edit(version))]);
         let database = Database::open(path)?;
-        let write = |to: &std::path::Path| database::copy(&database.reader, to, edits);
+        let write = |to: &std::path::Path| bbolt::copy(&database.reader, to, edits);
         let kept = replace::replace_file(path, "migrate", write)?;
         log::line("info", "kept the old database", &[("path", &kept.display().to_string())]);
         Ok(())

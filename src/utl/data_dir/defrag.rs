@@ -6,12 +6,13 @@ use bytes::Bytes;
 use norn_node::Method;
 use norn_storage::FileName;
 
-use crate::database::{self, Database};
+use crate::bbolt::{self, Database};
+use crate::data_dir::offline_member::{self, OfflineMember, with_salvage_hint};
+use crate::files::ownership::Owner;
+use crate::files::replace;
 use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::DirectoryLock;
-use crate::offline_member::{self, OfflineMember, with_salvage_hint};
-use crate::ownership::Owner;
-use crate::{log, replace};
+use crate::log;
 
 /// etcd's database is replaced by a smaller copy, and kept under another name, which is logged.
 ///
@@ -24,7 +25,7 @@ pub fn defragment(place: DataDirPaths, timeout: std::time::Duration) -> Result<(
     }
     let db = place.path(&FileName::new(offline_member::ETCD_DATABASE));
     let database = Database::open(&db)?;
-    let write = |to: &std::path::Path| database::copy(&database.reader, to, BTreeMap::new());
+    let write = |to: &std::path::Path| bbolt::copy(&database.reader, to, BTreeMap::new());
     let kept = replace::replace_file(&db, "defrag", write)?;
     let text = "kept the old database; remove it to free its disk space";
     log::line("info", text, &[("path", &kept.display().to_string())]);

@@ -12,11 +12,8 @@ use norn_raft::Message;
 use norn_storage::wal::{Save, Wal, WalHardState, WalOptions, WalPosition};
 use norn_storage::{Disk as _, FileName};
 
+use crate::data_dir::placeholder::is_placeholder;
 use crate::layered_disk::{DataDirPaths, LayeredDisk, LayeredReader};
-use crate::placeholder::is_placeholder;
-
-#[doc(hidden)]
-pub use crate::compat::in_offline_member::*;
 
 /// If the node's next deadline is further away than this, it is considered idle.
 const IDLE_THRESHOLD_MS: u64 = 60_000;
@@ -26,6 +23,12 @@ pub struct OfflineMember {
     outputs: CollectedOutputs,
     now: Time,
     place: DataDirPaths,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemberIdentity {
+    pub id: u64,
+    pub cluster_id: u64,
 }
 
 /// Which log entries to apply.

@@ -3,9 +3,6 @@
 use norn_command::flags::FlagKind::{Bool, Int, Text, Time};
 use norn_command::flags::{CliSpec, CommandSpec, Flag, flag, with_short};
 
-#[doc(hidden)]
-pub use crate::compat::in_flag_defaults::*;
-
 pub fn cli_spec(program: &str) -> CliSpec {
     CliSpec {
         program: program.to_owned(),

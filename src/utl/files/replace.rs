@@ -8,7 +8,7 @@ use norn_files::entries;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
-use crate::ownership::Owner;
+use crate::files::ownership::Owner;
 
 /// Maximum number of old members that recoveries keep in one data directory. Each is as large as
 /// the data, so a command that runs in a loop must fail before it fills the disk.

@@ -6,9 +6,6 @@ use std::time::Duration;
 use norn_command::exit::{CommandError, CommandResult, bad_args, failed};
 use norn_command::flags::CommandLine;
 
-#[doc(hidden)]
-pub use crate::compat::in_arguments::*;
-
 pub fn command_error(message: impl std::fmt::Display) -> CommandError {
     CommandError::new(norn_command::exit::ERROR, message)
 }

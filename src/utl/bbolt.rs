@@ -12,9 +12,6 @@ use norn_node::{Member, Members};
 use norn_storage::bbolt::{BoltError, BoltReader, BoltWriter, PageSink, PageSource};
 use sha2::{Digest as _, Sha256};
 
-#[doc(hidden)]
-pub use crate::compat::in_database::*;
-
 /// Length of the SHA-256 that `snapshot save` appends to a database, whose own size is a multiple
 /// of 512 bytes.
 pub const CHECKSUM_BYTES: u64 = 32;

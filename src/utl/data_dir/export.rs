@@ -9,13 +9,14 @@ use norn_raft::{Index, codec};
 use norn_storage::wal::{WalEntry, WalHardState};
 
 use self::version::{ExportVersion, format_version};
-use crate::bootstrap::{self, InitialLog, LogPosition};
-use crate::database::Database;
+use crate::bbolt::Database;
+use crate::data_dir::bootstrap::{self, InitialLog, LogPosition};
+use crate::data_dir::migrate::Version;
+use crate::data_dir::offline_member::{EntryScope, OfflineMember, with_salvage_hint};
+use crate::data_dir::source;
 use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::DirectoryLock;
-use crate::migrate::Version;
-use crate::offline_member::{EntryScope, OfflineMember, with_salvage_hint};
-use crate::{log, source};
+use crate::log;
 
 pub struct Exported {
     pub id: u64,

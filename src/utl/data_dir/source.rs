@@ -7,13 +7,10 @@ use std::time::Duration;
 
 use norn_command::temporary::Temporary;
 
+use crate::data_dir::offline_member::{EntryScope, OfflineMember, with_salvage_hint};
+use crate::data_dir::placeholder;
 use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::{DirectoryLock, lock_for_reading};
-use crate::offline_member::{EntryScope, OfflineMember, with_salvage_hint};
-use crate::placeholder;
-
-#[doc(hidden)]
-pub use crate::compat::in_source::*;
 
 /// A database file. If it was exported from a data directory, it is in a temporary directory.
 pub struct SourceDatabase {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use norn_mvcc::{KeyIndex, KeyValue, KvHash, Revision, Store, Values};
 use norn_storage::bbolt::{BoltError, Bucket};
 
-use crate::database::Database;
+use crate::bbolt::Database;
 
 /// The revisions in a database.
 struct Revisions<'a> {

@@ -1,0 +1,5 @@
+//! The command line: its grammar, the arguments that commands share, and the output formats.
+
+pub mod arguments;
+pub mod flag_defaults;
+pub mod output;

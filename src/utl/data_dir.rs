@@ -1,0 +1,9 @@
+//! Creates, opens and converts the data directory of a member that is not running.
+
+pub mod bootstrap;
+pub mod defrag;
+pub mod export;
+pub mod migrate;
+pub mod offline_member;
+pub(crate) mod placeholder;
+pub mod source;
