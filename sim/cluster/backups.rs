@@ -46,9 +46,11 @@ pub async fn save(mut rng: Rng) {
 
 /// Compares a saved snapshot with its checksum, and its keys with those of the members.
 fn check(state: &State, node: usize, file: &Path) -> CheckResult {
-    let broken = |why: String| Failure::new("A saved snapshot is complete.", why);
-    let database = Database::open(file).map_err(broken)?;
-    database.verify(file).map_err(broken)?;
+    fn broken(why: impl ToString) -> Failure {
+        Failure::new("A saved snapshot is complete.", why.to_string())
+    }
+    let database = Database::from_file(file).map_err(broken)?;
+    database.verify_checksum(file).map_err(broken)?;
     let hashed = hash_kv(&database, 0).map_err(broken)?;
     let revision = hashed.hash_revision;
     if revision > hashed.compact_revision {
@@ -65,18 +67,18 @@ fn check(state: &State, node: usize, file: &Path) -> CheckResult {
 /// Puts the data directory of a new cluster's member on the disk of a machine that runs nothing.
 /// `bump`: number added to the revisions.
 pub fn restore(state: &State, backup: &Backup, host: usize, bump: u64) -> Result<(), String> {
-    let database = Database::open(&backup.file)?;
+    let database = Database::from_file(&backup.file).map_err(|error| error.to_string())?;
     let members = (0..MEMBERS).map(|host| (format!("n{}", host + 1), vec![peer_url(host)]));
     let name = format!("n{}", host + 1);
     let folder = state.folder().join(&name);
-    let restore = RestoreOptions {
+    let options = RestoreOptions {
         name: &name,
         cluster: &members.collect(),
         token: TOKEN,
         bump_revision: bump,
         mark_compacted: bump > 0,
     };
-    restore.run(&database, &DataDirPaths::new(&folder))?;
+    options.restore(&database, &DataDirPaths::new(&folder)).map_err(|error| error.to_string())?;
     world::replace_disk(host);
     copy(&folder, "", &mut world::disk_of(host)).map_err(|error| error.to_string())
 }

@@ -45,8 +45,8 @@ struct RestoredCluster {
     tokens: u64,
 }
 
-fn violation(why: impl Into<String>) -> Failure {
-    Failure::new("A restored cluster starts with the snapshot's data.", why)
+fn violation(why: impl ToString) -> Failure {
+    Failure::new("A restored cluster starts with the snapshot's data.", why.to_string())
 }
 
 /// Unwraps results of this machine's own file system, which is not under test.
@@ -57,14 +57,14 @@ fn expect_io<T>(result: io::Result<T>) -> T {
 impl RestoredCluster {
     /// Restores three members from a lost one's directory. `gap`: number added to the revisions.
     fn restore(lost: &Path, saved: &Path, gap: i64) -> Result<RestoredCluster, Failure> {
-        let source =
-            SourceDatabase::open(lost, EntryScope::Committed, Duration::ZERO).map_err(violation)?;
-        let database = Database::open(&source.path).map_err(violation)?;
+        let source = SourceDatabase::from_path(lost, EntryScope::Committed, Duration::ZERO)
+            .map_err(violation)?;
+        let database = Database::from_file(&source.path).map_err(violation)?;
         let url = |name: &str| format!("http://{name}:2380");
         let cluster = NAMES.map(|name| (name.to_owned(), vec![url(name)])).into();
         let mut hosts = BTreeMap::new();
         for name in NAMES {
-            let restore = RestoreOptions {
+            let options = RestoreOptions {
                 name,
                 cluster: &cluster,
                 token: "new",
@@ -72,7 +72,7 @@ impl RestoredCluster {
                 mark_compacted: gap > 0,
             };
             let place = DataDirPaths::new(&saved.join(name));
-            let restored = restore.run(&database, &place).map_err(violation)?;
+            let restored = options.restore(&database, &place).map_err(violation)?;
             let mut disk = LayeredDisk::plain(place);
             let (members, token) = (restored.members, "new".to_owned());
             let config =

@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
 use std::ops::ControlFlow;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use norn_mvcc::Revision;
 use norn_node::{Member, Members};
 use norn_storage::bbolt::{BoltError, BoltReader, BoltWriter, PageSink, PageSource};
 use sha2::{Digest as _, Sha256};
+
+use crate::files::FileError;
 
 /// Length of the SHA-256 that `snapshot save` appends to a database, whose own size is a multiple
 /// of 512 bytes.
@@ -22,6 +24,36 @@ const READ_BYTES: usize = 1 << 20;
 
 /// Page size of a new database: bbolt's on nearly every machine.
 const PAGE_BYTES: u32 = 4096;
+
+/// Why a database file cannot be opened, verified or written.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DatabaseError {
+    /// The file is not a database, or cannot be written as one.
+    #[error("{}: {source}", path.display())]
+    Format { path: PathBuf, source: BoltError },
+    #[error("snapshot missing hash but --skip-hash-check=false")]
+    MissingChecksum,
+    #[error("expected sha256 [{}], got [{}]", format_bytes(expected), format_bytes(found))]
+    WrongChecksum { expected: [u8; CHECKSUM_BYTES as usize], found: [u8; CHECKSUM_BYTES as usize] },
+    #[error("it ends within a page or within its checksum")]
+    Truncated,
+    /// A snapshot fails its integrity check.
+    #[error(
+        "{} is damaged, or was changed after it was saved ({source}): use another backup",
+        path.display()
+    )]
+    Damaged { path: PathBuf, source: Box<DatabaseError> },
+    #[error(transparent)]
+    Bolt(#[from] BoltError),
+    #[error(transparent)]
+    File(#[from] FileError),
+}
+
+/// Formats bytes like Go's `%v`, without the brackets.
+fn format_bytes(bytes: &[u8]) -> String {
+    bytes.iter().map(u8::to_string).collect::<Vec<_>>().join(" ")
+}
 
 /// A database file, excluding its trailing checksum.
 pub struct DatabaseFile {
@@ -42,15 +74,6 @@ impl PageSource for DatabaseFile {
     }
 }
 
-/// Formats an I/O error like Go, for the kinds whose wording is known.
-pub fn go_error_message(error: &std::io::Error) -> String {
-    match error.kind() {
-        std::io::ErrorKind::NotFound => "no such file or directory".to_owned(),
-        std::io::ErrorKind::PermissionDenied => "permission denied".to_owned(),
-        _ => error.to_string(),
-    }
-}
-
 pub struct Database {
     pub reader: BoltReader<DatabaseFile>,
     /// The trailing checksum, if there is one.
@@ -62,12 +85,13 @@ pub struct Database {
 impl Database {
     /// # Errors
     /// The file cannot be opened or is not a database. The message matches Go's where known.
-    pub fn open(path: &Path) -> Result<Database, String> {
-        let file = File::open(path).map_err(|error| {
-            let reason = go_error_message(&error);
-            format!("open {}: {reason}", path.display())
+    pub fn from_file(path: &Path) -> Result<Database, DatabaseError> {
+        let file = File::open(path).map_err(|source| FileError::Access {
+            action: "open",
+            path: path.to_owned(),
+            source,
         })?;
-        let io = |error: std::io::Error| format!("read {}: {error}", path.display());
+        let io = FileError::during("read", path);
         let mut length = file.metadata().map_err(io)?.len();
         let mut checksum = None;
         if length % 512 == CHECKSUM_BYTES {
@@ -77,7 +101,7 @@ impl Database {
             checksum = Some(bytes);
         }
         let reader = BoltReader::open(DatabaseFile { file, length })
-            .map_err(|error| format!("{}: {error}", path.display()))?;
+            .map_err(|source| DatabaseError::Format { path: path.to_owned(), source })?;
         Ok(Database { reader, checksum, bytes: length })
     }
 
@@ -85,40 +109,36 @@ impl Database {
     ///
     /// # Errors
     /// The checksum is missing or wrong. The message is etcdutl's.
-    pub fn verify(&self, path: &Path) -> Result<(), String> {
+    pub fn verify_checksum(&self, path: &Path) -> Result<(), DatabaseError> {
         let Some(expected) = self.checksum else {
-            return Err("snapshot missing hash but --skip-hash-check=false".to_owned());
+            return Err(DatabaseError::MissingChecksum);
         };
         let found = File::open(path)
             .and_then(|file| sha256(&file, self.bytes))
-            .map_err(|error| format!("read {}: {error}", path.display()))?;
+            .map_err(FileError::during("read", path))?;
         if found == expected {
             return Ok(());
         }
-        let words = |bytes: &[u8]| {
-            let words: Vec<String> = bytes.iter().map(u8::to_string).collect();
-            words.join(" ")
-        };
-        Err(format!("expected sha256 [{}], got [{}]", words(&expected), words(&found)))
+        Err(DatabaseError::WrongChecksum { expected, found })
     }
 
     /// Opens a database, and verifies its checksum if it has one.
-    pub(crate) fn open_verified(path: &Path) -> Result<Database, String> {
-        let database = Database::open(path)?;
+    pub(crate) fn open_verified(path: &Path) -> Result<Database, DatabaseError> {
+        let database = Database::from_file(path)?;
         database.check_integrity(path)?;
         Ok(database)
     }
 
     /// Verifies the checksum, if there is one. A database from a data directory has none.
-    pub(crate) fn check_integrity(&self, path: &Path) -> Result<(), String> {
+    pub(crate) fn check_integrity(&self, path: &Path) -> Result<(), DatabaseError> {
         let verified = match self.checksum {
-            Some(_) => self.verify(path),
+            Some(_) => self.verify_checksum(path),
             None if self.bytes.is_multiple_of(512) => Ok(()),
-            None => Err("it ends within a page or within its checksum".to_owned()),
+            None => Err(DatabaseError::Truncated),
         };
-        verified.map_err(|reason| {
-            let path = path.display();
-            format!("{path} is damaged, or was changed after it was saved ({reason}): use another backup")
+        verified.map_err(|source| DatabaseError::Damaged {
+            path: path.to_owned(),
+            source: Box::new(source),
         })
     }
 
@@ -127,7 +147,7 @@ impl Database {
     }
 
     /// All keys and values of a small bucket.
-    pub(crate) fn rows(&self, bucket: &str) -> Result<Vec<(Bytes, Bytes)>, String> {
+    pub(crate) fn rows(&self, bucket: &str) -> Result<Vec<(Bytes, Bytes)>, BoltError> {
         let mut rows = Vec::new();
         self.scan(bucket, &[], &mut |key, value| {
             rows.push((key.clone(), value.clone()));
@@ -142,7 +162,7 @@ impl Database {
         &self,
         from: i64,
         visit: &mut dyn FnMut(Revision, bool, &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), String> {
+    ) -> Result<(), BoltError> {
         let (from, len) = Revision::new(from, 0).to_bytes(false);
         self.scan("key", &from[..len], &mut |key, value| match Revision::from_bytes(key) {
             Some((revision, is_tombstone)) => visit(revision, is_tombstone, value),
@@ -155,29 +175,27 @@ impl Database {
         bucket: &str,
         from: &[u8],
         visit: &mut dyn FnMut(&Bytes, &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), String> {
-        let text = |error: BoltError| error.to_string();
-        match self.reader.bucket(bucket.as_bytes()).map_err(text)? {
-            Some(bucket) => self.reader.scan(&bucket, from, visit).map_err(text),
+    ) -> Result<(), BoltError> {
+        match self.reader.bucket(bucket.as_bytes())? {
+            Some(bucket) => self.reader.scan(&bucket, from, visit),
             None => Ok(()),
         }
     }
 
     /// A number in the bucket `meta`; 0 if it is absent.
-    pub(crate) fn meta_number(&self, key: &[u8]) -> Result<u64, String> {
-        let value = self.value("meta", key).map_err(|error| error.to_string())?;
+    pub(crate) fn meta_number(&self, key: &[u8]) -> Result<u64, BoltError> {
+        let value = self.value("meta", key)?;
         Ok(<[u8; 8]>::try_from(&value.unwrap_or_default()[..]).map_or(0, u64::from_be_bytes))
     }
 
     /// The revision of the last compaction, finished or not; 0 if there was none.
-    pub(crate) fn compacted(&self) -> Result<i64, String> {
-        let value =
-            self.value("meta", b"scheduledCompactRev").map_err(|error| error.to_string())?;
+    pub(crate) fn compacted(&self) -> Result<i64, BoltError> {
+        let value = self.value("meta", b"scheduledCompactRev")?;
         Ok(value.and_then(|value| Revision::from_bytes(&value)).map_or(0, |(at, _)| at.main))
     }
 
     /// The present and the removed members.
-    pub(crate) fn members(&self) -> Result<Members, String> {
+    pub(crate) fn members(&self) -> Result<Members, BoltError> {
         let present = self.rows("members")?;
         let present = present.iter().filter_map(|(_, json)| Member::from_json(json).ok());
         let removed = self.rows("members_removed")?;
@@ -212,14 +230,14 @@ fn sha256(file: &File, len: u64) -> std::io::Result<[u8; CHECKSUM_BYTES as usize
 }
 
 /// Turns a database into a snapshot by appending its checksum, and syncs it.
-pub(crate) fn append_checksum(path: &Path) -> Result<(), String> {
+pub(crate) fn append_checksum(path: &Path) -> Result<(), FileError> {
     let append = || {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         let len = file.metadata()?.len();
         file.write_all_at(&sha256(&file, len)?, len)?;
         file.sync_all()
     };
-    append().map_err(|error| format!("{}: {error}", path.display()))
+    append().map_err(FileError::at(path))
 }
 
 /// Changes to a bucket in a copy.
@@ -272,7 +290,7 @@ pub fn copy(
     from: &BoltReader<DatabaseFile>,
     to: &Path,
     mut edits: BTreeMap<&str, BucketEdit>,
-) -> Result<(), String> {
+) -> Result<(), DatabaseError> {
     write_file(to, from.page_bytes().clamp(1024, 1 << 16), from.txid().max(1), |writer| {
         for (name, bucket) in from.buckets()? {
             let edit = std::str::from_utf8(&name).ok().and_then(|name| edits.remove(name));
@@ -324,7 +342,7 @@ pub fn copy(
 pub(crate) fn create(
     to: &Path,
     fill: impl FnOnce(&mut BoltWriter<FileSink>) -> Result<(), BoltError>,
-) -> Result<(), String> {
+) -> Result<(), DatabaseError> {
     write_file(to, PAGE_BYTES, 1, fill)
 }
 
@@ -333,24 +351,22 @@ fn write_file(
     page_bytes: u32,
     txid: u64,
     fill: impl FnOnce(&mut BoltWriter<FileSink>) -> Result<(), BoltError>,
-) -> Result<(), String> {
+) -> Result<(), DatabaseError> {
     let file = OpenOptions::new()
         .write(true)
         .create(true)
         .truncate(true)
         .mode(0o600)
         .open(to)
-        .map_err(|error| format!("{}: {error}", to.display()))?;
+        .map_err(FileError::at(to))?;
     let mut writer =
         BoltWriter::new(FileSink { file, at: 0, buffer: Vec::new() }, page_bytes, txid);
-    let text = |error: BoltError| format!("{}: {error}", to.display());
-    fill(&mut writer).map_err(text)?;
-    let (mut sink, length) = writer.finish().map_err(text)?;
-    sink.flush().map_err(text)?;
-    sink.file
-        .set_len(length)
-        .and_then(|()| sink.file.sync_all())
-        .map_err(|error| format!("{}: {error}", to.display()))
+    let failed = |source| DatabaseError::Format { path: to.to_owned(), source };
+    fill(&mut writer).map_err(failed)?;
+    let (mut sink, length) = writer.finish().map_err(failed)?;
+    sink.flush().map_err(failed)?;
+    sink.file.set_len(length).and_then(|()| sink.file.sync_all()).map_err(FileError::at(to))?;
+    Ok(())
 }
 
 #[cfg(test)]
@@ -358,7 +374,7 @@ mod tests {
     use super::*;
 
     fn rows(path: &Path, bucket: &str) -> Vec<(Bytes, Bytes)> {
-        let db = Database::open(path).unwrap();
+        let db = Database::from_file(path).unwrap();
         let bucket = db.reader.bucket(bucket.as_bytes()).unwrap().unwrap();
         let mut rows = Vec::new();
         db.reader
@@ -393,7 +409,7 @@ mod tests {
             ),
             ("more", BucketEdit::default().put("k", "v")),
         ]);
-        copy(&Database::open(&first).unwrap().reader, &second, edits).unwrap();
+        copy(&Database::from_file(&first).unwrap().reader, &second, edits).unwrap();
         let pairs = |pairs: &[(&'static str, &'static str)]| -> Vec<(Bytes, Bytes)> {
             pairs.iter().map(|(k, v)| (Bytes::from(*k), Bytes::from(*v))).collect()
         };

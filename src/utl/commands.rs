@@ -8,14 +8,16 @@ use norn_command::flags::{CliSpec, CommandLine};
 use norn_command::{API_VERSION, VERSION};
 use norn_go as go;
 
-use crate::bbolt::{Database, go_error_message};
+use crate::bbolt::Database;
 use crate::cli::arguments::{command_error, lock_timeout, one_argument, required};
 use crate::cli::output::{self, OutputFormat};
+use crate::data_dir::bootstrap::{self, BootstrapError};
+use crate::data_dir::defrag::{self, DefragError};
 use crate::data_dir::migrate::{self, Migration};
 use crate::data_dir::offline_member::{ETCD_DATABASE, EntryScope};
 use crate::data_dir::source::SourceDatabase;
-use crate::data_dir::{bootstrap, defrag, export, placeholder};
-use crate::files::ownership;
+use crate::data_dir::{export, placeholder};
+use crate::files::{FileError, ownership};
 use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::DirectoryLock;
 use crate::log;
@@ -52,7 +54,8 @@ pub fn run(context: &Context) -> CommandResult {
 }
 
 fn open_source(line: &CommandLine, path: &Path) -> CommandResult<SourceDatabase> {
-    SourceDatabase::open(path, EntryScope::Committed, lock_timeout(line)).map_err(command_error)
+    SourceDatabase::from_path(path, EntryScope::Committed, lock_timeout(line))
+        .map_err(command_error)
 }
 
 /// The data directory that a flag names.
@@ -81,10 +84,12 @@ fn open_to_restore(line: &CommandLine, path: &Path) -> CommandResult<SourceDatab
 }
 
 /// Checks that a path exists. The message matches etcdutl's.
-fn check_exists(path: &Path) -> Result<(), String> {
-    std::fs::metadata(path)
-        .map(drop)
-        .map_err(|error| format!("stat {}: {}", path.display(), go_error_message(&error)))
+fn check_exists(path: &Path) -> Result<(), FileError> {
+    std::fs::metadata(path).map(drop).map_err(|source| FileError::Access {
+        action: "stat",
+        path: path.to_owned(),
+        source,
+    })
 }
 
 fn defragment(line: &CommandLine) -> CommandResult {
@@ -94,6 +99,7 @@ fn defragment(line: &CommandLine) -> CommandResult {
     // In an etcd data directory, only the database can be shrunk.
     let database = place.data_dir.join(ETCD_DATABASE);
     let exists = if place.data_dir.exists() { Ok(()) } else { check_exists(&database) };
+    let exists = exists.map_err(DefragError::File);
     exists.and_then(|()| defrag::defragment(place, lock_timeout(line))).map_err(|reason| {
         command_error(format!("Failed to defragment etcd data[{dir}] ({reason})"))
     })?;
@@ -114,7 +120,7 @@ fn migrate(line: &CommandLine) -> CommandResult {
     }
     let place = data_dir(dir)?;
     Migration { place, target, force: line.bool("force"), patience: lock_timeout(line) }
-        .run()
+        .execute()
         .map_err(command_error)
 }
 
@@ -168,10 +174,10 @@ fn hashkv(line: &CommandLine, form: OutputFormat) -> CommandResult {
         return failed(format!("accepts 1 arg(s), received {}", line.args.len()));
     };
     let source = open_source(line, Path::new(path))?;
-    let database = Database::open(&source.path).map_err(command_error)?;
+    let database = Database::from_file(&source.path).map_err(command_error)?;
     // Only a warning: `etcdutl hashkv` writes to the file, so comparing the two tools would fail.
     if let Err(reason) = database.check_integrity(&source.path) {
-        log::line("warn", &reason, &[]);
+        log::line("warn", &reason.to_string(), &[]);
     }
     let hash = hash_kv::hash_kv(&database, line.int("rev")).map_err(command_error)?;
     print!("{}", output::format_hash_kv(form, &hash));
@@ -196,7 +202,7 @@ fn snapshot_restore(line: &CommandLine) -> CommandResult {
     let wal_dir = Some(line.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from);
     let place = DataDirPaths { data_dir, wal_dir };
     let urls: Vec<String> = line.list("initial-advertise-peer-urls");
-    check_own_urls(name, &urls, cluster.get(name)).map_err(command_error)?;
+    check_own_urls(name, &urls, cluster.get(name))?;
     bootstrap::check_empty(&place).map_err(command_error)?;
     let source = open_to_restore(line, from)?;
     let skips = source.is_fresh || line.bool("skip-hash-check");
@@ -218,7 +224,7 @@ fn snapshot_restore(line: &CommandLine) -> CommandResult {
         bump_revision,
         mark_compacted,
     };
-    let restored = wanted.run(&database, &place).map_err(command_error)?;
+    let restored = wanted.restore(&database, &place).map_err(command_error)?;
     for member in &restored.members {
         let (id, cluster) = (format!("{:x}", member.id), format!("{:x}", restored.cluster_id));
         let urls = member.peer_urls.join(",");
@@ -242,22 +248,19 @@ fn snapshot_restore(line: &CommandLine) -> CommandResult {
 
 /// Checks that the member's URLs are the same in `--initial-cluster` and in
 /// `--initial-advertise-peer-urls`.
-fn check_own_urls(name: &str, urls: &[String], listed: Option<&Vec<String>>) -> Result<(), String> {
+fn check_own_urls(name: &str, urls: &[String], listed: Option<&Vec<String>>) -> CommandResult {
     let Some(listed) = listed else {
-        return Err(format!(
-            "couldn't find local name \"{name}\" in the initial cluster configuration: --initial-cluster needs an entry \
-             {name}=URL"
-        ));
+        return failed(BootstrapError::UnknownName { name: name.to_owned() });
     };
     for url in urls {
-        go::urls::check(url)?;
+        go::urls::check(url).map_err(command_error)?;
     }
     let mut urls = urls.to_vec();
     urls.sort();
     if urls == *listed {
         return Ok(());
     }
-    Err(format!(
+    failed(format!(
         "--initial-cluster has {name}={} but --initial-advertise-peer-urls is {}",
         listed.join(","),
         urls.join(",")

@@ -1,4 +1,7 @@
 //! File operations that never destroy existing data, and keep files readable for the server.
 
+mod error;
 pub(crate) mod ownership;
 pub(crate) mod replace;
+
+pub use error::{FileError, go_error_message};

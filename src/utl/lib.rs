@@ -8,7 +8,7 @@ pub mod cli;
 pub mod commands;
 mod compat;
 pub mod data_dir;
-mod files;
+pub mod files;
 pub mod log;
 pub mod recovery;
 mod salvage;

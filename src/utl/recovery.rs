@@ -3,9 +3,11 @@
 
 mod candidate;
 mod command;
+mod error;
 mod input;
 mod replacement;
 
 pub use candidate::{Candidate, DataLoss, choose};
 pub use command::run;
+pub use error::RecoveryError;
 pub use replacement::replace_member;

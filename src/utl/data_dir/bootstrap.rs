@@ -15,14 +15,42 @@ use norn_raft::{
     ConfChange, ConfChangeKind, ConfState, Entry, EntryKind, Index, NodeId, Snapshot, Term, codec,
 };
 use norn_storage::snap_file::{self, SnapName};
-use norn_storage::wal::{Save, Wal, WalEntry, WalHardState, WalOptions, WalSnapshot};
-use norn_storage::{Disk as _, DiskOp, FileName};
+use norn_storage::wal::{Save, Wal, WalEntry, WalError, WalHardState, WalOptions, WalSnapshot};
+use norn_storage::{Disk as _, DiskError, DiskOp, FileName};
 use prost::Message as _;
 
-use crate::bbolt::{self, BucketEdit, Database};
+use crate::bbolt::{self, BucketEdit, Database, DatabaseError};
+use crate::files::FileError;
 use crate::files::ownership::Owner;
 use crate::files::replace::{parent, rename_no_replace, sync_dir};
 use crate::layered_disk::{DataDirPaths, LayeredDisk};
+
+/// Why the data directory of a new member cannot be created.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BootstrapError {
+    #[error(
+        "couldn't find local name \"{name}\" in the initial cluster configuration: \
+         --initial-cluster needs an entry {name}=URL"
+    )]
+    UnknownName { name: String },
+    #[error(
+        "data-dir {:?} not empty or could not be read: move it away, or name another one with \
+         --data-dir",
+        path.display().to_string()
+    )]
+    DataDirNotEmpty { path: PathBuf },
+    #[error("wal-dir {:?} exists", path.display().to_string())]
+    WalDirExists { path: PathBuf },
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
+    #[error(transparent)]
+    Wal(#[from] WalError),
+    #[error(transparent)]
+    Disk(#[from] DiskError),
+    #[error(transparent)]
+    File(#[from] FileError),
+}
 
 /// The initial contents of a member's log.
 pub struct InitialLog {
@@ -53,17 +81,15 @@ impl InitialLog {
     ///
     /// # Errors
     /// `name` is not one of the members. The message is etcd's.
-    pub fn for_new_cluster(
+    pub fn from_members(
         name: &str,
         members: &[Member],
         cluster_version: Option<&str>,
-    ) -> Result<InitialLog, String> {
-        let own = members.iter().find(|member| member.name == name).ok_or_else(|| {
-            format!(
-                "couldn't find local name \"{name}\" in the initial cluster configuration: --initial-cluster needs an entry \
-                 {name}=URL"
-            )
-        })?;
+    ) -> Result<InitialLog, BootstrapError> {
+        let own = members
+            .iter()
+            .find(|member| member.name == name)
+            .ok_or_else(|| BootstrapError::UnknownName { name: name.to_owned() })?;
         let applied = LogPosition { index: members.len() as u64, term: 1 };
         let all = Members::new(members.to_vec(), std::collections::BTreeSet::new());
         let bootstrap_entries =
@@ -106,7 +132,7 @@ fn add_node_entry(member: &Member, index: u64) -> WalEntry {
 ///
 /// # Errors
 /// There is already data there. The message is etcd's.
-pub fn check_empty(paths: &DataDirPaths) -> Result<(), String> {
+pub fn check_empty(paths: &DataDirPaths) -> Result<(), BootstrapError> {
     let dir = &paths.data_dir;
     temporary::remove_abandoned(&dir.join("member"));
     let is_free = match std::fs::read_dir(dir) {
@@ -114,14 +140,11 @@ pub fn check_empty(paths: &DataDirPaths) -> Result<(), String> {
         Err(error) => error.kind() == std::io::ErrorKind::NotFound,
     };
     if !is_free {
-        return Err(format!(
-            "data-dir {:?} not empty or could not be read: move it away, or name another one with --data-dir",
-            dir.display().to_string()
-        ));
+        return Err(BootstrapError::DataDirNotEmpty { path: dir.clone() });
     }
     match &paths.wal_dir {
         Some(wal_dir) if wal_dir.exists() => {
-            Err(format!("wal-dir {:?} exists", wal_dir.display().to_string()))
+            Err(BootstrapError::WalDirExists { path: wal_dir.clone() })
         }
         _ => Ok(()),
     }
@@ -138,7 +161,7 @@ pub fn write_member(
     initial_log: &InitialLog,
     from: &Database,
     edits: BTreeMap<&str, BucketEdit>,
-) -> Result<(), String> {
+) -> Result<(), BootstrapError> {
     let mut created = Vec::new();
     let result = build(paths, initial_log, from, edits, &mut created);
     if result.is_err() {
@@ -157,7 +180,7 @@ fn build(
     from: &Database,
     edits: BTreeMap<&str, BucketEdit>,
     created: &mut Vec<PathBuf>,
-) -> Result<(), String> {
+) -> Result<(), BootstrapError> {
     let member = paths.data_dir.join("member");
     let wal_dir = paths.wal_dir.as_ref().filter(|dir| **dir != member.join("wal"));
     let owner = Owner::for_files_at(&paths.data_dir);
@@ -188,7 +211,8 @@ fn build(
             let _ = rename_no_replace(wal_dir, &new_wal);
         }
         placed
-    })
+    })?;
+    Ok(())
 }
 
 /// Creates a temporary directory on the same file system as `path`, so that it can be renamed.
@@ -196,7 +220,7 @@ fn temporary_dir_beside(
     path: &Path,
     owner: Option<Owner>,
     created: &mut Vec<PathBuf>,
-) -> Result<Temporary, String> {
+) -> Result<Temporary, FileError> {
     let dir = parent(path);
     let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
     let missing: Vec<&Path> = dir.ancestors().take_while(is_missing).collect();
@@ -206,16 +230,15 @@ fn temporary_dir_beside(
         owner.map_or(Ok(()), |owner| owner.chown(dir))?;
         sync_dir(parent(dir))?;
     }
-    Temporary::dir_beside(path).map_err(|error| format!("{}: {error}", dir.display()))
+    Temporary::dir_beside(path).map_err(FileError::at(dir))
 }
 
-fn write_log(disk: &mut LayeredDisk, initial_log: &InitialLog) -> Result<(), String> {
-    let text = |error: norn_storage::wal::WalError| error.to_string();
+fn write_log(disk: &mut LayeredDisk, initial_log: &InitialLog) -> Result<(), BootstrapError> {
     let metadata =
         pb::Metadata { node_id: Some(initial_log.id), cluster_id: Some(initial_log.cluster_id) };
     let metadata = metadata.encode_to_vec().into();
     let dir = FileName::new("wal");
-    let mut wal = Wal::create(disk, dir, metadata, WalOptions::default()).map_err(text)?;
+    let mut wal = Wal::create(disk, dir, metadata, WalOptions::default())?;
     let mut ops = Vec::new();
     wal.append(
         &Save {
@@ -243,7 +266,7 @@ fn write_log(disk: &mut LayeredDisk, initial_log: &InitialLog) -> Result<(), Str
     execute_ops(disk, &ops)
 }
 
-fn write_snapshot(disk: &mut LayeredDisk, initial_log: &InitialLog) -> Result<(), String> {
+fn write_snapshot(disk: &mut LayeredDisk, initial_log: &InitialLog) -> Result<(), BootstrapError> {
     let LogPosition { index, term } = initial_log.applied;
     let snapshot = Snapshot {
         data: Bytes::from(initial_log.members_json.clone()),
@@ -257,21 +280,24 @@ fn write_snapshot(disk: &mut LayeredDisk, initial_log: &InitialLog) -> Result<()
     execute_ops(disk, &ops)
 }
 
-fn execute_ops(disk: &mut LayeredDisk, ops: &[DiskOp]) -> Result<(), String> {
-    ops.iter().try_for_each(|op| disk.execute(op)).map_err(|error| error.to_string())
+fn execute_ops(disk: &mut LayeredDisk, ops: &[DiskOp]) -> Result<(), BootstrapError> {
+    Ok(ops.iter().try_for_each(|op| disk.execute(op))?)
 }
 
 /// Creates a directory that only its owner can read, as the servers do.
-fn create_private_dir(dir: &Path) -> Result<(), String> {
-    norn_files::entries::create_dir(dir).map_err(|error| format!("{}: {error}", dir.display()))
+fn create_private_dir(dir: &Path) -> Result<(), FileError> {
+    norn_files::entries::create_dir(dir).map_err(FileError::at(dir))
 }
 
 /// Renames a file or directory, and syncs the directory that contains it.
 ///
 /// # Errors
 /// The rename failed. The message names both paths.
-pub fn rename(from: &Path, to: &Path) -> Result<(), String> {
-    std::fs::rename(from, to)
-        .map_err(|error| format!("rename {} to {}: {error}", from.display(), to.display()))?;
+pub fn rename(from: &Path, to: &Path) -> Result<(), FileError> {
+    std::fs::rename(from, to).map_err(|source| FileError::Rename {
+        from: from.to_owned(),
+        to: to.to_owned(),
+        source,
+    })?;
     sync_dir(parent(to))
 }

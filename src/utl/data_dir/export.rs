@@ -1,6 +1,7 @@
 //! `export`: converts a member's data directory into one for etcd. etcd then runs as the same
 //! member of the same cluster.
 
+mod error;
 mod version;
 
 use std::time::Duration;
@@ -9,14 +10,17 @@ use norn_raft::{Index, codec};
 use norn_storage::wal::{WalEntry, WalHardState};
 
 use self::version::{ExportVersion, format_version};
+use super::MemberError;
 use crate::bbolt::Database;
 use crate::data_dir::bootstrap::{self, InitialLog, LogPosition};
 use crate::data_dir::migrate::Version;
-use crate::data_dir::offline_member::{EntryScope, OfflineMember, with_salvage_hint};
+use crate::data_dir::offline_member::{EntryScope, OfflineMember};
 use crate::data_dir::source;
 use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::DirectoryLock;
 use crate::log;
+
+pub use self::error::ExportError;
 
 pub struct Exported {
     pub id: u64,
@@ -34,7 +38,7 @@ pub fn export(
     from: DataDirPaths,
     to: &DataDirPaths,
     timeout: Duration,
-) -> Result<Exported, String> {
+) -> Result<Exported, ExportError> {
     export_for(from, to, timeout, None)
 }
 
@@ -44,14 +48,14 @@ pub(crate) fn export_for(
     to: &DataDirPaths,
     timeout: Duration,
     target: Option<Version>,
-) -> Result<Exported, String> {
+) -> Result<Exported, ExportError> {
     bootstrap::check_empty(to)?;
     let _lock = DirectoryLock::for_tool(&from, timeout)?;
     let scratch = source::temporary_dir()?;
-    let hinted = |reason: String| with_salvage_hint(&reason, &from);
-    let member = OfflineMember::open_read_only(from.clone(), EntryScope::Committed, scratch.path());
+    let hinted = |error: MemberError| error.with_salvage_hint(&from);
+    let member = OfflineMember::read_only(from.clone(), EntryScope::Committed, scratch.path());
     let mut member = member.map_err(hinted)?;
-    let database = Database::open(&member.export().map_err(hinted)?)?;
+    let database = Database::from_file(&member.export_database().map_err(hinted)?)?;
     let node = member.node();
     let raft = node.raft();
     let hard = raft.status().hard_state;

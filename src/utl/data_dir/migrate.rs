@@ -5,18 +5,21 @@
 //! because Norn opens what any of its versions wrote.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
-use norn_raft::{EntryKind, codec};
+use norn_raft::EntryKind;
+use norn_raft::codec::{self, CodecError};
 use norn_storage::FileName;
-use norn_storage::wal::{Wal, WalPosition};
+use norn_storage::bbolt::BoltError;
+use norn_storage::wal::{Wal, WalError, WalPosition};
 use prost::Message as _;
 
-use crate::bbolt::{self, BucketEdit, Database};
+use crate::bbolt::{self, BucketEdit, Database, DatabaseError};
 use crate::data_dir::offline_member::{self, ETCD_DATABASE};
 use crate::files::replace;
-use crate::layered_disk::lock::DirectoryLock;
+use crate::layered_disk::lock::{DirectoryLock, LockError};
 use crate::layered_disk::{DataDirPaths, LayeredDisk};
 use crate::log;
 
@@ -29,16 +32,55 @@ pub const NEWEST: Version = (3, 7);
 /// The first version that writes its version into the database.
 const FIRST_WITH_STORAGE_VERSION: Version = (3, 6);
 
+/// Why the storage version cannot be changed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum MigrateError {
+    #[error("wrong target version format, expected \"X.Y\", got {}", go::quote(text.as_bytes()))]
+    InvalidVersion { text: String },
+    #[error(
+        "cannot create migration plan: version \"{}.{}.0\" is not supported",
+        target.0, target.1
+    )]
+    UnsupportedVersion { target: Version },
+    #[error(
+        "this is a Norn data directory, which needs no migration. To start etcd on it, export it: \
+         nornutl export --data-dir {} --to DIR",
+        data_dir.display()
+    )]
+    NornDataDir { data_dir: PathBuf },
+    #[error(
+        "cannot downgrade storage, WAL contains newer entries, as the target version ({}.{}.0) is \
+         lower than the version ({}.{}.0) detected from WAL logs",
+        target.0, target.1, needed.0, needed.1
+    )]
+    NewerEntries { target: Version, needed: Version },
+    #[error("the database has an unreadable storage version: {text}")]
+    UnreadableVersion { text: String },
+    #[error(
+        "failed to detect storage version. Please make sure you are using data dir from etcd v3.5 \
+         and older"
+    )]
+    UnknownVersion,
+    #[error(transparent)]
+    Lock(#[from] LockError),
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
+    #[error(transparent)]
+    Bolt(#[from] BoltError),
+    #[error(transparent)]
+    Wal(#[from] WalError),
+    #[error(transparent)]
+    Entry(#[from] CodecError),
+}
+
 /// # Errors
 /// `text` is not a version. The message is etcdutl's.
-pub fn parse_version(text: &str) -> Result<Version, String> {
+pub fn parse_version(text: &str) -> Result<Version, MigrateError> {
     let parts: Option<Vec<u64>> = text.split('.').map(|part| part.parse().ok()).collect();
     match parts.as_deref() {
         Some([major, minor]) => Ok((*major, *minor)),
-        _ => Err(format!(
-            "wrong target version format, expected \"X.Y\", got {}",
-            go::quote(text.as_bytes())
-        )),
+        _ => Err(MigrateError::InvalidVersion { text: text.to_owned() }),
     }
 }
 
@@ -54,7 +96,7 @@ pub struct Migration {
 impl Migration {
     /// # Errors
     /// The data cannot be changed to the target version. The message is etcdutl's.
-    pub fn run(&self) -> Result<(), String> {
+    pub fn execute(&self) -> Result<(), MigrateError> {
         let _lock = DirectoryLock::for_tool(&self.place, self.patience)?;
         let (major, minor) = self.target;
         let shown = format!("{major}.{minor}");
@@ -63,22 +105,17 @@ impl Migration {
                 log::line("info", "storage version up-to-date", &[("storage-version", &shown)]);
                 return Ok(());
             }
-            return Err(format!(
-                "this is a Norn data directory, which needs no migration. To start etcd on it, export it: nornutl export --data-dir {} --to DIR",
-                self.place.data_dir.display()
-            ));
+            return Err(MigrateError::NornDataDir { data_dir: self.place.data_dir.clone() });
         }
         let path = self.place.path(&FileName::new(ETCD_DATABASE));
-        let database = Database::open(&path)?;
+        let database = Database::from_file(&path)?;
         let mut now = storage_version(&database)?;
         if now == self.target {
             log::line("info", "storage version up-to-date", &[("storage-version", &shown)]);
             return Ok(());
         }
         if self.target > NEWEST {
-            return Err(format!(
-                "cannot create migration plan: version \"{shown}.0\" is not supported"
-            ));
+            return Err(MigrateError::UnsupportedVersion { target: self.target });
         }
         let allowed = if self.target < now { self.check_log() } else { Ok(()) };
         match allowed {
@@ -86,7 +123,7 @@ impl Migration {
                 log::line(
                     "info",
                     "normal migrate failed, trying with force",
-                    &[("error", &reason)],
+                    &[("error", &reason.to_string())],
                 );
                 self.write_version(&path, self.target)?;
                 log::line("info", "forcefully set storage version", &[("storage-version", &shown)]);
@@ -105,17 +142,17 @@ impl Migration {
     }
 
     /// Checks that the target version can read all log entries since the newest snapshot.
-    fn check_log(&self) -> Result<(), String> {
+    fn check_log(&self) -> Result<(), MigrateError> {
         let disk = LayeredDisk::plain(self.place.clone());
         let dir = FileName::new("member/wal");
-        let text = |error: norn_storage::wal::WalError| error.to_string();
-        let start = Wal::newest_snapshot(&disk, &dir).map_err(text)?;
+
+        let start = Wal::newest_snapshot(&disk, &dir)?;
         let start =
             start.map_or(WalPosition::default(), |s| WalPosition { index: s.index, term: s.term });
-        let replay = Wal::read_only(&disk, &dir, start).map_err(text)?;
+        let replay = Wal::read_only(&disk, &dir, start)?;
         let mut needed = OLDEST;
         for entry in replay.entries {
-            let entry = codec::decode_entry(entry.data).map_err(|error| error.to_string())?;
+            let entry = codec::decode_entry(entry.data)?;
             if entry.kind == EntryKind::Normal
                 && let Ok(request) = pb::InternalRaftRequest::decode(entry.data)
             {
@@ -125,17 +162,12 @@ impl Migration {
         if needed <= self.target {
             return Ok(());
         }
-        let version = |(major, minor): Version| format!("{major}.{minor}.0");
-        Err(format!(
-            "cannot downgrade storage, WAL contains newer entries, as the target version ({}) is lower than the version ({}) detected from WAL logs",
-            version(self.target),
-            version(needed)
-        ))
+        Err(MigrateError::NewerEntries { target: self.target, needed })
     }
 
-    fn write_version(&self, path: &std::path::Path, version: Version) -> Result<(), String> {
+    fn write_version(&self, path: &std::path::Path, version: Version) -> Result<(), MigrateError> {
         let edits = BTreeMap::from([("meta", storage_version_edit(version))]);
-        let database = Database::open(path)?;
+        let database = Database::from_file(path)?;
         let write = |to: &std::path::Path| bbolt::copy(&database.reader, to, edits);
         let kept = replace::replace_file(path, "migrate", write)?;
         log::line("info", "kept the old database", &[("path", &kept.display().to_string())]);
@@ -154,19 +186,18 @@ pub(crate) fn storage_version_edit(version: Version) -> BucketEdit {
 }
 
 /// Returns a database's storage version. If none is stored, it is inferred from the contents.
-fn storage_version(database: &Database) -> Result<Version, String> {
-    let text = |error: norn_storage::bbolt::BoltError| error.to_string();
-    if let Some(version) = database.value("meta", b"storageVersion").map_err(text)? {
+fn storage_version(database: &Database) -> Result<Version, MigrateError> {
+    if let Some(version) = database.value("meta", b"storageVersion")? {
         let version = String::from_utf8_lossy(&version).into_owned();
         return version
             .rsplit_once('.')
             .and_then(|(minor, _)| parse_version(minor).ok())
-            .ok_or_else(|| format!("the database has an unreadable storage version: {version}"));
+            .ok_or(MigrateError::UnreadableVersion { text: version });
     }
-    if database.value("meta", b"term").map_err(text)?.is_some() {
+    if database.value("meta", b"term")?.is_some() {
         return Ok(OLDEST);
     }
-    Err("failed to detect storage version. Please make sure you are using data dir from etcd v3.5 and older".to_owned())
+    Err(MigrateError::UnknownVersion)
 }
 
 /// The first version that can read this entry.

@@ -12,6 +12,7 @@ use norn_raft::Message;
 use norn_storage::wal::{Save, Wal, WalHardState, WalOptions, WalPosition};
 use norn_storage::{Disk as _, FileName};
 
+use super::MemberError;
 use crate::data_dir::placeholder::is_placeholder;
 use crate::layered_disk::{DataDirPaths, LayeredDisk, LayeredReader};
 
@@ -68,11 +69,11 @@ impl OfflineMember {
     ///
     /// # Errors
     /// The member could not start there: there is no log, or the data is damaged.
-    pub fn open_read_only(
+    pub fn read_only(
         place: DataDirPaths,
         entries: EntryScope,
         scratch: &Path,
-    ) -> Result<OfflineMember, String> {
+    ) -> Result<OfflineMember, MemberError> {
         let disk = LayeredDisk::overlay(place, scratch);
         OfflineMember::open(disk, entries, DataDirPaths::new(scratch))
     }
@@ -81,7 +82,7 @@ impl OfflineMember {
     ///
     /// # Errors
     /// The member could not start there: there is no log, or the data is damaged.
-    pub fn open_writable(place: DataDirPaths) -> Result<OfflineMember, String> {
+    pub fn writable(place: DataDirPaths) -> Result<OfflineMember, MemberError> {
         OfflineMember::open(LayeredDisk::plain(place.clone()), EntryScope::Committed, place)
     }
 
@@ -89,24 +90,21 @@ impl OfflineMember {
         mut disk: LayeredDisk,
         entries: EntryScope,
         place: DataDirPaths,
-    ) -> Result<OfflineMember, String> {
+    ) -> Result<OfflineMember, MemberError> {
         let config = Config::offline();
-        let shown = disk.display_path().to_owned();
-        let named = |error: String| format!("{}: {error}", shown.display());
-        let has_log =
-            Wal::exists(&disk, &config.wal_dir).map_err(|error| named(error.to_string()))?;
+        let data_dir = disk.display_path().to_owned();
+        let named =
+            |error| MemberError::Start { data_dir: data_dir.clone(), source: Box::new(error) };
+        let has_log = Wal::exists(&disk, &config.wal_dir).map_err(|error| named(error.into()))?;
         if !has_log {
-            return Err(format!(
-                "{}: not a member's data directory: it has no member/wal (a log in another directory can be symlinked there)",
-                disk.display_path().display()
-            ));
+            return Err(MemberError::NoWal { data_dir });
         }
         if entries == EntryScope::All {
             commit_all(&mut disk, &config.wal_dir).map_err(named)?;
         }
         let reader = disk.reader();
         let node = Node::open(&mut disk, reader, config, Time::default())
-            .map_err(|error| named(error.to_string()))?;
+            .map_err(|error| named(error.into()))?;
         let mut member = OfflineMember {
             host: Host::new(node, disk),
             outputs: CollectedOutputs::default(),
@@ -122,11 +120,11 @@ impl OfflineMember {
     }
 
     /// Runs turns until the next deadline is far away.
-    fn run_until_idle(&mut self) -> Result<(), String> {
+    fn run_until_idle(&mut self) -> Result<(), MemberError> {
         loop {
             let next = self.host.run_turn(self.now, [], &mut self.outputs);
             if let Some(reason) = self.outputs.failed.take() {
-                return Err(reason);
+                return Err(MemberError::Stopped { reason });
             }
             if next.since(self.now) > IDLE_THRESHOLD_MS {
                 return Ok(());
@@ -137,20 +135,20 @@ impl OfflineMember {
 
     /// # Errors
     /// The member refuses the call, or has stopped.
-    pub fn call(&mut self, method: Method, body: Bytes) -> Result<Bytes, String> {
+    pub fn request(&mut self, method: Method, body: Bytes) -> Result<Bytes, MemberError> {
         let token = CallId(1);
         let call = NodeInput::Call { id: token, method, body, credentials: Credentials::Server };
         self.host.run_turn(self.now, [call], &mut self.outputs);
         loop {
             if let Some(result) = self.outputs.replies.remove(&token.0) {
-                return result.map_err(|error| error.to_string());
+                return result.map_err(MemberError::Refused);
             }
             if let Some(reason) = self.outputs.failed.take() {
-                return Err(reason);
+                return Err(MemberError::Stopped { reason });
             }
             let next = self.host.run_turn(self.now, [], &mut self.outputs);
             if next.since(self.now) > IDLE_THRESHOLD_MS && self.outputs.replies.is_empty() {
-                return Err("this requires other members".to_owned());
+                return Err(MemberError::NeedsQuorum);
             }
             self.now = next.max(self.now + 1).min(self.now + 1_000);
         }
@@ -160,26 +158,24 @@ impl OfflineMember {
     ///
     /// # Errors
     /// The disk is full, or the data is damaged.
-    pub fn export(&mut self) -> Result<PathBuf, String> {
-        let name = self.call(Method::Export, Bytes::new())?;
+    pub fn export_database(&mut self) -> Result<PathBuf, MemberError> {
+        let name = self.request(Method::Export, Bytes::new())?;
         Ok(self.place.path(&FileName::new(String::from_utf8_lossy(&name))))
     }
 }
 
 /// Marks all entries of the log as committed.
-fn commit_all(disk: &mut LayeredDisk, dir: &FileName) -> Result<(), String> {
-    let text = |error: norn_storage::wal::WalError| error.to_string();
-    let start = Wal::newest_snapshot(disk, dir).map_err(text)?;
+fn commit_all(disk: &mut LayeredDisk, dir: &FileName) -> Result<(), MemberError> {
+    let start = Wal::newest_snapshot(disk, dir)?;
     let start =
         start.map_or(WalPosition::default(), |s| WalPosition { index: s.index, term: s.term });
-    let (mut wal, replay) =
-        Wal::open(disk, dir.clone(), start, WalOptions::default()).map_err(text)?;
+    let (mut wal, replay) = Wal::open(disk, dir.clone(), start, WalOptions::default())?;
     let Some(state) = replay.state else { return Ok(()) };
     let commit = replay.entries.last().map_or(start.index, |entry| entry.index);
     let mut ops = Vec::new();
     let state = Some(WalHardState { commit: commit.max(state.commit), ..state });
     wal.append(&Save { state, sync: true, ..Save::default() }, &mut ops);
-    ops.iter().try_for_each(|op| disk.execute(op)).map_err(|error| error.to_string())
+    Ok(ops.iter().try_for_each(|op| disk.execute(op))?)
 }
 
 /// The path of etcd's database. In a Norn data directory it holds a placeholder, which keeps etcd
@@ -192,15 +188,4 @@ pub fn is_etcd_dir(place: &DataDirPaths) -> bool {
     database.is_file()
         && !is_placeholder(&database)
         && !place.path(&FileName::new("member/rev")).exists()
-}
-
-/// Appends the remedy to an error from reading the member in `place`.
-pub(crate) fn with_salvage_hint(reason: &str, place: &DataDirPaths) -> String {
-    if !place.path(&FileName::new("member")).is_dir() {
-        return reason.to_owned();
-    }
-    format!(
-        "{reason}. To recover what is readable in a damaged directory, run: nornutl salvage {} --output FILE",
-        place.data_dir.display()
-    )
 }

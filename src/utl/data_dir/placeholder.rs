@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use norn_storage::placeholder::TEXT;
 
+use super::MemberError;
 use crate::files::replace;
 
 /// Whether `path`, at which a database is expected, is a placeholder of either form.
@@ -22,7 +23,7 @@ pub(crate) fn is_placeholder(path: &Path) -> bool {
 ///
 /// # Errors
 /// `path` is a copy of the placeholder file.
-pub(crate) fn resolve(path: &Path) -> Result<PathBuf, String> {
+pub(crate) fn resolve(path: &Path) -> Result<PathBuf, MemberError> {
     if !is_placeholder(path) {
         return Ok(path.to_owned());
     }
@@ -35,10 +36,6 @@ pub(crate) fn resolve(path: &Path) -> Result<PathBuf, String> {
     match data_dir(path.to_owned()).or_else(|| data_dir(path.canonicalize().ok()?)) {
         Some(data_dir) => Ok(data_dir),
         None if path.is_dir() => Ok(path.to_owned()),
-        None => Err(format!(
-            "{} is not a backup: it is a copy of the placeholder that Norn keeps at member/snap/db, and has no data. \
-             Take a backup with nornctl snapshot save FILE, or name the member's whole data directory",
-            path.display()
-        )),
+        None => Err(MemberError::Placeholder { path: path.to_owned() }),
     }
 }

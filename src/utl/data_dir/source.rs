@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use norn_command::temporary::Temporary;
 
-use crate::data_dir::offline_member::{EntryScope, OfflineMember, with_salvage_hint};
+use super::MemberError;
+use crate::data_dir::offline_member::{EntryScope, OfflineMember};
 use crate::data_dir::placeholder;
+use crate::files::FileError;
 use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::{DirectoryLock, lock_for_reading};
 
@@ -28,11 +30,11 @@ impl SourceDatabase {
     ///
     /// # Errors
     /// The data is damaged, a member is running with it, or the disk is full.
-    pub fn open(
+    pub fn from_path(
         path: &Path,
         entries: EntryScope,
         timeout: Duration,
-    ) -> Result<SourceDatabase, String> {
+    ) -> Result<SourceDatabase, MemberError> {
         let path = &placeholder::resolve(path)?;
         if !path.is_dir() {
             // A file that cannot be opened is reported later, when it is read.
@@ -46,17 +48,17 @@ impl SourceDatabase {
         let place = DataDirPaths::new(path);
         let _lock = DirectoryLock::for_tool(&place, timeout)?;
         SourceDatabase::from_locked_dir(&place, entries)
-            .map_err(|reason| with_salvage_hint(&reason, &place))
+            .map_err(|error| error.with_salvage_hint(&place))
     }
 
     /// Reads a data directory that the caller has locked.
     pub(crate) fn from_locked_dir(
         place: &DataDirPaths,
         entries: EntryScope,
-    ) -> Result<SourceDatabase, String> {
+    ) -> Result<SourceDatabase, MemberError> {
         let scratch = temporary_dir()?;
         let path =
-            OfflineMember::open_read_only(place.clone(), entries, scratch.path())?.export()?;
+            OfflineMember::read_only(place.clone(), entries, scratch.path())?.export_database()?;
         Ok(SourceDatabase::temporary(path, scratch))
     }
 
@@ -67,8 +69,8 @@ impl SourceDatabase {
 }
 
 /// Creates a temporary directory for databases under `TMPDIR`.
-pub(crate) fn temporary_dir() -> Result<Temporary, String> {
-    Temporary::dir_beside(&std::env::temp_dir().join("nornutl")).map_err(|error| {
-        format!("{}: {error}; TMPDIR can name another directory", std::env::temp_dir().display())
-    })
+pub(crate) fn temporary_dir() -> Result<Temporary, FileError> {
+    let path = std::env::temp_dir();
+    Temporary::dir_beside(&path.join("nornutl"))
+        .map_err(|source| FileError::TemporaryDir { path, source })
 }

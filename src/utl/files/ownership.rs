@@ -4,6 +4,7 @@
 use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::Path;
 
+use super::FileError;
 use crate::layered_disk::DataDirPaths;
 use crate::log;
 
@@ -28,8 +29,8 @@ impl Owner {
     /// Recursively chowns everything that root owns at `path`. Links are skipped, because they
     /// could lead outside the member. A directory is chowned last, so that its new owner cannot
     /// change it in the meantime.
-    pub(crate) fn chown_recursive(self, path: &Path) -> Result<(), String> {
-        let failed = |error: std::io::Error| format!("chown {}: {error}", path.display());
+    pub(crate) fn chown_recursive(self, path: &Path) -> Result<(), FileError> {
+        let failed = FileError::during("chown", path);
         let metadata = path.symlink_metadata().map_err(failed)?;
         if metadata.is_dir() {
             for entry in std::fs::read_dir(path).map_err(failed)? {
@@ -44,11 +45,11 @@ impl Owner {
     }
 
     /// Chowns `path` only, not its contents.
-    pub(crate) fn chown(self, path: &Path) -> Result<(), String> {
+    pub(crate) fn chown(self, path: &Path) -> Result<(), FileError> {
         match lchown(path, Some(self.uid), Some(self.gid)) {
             // Root may lack the capability. `report` then prints the command.
             Err(error) if error.kind() != std::io::ErrorKind::PermissionDenied => {
-                Err(format!("chown {}: {error}", path.display()))
+                Err(FileError::during("chown", path)(error))
             }
             _ => Ok(()),
         }

@@ -8,7 +8,8 @@ use norn_files::entries;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
-use crate::files::ownership::Owner;
+use super::FileError;
+use super::ownership::Owner;
 
 /// Maximum number of old members that recoveries keep in one data directory. Each is as large as
 /// the data, so a command that runs in a loop must fail before it fills the disk.
@@ -20,8 +21,8 @@ pub(crate) fn parent(path: &Path) -> &Path {
 }
 
 /// Creates an empty file on the same file system as `path`, so that it can be renamed.
-pub(crate) fn temporary_beside(path: &Path) -> Result<Temporary, String> {
-    Temporary::file_beside(path).map_err(|error| format!("{}: {error}", parent(path).display()))
+pub(crate) fn temporary_beside(path: &Path) -> Result<Temporary, FileError> {
+    Temporary::file_beside(path).map_err(FileError::at(parent(path)))
 }
 
 /// Whether an error of `renameat2` means that the kernel or the file system lacks the flag.
@@ -30,7 +31,7 @@ pub(crate) fn is_flag_unsupported(error: Errno) -> bool {
 }
 
 /// Renames a file or directory, unless `to` exists, and syncs the directory.
-pub(crate) fn rename_no_replace(from: &Path, to: &Path) -> Result<(), String> {
+pub(crate) fn rename_no_replace(from: &Path, to: &Path) -> Result<(), FileError> {
     let renamed = match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
         Err(error) if is_flag_unsupported(error) => match to.symlink_metadata() {
             Ok(_) => Err(Errno::EXIST),
@@ -38,34 +39,35 @@ pub(crate) fn rename_no_replace(from: &Path, to: &Path) -> Result<(), String> {
         },
         other => other,
     };
-    renamed.map_err(|error| format!("rename {} to {}: {error}", from.display(), to.display()))?;
+    renamed.map_err(|error| FileError::Rename {
+        from: from.to_owned(),
+        to: to.to_owned(),
+        source: error.into(),
+    })?;
     sync_dir(parent(to))
 }
 
 /// The first unused name `PATH.before-COMMAND-N`.
-pub(crate) fn unused_backup_path(path: &Path, command: &str) -> Result<PathBuf, String> {
+pub(crate) fn unused_backup_path(path: &Path, command: &str) -> Result<PathBuf, FileError> {
     let name = |n: u32| {
         let mut name = path.as_os_str().to_owned();
         name.push(format!(".before-{command}-{n}"));
         PathBuf::from(name)
     };
-    (1..=KEPT_MAX).map(name).find(|path| path.symlink_metadata().is_err()).ok_or_else(|| {
-        format!(
-            "{} and the {} versions before it are still there: remove those that you no longer need",
-            name(KEPT_MAX).display(),
-            KEPT_MAX - 1
-        )
-    })
+    (1..=KEPT_MAX)
+        .map(name)
+        .find(|path| path.symlink_metadata().is_err())
+        .ok_or_else(|| FileError::TooManyBackups { newest: name(KEPT_MAX), older: KEPT_MAX - 1 })
 }
 
 /// Atomically replaces `path` with the file that `write` fills, keeping its owner. Returns the path
 /// of the backup, which the next run of the same command overwrites, because it may run on a
 /// schedule.
-pub(crate) fn replace_file(
+pub(crate) fn replace_file<E: From<FileError>>(
     path: &Path,
     command: &str,
-    write: impl FnOnce(&Path) -> Result<(), String>,
-) -> Result<PathBuf, String> {
+    write: impl FnOnce(&Path) -> Result<(), E>,
+) -> Result<PathBuf, E> {
     let mut kept = path.as_os_str().to_owned();
     kept.push(format!(".before-{command}"));
     let kept = PathBuf::from(kept);
@@ -77,25 +79,28 @@ pub(crate) fn replace_file(
     // If the last copy cannot be removed, the next step reports it.
     let _ = std::fs::remove_file(&kept);
     if std::fs::hard_link(path, &kept).is_err() {
-        copy_new(path, &kept)
-            .map_err(|error| format!("keep {} as {}: {error}", path.display(), kept.display()))?;
+        copy_new(path, &kept).map_err(|error| FileError::Backup {
+            path: path.to_owned(),
+            backup: kept.clone(),
+            source: Box::new(error),
+        })?;
     }
     sync_dir(parent(path))?;
-    std::fs::rename(new.path(), path).map_err(|error| format!("{}: {error}", path.display()))?;
+    std::fs::rename(new.path(), path).map_err(FileError::at(path))?;
     sync_dir(parent(path))?;
     Ok(kept)
 }
 
 /// Copies a file to a new one, for file systems without hard links.
-fn copy_new(from: &Path, to: &Path) -> Result<(), String> {
+fn copy_new(from: &Path, to: &Path) -> Result<(), FileError> {
     let copy = temporary_beside(from)?;
     File::open(from)
         .and_then(|mut from| std::io::copy(&mut from, &mut copy.as_file()))
         .and_then(|_| copy.as_file().sync_all())
-        .map_err(|error| error.to_string())?;
+        .map_err(FileError::Copy)?;
     rename_no_replace(copy.path(), to)
 }
 
-pub(crate) fn sync_dir(dir: &Path) -> Result<(), String> {
-    entries::sync_dir(dir).map_err(|error| format!("sync {}: {error}", dir.display()))
+pub(crate) fn sync_dir(dir: &Path) -> Result<(), FileError> {
+    entries::sync_dir(dir).map_err(FileError::during("sync", dir))
 }

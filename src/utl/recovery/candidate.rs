@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use norn_node::{Member, quorum};
 
+use super::error::RecoveryError;
 use crate::bbolt::Database;
 use crate::data_dir::offline_member::{EntryScope, MemberIdentity, OfflineMember};
 use crate::data_dir::{placeholder, source};
@@ -29,7 +30,10 @@ pub struct Candidate {
 impl Candidate {
     /// # Errors
     /// The data is damaged, or a member is running with it.
-    pub fn inspect(path: &Path, timeout: std::time::Duration) -> Result<Candidate, String> {
+    pub fn from_path(
+        path: &Path,
+        timeout: std::time::Duration,
+    ) -> Result<Candidate, RecoveryError> {
         let path = &placeholder::resolve(path)?;
         if !path.is_dir() {
             return Candidate::from_snapshot(path);
@@ -39,10 +43,10 @@ impl Candidate {
     }
 
     /// Reads a data directory that the caller has locked.
-    pub(crate) fn from_locked_dir(path: &Path) -> Result<Candidate, String> {
+    pub(crate) fn from_locked_dir(path: &Path) -> Result<Candidate, RecoveryError> {
         let place = DataDirPaths::new(path);
         let scratch = source::temporary_dir()?;
-        let member = OfflineMember::open_read_only(place, EntryScope::All, scratch.path())?;
+        let member = OfflineMember::read_only(place, EntryScope::All, scratch.path())?;
         let node = member.node();
         let status = node.raft().status();
         Ok(Candidate {
@@ -55,9 +59,9 @@ impl Candidate {
         })
     }
 
-    pub(crate) fn from_snapshot(path: &Path) -> Result<Candidate, String> {
+    pub(crate) fn from_snapshot(path: &Path) -> Result<Candidate, RecoveryError> {
         let database = Database::open_verified(path)?;
-        let named = |reason: String| format!("{}: {reason}", path.display());
+        let named = |source| RecoveryError::UnreadableSnapshot { path: path.to_owned(), source };
         Ok(Candidate {
             path: path.to_owned(),
             member: None,
@@ -98,22 +102,20 @@ pub enum DataLoss {
 ///
 /// # Errors
 /// There are no candidates, or they are from different clusters.
-pub fn choose(all: &[Candidate]) -> Result<(&Candidate, DataLoss), String> {
+pub fn choose(all: &[Candidate]) -> Result<(&Candidate, DataLoss), RecoveryError> {
     let clusters: BTreeSet<u64> =
         all.iter().filter_map(|one| Some(one.member?.cluster_id)).collect();
     if clusters.len() > 1 {
-        let ids: Vec<String> = clusters.iter().map(|id| format!("{id:x}")).collect();
-        return Err(format!(
-            "these directories belong to different clusters ({}): pass only those of one cluster",
-            ids.join(", ")
-        ));
+        return Err(RecoveryError::DifferentClusters {
+            cluster_ids: clusters.into_iter().collect(),
+        });
     }
     // Compare logs as raft does: a higher term wins over a longer log. Snapshots contain only
     // committed entries.
     let best = all
         .iter()
         .max_by_key(|one| (one.term, one.index, one.member.is_some()))
-        .ok_or_else(|| "nothing to recover from".to_owned())?;
+        .ok_or(RecoveryError::NoCandidates)?;
     if best.member.is_none() {
         return Ok((best, DataLoss::SinceSnapshot));
     }

@@ -14,11 +14,13 @@ use norn_go as go;
 use norn_node::Member;
 
 use super::candidate::{Candidate, DataLoss};
+use super::error::RecoveryError;
 use super::input::{self, RecoveryInput};
 use super::replacement::replace_member;
 use crate::bbolt::Database;
 use crate::cli::arguments::{command_error, lock_timeout};
 use crate::data_dir::bootstrap;
+use crate::files::FileError;
 use crate::files::ownership::{self, Owner};
 use crate::files::replace;
 use crate::layered_disk::DataDirPaths;
@@ -72,13 +74,10 @@ fn candidates_table(all: &[RecoveryInput]) -> String {
     render(&["SOURCE", "ORIGIN", "TERM", "LAST ENTRY", "REVISION", "MEMBERS"], &rows)
 }
 
-fn confirm() -> Result<bool, String> {
+fn confirm() -> std::io::Result<bool> {
     print!("Type yes to do this: ");
     let mut response = String::new();
-    std::io::stdout()
-        .flush()
-        .and_then(|()| std::io::stdin().read_line(&mut response))
-        .map_err(|error| error.to_string())?;
+    std::io::stdout().flush().and_then(|()| std::io::stdin().read_line(&mut response))?;
     Ok(response.trim() == "yes")
 }
 
@@ -210,10 +209,10 @@ impl RecoveryPlan<'_> {
     }
 
     /// Executes the plan. Returns where the old member was moved, if it was.
-    fn execute(&self, database: &Path) -> Result<Option<PathBuf>, String> {
-        let database = Database::open(database)?;
+    fn execute(&self, database: &Path) -> Result<Option<PathBuf>, RecoveryError> {
+        let database = Database::from_file(database)?;
         let cluster = BTreeMap::from([(self.name.clone(), self.urls.clone())]);
-        let restore = RestoreOptions {
+        let options = RestoreOptions {
             name: &self.name,
             cluster: &cluster,
             token: &self.token,
@@ -221,14 +220,14 @@ impl RecoveryPlan<'_> {
             mark_compacted: self.bump_revision > 0,
         };
         if let Some(place) = &self.to {
-            restore.run(&database, place)?;
+            options.restore(&database, place)?;
             ownership::log_ownership(place);
             return Ok(None);
         }
         let data_dir = &self.best.path;
         let building = Temporary::dir_beside(&data_dir.join("member"));
-        let building = building.map_err(|error| format!("{}: {error}", data_dir.display()))?;
-        restore.run(&database, &DataDirPaths::new(building.path()))?;
+        let building = building.map_err(FileError::at(data_dir))?;
+        options.restore(&database, &DataDirPaths::new(building.path()))?;
         if let Some(owner) = Owner::for_files_at(&data_dir.join("member")) {
             owner.chown_recursive(building.path())?;
         }

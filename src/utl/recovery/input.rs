@@ -7,12 +7,22 @@ use std::time::Duration;
 use norn_node::Member;
 
 use super::candidate::{self, Candidate, DataLoss};
+use super::error::RecoveryError;
 use crate::data_dir::offline_member::EntryScope;
 use crate::data_dir::placeholder;
 use crate::data_dir::source::SourceDatabase;
 use crate::layered_disk::DataDirPaths;
 use crate::layered_disk::lock::DirectoryLock;
 use crate::salvage::{AuthLossPolicy, SalvageError, SalvagedData};
+
+/// Why an input is not usable, or none can be chosen.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InputError {
+    #[error(transparent)]
+    Recovery(#[from] RecoveryError),
+    #[error(transparent)]
+    Salvage(#[from] SalvageError),
+}
 
 pub(super) struct RecoveryInput {
     pub(super) candidate: Candidate,
@@ -23,8 +33,8 @@ pub(super) struct RecoveryInput {
 }
 
 impl RecoveryInput {
-    pub(super) fn open(path: &Path, timeout: Duration) -> Result<RecoveryInput, String> {
-        let path = &placeholder::resolve(path)?;
+    pub(super) fn open(path: &Path, timeout: Duration) -> Result<RecoveryInput, InputError> {
+        let path = &placeholder::resolve(path).map_err(RecoveryError::Member)?;
         if !path.is_dir() {
             return Ok(RecoveryInput {
                 candidate: Candidate::from_snapshot(path)?,
@@ -32,7 +42,8 @@ impl RecoveryInput {
                 _lock: None,
             });
         }
-        let lock = DirectoryLock::for_tool(&DataDirPaths::new(path), timeout)?;
+        let lock = DirectoryLock::for_tool(&DataDirPaths::new(path), timeout)
+            .map_err(RecoveryError::Lock)?;
         match Candidate::from_locked_dir(path) {
             Ok(candidate) => Ok(RecoveryInput { candidate, salvaged: None, _lock: Some(lock) }),
             Err(reason) => RecoveryInput::salvage(path, reason, Some(lock)),
@@ -42,14 +53,14 @@ impl RecoveryInput {
     /// `reason` is why the directory cannot be read as a member.
     fn salvage(
         path: &Path,
-        reason: String,
+        reason: RecoveryError,
         lock: Option<DirectoryLock>,
-    ) -> Result<RecoveryInput, String> {
+    ) -> Result<RecoveryInput, InputError> {
         let salvaged = match SalvagedData::read(&DataDirPaths::new(path), AuthLossPolicy::Refuse) {
-            Err(SalvageError::NothingReadable { .. }) => return Err(reason),
-            other => other.map_err(|error| error.to_string())?,
+            Err(SalvageError::NothingReadable { .. }) => return Err(reason.into()),
+            other => other?,
         };
-        let source = salvaged.to_source().map_err(|error| error.to_string())?;
+        let source = salvaged.to_source()?;
         let candidate = Candidate::from_snapshot(&source.path)?;
         let candidate = Candidate { path: path.to_owned(), member: salvaged.identity, ..candidate };
         Ok(RecoveryInput { candidate, salvaged: Some(salvaged), _lock: lock })
@@ -90,20 +101,21 @@ impl RecoveryInput {
 pub(super) fn choose(
     all: &mut Vec<RecoveryInput>,
     timeout: Duration,
-) -> Result<(usize, DataLoss, SourceDatabase), String> {
+) -> Result<(usize, DataLoss, SourceDatabase), InputError> {
     // Each round salvages or drops one input, and a salvaged one ends the loop if it is chosen.
     loop {
         let (best, loss) = rank(all)?;
         let path = all[best].candidate.path.clone();
         let source = match &all[best].salvaged {
-            Some(salvaged) => salvaged.to_source().map_err(|error| error.to_string())?,
-            None if !path.is_dir() => SourceDatabase::open(&path, EntryScope::All, timeout)?,
+            Some(salvaged) => salvaged.to_source()?,
+            None if !path.is_dir() => SourceDatabase::from_path(&path, EntryScope::All, timeout)
+                .map_err(RecoveryError::Member)?,
             None => {
                 match SourceDatabase::from_locked_dir(&DataDirPaths::new(&path), EntryScope::All) {
                     Ok(source) => source,
                     // Opening a member does not read every value, so damage may show only now.
                     Err(reason) => {
-                        match RecoveryInput::salvage(&path, reason, all.remove(best)._lock) {
+                        match RecoveryInput::salvage(&path, reason.into(), all.remove(best)._lock) {
                             Ok(input) => all.insert(best, input),
                             Err(reason) => println!("not usable: {reason}"),
                         }
@@ -116,7 +128,7 @@ pub(super) fn choose(
     }
 }
 
-fn rank(all: &[RecoveryInput]) -> Result<(usize, DataLoss), String> {
+fn rank(all: &[RecoveryInput]) -> Result<(usize, DataLoss), RecoveryError> {
     let candidates_of = |is_chosen: &dyn Fn(&RecoveryInput) -> bool| -> Vec<Candidate> {
         all.iter().filter(|one| is_chosen(one)).map(|one| one.candidate.clone()).collect()
     };

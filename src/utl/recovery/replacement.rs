@@ -4,13 +4,15 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
+use super::error::RecoveryError;
+use crate::files::FileError;
 use crate::files::replace::{is_flag_unsupported, rename_no_replace, sync_dir, unused_backup_path};
 
 /// Replaces the old member by the new one. Returns the path where the old one is kept.
 ///
 /// # Errors
 /// The directories cannot be renamed. The old member is never removed: the error says where it is.
-pub fn replace_member(data_dir: &Path, new: &Path) -> Result<PathBuf, String> {
+pub fn replace_member(data_dir: &Path, new: &Path) -> Result<PathBuf, RecoveryError> {
     let member = data_dir.join("member");
     let kept = unused_backup_path(&member, "recovery")?;
     let new_member = new.join("member");
@@ -22,18 +24,14 @@ pub fn replace_member(data_dir: &Path, new: &Path) -> Result<PathBuf, String> {
         rename_no_replace(&kept, &new_member)?;
         if !is_flag_unsupported(error) {
             // For example a mount point, or a directory in a lower layer of an overlay.
-            return Err(format!(
-                "{} cannot be renamed, and is unchanged: {error}. Pass --data-dir to write the new \
-                 member elsewhere",
-                member.display()
-            ));
+            return Err(RecoveryError::NotRenamable { member, source: error.into() });
         }
         rename_no_replace(&member, &kept)?;
         rename_no_replace(&new_member, &member)
-            .map_err(|error| format!("{error}; the old member is in {}", kept.display()))?;
+            .map_err(|source| RecoveryError::PartlyReplaced { kept: kept.clone(), source })?;
     }
     sync_dir(data_dir)?;
-    std::fs::remove_dir(new).map_err(|error| format!("{}: {error}", new.display()))?;
+    std::fs::remove_dir(new).map_err(FileError::at(new))?;
     Ok(kept)
 }
 

@@ -1,61 +1,66 @@
 //! The reasons why a salvage fails.
 
-use std::fmt;
 use std::path::PathBuf;
 
-#[derive(Debug)]
+use norn_raft::codec::CodecError;
+use norn_storage::bbolt::BoltError;
+use norn_storage::salvage::Damage;
+
+use crate::bbolt::DatabaseError;
+use crate::data_dir::MemberError;
+use crate::data_dir::bootstrap::BootstrapError;
+use crate::files::FileError;
+
+/// Why a data directory cannot be salvaged.
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum SalvageError {
     /// The directory has no key and no WAL entry that can be used.
-    NothingReadable {
-        data_dir: PathBuf,
-    },
+    #[error(
+        "{}: no readable data in member/rev or member/snap, and no WAL that begins with the \
+         cluster's first entry. Check the path and --wal-dir, or restore a backup",
+        data_dir.display()
+    )]
+    NothingReadable { data_dir: PathBuf },
     /// The result would have authentication off, and the member may have had it on.
-    AuthLost {
-        data_dir: PathBuf,
-    },
-    OutputExists {
-        output: PathBuf,
-    },
-    OutputInDataDir {
-        output: PathBuf,
-    },
-    /// A temporary file or the output cannot be written or read. The message names the file.
-    File(String),
+    #[error(
+        "{path}: changes to users and roles are lost, and authentication may have been on. The \
+         salvaged data would have it off, so that every client can read and write all keys. To \
+         accept that, run: nornutl salvage {path} --output FILE --accept-auth-loss",
+        path = data_dir.display()
+    )]
+    AuthLost { data_dir: PathBuf },
+    #[error("--output {} exists: name a new file", output.display())]
+    OutputExists { output: PathBuf },
+    #[error(
+        "--output {} is in the directory that is salvaged: name a file elsewhere, if possible on \
+         another disk",
+        output.display()
+    )]
+    OutputInDataDir { output: PathBuf },
+    /// A record that was intact during the scan cannot be read again.
+    #[error("{}: {}; copy the directory to a healthy disk first", damage.file, damage.what)]
+    UnstableRecord { damage: Damage },
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
+    #[error(transparent)]
+    Bolt(#[from] BoltError),
+    #[error(transparent)]
+    File(#[from] FileError),
 }
 
-impl fmt::Display for SalvageError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            SalvageError::NothingReadable { data_dir } => write!(
-                f,
-                "{}: no readable data in member/rev or member/snap, and no WAL that begins with the cluster's first entry. \
-                 Check the path and --wal-dir, or restore a backup",
-                data_dir.display()
-            ),
-            SalvageError::AuthLost { data_dir } => write!(
-                f,
-                "{0}: changes to users and roles are lost, and authentication may have been on. The salvaged data would have it \
-                 off, so that every client can read and write all keys. To accept that, run: \
-                 nornutl salvage {0} --output FILE --accept-auth-loss",
-                data_dir.display()
-            ),
-            SalvageError::OutputExists { output } => {
-                write!(f, "--output {} exists: name a new file", output.display())
-            }
-            SalvageError::OutputInDataDir { output } => write!(
-                f,
-                "--output {} is in the directory that is salvaged: name a file elsewhere, if possible on another disk",
-                output.display()
-            ),
-            SalvageError::File(reason) => f.write_str(reason),
-        }
-    }
-}
-
-impl std::error::Error for SalvageError {}
-
-impl From<String> for SalvageError {
-    fn from(reason: String) -> SalvageError {
-        SalvageError::File(reason)
-    }
+/// Why WAL entries cannot be replayed. The salvage continues without them.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReplayError {
+    #[error("WAL entry {index}: {source}")]
+    Entry { index: u64, source: CodecError },
+    #[error("{count} WAL entries could not be applied")]
+    Unapplied { count: u64 },
+    #[error(transparent)]
+    Bootstrap(#[from] BootstrapError),
+    #[error(transparent)]
+    Member(#[from] MemberError),
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
+    #[error(transparent)]
+    File(#[from] FileError),
 }

@@ -21,6 +21,7 @@ use norn_storage::wal::salvage::SalvagedWal;
 use prost::Message as _;
 
 use super::entries::{self, RequestedWrite};
+use super::error::SalvageError;
 use super::replay::{AppliedState, CompactionMode, replay};
 use super::store::{SCHEDULED_COMPACTION, SalvagedStore, revision};
 
@@ -48,7 +49,7 @@ pub(super) fn rebuild(
     store: &mut SalvagedStore<'_>,
     wal: &SalvagedWal,
     databases: Vec<AppliedState>,
-) -> Result<RebuildResult, String> {
+) -> Result<RebuildResult, SalvageError> {
     let maybe_deleted = store.resolve_liveness()?;
     let mut rebuilder = Rebuilder { store, wal, has_inexact_records: false, failures: Vec::new() };
     if let Some(state) = rebuilder.replay_all(databases, !maybe_deleted.is_empty())? {
@@ -97,7 +98,7 @@ impl<'a> Rebuilder<'a, '_> {
         &mut self,
         mut databases: Vec<AppliedState>,
         has_doubts: bool,
-    ) -> Result<Option<AppliedState>, String> {
+    ) -> Result<Option<AppliedState>, SalvageError> {
         let log = &self.store.log;
         let last = &log.points[self.last_point()];
         let is_whole = log.gaps.is_empty() && last.has_all_tables && !has_doubts;
@@ -164,7 +165,7 @@ impl<'a> Rebuilder<'a, '_> {
     }
 
     /// Method 2 of the module documentation.
-    fn patch(mut self) -> Result<RebuildResult, String> {
+    fn patch(mut self) -> Result<RebuildResult, SalvageError> {
         let at = self.last_point();
         let point = self.store.log.points[at].clone();
         self.fill_gaps(|gap| gap.point < at, point.applied_index)?;
@@ -222,7 +223,7 @@ impl<'a> Rebuilder<'a, '_> {
         &mut self,
         is_chosen: impl Fn(&Gap) -> bool,
         last_index: u64,
-    ) -> Result<(), String> {
+    ) -> Result<(), SalvageError> {
         let chosen = self.store.log.gaps.iter().filter(|gap| is_chosen(gap));
         let mut starts: Vec<usize> =
             chosen.map(|gap| self.start_before(gap.point, false)).collect();
@@ -247,7 +248,7 @@ impl<'a> Rebuilder<'a, '_> {
     }
 
     /// Replays `entries` on the state at the point `start`, and fills the gaps that they cover.
-    fn fill_from(&mut self, start: usize, entries: &[&WalEntry]) -> Result<(), String> {
+    fn fill_from(&mut self, start: usize, entries: &[&WalEntry]) -> Result<(), SalvageError> {
         let log = &self.store.log;
         let point = log.points[start].clone();
         let is_exact = point.has_all_tables && log.gaps.iter().all(|gap| gap.point >= start);

@@ -12,7 +12,8 @@ use norn_raft::{Entry, EntryKind, Index, Term, codec};
 use norn_storage::wal::WalEntry;
 
 use super::entries;
-use crate::bbolt::Database;
+use super::error::ReplayError;
+use crate::bbolt::{Database, DatabaseError};
 use crate::data_dir::bootstrap::{self, InitialLog};
 use crate::data_dir::offline_member::OfflineMember;
 use crate::data_dir::source;
@@ -31,8 +32,8 @@ pub(super) struct AppliedState {
 
 impl AppliedState {
     /// The state in an existing database.
-    pub(super) fn from_file(path: &Path) -> Result<AppliedState, String> {
-        let database = Database::open(path)?;
+    pub(super) fn from_file(path: &Path) -> Result<AppliedState, DatabaseError> {
+        let database = Database::from_file(path)?;
         Ok(AppliedState {
             database: path.to_owned(),
             index: database.meta_number(b"consistent_index")?,
@@ -42,12 +43,12 @@ impl AppliedState {
         })
     }
 
-    pub(super) fn open(&self) -> Result<Database, String> {
-        Database::open(&self.database)
+    pub(super) fn open(&self) -> Result<Database, DatabaseError> {
+        Database::from_file(&self.database)
     }
 
     /// The highest revision that the state has reached. A compaction may have removed its record.
-    pub(super) fn revision(&self) -> Result<i64, String> {
+    pub(super) fn revision(&self) -> Result<i64, DatabaseError> {
         let database = self.open()?;
         Ok(restore::last_revision(&database)?.max(database.compacted()?))
     }
@@ -65,13 +66,13 @@ pub(super) fn replay(
     base: &AppliedState,
     entries: &[&WalEntry],
     compactions: CompactionMode,
-) -> Result<AppliedState, String> {
+) -> Result<AppliedState, ReplayError> {
     let pair = ["a", "b"].map(|name| Member::new(name, vec![format!("http://{name}:1")], "", None));
-    let mut initial_log = InitialLog::for_new_cluster("a", &pair, None)?;
+    let mut initial_log = InitialLog::from_members("a", &pair, None)?;
     let mut members = base.members.clone();
     for stored in entries {
         let entry = codec::decode_entry(stored.data.clone())
-            .map_err(|error| format!("WAL entry {}: {error}", stored.index))?;
+            .map_err(|source| ReplayError::Entry { index: stored.index, source })?;
         if entry.kind != EntryKind::Normal {
             apply_conf_change(&mut members, &entry);
             continue;
@@ -94,13 +95,13 @@ pub(super) fn replay(
     let pair = Members::new(pair, BTreeSet::new());
     let edits = restore::membership_edits(&pair, initial_log.applied);
     bootstrap::write_member(&place, &initial_log, &base.open()?, edits)?;
-    let mut member = OfflineMember::open_writable(place.clone())?;
+    let mut member = OfflineMember::writable(place.clone())?;
     let (applied, commit) = (member.node().applied(), initial_log.state.commit);
     if applied != commit {
-        return Err(format!("{} WAL entries could not be applied", commit.abs_diff(applied)));
+        return Err(ReplayError::Unapplied { count: commit.abs_diff(applied) });
     }
     let database = scratch.path().join("db");
-    bootstrap::rename(&member.export()?, &database)?;
+    bootstrap::rename(&member.export_database()?, &database)?;
     drop(member);
     // Free the space early. Anything left is removed with the scratch directory.
     let _ = std::fs::remove_dir_all(&place.data_dir);

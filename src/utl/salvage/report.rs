@@ -14,6 +14,7 @@ use norn_storage::wal::salvage::SalvagedWal;
 use super::entries::{self, RequestedWrite};
 use super::rebuild::RebuildResult;
 use super::store::{SalvagedStore, revision};
+use crate::bbolt::DatabaseError;
 
 /// Lines for the operator, by section. Keys are quoted and escaped.
 #[derive(Debug, Default)]
@@ -39,7 +40,7 @@ impl Report {
         store: &SalvagedStore<'_>,
         wal: &SalvagedWal,
         rebuilt: &RebuildResult,
-    ) -> Result<Report, String> {
+    ) -> Result<Report, DatabaseError> {
         let mut keys = BTreeMap::new();
         let database = rebuilt.state.open()?;
         database.scan_revisions(0, &mut |revision, is_tombstone, value| {

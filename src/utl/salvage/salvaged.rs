@@ -182,11 +182,9 @@ enum AuthStatus {
 }
 
 impl AuthStatus {
-    fn determine(rebuilt: &RebuildResult, wal: &SalvagedWal) -> Result<AuthStatus, String> {
+    fn determine(rebuilt: &RebuildResult, wal: &SalvagedWal) -> Result<AuthStatus, SalvageError> {
         let database = rebuilt.state.open()?;
-        let value = |table: Table, key: &[u8]| {
-            database.value(table.bucket(), key).map_err(|error| error.to_string())
-        };
+        let value = |table: Table, key: &[u8]| database.value(table.bucket(), key);
         let root = value(Table::AuthUsers, ROOT.as_bytes())?;
         let root = root.and_then(|user| authpb::User::decode(user).ok());
         let has_root = root.is_some_and(|user| user.roles.iter().any(|role| role == ROOT));

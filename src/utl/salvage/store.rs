@@ -11,6 +11,7 @@ use norn_storage::bbolt::BoltError;
 use norn_storage::revlog::Table;
 use norn_storage::revlog::salvage::{IntactRecord, Liveness, SalvagedLog, Tables};
 
+use super::error::SalvageError;
 use super::replay::AppliedState;
 use crate::bbolt;
 use crate::data_dir::source;
@@ -43,10 +44,8 @@ impl<'a> SalvagedStore<'a> {
         SalvagedStore { disk, log, image, rebuilt: Records::new() }
     }
 
-    fn read(&self, record: &IntactRecord) -> Result<Bytes, String> {
-        self.log.read(self.disk, record).map_err(|damage| {
-            format!("{}: {}; copy the directory to a healthy disk first", damage.file, damage.what)
-        })
+    fn read(&self, record: &IntactRecord) -> Result<Bytes, SalvageError> {
+        self.log.read(self.disk, record).map_err(|damage| SalvageError::UnstableRecord { damage })
     }
 
     /// The highest main revision that is known to have been written.
@@ -73,7 +72,7 @@ impl<'a> SalvagedStore<'a> {
     /// Determines the liveness of records that no `.live` file lists, either because the file is
     /// lost or because they were rebuilt, and drops the dead ones. Returns the keys that remain in
     /// doubt because a compaction may have removed their tombstone.
-    pub(super) fn resolve_liveness(&mut self) -> Result<BTreeMap<Bytes, Revision>, String> {
+    pub(super) fn resolve_liveness(&mut self) -> Result<BTreeMap<Bytes, Revision>, SalvageError> {
         let mut doubtful = BTreeMap::new();
         let is_known = |record: &IntactRecord| record.liveness != Liveness::Unknown;
         if self.rebuilt.is_empty() && self.log.records.iter().all(is_known) {
@@ -144,7 +143,7 @@ impl<'a> SalvagedStore<'a> {
         tables: &Tables,
         last_main: i64,
         with_dead: bool,
-    ) -> Result<AppliedState, String> {
+    ) -> Result<AppliedState, SalvageError> {
         let scratch = source::temporary_dir()?;
         let path = scratch.path().join("db");
         bbolt::create(&path, |writer| {
@@ -169,7 +168,9 @@ impl<'a> SalvagedStore<'a> {
                     put(*at, *is_tombstone, value)?;
                 }
                 if with_dead || record.liveness != Liveness::Dead {
-                    put(own, record.is_tombstone(), &self.read(record).map_err(BoltError::Sink)?)?;
+                    let value =
+                        self.read(record).map_err(|error| BoltError::Sink(error.to_string()))?;
+                    put(own, record.is_tombstone(), &value)?;
                 }
             }
             for (at, (is_tombstone, value)) in rebuilt {
@@ -195,7 +196,7 @@ impl<'a> SalvagedStore<'a> {
         &self,
         replayed: &AppliedState,
         from: i64,
-    ) -> Result<ReplayComparison, String> {
+    ) -> Result<ReplayComparison, SalvageError> {
         let (records, gaps) = (&self.log.records, &self.log.gaps);
         let mut result = ReplayComparison::default();
         let mut seen = BTreeSet::new();

@@ -4,10 +4,25 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use norn_mvcc::{KeyIndex, KeyValue, KvHash, Revision, Store, Values};
+use norn_mvcc::{CodecError, KeyIndex, KeyValue, KvHash, Revision, Store, Values};
 use norn_storage::bbolt::{BoltError, Bucket};
 
 use crate::bbolt::Database;
+
+/// Why the hash of a key space cannot be computed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum HashError {
+    #[error("not an etcd database: bucket \"key\" is missing")]
+    NoKeyBucket,
+    #[error("revision {}.{}: {source}", revision.main, revision.sub)]
+    Record { revision: Revision, source: CodecError },
+    /// For example, the revision is compacted or in the future.
+    #[error(transparent)]
+    Store(#[from] norn_mvcc::Error<BoltError>),
+    #[error(transparent)]
+    Bolt(#[from] BoltError),
+}
 
 /// The revisions in a database.
 struct Revisions<'a> {
@@ -49,41 +64,38 @@ impl Values for Revisions<'_> {
 ///
 /// # Errors
 /// The file is damaged, or does not have this revision.
-pub fn hash_kv(database: &Database, revision: i64) -> Result<KvHash, String> {
-    let text = |error: BoltError| error.to_string();
-    let Some(bucket) = database.reader.bucket(b"key").map_err(text)? else {
-        return Err("not an etcd database: bucket \"key\" is missing".to_owned());
+pub fn hash_kv(database: &Database, revision: i64) -> Result<KvHash, HashError> {
+    let Some(bucket) = database.reader.bucket(b"key")? else {
+        return Err(HashError::NoKeyBucket);
     };
     let values = Revisions { database, bucket };
     let mut index = KeyIndex::new();
     let (mut last, mut damaged) = (1, None);
-    values
-        .scan(Revision::default(), i64::MAX, &mut |revision, tombstone, record| {
-            match KeyValue::decode(record) {
-                Ok(kv) => {
-                    index.restore(&kv.key, revision, tombstone, kv.create_revision, kv.version);
-                    last = revision.main;
-                    ControlFlow::Continue(())
-                }
-                Err(error) => {
-                    damaged = Some(format!("revision {}.{}: {error}", revision.main, revision.sub));
-                    ControlFlow::Break(())
-                }
+    values.scan(Revision::default(), i64::MAX, &mut |revision, tombstone, record| {
+        match KeyValue::decode(record) {
+            Ok(kv) => {
+                index.restore(&kv.key, revision, tombstone, kv.create_revision, kv.version);
+                last = revision.main;
+                ControlFlow::Continue(())
             }
-        })
-        .map_err(text)?;
+            Err(source) => {
+                damaged = Some(HashError::Record { revision, source });
+                ControlFlow::Break(())
+            }
+        }
+    })?;
     if let Some(error) = damaged {
         return Err(error);
     }
-    let number = |key: &[u8]| -> Result<i64, String> {
-        let value = database.value("meta", key).map_err(text)?;
+    let number = |key: &[u8]| -> Result<i64, BoltError> {
+        let value = database.value("meta", key)?;
         Ok(value.and_then(|value| Revision::from_bytes(&value)).map_or(-1, |(r, _)| r.main))
     };
     let (finished, scheduled) = (number(b"finishedCompactRev")?, number(b"scheduledCompactRev")?);
     let store = Store::restore(index, last.max(finished).max(scheduled), finished, scheduled);
-    let words = |error: norn_mvcc::Error<BoltError>| error.to_string();
-    match store.hash(revision).map_err(words)? {
+
+    match store.hash(revision)? {
         Ok(hash) => Ok(hash),
-        Err(scan) => scan.run(store.index(), &values).map_err(words),
+        Err(scan) => Ok(scan.run(store.index(), &values)?),
     }
 }

@@ -1,6 +1,7 @@
 //! `snapshot restore`: creates a member of a new cluster from a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::TryFromIntError;
 use std::ops::ControlFlow;
 use std::path::Path;
 
@@ -8,8 +9,8 @@ use norn_mvcc::Revision;
 use norn_node::{Member, Members};
 use norn_storage::bbolt::BoltError;
 
-use crate::bbolt::{BucketEdit, Database};
-use crate::data_dir::bootstrap::{self, InitialLog, LogPosition};
+use crate::bbolt::{BucketEdit, Database, DatabaseError};
+use crate::data_dir::bootstrap::{self, BootstrapError, InitialLog, LogPosition};
 use crate::layered_disk::DataDirPaths;
 use crate::log;
 use crate::snapshot::restored_id;
@@ -22,6 +23,21 @@ pub const BUMP_AFTER_LOSS: u64 = 1_000_000_000;
 /// The highest revision that a new cluster may start with. Members accept revisions up to twice
 /// this from each other, which leaves headroom for all future writes.
 const INITIAL_REVISION_MAX: i64 = Revision::MAIN_MAX / 2;
+
+/// Why a snapshot cannot be restored.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RestoreError {
+    #[error("--bump-revision must be at most {bump_max} for this snapshot")]
+    BumpTooLarge { bump_max: i64 },
+    /// The bump does not fit in the type of a revision.
+    #[error(transparent)]
+    BumpOverflow(TryFromIntError),
+    #[error(transparent)]
+    Bolt(#[from] BoltError),
+    #[error(transparent)]
+    Bootstrap(#[from] BootstrapError),
+}
 
 /// Options of the new cluster.
 pub struct RestoreOptions<'a> {
@@ -47,28 +63,32 @@ impl RestoreOptions<'_> {
     /// # Errors
     /// The options or the snapshot are invalid, or the disk failed. The files that were written are
     /// removed.
-    pub fn run(&self, from: &Database, to: &DataDirPaths) -> Result<RestoredMember, String> {
+    pub fn restore(
+        &self,
+        from: &Database,
+        to: &DataDirPaths,
+    ) -> Result<RestoredMember, RestoreError> {
         let member = |(name, urls): (&String, &Vec<String>)| {
             Member::new(name, urls.clone(), self.token, None)
         };
         let mut members: Vec<Member> = self.cluster.iter().map(member).collect();
         members.sort_by_key(|member| member.id);
-        let damage = |error: BoltError| error.to_string();
-        let version = from.value("cluster", b"clusterVersion").map_err(damage)?;
+
+        let version = from.value("cluster", b"clusterVersion")?;
         let version = version.map(|version| String::from_utf8_lossy(&version).into_owned());
-        let mut initial_log = InitialLog::for_new_cluster(self.name, &members, version.as_deref())?;
+        let mut initial_log = InitialLog::from_members(self.name, &members, version.as_deref())?;
         initial_log.cluster_id =
             restored_id::choose_cluster_id(from, &members, self.bump_revision)?;
         let all = Members::new(members.clone(), BTreeSet::new());
         let mut edits = membership_edits(&all, initial_log.applied);
         let mut meta = edits.remove("meta").unwrap_or_default();
         if self.mark_compacted {
-            let bump = i64::try_from(self.bump_revision).map_err(|error| error.to_string())?;
+            let bump = i64::try_from(self.bump_revision).map_err(RestoreError::BumpOverflow)?;
             let last = last_revision(from)?;
             let latest = last.checked_add(bump).filter(|latest| *latest <= INITIAL_REVISION_MAX);
             let latest = latest.ok_or_else(|| {
                 let bump_max = INITIAL_REVISION_MAX.saturating_sub(last).max(0);
-                format!("--bump-revision must be at most {bump_max} for this snapshot")
+                RestoreError::BumpTooLarge { bump_max }
             })?;
             let (key, len) = Revision::new(latest, 0).to_bytes(false);
             let key = key[..len].to_vec();
@@ -115,17 +135,13 @@ fn conf_state_json(members: &Members) -> String {
 ///
 /// # Errors
 /// The database is damaged.
-pub fn last_revision(database: &Database) -> Result<i64, String> {
-    let text = |error: BoltError| error.to_string();
-    let Some(bucket) = database.reader.bucket(b"key").map_err(text)? else { return Ok(1) };
+pub fn last_revision(database: &Database) -> Result<i64, BoltError> {
+    let Some(bucket) = database.reader.bucket(b"key")? else { return Ok(1) };
     let mut last = 1;
-    database
-        .reader
-        .scan(&bucket, &[], &mut |key, _| {
-            last = Revision::from_bytes(key).map_or(last, |(revision, _)| revision.main);
-            ControlFlow::Continue(())
-        })
-        .map_err(text)?;
+    database.reader.scan(&bucket, &[], &mut |key, _| {
+        last = Revision::from_bytes(key).map_or(last, |(revision, _)| revision.main);
+        ControlFlow::Continue(())
+    })?;
     Ok(last)
 }
 
@@ -133,11 +149,11 @@ pub fn last_revision(database: &Database) -> Result<i64, String> {
 ///
 /// # Errors
 /// The file is not a database, or its checksum is missing or wrong. The message is etcdutl's.
-pub fn open_snapshot(path: &Path, skips_hash_check: bool) -> Result<Database, String> {
-    let database = Database::open(path)?;
+pub fn open_snapshot(path: &Path, skips_hash_check: bool) -> Result<Database, DatabaseError> {
+    let database = Database::from_file(path)?;
     if !skips_hash_check {
-        database.verify(path)?;
-    } else if database.has_checksum() && database.verify(path).is_err() {
+        database.verify_checksum(path)?;
+    } else if database.has_checksum() && database.verify_checksum(path).is_err() {
         let text = "the snapshot does not match its checksum, and is restored because of --skip-hash-check";
         log::line("warn", text, &[("path", &path.display().to_string())]);
     }

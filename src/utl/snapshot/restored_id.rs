@@ -24,7 +24,7 @@ pub(crate) fn choose_cluster_id(
     snapshot: &Database,
     members: &[Member],
     bump_revision: u64,
-) -> Result<u64, String> {
+) -> Result<u64, BoltError> {
     let old = snapshot.members()?;
     let old_count = old.iter().count() + old.removed().count();
     // The old id is a hash of the initial members, and the snapshot knows all of those.
@@ -37,7 +37,7 @@ pub(crate) fn choose_cluster_id(
     let mut hash = Sha256::new();
     hash.update(etcd_cluster_id(members).to_be_bytes());
     hash.update(bump_revision.to_be_bytes());
-    hash_contents(snapshot, &mut hash).map_err(|error| error.to_string())?;
+    hash_contents(snapshot, &mut hash)?;
     Ok(u64::from_be_bytes(*hash.finalize().first_chunk().expect("a digest has 32 bytes")))
 }
 

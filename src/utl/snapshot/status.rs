@@ -20,13 +20,20 @@ pub struct SnapshotStatus {
     pub version: String,
 }
 
+/// The database is damaged.
+#[derive(Debug, thiserror::Error)]
+#[error("snapshot file integrity check failed. 1 errors found.\n{source}")]
+#[non_exhaustive]
+pub struct StatusError {
+    pub source: BoltError,
+}
+
 /// Reads the whole database.
 ///
 /// # Errors
 /// The database is damaged. The message is etcdutl's.
-pub fn status(database: &Database) -> Result<SnapshotStatus, String> {
-    read(database)
-        .map_err(|error| format!("snapshot file integrity check failed. 1 errors found.\n{error}"))
+pub fn status(database: &Database) -> Result<SnapshotStatus, StatusError> {
+    read(database).map_err(|source| StatusError { source })
 }
 
 fn read(database: &Database) -> Result<SnapshotStatus, BoltError> {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use norn_node::{Command, ORIGINAL_VERSION_KEY, parse_version};
 use norn_raft::{Entry, EntryKind};
 
+use super::error::ExportError;
 use crate::bbolt::{BucketEdit, Database};
 use crate::data_dir::migrate::{self, Version};
 
@@ -23,11 +24,10 @@ impl ExportVersion {
         database: &Database,
         target: Option<Version>,
         downgrade: Option<&str>,
-    ) -> Result<ExportVersion, String> {
+    ) -> Result<ExportVersion, ExportError> {
         let read = |bucket, key: &str| {
-            let value =
-                database.value(bucket, key.as_bytes()).map_err(|error| error.to_string())?;
-            Ok::<_, String>(value.and_then(|text| parse_version(&String::from_utf8_lossy(&text))))
+            let value = database.value(bucket, key.as_bytes());
+            value.map(|value| parse_version(&String::from_utf8_lossy(&value?)))
         };
         let current = read("cluster", "clusterVersion")?;
         let original = read("meta", ORIGINAL_VERSION_KEY)?;
@@ -49,16 +49,12 @@ impl ExportVersion {
 }
 
 /// Refuses an unapplied entry that would raise the cluster version above `limit`.
-pub(super) fn check_entry(entry: &Entry, limit: Version) -> Result<(), String> {
+pub(super) fn check_entry(entry: &Entry, limit: Version) -> Result<(), ExportError> {
     if entry.kind == EntryKind::Normal
         && let Ok((_, Command::ClusterVersionSet(set))) = Command::decode(entry.data.clone())
         && parse_version(&set.ver) > Some(limit)
     {
-        return Err(format!(
-            "entry {} raises the cluster version to {}, and is not applied yet: run the member \
-             until it has caught up, then export it again",
-            entry.index, set.ver
-        ));
+        return Err(ExportError::PendingUpgrade { index: entry.index, version: set.ver });
     }
     Ok(())
 }
