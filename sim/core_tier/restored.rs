@@ -226,7 +226,7 @@ pub fn restore(seed: u64) -> Result<usize, Failure> {
     let mut disk = SimDisk::wrapping(disk);
     let reader = disk.clone();
     let node = Node::open(&mut disk, reader, config, Time::default());
-    let commit = node.map_err(|error| violation(error.to_string()))?.raft().committed();
+    let commit = node.map_err(violation)?.raft().committed();
     let least = world.raft.model.at_index.get(&commit.0).map_or(1, |(revision, _)| *revision);
     let gap = if seed.is_multiple_of(2) { 0 } else { REVISION_BUMP };
     RestoredCluster::restore(&lost, &dir.path().join("saved"), gap)?
