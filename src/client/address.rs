@@ -75,24 +75,24 @@ impl Endpoints {
     /// No DNS server responds, or the domain has neither record.
     pub async fn discover_srv(domain: &str) -> Result<Endpoints, Error> {
         let domain = domain.to_owned();
-        let found = tokio::task::spawn_blocking(move || discover_srv_blocking("", &domain)).await;
-        let found = found.map_err(|error| Error::Setup(error.to_string()))?;
-        found.map_err(Error::Setup)
+        let found =
+            tokio::task::spawn_blocking(move || Self::discover_srv_blocking("", &domain)).await;
+        found.map_err(|error| Error::Setup(error.to_string()))?
     }
-}
 
-/// Blocking version of [`Endpoints::discover_srv`]. `suffix` is appended to the service name.
-///
-/// # Errors
-/// No DNS server responds, or the domain has neither record. The message matches Go's resolver.
-pub fn discover_srv_blocking(suffix: &str, domain: &str) -> Result<Endpoints, String> {
-    let url = |(scheme, target): (&str, norn_dns::Target)| {
-        let is_ipv6 = target.host.contains(':');
-        let host = if is_ipv6 { format!("[{}]", target.host) } else { target.host };
-        format!("{scheme}://{host}:{}", target.port)
-    };
-    let found = norn_dns::targets("etcd-client", suffix, domain)?;
-    Ok(Endpoints(found.into_iter().map(url).collect()))
+    /// Blocking version of [`Endpoints::discover_srv`]. `suffix` is appended to the service name.
+    ///
+    /// # Errors
+    /// No DNS server responds, or the domain has neither record. The message matches Go's resolver.
+    pub fn discover_srv_blocking(suffix: &str, domain: &str) -> Result<Endpoints, Error> {
+        let url = |(scheme, target): (&str, norn_dns::Target)| {
+            let is_ipv6 = target.host.contains(':');
+            let host = if is_ipv6 { format!("[{}]", target.host) } else { target.host };
+            format!("{scheme}://{host}:{}", target.port)
+        };
+        let found = norn_dns::targets("etcd-client", suffix, domain).map_err(Error::Setup)?;
+        Ok(Endpoints(found.into_iter().map(url).collect()))
+    }
 }
 
 impl From<&str> for Endpoints {

@@ -15,7 +15,8 @@ norn_alias::ty! { KeptLease = LeaseKeepAlive }
 norn_alias::ty! { Outcome = TxnResponse }
 norn_alias::reexport! { Place = crate::DialTarget }
 norn_alias::ty! { Written = PutResponse }
-norn_alias::function! { of_domain = discover_srv_blocking(suffix: &str, domain: &str) -> Result<Endpoints, String> }
+norn_alias::function! { discover_srv_blocking = Endpoints::discover_srv_blocking(suffix: &str, domain: &str) -> Result<Endpoints, String> }
+norn_alias::function! { of_domain = Endpoints::discover_srv_blocking(suffix: &str, domain: &str) -> Result<Endpoints, String> }
 norn_alias::reexport! { world = crate::runtime }
 
 pub(crate) mod in_method {
@@ -80,5 +81,6 @@ mod methods {
     norn_alias::method! { crate::Leadership: fence = fencing_token(self: &Self) -> i64 }
     norn_alias::method! { crate::Lock: fence = fencing_token(self: &Self) -> i64 }
     norn_alias::method! { crate::Tls: authorities = ca_file(self: Self, file: impl Into<String>) -> Self }
+    norn_alias::method! { crate::Tls: load = connector(self: &Self) -> Result<crate::ClientTlsConnector, String> }
     norn_alias::method! { crate::Tls: trust_everybody = insecure_skip_verify(self: Self) -> Self }
 }

@@ -57,7 +57,7 @@ mod watch;
 
 pub use norn_proto as proto;
 
-pub use self::address::{DialTarget, Endpoints, discover_srv_blocking};
+pub use self::address::{DialTarget, Endpoints};
 pub use self::call::ResponseStream;
 pub use self::client::Client;
 pub use self::cluster::Member;

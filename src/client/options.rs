@@ -173,11 +173,11 @@ impl Options {
         let addresses = self.endpoints.0.iter().map(|text| Address::parse(text));
         let is_wanted =
             self.tls.is_some() || addresses.into_iter().any(|at| at.wants_tls == Some(true));
-        let tls = is_wanted.then(|| self.tls.clone().unwrap_or_default().load().map(Arc::new));
+        let tls = is_wanted.then(|| self.tls.clone().unwrap_or_default().connector().map(Arc::new));
         Ok(Dialer {
             proxy: if self.runtime.is_none() { Proxy::from_env() } else { None },
             runtime: world,
-            tls: tls.transpose().map_err(Error::Setup)?,
+            tls: tls.transpose()?,
             prefers_tls: self.tls.is_some(),
             keep_alive: self.keep_alive,
             timeout: self.dial_timeout,

@@ -10,6 +10,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use crate::error::Error;
+
 /// TLS options. By default, the system's CAs are trusted and no client certificate is presented.
 ///
 /// ```
@@ -50,22 +52,23 @@ impl Tls {
         self
     }
 
-    /// Loads the files.
+    /// Loads the files, and returns a connector that uses them.
     ///
     /// # Errors
-    /// A file is unusable. The message names the file and the problem.
-    pub fn load(&self) -> Result<ClientTlsConnector, String> {
+    /// [`Error::Setup`] if a file is unusable. The message names the file and the problem.
+    pub fn connector(&self) -> Result<ClientTlsConnector, Error> {
         let authorities = (!self.insecure_skip_verify)
             .then(|| ReloadingTrustStore::open(&self.ca_file))
-            .transpose()?;
+            .transpose()
+            .map_err(Error::Setup)?;
         let (cert, key) = self.cert_and_key.clone();
         if cert.is_empty() != key.is_empty() {
-            return Err(format!(
+            return Err(Error::Setup(format!(
                 "KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"
-            ));
+            )));
         }
         let own = (!cert.is_empty()).then(|| ReloadingKeyPair::new(&KeyPairPaths { cert, key }));
-        own.as_ref().map(ReloadingKeyPair::read).transpose()?;
+        own.as_ref().map(ReloadingKeyPair::read).transpose().map_err(Error::Setup)?;
         Ok(ClientTlsConnector { client_cert: own, trust_store: authorities })
     }
 }
@@ -98,21 +101,21 @@ impl ClientTlsConnector {
             self.trust_store.as_ref().map(ReloadingTrustStore::current),
             None,
         ));
-        let mut config = self.config(Arc::clone(&verifier)).map_err(io::Error::other)?;
+        let mut config = self.config(Arc::clone(&verifier))?;
         config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         let result = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
         result.map_err(|error| io::Error::new(error.kind(), verifier.describe_error(&error)))
     }
 
-    fn config(&self, verifier: Arc<CertVerifier>) -> Result<ClientConfig, String> {
+    fn config(&self, verifier: Arc<CertVerifier>) -> io::Result<ClientConfig> {
         let builder = ClientConfig::builder_with_provider(Arc::new(norn_trust::provider()))
             .with_safe_default_protocol_versions()
-            .map_err(|error| format!("tls: {error}"))?
+            .map_err(|error| io::Error::other(format!("tls: {error}")))?
             .dangerous()
             .with_custom_certificate_verifier(verifier);
         Ok(match &self.client_cert {
             None => builder.with_no_client_auth(),
-            Some(own) => builder.with_client_cert_resolver(own.read()?),
+            Some(own) => builder.with_client_cert_resolver(own.read().map_err(io::Error::other)?),
         })
     }
 }

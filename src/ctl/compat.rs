@@ -17,6 +17,10 @@ pub(crate) mod in_connect {
     norn_alias::reexport! { Failure = crate::connect::CallFailure }
 }
 
+pub(crate) mod in_password_prompt {
+    norn_alias::function! { ask_password = crate::password_prompt::read_password(prompt: &str) -> Result<String, String> }
+}
+
 pub(crate) mod in_print {
     norn_alias::reexport! { boxed = crate::print::render }
 }
@@ -24,6 +28,7 @@ pub(crate) mod in_print {
 pub(crate) mod in_tls {
     use crate::tls::*;
     norn_alias::ty! { Files = TlsFiles }
+    norn_alias::method! { TlsFiles: load = connector(self: &Self) -> Result<Tls, String> }
 }
 
 pub(crate) mod in_typed_line {

@@ -12,7 +12,7 @@ use norn_command::flags::CommandLine;
 use norn_go as go;
 use prost::Message;
 
-use crate::password_prompt::ask_password;
+use crate::password_prompt::read_password;
 use crate::tls::TlsFiles;
 pub use norn_command::log::json_string as log_string;
 pub use norn_command::log::line as log;
@@ -114,7 +114,8 @@ fn endpoints(line: &CommandLine) -> CommandResult<Vec<String>> {
     if domain.is_empty() {
         return Ok(line.list("endpoints").into_iter().filter(|e| !e.is_empty()).collect());
     }
-    let found = norn_client::discover_srv_blocking(line.text("discovery-srv-name"), domain);
+    let found =
+        norn_client::Endpoints::discover_srv_blocking(line.text("discovery-srv-name"), domain);
     let mut found: Vec<String> = found.or_else(exit::bad_args)?.iter().map(str::to_owned).collect();
     found.retain(|url| line.bool("insecure-discovery") || url.starts_with("https://"));
     Ok(found)
@@ -132,7 +133,7 @@ fn user(line: &CommandLine) -> CommandResult<Option<(String, String)>> {
         Some((name, password)) => Ok(Some((name.into(), password.into()))),
         None => {
             let password =
-                ask_password("Password: ").map_err(|e| CommandError::new(exit::ERROR, e))?;
+                read_password("Password: ").map_err(|e| CommandError::new(exit::ERROR, e))?;
             Ok(Some((user.into(), password)))
         }
     }

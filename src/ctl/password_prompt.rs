@@ -4,17 +4,20 @@ use std::io::{BufRead as _, Write as _};
 
 use rustix::termios;
 
+#[doc(hidden)]
+pub use crate::compat::in_password_prompt::*;
+
 /// Prints the prompt on stdout, and reads a line without echo.
-pub fn ask_password(prompt: &str) -> Result<String, String> {
+pub fn read_password(prompt: &str) -> std::io::Result<String> {
     print!("{prompt}");
-    std::io::stdout().flush().map_err(|e| e.to_string())?;
+    std::io::stdout().flush()?;
     let quiet = NoEcho::new();
     let mut line = String::new();
     let result = std::io::stdin().lock().read_line(&mut line);
     if quiet.is_some() {
         println!();
     }
-    result.map_err(|e| e.to_string())?;
+    result?;
     Ok(line.trim_end_matches(['\n', '\r']).to_owned())
 }
 

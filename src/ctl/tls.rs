@@ -34,8 +34,8 @@ impl TlsFiles {
 
     /// # Errors
     /// A file cannot be used. The message names it.
-    pub fn load(&self) -> Result<Tls, String> {
-        self.options().load()
+    pub fn connector(&self) -> Result<Tls, norn_client::Error> {
+        self.options().connector()
     }
 }
 

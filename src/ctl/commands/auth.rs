@@ -9,9 +9,12 @@ use norn_proto::authpb;
 use norn_proto::etcdserverpb as pb;
 
 use crate::context::Context;
-pub use crate::password_prompt::ask_password;
+use crate::password_prompt::read_password;
 use crate::print::{Reply, prefix_end};
 use norn_client::{EtcdError, method};
+
+#[doc(hidden)]
+pub use crate::compat::in_password_prompt::*;
 
 pub async fn auth(c: &Context, action: &str) -> CommandResult {
     if !c.line.args.is_empty() {
@@ -116,7 +119,7 @@ fn new_password(c: &Context, name: &str) -> CommandResult<String> {
         return Ok(line.split_whitespace().next().unwrap_or_default().to_owned());
     }
     let ask = |prompt: String| {
-        ask_password(&prompt).map_err(|e| CommandError::new(norn_command::exit::BAD_ARGS, e))
+        read_password(&prompt).map_err(|e| CommandError::new(norn_command::exit::BAD_ARGS, e))
     };
     let first = ask(format!("Password of {name}: "))?;
     if first.is_empty() {

@@ -14,12 +14,29 @@ use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 use tokio::net::TcpStream;
 
-use crate::connect::Client;
+use crate::connect::{CallFailure, Client};
 use crate::context::Context;
 use norn_client::method::{self, Idempotency};
 
 /// Interval between polls during a slow step.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Why an attempt of a step has failed. Only the last one is reported.
+#[derive(Debug, thiserror::Error)]
+enum StepError {
+    #[error("{}", .0.message)]
+    Command(CommandError),
+    #[error("{0}")]
+    Call(CallFailure),
+    #[error("{member} is at version {version}")]
+    OtherVersion { member: String, version: String },
+    #[error("it has been removed")]
+    Removed,
+    #[error("it has not published its client URLs")]
+    NotStarted,
+    #[error("there is no leader")]
+    NoLeader,
+}
 /// First version that uses this data hash. Older members compute it differently.
 const SAME_HASH_SINCE: (u32, u32) = (3, 6);
 
@@ -195,8 +212,8 @@ impl Migration<'_> {
                 Ok(client) => client
                     .call(&method::STATUS, &pb::StatusRequest {})
                     .await
-                    .map_err(|error| error.to_string()),
-                Err(exit) => Err(exit.message),
+                    .map_err(StepError::Call),
+                Err(exit) => Err(StepError::Command(exit)),
             };
             let status = status.map_err(|error| {
                 let name = if member.name.is_empty() { short_id(member.id) } else { member.name.clone() };
@@ -258,12 +275,12 @@ impl Migration<'_> {
     async fn add_learner(&self, urls: &[String]) -> CommandResult<u64> {
         let request = pb::MemberAddRequest { peer_ur_ls: urls.to_vec(), is_learner: true };
         self.retry("adding the new member", async || {
-            let members = self.members().await.map_err(|exit| exit.message)?;
+            let members = self.members().await.map_err(StepError::Command)?;
             if let Some(existing) = members.iter().find(|member| member.peer_ur_ls == urls) {
                 return Ok(existing.id);
             }
             let reply = self.client.call(&method::MEMBER_ADD, &request);
-            let reply = reply.await.map_err(|error| error.to_string())?;
+            let reply = reply.await.map_err(StepError::Call)?;
             Ok(reply.member.map_or(0, |member| member.id))
         })
         .await
@@ -295,12 +312,12 @@ impl Migration<'_> {
     async fn remove(&self, id: u64) -> CommandResult {
         let request = pb::MemberRemoveRequest { id };
         self.retry("the removal", async || {
-            let members = self.members().await.map_err(|exit| exit.message)?;
+            let members = self.members().await.map_err(StepError::Command)?;
             if members.iter().all(|member| member.id != id) {
                 return Ok(());
             }
             let reply = self.client.call(&method::MEMBER_REMOVE, &request);
-            reply.await.map(drop).map_err(|error| error.to_string())
+            reply.await.map(drop).map_err(StepError::Call)
         })
         .await
     }
@@ -309,7 +326,7 @@ impl Migration<'_> {
     async fn retry<T>(
         &self,
         what: &str,
-        mut attempt: impl AsyncFnMut() -> Result<T, String>,
+        mut attempt: impl AsyncFnMut() -> Result<T, StepError>,
     ) -> CommandResult<T> {
         let start = Instant::now();
         loop {
@@ -326,12 +343,13 @@ impl Migration<'_> {
     /// Waits until all members write data that `version` can read.
     async fn wait_for_version(&self, version: &str) -> CommandResult {
         self.retry("the downgrade", async || {
-            let all = self.fetch_statuses().await.map_err(|exit| exit.message)?;
+            let all = self.fetch_statuses().await.map_err(StepError::Command)?;
             match all.iter().find(|peer| peer.storage_version != version) {
                 None => Ok(()),
-                Some(peer) => {
-                    Err(format!("{} is at version {}", peer.member.name, peer.storage_version))
-                }
+                Some(peer) => Err(StepError::OtherVersion {
+                    member: peer.member.name.clone(),
+                    version: peer.storage_version.clone(),
+                }),
             }
         })
         .await
@@ -346,21 +364,17 @@ impl Migration<'_> {
         self.retry("ending the downgrade", async || {
             let method = method::DOWNGRADE.with_idempotency(Idempotency::Harmless);
             let reply = self.client.call(&method, &request).await;
-            reply.map(drop).map_err(|error| error.to_string())
+            reply.map(drop).map_err(StepError::Call)
         })
         .await
     }
 
     async fn wait_for_start(&self, id: u64) -> CommandResult {
         self.retry("the start of the new member", async || {
-            let members = self.members().await.map_err(|exit| exit.message)?;
+            let members = self.members().await.map_err(StepError::Command)?;
             let new = members.iter().find(|member| member.id == id);
-            let new = new.ok_or("it has been removed")?;
-            if new.client_ur_ls.is_empty() {
-                Err("it has not published its client URLs".to_owned())
-            } else {
-                Ok(())
-            }
+            let new = new.ok_or(StepError::Removed)?;
+            if new.client_ur_ls.is_empty() { Err(StepError::NotStarted) } else { Ok(()) }
         })
         .await
     }
@@ -369,7 +383,7 @@ impl Migration<'_> {
         let request = pb::MemberPromoteRequest { id };
         self.retry("copying the data", async || {
             let reply = self.client.call(&method::MEMBER_PROMOTE, &request);
-            reply.await.map(drop).map_err(|error| error.to_string())
+            reply.await.map(drop).map_err(StepError::Call)
         })
         .await
     }
@@ -377,7 +391,7 @@ impl Migration<'_> {
     /// Checks that all members hold the same data at one revision.
     async fn compare_hashes(&self) -> CommandResult {
         self.retry("comparing the data", async || {
-            self.compare_hashes_once().await.map_err(|exit| exit.message)
+            self.compare_hashes_once().await.map_err(StepError::Command)
         })
         .await
     }
@@ -418,16 +432,16 @@ impl Migration<'_> {
     /// that clients do not have to wait for an election.
     async fn move_leader(&self, old: u64, new: u64) -> CommandResult {
         self.retry("transferring leadership", async || {
-            let all = self.fetch_statuses().await.map_err(|exit| exit.message)?;
+            let all = self.fetch_statuses().await.map_err(StepError::Command)?;
             let Some(leader) = all.iter().find(|peer| peer.member.id == peer.leader) else {
-                return Err("there is no leader".to_owned());
+                return Err(StepError::NoLeader);
             };
             if leader.member.id != old {
                 return Ok(());
             }
-            let client = self.client_for(&leader.member).await.map_err(|exit| exit.message)?;
+            let client = self.client_for(&leader.member).await.map_err(StepError::Command)?;
             let request = pb::MoveLeaderRequest { target_id: new };
-            client.call(&method::MOVE_LEADER, &request).await.map_err(|error| error.to_string())?;
+            client.call(&method::MOVE_LEADER, &request).await.map_err(StepError::Call)?;
             println!("Transferred leadership to the new member.");
             Ok(())
         })

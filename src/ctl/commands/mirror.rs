@@ -11,7 +11,7 @@ use pb::request_op::Request;
 
 use crate::connect::{self, CallFailure, Config};
 use crate::context::Context;
-use crate::password_prompt::ask_password;
+use crate::password_prompt::read_password;
 use crate::print::prefix_end;
 use crate::tls::TlsFiles;
 
@@ -67,7 +67,7 @@ fn destination_config(c: &Context, destination: &str) -> CommandResult<Config> {
         (user, "") => match user.split_once(':') {
             Some((name, password)) => Some((name.to_owned(), password.to_owned())),
             None => {
-                let password = ask_password("Destination Password: ")
+                let password = read_password("Destination Password: ")
                     .map_err(|error| CommandError::new(norn_command::exit::ERROR, error))?;
                 Some((user.to_owned(), password))
             }

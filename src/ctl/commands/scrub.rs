@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use norn_client::{Code, method};
-use norn_command::exit::{CommandResult, bad_args, failed};
+use norn_command::exit::{CommandError, CommandResult, bad_args, failed};
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 use norn_proto::nornpb::damaged_file::Outcome as Repair;
@@ -17,6 +17,21 @@ use crate::context::Context;
 /// in a few minutes.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const RESTART_POLL: Duration = Duration::from_millis(200);
+
+/// Why one member is not known to be intact.
+#[derive(Debug, thiserror::Error)]
+enum ScrubError {
+    #[error("{}", .0.message)]
+    Connect(CommandError),
+    #[error("it runs etcd or an older Norn, or is a proxy")]
+    Unsupported,
+    #[error("{0}")]
+    Call(CallFailure),
+    #[error("it has not come back from its restart: {0}")]
+    NotRestarted(CallFailure),
+    #[error("{left} of {files} files are not repaired")]
+    Unrepaired { left: usize, files: u64 },
+}
 
 pub(super) async fn scrub(c: &Context) -> CommandResult {
     if !c.line.args.is_empty() {
@@ -34,9 +49,9 @@ pub(super) async fn scrub(c: &Context) -> CommandResult {
     if failures > 0 { failed("") } else { Ok(()) }
 }
 
-async fn scrub_member(c: &Context, endpoint: &str) -> Result<(), String> {
+async fn scrub_member(c: &Context, endpoint: &str) -> Result<(), ScrubError> {
     let connect = async || Client::with_endpoints(&c.config, vec![endpoint.to_owned()]).await;
-    let client = connect().await.map_err(|exit| exit.message)?;
+    let client = connect().await.map_err(ScrubError::Connect)?;
     let start = Instant::now();
     let mut report = scrub_once(&client, c, endpoint).await?;
     // The next member must not restart before this one is back.
@@ -47,7 +62,7 @@ async fn scrub_member(c: &Context, endpoint: &str) -> Result<(), String> {
     }
     let left = report.damaged.iter().filter(|file| file.outcome() != Repair::Rewritten).count();
     if left > 0 {
-        return Err(format!("{left} of {} files are not repaired", report.files));
+        return Err(ScrubError::Unrepaired { left, files: report.files });
     }
     let (files, size) = (report.files, go::format_size(report.bytes));
     let took = go::format_duration(start.elapsed());
@@ -55,7 +70,11 @@ async fn scrub_member(c: &Context, endpoint: &str) -> Result<(), String> {
     Ok(())
 }
 
-async fn scrub_once(client: &Client, c: &Context, endpoint: &str) -> Result<ScrubResponse, String> {
+async fn scrub_once(
+    client: &Client,
+    c: &Context,
+    endpoint: &str,
+) -> Result<ScrubResponse, ScrubError> {
     // A scrub takes as long as reading all data slowly.
     let client = match c.config.command_timeout_set {
         true => norn_client::Client::clone(client),
@@ -64,8 +83,8 @@ async fn scrub_once(client: &Client, c: &Context, endpoint: &str) -> Result<Scru
     let report = client.call(&method::SCRUB, &ScrubRequest {}).await.map_err(|error| {
         let failure = CallFailure::from(error);
         match failure.0.code {
-            Code::Unimplemented => "it runs etcd or an older Norn, or is a proxy".to_owned(),
-            _ => failure.to_string(),
+            Code::Unimplemented => ScrubError::Unsupported,
+            _ => ScrubError::Call(failure),
         }
     })?;
     for file in &report.damaged {
@@ -81,17 +100,14 @@ async fn scrub_once(client: &Client, c: &Context, endpoint: &str) -> Result<Scru
 
 /// Waits until the member responds again. It has stopped accepting requests when the response of
 /// the scrub arrives.
-async fn wait_for_restart(client: &Client) -> Result<(), String> {
+async fn wait_for_restart(client: &Client) -> Result<(), ScrubError> {
     let start = Instant::now();
     loop {
         tokio::time::sleep(RESTART_POLL).await;
         match norn_client::Client::call(client, &method::STATUS, &pb::StatusRequest {}).await {
             Ok(_) => return Ok(()),
             Err(error) if start.elapsed() >= RESTART_TIMEOUT => {
-                return Err(format!(
-                    "it has not come back from its restart: {}",
-                    CallFailure::from(error)
-                ));
+                return Err(ScrubError::NotRestarted(error.into()));
             }
             Err(_) => {}
         }

@@ -92,27 +92,37 @@ async fn receive(c: &Context, mut file: &File) -> CommandResult<String> {
     Ok(snapshot.version().to_owned())
 }
 
+#[derive(Debug, thiserror::Error)]
+enum VerifyError {
+    #[error("sha256 checksum not found [bytes: {size}]")]
+    NoChecksum { size: u64 },
+    #[error("snapshot is damaged: its SHA-256 does not match")]
+    WrongChecksum,
+    #[error(transparent)]
+    Read(#[from] std::io::Error),
+}
+
 /// Checks the file: a database in blocks of 512 bytes, followed by its SHA-256. Returns the size of
 /// the file.
-fn verify(mut file: &File) -> Result<u64, String> {
-    let size = file.metadata().map_err(|e| e.to_string())?.len();
+fn verify(mut file: &File) -> Result<u64, VerifyError> {
+    let size = file.metadata()?.len();
     if size % 512 != HASH_BYTES {
-        return Err(format!("sha256 checksum not found [bytes: {size}]"));
+        return Err(VerifyError::NoChecksum { size });
     }
-    file.rewind().map_err(|e| e.to_string())?;
+    file.rewind()?;
     let mut left = size - HASH_BYTES;
     let mut hash = Sha256::new();
     let mut buffer = vec![0; 1 << 20];
     while left > 0 {
         let take = left.min(buffer.len() as u64) as usize;
-        file.read_exact(&mut buffer[..take]).map_err(|e| e.to_string())?;
+        file.read_exact(&mut buffer[..take])?;
         hash.update(&buffer[..take]);
         left -= take as u64;
     }
     let mut expected = [0; HASH_BYTES as usize];
-    file.read_exact(&mut expected).map_err(|e| e.to_string())?;
+    file.read_exact(&mut expected)?;
     if hash.finalize()[..] != expected {
-        return Err("snapshot is damaged: its SHA-256 does not match".into());
+        return Err(VerifyError::WrongChecksum);
     }
     Ok(size)
 }
@@ -146,11 +156,14 @@ mod tests {
         let hash = Sha256::digest(&bytes);
         bytes.extend_from_slice(&hash);
         file.write_all(&bytes).unwrap();
-        assert_eq!(verify(file), Ok(1056));
+        assert_eq!(verify(file).unwrap(), 1056);
         file.seek(std::io::SeekFrom::Start(100)).unwrap();
         file.write_all(b"x").unwrap();
         assert!(verify(file).is_err());
         file.set_len(1024).unwrap();
-        assert_eq!(verify(file), Err("sha256 checksum not found [bytes: 1024]".into()));
+        assert_eq!(
+            verify(file).unwrap_err().to_string(),
+            "sha256 checksum not found [bytes: 1024]"
+        );
     }
 }
