@@ -16,6 +16,7 @@ use std::time::Duration;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use self::servers::Target;
+use crate::error::BenchError;
 
 pub struct Plan {
     /// Names and binaries of the servers. Norn is the last.
@@ -50,6 +51,12 @@ enum ScenarioError {
 impl From<String> for ScenarioError {
     fn from(problem: String) -> ScenarioError {
         ScenarioError::Failed(problem)
+    }
+}
+
+impl From<BenchError> for ScenarioError {
+    fn from(error: BenchError) -> ScenarioError {
+        ScenarioError::Failed(error.to_string())
     }
 }
 
@@ -108,14 +115,14 @@ pub struct AvailabilityResults {
     pub failures: usize,
 }
 
-pub fn run(plan: &Plan) -> std::result::Result<AvailabilityResults, String> {
+pub fn run(plan: &Plan) -> std::result::Result<AvailabilityResults, BenchError> {
     let mut scenarios = failover::scenarios();
     scenarios.extend(floods::scenarios().chain(memory::scenarios()));
     scenarios.push(cold_reads::scenario());
     let matches = |scenario: &Scenario, part: &String| scenario.rows[0].0.contains(part);
     if let Some(part) = plan.only.iter().find(|part| !scenarios.iter().any(|s| matches(s, part))) {
-        let names: Vec<&str> = scenarios.iter().map(|s| s.rows[0].0.as_str()).collect();
-        return Err(format!("--only: no scenario contains {part:?}:\n{}", names.join("\n")));
+        let scenarios = scenarios.iter().map(|s| s.rows[0].0.clone()).collect();
+        return Err(BenchError::UnknownScenario { part: part.clone(), scenarios });
     }
     scenarios.retain(|s| plan.only.is_empty() || plan.only.iter().any(|part| matches(s, part)));
     // Some scenarios open thousands of connections. If this fails, they report the limit.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use norn_ctl::tls::TlsFiles;
 
+use crate::error::BenchError;
 use crate::options::{Options, WorkloadKind};
 use crate::process::{LocalCluster, rss_sum};
 use crate::run::{Report, block_on, run_workload};
@@ -71,7 +72,7 @@ pub fn budget(row: &str) -> Option<Budget> {
     Some(Budget { etcd, must, goal })
 }
 
-pub fn run(plan: &Plan) -> Result<ComparisonResults, String> {
+pub fn run(plan: &Plan) -> Result<ComparisonResults, BenchError> {
     let names: Vec<String> = plan.binaries.iter().map(|(name, _)| name.clone()).collect();
     let mut figures =
         ComparisonResults { costs: Table::new(names.clone()), speeds: Table::new(names) };
@@ -105,7 +106,7 @@ impl ServerRound<'_> {
         self.figures.costs.add(self.server, name, unit, value);
     }
 
-    fn measure(&mut self, name: &str, options: &Options) -> Result<Report, String> {
+    fn measure(&mut self, name: &str, options: &Options) -> Result<Report, BenchError> {
         let report = block_on(run_workload(options))?;
         let (p50, p99) =
             (report.latency.quantile_micros(0.5), report.latency.quantile_micros(0.99));
@@ -123,7 +124,10 @@ impl ServerRound<'_> {
             return Ok(report);
         }
         if report.operations == 0 {
-            return Err(format!("{name}: nothing succeeded: {:?}", report.errors));
+            return Err(BenchError::NothingSucceeded {
+                workload: name.to_owned(),
+                errors: report.errors,
+            });
         }
         let paces = &mut self.figures.speeds;
         paces.add(self.server, &format!("{name}: rate"), "op/s", report.per_second());
@@ -148,7 +152,7 @@ impl ServerRound<'_> {
     }
 
     /// Measures one node with 10,000 keys.
-    fn measure_small_store(&mut self, binary: &Path, dir: &Path) -> Result<(), String> {
+    fn measure_small_store(&mut self, binary: &Path, dir: &Path) -> Result<(), BenchError> {
         let servers = LocalCluster::start(binary, dir, 1)?;
         let base = self.options(&servers);
         block_on(whole_store::fill(&base))?;
@@ -179,7 +183,9 @@ impl ServerRound<'_> {
         let own = Options { watchers: 1000, streams: 10, watched_keys: 1000, ..few };
         self.measure("1000 keys watched once each, per event", &own)?;
 
-        let tls = TlsFiles { skip_verify: true, ..TlsFiles::default() }.load()?;
+        let tls = TlsFiles { skip_verify: true, ..TlsFiles::default() }
+            .connector()
+            .map_err(BenchError::Tls)?;
         let secure = Options {
             endpoints: servers.secure_endpoints(),
             tls: Some(Arc::new(tls)),
@@ -206,7 +212,12 @@ impl ServerRound<'_> {
     }
 
     /// Measures one node with very many keys.
-    fn measure_large_store(&mut self, binary: &Path, dir: &Path, keys: u64) -> Result<(), String> {
+    fn measure_large_store(
+        &mut self,
+        binary: &Path,
+        dir: &Path,
+        keys: u64,
+    ) -> Result<(), BenchError> {
         let mut servers = LocalCluster::start(binary, dir, 1)?;
         let big = Options {
             endpoints: servers.endpoints(),
@@ -237,7 +248,12 @@ impl ServerRound<'_> {
         Ok(())
     }
 
-    fn measure_cluster(&mut self, binary: &Path, dir: &Path, nodes: usize) -> Result<(), String> {
+    fn measure_cluster(
+        &mut self,
+        binary: &Path,
+        dir: &Path,
+        nodes: usize,
+    ) -> Result<(), BenchError> {
         let servers = LocalCluster::start(binary, dir, nodes)?;
         let base = self.options(&servers);
         block_on(whole_store::wait_for_first_read(&base))?;

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use crate::chart::Curve;
+use crate::error::BenchError;
 use crate::options::{Options, WorkloadKind};
 use crate::process::{LocalCluster, rss_sum};
 use crate::run::{block_on, run_workload};
@@ -41,7 +42,7 @@ const BY_REVISIONS: [(&str, &str, &str); 2] = [
     ("CPU of a range of one key, by revisions per key", "range-by-revisions", "us"),
 ];
 
-pub fn run(plan: &Plan) -> Result<Vec<GrowthChart>, String> {
+pub fn run(plan: &Plan) -> Result<Vec<GrowthChart>, BenchError> {
     let mut all: Vec<GrowthChart> = Vec::new();
     for (x_name, titles) in [("keys", &BY_KEYS[..]), ("revisions per key", &BY_REVISIONS)] {
         for (title, file, unit) in titles {

@@ -11,6 +11,7 @@ use norn_ctl::tls::TlsFiles;
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
+use crate::error::BenchError;
 use crate::machine;
 use crate::options::{Options, WorkloadKind};
 use crate::process::{LocalCluster, count_leader_instability};
@@ -48,7 +49,7 @@ const RATE: u64 = 500;
 /// Pause before each compaction, so that there is something to compact.
 const COMPACT_INTERVAL: Duration = Duration::from_secs(1);
 
-type Result<T = ()> = std::result::Result<T, String>;
+type Result<T = ()> = std::result::Result<T, BenchError>;
 
 /// Number of clients that lose a server and reconnect to another at the same time.
 const HANDSHAKES: usize = 5_000;
@@ -168,14 +169,17 @@ fn measure(
             "s",
             median(seen.iter().map(|(.., took)| *took)),
         );
-        Ok::<_, String>(())
+        Ok::<_, BenchError>(())
     };
     for (name, long) in LONG_OPERATIONS.into_iter().filter(|(name, _)| plan.is_selected(name)) {
         let pause = if name == COMPACTION { COMPACT_INTERVAL } else { Duration::ZERO };
         match compare(name, plan.rounds, &mut |is_done| {
             repeat_until_done(is_done, pause, || long(&options))
         }) {
-            Err(error) if error.starts_with(TOO_LARGE) || error.starts_with(UNIMPLEMENTED) => {
+            Err(BenchError::Call(error))
+                if error.message.starts_with(TOO_LARGE)
+                    || error.message.starts_with(UNIMPLEMENTED) =>
+            {
                 eprintln!("  {name}: {error}");
             }
             other => other?,
@@ -185,7 +189,11 @@ fn measure(
     if plan.is_selected(name) {
         let secure = Options {
             endpoints: servers.secure_endpoints(),
-            tls: Some(Arc::new(TlsFiles { skip_verify: true, ..TlsFiles::default() }.load()?)),
+            tls: Some(Arc::new(
+                TlsFiles { skip_verify: true, ..TlsFiles::default() }
+                    .connector()
+                    .map_err(BenchError::Tls)?,
+            )),
             ..options.clone()
         };
         compare(name, plan.rounds, &mut |is_done| {
@@ -222,8 +230,7 @@ fn measure_put_latency(
     std::thread::scope(|scope| {
         let idle = scope.spawn(|| block_on(run_workload(idle)));
         let (report, took) = run_with_background(options, long)?;
-        let idle =
-            idle.join().map_err(|_| "a thread of the load generator panicked".to_owned())??;
+        let idle = idle.join().map_err(|_| BenchError::ThreadPanicked)??;
         let ([p99, longest], [idle, _]) = (tail_latencies(&report), tail_latencies(&idle));
         Ok(([p99, longest, idle], took))
     })
@@ -261,7 +268,7 @@ async fn connect_all(options: &Options) -> Result {
     let shared = &RunState::new(options);
     let connections = (0..HANDSHAKES).map(|client| connect(shared, client));
     let connected = try_join_all(connections).await;
-    connected.map(drop).map_err(|e| format!("{HANDSHAKES} connections at once: {e}"))
+    connected.map(drop).map_err(|source| BenchError::Handshakes { count: HANDSHAKES, source })
 }
 
 fn median(values: impl Iterator<Item = f64>) -> f64 {
@@ -301,8 +308,8 @@ fn run_concurrently(times: usize, does: impl Fn() -> Result + Sync) -> Result {
 fn call_once(options: &Options, path: &'static str, message: &[u8]) -> Result {
     let shared = RunState::new(options);
     block_on(async {
-        let mut wire = shared.connect(0).await.map_err(|e| e.to_string())?;
-        let response = call(&mut wire, path, message).await.map_err(|e| e.to_string())?;
-        response.map(drop).map_err(|failure| failure.message)
+        let mut wire = shared.connect(0).await?;
+        call(&mut wire, path, message).await??;
+        Ok(())
     })
 }

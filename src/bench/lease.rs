@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
+use crate::error::BenchError;
 use crate::histogram::Histogram;
 use crate::options::Options;
 use crate::process;
@@ -80,10 +81,9 @@ pub struct ExpiryReport {
 }
 
 /// Measures the expiry of `count` leases that expire together. Each has one key.
-pub async fn measure_expiry(options: &Options, count: u64) -> Result<ExpiryReport, String> {
+pub async fn measure_expiry(options: &Options, count: u64) -> Result<ExpiryReport, BenchError> {
     let shared = RunState::new(options);
-    let text = |e: io::Error| e.to_string();
-    let mut wire = shared.connect(0).await.map_err(text)?;
+    let mut wire = shared.connect(0).await?;
     let ids = || (0..count).map(|i| FIRST_EXPIRING + i as i64);
     let grants = ids().map(|id| {
         let grant = pb::LeaseGrantRequest { ttl: options.ttl, id };
@@ -99,7 +99,7 @@ pub async fn measure_expiry(options: &Options, count: u64) -> Result<ExpiryRepor
     });
     pipeline(&mut wire, puts).await?;
     if Instant::now() > due {
-        return Err(format!("{count} leases take longer to grant than their {} s", options.ttl));
+        return Err(BenchError::SlowGrants { count, ttl: options.ttl });
     }
     tokio::time::sleep_until(due.into()).await;
 
@@ -117,14 +117,12 @@ pub async fn measure_expiry(options: &Options, count: u64) -> Result<ExpiryRepor
     wire.keeps_messages = true;
     loop {
         let start = Instant::now();
-        call(&mut wire, PUT, &message).await.map_err(text)?.map_err(|failure| failure.message)?;
+        call(&mut wire, PUT, &message).await??;
         latencies.record(start.elapsed());
         if last_poll.elapsed() > EXPIRY_POLL_INTERVAL {
             last_poll = Instant::now();
-            let response = call(&mut wire, RANGE, &left).await.map_err(text)?;
-            let response =
-                pb::RangeResponse::decode(&*response.map_err(|failure| failure.message)?);
-            if response.map_err(|e| e.to_string())?.count == 0 {
+            let response = call(&mut wire, RANGE, &left).await??;
+            if pb::RangeResponse::decode(&*response)?.count == 0 {
                 break;
             }
         }

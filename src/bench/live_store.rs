@@ -4,6 +4,7 @@
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
+use crate::error::BenchError;
 use crate::options::Options;
 use crate::requests::{PUT, RANGE, encode_put};
 use crate::shared::RunState;
@@ -27,10 +28,10 @@ pub fn is_read_only(command: &str) -> bool {
 }
 
 /// Returns a key that is not from a benchmark, with its endpoint. Marks empty stores.
-pub async fn find_foreign_key(options: &Options) -> Result<Option<(String, Vec<u8>)>, String> {
+pub async fn find_foreign_key(options: &Options) -> Result<Option<(String, Vec<u8>)>, BenchError> {
     let shared = RunState::new(options);
     for (index, endpoint) in options.endpoints.iter().enumerate() {
-        let mut wire = shared.connect(index).await.map_err(|error| error.to_string())?;
+        let mut wire = shared.connect(index).await?;
         wire.keeps_messages = true;
         if let Some(key) = find_at(&mut wire).await? {
             return Ok(Some((endpoint.clone(), key)));
@@ -39,14 +40,13 @@ pub async fn find_foreign_key(options: &Options) -> Result<Option<(String, Vec<u
     Ok(None)
 }
 
-async fn find_at(wire: &mut GrpcConnection) -> Result<Option<Vec<u8>>, String> {
+async fn find_at(wire: &mut GrpcConnection) -> Result<Option<Vec<u8>>, BenchError> {
     if first_key(wire, MARKER, b"").await?.is_none() {
         let key = first_key(wire, b"\0", b"\0").await?;
         if key.is_none() {
             let mut message = Vec::new();
             encode_put(&mut message, MARKER, b"");
-            let response = call(wire, PUT, &message).await.map_err(|error| error.to_string())?;
-            response.map_err(|failure| failure.message)?;
+            call(wire, PUT, &message).await??;
         }
         // Another benchmark may have marked the store meanwhile.
         if key.as_deref() != Some(MARKER) {
@@ -67,7 +67,7 @@ async fn first_key(
     wire: &mut GrpcConnection,
     from: &[u8],
     to: &[u8],
-) -> Result<Option<Vec<u8>>, String> {
+) -> Result<Option<Vec<u8>>, BenchError> {
     let request = pb::RangeRequest {
         key: from.to_vec().into(),
         range_end: to.to_vec().into(),
@@ -75,9 +75,7 @@ async fn first_key(
         keys_only: true,
         ..Default::default()
     };
-    let response =
-        call(wire, RANGE, &request.encode_to_vec()).await.map_err(|error| error.to_string())?;
-    let response = response.map_err(|failure| failure.message)?;
-    let response = pb::RangeResponse::decode(&response[..]).map_err(|error| error.to_string())?;
+    let response = call(wire, RANGE, &request.encode_to_vec()).await??;
+    let response = pb::RangeResponse::decode(&response[..])?;
     Ok(response.kvs.first().map(|kv| kv.key.to_vec()))
 }

@@ -4,6 +4,7 @@
 mod availability;
 mod chart;
 mod compare;
+mod error;
 mod fan_out;
 mod growth;
 mod histogram;
@@ -30,6 +31,7 @@ mod wire;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use error::BenchError;
 use norn_command::exit::{self, CommandError, CommandResult, bad_args, failed};
 use norn_command::flags::FlagKind::{Bool, Int, List, Text, Time};
 use norn_command::flags::{CliSpec, CommandLine, CommandSpec, Flag, ParseOutcome, flag};
@@ -234,7 +236,7 @@ fn parse_options(line: &CommandLine, kind: WorkloadKind) -> CommandResult<Option
     let options = Options {
         kind,
         endpoints,
-        tls: if is_tls { Some(Arc::new(files.load().or_else(bad_args)?)) } else { None },
+        tls: if is_tls { Some(Arc::new(files.connector().or_else(bad_args)?)) } else { None },
         clients: count("clients").max(1),
         conns: count("conns").max(1),
         key_bytes: count("key-bytes"),
@@ -356,12 +358,16 @@ fn refuse_live_store(options: &Options) -> CommandResult {
     }
 }
 
-fn error_exit(problem: String) -> CommandError {
+fn error_exit(problem: impl std::fmt::Display) -> CommandError {
     CommandError::new(exit::ERROR, problem)
 }
 
 /// Runs a command that finishes by itself, such as filling a store.
-async fn run_one_shot(name: &str, line: &CommandLine, options: &Options) -> Result<String, String> {
+async fn run_one_shot(
+    name: &str,
+    line: &CommandLine,
+    options: &Options,
+) -> Result<String, BenchError> {
     Ok(match name {
         "fill" => {
             let took = whole_store::fill(options).await?.as_secs_f64();

@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::error::BenchError;
+
 /// User and system time that a process has used so far.
 pub fn cpu_time(pid: u32) -> Option<Duration> {
     read_cpu_time(&format!("/proc/{pid}/stat"))
@@ -80,13 +82,13 @@ pub fn written_sum(pids: &[u32]) -> u64 {
 const PORTS: std::ops::Range<u32> = 13_000..32_000;
 
 /// A local URL with a port that is free at the moment.
-fn free_url(scheme: &str) -> Result<String, String> {
+fn free_url(scheme: &str) -> Result<String, BenchError> {
     static TRIED: AtomicU32 = AtomicU32::new(0);
     // Concurrent runs have similar PIDs, and start far apart.
     let (count, start) = (PORTS.end - PORTS.start, std::process::id() % 10_007 * 1_009);
     let next = |_| PORTS.start + (start + TRIED.fetch_add(1, Ordering::Relaxed)) % count;
     let is_free = |port: &u32| TcpListener::bind(format!("127.0.0.1:{port}")).is_ok();
-    let port = PORTS.map(next).find(is_free).ok_or("no free port on 127.0.0.1")?;
+    let port = PORTS.map(next).find(is_free).ok_or(BenchError::NoFreePort)?;
     Ok(format!("{scheme}://127.0.0.1:{port}"))
 }
 
@@ -108,10 +110,11 @@ const INSTABILITY_METRICS: [&str; 2] =
 const IS_LEADER_LINE: &str = "etcd_server_is_leader 1";
 
 /// Number of times that servers lost a leader or failed to send a heartbeat.
-pub fn count_leader_instability(endpoints: &[String]) -> Result<f64, String> {
+pub fn count_leader_instability(endpoints: &[String]) -> Result<f64, BenchError> {
     let mut sum = 0.0;
     for endpoint in endpoints {
-        let page = metrics(endpoint).map_err(|e| format!("{endpoint}: {e}"))?;
+        let page = metrics(endpoint)
+            .map_err(|source| BenchError::Metrics { endpoint: endpoint.clone(), source })?;
         let values = page.lines().filter_map(|line| line.split_once(' '));
         let missed = values.filter(|(name, _)| INSTABILITY_METRICS.contains(name));
         sum += missed.filter_map(|(_, value)| value.parse::<f64>().ok()).sum::<f64>();
@@ -152,10 +155,10 @@ struct Member {
 }
 
 impl Member {
-    fn new(name: &str, launch: &Launch) -> Result<Member, String> {
+    fn new(name: &str, launch: &Launch) -> Result<Member, BenchError> {
         let peer = free_url("http")?;
         let advertised_peer = match &launch.peer_proxy {
-            Some(start) => start(&peer).map_err(|e| format!("cannot start a proxy: {e}"))?,
+            Some(start) => start(&peer).map_err(BenchError::Proxy)?,
             None => peer.clone(),
         };
         Ok(Member {
@@ -175,11 +178,16 @@ const QUOTA_BYTES: &str = "8589934592";
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl LocalCluster {
-    pub fn start(binary: &Path, dir: &Path, nodes: usize) -> Result<Self, String> {
+    pub fn start(binary: &Path, dir: &Path, nodes: usize) -> Result<Self, BenchError> {
         Self::launch(binary, dir, nodes, Launch::default())
     }
 
-    pub fn launch(binary: &Path, dir: &Path, nodes: usize, launch: Launch) -> Result<Self, String> {
+    pub fn launch(
+        binary: &Path,
+        dir: &Path,
+        nodes: usize,
+        launch: Launch,
+    ) -> Result<Self, BenchError> {
         let mut members = Vec::new();
         for i in 0..nodes {
             members.push(Member::new(&format!("n{i}"), &launch)?);
@@ -194,8 +202,8 @@ impl LocalCluster {
     pub fn join(
         &mut self,
         name: &str,
-        add: impl FnOnce(&str) -> Result<(), String>,
-    ) -> Result<(), String> {
+        add: impl FnOnce(&str) -> Result<(), BenchError>,
+    ) -> Result<(), BenchError> {
         let member = Member::new(name, &self.launch)?;
         add(&member.advertised_peer)?;
         self.members.push(member);
@@ -203,7 +211,7 @@ impl LocalCluster {
     }
 
     /// Starts all members that are not running, and waits until they serve clients.
-    pub fn start_members(&mut self) -> Result<(), String> {
+    pub fn start_members(&mut self) -> Result<(), BenchError> {
         let cluster: Vec<String> =
             self.members.iter().map(|m| format!("{}={}", m.name, m.advertised_peer)).collect();
         let cluster = cluster.join(",");
@@ -246,7 +254,7 @@ impl LocalCluster {
                 .stdout(Stdio::null())
                 .stderr(Stdio::piped())
                 .spawn()
-                .map_err(|e| format!("{}: {e}", self.binary.display()))?;
+                .map_err(|source| BenchError::Spawn { binary: self.binary.clone(), source })?;
             let stderr = child.stderr.take().expect("stderr is piped");
             member.child = Some(child);
             let (ready_tx, name) = (ready_tx.clone(), member.name.clone());
@@ -262,15 +270,15 @@ impl LocalCluster {
                     last = line;
                 }
                 if !is_ready {
-                    let _ =
-                        ready_tx.send(Err(format!("{name} exited before it was ready: {last}")));
+                    let _ = ready_tx
+                        .send(Err(BenchError::Exited { member: name, last_log_line: last }));
                 }
             });
         }
         let deadline = Instant::now() + READY_TIMEOUT;
         for _ in 0..started {
             let left = deadline.saturating_duration_since(Instant::now());
-            ready.recv_timeout(left).map_err(|_| "server is not ready in time".to_owned())??;
+            ready.recv_timeout(left).map_err(|_| BenchError::NotReady)??;
         }
         Ok(())
     }
@@ -280,16 +288,17 @@ impl LocalCluster {
     }
 
     /// Puts the leader first in the list of members.
-    pub fn move_leader_first(&mut self) -> Result<(), String> {
+    pub fn move_leader_first(&mut self) -> Result<(), BenchError> {
         for index in 0..self.members.len() {
             let endpoint = &self.members[index].client;
-            let page = metrics(endpoint).map_err(|e| format!("{endpoint}: {e}"))?;
+            let page = metrics(endpoint)
+                .map_err(|source| BenchError::Metrics { endpoint: endpoint.clone(), source })?;
             if page.lines().any(|line| line == IS_LEADER_LINE) {
                 self.members.swap(0, index);
                 return Ok(());
             }
         }
-        Err("no member is the leader".to_owned())
+        Err(BenchError::NoLeader)
     }
 
     /// URLs with TLS. Their certificates are self-signed.

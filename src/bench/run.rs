@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 
+use crate::error::BenchError;
 use crate::histogram::Histogram;
 use crate::options::{Options, WorkloadKind};
 use crate::shared::RunState;
@@ -73,36 +74,35 @@ impl Report {
 }
 
 /// Runs a future to completion on its own runtime.
-pub fn block_on<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+pub fn block_on<T>(work: impl Future<Output = Result<T, BenchError>>) -> Result<T, BenchError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    LocalSet::new().block_on(&runtime.map_err(|e| e.to_string())?, work)
+    LocalSet::new().block_on(&runtime?, work)
 }
 
 /// Runs a load, and concurrently a function on another thread. The flag is set when the load has
 /// finished.
 pub fn run_with_background<T: Send>(
     load: &Options,
-    background: impl FnOnce(&AtomicBool) -> Result<T, String> + Send,
-) -> Result<(Report, T), String> {
+    background: impl FnOnce(&AtomicBool) -> Result<T, BenchError> + Send,
+) -> Result<(Report, T), BenchError> {
     let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let thread = scope.spawn(|| background(&is_done));
         let report = block_on(run_workload(load));
         is_done.store(true, Ordering::Relaxed);
-        let result =
-            thread.join().map_err(|_| "a thread of the load generator panicked".to_owned())?;
+        let result = thread.join().map_err(|_| BenchError::ThreadPanicked)?;
         Ok((report?, result?))
     })
 }
 
-pub async fn run_workload(options: &Options) -> Result<Report, String> {
+pub async fn run_workload(options: &Options) -> Result<Report, BenchError> {
     let shared = Rc::new(RunState::new(options));
     let mut tasks = Vec::new();
     let mut compactor: Option<JoinHandle<io::Result<()>>> = None;
     match options.kind {
         WorkloadKind::Watch => tasks.push(spawn_local(fan_out::run(Rc::clone(&shared)))),
         WorkloadKind::KeepAlive => {
-            lease::grant(&shared).await.map_err(|e| e.to_string())?;
+            lease::grant(&shared).await?;
             tasks = spawn_per_connection(&shared, lease::keep_alive);
         }
         WorkloadKind::Kube => {
@@ -113,7 +113,7 @@ pub async fn run_workload(options: &Options) -> Result<Report, String> {
             tasks = spawn_per_connection(&shared, kube::run_connection);
         }
         WorkloadKind::Nodes => {
-            let apiservers = nodes::fill(&shared).await.map_err(|e| e.to_string())?;
+            let apiservers = nodes::fill(&shared).await?;
             compactor = Some(spawn_local(kube::compact_periodically(
                 Rc::clone(&shared),
                 nodes::COMPACT_INTERVAL,
@@ -159,8 +159,8 @@ pub async fn run_workload(options: &Options) -> Result<Report, String> {
     }
     for task in tasks {
         match tokio::time::timeout(DRAIN_TIMEOUT, task).await {
-            Ok(Ok(Err(e))) => return Err(format!("connection: {e}")),
-            Ok(Err(e)) => return Err(e.to_string()),
+            Ok(Ok(Err(e))) => return Err(BenchError::Connection(e)),
+            Ok(Err(e)) => return Err(BenchError::Task(e)),
             _ => {}
         }
     }

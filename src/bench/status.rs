@@ -5,7 +5,8 @@ use loona_hpack::Decoder;
 use norn_client::Code;
 
 /// An error for the error table: the name of the code, and the start of the message.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub struct CallFailure {
     pub message: String,
     /// `None` if the server sent no gRPC status.

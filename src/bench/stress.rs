@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::error::BenchError;
 use crate::options::{Options, WorkloadKind};
 use crate::process::{LocalCluster, count_leader_instability};
 use crate::run::{Report, block_on, run_with_background, run_workload};
@@ -32,7 +33,7 @@ const OVERLOAD_CLIENTS: usize = 5000;
 const OVERLOAD_CONNS: usize = 100;
 /// How long the machine's own stalls are measured.
 const STALL_MEASUREMENT: Duration = Duration::from_secs(5);
-pub fn run(plan: &Plan) -> Result<Table, String> {
+pub fn run(plan: &Plan) -> Result<Table, BenchError> {
     let mut table = Table::new(plan.binaries.iter().map(|(name, _)| name.clone()).collect());
     for (nodes, title) in NODES {
         for (server, (name, binary)) in plan.binaries.iter().enumerate() {
@@ -68,7 +69,13 @@ impl ServerRound<'_> {
         }
     }
 
-    fn run(&mut self, plan: &Plan, binary: &Path, dir: &Path, nodes: usize) -> Result<(), String> {
+    fn run(
+        &mut self,
+        plan: &Plan,
+        binary: &Path,
+        dir: &Path,
+        nodes: usize,
+    ) -> Result<(), BenchError> {
         let held = machine::measure_stalls(STALL_MEASUREMENT);
         let watchers = "scheduler stalls before the run";
         self.add(&format!("{watchers} (share of time)"), "%", 100.0 * held.share);
@@ -130,7 +137,7 @@ impl ServerRound<'_> {
     }
 }
 
-fn compact_until_done(base: &Options, over: &AtomicBool) -> Result<(), String> {
+fn compact_until_done(base: &Options, over: &AtomicBool) -> Result<(), BenchError> {
     while !over.load(Ordering::Relaxed) {
         block_on(whole_store::compact(base))?;
         std::thread::sleep(COMPACT_INTERVAL);

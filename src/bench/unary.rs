@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use norn_proto::etcdserverpb as pb;
 use pb::compare::CompareResult;
 
+use crate::error::BenchError;
 use crate::options::WorkloadKind;
 use crate::requests::{
     GRANT, PUT, RANGE, RANGE_STREAM, TXN, append_bytes_field, compare_mod, encode, encode_put,
@@ -125,7 +126,7 @@ const IN_FLIGHT: usize = 16;
 pub async fn pipeline(
     wire: &mut GrpcConnection,
     calls: impl Iterator<Item = (&'static str, Vec<u8>)>,
-) -> Result<(), String> {
+) -> Result<(), BenchError> {
     let mut calls = calls.peekable();
     let mut in_flight = 0;
     let mut events = Vec::new();
@@ -139,10 +140,10 @@ pub async fn pipeline(
         if in_flight == 0 && calls.peek().is_none() {
             return Ok(());
         }
-        wire.exchange(&mut events).await.map_err(|e| e.to_string())?;
+        wire.exchange(&mut events).await?;
         for event in events.drain(..) {
             if let StreamEvent::End { outcome, .. } = event {
-                outcome.map_err(|failure| failure.message)?;
+                outcome?;
                 in_flight -= 1;
             }
         }

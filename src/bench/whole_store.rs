@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
+use crate::error::BenchError;
 use crate::histogram::Histogram;
 use crate::options::Options;
 use crate::process;
@@ -24,12 +25,12 @@ const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(60);
 const READ_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Writes keys `0..keys`, in large transactions.
-pub async fn fill(options: &Options) -> Result<Duration, String> {
+pub async fn fill(options: &Options) -> Result<Duration, BenchError> {
     let puts = (TXN_BYTES / (options.key_bytes + options.value_bytes + 32)) as u64;
     let puts = puts.clamp(1, TXN_PUTS_MAX);
     let shared = RunState::new(options);
     let begin = Instant::now();
-    let mut wire = shared.connect(0).await.map_err(|e| e.to_string())?;
+    let mut wire = shared.connect(0).await?;
     let txns = (0..options.keys).step_by(puts as usize).map(|first| {
         let keys = first..(first + puts).min(options.keys);
         let success = keys.map(|i| requests::op_put(&shared.key(i), &shared.value)).collect();
@@ -40,7 +41,7 @@ pub async fn fill(options: &Options) -> Result<Duration, String> {
 }
 
 /// Waits until a linearizable read of one key succeeds.
-pub async fn wait_for_first_read(options: &Options) -> Result<(), String> {
+pub async fn wait_for_first_read(options: &Options) -> Result<(), BenchError> {
     let start = Instant::now();
     let message = pb::RangeRequest { key: "k".into(), ..Default::default() }.encode_to_vec();
     let endpoint = &options.endpoints[0];
@@ -54,28 +55,27 @@ pub async fn wait_for_first_read(options: &Options) -> Result<(), String> {
         }
         tokio::time::sleep(READ_RETRY_INTERVAL).await;
     }
-    Err("no linearizable read within a minute".to_owned())
+    Err(BenchError::NoFirstRead)
 }
 
 /// Reads all keys as kube-apiserver does at startup: in one stream, or in pages if the server lacks
 /// `RangeStream`.
-pub async fn read_as_apiserver(options: &Options) -> Result<(), String> {
+pub async fn read_as_apiserver(options: &Options) -> Result<(), BenchError> {
     let shared = RunState::new(options);
-    let mut wire = shared.connect(0).await.map_err(|e| e.to_string())?;
+    let mut wire = shared.connect(0).await?;
     let range_end = bytes::Bytes::from_static(&[0]);
     let all = pb::RangeRequest { key: range_end.clone(), range_end, ..Default::default() };
     let streamed = call(&mut wire, requests::RANGE_STREAM, &all.encode_to_vec()).await;
-    match streamed.map_err(|e| e.to_string())? {
+    match streamed? {
         Ok(_) => return Ok(()),
         Err(failure) if failure.code == Some(norn_client::Code::Unimplemented) => {}
-        Err(failure) => return Err(failure.message),
+        Err(failure) => return Err(failure.into()),
     }
     wire.keeps_messages = true;
     let mut page = pb::RangeRequest { limit: PAGE, ..all };
     loop {
-        let response = call(&mut wire, RANGE, &page.encode_to_vec()).await;
-        let response = response.map_err(|e| e.to_string())?.map_err(|failure| failure.message)?;
-        let response = pb::RangeResponse::decode(&*response).map_err(|e| e.to_string())?;
+        let response = call(&mut wire, RANGE, &page.encode_to_vec()).await??;
+        let response = pb::RangeResponse::decode(&*response)?;
         // All pages are read at the revision of the first one.
         page.revision = page.revision.max(response.header.map_or(0, |header| header.revision));
         match response.kvs.last() {
@@ -86,28 +86,26 @@ pub async fn read_as_apiserver(options: &Options) -> Result<(), String> {
 }
 
 /// Compacts all past revisions.
-pub async fn compact(options: &Options) -> Result<(), String> {
+pub async fn compact(options: &Options) -> Result<(), BenchError> {
     let shared = RunState::new(options);
-    let mut wire = shared.connect(0).await.map_err(|e| e.to_string())?;
+    let mut wire = shared.connect(0).await?;
     wire.keeps_messages = true;
     let probe = pb::RangeRequest { key: "k".into(), ..Default::default() }.encode_to_vec();
-    let response = call(&mut wire, RANGE, &probe).await.map_err(|e| e.to_string())?;
-    let response =
-        pb::RangeResponse::decode(&*response.map_err(|f| f.message)?).map_err(|e| e.to_string())?;
+    let response = call(&mut wire, RANGE, &probe).await??;
+    let response = pb::RangeResponse::decode(&*response)?;
     let revision = response.header.map_or(0, |header| header.revision);
     let compact = pb::CompactionRequest { revision, physical: false }.encode_to_vec();
-    let compacted =
-        call(&mut wire, requests::COMPACT, &compact).await.map_err(|e| e.to_string())?;
-    compacted.map(|_| ()).map_err(|failure| failure.message)
+    call(&mut wire, requests::COMPACT, &compact).await??;
+    Ok(())
 }
 
 /// Adds a learner with the peer URL `peer`.
-pub async fn add_learner(options: &Options, peer: &str) -> Result<(), String> {
+pub async fn add_learner(options: &Options, peer: &str) -> Result<(), BenchError> {
     let shared = RunState::new(options);
-    let mut wire = shared.connect(0).await.map_err(|e| e.to_string())?;
+    let mut wire = shared.connect(0).await?;
     let add = pb::MemberAddRequest { peer_ur_ls: vec![peer.to_owned()], is_learner: true };
-    let added = call(&mut wire, requests::MEMBER_ADD, &add.encode_to_vec()).await;
-    added.map_err(|e| e.to_string())?.map(|_| ()).map_err(|failure| failure.message)
+    call(&mut wire, requests::MEMBER_ADD, &add.encode_to_vec()).await??;
+    Ok(())
 }
 
 pub struct SnapshotReport {
@@ -117,18 +115,18 @@ pub struct SnapshotReport {
 }
 
 /// Downloads a snapshot from the server and discards it.
-pub async fn download_snapshot(options: &Options) -> Result<SnapshotReport, String> {
+pub async fn download_snapshot(options: &Options) -> Result<SnapshotReport, BenchError> {
     let shared = RunState::new(options);
-    let mut wire = shared.connect(0).await.map_err(|e| e.to_string())?;
+    let mut wire = shared.connect(0).await?;
     let (start, cpu) = (Instant::now(), process::cpu_sum(&options.pids));
     let before = wire.received_bytes();
     wire.open_stream(SNAPSHOT, &[], true);
     let mut events = Vec::new();
     loop {
-        wire.exchange(&mut events).await.map_err(|e| e.to_string())?;
+        wire.exchange(&mut events).await?;
         for event in events.drain(..) {
             let StreamEvent::End { outcome, .. } = event else { continue };
-            outcome.map_err(|failure| failure.message)?;
+            outcome?;
             let bytes = wire.received_bytes() - before;
             let server_cpu = process::cpu_sum(&options.pids) - cpu;
             return Ok(SnapshotReport { bytes, took: start.elapsed(), server_cpu });
@@ -137,12 +135,9 @@ pub async fn download_snapshot(options: &Options) -> Result<SnapshotReport, Stri
 }
 
 /// Defragments while one client puts as fast as it can. Returns the latencies of the puts.
-pub async fn defragment(options: &Options) -> Result<Histogram, String> {
+pub async fn defragment(options: &Options) -> Result<Histogram, BenchError> {
     let shared = RunState::new(options);
-    let (mut writer, mut other) = (
-        shared.connect(0).await.map_err(|e| e.to_string())?,
-        shared.connect(0).await.map_err(|e| e.to_string())?,
-    );
+    let (mut writer, mut other) = (shared.connect(0).await?, shared.connect(0).await?);
     let mut puts = Histogram::default();
     let mut message = Vec::new();
     requests::encode_put(&mut message, b"written meanwhile", &shared.value);
@@ -154,10 +149,10 @@ pub async fn defragment(options: &Options) -> Result<Histogram, String> {
         let mut put = std::pin::pin!(put);
         tokio::select! {
             biased;
-            response = &mut put => response.map_err(|e| e.to_string())?.map_err(|f| f.message)?,
+            response = &mut put => response??,
             ended = &mut defragment => {
-                ended.map_err(|e| e.to_string())?.map_err(|f| f.message)?;
-                put.await.map_err(|e| e.to_string())?.map_err(|f| f.message)?;
+                ended??;
+                put.await??;
                 puts.record(start.elapsed());
                 return Ok(puts);
             }

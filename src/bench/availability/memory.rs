@@ -198,7 +198,7 @@ async fn advance_for(calls: &mut Pipeline, count: usize, limit: Duration) -> Res
 
 /// Keeps `count` reads in flight over TLS, and consumes the responses at the rate of a slow link.
 async fn read_slowly(endpoint: &str, count: usize, duration: Duration) -> Result<usize> {
-    let tls = Arc::new(TlsFiles { skip_verify: true, ..TlsFiles::default() }.load()?);
+    let tls = Arc::new(TlsFiles { skip_verify: true, ..TlsFiles::default() }.connector()?);
     let connection = GrpcConnection::connect(endpoint, Some(&tls)).await?;
     let mut reads = Pipeline::new(connection, RANGE, get_request(&data_key(0)));
     let began = Instant::now();

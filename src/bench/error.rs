@@ -1,0 +1,49 @@
+//! The reasons why a benchmark cannot be completed.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+
+use crate::status::CallFailure;
+
+#[derive(Debug, thiserror::Error)]
+pub enum BenchError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Call(#[from] CallFailure),
+    #[error(transparent)]
+    Decode(#[from] prost::DecodeError),
+    #[error(transparent)]
+    Tls(norn_client::Error),
+    #[error(transparent)]
+    Task(tokio::task::JoinError),
+    #[error("a thread of the load generator panicked")]
+    ThreadPanicked,
+    #[error("connection: {0}")]
+    Connection(#[source] io::Error),
+    #[error("{count} connections at once: {source}")]
+    Handshakes { count: usize, source: io::Error },
+    #[error("{endpoint}: {source}")]
+    Metrics { endpoint: String, source: io::Error },
+    #[error("no free port on 127.0.0.1")]
+    NoFreePort,
+    #[error("cannot start a proxy: {0}")]
+    Proxy(#[source] io::Error),
+    #[error("{}: {source}", binary.display())]
+    Spawn { binary: PathBuf, source: io::Error },
+    #[error("{member} exited before it was ready: {last_log_line}")]
+    Exited { member: String, last_log_line: String },
+    #[error("server is not ready in time")]
+    NotReady,
+    #[error("no member is the leader")]
+    NoLeader,
+    #[error("no linearizable read within a minute")]
+    NoFirstRead,
+    #[error("{count} leases take longer to grant than their {ttl} s")]
+    SlowGrants { count: u64, ttl: i64 },
+    #[error("{workload}: nothing succeeded: {errors:?}")]
+    NothingSucceeded { workload: String, errors: BTreeMap<String, u64> },
+    #[error("--only: no scenario contains {part:?}:\n{}", scenarios.join("\n"))]
+    UnknownScenario { part: String, scenarios: Vec<String> },
+}
