@@ -1,12 +1,15 @@
 //! The object stores that a `TARGET` can name.
 
 mod directory;
+mod error;
 mod s3;
 
 use std::path::PathBuf;
 use std::rc::Rc;
 
 use norn_archive::ports::ObjectStore;
+
+use self::error::OpenError;
 
 /// Whether a command writes to the store.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -15,11 +18,11 @@ pub enum Access {
     Write,
 }
 
-/// Opens a directory, or `s3://BUCKET/PREFIX`. The error does not repeat the target.
-pub fn open(target: &str, access: Access) -> Result<Rc<dyn ObjectStore>, String> {
-    let directory = |path: &str| -> Result<Rc<dyn ObjectStore>, String> {
+/// Opens a directory, or `s3://BUCKET/PREFIX`.
+pub fn open(target: &str, access: Access) -> Result<Rc<dyn ObjectStore>, OpenError> {
+    let directory = |path: &str| -> Result<Rc<dyn ObjectStore>, OpenError> {
         let opened = directory::Directory::open(PathBuf::from(path), access == Access::Write);
-        Ok(Rc::new(opened.map_err(|error| error.to_string())?))
+        Ok(Rc::new(opened?))
     };
     match target.split_once(':').map(|(scheme, rest)| (scheme.to_lowercase(), rest)) {
         Some((scheme, rest)) if scheme == "s3" => {
@@ -28,9 +31,7 @@ pub fn open(target: &str, access: Access) -> Result<Rc<dyn ObjectStore>, String>
         Some((scheme, rest)) if scheme == "file" && rest.starts_with("///") => {
             directory(&rest[2..])
         }
-        Some((_, rest)) if rest.starts_with("//") => {
-            Err("expected a directory, or s3://BUCKET/PREFIX".to_owned())
-        }
+        Some((_, rest)) if rest.starts_with("//") => Err(OpenError::UnknownScheme),
         _ => directory(target),
     }
 }

@@ -12,6 +12,8 @@ use object_store::path::Path;
 use object_store::{ClientConfigKey, Error, ObjectStore as _, ObjectStoreExt as _};
 use object_store::{PutMode, RetryConfig};
 
+use super::error::OpenError;
+
 /// Retries within one operation. They are few and short, because the follower retries by itself,
 /// and reports each failure.
 const RETRIES_MAX: usize = 3;
@@ -30,11 +32,11 @@ pub struct Bucket {
 
 impl Bucket {
     /// Opens `BUCKET/PREFIX`, without a request.
-    pub fn open(location: &str) -> Result<Bucket, String> {
+    pub fn open(location: &str) -> Result<Bucket, OpenError> {
         let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
         if bucket.is_empty() || !bucket.chars().all(is_allowed) {
-            return Err("expected s3://BUCKET/PREFIX; AWS_ENDPOINT_URL names the server".to_owned());
+            return Err(OpenError::InvalidBucket);
         }
         let retry = RetryConfig {
             max_retries: RETRIES_MAX,
@@ -57,14 +59,11 @@ impl Bucket {
             match url.as_ref().and_then(http::Uri::scheme_str) {
                 Some("http") => builder = builder.with_allow_http(true),
                 Some("https") => {}
-                _ => return Err("AWS_ENDPOINT_URL must be an http:// or https:// URL".to_owned()),
+                _ => return Err(OpenError::InvalidEndpoint),
             }
         }
-        let prefix = Path::parse(prefix).map_err(|error| error.to_string())?;
-        Ok(Bucket {
-            client: builder.build().map_err(|error| describe(&error).to_string())?,
-            prefix,
-        })
+        let prefix = Path::parse(prefix)?;
+        Ok(Bucket { client: builder.build().map_err(|error| describe(&error))?, prefix })
     }
 
     fn path(&self, name: &str) -> Path {
@@ -74,7 +73,7 @@ impl Bucket {
 
 /// Without other credentials, the library asks the instance metadata service, even if the variable
 /// that forbids it is set.
-fn check_credentials(builder: &AmazonS3Builder) -> Result<(), String> {
+fn check_credentials(builder: &AmazonS3Builder) -> Result<(), OpenError> {
     let has = |key| builder.get_config_value(&key).is_some();
     let has_credentials = has(Key::AccessKeyId)
         || has(Key::SecretAccessKey)
@@ -85,8 +84,7 @@ fn check_credentials(builder: &AmazonS3Builder) -> Result<(), String> {
     let is_disabled = is_disabled.is_ok_and(|value| value.eq_ignore_ascii_case("true"));
     // The library does not read profiles, and the instance's role would be another identity.
     if !has_credentials && (is_disabled || std::env::var_os("AWS_PROFILE").is_some()) {
-        let remedy = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; profiles are not read";
-        return Err(format!("no credentials: {remedy}"));
+        return Err(OpenError::NoCredentials);
     }
     Ok(())
 }
