@@ -106,7 +106,7 @@ async fn serve(mut options: Options, log: Rc<Log>) -> Result<(), String> {
     }
     task::spawn_local(member_health::monitor(Rc::clone(&proxy.calls.upstream)));
     log.info("started gRPC proxy", &[("address", (&options.listen).into())]);
-    crate::serve::notify_systemd();
+    crate::serve::systemd::notify_systemd();
     connections::accept(proxy, listener, limiter).await;
     Ok(())
 }

@@ -102,7 +102,7 @@ pub async fn serve(options: Options, log: Log) -> Result<(), String> {
         .await
         .map_err(|error| format!("listen tcp {}: {error}", options.listen))?;
     log.info("ready to proxy client requests", &[("endpoints", endpoints.as_slice().into())]);
-    crate::serve::notify_systemd();
+    crate::serve::systemd::notify_systemd();
     let endpoint = |address| Endpoint { address, is_active: Cell::new(true) };
     let endpoints: Rc<[Endpoint]> = endpoints.into_iter().map(endpoint).collect();
     let log = Rc::new(log);

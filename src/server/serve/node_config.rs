@@ -1,0 +1,56 @@
+//! Derives the node's configuration from the member's.
+
+use norn_node::{Config, Limits, WatchLimits};
+
+use crate::config::MemberConfig;
+use crate::platform::runtime::time::{self, Instant};
+use crate::platform::runtime::{self};
+
+/// Builds the node's configuration, except for [`Config::start`].
+pub(super) fn node_config(config: &MemberConfig, started: Instant) -> Config {
+    let zero = time::unix().saturating_sub(started.elapsed());
+    let first_url = config.advertise_peer_urls.first().map_or("", |url| url.as_str());
+    let (defaults, budget) = (Config::new(&config.name, first_url), config.memory_budget_bytes());
+    runtime::adjust_config(Config {
+        asks_founders: true,
+        force_new_cluster: config.force_new_cluster,
+        peer_urls: config.advertise_peer_urls.clone(),
+        client_urls: config.advertise_client_urls.clone(),
+        tick_ms: config.tick_ms,
+        election_ticks: config.election_ticks,
+        tick_advance: config.tick_advance,
+        pre_vote: config.pre_vote,
+        strict_reconfig_check: config.strict_reconfig_check,
+        learners_max: config.learners_max,
+        quota_bytes: config.quota_bytes,
+        request_bytes_max: config.request_bytes_max,
+        txn_ops_max: config.txn_ops_max,
+        snapshot_count: config.snapshot_count,
+        catch_up_entries: config.catch_up_entries,
+        // etcd also trims its log with every snapshot.
+        memory_entries: defaults.memory_entries.min(config.snapshot_count),
+        wals_max: config.wals_max,
+        snapshots_max: config.snapshots_max,
+        auto_compaction: config.auto_compaction,
+        compact_records: config.compact_records,
+        compact_pause_ms: config.compact_pause_ms,
+        watch_progress_interval_ms: config.watch_progress_interval_ms,
+        // What writes leave behind in memory must not outgrow a small budget.
+        limits: Limits {
+            log_bytes: defaults.limits.log_bytes.min(budget / 4),
+            unwritten_bytes: defaults.limits.unwritten_bytes.min(budget / 4),
+            ..defaults.limits
+        },
+        watch_limits: WatchLimits {
+            // All streams together then hold at most an eighth of the budget.
+            bytes_in_flight: defaults.watch_limits.bytes_in_flight.min(budget / 64),
+            ..defaults.watch_limits
+        },
+        lease_checkpoint: config.lease_checkpoint,
+        auth_token_ttl_ms: config.auth_token_ttl_ms,
+        downgrade_check_ms: config.downgrade_check_ms,
+        seed: runtime::seed(),
+        unix_ms_at_zero: u64::try_from(zero.as_millis()).unwrap_or(0),
+        ..defaults
+    })
+}

@@ -1,0 +1,200 @@
+//! Stops a member: on request, after a failure or its removal, or to repair its store.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use norn_node::NodeInput;
+use norn_storage::DiskError;
+
+use super::{ProcessExit, RunOutcome};
+use crate::config::MemberConfig;
+use crate::event_loop::{Core, Phase};
+use crate::log::{Level, Value};
+use crate::platform::runtime::signal::ShutdownSignals;
+use crate::platform::runtime::sync::watch;
+use crate::platform::runtime::{self, time};
+use crate::serve::owner::EmbedderLink;
+
+/// How long shutdown waits for another member to take over leadership.
+const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// How long shutdown waits for calls in flight, in addition to two election timeouts. This is
+/// etcd's request timeout.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for connections to write their last responses.
+const LINGER: Duration = Duration::from_millis(200);
+
+/// Added to etcd's advice to remove the data directory, which is not enough on its own: with its
+/// original flags, the member would come back as the one that was removed.
+const REJOIN_HINT: &str = "to join again it must be added (nornctl member add), and started with an empty data-dir and --initial-cluster-state=existing";
+
+/// What may ask a member to stop: the program that embeds it, or else a signal.
+pub(super) struct ShutdownTrigger<'a> {
+    pub(super) owner: Option<&'a EmbedderLink>,
+    pub(super) signals: &'a mut Option<ShutdownSignals>,
+}
+
+impl ShutdownTrigger<'_> {
+    /// Installs the signal handlers, unless the member is embedded.
+    pub(super) fn catch_signals(&mut self) -> std::io::Result<()> {
+        if self.owner.is_none() && self.signals.is_none() {
+            *self.signals = Some(ShutdownSignals::catch()?);
+        }
+        Ok(())
+    }
+
+    /// Completes when the member is asked to stop. Returns the signal's number and name.
+    pub(super) async fn requested(&mut self) -> Option<(i32, &'static str)> {
+        match (self.owner, &mut *self.signals) {
+            (Some(owner), _) => {
+                owner.stopped().await;
+                None
+            }
+            (None, Some(signals)) => Some(signals.next().await),
+            (None, None) => std::future::pending().await,
+        }
+    }
+}
+
+/// Waits until a serving member must stop, and stops it. `stop` closes its connections.
+pub(super) async fn run_until_stopped(
+    core: &Rc<Core>,
+    config: &MemberConfig,
+    stop: &watch::Sender<bool>,
+    mut trigger: ShutdownTrigger<'_>,
+) -> Result<RunOutcome, DiskError> {
+    let (owner, mut phase) = (trigger.owner, core.phase());
+    let signal = runtime::select! {
+        signal = trigger.requested() => signal,
+        phase = phase.wait_for(|phase| matches!(phase, Phase::Removed | Phase::Failed(_))) => {
+            let end = phase.ok().and_then(|phase| outcome_for_phase(core, &phase, owner));
+            // Redirect clients to the other members. A request that a removed member forwarded to
+            // the leader may have been applied, but this member will never find out.
+            stop.send_replace(true);
+            core.fail_pending_calls();
+            time::sleep(LINGER).await;
+            return Ok(close_after_failure(core, end.unwrap_or(RunOutcome::Exit(ProcessExit::Code(1)))));
+        }
+        () = core.repairs.restart.notified() => {
+            shut_down(core, stop, config).await;
+            core.write_restart_markers(true)?;
+            return Ok(RunOutcome::Restart);
+        }
+    };
+    if let Some((_, name)) = signal {
+        core.log.info("received signal; shutting down", &[("signal", name.into())]);
+    }
+    shut_down(core, stop, config).await;
+    Ok(RunOutcome::Exit(match signal {
+        Some((number, _)) if std::process::id() != 1 => ProcessExit::Signal(number),
+        _ => ProcessExit::Code(0),
+    }))
+}
+
+/// Closes a server that has failed or was removed, and writes the markers for the next start.
+pub(super) fn close_after_failure(core: &Core, exit: RunOutcome) -> RunOutcome {
+    core.close();
+    let Err(error) = core.write_restart_markers(false) else { return exit };
+    let error = error.to_string();
+    core.log.line(
+        Level::Fatal,
+        None,
+        "failed to record the failure",
+        &[("error", (&error).into())],
+    );
+    RunOutcome::Exit(ProcessExit::Code(1))
+}
+
+/// Logs a terminal phase and returns its outcome, or `None` if the server keeps running.
+pub(super) fn outcome_for_phase(
+    core: &Core,
+    phase: &Phase,
+    owner: Option<&EmbedderLink>,
+) -> Option<RunOutcome> {
+    let log = &core.log;
+    let damage = core.with_node(|node| node.store_damage()).map(|damage| damage.to_string());
+    match phase {
+        Phase::Removed => {
+            let text = "the member has been permanently removed from the cluster";
+            log.error("server error", &[("error", text.into())]);
+            log.warn("data-dir used by this member must be removed", &[]);
+            log.warn(REJOIN_HINT, &[]);
+            if let Some(owner) = owner {
+                owner.report_failure(text);
+            }
+            Some(RunOutcome::Exit(ProcessExit::Code(0)))
+        }
+        Phase::Failed(_) if damage.is_some() => {
+            core.disk_metrics.repair.record_damage();
+            log.error(
+                "a read has found a damaged file",
+                &[("error", (&damage.unwrap_or_default()).into())],
+            );
+            Some(RunOutcome::Restart)
+        }
+        Phase::Failed(reason) => {
+            log.line(Level::Fatal, None, "server stopped", &[("error", reason.into())]);
+            if let Some(owner) = owner {
+                owner.report_failure(reason);
+            }
+            Some(RunOutcome::Exit(ProcessExit::Code(1)))
+        }
+        Phase::Starting | Phase::Serving => None,
+    }
+}
+
+async fn shut_down(core: &Rc<Core>, stop: &watch::Sender<bool>, config: &MemberConfig) {
+    let log = &core.log;
+    let fields = [
+        ("name", Value::from(&config.name)),
+        ("data-dir", Value::Text(&config.data_dir.to_string_lossy())),
+        ("advertise-peer-urls", config.advertise_peer_urls.as_slice().into()),
+        ("advertise-client-urls", config.advertise_client_urls.as_slice().into()),
+    ];
+    log.info("closing etcd server", &fields);
+    stop.send_replace(true);
+    transfer_leadership(core).await;
+    let drained = async {
+        while core.has_calls_in_flight() {
+            time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    let timeout = DRAIN_TIMEOUT
+        + Duration::from_millis(2 * config.tick_ms * u64::from(config.election_ticks));
+    if time::timeout(timeout, drained).await.is_err() {
+        log.warn("some calls did not finish in time and were aborted", &[]);
+    }
+    time::sleep(LINGER).await;
+    if let Some(telemetry) = core.telemetry() {
+        let _ = time::timeout(LEADER_TRANSFER_TIMEOUT, telemetry.close()).await;
+    }
+    core.close();
+    log.info("closed etcd server", &fields);
+}
+
+async fn transfer_leadership(core: &Core) {
+    let log = &core.log;
+    let local = format!("{:x}", core.transport.id());
+    let is_leader = core.with_node(|node| node.is_leader());
+    let voters = core.with_node(|node| node.members().voters().count());
+    if !is_leader {
+        let fields = [("local-member-id", Value::Text(&local))];
+        log.info("skipped leadership transfer; local server is not leader", &fields);
+    } else if voters == 1 {
+        let fields = [("local-member-id", Value::Text(&local))];
+        log.info("skipped leadership transfer for single voting member cluster", &fields);
+    } else {
+        core.enqueue(NodeInput::TransferLeadership);
+        let transferred = async {
+            while core.with_node(|node| node.is_leader() || !node.has_leader()) {
+                time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        match time::timeout(LEADER_TRANSFER_TIMEOUT, transferred).await {
+            Ok(()) => log.info("leadership transfer finished", &[]),
+            Err(_) => log.warn(
+                "leadership transfer failed",
+                &[("error", "etcdserver: unhealthy cluster".into())],
+            ),
+        }
+    }
+}
