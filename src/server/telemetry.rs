@@ -1,6 +1,8 @@
-//! Telemetry for operators: metrics, request tracing, load by client, and the audit log.
+//! Telemetry for operators: metrics, request tracing, load by client, and the slow and audit
+//! logs.
 
 pub(crate) mod activity;
 pub(crate) mod audit;
 pub mod metrics;
+pub(crate) mod slow_log;
 pub(crate) mod spans;

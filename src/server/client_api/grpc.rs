@@ -304,7 +304,7 @@ async fn dispatch(mut stream_request: RequestStream, needs_leader: bool) -> Resu
             Ok(Reply::Message(response)) => Some(response.len()),
             _ => None,
         };
-        caller.log_composite_request(
+        caller.slow_log.log_composite_request(
             (*at, *remote),
             began.elapsed(),
             request_bytes,

@@ -15,7 +15,7 @@ use norn_proto::nornpb::top_request::Order;
 
 use super::Core;
 use super::auditing::Auditing;
-use super::slow_work::{CompletedCall, ResponseStats};
+use super::outputs::CompletedCall;
 use crate::connections::grpc_methods::{ROUTES, Route};
 use crate::connections::reply::{Body, BodyPart, FRAME_HEAD_BYTES, frame_lengths};
 use crate::connections::traffic::ListenerKind;
@@ -23,6 +23,7 @@ use crate::platform::runtime::time;
 use crate::telemetry::activity::{Activity, OpenConnection, Usage, request_key};
 use crate::telemetry::audit::Origin;
 use crate::telemetry::metrics::RequestInfo;
+use crate::telemetry::slow_log::ResponseStats;
 
 #[derive(Default)]
 pub(super) struct Diagnostics {

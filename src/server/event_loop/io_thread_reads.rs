@@ -8,13 +8,13 @@ use bytes::Bytes;
 use norn_node::{Credentials, Method};
 
 use super::Core;
-use super::slow_work::ResponseStats;
 use crate::connections::grpc_methods::{ROUTES, Route};
 use crate::connections::messages::{BarrierResult, ServedRead};
 use crate::connections::threads::ReadService;
 use crate::connections::threads::shared_node::SharedNode;
 use crate::platform::runtime::task;
 use crate::telemetry::metrics::RequestInfo;
+use crate::telemetry::slow_log::ResponseStats;
 
 impl ReadService for Core {
     fn node(&self) -> Option<Arc<SharedNode>> {
@@ -46,7 +46,7 @@ impl ReadService for Core {
             let stats =
                 read.response.map(|(bytes, count)| ResponseStats { bytes, count, succeeded: true });
             let info = info.with_remote(read.remote);
-            self.log_request_that_took(read.took, &info, stats);
+            self.slow_log.log_request_that_took(read.took, &info, stats);
             self.count_request((route, read.remote), &Credentials::None, &read.request);
             self.count_response(&info, stats);
         }

@@ -14,7 +14,6 @@ use norn_knobs::Knob;
 use norn_node::{CallId, ChunkedRange, Code, Error, Method, NodeInput, RangeStep};
 
 use super::pending_calls::Waiter;
-use super::slow_work::ResponseStats;
 use super::streamed_calls::StreamedCalls;
 use super::{Core, UnaryResponder};
 use crate::admission::budget::{SortMemory, Use};
@@ -25,6 +24,7 @@ use crate::connections::threads::response_reader::{PrefetchBackoff, ResponseRead
 use crate::platform::runtime::sync::{Semaphore, mpsc};
 use crate::platform::runtime::{self, run_on_helper, task, time};
 use crate::telemetry::metrics::RequestInfo;
+use crate::telemetry::slow_log::ResponseStats;
 
 /// Maximum number of chunks queued for the connection, per response.
 const QUEUED_CHUNKS_MAX: usize = 2;
@@ -104,7 +104,7 @@ pub(super) fn spawn(core: &Rc<Core>, unread: UnreadResponse) {
                 if let Waiter::Client(UnaryResponder { call, .. }) = waiter {
                     core.grpc_metrics.borrow_mut().record_handled(call, Code::Canceled as u8);
                 }
-                return core.log_request(&info, None);
+                return core.slow_log.log_request(&info, None);
             }
         };
         finish(core, waiter, &info, response);
@@ -168,7 +168,7 @@ async fn read_if_short(
 
 fn finish(core: &Core, waiter: Waiter, info: &RequestInfo, response: Result<Bytes, Error>) {
     let stats = response.as_ref().ok().map(|bytes| ResponseStats::of(info.method(), bytes));
-    core.log_request(info, stats);
+    core.slow_log.log_request(info, stats);
     core.count_response(info, stats);
     match waiter {
         Waiter::Client(responder) => {
@@ -193,11 +193,13 @@ async fn read_long(
                 let (stats, end) =
                     run_on_helper(stream_response(reader, info.method(), range, parts)).await;
                 let end = end.map(|end| core.check_read_result(end));
-                return core.log_request(&info, stats.filter(|_| matches!(end, Some(Ok(())))));
+                return core
+                    .slow_log
+                    .log_request(&info, stats.filter(|_| matches!(end, Some(Ok(())))));
             }
             let response = runtime::select! {
                 response = run_on_helper(collect_response(reader, range)) => response,
-                () = waiter.closed() => return core.log_request(&info, None),
+                () = waiter.closed() => return core.slow_log.log_request(&info, None),
             };
             return finish(core, Waiter::Task(waiter), &info, core.check_read_result(response));
         }
@@ -206,7 +208,7 @@ async fn read_long(
     let body = core.count_long_response(&info, Body::Stream(parts));
     task::spawn_local(http2_stream::send(respond, grpc_response(body)));
     let (stats, end) = run_on_helper(stream_response(reader, info.method(), range, sender)).await;
-    core.log_request(&info, stats.filter(|_| matches!(end, Some(Ok(())))));
+    core.slow_log.log_request(&info, stats.filter(|_| matches!(end, Some(Ok(())))));
     if let Some(stats) = stats {
         core.grpc_metrics.borrow_mut().record_sent(call.route, stats.bytes);
     }

@@ -1,49 +1,43 @@
 //! Slow-operation log lines, worded as in etcd because operators search for them.
 
+mod request_text;
+
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::time::Duration;
 
-use norn_node::{CallId, Error, Method};
+use norn_node::Method;
 
-use super::Core;
-use super::request_text::{count_operations, describe_request};
+use self::request_text::{count_operations, describe_request};
+use crate::config::MemberConfig;
 use crate::connections::grpc_methods::{ROUTES, Route};
 use crate::formats::response_count::{deleted_count, has_succeeded, range_count};
-use crate::log::Level;
+use crate::log::{Level, Log};
 use crate::platform::runtime::time;
-use crate::telemetry::metrics::RequestInfo;
+use crate::telemetry::metrics::{DiskMetrics, RequestInfo};
 
 /// A WAL sync that takes longer than this indicates disk trouble.
 const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// Durations above which an operation is logged as slow.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct SlowLogThresholds {
-    pub(super) apply: Duration,
-    pub(super) request: Duration,
-}
-
-/// A call that a turn has completed.
-pub(super) struct CompletedCall {
-    pub(super) token: CallId,
-    pub(super) info: RequestInfo,
-    pub(super) result: Result<ResponseStats, Error>,
-    /// False for a long range, whose response is read after the turn and logged then.
-    pub(super) is_complete: bool,
+/// Logs operations that take longer than their threshold.
+pub(crate) struct SlowLog {
+    log: Rc<Log>,
+    apply_threshold: Duration,
+    request_threshold: Duration,
 }
 
 /// What the log says about a response.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct ResponseStats {
-    pub(super) bytes: usize,
+pub(crate) struct ResponseStats {
+    pub(crate) bytes: usize,
     /// Number of keys in the range, or of deleted keys.
-    pub(super) count: i64,
+    pub(crate) count: i64,
     /// Whether the comparisons of a transaction held.
-    pub(super) succeeded: bool,
+    pub(crate) succeeded: bool,
 }
 
 impl ResponseStats {
-    pub(super) fn of(method: Method, response: &[u8]) -> ResponseStats {
+    pub(crate) fn of(method: Method, response: &[u8]) -> ResponseStats {
         let count = match method {
             Method::Range => range_count(response),
             Method::DeleteRange => deleted_count(response),
@@ -66,20 +60,36 @@ struct RequestStats {
     response: Option<ResponseStats>,
 }
 
-impl Core {
+impl SlowLog {
+    pub(crate) fn new(log: Rc<Log>, config: &MemberConfig) -> SlowLog {
+        SlowLog {
+            log,
+            apply_threshold: Duration::from_millis(config.warning_apply_ms),
+            request_threshold: Duration::from_millis(config.warning_request_ms),
+        }
+    }
+
+    /// The duration from which a request is logged.
+    pub(crate) fn threshold(&self) -> Duration {
+        if self.log.is_enabled(Level::Debug) { Duration::ZERO } else { self.request_threshold }
+    }
+
     /// Logs slow work after a turn. `apply` is the time per applied request, and `completed` lists
     /// the calls that the turn completed.
-    pub(super) fn log_slow_turn(&self, apply: Option<Duration>, completed: &[CompletedCall]) {
-        if let Some(took) = apply.filter(|took| *took > self.slow_log_thresholds.apply) {
-            let (took, expected) = (
-                norn_go::format_duration(took),
-                norn_go::format_duration(self.slow_log_thresholds.apply),
-            );
+    pub(crate) fn log_turn<'a>(
+        &self,
+        apply: Option<Duration>,
+        mut completed: impl ExactSizeIterator<Item = &'a RequestInfo>,
+        disk: &DiskMetrics,
+    ) {
+        if let Some(took) = apply.filter(|took| *took > self.apply_threshold) {
+            let (took, expected) =
+                (norn_go::format_duration(took), norn_go::format_duration(self.apply_threshold));
             // If several requests were applied together, it is unknown which of them took the time.
-            let request = match completed {
-                [CompletedCall { info, .. }] => describe_request(info.method(), info.body()),
-                [] => "from another member, or the cluster's own".to_owned(),
-                several => format!("one of {}", several.len()),
+            let request = match (completed.len(), completed.next()) {
+                (1, Some(info)) => describe_request(info.method(), info.body()),
+                (0, _) => "from another member, or the cluster's own".to_owned(),
+                (count, _) => format!("one of {count}"),
             };
             let fields = [
                 ("took", (&took).into()),
@@ -88,7 +98,7 @@ impl Core {
             ];
             self.log.warn("apply request took too long", &fields);
         }
-        if let Some(took) = self.disk_metrics.take_slow_sync(SLOW_SYNC_THRESHOLD) {
+        if let Some(took) = disk.take_slow_sync(SLOW_SYNC_THRESHOLD) {
             let (took, expected) =
                 (norn_go::format_duration(took), norn_go::format_duration(SLOW_SYNC_THRESHOLD));
             let fields = [("took", (&took).into()), ("expected-duration", (&expected).into())];
@@ -98,11 +108,11 @@ impl Core {
 
     /// Logs a request to the node if it was slow, or if the log level is debug. `response` is
     /// `None` if it failed.
-    pub(super) fn log_request(&self, info: &RequestInfo, response: Option<ResponseStats>) {
+    pub(crate) fn log_request(&self, info: &RequestInfo, response: Option<ResponseStats>) {
         self.log_request_that_took(info.elapsed(), info, response);
     }
 
-    pub(super) fn log_request_that_took(
+    pub(crate) fn log_request_that_took(
         &self,
         took: Duration,
         info: &RequestInfo,
@@ -148,7 +158,7 @@ impl Core {
     }
 
     fn request_log_level(&self, took: Duration) -> Option<Level> {
-        let is_slow = took > self.slow_log_thresholds.request;
+        let is_slow = took > self.request_threshold;
         Some(if is_slow { Level::Warn } else { Level::Debug })
             .filter(|level| self.log.is_enabled(*level))
     }

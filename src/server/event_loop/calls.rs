@@ -1,0 +1,162 @@
+//! Submits unary calls to the node, for clients and for the server itself.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use norn_node::{CallId, Credentials, Error, Method, NodeInput, Time};
+
+use super::pending_calls::{self, Waiter};
+use super::{Core, UnaryResponder};
+use crate::admission::fair_queue::Client;
+use crate::platform::runtime::sync::oneshot;
+use crate::telemetry::metrics::RequestInfo;
+use crate::telemetry::spans;
+
+/// Cancels a call when its future is dropped.
+struct CancelOnDrop<'a> {
+    core: &'a Core,
+    token: CallId,
+    is_done: bool,
+}
+
+impl Drop for CancelOnDrop<'_> {
+    fn drop(&mut self) {
+        if !self.is_done {
+            self.core.outbox.borrow_mut().calls.take(self.token);
+            self.core.enqueue(NodeInput::Cancel { id: self.token });
+        }
+    }
+}
+
+impl Core {
+    /// Submits a request on behalf of the server itself. Request and response are encoded protobuf
+    /// messages.
+    pub async fn call(&self, method: Method, body: Bytes) -> Result<Bytes, Error> {
+        self.call_as(Credentials::Server, method, body).await
+    }
+
+    pub async fn call_as(
+        &self,
+        by: Credentials,
+        method: Method,
+        body: Bytes,
+    ) -> Result<Bytes, Error> {
+        self.call_from(None, by, method, body).await
+    }
+
+    /// Like [`call_as`](Self::call_as), for the client at `remote`.
+    pub(crate) async fn call_from(
+        &self,
+        remote: Option<SocketAddr>,
+        by: Credentials,
+        method: Method,
+        body: Bytes,
+    ) -> Result<Bytes, Error> {
+        self.call_with_token(remote, by, method, body, |_| {}).await
+    }
+
+    /// Like [`call_from`](Self::call_from). `on_start` gets the ID of the call.
+    pub(super) async fn call_with_token(
+        &self,
+        remote: Option<SocketAddr>,
+        by: Credentials,
+        method: Method,
+        body: Bytes,
+        on_start: impl FnOnce(CallId),
+    ) -> Result<Bytes, Error> {
+        let (sender, receiver) = oneshot::channel();
+        let info = RequestInfo::new(method, &body).with_body(&body).with_remote(remote);
+        let info = info.with_caller(&by, self.current_origin());
+        let client = self.client_at(info.remote());
+        let added = self.add_call(&client, Waiter::Task(sender), info, None);
+        let Ok(token) = added else { return Err(Error::TooManyRequests) };
+        on_start(token);
+        let mut guard = CancelOnDrop { core: self, token, is_done: false };
+        self.input_from(&client, NodeInput::Call { id: token, method, body, credentials: by });
+        let result = receiver.await;
+        guard.is_done = true;
+        result.unwrap_or(Err(Error::Stopped))
+    }
+
+    /// Registers a call. It is rejected if backpressure has not kept its connection's requests
+    /// within the memory budget.
+    pub(super) fn add_call(
+        &self,
+        client: &Rc<Client>,
+        waiter: Waiter,
+        info: RequestInfo,
+        deadline: Option<Time>,
+    ) -> Result<CallId, Waiter> {
+        if info.method() != Method::LeaseKeepAlive && client.must_reject_calls() {
+            return Err(waiter);
+        }
+        self.outbox.borrow_mut().calls.add_for(Some(client.begin_call()), waiter, info, deadline)
+    }
+
+    /// Submits a client request to the node. The turn that produces the result sends it through the
+    /// responder. The client gets an error after `timeout`.
+    pub fn submit(
+        &self,
+        by: Credentials,
+        method: Method,
+        body: Bytes,
+        timeout: Option<Duration>,
+        response: UnaryResponder,
+    ) {
+        self.submit_traced(by, method, body, timeout, response, (None, None));
+    }
+
+    pub(crate) fn submit_traced(
+        &self,
+        by: Credentials,
+        method: Method,
+        body: Bytes,
+        timeout: Option<Duration>,
+        response: UnaryResponder,
+        (remote, span): (Option<SocketAddr>, Option<spans::SampledRequest>),
+    ) {
+        if self.is_removed() || self.must_redirect(method) {
+            return response.redirect_to_other_member(&self.grpc_metrics);
+        }
+        let deadline =
+            timeout.map(|after| pending_calls::client_deadline(self.started.elapsed(), after));
+        let info = RequestInfo::new(method, &body).with_body(&body).with_remote(remote);
+        let info = info.with_caller(&by, self.current_origin());
+        let client = response.respond.client().cloned().unwrap_or_else(|| self.client_at(remote));
+        let added = self.add_call(&client, Waiter::Client(response), info, deadline);
+        match added {
+            Ok(token) => {
+                if let (Some(telemetry), Some(request)) = (self.telemetry(), span) {
+                    telemetry.track(token, request);
+                }
+                self.input_from(
+                    &client,
+                    NodeInput::Call { id: token, method, body, credentials: by },
+                );
+            }
+            Err(Waiter::Client(response)) => {
+                response.finish(&self.grpc_metrics, Err(Error::TooManyRequests.into()));
+            }
+            Err(Waiter::Task(_)) => unreachable!("it was a client"),
+        }
+    }
+
+    /// Whether any call or snapshot export is in progress.
+    pub fn has_calls_in_flight(&self) -> bool {
+        !self.outbox.borrow().calls.is_empty()
+            || self.long_ranges.are_running()
+            || self.with_node(|node| node.export_count()) > 0
+    }
+
+    /// Fails all pending client calls with `Error::Stopped`.
+    pub fn fail_pending_calls(&self) {
+        let calls = self.outbox.borrow_mut().calls.take_all();
+        for waiter in calls.into_waiters() {
+            if let Waiter::Client(response) = waiter {
+                response.finish(&self.grpc_metrics, Err(Error::Stopped.into()));
+            }
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! Gathers the sources of `/metrics`.
+
+use super::Core;
+use crate::formats::prometheus::MetricsPage;
+use crate::telemetry::metrics::{MetricSources, MetricsProvider, certificates};
+
+impl MetricsProvider for Core {
+    fn write_more(&self, page: &mut MetricsPage) {
+        let mut family =
+            page.counters("norn_log_lines_dropped_total", "Log lines that were not written.");
+        for (reason, count) in self.log.dropped() {
+            family.sample(&[("reason", reason)], count as f64);
+        }
+        drop(family);
+        self.clients.write_metrics(page);
+        self.write_audit_metrics(page);
+        let files = self.tls_monitor.statuses();
+        certificates::write(page, &files);
+        // An alert on these metrics needs the reason in the log, also without a handshake.
+        for file in &files {
+            if let Some(error) = &file.error
+                && self.tls_errors.count(file.flag, error).is_some()
+            {
+                self.log.warn(
+                    "failed to reload a TLS file",
+                    &[("flag", file.flag.into()), ("error", error.into())],
+                );
+            }
+        }
+    }
+
+    fn measured<T>(&self, f: impl FnOnce(&MetricSources<'_>) -> T) -> T {
+        self.with_node(|node| {
+            f(&MetricSources {
+                node,
+                turns: &self.turn_metrics,
+                disk: &self.disk_metrics,
+                grpc: &self.grpc_metrics.borrow(),
+                members: &self.transport.metrics,
+                health: &self.health_metrics,
+                watch_responses_queued: self.watch_responses_queued(),
+                scrapes: self.scrapes.replace(self.scrapes.get() + 1),
+            })
+        })
+    }
+}

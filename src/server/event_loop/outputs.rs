@@ -1,0 +1,120 @@
+//! Collects what the node produces during a turn.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use norn_flight::Recorder;
+use norn_node::{
+    CallId, ChunkedRange, Error, HostEvent, Method, NodeEvent, Ports, StreamId, WatchPart,
+};
+use norn_raft::Message;
+
+use super::UnaryResponder;
+use super::long_ranges::UnreadResponse;
+use super::pending_calls::{PendingCalls, Waiter};
+use super::watch_sender::{self, WatchSender};
+use crate::platform::runtime::time::Instant;
+use crate::telemetry::metrics::RequestInfo;
+use crate::telemetry::slow_log::ResponseStats;
+
+/// Bytes of a response that cost as much time as deleting a key.
+const DELETED_KEY_COST_BYTES: usize = 1 << 10;
+
+#[derive(Default)]
+pub(super) struct TurnOutputs {
+    pub(super) calls: PendingCalls,
+    /// Responses produced in this turn, sent when it ends.
+    pub(super) responses: Vec<(UnaryResponder, Result<Bytes, Error>)>,
+    /// Responses that are read after this turn.
+    pub(super) ranges: Vec<UnreadResponse>,
+    /// Calls completed in this turn. Their latencies are recorded when it ends.
+    pub(super) completed: Vec<CompletedCall>,
+    pub(super) streams: BTreeMap<StreamId, WatchSender>,
+    /// Watch streams with new responses in this turn, flushed when it ends.
+    pub(super) dirty_streams: Vec<StreamId>,
+    pub(super) messages: Vec<Message>,
+    pub(super) events: Vec<NodeEvent>,
+    /// Time at which the disk last finished work in this turn.
+    pub(super) disk_done: Option<Instant>,
+    pub(super) next_stream: u64,
+    pub(super) flight: Option<Box<Recorder>>,
+}
+
+/// A call that a turn has completed.
+pub(super) struct CompletedCall {
+    pub(super) token: CallId,
+    pub(super) info: RequestInfo,
+    pub(super) result: Result<ResponseStats, Error>,
+    /// False for a long range, whose response is read after the turn and logged then.
+    pub(super) is_complete: bool,
+}
+
+impl Ports for TurnOutputs {
+    fn send(&mut self, messages: Vec<Message>) {
+        self.messages.extend(messages);
+    }
+
+    fn reply(&mut self, token: CallId, result: Result<Bytes, Error>) {
+        let Some((waiter, info, call)) = self.calls.take_with_client(token) else { return };
+        let stats = result.as_ref().map(|response| ResponseStats::of(info.method(), response));
+        if let (Some(call), Ok(stats)) = (call, &stats) {
+            let deleted =
+                if info.method() == Method::DeleteRange { stats.count as usize } else { 0 };
+            call.client().charge_bytes(stats.bytes + deleted * DELETED_KEY_COST_BYTES);
+        }
+        self.completed.push(CompletedCall {
+            token,
+            info,
+            result: stats.map_err(Error::clone),
+            is_complete: true,
+        });
+        match waiter {
+            Waiter::Client(response) => self.responses.push((response, result)),
+            Waiter::Task(waiter) => {
+                // A send error means that the caller is gone.
+                let _ = waiter.send(result);
+            }
+        }
+    }
+
+    fn range(&mut self, token: CallId, range: ChunkedRange) {
+        let Some((waiter, info, Some(call))) = self.calls.take_with_client(token) else { return };
+        let client = Rc::clone(call.client());
+        self.ranges.push(UnreadResponse { token, waiter, client, info: info.clone(), range });
+        let result = Ok(ResponseStats::default());
+        self.completed.push(CompletedCall { token, info, result, is_complete: false });
+    }
+
+    fn watch(&mut self, stream: StreamId, response: Bytes) {
+        if let Some(parts) = self.streams.get_mut(&stream)
+            && parts.push(&response)
+        {
+            self.dirty_streams.push(stream);
+        }
+    }
+
+    fn watch_part(&mut self, stream: StreamId, part: WatchPart) {
+        if let Some(status) = watch_sender::failure(&part) {
+            // Ending the response closes the stream in the node.
+            self.streams.remove(&stream).into_iter().for_each(|parts| parts.end(status.clone()));
+        } else if let Some(parts) = self.streams.get_mut(&stream) {
+            parts.push_part(part);
+            self.dirty_streams.push(stream);
+        }
+    }
+
+    fn event(&mut self, event: NodeEvent) {
+        self.events.push(event);
+    }
+
+    fn disk_done(&mut self) {
+        self.disk_done = Some(Instant::now());
+    }
+
+    fn observe(&mut self, event: HostEvent<'_>) {
+        if let Some(recorder) = &mut self.flight {
+            recorder.on_event(event);
+        }
+    }
+}
