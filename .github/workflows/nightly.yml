@@ -51,9 +51,15 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: cargo sim mutants --starts 1 --budget-s 300 --jobs 4
-      - run: cargo sim mutants sim/seeds.txt && git diff --exit-code sim/seeds.txt
+      # Any change of behaviour makes seeds stale, so that is not a failure. A mutant that no seed finds is.
+      - run: cargo sim mutants sim/seeds.txt
         if: ${{ !cancelled() }}
-      - run: fuzz/exam
+      - uses: actions/upload-artifact@v4
+        if: ${{ !cancelled() }}
+        with:
+          name: current-seeds
+          path: sim/seeds.txt
+      - run: fuzz/mutants
         if: ${{ !cancelled() }}
 
   fuzz:
