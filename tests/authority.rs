@@ -99,10 +99,9 @@ pub struct OpensslCerts {
 }
 
 impl OpensslCerts {
-    /// Returns `None`, and prints a `SKIPPED` line, if openssl is not installed.
+    /// Returns `None`, and reports the test as skipped, if openssl is not installed.
     pub fn in_dir(dir: &Path) -> Option<OpensslCerts> {
-        if Command::new("openssl").arg("version").output().is_err() {
-            crate::skip::skip("openssl is not installed");
+        if !crate::skip::require_program("openssl") {
             return None;
         }
         Some(OpensslCerts { dir: dir.to_owned() })

@@ -33,6 +33,9 @@ fn assert_example_works(command: &mut Command) {
 
 #[test]
 fn curl_example_works() {
+    if !norn_tests::skip::require_program("curl") {
+        return;
+    }
     assert_example_works(&mut Command::new(repository_root().join("docs/clients/first.sh")));
 }
 

@@ -70,6 +70,9 @@ fn url_flags(scheme: &str, n: usize) -> String {
 
 #[test]
 fn security() {
+    if !["curl", "openssl"].into_iter().all(norn_tests::skip::require_program) {
+        return;
+    }
     let mut page = Page::open("security.md");
     page.replace_address("127.0.0.1:15379");
     page.replace_address("127.0.0.1:15380");

@@ -16,10 +16,9 @@ fn run_without_h2spec(fail_on_skip: &str) -> Output {
 fn a_skipped_test_is_visible_and_counted() {
     let output = run_without_h2spec("");
     let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        output.status.success() && stderr.contains("SKIPPED (1 so far): http2_limits::"),
-        "{output:?}"
-    );
+    assert!(output.status.success(), "{output:?}");
+    assert!(stderr.starts_with("SKIPPED") && stderr.contains("h2spec"), "{output:?}");
+    assert_eq!(stderr.trim_end().lines().count(), 2, "one line for each reason: {output:?}");
 }
 
 #[test]

@@ -133,7 +133,7 @@ fn kubernetes_manifest_backs_up_a_member_with_mutual_tls() {
     page.replace("/pki/ca.crt", "pki/ca.crt");
     page.replace("=/key/", "=");
     let metrics = page.replace_address("0.0.0.0:2391");
-    page.sh("openssl rand -hex 32 > backup.key");
+    std::fs::write(page.dir().join("backup.key"), "5a".repeat(32)).unwrap();
     let follower =
         page.spawn(&format!("{} {} backup {}", words[0], words[1], words[3..].join(" ")));
     follower.wait_for("saved a snapshot");
