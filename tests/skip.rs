@@ -44,7 +44,8 @@ fn summary() -> &'static ChildStdin {
     static INPUT: OnceLock<ChildStdin> = OnceLock::new();
     INPUT.get_or_init(|| {
         let mut command = Command::new("sh");
-        let child = command.args(["-c", SCRIPT]).stdin(Stdio::piped()).stdout(Stdio::null()).spawn();
+        let child =
+            command.args(["-c", SCRIPT]).stdin(Stdio::piped()).stdout(Stdio::null()).spawn();
         child.expect("sh starts").stdin.expect("it is piped")
     })
 }

@@ -1,7 +1,6 @@
 //! Integration tests: the server as its users see it, in real processes on loopback.
 
 mod addresses;
-mod architecture;
 mod audit_log;
 mod auth;
 mod authorization_matrix;
@@ -97,7 +96,6 @@ mod salvage;
 mod scrub;
 mod skips;
 mod space_reuse;
-mod style;
 mod takeover;
 mod tcp_keepalive;
 mod temporary_files;

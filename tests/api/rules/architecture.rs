@@ -2,9 +2,11 @@
 //! `docs/modules.md` shows.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use proc_macro2::{Delimiter, TokenStream, TokenTree};
+
+use crate::repository_root;
 
 /// Path of a module or item, from the crate root.
 type ModulePath = Vec<String>;
@@ -18,7 +20,7 @@ struct CrateSource {
     state: &'static str,
 }
 
-const SOURCES: [CrateSource; 21] = [
+const SOURCES: &[CrateSource] = &[
     CrateSource { root: "src/server", excluded: &[], state: "" },
     CrateSource { root: "src/node", excluded: &["tests"], state: "" },
     CrateSource { root: "src/command", excluded: &[], state: "" },
@@ -49,7 +51,7 @@ const SOURCES: [CrateSource; 21] = [
 #[test]
 fn modules_have_no_import_cycles() {
     let mut cycles = Vec::new();
-    for source in &SOURCES {
+    for source in SOURCES {
         let modules = Modules::read(source);
         for (parent, edges) in modules.edges() {
             if let Some(cycle) = find_cycle(&edges) {
@@ -70,7 +72,7 @@ fn module_layering_matches_docs() {
     let page = std::fs::read_to_string(repository_root().join("docs/modules.md"))
         .expect("docs/modules.md");
     let mut problems = Vec::new();
-    for source in &SOURCES {
+    for source in SOURCES {
         let rows = documented_modules(&page, source.root);
         let modules = Modules::read(source);
         let known: BTreeSet<&String> =
@@ -111,10 +113,6 @@ fn cycle_is_detected_through_use_groups_and_reexports() {
         .expect("a root");
     assert_eq!(find_cycle(&edges), Some(vec!["a".to_string(), "b".into(), "a".into()]));
     assert_eq!(edges["a"], BTreeSet::from(["b".to_string(), "c".into()]));
-}
-
-fn repository_root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
 fn module_path(path: &str) -> ModulePath {
