@@ -79,7 +79,7 @@ impl BackgroundTasks {
         turn: &mut Turn,
         log: &mut Log,
         state: &mut State<R>,
-        (contact, disk): (&PeerLiveness, &mut DiskMonitor),
+        (liveness, disk): (&PeerLiveness, &mut DiskMonitor),
         exports: &Exports,
         received: &mut ReceivedDatabases,
     ) {
@@ -90,7 +90,7 @@ impl BackgroundTasks {
         // may take long, trimming goes on.
         let has_checkpoint = self.checkpoints.is_writing || self.checkpoints.to_record.is_some();
         if !(log.work.rewrites_wal && has_checkpoint) {
-            self.log_memory.trim(turn, log, state, contact);
+            self.log_memory.trim(turn, log, state, liveness);
         }
         if !log.work.can_run_background_tasks(turn) {
             return;

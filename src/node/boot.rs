@@ -382,7 +382,7 @@ impl<R: Reader> Node<R> {
             has_pending_ready: false,
         };
         node.tasks.checkpoints.is_wanted = wants_checkpoint;
-        let Node { turn, log, state, liveness: contact, .. } = &mut node;
+        let Node { turn, log, state, liveness, .. } = &mut node;
         turn.emit(NodeEvent::MembersChanged);
         for (text, fields) in notes {
             turn.warn(text, fields);
@@ -409,7 +409,7 @@ impl<R: Reader> Node<R> {
                     ("election-ticks", election_ticks.to_string()),
                 ],
             );
-            contact.advance_ticks(turn, &mut log.raft, 1);
+            liveness.advance_ticks(turn, &mut log.raft, 1);
         }
         node
     }

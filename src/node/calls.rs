@@ -1,7 +1,7 @@
 //! Client calls that this member has not yet responded to.
 
+mod awaiting_token;
 pub(crate) mod cold;
-mod early;
 mod forwarded;
 mod hashes;
 pub(crate) mod keys;
@@ -14,7 +14,7 @@ pub(crate) mod watches;
 
 use crate::ids::CallId;
 
-pub(crate) use early::EarlyCalls;
+pub(crate) use awaiting_token::CallsAwaitingToken;
 pub(crate) use forwarded::ForwardedProposals;
 pub(crate) use hashes::HashQueue;
 pub(crate) use proposals::{PROPOSAL_BYTES, Proposal, Proposals, bind_to_term};
@@ -29,7 +29,7 @@ pub(crate) struct Calls {
     pub(crate) proposals: Proposals,
     pub(crate) forwarded: ForwardedProposals,
     pub(crate) hashes: HashQueue,
-    pub(crate) early: EarlyCalls,
+    pub(crate) awaiting_token: CallsAwaitingToken,
     pub(crate) cold: cold::ColdCalls,
     /// Calls that were cancelled or timed out since the last turn.
     pub(crate) ended: Vec<EndedCall>,

@@ -77,11 +77,11 @@ impl<R: Reader> Node<R> {
             return;
         }
         self.turn.record_input(now, &input);
-        let Node { turn, log, state, liveness: contact, watchers, .. } = self;
+        let Node { turn, log, state, liveness, watchers, .. } = self;
         match input {
             NodeInput::Wake => {
                 self.outbox.begin_turn();
-                self.long_ranges.begin_turn(contact.next_tick <= turn.now);
+                self.long_ranges.begin_turn(liveness.next_tick <= turn.now);
                 state.backend.log.clear_miss();
                 watchers.has_stepped = false;
                 self.retry_cold_calls();
@@ -94,7 +94,7 @@ impl<R: Reader> Node<R> {
             NodeInput::Message(message) => self.handle_peer_message(message),
             NodeInput::PeerDown { peer } => {
                 let is_last = self.health.campaigns_last();
-                self.failover.on_peer_down(turn, &mut log.raft, contact, is_last, NodeId(peer));
+                self.failover.on_peer_down(turn, &mut log.raft, liveness, is_last, NodeId(peer));
             }
             NodeInput::PartialAppend { .. } => self.health.is_receiving = true,
             NodeInput::BootstrapConfirmed { peer } => {
@@ -110,13 +110,13 @@ impl<R: Reader> Node<R> {
                 log.raft.report_unreachable(NodeId(id));
             }
             NodeInput::PeerActive { peer: id, is_active: active } => {
-                contact.set_peer_active(turn.now, NodeId(id), active);
+                liveness.set_peer_active(turn.now, NodeId(id), active);
                 if active {
-                    contact.advance_ticks(turn, &mut log.raft, 2);
+                    liveness.advance_ticks(turn, &mut log.raft, 2);
                 }
             }
             NodeInput::PeerVersion { peer: id, version } => {
-                contact.peers.entry(NodeId(id)).or_default().version = version;
+                liveness.peers.entry(NodeId(id)).or_default().version = version;
             }
             NodeInput::SnapshotSent { peer: to, is_ok: ok } => {
                 self.tasks.log_memory.snapshot_sent(turn.now, ok, state.backend.log.size_in_use());
@@ -140,7 +140,7 @@ impl<R: Reader> Node<R> {
             NodeInput::Fail { reason } => turn.fail(&reason),
             NodeInput::DataLost { reason } => turn.fail_with_data_loss(&reason),
             NodeInput::TransferLeadership => {
-                self.health.on_shutdown(turn, &mut log.raft, contact);
+                self.health.on_shutdown(turn, &mut log.raft, liveness);
             }
         }
     }
@@ -218,17 +218,17 @@ impl<R: Reader> Node<R> {
         }
         self.health.tick(&mut self.turn, &self.log, &self.state);
         self.act_on_health();
-        let Node { turn, log, state, liveness: contact, calls, membership, .. } = self;
+        let Node { turn, log, state, liveness, calls, membership, .. } = self;
         let proposals = &mut calls.proposals;
-        proposals.expire(turn, &log.raft, contact, state);
+        proposals.expire(turn, &log.raft, liveness, state);
         self.reads.expire(turn);
         // Renewals may be waiting for the disk.
         if self.health.disk.blocked_ticks() <= 1 {
-            self.leases.expire(turn, &log.raft, state, contact, proposals);
+            self.leases.expire(turn, &log.raft, state, liveness, proposals);
         }
         state.auth.tick(turn.now);
-        membership.check_versions(turn, &log.raft, state, contact, proposals);
-        membership.check_downgrade(turn, &log.raft, state, contact, proposals);
+        membership.check_versions(turn, &log.raft, state, liveness, proposals);
+        membership.check_downgrade(turn, &log.raft, state, liveness, proposals);
         self.tasks.compactor.propose(turn, &log.raft, state, proposals);
         self.watchers.tick(turn.now, &state.header());
         calls.transfers.expire(turn);
@@ -271,17 +271,17 @@ impl<R: Reader> Node<R> {
     /// Submits queued proposals to raft. They stay queued without a leader or during a leadership
     /// transfer.
     fn propose(&mut self) {
-        let Node { turn, log, state, liveness: contact, calls, membership, .. } = self;
+        let Node { turn, log, state, liveness, calls, membership, .. } = self;
         membership.publish(turn, &log.raft, state, &mut calls.proposals);
         if !calls.forwarded.is_empty()
             && !log.is_apply_backlog_full(turn, state.applied)
-            && contact.can_propose(&log.raft)
+            && liveness.can_propose(&log.raft)
         {
             for message in calls.forwarded.take(turn) {
                 log.step_peer(turn, message);
             }
         }
-        if contact.can_propose(&log.raft) {
+        if liveness.can_propose(&log.raft) {
             calls.proposals.flush(turn, &mut log.raft);
             membership.changes.flush(turn, &mut log.raft);
         }
@@ -292,8 +292,8 @@ impl<R: Reader> Node<R> {
     /// After a stall, it requests one even without a read. Proposals and lease expiry wait for it,
     /// and in an idle cluster nothing else would start it.
     fn request_read_index(&mut self) {
-        let Node { turn, log, liveness: contact, .. } = self;
-        let must_confirm_leader = contact.stall_barrier.is_some() && log.has_leader();
+        let Node { turn, log, liveness, .. } = self;
+        let must_confirm_leader = liveness.stall_barrier.is_some() && log.has_leader();
         self.reads.request_read_index(turn, &mut log.raft, must_confirm_leader);
     }
 
@@ -316,11 +316,11 @@ impl<R: Reader> Node<R> {
         let mut votes: Vec<Message> = ready.messages.extract_if(.., is_vote).collect();
         votes.retain(|message| !self.state.members.is_removed(message.to.0));
         for mut message in ready.messages {
-            let Node { turn, log, state, outbox: mail, .. } = self;
+            let Node { turn, log, state, outbox, .. } = self;
             match message.kind {
                 MessageKind::StorageAppend => {
                     message.responses.append(&mut votes);
-                    mail.record_append(&message);
+                    outbox.record_append(&message);
                     log.work.appends.push_back(message);
                 }
                 MessageKind::StorageApply => {
@@ -338,13 +338,13 @@ impl<R: Reader> Node<R> {
                 _ if state.members.is_removed(message.to.0) => {}
                 MessageKind::Prop => {
                     bind_to_term(&mut message, &log.raft);
-                    mail.send(turn, &log.raft, message);
+                    outbox.send(turn, &log.raft, message);
                 }
                 MessageKind::HeartbeatResp => {
                     self.health.report(turn, log, state.applied).write_to(&mut message);
-                    mail.send(turn, &log.raft, message);
+                    outbox.send(turn, &log.raft, message);
                 }
-                _ => mail.send(turn, &log.raft, message),
+                _ => outbox.send(turn, &log.raft, message),
             }
         }
         debug_assert!(votes.is_empty(), "a candidate's term is new, so it must be written");
@@ -373,12 +373,12 @@ impl<R: Reader> Node<R> {
     }
 
     fn handle_peer_message(&mut self, message: Message) {
-        let Node { turn, log, state, liveness: contact, .. } = self;
+        let Node { turn, log, state, liveness, .. } = self;
         if !self.peer_filter.admits(turn, &log.raft, state, &message) {
             return;
         }
         // The peer may reach this member in ways that do not count as a connection.
-        if let Some(peer) = contact.peers.get_mut(&message.from) {
+        if let Some(peer) = liveness.peers.get_mut(&message.from) {
             peer.is_lost = false;
         }
         self.failover.observe(turn, &mut log.raft, &message);
@@ -391,7 +391,7 @@ impl<R: Reader> Node<R> {
             return turn.log_drop(DropReason::ApplyBacklog, &message);
         }
         // A proposal must not be dropped, because no member retransmits it.
-        let must_wait = is_backlog_full || !contact.can_propose(&log.raft);
+        let must_wait = is_backlog_full || !liveness.can_propose(&log.raft);
         if message.kind == MessageKind::Prop && must_wait {
             return self.calls.forwarded.enqueue(turn, message);
         }
@@ -432,12 +432,12 @@ impl<R: Reader> Node<R> {
     }
 
     fn complete_bulk_part(&mut self, part: BulkPart) {
-        let Node { log, state: State { backend, .. }, snapshots, tasks: upkeep, .. } = self;
+        let Node { log, state: State { backend, .. }, snapshots, tasks, .. } = self;
         match part {
             BulkPart::Appended(id) => backend.log.mark_written(id),
             BulkPart::Checkpoint { ticket, snapshot } => {
                 backend.log.complete_checkpoint(ticket, true);
-                upkeep.checkpoints.on_durable(snapshot);
+                tasks.checkpoints.on_durable(snapshot);
             }
             BulkPart::Prepared => {
                 assert!(log.work.is_preparing_spare, "a spare segment that is not wanted is ready");
@@ -446,11 +446,11 @@ impl<R: Reader> Node<R> {
             }
             BulkPart::Collected(ticket) => {
                 backend.log.complete_gc_step(ticket, true);
-                upkeep.collector.on_step_written();
+                tasks.collector.on_step_written();
             }
             BulkPart::Removed(file) => snapshots.received.on_removed(&file),
             BulkPart::ExportStep => snapshots.exports.on_step_written(),
-            BulkPart::ImageStep => upkeep.images.on_step_written(),
+            BulkPart::ImageStep => tasks.images.on_step_written(),
             BulkPart::Replacement => snapshots.on_replacement_written(&mut log.work),
             BulkPart::Other => {}
         }
@@ -470,11 +470,9 @@ impl<R: Reader> Node<R> {
             |Node { turn, log, state, snapshots, .. }| {
                 snapshots.step_replacement(turn, &mut log.work, state.backend.reader());
             },
-            |Node {
-                 turn, log, state, liveness: contact, health, snapshots, tasks: upkeep, ..
-             }| {
-                let health = (&*contact, &mut health.disk);
-                upkeep.step(turn, log, state, health, &snapshots.exports, &mut snapshots.received);
+            |Node { turn, log, state, liveness, health, snapshots, tasks, .. }| {
+                let health = (&*liveness, &mut health.disk);
+                tasks.step(turn, log, state, health, &snapshots.exports, &mut snapshots.received);
             },
         ];
         for step in steps {
@@ -505,27 +503,25 @@ impl<R: Reader> Node<R> {
     }
 
     fn next_compaction_step_at(&self) -> Option<Time> {
-        let Node { turn, state, calls, snapshots, tasks: upkeep, .. } = self;
+        let Node { turn, state, calls, snapshots, tasks, .. } = self;
         let readers = (&self.long_ranges, &self.watchers);
-        upkeep.next_compaction_step_at(turn, state, &snapshots.exports, &calls.hashes, readers)
+        tasks.next_compaction_step_at(turn, state, &snapshots.exports, &calls.hashes, readers)
     }
 
     /// Removes compacted revisions.
     fn compact(&mut self) {
         if self.next_compaction_step_at().is_some_and(|due| due <= self.turn.now) {
-            let Node { turn, log, state, tasks: upkeep, .. } = self;
-            upkeep.compaction.step(turn, &mut log.work, state);
+            let Node { turn, log, state, tasks, .. } = self;
+            tasks.compaction.step(turn, &mut log.work, state);
         }
     }
 
     /// Time when the node must be stepped again, even without other input.
     pub fn deadline(&self) -> Time {
-        let Node {
-            turn, log: log @ Log { raft, work, .. }, state, snapshots, tasks: upkeep, ..
-        } = self;
+        let Node { turn, log: log @ Log { raft, work, .. }, state, snapshots, tasks, .. } = self;
         let has_more = self.watchers.has_parts()
-            || upkeep.images.can_verify()
-            || upkeep.log_memory.has_more_to_trim(log);
+            || tasks.images.can_verify()
+            || tasks.log_memory.has_more_to_trim(log);
         // After a page cache miss, the host starts a turn as soon as the prefetch is complete.
         let retry_at = turn.now + u64::from(state.backend.log.has_missed());
         let background = [
@@ -537,9 +533,9 @@ impl<R: Reader> Node<R> {
             self.calls.hashes.due(turn),
             snapshots.exports.due(turn),
             snapshots.replacement_due(turn, work),
-            upkeep.images.due(turn, work),
-            upkeep.checkpoints.saving_due(turn, work),
-            upkeep.collector_due(turn, work, state, &snapshots.exports),
+            tasks.images.due(turn, work),
+            tasks.checkpoints.saving_due(turn, work),
+            tasks.collector_due(turn, work, state, &snapshots.exports),
         ];
         let background = background.into_iter().flatten().min().map(|at| at.max(retry_at));
         let can_propose =

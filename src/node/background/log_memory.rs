@@ -54,9 +54,9 @@ impl LogRetention {
         turn: &Turn,
         log: &mut Log,
         state: &State<R>,
-        contact: &PeerLiveness,
+        liveness: &PeerLiveness,
     ) {
-        self.update_trim_target(turn, log, state, contact);
+        self.update_trim_target(turn, log, state, liveness);
         let (to, applied) = (self.trim_to, state.applied);
         assert!(to <= applied, "entries up to {to} are to be trimmed, and {applied} is applied");
         // Trims at least twice as many entries as were applied, or the in-memory log would grow.
@@ -101,7 +101,7 @@ impl LogRetention {
         turn: &Turn,
         log: &mut Log,
         state: &State<R>,
-        contact: &PeerLiveness,
+        liveness: &PeerLiveness,
     ) {
         let (applied, before) = (state.applied, self.decided_at);
         assert!(before <= applied, "entry {applied} is the last applied one after {before}");
@@ -130,7 +130,7 @@ impl LogRetention {
                 .compaction_index_for_bytes(applied, usual_max / 2)
                 .max(keep_from);
             if bytes <= self.bytes_max(turn, state) {
-                keep_from = follower_positions(log, contact).fold(keep_from, Index::min);
+                keep_from = follower_positions(log, liveness).fold(keep_from, Index::min);
             }
         }
         self.decided_at = applied;
@@ -155,10 +155,10 @@ impl LogRetention {
 /// disconnected, or cannot continue from this leader's log, are skipped.
 fn follower_positions<'a>(
     log: &'a Log,
-    contact: &'a PeerLiveness,
+    liveness: &'a PeerLiveness,
 ) -> impl Iterator<Item = Index> + 'a {
     let compacted = log.raft.storage().first_index().prev();
-    let is_lost = |id| contact.peers.get(&id).is_some_and(|peer| peer.is_lost);
+    let is_lost = |id| liveness.peers.get(&id).is_some_and(|peer| peer.is_lost);
     let members = log.raft.progress().filter(move |(id, _)| log.raft.is_leader() && !is_lost(*id));
     let positions = members.map(|(_, member)| match member.state {
         ProgressState::Replicate => member.matched,

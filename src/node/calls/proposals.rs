@@ -290,7 +290,7 @@ impl Proposals {
         &mut self,
         turn: &mut Turn,
         raft: &RawNode,
-        contact: &PeerLiveness,
+        liveness: &PeerLiveness,
         state: &State<R>,
     ) {
         let mut late = Vec::new();
@@ -317,7 +317,7 @@ impl Proposals {
             let error = if held.binary_search(&id).is_ok() {
                 Error::DeadlineExceeded
             } else {
-                contact.timeout_cause(turn, raft, &state.members, proposal.started)
+                liveness.timeout_cause(turn, raft, &state.members, proposal.started)
             };
             self.fail(turn, id, error);
         }

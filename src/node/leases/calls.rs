@@ -60,14 +60,14 @@ impl Leases {
         turn: &mut Turn,
         raft: &RawNode,
         state: &mut State<R>,
-        contact: &PeerLiveness,
+        liveness: &PeerLiveness,
         proposals: &mut Proposals,
     ) {
         let leads = raft.is_leader();
         // A backlog is worked off on every tick, but only as fast as the log absorbs it.
         let unapplied = raft.last_index().since(state.applied);
         let continues = state.lessor.has_backlog() && unapplied < EXPIRED_MAX.get() as u64;
-        let is_due = (turn.now >= self.next_scan || continues) && contact.can_propose(raft);
+        let is_due = (turn.now >= self.next_scan || continues) && liveness.can_propose(raft);
         if !state.lessor.is_primary() || !leads || !is_due {
             return;
         }
@@ -141,7 +141,7 @@ pub(crate) fn keep_alive<R: Reader>(
     turn: &mut Turn,
     raft: &RawNode,
     state: &mut State<R>,
-    contact: &mut PeerLiveness,
+    liveness: &mut PeerLiveness,
     proposals: &mut Proposals,
     body: Bytes,
 ) -> Result<Dispatch, Error> {
@@ -156,7 +156,7 @@ pub(crate) fn keep_alive<R: Reader>(
         let _ = extend(turn, state, proposals, LeaseId(r.id));
         return Ok(Dispatch::WaitApplied(ReadKind::LeaseRenewApplied(LeaseId(r.id))));
     }
-    renew(turn, raft, state, contact, proposals, LeaseId(r.id), true)
+    renew(turn, raft, state, liveness, proposals, LeaseId(r.id), true)
 }
 
 /// Renews a lease.
@@ -168,7 +168,7 @@ pub(crate) fn renew<R: Reader>(
     turn: &mut Turn,
     raft: &RawNode,
     state: &mut State<R>,
-    contact: &mut PeerLiveness,
+    liveness: &mut PeerLiveness,
     proposals: &mut Proposals,
     id: LeaseId,
     may_wait: bool,
@@ -176,13 +176,13 @@ pub(crate) fn renew<R: Reader>(
     if !raft.is_leader() {
         return Err(Error::NotPrimaryLessor);
     }
-    let is_recent = !may_wait || contact.confirmation.is_recent(turn);
+    let is_recent = !may_wait || liveness.confirmation.is_recent(turn);
     let is_confirmed_leader =
-        is_recent && contact.stall_barrier.is_none() && !contact.was_stalled(turn);
+        is_recent && liveness.stall_barrier.is_none() && !liveness.was_stalled(turn);
     if !is_confirmed_leader {
         // The lease must not expire during the round.
         let _ = extend(turn, state, proposals, id);
-        contact.confirmation.request(turn);
+        liveness.confirmation.request(turn);
         return Ok(Dispatch::ReadIndex(ReadKind::LeaseRenew(id)));
     }
     let header = state.header();

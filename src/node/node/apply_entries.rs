@@ -69,7 +69,7 @@ impl<R: Reader> Node<R> {
     }
 
     fn apply_entry(&mut self, entry: &Entry, request: Option<DecodedRequest>) {
-        let Node { turn, log, state, liveness: contact, .. } = self;
+        let Node { turn, log, state, liveness, .. } = self;
         assert_eq!(entry.index, state.applied.next(), "entries are applied without gaps");
         let committed = log.raft.committed();
         assert!(entry.index <= committed, "applied {}, and committed {committed}", entry.index);
@@ -91,7 +91,7 @@ impl<R: Reader> Node<R> {
             EntryKind::ConfChange => {
                 let (changes, data) = (&mut self.membership.changes, entry.data.clone());
                 self.tasks.checkpoints.is_wanted |=
-                    changes.apply(turn, log, state, contact, &mut self.outbox, data);
+                    changes.apply(turn, log, state, liveness, &mut self.outbox, data);
             }
             EntryKind::ConfChangeV2 => {
                 turn.fail("the log holds a joint membership change, which etcd never writes");
@@ -153,7 +153,7 @@ impl<R: Reader> Node<R> {
             Some(result) => result,
             None => self.apply_command(&caller, command, proposal.is_some()).map(Response::Encoded),
         };
-        let Node { turn, state, long_ranges, tasks: upkeep, .. } = self;
+        let Node { turn, state, long_ranges, tasks, .. } = self;
         let (current, compacted) = (state.store.current(), state.store.compacted());
         assert!((before..=before + 1).contains(&current), "revision {current} after {before}");
         assert!(compacted <= current, "compacted at {compacted} of revision {current}");
@@ -176,7 +176,7 @@ impl<R: Reader> Node<R> {
             Err(error) => Err(error),
         };
         if is_physical && state.store.is_compacting() {
-            upkeep.compaction.hold_reply(state.store.compacted(), token, result);
+            tasks.compaction.hold_reply(state.store.compacted(), token, result);
         } else {
             turn.reply(token, result);
         }

@@ -17,7 +17,7 @@ impl<R: Reader> Node<R> {
     }
 
     fn remove_waiter(&mut self, token: CallId) {
-        self.calls.early.cancel(token);
+        self.calls.awaiting_token.cancel(token);
         self.calls.cold.cancel(token);
         self.reads.cancel(token);
         self.calls.hashes.cancel(token);
@@ -67,14 +67,14 @@ impl<R: Reader> Node<R> {
         find: &impl Fn(CallId) -> Option<EndedCall>,
         errors: &mut Vec<(CallId, Error)>,
     ) {
-        let Node { turn, log, state, liveness: contact, calls, .. } = self;
+        let Node { turn, log, state, liveness, calls, .. } = self;
         let wants_reply = |token: &CallId| find(*token).is_some_and(|(_, wants_reply)| wants_reply);
         let mut accepted = calls.proposals.detach_callers(wants_reply);
         accepted.extend(
             self.membership.changes.submitted_calls().filter(|(token, _)| wants_reply(token)),
         );
         for (token, started) in accepted {
-            let error = contact.timeout_cause(turn, &log.raft, &state.members, started);
+            let error = liveness.timeout_cause(turn, &log.raft, &state.members, started);
             errors.push((token, error));
         }
         let compactions = self.tasks.compaction.callers().filter(wants_reply);

@@ -26,12 +26,14 @@ impl<R: Reader> Node<R> {
         credentials: Credentials,
     ) {
         self.turn.credentials = credentials;
-        let early = &mut self.calls.early;
-        let response = match early.defer_if_early(&self.turn, &self.state, token, method, &body) {
-            Ok(false) => return self.dispatch_or_hold(token, method, body, None),
-            Ok(true) => Ok(Dispatch::Deferred),
-            Err(error) => Err(error),
-        };
+        let awaiting = &mut self.calls.awaiting_token;
+        let response =
+            match awaiting.defer_if_token_is_unknown(&self.turn, &self.state, token, method, &body)
+            {
+                Ok(false) => return self.dispatch_or_hold(token, method, body, None),
+                Ok(true) => Ok(Dispatch::Deferred),
+                Err(error) => Err(error),
+            };
         self.respond_or_wait(token, response);
     }
 
@@ -60,22 +62,22 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    /// Retries the early calls whose auth token is now known, and rejects those past their
+    /// Retries the calls whose auth token is now known, and rejects those past their
     /// deadline.
     pub(super) fn retry_early_calls(&mut self) {
         let applied = self.state.applied;
-        for early in self.calls.early.take_due(self.turn.now, applied) {
-            if early.index <= applied {
-                self.handle_call(early.token, early.method, early.body, early.credentials);
+        for call in self.calls.awaiting_token.take_due(self.turn.now, applied) {
+            if call.index <= applied {
+                self.handle_call(call.token, call.method, call.body, call.credentials);
             } else {
-                self.turn.reply(early.token, Err(Error::InvalidAuthToken));
+                self.turn.reply(call.token, Err(Error::InvalidAuthToken));
             }
         }
     }
 
     /// Dispatches a call to its subsystem.
     fn dispatch(&mut self, token: CallId, method: Method, body: Bytes) -> Result<Dispatch, Error> {
-        let Node { turn, log, state, liveness: contact, calls, membership, .. } = self;
+        let Node { turn, log, state, liveness, calls, membership, .. } = self;
         if state.is_learner() && !is_allowed_on_learner(method, &body)? {
             return Err(Error::NotSupportedForLearner);
         }
@@ -92,12 +94,12 @@ impl<R: Reader> Node<R> {
             Method::LeaseGrant => leases::grant(turn, state, proposals, body),
             Method::LeaseRevoke => Ok(Dispatch::Propose(Command::LeaseRevoke(decode(body)?))),
             Method::LeaseKeepAlive => {
-                leases::keep_alive(turn, raft, state, contact, proposals, body)
+                leases::keep_alive(turn, raft, state, liveness, proposals, body)
             }
             Method::LeaseTimeToLive => leases::time_to_live(turn, raft, state, body),
             Method::LeaseLeases => leases::list(turn, state, body),
-            Method::MemberAdd => changes.add(turn, state, contact, token, decode(body)?, false),
-            Method::MemberRemove => changes.remove(turn, state, contact, token, decode(body)?),
+            Method::MemberAdd => changes.add(turn, state, liveness, token, decode(body)?, false),
+            Method::MemberRemove => changes.remove(turn, state, liveness, token, decode(body)?),
             Method::MemberUpdate => changes.update(turn, token, decode(body)?),
             Method::MemberPromote => {
                 changes.promote(turn, raft, &state.members, token, decode(body)?)
@@ -189,7 +191,7 @@ impl<R: Reader> Node<R> {
     }
 
     fn serve_read(&mut self, token: CallId, kind: ReadKind) -> Result<Dispatch, Error> {
-        let Node { turn, log, state, liveness: contact, calls, long_ranges, .. } = self;
+        let Node { turn, log, state, liveness, calls, long_ranges, .. } = self;
         let proposals = &mut calls.proposals;
         match kind {
             ReadKind::Range(request) => {
@@ -209,13 +211,13 @@ impl<R: Reader> Node<R> {
             ReadKind::MemberList => Ok(Dispatch::Respond(changes::list_reply(state))),
             ReadKind::LearnerAdd(peer_ur_ls) => {
                 let request = pb::MemberAddRequest { peer_ur_ls, is_learner: true };
-                self.membership.changes.add(turn, state, contact, token, request, true)
+                self.membership.changes.add(turn, state, liveness, token, request, true)
             }
             ReadKind::LeaseRenew(id) => {
-                leases::renew(turn, &log.raft, state, contact, proposals, id, false)
+                leases::renew(turn, &log.raft, state, liveness, proposals, id, false)
             }
             ReadKind::LeaseRenewApplied(id) => {
-                leases::renew(turn, &log.raft, state, contact, proposals, id, true)
+                leases::renew(turn, &log.raft, state, liveness, proposals, id, true)
             }
             ReadKind::LeaseTimeToLive { id, keys } => leases::time_left(turn, state, id, keys),
             ReadKind::LeaseTimeToLiveApplied { id, keys } => {

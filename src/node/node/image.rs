@@ -46,7 +46,7 @@ impl<R: Reader> Node<R> {
             turn,
             log,
             state,
-            liveness: contact,
+            liveness,
             health,
             peer_filter,
             failover,
@@ -56,9 +56,9 @@ impl<R: Reader> Node<R> {
             long_ranges,
             watchers,
             membership,
-            outbox: mail,
+            outbox,
             snapshots,
-            tasks: upkeep,
+            tasks,
             has_pending_ready: _,
         } = self;
         let Turn {
@@ -68,15 +68,16 @@ impl<R: Reader> Node<R> {
         let State { id, cluster_id, backend, store, lessor, members, .. } = state;
         let State { auth, alarms, applied, applied_term, cluster_version, .. } = state;
         let PeerLiveness { next_tick, last_tick, ticks_advanced, stall_barrier: doubt, .. } =
-            contact;
-        let PeerLiveness { last_leader, leader_elected_at, peers, .. } = contact;
-        let Calls { proposals, forwarded, early, transfers, hashes: _, cold: _, ended: _ } = calls;
+            liveness;
+        let PeerLiveness { last_leader, leader_elected_at, peers, .. } = liveness;
+        let Calls { proposals, forwarded, awaiting_token, transfers, hashes: _, cold: _, ended: _ } =
+            calls;
         let Leases { next_scan, waits } = leases;
         let Membership { changes, publish, is_serving, next_version_check, next_downgrade_check } =
             membership;
         let Snapshots { exports, received, replacement: _ } = snapshots;
-        let BackgroundTasks { checkpoints, collector, log_memory, reclaim, .. } = upkeep;
-        let BackgroundTasks { compaction, images, compactor, .. } = upkeep;
+        let BackgroundTasks { checkpoints, collector, log_memory, reclaim, .. } = tasks;
+        let BackgroundTasks { compaction, images, compactor, .. } = tasks;
         let mut image = Image::default();
         image.push(config);
         image.push(&(*id, *cluster_id, *now));
@@ -95,14 +96,14 @@ impl<R: Reader> Node<R> {
         image.push(peer_filter);
         image.push(health);
         image.push(failover);
-        image.push(&contact.confirmation);
+        image.push(&liveness.confirmation);
         backend.image(&mut image);
         image.push_deferred(store.clone());
         image.push(lessor);
         image.push(members);
         image.push(auth.tokens());
         image.push(asker);
-        image.push(early);
+        image.push(awaiting_token);
         image.push(alarms);
         image.push(&(*applied, *applied_term, state.replay_until));
         image.push(cluster_version);
@@ -117,7 +118,7 @@ impl<R: Reader> Node<R> {
         image.push(peers);
         watchers.image(&mut image);
         image.push(compactor);
-        image.push(mail);
+        image.push(outbox);
         image.push(exports);
         image.push(images);
         image.push(publish);
@@ -162,7 +163,7 @@ impl<R: Reader> Node<R> {
         let members = Codec::take(from)?;
         let auth = restore_auth(&backend.log, from)?;
         let asker = Codec::take(from)?;
-        let early = Codec::take(from)?;
+        let awaiting_token = Codec::take(from)?;
         let alarms = Codec::take(from)?;
         let (applied, applied_term, replay_until) = Codec::take(from)?;
         let cluster_version = Codec::take(from)?;
@@ -177,7 +178,7 @@ impl<R: Reader> Node<R> {
         let peers = Codec::take(from)?;
         let watchers = config.watchers().resume(from)?;
         let compactor = Codec::take(from)?;
-        let mail = Codec::take(from)?;
+        let outbox = Codec::take(from)?;
         let exports = Codec::take(from)?;
         let images = Codec::take(from)?;
         let publish = Codec::take(from)?;
@@ -231,7 +232,7 @@ impl<R: Reader> Node<R> {
             health,
             peer_filter,
             failover,
-            calls: Calls { proposals, forwarded, early, transfers, ..Calls::default() },
+            calls: Calls { proposals, forwarded, awaiting_token, transfers, ..Calls::default() },
             leases: Leases { next_scan, waits },
             reads,
             long_ranges,
@@ -243,7 +244,7 @@ impl<R: Reader> Node<R> {
                 next_version_check,
                 next_downgrade_check,
             },
-            outbox: mail,
+            outbox,
             snapshots: Snapshots { exports, received, replacement: None },
             tasks: BackgroundTasks {
                 checkpoints,

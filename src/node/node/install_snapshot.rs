@@ -34,10 +34,10 @@ impl<R: Reader> Node<R> {
         disk: &mut D,
         install: PendingInstall,
     ) -> Result<(), BootError> {
-        let Node { turn, log, state, snapshots, tasks: upkeep, membership, .. } = self;
+        let Node { turn, log, state, snapshots, tasks, membership, .. } = self;
         let reader = state.backend.reader();
         let (revisions, new) = snapshots.install(turn, disk, reader, &install)?;
-        upkeep.on_state_replaced(&revisions, new.scanned_bytes);
+        tasks.on_state_replaced(&revisions, new.scanned_bytes);
         log.work.has_applied = false;
         // The next bulk batch was for the old log, which is not used any more.
         let discarded = log.work.next_bulk.discard();

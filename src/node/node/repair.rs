@@ -16,7 +16,7 @@ impl<R: Reader> Node<R> {
     /// The files that Norn or etcd would read at startup, with their expected state. Files being
     /// written or replaced are excluded.
     pub fn scrub_targets(&self) -> Vec<ScrubTarget> {
-        let Node { turn, log, state, tasks: upkeep, .. } = self;
+        let Node { turn, log, state, tasks, .. } = self;
         let config = &turn.config;
         let mut targets: Vec<_> =
             ScrubTarget::for_wal(&log.wal, log.work.identity.synced).collect();
@@ -24,7 +24,7 @@ impl<R: Reader> Node<R> {
         if log.work.has_identity_file(&config.rev_dir) {
             targets.push(ScrubTarget::for_identity(&config.rev_dir));
         }
-        let (newest, is_writing) = (upkeep.checkpoints.index().0, upkeep.checkpoints.is_writing);
+        let (newest, is_writing) = (tasks.checkpoints.index().0, tasks.checkpoints.is_writing);
         let is_complete = |name: &SnapName| name.index + u64::from(is_writing) <= newest;
         // A directory that cannot be listed has nothing to verify.
         let names = state.backend.reader().list(&config.snap_dir).unwrap_or_default();
@@ -37,7 +37,7 @@ impl<R: Reader> Node<R> {
     /// revisions must be readable. The node keeps no copy of it. Call this between two turns: it is
     /// not an input, so a recording of the node ends here.
     pub fn rewrite(&mut self, target: &ScrubTarget) {
-        let Node { turn, log, state, tasks: upkeep, .. } = self;
+        let Node { turn, log, state, tasks, .. } = self;
         let (file, store) = (target.file(), &mut state.backend.log);
         if target.is_wal() {
             log.work.rewrites_wal = true;
@@ -53,10 +53,10 @@ impl<R: Reader> Node<R> {
             store.rewrite(file, log.work.next_bulk.ops());
             log.work.next_bulk.end_part(BulkPart::Other);
             if had_image && store.last_index_bytes() == 0 {
-                upkeep.images.on_image_lost(store.size_on_disk());
+                tasks.images.on_image_lost(store.size_on_disk());
             }
         }
-        upkeep.checkpoints.is_wanted = true;
+        tasks.checkpoints.is_wanted = true;
     }
 
     /// Whether the work of [`Node::rewrite`] is still in progress.

@@ -70,7 +70,7 @@ impl PendingChanges {
         &mut self,
         turn: &mut Turn,
         state: &State<R>,
-        contact: &PeerLiveness,
+        liveness: &PeerLiveness,
         token: CallId,
         r: pb::MemberAddRequest,
         is_current: bool,
@@ -86,7 +86,7 @@ impl PendingChanges {
                 return Err(Error::MemberNotEnoughStarted);
             }
             let voters = state.members.voters().count();
-            if voters > 1 && connected_count(turn, state, contact, None) < quorum(voters + 1) {
+            if voters > 1 && connected_count(turn, state, liveness, None) < quorum(voters + 1) {
                 return Err(Error::Unhealthy);
             }
         }
@@ -109,7 +109,7 @@ impl PendingChanges {
         &mut self,
         turn: &mut Turn,
         state: &State<R>,
-        contact: &PeerLiveness,
+        liveness: &PeerLiveness,
         token: CallId,
         r: pb::MemberRemoveRequest,
     ) -> Result<Dispatch, Error> {
@@ -121,9 +121,9 @@ impl PendingChanges {
                 return Err(Error::MemberNotEnoughStarted);
             }
             let id = NodeId(r.id);
-            let is_connected = id == state.id || contact.is_connected(turn.now, id, 0);
+            let is_connected = id == state.id || liveness.is_connected(turn.now, id, 0);
             let voters = state.members.voters().count();
-            let others = || connected_count(turn, state, contact, Some(id));
+            let others = || connected_count(turn, state, liveness, Some(id));
             if is_connected && others() < quorum(voters - 1) {
                 return Err(Error::Unhealthy);
             }
@@ -214,8 +214,8 @@ impl PendingChanges {
         turn: &mut Turn,
         log: &mut Log,
         state: &mut State<R>,
-        contact: &mut PeerLiveness,
-        mail: &mut Outbox,
+        liveness: &mut PeerLiveness,
+        outbox: &mut Outbox,
         data: Bytes,
     ) -> bool {
         let applied = state.applied;
@@ -227,16 +227,16 @@ impl PendingChanges {
             }
         };
         let recorded = self.evidence.limit(applied, &change);
-        self.apply_change(turn, (log, mail), state, contact, &change, recorded);
+        self.apply_change(turn, (log, outbox), state, liveness, &change, recorded);
         recorded.is_none()
     }
 
     fn apply_change<R: Reader>(
         &mut self,
         turn: &mut Turn,
-        (log, mail): (&mut Log, &mut Outbox),
+        (log, outbox): (&mut Log, &mut Outbox),
         state: &mut State<R>,
-        contact: &mut PeerLiveness,
+        liveness: &mut PeerLiveness,
         change: &ConfChange,
         recorded_limit: Option<usize>,
     ) {
@@ -267,7 +267,7 @@ impl PendingChanges {
             },
         };
         if result.is_ok() {
-            notify_removed_member(turn, &log.raft, mail, change);
+            notify_removed_member(turn, &log.raft, outbox, change);
         }
         // Raft has the membership of a snapshot as soon as it arrives. Older entries may still be
         // applied after that, and must not change it.
@@ -277,7 +277,7 @@ impl PendingChanges {
             return turn.fail(&format!("entry {applied}: {error}"));
         }
         if result.is_ok() {
-            record_member_change(turn, state, contact, change, &context);
+            record_member_change(turn, state, liveness, change, &context);
             let votes = state.members.member(id).is_some_and(|member| !member.is_learner);
             let raft = log.raft.conf_state();
             let agrees = raft.voters.contains(&change.node_id) == votes;
@@ -299,7 +299,12 @@ impl PendingChanges {
 
 /// Sends the commit index, which covers its removal, to a member that is being removed. Raft sends
 /// it nothing more, so it would otherwise keep accepting requests that never complete.
-fn notify_removed_member(turn: &mut Turn, raft: &RawNode, mail: &mut Outbox, change: &ConfChange) {
+fn notify_removed_member(
+    turn: &mut Turn,
+    raft: &RawNode,
+    outbox: &mut Outbox,
+    change: &ConfChange,
+) {
     let to = change.node_id;
     if change.kind != ConfChangeKind::RemoveNode || !raft.is_leader() || to == raft.id() {
         return;
@@ -318,7 +323,7 @@ fn notify_removed_member(turn: &mut Turn, raft: &RawNode, mail: &mut Outbox, cha
         commit,
         ..Message::new(MessageKind::App, to)
     };
-    mail.flush(to, turn.now, &mut turn.out.messages);
+    outbox.flush(to, turn.now, &mut turn.out.messages);
     turn.out.messages.push(last);
 }
 
@@ -326,7 +331,7 @@ fn notify_removed_member(turn: &mut Turn, raft: &RawNode, mail: &mut Outbox, cha
 fn record_member_change<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
-    contact: &mut PeerLiveness,
+    liveness: &mut PeerLiveness,
     change: &ConfChange,
     context: &ChangeContext,
 ) {
@@ -340,7 +345,7 @@ fn record_member_change<R: Reader>(
         None => {
             state.backend.unset(Table::Members, key.clone());
             state.backend.set(Table::MembersRemoved, key, Bytes::from_static(b"removed"));
-            contact.peers.remove(&change.node_id);
+            liveness.peers.remove(&change.node_id);
         }
     }
     turn.emit(NodeEvent::MembersChanged);
@@ -399,11 +404,13 @@ fn members_to_proto<R: Reader>(state: &State<R>) -> Vec<pb::Member> {
 fn connected_count<R: Reader>(
     turn: &Turn,
     state: &State<R>,
-    contact: &PeerLiveness,
+    liveness: &PeerLiveness,
     without: Option<NodeId>,
 ) -> usize {
     let voters = state.members.voters().map(Member::node_id).filter(|id| Some(*id) != without);
-    voters.filter(|id| *id == state.id || contact.is_connected(turn.now, *id, CONNECTED_MS)).count()
+    voters
+        .filter(|id| *id == state.id || liveness.is_connected(turn.now, *id, CONNECTED_MS))
+        .count()
 }
 
 fn to_proto(member: &Member) -> pb::Member {

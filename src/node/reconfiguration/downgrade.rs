@@ -99,7 +99,7 @@ impl Membership {
         turn: &mut Turn,
         raft: &RawNode,
         state: &State<R>,
-        contact: &PeerLiveness,
+        liveness: &PeerLiveness,
         proposals: &mut Proposals,
     ) {
         let Some(every_ms) = turn.config.downgrade_check_ms else { return };
@@ -114,8 +114,8 @@ impl Membership {
         let Some(target) = state.downgrade_target() else { return };
         let wanted = parse_version(&target);
         let version = |id| match id == state.id {
-            true => contact.own_version(id),
-            false => contact.peers.get(&id).and_then(|peer| peer.version),
+            true => liveness.own_version(id),
+            false => liveness.peers.get(&id).and_then(|peer| peer.version),
         };
         let mut members = state.members.iter();
         if wanted.is_some() && members.all(|member| version(member.node_id()) == wanted) {

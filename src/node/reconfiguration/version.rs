@@ -30,7 +30,7 @@ impl Membership {
         turn: &mut Turn,
         raft: &RawNode,
         state: &State<R>,
-        contact: &PeerLiveness,
+        liveness: &PeerLiveness,
         proposals: &mut Proposals,
     ) {
         let leads = raft.is_leader() && state.lessor.is_primary();
@@ -38,7 +38,7 @@ impl Membership {
             return;
         }
         self.next_version_check = turn.now + VERSION_CHECK_MS;
-        let Some(version) = decide_cluster_version(turn, state, contact) else { return };
+        let Some(version) = decide_cluster_version(turn, state, liveness) else { return };
         let to = short_version(&version).to_owned();
         match state.cluster_version.as_deref().map(|from| short_version(from).to_owned()) {
             None => turn.info(
@@ -113,11 +113,11 @@ fn record_original_version<R: Reader>(state: &mut State<R>, from: &str, to: &str
 fn decide_cluster_version<R: Reader>(
     turn: &mut Turn,
     state: &State<R>,
-    contact: &PeerLiveness,
+    liveness: &PeerLiveness,
 ) -> Option<String> {
-    let mut lowest = contact.own_version(state.id);
+    let mut lowest = liveness.own_version(state.id);
     for member in state.members.iter().filter(|m| m.node_id() != state.id) {
-        let version = contact.peers.get(&member.node_id()).and_then(|peer| peer.version);
+        let version = liveness.peers.get(&member.node_id()).and_then(|peer| peer.version);
         lowest = lowest.zip(version).map(|(a, b)| a.min(b));
     }
     let known = state.cluster_version.as_deref().and_then(parse_version);

@@ -10,7 +10,7 @@ pub(super) struct Lateness {
     /// Entries up to this one are late if they are applied from now on.
     pub(super) until: Index,
     /// The term and the time of the last message from a leader.
-    contact: Option<(Term, Time)>,
+    liveness: Option<(Term, Time)>,
     /// Set while this member catches up: the earliest time at which that can end.
     catching_up: Option<Time>,
     /// A commit index, and when it was received. It reveals a member that lags despite contact.
@@ -29,7 +29,7 @@ impl Lateness {
         if !matches!(message.kind, MessageKind::App | MessageKind::Heartbeat) {
             return;
         }
-        match self.contact.replace((message.term, now)) {
+        match self.liveness.replace((message.term, now)) {
             Some((term, at)) if term == message.term => {
                 if now.since(at) > election_ms {
                     // After a pause, buffered messages arrive first, and each of them looks new.

@@ -1,4 +1,4 @@
-//! Early calls: their auth token comes from a log entry that this member has not applied yet,
+//! Calls whose auth token comes from a log entry that this member has not applied yet,
 //! because the client got it from a member that is further ahead.
 
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use crate::{Error, Reader, Time};
 
 /// A call whose auth token comes from the entry `index`.
 #[derive(Debug, norn_words::Codec)]
-pub(crate) struct EarlyCall {
+pub(crate) struct CallAwaitingToken {
     pub(crate) token: CallId,
     pub(crate) method: Method,
     pub(crate) body: Bytes,
@@ -23,13 +23,13 @@ pub(crate) struct EarlyCall {
 }
 
 #[derive(Debug, Default, norn_words::Codec)]
-pub(crate) struct EarlyCalls {
-    waiting: Vec<EarlyCall>,
+pub(crate) struct CallsAwaitingToken {
+    waiting: Vec<CallAwaitingToken>,
 }
 
-impl EarlyCalls {
-    /// Defers the call if it is early. Returns whether it was deferred.
-    pub(crate) fn defer_if_early<R: Reader>(
+impl CallsAwaitingToken {
+    /// Defers the call if its token is not known yet. Returns whether it was deferred.
+    pub(crate) fn defer_if_token_is_unknown<R: Reader>(
         &mut self,
         turn: &Turn,
         state: &State<R>,
@@ -49,17 +49,17 @@ impl EarlyCalls {
         }
         let deadline = turn.now + turn.config.request_timeout_ms();
         let (body, credentials) = (body.clone(), turn.credentials.clone());
-        self.waiting.push(EarlyCall { token, method, body, credentials, index, deadline });
+        self.waiting.push(CallAwaitingToken { token, method, body, credentials, index, deadline });
         Ok(true)
     }
 
     /// Removes and returns the calls whose entry is applied or whose deadline has passed.
-    pub(crate) fn take_due(&mut self, now: Time, applied: Index) -> Vec<EarlyCall> {
-        let due = |early: &mut EarlyCall| early.index <= applied || early.deadline <= now;
+    pub(crate) fn take_due(&mut self, now: Time, applied: Index) -> Vec<CallAwaitingToken> {
+        let due = |call: &mut CallAwaitingToken| call.index <= applied || call.deadline <= now;
         self.waiting.extract_if(.., due).collect()
     }
 
     pub(crate) fn cancel(&mut self, token: CallId) {
-        self.waiting.retain(|early| early.token != token);
+        self.waiting.retain(|call| call.token != token);
     }
 }
