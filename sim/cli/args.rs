@@ -1,8 +1,11 @@
 //! The command line.
 
+use std::ops::Range;
 use std::time::Duration;
 
-use crate::run_plan::case::{Case, parse_seed_file};
+use norn_command::command_line::{CommandLine, UsageError};
+
+use crate::run_plan::case::{Case, Tier, parse_seed_file};
 
 pub const USAGE: &str = "\
 usage: norn-sim run --seed N             run one seed, and describe its setup and result
@@ -116,139 +119,139 @@ fn parse_command(subcommand: &str) -> Option<Command> {
 
 /// Parses the command line. The error is a message for the user.
 pub fn parse(args: impl Iterator<Item = String>) -> Result<Args, String> {
-    let mut args = args.peekable();
-    let subcommand = args.peek().and_then(|subcommand| parse_command(subcommand));
-    if subcommand.is_some() {
-        args.next();
+    read(CommandLine::new(args)).map_err(|error| error.to_string())
+}
+
+/// Consumes the flags that describe a case.
+pub(crate) fn read_case(line: &mut CommandLine) -> Result<Case, UsageError> {
+    let mut case = Case::default();
+    for flag in ["--seed", "--tier", "--profile", "--bug", "--plant", "--less"] {
+        for value in line.values(flag)? {
+            case.apply_flag(flag, || Ok(value)).map_err(UsageError::Rejected)?;
+        }
     }
-    let mut parsed = Args {
-        command: subcommand.unwrap_or(Command::Sweep),
+    Ok(case)
+}
+
+fn reject<T>(message: impl Into<String>) -> Result<T, UsageError> {
+    Err(UsageError::Rejected(message.into()))
+}
+
+fn read(mut line: CommandLine) -> Result<Args, UsageError> {
+    let subcommand = line.subcommand(parse_command);
+    let selection = Selection::read(&mut line)?;
+    let implied = match (&selection.seed_file, selection.has_seed) {
+        (Some(_), _) => Command::Bugs,
+        (None, true) => Command::Run,
+        (None, false) => Command::Sweep,
+    };
+    let mut args = Args {
+        command: subcommand.unwrap_or(implied),
         cases: Vec::new(),
         file: None,
         dirs: Vec::new(),
-        from_s: 0.0,
-        until_s: f64::INFINITY,
-        trace: None,
-        tla: None,
-        out: None,
-        recording: None,
-        keep: None,
-        time: None,
-        runs: 1000,
-        jobs: 1,
-        keeps_going: false,
-        is_quiet: false,
-        has_details: false,
-        starts: 5,
-        budget_s: 300,
+        from_s: line.number("--from", 0.0)?,
+        until_s: line.number("--until", f64::INFINITY)?,
+        trace: line.value("--trace")?,
+        tla: line.value("--tla")?,
+        out: line.value("--out")?,
+        recording: line.value("--recording")?,
+        keep: line.value("--keep")?,
+        time: line.value("--time")?.map(Duration::from_secs),
+        runs: line.number("--runs", 1000)?,
+        jobs: line.number::<usize>("--jobs", 1)?.max(1),
+        starts: line.number::<usize>("--starts", 5)?.max(1),
+        budget_s: line.number("--budget-s", 300)?,
+        keeps_going: line.flag("--keep-going"),
+        is_quiet: line.flag("--quiet"),
+        has_details: line.flag("--details"),
     };
-    let (mut case, mut seeds, mut seed_file, mut shard) = (Case::default(), None, None, None);
-    let (mut has_seed, mut tier) = (false, None);
-    let number = |text: &str| text.parse::<u64>().map_err(|e| format!("{text}: {e}"));
-    let seconds = |text: &str| text.parse::<f64>().map_err(|e| format!("{text}: {e}"));
-    while let Some(flag) = args.next() {
-        let mut value = || args.next().ok_or(format!("{flag} requires a value"));
-        if case.apply_flag(&flag, &mut value)? {
-            has_seed |= flag == "--seed";
-            tier = if flag == "--tier" { Some(case.tier) } else { tier };
-            continue;
+    let operands = line.into_operands()?;
+    match (args.command, &operands[..]) {
+        (Command::Flight, []) => {
+            return reject("flight requires the directories of the recordings");
         }
-        match flag.as_str() {
-            "--seeds" => {
-                let text = value()?;
-                let (a, b) = text.split_once("..").ok_or("--seeds requires A..B")?;
-                let (a, b) = (number(a)?, number(b)?);
-                if b.saturating_sub(a) > SEEDS_MAX {
-                    return Err(format!("--seeds {text}: over {SEEDS_MAX}"));
-                }
-                seeds = Some(a..b);
-            }
-            "--file" => seed_file = Some(value()?),
-            "--shard" => shard = Some(self::parse_shard(&value()?)?),
-            "--time" => parsed.time = Some(Duration::from_secs(number(&value()?)?)),
-            "--from" => parsed.from_s = seconds(&value()?)?,
-            "--until" => parsed.until_s = seconds(&value()?)?,
-            "--keep" => parsed.keep = Some(value()?),
-            "--trace" => parsed.trace = Some(value()?),
-            "--tla" => parsed.tla = Some(value()?),
-            "--out" => parsed.out = Some(value()?),
-            "--recording" => parsed.recording = Some(value()?),
-            "--runs" => parsed.runs = number(&value()?)? as usize,
-            "--jobs" => parsed.jobs = number(&value()?)?.max(1) as usize,
-            "--starts" => parsed.starts = number(&value()?)?.max(1) as usize,
-            "--budget-s" => parsed.budget_s = number(&value()?)?,
-            "--keep-going" => parsed.keeps_going = true,
-            "--quiet" => parsed.is_quiet = true,
-            "--details" => parsed.has_details = true,
-            _ if parsed.command == Command::Flight && !flag.starts_with('-') => {
-                parsed.dirs.push(flag);
-            }
-            _ if flag.starts_with('-') || parsed.file.is_some() => {
-                return Err(format!("unknown flag {flag}"));
-            }
-            _ => parsed.file = Some(flag),
+        (Command::Flight, dirs) => args.dirs = dirs.to_vec(),
+        (_, []) => {}
+        (_, [word, ..]) if subcommand.is_none() => {
+            return reject(format!("unknown subcommand {word}"));
         }
+        (_, [_, extra, ..]) => return Err(UsageError::UnknownFlag(extra.clone())),
+        (Command::Replay | Command::Shrink | Command::Report | Command::Mutants, [file]) => {
+            args.file = Some(file.clone());
+        }
+        (command, [_]) => return reject(format!("{} takes no file", command_name(command))),
     }
-    if subcommand.is_none() {
-        if let Some(word) = &parsed.file {
-            return Err(format!("unknown subcommand {word}"));
+    args.cases = selection.into_cases(args.command, args.file.is_some())?;
+    if args.command == Command::Report && args.out.is_none() {
+        return reject("report requires --out FILE");
+    }
+    if args.command == Command::Report && args.out == args.file {
+        return reject("--out would overwrite the case; name an HTML file");
+    }
+    Ok(args)
+}
+
+/// The flags that select the cases to run.
+struct Selection {
+    case: Case,
+    has_seed: bool,
+    /// The tier, if one is given.
+    tier: Option<Tier>,
+    seeds: Option<Range<u64>>,
+    seed_file: Option<String>,
+    shard: Option<(usize, usize)>,
+}
+
+impl Selection {
+    fn read(line: &mut CommandLine) -> Result<Selection, UsageError> {
+        let (has_seed, has_tier) = (line.has("--seed"), line.has("--tier"));
+        let case = read_case(line)?;
+        let seeds = line.range::<u64>("--seeds")?;
+        if let Some(seeds) = &seeds
+            && seeds.end.saturating_sub(seeds.start) > SEEDS_MAX
+        {
+            return reject(format!("--seeds {seeds:?}: over {SEEDS_MAX}"));
         }
-        parsed.command = match (&seed_file, has_seed) {
-            (Some(_), _) => Command::Bugs,
-            (None, true) => Command::Run,
-            (None, false) => Command::Sweep,
+        let (tier, seed_file) = (has_tier.then_some(case.tier), line.value("--file")?);
+        let shard = line.value::<String>("--shard")?.as_deref().map(parse_shard).transpose()?;
+        Ok(Selection { case, has_seed, tier, seeds, seed_file, shard })
+    }
+
+    fn into_cases(self, command: Command, has_file: bool) -> Result<Vec<Case>, UsageError> {
+        let Selection { case, has_seed, tier, seeds, seed_file, shard } = self;
+        let cases = match command {
+            Command::Mutants | Command::Flight => vec![case],
+            Command::Bugs => {
+                let file = seed_file.unwrap_or_else(|| "sim/seeds.txt".to_owned());
+                let text =
+                    std::fs::read_to_string(&file).or_else(|e| reject(format!("{file}: {e}")))?;
+                let all = parse_seed_file(&text).map_err(UsageError::Rejected)?;
+                let cases =
+                    all.into_iter().filter(|case| tier.is_none_or(|tier| tier == case.tier));
+                cases.map(|case| Case { plant: None, ..case }).collect()
+            }
+            Command::Sweep => {
+                let seeds =
+                    seeds.unwrap_or(if has_seed { case.seed..case.seed + 1 } else { 0..100 });
+                seeds.map(|seed| Case { seed, ..case.clone() }).collect()
+            }
+            Command::Replay if has_file => Vec::new(),
+            Command::Replay => return reject("replay requires a file"),
+            Command::Shrink | Command::Report if has_file && !has_seed => Vec::new(),
+            _ if !has_seed => {
+                return reject(format!("{} requires --seed N", command_name(command)));
+            }
+            _ => vec![case],
         };
-    }
-    parsed.cases = match parsed.command {
-        Command::Mutants => vec![case],
-        Command::Flight if parsed.dirs.is_empty() => {
-            return Err("flight requires the directories of the recordings".to_owned());
+        let (index, count) = shard.unwrap_or((0, 1));
+        let cases: Vec<Case> = cases.into_iter().skip(index).step_by(count).collect();
+        // A sweep that runs no seed must not pass for success.
+        if cases.is_empty() && matches!(command, Command::Sweep | Command::Bugs) {
+            return reject("no seeds to run");
         }
-        Command::Flight => vec![case],
-        Command::Bugs => {
-            let file = seed_file.unwrap_or_else(|| "sim/seeds.txt".to_owned());
-            let text = std::fs::read_to_string(&file).map_err(|e| format!("{file}: {e}"))?;
-            let all = parse_seed_file(&text)?;
-            let cases = all.into_iter().filter(|case| tier.is_none_or(|tier| tier == case.tier));
-            cases.map(|case| Case { plant: None, ..case }).collect()
-        }
-        Command::Sweep => {
-            let seeds = seeds.unwrap_or(if has_seed { case.seed..case.seed + 1 } else { 0..100 });
-            seeds.map(|seed| Case { seed, ..case.clone() }).collect()
-        }
-        Command::Replay => match parsed.file {
-            Some(_) => Vec::new(),
-            None => return Err("replay requires a file".to_owned()),
-        },
-        Command::Shrink | Command::Report if parsed.file.is_some() && !has_seed => Vec::new(),
-        _ if !has_seed => {
-            return Err(format!("{} requires --seed N", command_name(parsed.command)));
-        }
-        _ => vec![case],
-    };
-    if let Some((part, of)) = shard {
-        let cases = std::mem::take(&mut parsed.cases).into_iter().enumerate();
-        parsed.cases = cases.filter(|(at, _)| at % of == part).map(|(_, case)| case).collect();
+        Ok(cases)
     }
-    // A sweep that runs no seed must not pass for success.
-    if parsed.cases.is_empty() && matches!(parsed.command, Command::Sweep | Command::Bugs) {
-        return Err("no seeds to run".to_owned());
-    }
-    if parsed.out.is_none() && parsed.command == Command::Report {
-        return Err("report requires --out FILE".to_owned());
-    }
-    if parsed.command == Command::Report && parsed.out == parsed.file {
-        return Err("--out would overwrite the case; name an HTML file".to_owned());
-    }
-    if parsed.file.is_some()
-        && !matches!(
-            parsed.command,
-            Command::Replay | Command::Shrink | Command::Report | Command::Mutants
-        )
-    {
-        return Err(format!("{} takes no file", command_name(parsed.command)));
-    }
-    Ok(parsed)
 }
 
 fn command_name(command: Command) -> String {
@@ -256,18 +259,17 @@ fn command_name(command: Command) -> String {
 }
 
 /// Parses `I/N`, where `I` counts from 1, into (index, count), where the index counts from 0.
-fn parse_shard(text: &str) -> Result<(usize, usize), String> {
+fn parse_shard(text: &str) -> Result<(usize, usize), UsageError> {
     let numbers = text.split_once('/').and_then(|(i, n)| Some((i.parse().ok()?, n.parse().ok()?)));
     match numbers {
         Some((part, of)) if (1..=of).contains(&part) => Ok((part - 1, of)),
-        _ => Err(format!("--shard {text}: not I/N with I from 1 to N")),
+        _ => reject(format!("--shard {text}: not I/N with I from 1 to N")),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run_plan::case::Tier;
 
     fn parsed(line: &str) -> Result<Args, String> {
         parse(line.split_whitespace().map(str::to_owned))

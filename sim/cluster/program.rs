@@ -3,7 +3,10 @@
 
 use std::process::ExitCode;
 
+use norn_command::command_line::{CommandLine, UsageError};
+
 use super::run::{Report, run};
+use crate::cli::args::read_case;
 use crate::cli::command::print_result;
 use crate::cli::runner::CaseResult;
 use crate::event_log::history::Outcome;
@@ -21,19 +24,15 @@ pub fn main() -> ExitCode {
     }
 }
 
+/// Returns the case, and the file for its recording.
+fn read_flags(mut line: CommandLine) -> Result<(Case, Option<String>), UsageError> {
+    let flags = (read_case(&mut line)?, line.value("--recording")?);
+    line.check_empty().map(|()| flags)
+}
+
 fn run_case() -> Result<RunStatus, String> {
-    let (mut case, mut file) = (Case::default(), None);
-    let mut args = std::env::args().skip(1);
-    while let Some(flag) = args.next() {
-        let mut value = || args.next().ok_or(format!("{flag} requires a value"));
-        if flag == "--recording" {
-            file = Some(value()?);
-        } else if !case.apply_flag(&flag, value)? {
-            return Err(format!(
-                "unknown flag {flag}; this program is run by `cargo sim --tier cluster`"
-            ));
-        }
-    }
+    let (case, file) = read_flags(CommandLine::from_env())
+        .map_err(|error| format!("{error}; this program is run by `cargo sim --tier cluster`"))?;
     if case.plant.is_some() {
         if !norn_planted::is_switchable() {
             return Err(

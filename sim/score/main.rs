@@ -9,7 +9,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use anyhow::{Context as _, bail};
+use anyhow::anyhow;
+use norn_command::command_line::{CommandLine, UsageError};
 
 use crate::sample::{CRATES, DRAWN_PER_CRATE, Mutant};
 use crate::trial::{Trials, Verdict};
@@ -34,32 +35,16 @@ struct Args {
     jobs: usize,
 }
 
-fn parse_args() -> anyhow::Result<Option<Args>> {
-    let mut parsed = Args { sample: 1, ranks: 0..20, only: None, budget_s: 40, jobs: 2 };
-    let mut args = std::env::args().skip(1);
-    while let Some(flag) = args.next() {
-        if flag == "--help" || flag == "-h" {
-            return Ok(None);
-        }
-        let value = args.next().unwrap_or_default();
-        let invalid = || format!("{flag} {value}: invalid value\n{USAGE}");
-        match flag.as_str() {
-            "--sample" => parsed.sample = value.parse().with_context(invalid)?,
-            "--budget-s" => parsed.budget_s = value.parse().with_context(invalid)?,
-            "--jobs" => parsed.jobs = value.parse::<usize>().with_context(invalid)?.max(1),
-            "--only" => {
-                let ids: Result<_, _> = value.split(',').map(str::parse).collect();
-                parsed.only = Some(ids.with_context(invalid)?);
-            }
-            "--ranks" => {
-                let (from, to) = value.split_once("..").with_context(invalid)?;
-                parsed.ranks =
-                    from.parse().with_context(invalid)?..to.parse().with_context(invalid)?;
-            }
-            _ => bail!("unknown flag {flag}\n{USAGE}"),
-        }
-    }
-    Ok(Some(parsed))
+fn parse_args(mut line: CommandLine) -> Result<Args, UsageError> {
+    let args = Args {
+        sample: line.number("--sample", 1)?,
+        ranks: line.range("--ranks")?.unwrap_or(0..20),
+        only: line
+            .value_with("--only", |ids| ids.split(',').map(|id| id.parse().ok()).collect())?,
+        budget_s: line.number("--budget-s", 40)?,
+        jobs: line.number::<usize>("--jobs", 2)?.max(1),
+    };
+    line.check_empty().map(|()| args)
 }
 
 /// Root of the checkout that this program was built from.
@@ -68,10 +53,12 @@ fn workspace() -> &'static Path {
 }
 
 fn main() -> anyhow::Result<()> {
-    let Some(args) = parse_args()? else {
+    let line = CommandLine::from_env();
+    if line.has("--help") || line.has("-h") {
         println!("{USAGE}");
         return Ok(());
-    };
+    }
+    let args = parse_args(line).map_err(|error| anyhow!("{error}\n{USAGE}"))?;
     let target =
         std::env::var_os("CARGO_TARGET_DIR").map_or(workspace().join("target"), PathBuf::from);
     let mut mutants = sample::draw(workspace(), args.sample.into())?;

@@ -1,6 +1,7 @@
 //! Code shared by the command line tools: flags and help, exit codes, shell completion, log lines,
 //! tables and temporary files. It has no network code.
 
+pub mod command_line;
 mod compat;
 pub mod completion;
 pub mod exit;

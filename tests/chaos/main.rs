@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use norn_tests::program::{self, Args};
+use norn_tests::program::{self, CommandLine, UsageError};
 use norn_tests::rng::Rng;
 use norn_tests::{Cluster, ServerSetup};
 
@@ -150,10 +150,10 @@ async fn run(options: &Options) -> Vec<String> {
     problems
 }
 
-fn parse_options(args: &mut Args) -> Result<Mode, String> {
+fn parse_options(args: &mut CommandLine) -> Result<Mode, UsageError> {
     let flags = args.values("--flag")?;
     if let Some(etcd) = args.value("--etcd")? {
-        return compare::Options::parse(args, etcd.into(), flags).map(Mode::BesideEtcd);
+        return compare::Options::parse(args, etcd, flags).map(Mode::BesideEtcd);
     }
     Ok(Mode::Alone(Options {
         flags,
@@ -163,6 +163,6 @@ fn parse_options(args: &mut Args) -> Result<Mode, String> {
         seed: args.number("--seed", 1)?,
         clients: args.number("--clients", 16)?,
         wipe: args.flag("--wipe"),
-        server: args.server()?,
+        server: program::server(args)?,
     }))
 }

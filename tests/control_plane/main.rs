@@ -36,7 +36,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use norn_tests::command::{nornctl_path, nornutl_path};
-use norn_tests::program::{self, Args};
+use norn_tests::program::{self, CommandLine, UsageError};
 use tokio::time::sleep;
 
 use control_plane::ControlPlane;
@@ -67,15 +67,15 @@ fn main() -> ExitCode {
     program::report_problems(&problems)
 }
 
-fn parse_options(args: &mut Args) -> Result<Options, String> {
+fn parse_options(args: &mut CommandLine) -> Result<Options, UsageError> {
     let kubernetes = args.path("--kubernetes")?;
     let (nodes, rounds) = (args.number("--nodes", 20)?, args.number("--rounds", 1)?);
     let count = args.number("--count", 0)?;
     let only = args.value("--only")?.unwrap_or_default();
     let (ctl, utl) = (args.value("--ctl")?, args.value("--utl")?);
-    let server = args.server()?;
-    let ctl = ctl.map_or_else(|| nornctl_path().to_owned(), PathBuf::from);
-    let utl = utl.map_or_else(|| nornutl_path().to_owned(), PathBuf::from);
+    let server = program::server(args)?;
+    let ctl = ctl.unwrap_or_else(|| nornctl_path().to_owned());
+    let utl = utl.unwrap_or_else(|| nornutl_path().to_owned());
     Ok(Options {
         kubernetes,
         store: store::Programs { server, ctl, utl },

@@ -20,7 +20,7 @@ use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use norn_tests::program::{self, Args};
+use norn_tests::program::{self, CommandLine, UsageError};
 
 use crate::environment::Environment;
 use crate::normal::normalize_output;
@@ -203,14 +203,14 @@ fn compare(options: &Options, tools: &Tools, scenario: &Scenario) -> (usize, usi
     (compared, differing)
 }
 
-fn parse_options(args: &mut Args) -> Result<Options, String> {
+fn parse_options(args: &mut CommandLine) -> Result<Options, UsageError> {
     // Without etcdutl, its lines in the scripts are skipped.
-    let utl = args.value("--utl")?.map(PathBuf::from).filter(|path| path.exists());
+    let utl = args.value::<PathBuf>("--utl")?.filter(|path| path.exists());
     let norn = args.path("--norn")?;
     let norn_utl = norn.with_file_name("nornutl");
     let tool = |text: &String| {
-        let (label, ctl) =
-            text.split_once('=').ok_or_else(|| program::invalid_value("--ctl", text))?;
+        let invalid = || UsageError::InvalidValue { flag: "--ctl", value: text.clone() };
+        let (label, ctl) = text.split_once('=').ok_or_else(invalid)?;
         Ok(Tools {
             label: label.to_owned(),
             ctl: ctl.into(),
@@ -218,9 +218,9 @@ fn parse_options(args: &mut Args) -> Result<Options, String> {
             norn_utl: norn_utl.clone(),
         })
     };
-    let tools = args.values("--ctl")?.iter().map(tool).collect::<Result<Vec<_>, String>>()?;
+    let tools = args.values("--ctl")?.iter().map(tool).collect::<Result<Vec<_>, UsageError>>()?;
     if tools.is_empty() {
-        return Err("--ctl is missing".to_owned());
+        return Err(UsageError::MissingFlag("--ctl"));
     }
     Ok(Options {
         etcd: args.path("--etcd")?,

@@ -29,7 +29,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use norn_tests::program::{self, Args};
+use norn_tests::program::{self, CommandLine, UsageError};
 use tokio::task::{JoinSet, LocalSet};
 
 struct Options {
@@ -109,11 +109,11 @@ async fn run_seed(options: &Options, seed: u64) -> (String, bool) {
     (report, true)
 }
 
-fn parse_options(args: &mut Args) -> Result<Options, String> {
+fn parse_options(args: &mut CommandLine) -> Result<Options, UsageError> {
     Ok(Options {
         etcd: args.path("--etcd")?,
         norn: args.path("--norn")?,
-        seeds: args.seeds(1..11)?,
+        seeds: args.range("--seeds")?.unwrap_or(1..11),
         ops: args.number("--ops", 300)?,
         shrink_runs: args.number("--shrink", 150)?,
         all: args.flag("--all"),

@@ -18,7 +18,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use norn_client::Client;
-use norn_tests::program::{self, Args};
+use norn_tests::program::{self, CommandLine, UsageError};
 use norn_tests::{Cluster, ServerSetup};
 
 const USAGE: &str =
@@ -44,20 +44,20 @@ struct Options {
     server: PathBuf,
 }
 
-fn parse_options(args: &mut Args) -> Result<Options, String> {
+fn parse_options(args: &mut CommandLine) -> Result<Options, UsageError> {
     let options = Options {
         seconds: args.number("--seconds", 60)?,
-        client: args.value("--client")?.map(PathBuf::from),
+        client: args.value("--client")?,
         is_cost: args.flag("--cost"),
         is_slow: args.flag("--slow"),
         uses_proxy: args.flag("--proxy"),
-        server: args.server()?,
+        server: program::server(args)?,
     };
     if options.uses_proxy && !options.is_slow {
-        return Err("--proxy needs --slow".to_owned());
+        return Err(UsageError::Rejected("--proxy needs --slow".to_owned()));
     }
     if options.is_slow && (options.is_cost || options.client.is_some()) {
-        return Err("--slow excludes --cost and --client".to_owned());
+        return Err(UsageError::Rejected("--slow excludes --cost and --client".to_owned()));
     }
     Ok(options)
 }

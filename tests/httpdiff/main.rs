@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use norn_tests::http::{HttpResponse, exchange_with, get};
 use norn_tests::poll::until;
-use norn_tests::program::{self, Args};
+use norn_tests::program::{self, CommandLine, UsageError};
 use norn_tests::rng::Rng;
 use norn_tests::{Server, ServerSetup};
 
@@ -93,11 +93,11 @@ fn send(server: &Server, request: &TestRequest) -> HttpResponse {
     exchange_with(&server.client_address(), request.method, &request.path, &headers, &request.body)
 }
 
-fn parse_options(args: &mut Args) -> Result<Options, String> {
+fn parse_options(args: &mut CommandLine) -> Result<Options, UsageError> {
     Ok(Options {
         etcd: args.path("--etcd")?,
         norn: args.path("--norn")?,
-        seeds: args.seeds(1..4)?,
+        seeds: args.range("--seeds")?.unwrap_or(1..4),
         requests: args.number("--requests", 300)?,
         metrics: args.flag("--metrics"),
     })

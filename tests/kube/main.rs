@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use norn_tests::program::{self, Args};
+use norn_tests::program::{self, CommandLine, UsageError};
 use norn_tests::rng::Rng;
 use norn_tests::{Cluster, ServerSetup};
 
@@ -148,12 +148,12 @@ async fn kill(cluster: &mut Cluster, victim: usize, shared: &RunState) {
     shared.faults.fetch_add(1, Ordering::SeqCst);
 }
 
-fn parse_options(args: &mut Args) -> Result<Options, String> {
+fn parse_options(args: &mut CommandLine) -> Result<Options, UsageError> {
     Ok(Options {
         seconds: args.number("--seconds", 60)?,
         seed: args.number("--seed", 1)?,
         apiservers: args.number("--apiservers", 2)?,
         pace: args.number("--pace", 20)?,
-        server: args.server()?,
+        server: program::server(args)?,
     })
 }

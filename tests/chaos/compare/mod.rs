@@ -27,7 +27,7 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Instant;
 
-use norn_tests::program::{self, Args};
+use norn_tests::program::{self, CommandLine, UsageError};
 
 use disk::Capabilities;
 use execute::{Outcome, execute};
@@ -50,12 +50,19 @@ pub struct Options {
 
 impl Options {
     /// `flags` are for the server under test only.
-    pub fn parse(args: &mut Args, etcd: PathBuf, flags: Vec<String>) -> Result<Options, String> {
-        let (seeds, jobs) = (args.seeds(1..5)?, args.number("--jobs", DEFAULT_JOBS)?);
-        let old = args.value("--upgrade-from")?.map(PathBuf::from);
-        let (is_verbose, binary) = (args.flag("--verbose"), args.server()?);
+    pub fn parse(
+        args: &mut CommandLine,
+        etcd: PathBuf,
+        flags: Vec<String>,
+    ) -> Result<Options, UsageError> {
+        let (seeds, jobs) =
+            (args.range("--seeds")?.unwrap_or(1..5), args.number("--jobs", DEFAULT_JOBS)?);
+        let old: Option<PathBuf> = args.value("--upgrade-from")?;
+        let (is_verbose, binary) = (args.flag("--verbose"), program::server(args)?);
         if seeds.is_empty() || jobs == 0 {
-            return Err("--seeds and --jobs must allow at least one schedule".to_owned());
+            return Err(UsageError::Rejected(
+                "--seeds and --jobs must allow at least one schedule".to_owned(),
+            ));
         }
         let is_upgrade = old.is_some();
         let subject = System { first_binary: old.unwrap_or_else(|| binary.clone()), binary, flags };
