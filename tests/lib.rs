@@ -19,6 +19,7 @@
 //! | `slow_link` | a TCP relay with latency and limited bandwidth |
 //! | `poll` | waiting for a condition |
 //! | `program` | options, runtime and end of the programs beside the tests |
+//! | `diff` | the driver of the programs that compare etcd and nornd |
 //! | `skip` | visible reports of tests that lack a tool |
 //! | `rng` | seeded numbers |
 
@@ -26,6 +27,7 @@ pub mod authority;
 pub mod client;
 pub mod cluster;
 pub mod command;
+pub mod diff;
 pub mod files;
 pub mod forwarder;
 pub mod http;

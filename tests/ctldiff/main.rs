@@ -17,9 +17,8 @@ mod side;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
+use norn_tests::diff::{self, Counts, Servers};
 use norn_tests::program::{self, CommandLine, UsageError};
 
 use crate::environment::Environment;
@@ -104,8 +103,7 @@ const SCENARIOS: &[Scenario] = &[
 ];
 
 struct Options {
-    etcd: PathBuf,
-    norn: PathBuf,
+    servers: Servers,
     tools: Vec<Tools>,
     jobs: usize,
     only: Option<String>,
@@ -128,30 +126,20 @@ fn install_sigint_handler() {
 fn main() -> ExitCode {
     install_sigint_handler();
     let options = program::parse_options(USAGE, parse_options);
-    let work: Vec<(&Tools, &Scenario)> = SCENARIOS
+    let cases = SCENARIOS
         .iter()
         .filter(|s| options.only.as_ref().is_none_or(|only| only == s.name))
-        .flat_map(|s| options.tools.iter().map(move |t| (t, s)))
-        .collect();
-    let (next, found) = (AtomicUsize::new(0), Mutex::new((0, 0)));
-    std::thread::scope(|scope| {
-        for _ in 0..options.jobs {
-            scope.spawn(|| {
-                while let Some((tools, scenario)) = work.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let (compared, differing) = compare(&options, tools, scenario);
-                    let mut found = found.lock().expect("the mutex is not poisoned");
-                    *found = (found.0 + compared, found.1 + differing);
-                }
-            });
-        }
-    });
-    let (compared, differing) = *found.lock().expect("the mutex is not poisoned");
+        .flat_map(|s| options.tools.iter().map(move |t| (t, s)));
+    let Counts { compared, differing } =
+        diff::compare_all(cases, options.jobs, |(tools, scenario)| {
+            compare(&options, tools, scenario)
+        });
     println!("norn-ctldiff: {compared} outputs compared, {differing} differ");
     program::exit_code(differing == 0 && compared > 0)
 }
 
-/// Runs a scenario on both servers. Returns the number of outputs compared and how many differ.
-fn compare(options: &Options, tools: &Tools, scenario: &Scenario) -> (usize, usize) {
+/// Runs a scenario on both servers. Each output counts as one result.
+fn compare(options: &Options, tools: &Tools, scenario: &Scenario) -> Counts {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let _entered = runtime.enter();
@@ -167,7 +155,7 @@ fn compare(options: &Options, tools: &Tools, scenario: &Scenario) -> (usize, usi
         ScriptRunner::start(&environment, tools, &runtime, binary, scenario.nodes, scenario.flags)
             .run(&lines)
     };
-    let (etcd, norn) = (run(&options.etcd), run(&options.norn));
+    let (etcd, norn) = (run(&options.servers.etcd), run(&options.servers.norn));
 
     let title = format!("etcdctl {}, {}", tools.label, scenario.name);
     let (mut report, mut compared, mut differing) = (String::new(), 0, 0);
@@ -200,14 +188,14 @@ fn compare(options: &Options, tools: &Tools, scenario: &Scenario) -> (usize, usi
         }
     }
     println!("{report}{title}: {compared} outputs, {differing} differ");
-    (compared, differing)
+    Counts { compared, differing }
 }
 
 fn parse_options(args: &mut CommandLine) -> Result<Options, UsageError> {
     // Without etcdutl, its lines in the scripts are skipped.
     let utl = args.value::<PathBuf>("--utl")?.filter(|path| path.exists());
-    let norn = args.path("--norn")?;
-    let norn_utl = norn.with_file_name("nornutl");
+    let servers = Servers::parse(args)?;
+    let norn_utl = servers.norn.with_file_name("nornutl");
     let tool = |text: &String| {
         let invalid = || UsageError::InvalidValue { flag: "--ctl", value: text.clone() };
         let (label, ctl) = text.split_once('=').ok_or_else(invalid)?;
@@ -223,8 +211,7 @@ fn parse_options(args: &mut CommandLine) -> Result<Options, UsageError> {
         return Err(UsageError::MissingFlag("--ctl"));
     }
     Ok(Options {
-        etcd: args.path("--etcd")?,
-        norn,
+        servers,
         tools,
         jobs: args.number("--jobs", 2)?,
         only: args.value("--only")?,

@@ -25,16 +25,13 @@ mod shrink;
 mod watches;
 
 use std::fmt::Write;
-use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Arc;
 
+use norn_tests::diff::{self, Counts, Servers};
 use norn_tests::program::{self, CommandLine, UsageError};
-use tokio::task::{JoinSet, LocalSet};
 
 struct Options {
-    etcd: PathBuf,
-    norn: PathBuf,
+    servers: Servers,
     seeds: std::ops::Range<u64>,
     ops: usize,
     shrink_runs: usize,
@@ -48,8 +45,8 @@ impl Options {
     /// Runs the operations on new servers. With `all`, it tries to continue after a difference.
     async fn compare(&self, list: &[ops::Op], all: bool) -> Vec<pair::Difference> {
         match self.proxy {
-            true => proxied::run(&self.etcd, &self.norn, list, all).await,
-            false => pair::run(&self.etcd, &self.norn, list, all).await,
+            true => proxied::run(&self.servers.etcd, &self.servers.norn, list, all).await,
+            false => pair::run(&self.servers.etcd, &self.servers.norn, list, all).await,
         }
     }
 }
@@ -58,29 +55,16 @@ const USAGE: &str = "usage: norn-diff --etcd PATH --norn PATH [--seeds A..B] [--
 
 fn main() -> ExitCode {
     let options = program::parse_options(USAGE, parse_options);
-    let (seeds, ops) = (options.seeds.end - options.seeds.start, options.ops);
-    let differing = LocalSet::new().block_on(&program::runtime(), run(options));
-    println!("norn-diff: {seeds} seeds of {ops} operations, {differing} with a difference");
+    let runtime = program::runtime();
+    let Counts { compared, differing } =
+        diff::compare_all(options.seeds.clone(), options.jobs, |seed| {
+            let (report, differs) = runtime.block_on(run_seed(&options, seed));
+            print!("{report}");
+            Counts { compared: 1, differing: differs.into() }
+        });
+    let ops = options.ops;
+    println!("norn-diff: {compared} seeds of {ops} operations, {differing} with a difference");
     program::exit_code(differing == 0)
-}
-
-async fn run(options: Options) -> usize {
-    let options = Arc::new(options);
-    let mut seeds = options.seeds.clone();
-    let mut running = JoinSet::new();
-    let mut differing = 0;
-    loop {
-        while running.len() < options.jobs
-            && let Some(seed) = seeds.next()
-        {
-            let options = Arc::clone(&options);
-            running.spawn_local(async move { run_seed(&options, seed).await });
-        }
-        let Some(report) = running.join_next().await else { return differing };
-        let (text, differs) = report.expect("no run panics");
-        print!("{text}");
-        differing += usize::from(differs);
-    }
 }
 
 /// Runs a seed. Returns a report, and whether the servers differ.
@@ -111,8 +95,7 @@ async fn run_seed(options: &Options, seed: u64) -> (String, bool) {
 
 fn parse_options(args: &mut CommandLine) -> Result<Options, UsageError> {
     Ok(Options {
-        etcd: args.path("--etcd")?,
-        norn: args.path("--norn")?,
+        servers: Servers::parse(args)?,
         seeds: args.range("--seeds")?.unwrap_or(1..11),
         ops: args.number("--ops", 300)?,
         shrink_runs: args.number("--shrink", 150)?,

@@ -15,10 +15,12 @@ mod normal;
 mod pieces;
 mod requests;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Mutex;
 use std::time::Duration;
 
+use norn_tests::diff::{self, Counts, Servers};
 use norn_tests::http::{HttpResponse, exchange_with, get};
 use norn_tests::poll::until;
 use norn_tests::program::{self, CommandLine, UsageError};
@@ -28,8 +30,7 @@ use norn_tests::{Server, ServerSetup};
 use crate::requests::TestRequest;
 
 struct Options {
-    etcd: PathBuf,
-    norn: PathBuf,
+    servers: Servers,
     seeds: std::ops::Range<u64>,
     requests: usize,
     metrics: bool,
@@ -38,40 +39,47 @@ struct Options {
 const USAGE: &str =
     "usage: norn-httpdiff --etcd PATH --norn PATH [--seeds A..B] [--requests N] [--metrics]";
 const VERSIONS_TIMEOUT: Duration = Duration::from_secs(60);
-/// Number of differences that are printed. Others are only counted.
+/// Number of differences that are printed per seed. Others are only counted.
 const PRINTED_MAX: usize = 40;
 
 fn main() -> ExitCode {
     let options = program::parse_options(USAGE, parse_options);
-    let (mut sent, mut differing) = (0, 0);
-    let mut missing = Vec::new();
-    for seed in options.seeds.clone() {
-        let (etcd, norn) = (start(&options.etcd), start(&options.norn));
-        let mut rng = Rng::new(seed);
-        let generated = (0..options.requests).map(|_| requests::random_request(&mut rng));
-        let recorded = requests::fixed_requests().into_iter();
-        for (at, request) in recorded.chain(generated.collect::<Vec<_>>()).enumerate() {
-            sent += 1;
-            let sides = [&etcd, &norn]
-                .map(|server| normal::normalize_response(&request, &send(server, &request)));
-            if sides[0] != sides[1] {
-                differing += 1;
-                if differing <= PRINTED_MAX {
-                    println!("seed {seed}: request {at}: {request}");
-                    println!("  etcd: {}\n  norn: {}", sides[0], sides[1]);
-                }
-            }
-        }
-        missing = metrics::missing_metrics(&etcd.client_address(), &norn.client_address());
-    }
+    let missing = Mutex::new(Vec::new());
+    let Counts { compared, differing } = diff::compare_all(options.seeds.clone(), 1, |seed| {
+        let (etcd, norn) = (start(&options.servers.etcd), start(&options.servers.norn));
+        let counts = compare(seed, options.requests, [&etcd, &norn]);
+        *missing.lock().expect("no panic") =
+            metrics::missing_metrics(&etcd.client_address(), &norn.client_address());
+        counts
+    });
+    let missing = missing.into_inner().expect("no panic");
     for name in &missing {
         println!("norn has no metric {name}");
     }
     println!(
-        "norn-httpdiff: {sent} requests, {differing} with different responses, {} metrics lacking",
+        "norn-httpdiff: {compared} requests, {differing} with different responses, {} metrics lacking",
         missing.len()
     );
     program::exit_code(differing == 0 && (missing.is_empty() || !options.metrics))
+}
+
+/// Sends the fixed requests and `count` generated ones to both servers.
+fn compare(seed: u64, count: usize, servers: [&Server; 2]) -> Counts {
+    let mut rng = Rng::new(seed);
+    let generated = (0..count).map(|_| requests::random_request(&mut rng));
+    let mut counts = Counts::default();
+    for (at, request) in requests::fixed_requests().into_iter().chain(generated).enumerate() {
+        counts.compared += 1;
+        let [etcd, norn] =
+            servers.map(|server| normal::normalize_response(&request, &send(server, &request)));
+        if etcd != norn {
+            counts.differing += 1;
+            if counts.differing <= PRINTED_MAX {
+                println!("seed {seed}: request {at}: {request}\n  etcd: {etcd}\n  norn: {norn}");
+            }
+        }
+    }
+    counts
 }
 
 /// Starts a new server, and waits until its cluster has decided its versions, which takes a while.
@@ -95,8 +103,7 @@ fn send(server: &Server, request: &TestRequest) -> HttpResponse {
 
 fn parse_options(args: &mut CommandLine) -> Result<Options, UsageError> {
     Ok(Options {
-        etcd: args.path("--etcd")?,
-        norn: args.path("--norn")?,
+        servers: Servers::parse(args)?,
         seeds: args.range("--seeds")?.unwrap_or(1..4),
         requests: args.number("--requests", 300)?,
         metrics: args.flag("--metrics"),
