@@ -6,7 +6,6 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use norn_proto::etcdserverpb as pb;
-use norn_proto::etcdserverpb::compare::CompareResult;
 use norn_proto::etcdserverpb::response_op::Response;
 use prost::Message as _;
 
@@ -147,15 +146,8 @@ impl Client {
     }
 }
 
-/// The transaction for every update. It succeeds if the object is unchanged, and otherwise returns
-/// the current object.
 fn update_txn(key: &str, revision: i64, value: &[u8]) -> pb::TxnRequest {
-    let key = key.as_bytes();
-    pb::TxnRequest {
-        compare: vec![requests::compare_mod(key, CompareResult::Equal, revision)],
-        success: vec![requests::op_put(key, value)],
-        failure: vec![requests::op_get(key)],
-    }
+    requests::conditional_txn(key, revision, requests::op_put(key.as_bytes(), value))
 }
 
 fn prefix_range(name: &str) -> (bytes::Bytes, bytes::Bytes) {

@@ -17,7 +17,7 @@ use prost::Message as _;
 use tokio::time::timeout;
 
 use crate::kube;
-use crate::requests::{self, GRANT, TXN, compare_mod};
+use crate::requests::{self, GRANT, TXN};
 use crate::shared::RunState;
 use crate::status::CallFailure;
 use crate::unary::call;
@@ -265,16 +265,10 @@ fn update_txn(object: &Object, value: &[u8], lease: i64) -> Vec<u8> {
     conditional_txn(object, Request::RequestPut(put))
 }
 
-/// A transaction that runs a request if the object is unchanged, and otherwise returns the current
-/// object.
+/// An encoded transaction that runs a request if the object is unchanged.
 fn conditional_txn(object: &Object, request: Request) -> Vec<u8> {
-    let key = object.key.as_bytes();
-    let request = pb::TxnRequest {
-        compare: vec![compare_mod(key, pb::compare::CompareResult::Equal, object.revision)],
-        success: vec![pb::RequestOp { request: Some(request) }],
-        failure: vec![requests::op_get(key)],
-    };
-    request.encode_to_vec()
+    let op = pb::RequestOp { request: Some(request) };
+    requests::conditional_txn(&object.key, object.revision, op).encode_to_vec()
 }
 
 /// Records an object's new revision. Each object has only one writer, so its transactions always

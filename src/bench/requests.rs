@@ -52,7 +52,7 @@ pub fn op_put(key: &[u8], value: &[u8]) -> pb::RequestOp {
     pb::RequestOp { request: Some(Request::RequestPut(put)) }
 }
 
-pub fn op_get(key: &[u8]) -> pb::RequestOp {
+fn op_get(key: &[u8]) -> pb::RequestOp {
     let range = pb::RangeRequest { key: key.to_vec().into(), ..Default::default() };
     pb::RequestOp { request: Some(Request::RequestRange(range)) }
 }
@@ -64,6 +64,16 @@ pub fn compare_mod(key: &[u8], result: CompareResult, revision: i64) -> pb::Comp
         key: key.to_vec().into(),
         target_union: Some(TargetUnion::ModRevision(revision)),
         ..Default::default()
+    }
+}
+
+/// The transaction of every write of kube-apiserver. It runs `op` if the object still has this
+/// revision, and otherwise returns the current object.
+pub fn conditional_txn(key: &str, revision: i64, op: pb::RequestOp) -> pb::TxnRequest {
+    pb::TxnRequest {
+        compare: vec![compare_mod(key.as_bytes(), CompareResult::Equal, revision)],
+        success: vec![op],
+        failure: vec![op_get(key.as_bytes())],
     }
 }
 
