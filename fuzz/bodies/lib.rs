@@ -123,7 +123,7 @@ pub const TARGETS: &[FuzzTarget] = &[
     FuzzTarget {
         name: "grpc_convert",
         body: grpc_convert::body,
-        bug: Some(Mutant::RequestLengthBelieved),
+        bug: Some(Mutant::RequestLengthUnchecked),
         bytes_max: 200,
         cases: 100,
     },

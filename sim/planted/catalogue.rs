@@ -13,8 +13,10 @@ pub enum Detector {
     Fuzz,
 }
 
+/// An entry is `Name: origin, detector;`. Rust has no aliases for variants, so a renamed mutant is
+/// written `Old as New`: it keeps its variant, and `New` is its name and a constant.
 macro_rules! catalogue {
-    ($($(#[doc = $cause:literal])+ $mutant:ident: $origin:literal, $detector:expr;)*) => {
+    ($($(#[doc = $cause:literal])+ $mutant:ident $(as $name:ident)?: $origin:literal, $detector:expr;)*) => {
         /// All mutants. Their patches are in `sim/mutants`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Mutant {
@@ -24,8 +26,25 @@ macro_rules! catalogue {
         impl Mutant {
             pub const ALL: &[Mutant] = &[$(Mutant::$mutant),*];
 
+            $($(
+                #[allow(non_upper_case_globals, reason = "it is used like a variant")]
+                pub const $name: Mutant = Mutant::$mutant;
+            )?)*
+
+            /// The current name, and then the earlier one if there is one.
+            fn names(self) -> &'static [&'static str] {
+                match self {
+                    $(Mutant::$mutant => &[$(stringify!($name),)? stringify!($mutant)],)*
+                }
+            }
+
             pub fn name(self) -> &'static str {
-                match self { $(Mutant::$mutant => stringify!($mutant),)* }
+                self.names()[0]
+            }
+
+            /// Also accepts an earlier name, which scripts and saved cases may have.
+            pub fn from_name(name: &str) -> Option<Mutant> {
+                Mutant::ALL.iter().copied().find(|mutant| mutant.names().contains(&name))
             }
 
             /// What is wrong, in one line.
@@ -55,7 +74,7 @@ catalogue! {
     /// A candidate counts its own vote and requests others before the vote is durable.
     OwnVoteEarly: "thesis 3.8", Core("storm");
     /// A candidate requests votes before its own is durable.
-    VoteAskedEarly: "found by this simulator (storm 732); etcd-io/raft with asynchronous writes", Core("storm");
+    VoteAskedEarly as VoteRequestedEarly: "found by this simulator (storm 732); etcd-io/raft with asynchronous writes", Core("storm");
     /// A duplicate response from one voter counts as a second vote.
     VotesCountedTwice: "thesis 3.4", Core("storm");
     /// A node grants every vote request, even twice in one term.
@@ -73,7 +92,7 @@ catalogue! {
     /// A leader counts its own entries before they are durable.
     OwnAppendEarly: "thesis 10.2.1", Core("storm");
     /// A single voter applies and acknowledges entries before they are durable.
-    SoleVoterHasty: "14370", Core("storm");
+    SoleVoterHasty as SoleVoterAppliesEarly: "14370", Core("storm");
     /// Entries and votes count as persisted after the write, without an fsync.
     SyncIgnored: "14143 (Jepsen)", Core("storm");
     /// The quorum index is taken from one position too high.
@@ -149,9 +168,9 @@ catalogue! {
     /// A received database is imported over the remains of an earlier attempt.
     ImportOverLeftovers: "PR 11613", Core("storm");
     /// Cleanup keeps the newest received database instead of the one about to be imported.
-    ReceivedSwept: "18055, 20133, 20657", Core("storm");
+    ReceivedSwept as ReceivedDatabaseRemoved: "18055, 20133, 20657", Core("storm");
     /// A snapshot is installed while writes of the old state are in flight.
-    InstallBesideWrites: "20271, PR 20553", Core("storm");
+    InstallBesideWrites as InstallDuringWrites: "20271, PR 20553", Core("storm");
     /// Raft is notified of a snapshot before it is installed.
     SnapshotAppliedEarly: "constructed", Core("storm");
     /// A snapshot replaces the state, but not the leases in memory.
@@ -169,19 +188,19 @@ catalogue! {
     /// A block is read and cached while its end is still being written.
     UnwrittenCached: "constructed", Core("storm");
     /// Records that die while their segment is rewritten are live in the new segment.
-    LateDeathsForgotten: "constructed", Core("storm");
+    LateDeathsForgotten as RewriteRevivesDeadRecords: "constructed", Core("storm");
     /// A segment that merges several records the lower bound of the last one.
     JoinedSegmentLow: "constructed", Core("storm");
     /// A checkpoint omits newly dead records of a segment that an earlier checkpoint listed.
-    DeathsUnsaved: "constructed", Core("storm");
+    DeathsUnsaved as DeadRecordsUnsaved: "constructed", Core("storm");
     /// An import that resumes in the middle of a bbolt page skips to the next page.
     PageSkipped: "constructed", Core("storm");
     /// The last page of an exported database is omitted if it has a single element.
-    LoneElementLeft: "constructed", Core("storm");
+    LoneElementLeft as SingleElementPageOmitted: "constructed", Core("storm");
 
     // The key space.
     /// A restart takes the highest revision of a live key as the current revision.
-    RevisionOfSurvivors: "17780", Core("storm");
+    RevisionOfSurvivors as RevisionFromLiveKeys: "17780", Core("storm");
     /// A restart restores only the newest revision of each key.
     RestoreReplaces: "PR 8127", Core("storm");
     /// Compaction at the revision of a deletion drops the tombstone.
@@ -213,9 +232,9 @@ catalogue! {
     /// A transaction that writes only in its failure branch is treated as read-only.
     FailureBranchUnread: "constructed", Core("storm");
     /// A put with both `ignore_value` and `ignore_lease` loses the lease.
-    LeaseLostBesideValue: "constructed", Core("storm");
+    LeaseLostBesideValue as IgnoreLeaseLosesLease: "constructed", Core("storm");
     /// A count at an older revision omits keys that were deleted since.
-    DeathUncounted: "constructed", Core("storm");
+    DeathUncounted as DeletedKeysUncounted: "constructed", Core("storm");
     /// A restart forgets a compaction that was scheduled but not finished.
     ScheduledForgotten: "constructed", Core("storm");
     /// The first change of a key after a compaction has no previous value.
@@ -227,7 +246,7 @@ catalogue! {
     /// A progress request returns the current revision although events are pending.
     ProgressUnsynced: "15220", Core("storm");
     /// A synced watcher's cursor does not advance, so a snapshot rewinds the watcher.
-    CursorLeftBehind: "15271", Core("storm");
+    CursorLeftBehind as WatchCursorStale: "15271", Core("storm");
     /// A watcher that catches up receives the last revision of each batch twice.
     CatchUpOverlaps: "17247, PR 17228", Core("storm");
     /// A slow watcher whose revisions were compacted skips them instead of being canceled.
@@ -249,13 +268,13 @@ catalogue! {
     /// The last fragment of a split response is marked as a fragment.
     LastFragmentOpen: "constructed", Core("storm");
     /// After a watch is canceled, watches of wide ranges may miss keys near their ends.
-    ReachUnmeasured: "constructed", Core("storm");
+    ReachUnmeasured as WatchRangeEndStale: "constructed", Core("storm");
 
     // Chunked reads.
     /// Each chunk of a long range is read at the newest revision.
-    RangePiecesMixed: "constructed", Core("storm");
+    RangePiecesMixed as RangeChunksMixed: "constructed", Core("storm");
     /// A compaction removes revisions that a long range has yet to read.
-    CompactionHasty: "constructed", Core("storm");
+    CompactionHasty as CompactionDuringRange: "constructed", Core("storm");
     /// A hash includes revisions written after it started.
     HashMixed: "constructed", Core("storm");
     /// A later read joins a ReadIndex round that is being retried, and uses its first response.
@@ -263,13 +282,13 @@ catalogue! {
 
     // Limits.
     /// A watch stream has no limit on responses in flight.
-    WatchRoomUnread: "constructed", Core("storm");
+    WatchRoomUnread as WatchWindowIgnored: "constructed", Core("storm");
     /// The in-memory log is kept for lagging members regardless of its size.
     LogBytesUnread: "constructed", Core("storm");
     /// Entries are applied without backpressure from the revision log's disk.
     UnwrittenUnbounded: "constructed", Core("storm");
     /// A canceled call is kept until it completes.
-    ForgottenKept: "constructed", Core("storm");
+    ForgottenKept as CanceledCallKept: "constructed", Core("storm");
 
     // Timeouts and errors.
     /// The server times out a call just before its client's deadline.
@@ -277,7 +296,7 @@ catalogue! {
     /// An accepted write that times out gets the error of one that was never proposed.
     AcceptedAsDeadline: "constructed", Core("storm");
     /// A member that was paused forwards writes to a leader that no longer reads from it.
-    ProposedUnheard: "found with a paused process", Cluster("swarm");
+    ProposedUnheard as ProposalToStaleLeader: "found with a paused process", Cluster("swarm");
     /// A write that was reported as not proposed still waits for a leader, and is applied.
     HeldAfterDeadline: "constructed", Core("storm");
 
@@ -285,7 +304,7 @@ catalogue! {
     /// A deposed leader keeps its lease timers, and revokes leases that the new leader renews.
     RevokeByExLeader: "12528, 15247", Core("storm");
     /// A leader that was paused renews leases without confirming its leadership.
-    RenewUnproved: "PR 20615", Core("storm");
+    RenewUnproved as RenewalUnconfirmed: "PR 20615", Core("storm");
     /// A new leader starts no timers for the existing leases.
     LeaseClockStopped: "9888, PR 13508", Core("storm");
     /// A deleted key stays attached to its lease.
@@ -295,7 +314,7 @@ catalogue! {
     /// A key that moves to another lease stays attached to the first one.
     KeyOfTwoLeases: "constructed", Core("storm");
     /// The timer of a revoked lease expires a later lease with the same ID.
-    DueOutlivesLease: "constructed", Core("storm");
+    DueOutlivesLease as TimerOutlivesLease: "constructed", Core("storm");
     /// A renewal of a lease that has just expired gets no response if the leader changes.
     RenewalForgotten: "constructed", Core("storm");
 
@@ -311,13 +330,13 @@ catalogue! {
 
     // --force-new-cluster.
     /// `--force-new-cluster` drops entries that the member did not know to be committed.
-    SurvivorForgets: "etcd's own --force-new-cluster", Core("storm");
+    SurvivorForgets as ForceNewClusterDropsEntries: "etcd's own --force-new-cluster", Core("storm");
     /// `--force-new-cluster` leaves a trailing removal of the other members uncommitted.
-    SurvivorTailLeft: "found by this simulator (storm 100295)", Core("storm");
+    SurvivorTailLeft as ForceNewClusterTailUncommitted: "found by this simulator (storm 100295)", Core("storm");
     /// `--force-new-cluster` applies an uncommitted removal of the member itself.
-    SurvivorLeaves: "found by this simulator (storm 2011261)", Core("storm");
+    SurvivorLeaves as ForceNewClusterRemovesSelf: "found by this simulator (storm 2011261)", Core("storm");
     /// The members that `--force-new-cluster` removed are back after the next start.
-    SurvivorHasCompany: "constructed", Core("storm");
+    SurvivorHasCompany as ForceNewClusterKeepsMembers: "constructed", Core("storm");
 
     // Restores.
     /// Restored members keep the old applied index, and skip their own first entries.
@@ -333,17 +352,17 @@ catalogue! {
     /// A snapshot replaces the state, but not the users.
     UsersOutliveSnapshot: "14571", Core("storm");
     /// A user with write-only permission receives the previous value.
-    PreviousValueTold: "constructed", Core("storm");
+    PreviousValueTold as PrevValueLeaked: "constructed", Core("storm");
     /// Any user may revoke a lease, and so delete its keys.
-    LeaseEndUnguarded: "constructed", Core("storm");
+    LeaseEndUnguarded as LeaseRevokeUnauthorized: "constructed", Core("storm");
     /// Watches are not authorized.
-    WatchUnguarded: "constructed", Core("storm");
+    WatchUnguarded as WatchUnauthorized: "constructed", Core("storm");
     /// A token stays valid after its user's password changes.
     TokenOutlivesPassword: "constructed", Core("storm");
     /// A deleted user's token is valid for the next user with that name.
     TokenOutlivesUser: "constructed", Core("storm");
     /// A request is applied although its auth revision is stale.
-    OldRightsCount: "constructed", Core("storm");
+    OldRightsCount as StaleAuthRevisionAccepted: "constructed", Core("storm");
     /// Granting a permission changes that of another range with the same start key.
     PermissionOfSameKey: "constructed", Core("storm");
     /// Users of a deleted role get the next role with that name.
@@ -353,7 +372,7 @@ catalogue! {
     /// A permission for a subrange truncates the permission for the enclosing range.
     PermissionShortened: "constructed", Core("storm");
     /// A transaction's failure branch is not authorized.
-    FailureBranchUnguarded: "constructed", Core("storm");
+    FailureBranchUnguarded as FailureBranchUnauthorized: "constructed", Core("storm");
 
     // Alarms.
     /// A disarmed alarm reappears after a restart.
@@ -369,11 +388,11 @@ catalogue! {
 
     // Snapshots and checkpoints.
     /// An exported database includes revisions after its applied index.
-    ExportGoesOn: "constructed", Core("storm");
+    ExportGoesOn as ExportPastAppliedIndex: "constructed", Core("storm");
     /// The rename that installs a snapshot's state is not synced.
     InstalledUnsynced: "constructed", Core("storm");
     /// A compaction removes revisions that a running export has yet to write.
-    CompactionBesideExport: "constructed", Core("storm");
+    CompactionBesideExport as CompactionDuringExport: "constructed", Core("storm");
     /// A start from an index image skips the first revision after the image.
     ImageSkipsNext: "constructed", Core("storm");
     /// A caller waiting for a compaction is dropped when an earlier compaction finishes.
@@ -381,48 +400,48 @@ catalogue! {
 
     // The server around the node.
     /// A new append stream to a member continues from the previous stream's position.
-    StreamGoesOn: "constructed", Cluster("storm");
+    StreamGoesOn as AppendStreamNotReset: "constructed", Cluster("storm");
     /// A call may receive the response of an earlier, canceled call.
     TokenReused: "constructed", Cluster("storm");
     /// Responses that are sent together are acknowledged as one, until the watch stream stalls.
-    JoinedCountAsOne: "constructed", Cluster("storm");
+    JoinedCountAsOne as BatchAcknowledgedAsOne: "constructed", Cluster("storm");
     /// A member that cannot reach the leader reports a lease as not found.
     UnreachableMeansGone: "constructed", Cluster("storm");
     /// A lock waiter misses a release that happens before its watch starts.
-    LockLooksAway: "constructed", Cluster("storm");
+    LockLooksAway as LockMissesRelease: "constructed", Cluster("storm");
     /// A failure to send a snapshot is not reported to Raft.
-    SnapshotFailureUntold: "constructed", Cluster("storm");
+    SnapshotFailureUntold as SnapshotFailureUnreported: "constructed", Cluster("storm");
     /// A member is still dialed at its old peer URLs after an update.
     OldUrlsKept: "constructed", Cluster("storm");
 
     /// A response from a member of another cluster at an old address is accepted.
-    ForeignAnswerTaken: "found while a cluster was replaced in place", Cluster("storm");
+    ForeignAnswerTaken as ForeignResponseAccepted: "found while a cluster was replaced in place", Cluster("storm");
 
     // Connections on other threads.
     /// A response goes to the oldest stream of its connection instead of its own.
-    AnswerAstray: "constructed", Cluster("storm");
+    AnswerAstray as ResponseMisrouted: "constructed", Cluster("storm");
     /// The connection's flow-control window is not replenished after data is consumed.
     WindowKept: "constructed", Cluster("storm");
     /// An I/O thread serves a linearizable read without a read barrier.
-    ReadBesideUnasked: "constructed", Cluster("storm");
+    ReadBesideUnasked as IoThreadSkipsReadBarrier: "constructed", Cluster("storm");
     /// A thread is not woken for messages from another, so they wait for an unrelated wakeup.
-    LettersUnannounced: "constructed", Cluster("calm");
+    LettersUnannounced as ThreadWakeupLost: "constructed", Cluster("calm");
     /// A request reaches the node twice when its connection is on another thread.
     RequestTwice: "constructed", Cluster("storm");
     /// A connection that migrates to another thread loses its open streams.
-    StreamsLeftBehind: "constructed", Cluster("calm");
+    StreamsLeftBehind as MigrationDropsStreams: "constructed", Cluster("calm");
 
     // The client (`norn-client`).
     /// A write is retried although the previous attempt may have been applied.
-    ClientRepeatsWrites: "etcd's Go client: context deadline of an attempt", Cluster("client");
+    ClientRepeatsWrites as ClientRetriesWrites: "etcd's Go client: context deadline of an attempt", Cluster("client");
     /// A call whose connection broke is reported as not sent.
-    ClientForgetsDoubt: "constructed", Cluster("client");
+    ClientForgetsDoubt as ClientReportsNotSent: "constructed", Cluster("client");
     /// A resumed watch delivers its last revision again.
     ClientWatchRepeats: "constructed", Cluster("client");
     /// A watch resumes at the current revision instead of after its last event.
     ClientWatchSkips: "constructed", Cluster("client");
     /// A client takes a lock when its direct predecessor leaves, although others may be ahead.
-    ClientLooksOnce: "constructed", Cluster("client");
+    ClientLooksOnce as ClientLocksEarly: "constructed", Cluster("client");
 
     // For the fuzz targets only.
     /// Frame padding is treated as data.
@@ -442,7 +461,7 @@ catalogue! {
     /// A stream decoder forgets where the last append ended.
     AppendPositionKept: "constructed", Fuzz;
     /// A field's length is trusted although the request is shorter.
-    RequestLengthBelieved: "constructed", Fuzz;
+    RequestLengthBelieved as RequestLengthUnchecked: "constructed", Fuzz;
     /// A duration without a unit means seconds.
     DurationWithoutUnit: "constructed", Fuzz;
     /// The hex digits of a JSON escape are not validated.
@@ -469,11 +488,11 @@ catalogue! {
 
     // Faults during disaster recovery.
     /// `--force-new-cluster` does not sync the entries that remove the other members.
-    SurvivorUnsynced: "constructed", Core("storm");
+    SurvivorUnsynced as ForceNewClusterUnsynced: "constructed", Core("storm");
     /// A restored member that crashed while importing its database never repeats the import.
     ImportNotRepeated: "constructed", Cluster("storm");
     /// A member of another cluster is rejected as removed, so an old member stops a restored one.
-    ForeignMemberDismissed: "constructed", Cluster("storm");
+    ForeignMemberDismissed as ForeignMemberReportedRemoved: "constructed", Cluster("storm");
 
     // Checks for corrupt data.
     /// Compacting the newest revision raises a CORRUPT alarm for a member that has no hash of it.

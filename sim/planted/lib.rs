@@ -45,7 +45,7 @@ pub fn only(mutant: Option<Mutant>) {
 /// If there is no such mutant, or this is not a build of the mutated copy.
 pub fn enable_from_env(variable: &str) {
     let Ok(name) = std::env::var(variable) else { return };
-    let mutant = Mutant::ALL.iter().copied().find(|mutant| mutant.name() == name);
+    let mutant = Mutant::from_name(&name);
     assert!(mutant.is_some(), "{variable}={name}: no such mutant in docs/simulator/mutants.md");
     only(mutant);
 }
@@ -69,6 +69,15 @@ mod tests {
             only(None);
             assert!(!mutant!(SyncIgnored));
         }
+    }
+
+    #[test]
+    fn current_and_earlier_names_select_the_same_mutant() {
+        for &mutant in Mutant::ALL {
+            assert_eq!(Mutant::from_name(mutant.name()), Some(mutant));
+            assert_eq!(Mutant::from_name(&format!("{mutant:?}")), Some(mutant));
+        }
+        assert_eq!(Mutant::AnswerAstray.name(), "ResponseMisrouted");
     }
 
     #[test]

@@ -97,8 +97,8 @@ impl Case {
             }
             "--plant" => {
                 let name = value()?;
-                let found = Mutant::ALL.iter().find(|bug| bug.name() == name);
-                self.plant = Some(*found.ok_or(format!("no planted bug {name}"))?);
+                self.plant =
+                    Some(Mutant::from_name(&name).ok_or(format!("no planted bug {name}"))?);
             }
             "--less" => self.less = Reductions::parse(&value()?)?,
             _ => return Ok(false),
