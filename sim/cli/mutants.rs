@@ -62,7 +62,7 @@ pub fn exam(args: &Args) -> Result<RunStatus, String> {
         .copied()
         .collect();
     if mutants.is_empty() {
-        return Err("only a fuzz target detects this mutant: see fuzz/exam".to_owned());
+        return Err("only a fuzz target detects this mutant: see fuzz/mutants".to_owned());
     }
     let is_core =
         |mutant: &Mutant| matches!(mutant.detector(), Detector::Core(_) | Detector::Restored);

@@ -9,7 +9,7 @@ pub enum Detector {
     Restored,
     /// The simulator's cluster tier, with this profile.
     Cluster(&'static str),
-    /// A fuzz target (`fuzz/exam`).
+    /// A fuzz target (`fuzz/mutants`).
     Fuzz,
 }
 
