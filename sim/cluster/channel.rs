@@ -50,7 +50,7 @@ pub struct Channel {
 }
 
 /// What a transport needs to run one call.
-struct Exchange {
+struct TransportCall {
     rpc: Rpc,
     token: Option<String>,
     deadline: Option<Duration>,
@@ -60,7 +60,7 @@ struct Exchange {
     responses: mpsc::Sender<Result<Bytes, CallError>>,
 }
 
-impl Exchange {
+impl TransportCall {
     async fn deliver(
         responses: &mpsc::Sender<Result<Bytes, CallError>>,
         message: Bytes,
@@ -223,7 +223,7 @@ impl Channel {
         let style = self.style.draw_call(&mut self.rng.borrow_mut());
         let token = self.token.borrow().clone();
         let exchange =
-            Exchange { rpc, token, deadline, style, requests, responses: responses.clone() };
+            TransportCall { rpc, token, deadline, style, requests, responses: responses.clone() };
         let (transport, is_websocket) =
             (self.transport.clone(), self.style.entry == Entry::WebSocket && rpc == Rpc::WATCH);
         spawn_local(async move {

@@ -26,7 +26,7 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::Role;
 
 use super::error::{CallError, violation};
-use super::{Exchange, Rpc};
+use super::{Rpc, TransportCall};
 
 const INVARIANT: &str = "The JSON gateway's responses are those of gRPC, in JSON.";
 
@@ -48,8 +48,8 @@ fn broken(error: hyper::Error) -> CallError {
     if error.is_parse() { violation(INVARIANT, error.to_string()) } else { CallError::Silence }
 }
 
-pub(super) async fn run(connection: Connection, exchange: Exchange) -> Result<(), CallError> {
-    let Exchange { rpc, token, deadline, style, mut requests, responses } = exchange;
+pub(super) async fn run(connection: Connection, exchange: TransportCall) -> Result<(), CallError> {
+    let TransportCall { rpc, token, deadline, style, mut requests, responses } = exchange;
     let method = descriptor(rpc);
     let prefix = if style.variant % 5 == 1 { "v3beta" } else { "v3" };
     let mut head = Request::post(format!("/{prefix}/{}", rpc.path)).header("host", "norn");
@@ -97,13 +97,13 @@ async fn download(
         for part in data.split_inclusive(|byte| *byte == b'\n') {
             buffer.extend_from_slice(part);
             if method.is_server_streaming() && head.status.is_success() && part.ends_with(b"\n") {
-                Exchange::deliver(responses, from_line(method, &buffer.split())?).await?;
+                TransportCall::deliver(responses, from_line(method, &buffer.split())?).await?;
             }
         }
     }
     match head.status.is_success() {
         true if !method.is_server_streaming() => {
-            Exchange::deliver(responses, from_json(method, parse(&buffer)?)?).await
+            TransportCall::deliver(responses, from_json(method, parse(&buffer)?)?).await
         }
         true if buffer.is_empty() => Ok(()),
         true => Err(violation(INVARIANT, format!("an incomplete line: {buffer:?}"))),
@@ -113,9 +113,9 @@ async fn download(
 
 pub(super) async fn run_websocket(
     connection: Connection,
-    exchange: Exchange,
+    exchange: TransportCall,
 ) -> Result<(), CallError> {
-    let Exchange { rpc, token, style, mut requests, responses, .. } = exchange;
+    let TransportCall { rpc, token, style, mut requests, responses, .. } = exchange;
     let method = descriptor(rpc);
     let mut head = Request::get(format!("/v3/{}", rpc.path))
         .header("host", "norn")
@@ -158,7 +158,7 @@ pub(super) async fn run_websocket(
                 socket.send(text).await.map_err(|_| CallError::Silence)?;
             }
             received = socket.next() => match received {
-                Some(Ok(Message::Text(line))) => Exchange::deliver(&responses, from_line(&method, line.as_bytes())?).await?,
+                Some(Ok(Message::Text(line))) => TransportCall::deliver(&responses, from_line(&method, line.as_bytes())?).await?,
                 Some(Ok(Message::Pong(_))) => {}
                 Some(Ok(Message::Close(Some(reason)))) => return Err(violation(INVARIANT, format!("{reason:?}"))),
                 _ => return Err(CallError::Silence),

@@ -10,7 +10,7 @@ use madsim::task::spawn_local;
 use norn_server::connections::tls::MaybeTlsStream;
 use tokio::sync::mpsc;
 
-use super::Exchange;
+use super::TransportCall;
 use super::error::{CallError, violation};
 use super::style::{CallStyle, Style};
 
@@ -42,9 +42,9 @@ pub(super) async fn handshake(
 
 pub(super) async fn run(
     connection: SendRequest<Bytes>,
-    exchange: Exchange,
+    exchange: TransportCall,
 ) -> Result<(), CallError> {
-    let Exchange { rpc, token, deadline, style, requests, responses } = exchange;
+    let TransportCall { rpc, token, deadline, style, requests, responses } = exchange;
     let mut head =
         Request::post(format!("http://norn/{}.{}/{}", rpc.package, rpc.service, rpc.method))
             .header("content-type", "application/grpc")
@@ -122,7 +122,7 @@ async fn download(
         let data = data?;
         buffer.extend_from_slice(&data);
         while let Some(message) = take_message(&mut buffer)? {
-            Exchange::deliver(responses, message).await?;
+            TransportCall::deliver(responses, message).await?;
         }
         body.flow_control().release_capacity(data.len())?;
     }

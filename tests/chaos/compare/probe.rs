@@ -26,7 +26,7 @@ const FAILOVER_RESOLUTION: Duration = Duration::from_millis(10);
 const FAILOVER_RESOLUTION_DIVISOR: u32 = 10;
 
 #[derive(Clone, Default)]
-pub struct Probe(Arc<Mutex<Record>>);
+pub struct AvailabilityProber(Arc<Mutex<Record>>);
 
 #[derive(Default)]
 struct Record {
@@ -40,7 +40,7 @@ struct Record {
     problems: Vec<Problem>,
 }
 
-impl Probe {
+impl AvailabilityProber {
     fn record(&self) -> MutexGuard<'_, Record> {
         self.0.lock().expect("no holder of the record panics")
     }

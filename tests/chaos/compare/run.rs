@@ -10,7 +10,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use super::leases::Leases;
 use super::leftovers;
 use super::members::{Leadership, Members};
-use super::probe::Probe;
+use super::probe::AvailabilityProber;
 use super::problem::{Problem, eventually};
 use super::schedule::{Load, Targets};
 use super::stalls::Stalls;
@@ -25,7 +25,7 @@ const CLIENT_PAUSE: Duration = Duration::from_millis(400);
 
 pub struct Run {
     pub members: Members,
-    pub probe: Probe,
+    pub probe: AvailabilityProber,
     pub watches: Watches,
     /// As of the end of the last step.
     pub leadership: Leadership,
@@ -56,7 +56,7 @@ impl Run {
     pub fn new(members: Members) -> Run {
         Run {
             members,
-            probe: Probe::default(),
+            probe: AvailabilityProber::default(),
             watches: Watches::default(),
             leadership: Leadership::default(),
             down: Vec::new(),
