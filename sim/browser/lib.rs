@@ -19,7 +19,7 @@ const ACTIONS: [(&str, usize); 8] = [
     ("fill", 1),
     ("clear", 1),
     ("cut", 2),
-    ("mend", 2),
+    ("reconnect", 2),
 ];
 
 fn with_playground(act: impl FnOnce(&mut Playground)) {

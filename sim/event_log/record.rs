@@ -49,6 +49,7 @@ pub enum EventKind {
     },
     /// All faults have ended.
     Heal,
+    /// The status of a member changed.
     Place {
         node: usize,
         place: NodeStatus,
@@ -87,11 +88,13 @@ pub enum EventKind {
         bytes: u64,
         sum: u64,
     },
+    /// A client sends a request.
     Ask {
         op: usize,
         client: usize,
         node: usize,
     },
+    /// A client gets a response, or gives up.
     Answer {
         op: usize,
         client: usize,
@@ -104,6 +107,7 @@ pub enum EventKind {
         node: usize,
         start: i64,
     },
+    /// A watcher gets a response.
     Told {
         watcher: usize,
         node: usize,
@@ -272,17 +276,17 @@ impl fmt::Display for EventKind {
             EventKind::Start { node, life } => {
                 write!(f, "start     {} (incarnation {life})", n(node))
             }
-            EventKind::StartCut { node } => write!(f, "start cut {}", n(node)),
+            EventKind::StartCut { node } => write!(f, "aborted   start of {}", n(node)),
             EventKind::Crash { node, power: true } => write!(f, "power off {}", n(node)),
             EventKind::Crash { node, .. } => write!(f, "killed    {}", n(node)),
-            EventKind::End { node } => write!(f, "ended     {}", n(node)),
+            EventKind::End { node } => write!(f, "exited    {}", n(node)),
             EventKind::Failed { node } => write!(f, "failed    {}", n(node)),
             EventKind::Fault { kind, .. } => write!(f, "fault     {}", kind.name()),
             EventKind::Cut { from, to } => write!(f, "cut       {} -> {}", n(from), n(to)),
-            EventKind::Mend => write!(f, "mend"),
+            EventKind::Mend => write!(f, "reconnect"),
             EventKind::Pause { node, for_us } => write!(f, "pause     {} for {for_us} us", n(node)),
             EventKind::Heal => write!(f, "heal"),
-            EventKind::Place { node, place } => write!(f, "place     {} {place}", n(node)),
+            EventKind::Place { node, place } => write!(f, "status    {} {place}", n(node)),
             EventKind::Send { id, from, to, kind, term, index, entries, copies } => {
                 let name = MessageKind::from_number(kind.into()).unwrap_or_default().name();
                 let (from, to) = (n(from), n(to));
@@ -300,16 +304,16 @@ impl fmt::Display for EventKind {
                 write!(f, "data      {from} -> {to} {bytes} bytes, {sum:08x}")
             }
             EventKind::Ask { op, client, node } => {
-                write!(f, "ask       {op} c{client} -> {}", n(node))
+                write!(f, "request   {op} c{client} -> {}", n(node))
             }
             EventKind::Answer { op, client, end, revision } => {
-                write!(f, "answer    {op} c{client} {end:?} revision {revision}")
+                write!(f, "response  {op} c{client} {end:?} revision {revision}")
             }
             EventKind::Watch { watcher, node, start } => {
                 write!(f, "watch     w{watcher} at {} from {start}", n(node))
             }
             EventKind::Told { watcher, node, revision, events } => {
-                write!(f, "told      w{watcher} by {} {events} to {revision}", n(node))
+                write!(f, "events    w{watcher} by {} {events} to {revision}", n(node))
             }
             EventKind::Unwatch { watcher } => write!(f, "unwatch   w{watcher}"),
             EventKind::Served { node } => write!(f, "served    {}", n(node)),

@@ -12,16 +12,16 @@ const FAULTS: usize = FaultKind::ALL.len();
 const ROLES: [&str; 4] = ["Follower", "PreCandidate", "Candidate", "Leader"];
 const EFFECTS: [&str; 11] = [
     "message lost",
-    "message twice",
-    "message into a cut",
-    "message to nobody",
+    "message duplicated",
+    "message on a cut link",
+    "message to a stopped member",
     "power off",
     "killed",
-    "start cut short",
-    "ended by itself",
+    "start aborted",
+    "exited",
     "failed",
     "snapshot sent",
-    "answer unknown",
+    "outcome unknown",
 ];
 const TALLY_PREFIX: &str = "tally";
 

@@ -197,7 +197,7 @@ mod tests {
             (3_000, "kill-0"),
             (5_500, "cut-1-2"),
             (7_000, "start-0"),
-            (9_000, "mend-1-2"),
+            (9_000, "reconnect-1-2"),
             (9_500, "fill-1"),
         ];
         let whole = run(3, &actions, 20_000);
@@ -215,9 +215,16 @@ mod tests {
 
     #[test]
     fn actions_round_trip_through_text() {
-        for text in
-            ["kill-0", "start-2", "pause-1", "resume-1", "fill-4", "clear-4", "cut-0-1", "mend-1-0"]
-        {
+        for text in [
+            "kill-0",
+            "start-2",
+            "pause-1",
+            "resume-1",
+            "fill-4",
+            "clear-4",
+            "cut-0-1",
+            "reconnect-1-0",
+        ] {
             assert_eq!(text.parse::<UserAction>().expect("a valid action").to_string(), text);
         }
         for text in ["", "kill", "kill-x", "cut-1", "kill-1-2", "praise-1"] {

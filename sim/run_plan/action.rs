@@ -29,7 +29,7 @@ impl fmt::Display for UserAction {
             UserAction::Fill(member) => write!(f, "fill-{member}"),
             UserAction::Clear(member) => write!(f, "clear-{member}"),
             UserAction::Cut(one, other) => write!(f, "cut-{one}-{other}"),
-            UserAction::Mend(one, other) => write!(f, "mend-{one}-{other}"),
+            UserAction::Mend(one, other) => write!(f, "reconnect-{one}-{other}"),
         }
     }
 }
@@ -50,7 +50,8 @@ impl FromStr for UserAction {
             "fill" => UserAction::Fill(member()?),
             "clear" => UserAction::Clear(member()?),
             "cut" => UserAction::Cut(member()?, member()?),
-            "mend" => UserAction::Mend(member()?, member()?),
+            // `mend` is the earlier spelling.
+            "reconnect" | "mend" => UserAction::Mend(member()?, member()?),
             _ => return Err(wrong()),
         };
         if words.next().is_some() { Err(wrong()) } else { Ok(action) }

@@ -90,7 +90,8 @@ impl Reductions {
                 "keys" => less.keys = Some(number()?),
                 "ops" => less.ops = Some(number()? as usize),
                 "us" => less.safety_us = Some(number()?),
-                "asks" => less.asks = Some(list()?),
+                // `asks` is the earlier spelling, which saved cases have.
+                "requests" | "asks" => less.asks = Some(list()?),
                 "faults" => less.faults = Some(list()?),
                 "clients" => less.clients = Some(list()?),
                 "watchers" => less.watchers = Some(list()?),
@@ -118,7 +119,7 @@ impl fmt::Display for Reductions {
         ];
         parts.extend(numbers.iter().filter_map(|(name, n)| Some(format!("{name}={}", (*n)?))));
         let lists = [
-            ("asks", &self.asks),
+            ("requests", &self.asks),
             ("faults", &self.faults),
             ("clients", &self.clients),
             ("watchers", &self.watchers),
@@ -143,8 +144,9 @@ mod tests {
 
     #[test]
     fn reductions_round_trip_through_text() {
-        let text = "nodes=3:keys=1:ops=40:us=2000000:asks=2,3:faults=0,4,7:clients=1:watchers=:off=loss,tails";
+        let text = "nodes=3:keys=1:ops=40:us=2000000:requests=2,3:faults=0,4,7:clients=1:watchers=:off=loss,tails";
         assert_eq!(Reductions::parse(text).unwrap().to_string(), text);
+        assert_eq!(Reductions::parse("asks=2").unwrap().to_string(), "requests=2");
         assert_eq!(Reductions::parse("").unwrap(), Reductions::default());
         for wrong in ["nodes", "nodes=x", "moons=3", "off=light", "faults=1,-1"] {
             assert!(Reductions::parse(wrong).is_err(), "{wrong}");

@@ -54,23 +54,23 @@ class Run {
     for (const [at, node, kind] of this.marks) {
       const last = node >= 0 && uptimes[node] && uptimes[node][uptimes[node].length - 1];
       if (kind === "start" && uptimes[node]) uptimes[node].push([at, this.end]);
-      if (["power off", "killed", "ended", "start cut short"].includes(kind) && last && last[1] === this.end) last[1] = at;
+      if (["power off", "killed", "ended", "start aborted"].includes(kind) && last && last[1] === this.end) last[1] = at;
     }
     return uptimes;
   }
 
-  // The watch responses that violate an invariant, as indexes into `told`.
+  // The watch responses that violate an invariant, as indexes into `delivered`.
   findBadResponses() {
     if (!this.watch) return [];
     const [node, start, revision] = this.watch, found = [];
     for (const [from, to, watcher, where, first] of this.streams) {
       if (where !== node || first !== start) continue;
-      const told = this.told.map((row, i) => i).filter((i) => {
-        const [at, who] = this.told[i];
+      const delivered = this.delivered.map((row, i) => i).filter((i) => {
+        const [at, who] = this.delivered[i];
         return who === watcher && from <= at && (to < 0 || at <= to);
       });
-      const exact = told.filter((i) => this.told[i][3] === revision && this.told[i][4] > 0);
-      found.push(...(exact.length ? exact.slice(0, 1) : told.slice(-1)));
+      const exact = delivered.filter((i) => this.delivered[i][3] === revision && this.delivered[i][4] > 0);
+      found.push(...(exact.length ? exact.slice(0, 1) : delivered.slice(-1)));
     }
     return found;
   }
@@ -101,7 +101,7 @@ class Run {
   // All events sorted by time, as [time, list, index].
   order() {
     const all = [];
-    for (const list of ["messages", "places", "ops", "told", "marks"]) {
+    for (const list of ["messages", "places", "ops", "delivered", "marks"]) {
       this[list].forEach((row, i) => all.push([row[0], list, i]));
       if (list === "ops") this.ops.forEach((row, i) => row[1] >= 0 && all.push([row[1], "responses", i]));
     }
@@ -133,8 +133,8 @@ class Run {
         const op = this.ops[i];
         return `c${op[2]}←n${op[3] + 1} ${OUTCOMES[op[4]]} rev ${op[5]} ${op[7]}`;
       }
-      case "told": {
-        const [, watcher, node, revision, events] = this.told[i];
+      case "delivered": {
+        const [, watcher, node, revision, events] = this.delivered[i];
         return `w${watcher}←n${node + 1} ${events} events to rev ${revision}`;
       }
       default: {
@@ -175,15 +175,15 @@ class Run {
           return what === "t" ? p[3] === n : what === "i" ? p[5] === n || p[6] === n : p[7] === n;
         }
         if (what !== "r") return false;
-        return (list === "responses" && this.ops[i][5] === n) || (list === "told" && this.told[i][3] === n);
+        return (list === "responses" && this.ops[i][5] === n) || (list === "delivered" && this.delivered[i][3] === n);
       };
     }
     const key = /^[kl]\d+$/.test(words) ? `b"${words}"` : null;
     return (entry) => {
       const [, list, i] = entry;
       if (key) {
-        const told = list === "told" && this.told[i][5].includes(key);
-        return told || (list === "ops" && this.ops[i][6].includes(key)) || (list === "responses" && this.ops[i][6].includes(key));
+        const delivered = list === "delivered" && this.delivered[i][5].includes(key);
+        return delivered || (list === "ops" && this.ops[i][6].includes(key)) || (list === "responses" && this.ops[i][6].includes(key));
       }
       return this.line(entry).toLowerCase().includes(words);
     };

@@ -24,7 +24,7 @@ class Timeline {
     const style = getComputedStyle(document.documentElement);
     this.colour = {};
     for (const name of ["back", "panel", "edge", "text", "faint", "follower", "precandidate", "candidate", "leader", "down",
-      "pause", "cut", "bad", "cursor", "hit", "write", "read", "unknown", "refused", "told", "append", "reply", "vote", "beat",
+      "pause", "cut", "bad", "cursor", "hit", "write", "read", "unknown", "refused", "delivered", "append", "reply", "vote", "beat",
       "prop", "snap", "index", "commit"]) {
       this.colour[name] = style.getPropertyValue("--" + name).trim();
     }
@@ -333,17 +333,17 @@ class Timeline {
 
   watcher(lane) {
     const { run, g, colour } = this, [from, to] = this.view;
-    if (this.hidden.has("told")) return;
+    if (this.hidden.has("delivered")) return;
     for (const [start, end, watcher] of run.streams) {
-      if (watcher === lane.number) this.box(start, end < 0 ? run.end : end, lane.middle - 1, 2, colour.told);
+      if (watcher === lane.number) this.box(start, end < 0 ? run.end : end, lane.middle - 1, 2, colour.delivered);
     }
-    g.fillStyle = colour.told;
+    g.fillStyle = colour.delivered;
     let last = -9;
-    for (let i = lowerBound(run.told.length, (i) => run.told[i][0], from); i < run.told.length && run.told[i][0] <= to; i++) {
-      const told = run.told[i], x = this.x(told[0]);
-      if (told[1] !== lane.number || (x - last < 1 && told[4] === 0)) continue;
+    for (let i = lowerBound(run.delivered.length, (i) => run.delivered[i][0], from); i < run.delivered.length && run.delivered[i][0] <= to; i++) {
+      const delivered = run.delivered[i], x = this.x(delivered[0]);
+      if (delivered[1] !== lane.number || (x - last < 1 && delivered[4] === 0)) continue;
       last = x;
-      const h = told[4] > 0 ? lane.h - 6 : 4;
+      const h = delivered[4] > 0 ? lane.h - 6 : 4;
       g.fillRect(x - 1, lane.middle - h / 2, 2, h);
     }
   }
@@ -351,8 +351,8 @@ class Timeline {
   // Draws faults and similar events as markers on the lanes. Cluster-wide events go at the top.
   marks() {
     const { run, g, colour } = this, [from, to] = this.view;
-    const markers = { "power off": "▼", killed: "✖", ended: "◼", failed: "⚠", fault: "⚡", start: "▲", "start cut short": "△",
-      snapshot: "▣", heal: "✚", mend: "∞" };
+    const markers = { "power off": "▼", killed: "✖", ended: "◼", failed: "⚠", fault: "⚡", start: "▲", "start aborted": "△",
+      snapshot: "▣", heal: "✚", reconnect: "∞" };
     g.textAlign = "center";
     g.font = '13px "DejaVu Sans", system-ui, sans-serif';
     const taken = {};
@@ -361,7 +361,7 @@ class Timeline {
       if (!marker || this.hidden.has(kind) || x - (taken[node + kind] || -99) < 9) continue;
       taken[node + kind] = x;
       const lane = node >= 0 && this.lane("member", node);
-      const isBad = !["start", "snapshot", "heal", "mend"].includes(kind);
+      const isBad = !["start", "snapshot", "heal", "reconnect"].includes(kind);
       g.fillStyle = isBad ? colour.bad : colour.text;
       g.fillText(marker, x, lane ? lane.y + lane.h - 13 : TOP - 6);
     }
@@ -386,7 +386,7 @@ class Timeline {
       g.fill();
     }
     for (const i of run.badResponses) {
-      const [at, watcher] = run.told[i], lane = this.lane("watcher", watcher);
+      const [at, watcher] = run.delivered[i], lane = this.lane("watcher", watcher);
       if (!lane) continue;
       const x = this.x(at);
       g.strokeRect(x - 5, lane.y, 10, lane.h);
@@ -476,7 +476,7 @@ class Timeline {
       }
       g.fillStyle = colour.bad;
       for (const i of run.failing) g.fillRect(xOf(run.ops[i][0]) - 1, 0, 3, height);
-      for (const i of run.badResponses) g.fillRect(xOf(run.told[i][0]) - 1, 0, 3, height);
+      for (const i of run.badResponses) g.fillRect(xOf(run.delivered[i][0]) - 1, 0, 3, height);
       this.overviewWidth = width;
     }
     [overview.width, overview.height] = [width * ratio, height * ratio];

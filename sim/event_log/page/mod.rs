@@ -50,7 +50,7 @@ struct PageData<'a> {
     places: Vec<StatusRow>,
     ops: Vec<OpRow>,
     /// Watch responses: time, watcher, node, revision, number of events, text.
-    told: Vec<(u64, usize, usize, i64, usize, String)>,
+    delivered: Vec<(u64, usize, usize, i64, usize, String)>,
     /// Watches: begin, end, watcher, node, first revision.
     streams: Vec<(u64, i64, usize, usize, i64)>,
     /// Cut links: begin, end, sender, receiver.
@@ -196,7 +196,7 @@ impl OpenIntervals {
                 }
             }
             EventKind::Told { watcher, node, revision, events } => {
-                rows.told.push((
+                rows.delivered.push((
                     at,
                     watcher,
                     node,
@@ -213,7 +213,7 @@ impl OpenIntervals {
                 let open = std::mem::take(&mut self.cuts);
                 open.values().for_each(|cut| rows.cuts[*cut].1 = ends);
                 rows.cuts.retain(|cut| cut.1 != -1);
-                rows.marks.push((at, -1, "mend", String::new()));
+                rows.marks.push((at, -1, "reconnect", String::new()));
             }
             EventKind::Pause { node, for_us } => rows.pauses.push((at, at + for_us, node)),
             EventKind::Data { .. } => {}
@@ -236,7 +236,7 @@ impl OpenIntervals {
     fn add_marker(&self, record: &TraceRecord, rows: &mut PageData<'_>) {
         let (node, kind) = match record.what {
             EventKind::Start { node, .. } => (Some(node), "start"),
-            EventKind::StartCut { node } => (Some(node), "start cut short"),
+            EventKind::StartCut { node } => (Some(node), "start aborted"),
             EventKind::Crash { node, power: true } => (Some(node), "power off"),
             EventKind::Crash { node, .. } => (Some(node), "killed"),
             EventKind::End { node } => (Some(node), "ended"),

@@ -79,8 +79,8 @@ function renderDetails(section, [, list, i]) {
     const m = run.messages[i];
     const end = m[1] < 0 ? DROP_REASONS[m[8]] : "arrived after " + seconds(m[1] - m[0]);
     rows.push([run.line([m[0], list, i]), "sent " + seconds(m[0]) + ", " + end]);
-  } else if (list === "told") {
-    rows.push([run.line([0, list, i]), run.told[i][5]]);
+  } else if (list === "delivered") {
+    rows.push([run.line([0, list, i]), run.delivered[i][5]]);
   } else {
     rows.push([run.line([0, list, i]), ""]);
   }
@@ -134,10 +134,10 @@ function nextHit(by) {
 }
 
 function showFailure() {
-  const ops = run.failing.map((i) => run.ops[i]), [told] = run.badResponses;
-  if (told !== undefined) {
-    setView(run.told[told][0] - 200000, run.told[told][0] + 100000);
-    return setCursor(run.told[told][0], run.all.find((entry) => entry[1] === "told" && entry[2] === told));
+  const ops = run.failing.map((i) => run.ops[i]), [delivered] = run.badResponses;
+  if (delivered !== undefined) {
+    setView(run.delivered[delivered][0] - 200000, run.delivered[delivered][0] + 100000);
+    return setCursor(run.delivered[delivered][0], run.all.find((entry) => entry[1] === "delivered" && entry[2] === delivered));
   }
   if (!ops.length) {
     setView(run.end - Math.min(run.end, 1000000), run.end);
@@ -162,8 +162,8 @@ function hitTest(x, y) {
     return best < 0 ? null : [run.ops[best][0], "ops", best];
   }
   if (lane && lane.kind === "watcher") {
-    const i = run.told.findIndex((told) => told[1] === lane.number && Math.abs(told[0] - t) < near);
-    return i < 0 ? null : [run.told[i][0], "told", i];
+    const i = run.delivered.findIndex((delivered) => delivered[1] === lane.number && Math.abs(delivered[0] - t) < near);
+    return i < 0 ? null : [run.delivered[i][0], "delivered", i];
   }
   const marker = lane && lane.kind === "member" && y > lane.y + lane.h - 22;
   if (marker || y < TOP) {
@@ -268,7 +268,7 @@ function filters() {
   for (const [kind, count] of [...counts].sort()) add(kind, count, `var(--${GROUPS[kind] || "reply"})`);
   add("commits", run.places.length, "var(--commit)");
   add("ops", run.ops.length, "var(--write)");
-  add("told", run.told.length, "var(--told)", "watch responses");
+  add("delivered", run.delivered.length, "var(--delivered)", "watch responses");
   for (const kind of ["fault", "power off", "killed", "ended", "failed", "start", "snapshot"]) {
     const count = run.marks.filter((mark) => mark[2] === kind).length;
     if (count) add(kind, count, "var(--bad)");
@@ -279,7 +279,7 @@ function legend() {
   const colours = { leader: "leader", follower: "follower", candidate: "candidate", precandidate: "pre-candidate",
     down: "down", pause: "paused", cut: "link cut", append: "append", reply: "append response", vote: "votes",
     beat: "heartbeat", prop: "proposal", index: "read index", snap: "snapshot", write: "write", read: "read",
-    unknown: "unknown outcome", refused: "rejected", told: "watch", commit: "commit" };
+    unknown: "unknown outcome", refused: "rejected", delivered: "watch", commit: "commit" };
   for (const [name, text] of Object.entries(colours)) {
     const swatch = element("i");
     swatch.style.background = `var(--${name})`;
