@@ -196,6 +196,28 @@ async fn large_delete_under_stalled_watchers_is_streamed() {
     peak.assert_within_budget(0);
 }
 
+/// docs/sizing.md counts on this. The limit includes each watcher's share of its stream.
+#[tokio::test]
+async fn idle_watchers_hold_little() {
+    const STREAMS: u64 = 1_000;
+    const WATCHERS_PER_STREAM: u64 = 10;
+    const BYTES_PER_WATCHER_MAX: u64 = 2_048;
+    let server = Server::start_with(ServerSetup::single_member());
+    let clients: Vec<Client> = (0..10).map(|_| server.client()).collect();
+    // The memory of the connections is not measured.
+    let mut streams = join_all(clients.iter().map(|client| client.watch(watch("first")))).await;
+    let before = server.rss_kib();
+    for (n, client) in (0..STREAMS).zip(clients.iter().cycle()) {
+        let mut stream = client.open_watch();
+        for w in 0..WATCHERS_PER_STREAM {
+            stream.create(watch(&format!("/registry/pods/namespace-{n}/name-{w}"))).await;
+        }
+        streams.push(stream);
+    }
+    let each = server.rss_kib().saturating_sub(before) * 1024 / (STREAMS * WATCHERS_PER_STREAM);
+    assert!(each <= BYTES_PER_WATCHER_MAX, "an idle watcher costs {each} bytes");
+}
+
 #[tokio::test]
 async fn stalled_watchers_hold_little_and_lose_nothing() {
     const PUTS: usize = 1_000;
