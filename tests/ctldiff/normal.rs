@@ -30,6 +30,8 @@ static ALWAYS: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
         (r"current term: \d+", "current term: N"),
         // An interrupt can come during a call, which is then logged, or between two calls.
         (r"(?m)^\{[^\n]*retrying of unary invoker failed[^\n]*context canceled[^\n]*\n?", ""),
+        // So can an election, on either server. The client retries the read.
+        (r"(?m)^\{[^\n]*retrying of unary invoker failed[^\n]*leader changed[^\n]*\n?", ""),
         // Norn adds advice to etcd's text.
         (
             r#"(expecting ID in Hex|not multiple \[[^\]]*\]|could not be read|initial cluster configuration): [^\n"]*"#,
