@@ -5,6 +5,7 @@
 //! flags and arguments, and writes help.
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::time::Duration;
 
 use norn_go as go;
@@ -93,7 +94,7 @@ impl CommandLine {
     // Values were validated during parsing. The fallbacks below only apply to flags with an empty
     // default.
     pub fn bool(&self, name: &str) -> bool {
-        go::parse_bool(self.text(name)).unwrap_or(false)
+        go::parse_boolean(self.text(name)).unwrap_or(false)
     }
 
     pub fn int(&self, name: &str) -> i64 {
@@ -116,7 +117,7 @@ impl CommandLine {
 
     /// The value of a duration flag. A negative one counts as zero.
     pub fn duration(&self, name: &str) -> Duration {
-        go::parse_duration(self.text(name)).unwrap_or_default()
+        go::parse_unsigned_duration(self.text(name)).unwrap_or_default()
     }
 
     pub fn list(&self, name: &str) -> Vec<String> {
@@ -150,13 +151,15 @@ impl CommandLine {
         Ok(())
     }
 
-    fn set(&mut self, flag: &Flag, value: &str) -> Result<(), String> {
+    fn set(&mut self, flag: &Flag, value: &str) -> Result<(), Box<dyn Error>> {
         match flag.kind {
-            FlagKind::Bool => drop(go::parse_bool(value)?),
+            FlagKind::Bool => drop(go::parse_boolean(value)?),
             // The stricter parsers provide Go's error messages.
-            FlagKind::Int if go::parse_int(value).is_none() => drop(go::parse_i64(value, 10)?),
+            FlagKind::Int if go::parse_int(value).is_none() => {
+                go::parse_int_radix(value, 10)?;
+            }
             FlagKind::Time if go::parse_duration_ns(value).is_none() => {
-                go::parse_duration(value)?;
+                go::parse_unsigned_duration(value)?;
             }
             FlagKind::Int | FlagKind::Time | FlagKind::Text | FlagKind::List => {}
         }
@@ -407,7 +410,7 @@ impl CliSpec {
                     },
                 };
                 if let Err(e) = line.set(flag, &value) {
-                    return fail(invalid_argument_message(flag, &value, &e), usage);
+                    return fail(invalid_argument_message(flag, &value, &*e), usage);
                 }
             } else if let Some(body) = word.strip_prefix('-').filter(|b| !b.is_empty()) {
                 let chars = body.char_indices();
@@ -445,7 +448,7 @@ impl CliSpec {
                         rest => rest.to_owned(),
                     };
                     if let Err(e) = line.set(flag, &value) {
-                        return fail(invalid_argument_message(flag, &value, &e), usage);
+                        return fail(invalid_argument_message(flag, &value, &*e), usage);
                     }
                     break;
                 }
@@ -532,7 +535,7 @@ fn quote_char(c: char) -> String {
     format!("'{c}'")
 }
 
-fn invalid_argument_message(flag: &Flag, value: &str, why: &str) -> String {
+fn invalid_argument_message(flag: &Flag, value: &str, why: &dyn Error) -> String {
     let name = match flag.short {
         Some(c) => format!("-{c}, --{}", flag.name),
         None => format!("--{}", flag.name),

@@ -13,14 +13,14 @@ pub fn run(
     name_in_etcd: &'static str,
     start: impl FnOnce(&str, &[String]) -> CommandResult,
 ) -> ! {
-    let words = go::arguments().unwrap_or_else(|error| {
+    let words = go::utf8_arguments().unwrap_or_else(|error| {
         eprintln!("Error: {error}");
         std::process::exit(BAD_ARGS)
     });
     run_with(&words, name, name_in_etcd, start)
 }
 
-/// Like [`run`], with arguments other than those of [`norn_go::arguments`].
+/// Like [`run`], with arguments other than those of [`norn_go::utf8_arguments`].
 pub fn run_with(
     words: &[String],
     name: &'static str,

@@ -34,7 +34,7 @@ fn run_command(program: &str, args: &[String]) -> CommandResult {
         print!("{}", completion::candidates(&grammar, rest));
         return Ok(());
     }
-    let env = go::env_vars_with_prefix("ETCDCTL_")
+    let env = go::utf8_env_vars("ETCDCTL_")
         .map_err(|e| CommandError::new(norn_command::exit::BAD_ARGS, e))?;
     let mut line = match grammar.parse(args, &env)? {
         ParseOutcome::Help(text) => {

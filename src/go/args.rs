@@ -7,11 +7,21 @@ use std::os::unix::ffi::OsStrExt;
 
 use crate::quote;
 
+/// An argument or an environment variable is not UTF-8.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum NotUtf8Error {
+    #[error("argument {index} is not UTF-8 text: {}", quote(.value.as_bytes()))]
+    Argument { index: usize, value: OsString },
+    #[error("{name} is not UTF-8 text: {}", quote(.value.as_bytes()))]
+    Variable { name: String, value: OsString },
+}
+
 /// Returns the program's name and arguments.
 ///
 /// # Errors
 /// An argument is not UTF-8. The message names the first one.
-pub fn arguments() -> Result<Vec<String>, String> {
+pub fn utf8_arguments() -> Result<Vec<String>, NotUtf8Error> {
     to_utf8_args(std::env::args_os())
 }
 
@@ -59,10 +69,9 @@ pub fn unescape_bytes(word: &str) -> Vec<u8> {
     bytes
 }
 
-fn to_utf8_args(words: impl Iterator<Item = OsString>) -> Result<Vec<String>, String> {
-    let text = |(at, word): (usize, OsString)| {
-        word.into_string()
-            .map_err(|word| format!("argument {at} is not UTF-8 text: {}", quote(word.as_bytes())))
+fn to_utf8_args(words: impl Iterator<Item = OsString>) -> Result<Vec<String>, NotUtf8Error> {
+    let text = |(index, word): (usize, OsString)| {
+        word.into_string().map_err(|value| NotUtf8Error::Argument { index, value })
     };
     words.enumerate().map(text).collect()
 }
@@ -72,21 +81,21 @@ fn to_utf8_args(words: impl Iterator<Item = OsString>) -> Result<Vec<String>, St
 ///
 /// # Errors
 /// A value is not UTF-8. The message names the first such variable.
-pub fn env_vars_with_prefix(prefix: &str) -> Result<Vec<(String, String)>, String> {
+pub fn utf8_env_vars(prefix: &str) -> Result<Vec<(String, String)>, NotUtf8Error> {
     filter_vars(prefix, std::env::vars_os())
 }
 
 fn filter_vars(
     prefix: &str,
     variables: impl Iterator<Item = (OsString, OsString)>,
-) -> Result<Vec<(String, String)>, String> {
+) -> Result<Vec<(String, String)>, NotUtf8Error> {
     let own = variables.filter_map(|(name, value)| {
         let name = name.into_string().ok().filter(|name| name.starts_with(prefix))?;
         Some((name, value))
     });
     let text = |(name, value): (String, OsString)| match value.into_string() {
         Ok(value) => Ok((name, value)),
-        Err(value) => Err(format!("{name} is not UTF-8 text: {}", quote(value.as_bytes()))),
+        Err(value) => Err(NotUtf8Error::Variable { name, value }),
     };
     own.map(text).collect()
 }
@@ -112,13 +121,13 @@ mod tests {
         let latin = || OsString::from_vec(b"caf\xe9".to_vec());
         let words = ["nornd".into(), "--name".into(), latin()];
         let error = to_utf8_args(words.into_iter()).unwrap_err();
-        assert_eq!(error, r#"argument 2 is not UTF-8 text: "caf\xe9""#);
+        assert_eq!(error.to_string(), r#"argument 2 is not UTF-8 text: "caf\xe9""#);
 
         let variables = || vec![("MAIL".into(), latin()), ("ETCD_NAME".into(), "é".into())];
         let read = filter_vars("ETCD_", variables().into_iter());
         assert_eq!(read, Ok(vec![("ETCD_NAME".into(), "é".into())]));
         let broken = variables().into_iter().chain([("ETCD_DATA_DIR".into(), latin())]);
         let error = filter_vars("ETCD_", broken).unwrap_err();
-        assert_eq!(error, r#"ETCD_DATA_DIR is not UTF-8 text: "caf\xe9""#);
+        assert_eq!(error.to_string(), r#"ETCD_DATA_DIR is not UTF-8 text: "caf\xe9""#);
     }
 }

@@ -4,6 +4,22 @@ use std::time::Duration;
 
 use crate::quote;
 
+/// Why a text is not a duration. The messages are Go's.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum DurationError {
+    /// The text is malformed, or the value is out of range.
+    #[error("time: invalid duration {}", quote(.text.as_bytes()))]
+    Invalid { text: String },
+    #[error("time: missing unit in duration {}", quote(.text.as_bytes()))]
+    MissingUnit { text: String },
+    #[error(
+        "time: unknown unit {} in duration {}",
+        quote(.unit.as_bytes()), quote(.text.as_bytes())
+    )]
+    UnknownUnit { unit: String, text: String },
+}
+
 /// A duration as Go's `time.Duration.String` prints it: `1.5s`, `300ms`, `2m3s`, `1h0m0s`.
 pub fn format_duration(d: Duration) -> String {
     let nanos = d.as_nanos();
@@ -40,7 +56,7 @@ pub fn format_duration(d: Duration) -> String {
 ///
 /// # Errors
 /// The string is not such a duration. The message matches Go's.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
+pub fn parse_unsigned_duration(text: &str) -> Result<Duration, DurationError> {
     let nanos = parse(text)?;
     u64::try_from(nanos).map(Duration::from_nanos).map_err(|_| invalid(text))
 }
@@ -52,11 +68,11 @@ pub fn parse_duration_ns(text: &str) -> Option<i64> {
     parse(text).ok()
 }
 
-fn invalid(text: &str) -> String {
-    format!("time: invalid duration {}", quote(text.as_bytes()))
+fn invalid(text: &str) -> DurationError {
+    DurationError::Invalid { text: text.to_owned() }
 }
 
-fn parse(text: &str) -> Result<i64, String> {
+fn parse(text: &str) -> Result<i64, DurationError> {
     let invalid = || invalid(text);
     let (is_negative, mut rest) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
@@ -105,7 +121,7 @@ fn split_digits(text: &str) -> (&str, &str) {
     text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()))
 }
 
-fn unit_ns(unit: &str, text: &str) -> Result<u64, String> {
+fn unit_ns(unit: &str, text: &str) -> Result<u64, DurationError> {
     Ok(match unit {
         "ns" => 1,
         // Unicode has two signs for micro.
@@ -114,10 +130,12 @@ fn unit_ns(unit: &str, text: &str) -> Result<u64, String> {
         "s" => 1_000_000_000,
         "m" => 60_000_000_000,
         "h" => 3_600_000_000_000,
-        "" => return Err(format!("time: missing unit in duration {}", quote(text.as_bytes()))),
+        "" => return Err(DurationError::MissingUnit { text: text.to_owned() }),
         unit => {
-            let (unit, text) = (quote(unit.as_bytes()), quote(text.as_bytes()));
-            return Err(format!("time: unknown unit {unit} in duration {text}"));
+            return Err(DurationError::UnknownUnit {
+                unit: unit.to_owned(),
+                text: text.to_owned(),
+            });
         }
     })
 }
@@ -166,9 +184,10 @@ mod tests {
             ("7ns", 7),
         ] {
             assert_eq!(format_duration(Duration::from_nanos(nanos)), text);
-            assert_eq!(parse_duration(text), Ok(Duration::from_nanos(nanos)));
+            assert_eq!(parse_unsigned_duration(text), Ok(Duration::from_nanos(nanos)));
         }
-        assert_eq!(parse_duration("3"), Err("time: missing unit in duration \"3\"".into()));
-        assert_eq!(parse_duration("x"), Err("time: invalid duration \"x\"".into()));
+        let error = |text| parse_unsigned_duration(text).unwrap_err().to_string();
+        assert_eq!(error("3"), "time: missing unit in duration \"3\"");
+        assert_eq!(error("x"), "time: invalid duration \"x\"");
     }
 }

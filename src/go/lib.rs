@@ -12,10 +12,14 @@ mod sizes;
 mod timestamps;
 pub mod urls;
 
-pub use args::{arguments, env_vars_with_prefix, escape_bytes, escaped_arguments, unescape_bytes};
+pub use args::{
+    NotUtf8Error, escape_bytes, escaped_arguments, unescape_bytes, utf8_arguments, utf8_env_vars,
+};
 pub use broken_pipe::{exit_on_broken_pipe, exit_on_print_failure, exit_with_sigpipe_status};
-pub use durations::{format_duration, parse_duration, parse_duration_ns};
-pub use numbers::{parse_bool, parse_i64, parse_int, parse_u64, parse_uint};
+pub use durations::{DurationError, format_duration, parse_duration_ns, parse_unsigned_duration};
+pub use numbers::{
+    ParseError, parse_boolean, parse_int, parse_int_radix, parse_uint, parse_uint_radix,
+};
 pub use quoting::{json_string, quote, quote_byte, unquote};
 pub use signals::signal_name;
 pub use sizes::format_size;

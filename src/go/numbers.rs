@@ -2,6 +2,16 @@
 
 use crate::quote;
 
+/// Why a text is not a number or a boolean. `function` is the one that Go's message names.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ParseError {
+    #[error("strconv.{function}: parsing {}: invalid syntax", quote(.text.as_bytes()))]
+    Syntax { function: &'static str, text: String },
+    #[error("strconv.{function}: parsing {}: value out of range", quote(.text.as_bytes()))]
+    Range { function: &'static str, text: String },
+}
+
 /// Parses a number like Go's `strconv.ParseUint(text, 0, 64)`: the prefix selects the base, a
 /// leading 0 means octal, and underscores may separate digits.
 pub fn parse_uint(text: &str) -> Option<u64> {
@@ -37,20 +47,22 @@ pub fn parse_int(text: &str) -> Option<i64> {
     }
 }
 
-fn number_error(function: &str, text: &str, kind: &std::num::IntErrorKind) -> String {
+fn number_error(function: &'static str, text: &str, kind: &std::num::IntErrorKind) -> ParseError {
     use std::num::IntErrorKind::{NegOverflow, PosOverflow};
-    let why = match kind {
-        PosOverflow | NegOverflow => "value out of range",
-        _ => "invalid syntax",
-    };
-    format!("strconv.{function}: parsing {}: {why}", quote(text.as_bytes()))
+    let text = text.to_owned();
+    match kind {
+        PosOverflow | NegOverflow => ParseError::Range { function, text },
+        _ => ParseError::Syntax { function, text },
+    }
 }
 
-pub fn parse_i64(text: &str, radix: u32) -> Result<i64, String> {
+/// Parses a number like Go's `strconv.ParseInt(text, radix, 64)`.
+pub fn parse_int_radix(text: &str, radix: u32) -> Result<i64, ParseError> {
     i64::from_str_radix(text, radix).map_err(|e| number_error("ParseInt", text, e.kind()))
 }
 
-pub fn parse_u64(text: &str, radix: u32) -> Result<u64, String> {
+/// Parses a number like Go's `strconv.ParseUint(text, radix, 64)`.
+pub fn parse_uint_radix(text: &str, radix: u32) -> Result<u64, ParseError> {
     if text.starts_with('+') {
         return Err(number_error("ParseUint", text, &std::num::IntErrorKind::InvalidDigit));
     }
@@ -58,11 +70,11 @@ pub fn parse_u64(text: &str, radix: u32) -> Result<u64, String> {
 }
 
 /// Parses `true`, `false` and their other spellings like Go's `strconv.ParseBool`.
-pub fn parse_bool(text: &str) -> Result<bool, String> {
+pub fn parse_boolean(text: &str) -> Result<bool, ParseError> {
     match text {
         "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(true),
         "0" | "f" | "F" | "FALSE" | "false" | "False" => Ok(false),
-        _ => Err(format!("strconv.ParseBool: parsing {}: invalid syntax", quote(text.as_bytes()))),
+        _ => Err(ParseError::Syntax { function: "ParseBool", text: text.to_owned() }),
     }
 }
 
@@ -100,12 +112,12 @@ mod tests {
     #[test]
     fn fixed_radix_errors_match_go() {
         assert_eq!(
-            parse_i64("zz", 16),
-            Err("strconv.ParseInt: parsing \"zz\": invalid syntax".into())
+            parse_int_radix("zz", 16).unwrap_err().to_string(),
+            "strconv.ParseInt: parsing \"zz\": invalid syntax"
         );
         assert_eq!(
-            parse_u64("fffffffffffffffff", 16),
-            Err("strconv.ParseUint: parsing \"fffffffffffffffff\": value out of range".into())
+            parse_uint_radix("fffffffffffffffff", 16).unwrap_err().to_string(),
+            "strconv.ParseUint: parsing \"fffffffffffffffff\": value out of range"
         );
     }
 }

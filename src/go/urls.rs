@@ -1,25 +1,28 @@
 //! Parses URLs in flags as etcd does: first by the rules of Go's `net/url`, with its error
 //! messages, then by etcd's own.
 
-use std::borrow::Cow;
+mod error;
+
 use std::collections::BTreeMap;
+
+pub use self::error::{ClusterError, SyntaxError, UrlError};
 
 #[doc(hidden)]
 pub use crate::compat::in_urls::*;
 
-/// Validates a URL by both sets of rules. The error is a message for the operator.
-pub fn check(url: &str) -> Result<(), String> {
-    let parsed = parse(url).map_err(|what| format!("parse {url:?}: {what}"))?;
+/// Validates a URL by both sets of rules.
+pub fn validate(url: &str) -> Result<(), UrlError> {
+    let parsed = parse(url).map_err(|source| UrlError::Syntax { url: url.to_owned(), source })?;
     match parsed.scheme.as_str() {
         "http" | "https" => {}
         "unix" | "unixs" => return Ok(()),
-        _ => return Err(format!("URL scheme must be http, https, unix, or unixs: {url}")),
+        _ => return Err(UrlError::Scheme { url: url.to_owned() }),
     }
     if !has_port(parsed.address) {
-        return Err(format!("URL address does not have the form \"host:port\": {url}"));
+        return Err(UrlError::Address { url: url.to_owned() });
     }
     if !parsed.path.is_empty() {
-        return Err(format!("URL must not contain a path: {url}"));
+        return Err(UrlError::Path { url: url.to_owned() });
     }
     Ok(())
 }
@@ -32,7 +35,7 @@ pub fn normalize(url: &str) -> String {
     }
 }
 
-/// `host:port` of a URL that [`check`] has accepted.
+/// `host:port` of a URL that [`validate`] has accepted.
 pub fn address(url: &str) -> &str {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let authority = &rest[..rest.find(['/', '?', '#']).unwrap_or(rest.len())];
@@ -77,15 +80,18 @@ pub fn host(url: &str) -> &str {
 
 /// Parses `--initial-cluster` (`name=url,name=url`) into URLs by name. A name may repeat, but a URL
 /// may not.
-pub fn parse_initial_cluster(text: &str) -> Result<BTreeMap<String, Vec<String>>, String> {
+pub fn parse_cluster(text: &str) -> Result<BTreeMap<String, Vec<String>>, ClusterError> {
     let mut cluster: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for pair in text.split(',').map(str::trim).filter(|pair| !pair.is_empty()) {
         let Some((name, url)) = pair.split_once('=') else {
-            return Err(format!("invalid initial-cluster entry \"{pair}\""));
+            return Err(ClusterError::Entry { entry: pair.to_owned() });
         };
-        check(url)?;
+        validate(url)?;
         if cluster.values().flatten().any(|other| other == url) {
-            return Err(format!("initial cluster {text} has duplicate url: {url} is listed twice"));
+            return Err(ClusterError::DuplicateUrl {
+                cluster: text.to_owned(),
+                url: url.to_owned(),
+            });
         }
         cluster.entry(name.to_owned()).or_default().push(url.to_owned());
     }
@@ -101,9 +107,9 @@ struct ParsedUrl<'a> {
     path: &'a str,
 }
 
-fn parse(url: &str) -> Result<ParsedUrl<'_>, Cow<'static, str>> {
+fn parse(url: &str) -> Result<ParsedUrl<'_>, SyntaxError> {
     if url.bytes().any(|byte| byte < b' ' || byte == 0x7f) {
-        return Err("net/url: invalid control character in URL".into());
+        return Err(SyntaxError::ControlCharacter);
     }
     let url = url.split_once('#').map_or(url, |(url, _)| url);
     let (scheme, rest) = split_scheme(url)?;
@@ -112,7 +118,7 @@ fn parse(url: &str) -> Result<ParsedUrl<'_>, Cow<'static, str>> {
     if !rest.starts_with('/') {
         let segment = rest.split_once('/').map_or(rest, |(segment, _)| segment);
         if scheme.is_empty() && segment.contains(':') {
-            return Err("first path segment in URL cannot contain colon".into());
+            return Err(SyntaxError::ColonInPath);
         }
         return Ok(nothing);
     }
@@ -127,7 +133,7 @@ fn parse(url: &str) -> Result<ParsedUrl<'_>, Cow<'static, str>> {
                 |byte: u8| byte.is_ascii_alphanumeric() || b"-._:~!$&'()*+,;=%@".contains(&byte);
             check_address(address)?;
             if !user.bytes().all(is_plain) {
-                return Err("net/url: invalid userinfo".into());
+                return Err(SyntaxError::UserInfo);
             }
             check_escapes(user)?;
             address
@@ -141,12 +147,12 @@ fn parse(url: &str) -> Result<ParsedUrl<'_>, Cow<'static, str>> {
     Ok(ParsedUrl { address, path, ..nothing })
 }
 
-fn split_scheme(url: &str) -> Result<(&str, &str), Cow<'static, str>> {
+fn split_scheme(url: &str) -> Result<(&str, &str), SyntaxError> {
     for (i, byte) in url.bytes().enumerate() {
         match byte {
             b'a'..=b'z' | b'A'..=b'Z' => {}
             b'0'..=b'9' | b'+' | b'-' | b'.' if i > 0 => {}
-            b':' if i == 0 => return Err("missing protocol scheme".into()),
+            b':' if i == 0 => return Err(SyntaxError::MissingScheme),
             b':' => return Ok((&url[..i], &url[i + 1..])),
             _ => break,
         }
@@ -154,9 +160,9 @@ fn split_scheme(url: &str) -> Result<(&str, &str), Cow<'static, str>> {
     Ok(("", url))
 }
 
-fn check_address(address: &str) -> Result<(), Cow<'static, str>> {
+fn check_address(address: &str) -> Result<(), SyntaxError> {
     let port = if address.starts_with('[') {
-        let end = address.rfind(']').ok_or("missing ']' in host")?;
+        let end = address.rfind(']').ok_or(SyntaxError::MissingBracket)?;
         &address[end + 1..]
     } else {
         &address[address.rfind(':').unwrap_or(address.len())..]
@@ -164,7 +170,7 @@ fn check_address(address: &str) -> Result<(), Cow<'static, str>> {
     let digits = port.strip_prefix(':').unwrap_or(port);
     let is_port = port.is_empty() || digits.len() < port.len();
     if !is_port || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(format!("invalid port {port:?} after host").into());
+        return Err(SyntaxError::Port(port.to_owned()));
     }
     for (i, c) in address.char_indices() {
         if c == '%' {
@@ -173,24 +179,24 @@ fn check_address(address: &str) -> Result<(), Cow<'static, str>> {
             if matches!(address.as_bytes()[i + 1], b'0'..=b'7')
                 && address.get(i..i + 3) != Some("%25")
             {
-                return Err(format!("invalid URL escape {:?}", &address[i..i + 3]).into());
+                return Err(SyntaxError::Escape(address[i..i + 3].to_owned()));
             }
         } else if c.is_ascii()
             && !c.is_ascii_alphanumeric()
             && !"-_.~!$&'()*+,;=:[]<>\"".contains(c)
         {
-            return Err(format!("invalid character {:?} in host name", c.to_string()).into());
+            return Err(SyntaxError::HostCharacter(c));
         }
     }
     Ok(())
 }
 
 /// Checks that every `%` is followed by two hexadecimal digits.
-fn check_escapes(text: &str) -> Result<(), Cow<'static, str>> {
+fn check_escapes(text: &str) -> Result<(), SyntaxError> {
     for (i, _) in text.match_indices('%') {
         let escape = text[i..].chars().take(3).collect::<String>();
         if escape.len() != 3 || !escape[1..].bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return Err(format!("invalid URL escape {escape:?}").into());
+            return Err(SyntaxError::Escape(escape));
         }
     }
     Ok(())
@@ -222,7 +228,7 @@ mod tests {
             "http://10.0.0.1:1?x=1",
             "http://user@10.0.0.1:1",
         ] {
-            assert_eq!(check(url), Ok(()), "{url}");
+            assert_eq!(validate(url), Ok(()), "{url}");
         }
     }
 
@@ -243,16 +249,20 @@ mod tests {
             ("http://a:1/%z", "invalid URL escape \"%z\""),
             ("http://a:1\t", "net/url: invalid control character in URL"),
         ] {
-            assert_eq!(check(url), Err(format!("parse {url:?}: {text}")), "{url}");
+            assert_eq!(
+                validate(url).unwrap_err().to_string(),
+                format!("parse {url:?}: {text}"),
+                "{url}"
+            );
         }
         for url in ["localhost:2379", "foo", "ftp://a:1", "http//127.0.0.1"] {
-            assert_eq!(check(url), Err(format!("{scheme}{url}")));
+            assert_eq!(validate(url).unwrap_err().to_string(), format!("{scheme}{url}"));
         }
         for url in ["http://127.0.0.1", "http:127.0.0.1:1", "http://", "http://::1:2379"] {
-            assert_eq!(check(url), Err(format!("{form}{url}")));
+            assert_eq!(validate(url).unwrap_err().to_string(), format!("{form}{url}"));
         }
-        let path = check("http://127.0.0.1:1/").unwrap_err();
-        assert_eq!(path, "URL must not contain a path: http://127.0.0.1:1/");
+        let path = validate("http://127.0.0.1:1/").unwrap_err();
+        assert_eq!(path.to_string(), "URL must not contain a path: http://127.0.0.1:1/");
     }
 
     #[test]

@@ -193,8 +193,7 @@ fn snapshot_restore(line: &CommandLine) -> CommandResult {
         return bad_args("--mark-compacted required if --revision-bump > 0");
     }
     let name = line.text("name");
-    let cluster =
-        go::urls::parse_initial_cluster(line.text("initial-cluster")).map_err(command_error)?;
+    let cluster = go::urls::parse_cluster(line.text("initial-cluster")).map_err(command_error)?;
     let data_dir = match line.text("data-dir") {
         "" => PathBuf::from(format!("{name}.etcd")),
         dir => PathBuf::from(dir),
@@ -253,7 +252,7 @@ fn check_own_urls(name: &str, urls: &[String], listed: Option<&Vec<String>>) -> 
         return failed(BootstrapError::UnknownName { name: name.to_owned() });
     };
     for url in urls {
-        go::urls::check(url).map_err(command_error)?;
+        go::urls::validate(url).map_err(command_error)?;
     }
     let mut urls = urls.to_vec();
     urls.sort();

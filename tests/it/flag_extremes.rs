@@ -347,7 +347,7 @@ fn proxy_cases(command: &str) -> Vec<Case> {
             default if norn_go::parse_int(default).is_some() => {
                 cases_of(command, &row[1], INTEGERS)
             }
-            default if norn_go::parse_duration(default).is_ok() => {
+            default if norn_go::parse_unsigned_duration(default).is_ok() => {
                 cases_of(command, &row[1], DURATIONS)
             }
             _ => Vec::new(),

@@ -170,7 +170,7 @@ pub fn put_request(line: &CommandLine, stdin: bool) -> CommandResult<pb::PutRequ
     if ignore_value && line.args.len() > 1 {
         return bad_args("put command needs only 1 argument when 'ignore-value' is set");
     }
-    let lease = go::parse_i64(line.text("lease"), 16).map_err(|e| {
+    let lease = go::parse_int_radix(line.text("lease"), 16).map_err(|e| {
         CommandError::new(exit::BAD_ARGS, format!("bad lease ID ({e}), expecting ID in Hex"))
     })?;
     let value = match line.args.get(1) {
@@ -231,7 +231,7 @@ pub async fn compaction(c: &Context) -> CommandResult {
     let [revision] = &c.line.args[..] else {
         return bad_args("compaction command needs 1 argument");
     };
-    let revision = go::parse_i64(revision, 10).or_else(failed)?;
+    let revision = go::parse_int_radix(revision, 10).or_else(failed)?;
     let request = pb::CompactionRequest { revision, physical: c.line.bool("physical") };
     let client = c.client().await?;
     let _: pb::CompactionResponse = client.call(&method::COMPACT, &request).await?;

@@ -14,14 +14,14 @@ use crate::print::Reply;
 pub use crate::compat::old_client::renew;
 
 fn parse_lease_id(text: &str) -> CommandResult<i64> {
-    go::parse_i64(text, 16).map_err(|e| {
+    go::parse_int_radix(text, 16).map_err(|e| {
         CommandError::new(exit::BAD_ARGS, format!("bad lease ID arg ({e}), expecting ID in Hex"))
     })
 }
 
 pub async fn grant(c: &Context) -> CommandResult {
     let [ttl] = &c.line.args[..] else { return bad_args("lease grant command needs TTL argument") };
-    let ttl = go::parse_i64(ttl, 10).or_else(|e| bad_args(format!("bad TTL ({e})")))?;
+    let ttl = go::parse_int_radix(ttl, 10).or_else(|e| bad_args(format!("bad TTL ({e})")))?;
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
     let client = c.client().await?;
     let reply = client

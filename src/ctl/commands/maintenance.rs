@@ -36,7 +36,7 @@ pub async fn move_leader(c: &Context) -> CommandResult {
     let [target] = &c.line.args[..] else {
         return bad_args("move-leader command needs 1 argument");
     };
-    let target_id = go::parse_u64(target, 16).or_else(bad_args)?;
+    let target_id = go::parse_uint_radix(target, 16).or_else(bad_args)?;
     let all = endpoints(c).await?;
     let mut leader = None;
     for endpoint in &all {

@@ -19,7 +19,7 @@ fn member_id(c: &Context) -> CommandResult<u64> {
 }
 
 fn parse_id(id: &str) -> CommandResult<u64> {
-    go::parse_u64(id, 16).map_err(|e| {
+    go::parse_uint_radix(id, 16).map_err(|e| {
         CommandError::new(
             exit::BAD_ARGS,
             format!("bad member ID arg ({e}), expecting ID in Hex: member list shows the ids"),

@@ -86,14 +86,15 @@ fn parse_compare(line: &str) -> CommandResult<pb::Compare> {
         )));
     };
     let wrong = || invalid(format!("invalid txn compare request: {line}"));
-    let number = || go::parse_i64(&String::from_utf8_lossy(&value), 10).map_err(|_| wrong());
+    let number = || go::parse_int_radix(&String::from_utf8_lossy(&value), 10).map_err(|_| wrong());
     let (target, union) = match target {
         "ver" | "version" => (CompareTarget::Version, TargetUnion::Version(number()?)),
         "c" | "create" => (CompareTarget::Create, TargetUnion::CreateRevision(number()?)),
         "m" | "mod" => (CompareTarget::Mod, TargetUnion::ModRevision(number()?)),
         "val" | "value" => (CompareTarget::Value, TargetUnion::Value(value.clone().into())),
         "lease" => {
-            let id = go::parse_i64(&String::from_utf8_lossy(&value), 16).map_err(|_| wrong())?;
+            let id =
+                go::parse_int_radix(&String::from_utf8_lossy(&value), 16).map_err(|_| wrong())?;
             (CompareTarget::Lease, TargetUnion::Lease(id))
         }
         _ => return Err(wrong()),

@@ -114,7 +114,7 @@ impl RecoveryPlan<'_> {
             ),
         };
         for url in &urls {
-            go::urls::check(url).map_err(command_error)?;
+            go::urls::validate(url).map_err(command_error)?;
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let bump_revision = match line.int("bump-revision") {

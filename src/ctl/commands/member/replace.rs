@@ -69,7 +69,7 @@ fn parse_request(c: &Context) -> CommandResult<ReplaceArgs> {
     let peer_urls: Vec<String> = urls.map(go::urls::normalize).collect();
     // The cluster would refuse a bad URL only after the old member has been removed.
     for url in &peer_urls {
-        go::urls::check(url).or_else(|error| bad_args(format!("--peer-urls: {error}")))?;
+        go::urls::validate(url).or_else(|error| bad_args(format!("--peer-urls: {error}")))?;
         let port = go::urls::address(url).rsplit_once(':').map(|(_, port)| port.parse::<u16>());
         if url.starts_with("http") && !matches!(port, Some(Ok(_))) {
             return bad_args(format!("--peer-urls: {url} has no valid port"));
