@@ -90,7 +90,8 @@ impl Endpoints {
             let host = if is_ipv6 { format!("[{}]", target.host) } else { target.host };
             format!("{scheme}://{host}:{}", target.port)
         };
-        let found = norn_dns::targets("etcd-client", suffix, domain).map_err(Error::Setup)?;
+        let found = norn_dns::discover("etcd-client", suffix, domain)
+            .map_err(|error| Error::Setup(error.to_string()))?;
         Ok(Endpoints(found.into_iter().map(url).collect()))
     }
 }

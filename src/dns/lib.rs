@@ -3,30 +3,48 @@
 //! The C library only resolves addresses, so this crate queries DNS servers itself. It blocks,
 //! because it is only used at startup.
 
+mod compat;
 mod query;
 mod resolv_conf;
 
-pub use query::{Target, lookup};
+pub use query::{LookupError, Target, lookup_srv};
+
+#[doc(hidden)]
+pub use compat::*;
+
+/// Neither the TLS nor the plain service was found.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", describe_failures(.failures))]
+#[non_exhaustive]
+pub struct DiscoveryError {
+    /// The name of each service, and why its lookup failed.
+    pub failures: Vec<(String, LookupError)>,
+}
+
+fn describe_failures(failures: &[(String, LookupError)]) -> String {
+    let describe =
+        |(service, error): &(_, _)| format!("error querying DNS SRV records for {service} {error}");
+    failures.iter().map(describe).collect::<Vec<_>>().join("; ")
+}
 
 /// Looks up the members of a cluster under etcd's SRV service names. `name` is the suffix from
 /// `--discovery-srv-name`.
 ///
 /// # Errors
 /// Neither the TLS nor the plain service is found. The message has Go's error for both.
-pub fn targets(
+pub fn discover(
     service: &str,
     name: &str,
     domain: &str,
-) -> Result<Vec<(&'static str, Target)>, String> {
+) -> Result<Vec<(&'static str, Target)>, DiscoveryError> {
     let suffix = if name.is_empty() { String::new() } else { format!("-{name}") };
     let mut found = Vec::new();
-    let mut errors = Vec::new();
+    let mut failures = Vec::new();
     for (scheme, service) in [("https", format!("{service}-ssl")), ("http", service.to_owned())] {
-        match lookup(&format!("_{service}{suffix}._tcp.{domain}")) {
+        match lookup_srv(&format!("_{service}{suffix}._tcp.{domain}")) {
             Ok(targets) => found.extend(targets.into_iter().map(|target| (scheme, target))),
-            Err(error) => errors
-                .push(format!("error querying DNS SRV records for _{service}{suffix} {error}")),
+            Err(error) => failures.push((format!("_{service}{suffix}"), error)),
         }
     }
-    if found.is_empty() { Err(errors.join("; ")) } else { Ok(found) }
+    if found.is_empty() { Err(DiscoveryError { failures }) } else { Ok(found) }
 }

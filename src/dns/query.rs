@@ -23,41 +23,57 @@ pub struct Target {
     pub port: u16,
 }
 
+/// Why a lookup failed, on the last server that was asked. The messages are Go's.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum LookupError {
+    #[error("lookup {name}: no DNS server")]
+    NoServer { name: String },
+    #[error("lookup {name} on {server}: no such host")]
+    NotFound { name: String, server: SocketAddr },
+    #[error("lookup {name} on {server}: server misbehaving")]
+    ServerFailure { name: String, server: SocketAddr },
+    #[error("lookup {name} on {server}: i/o timeout")]
+    Timeout { name: String, server: SocketAddr },
+    #[error("lookup {name} on {server}: {source}")]
+    Io { name: String, server: SocketAddr, source: io::Error },
+}
+
 /// The SRV records of a name, in order. The search list of `resolv.conf` completes a relative name.
 ///
 /// # Errors
 /// The name has no SRV records, or no server responds. The message is Go's.
-pub fn lookup(name: &str) -> Result<Vec<Target>, String> {
+pub fn lookup_srv(name: &str) -> Result<Vec<Target>, LookupError> {
     search(&ResolvConf::from_system(), name)
 }
 
 /// Queries the candidates for `name` until one has records.
-fn search(conf: &ResolvConf, name: &str) -> Result<Vec<Target>, String> {
-    let mut failure = String::new();
+fn search(conf: &ResolvConf, name: &str) -> Result<Vec<Target>, LookupError> {
+    let mut failure = LookupError::NoServer { name: name.to_owned() };
     for candidate in conf.candidates(name) {
         match query(conf, &candidate) {
             Ok(targets) => return Ok(targets),
             // The error is about the name that the user gave.
-            Err(error) if candidate == name.trim_end_matches('.') => failure = error,
+            Err(error) if candidate == name.strip_suffix('.').unwrap_or(name) => failure = error,
             Err(_) => {}
         }
     }
     Err(failure)
 }
 
-fn query(conf: &ResolvConf, name: &str) -> Result<Vec<Target>, String> {
-    let failed = |server: SocketAddr, reason: &str| format!("lookup {name} on {server}: {reason}");
-    let mut last = format!("lookup {name}: no DNS server");
+fn query(conf: &ResolvConf, name: &str) -> Result<Vec<Target>, LookupError> {
+    let mut last = LookupError::NoServer { name: name.to_owned() };
     for &server in (0..conf.attempts).flat_map(|_| &conf.servers) {
-        match query_server(server, name, conf.timeout) {
+        let name = name.to_owned();
+        match query_server(server, &name, conf.timeout) {
             Ok(Some(targets)) if !targets.is_empty() => return Ok(targets),
             // A negative response is final.
-            Ok(Some(_)) => return Err(failed(server, "no such host")),
-            Ok(None) => last = failed(server, "server misbehaving"),
+            Ok(Some(_)) => return Err(LookupError::NotFound { name, server }),
+            Ok(None) => last = LookupError::ServerFailure { name, server },
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                last = failed(server, "i/o timeout");
+                last = LookupError::Timeout { name, server };
             }
-            Err(error) => last = failed(server, &error.to_string()),
+            Err(source) => last = LookupError::Io { name, server, source },
         }
     }
     Err(last)
@@ -184,7 +200,7 @@ mod tests {
         });
         assert_eq!(search(&conf, "_s._tcp.etcd").unwrap()[0].host, "m");
         let missing = format!("lookup _s._tcp.other on {}: no such host", conf.servers[0]);
-        assert_eq!(search(&conf, "_s._tcp.other"), Err(missing));
+        assert_eq!(search(&conf, "_s._tcp.other").unwrap_err().to_string(), missing);
     }
 
     #[test]
