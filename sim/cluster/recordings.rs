@@ -43,7 +43,7 @@ pub fn check(state: &State) -> CheckResult {
     }
     let root = folder(state);
     let broken = |why: String| Failure::new(INVARIANT, why.replace(&*root.to_string_lossy(), ""));
-    for member in norn_flight::member_dirs(&root).map_err(broken)? {
+    for member in norn_flight::find_members(&root).map_err(|error| broken(error.to_string()))? {
         replay(&member).map_err(broken)?;
         let entries = fs::read_dir(&member).expect("the directory was just read");
         let parts: BTreeSet<_> = entries.flatten().map(|entry| entry.path()).collect();

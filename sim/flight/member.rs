@@ -10,7 +10,7 @@ use bytes::Bytes;
 use norn_files::{DataDirPaths, LayeredDisk, LayeredReader};
 use norn_flight::{
     NodeStatus, RecordedEvents, RecordedRun, RecordedTurn, RecordingPart, RunEvent, TurnObserver,
-    TurnOutcome, WAL_PREFIX_BYTES, read_runs,
+    TurnOutcome, WAL_PREFIX_BYTES, open_runs,
 };
 use norn_node::{
     CallId, ChunkedRange, Config, Error, Host, HostEvent, Node, NodeEvent, NodeInput, Ports,
@@ -178,7 +178,7 @@ impl RecordedMember {
     /// # Errors
     /// There is no recording, or it cannot be read.
     pub fn read(dir: &Path) -> Result<RecordedMember, String> {
-        let lives = read_runs(dir)?.into();
+        let lives = open_runs(dir).map_err(|error| error.to_string())?.into();
         Ok(RecordedMember {
             lives,
             cursor: None,
@@ -255,7 +255,7 @@ impl RecordedMember {
             let life = self.lives.pop_front().ok_or("there is no further incarnation")?;
             return self.start(life);
         };
-        let next = cursor.turns.next_event().transpose();
+        let next = cursor.turns.read_event().map_err(|error| error.to_string()).transpose();
         let Some(event) = std::mem::replace(&mut cursor.next, next) else {
             let is_known = cursor.turns.is_whole;
             self.cursor = None;
@@ -319,7 +319,8 @@ impl RecordedMember {
         }
         self.life += 1;
         self.has_turned = false;
-        let (next, zero_unix_us) = (life.turns.next_event().transpose(), life.begin.zero_unix_us);
+        let next = life.turns.read_event().map_err(|error| error.to_string()).transpose();
+        let zero_unix_us = life.begin.zero_unix_us;
         self.cursor = Some(Cursor { next, turns: life.turns, zero_unix_us });
         Ok(ReplayStep::Started { unix_us, joins, goes_on: self.continues_history })
     }
@@ -349,7 +350,7 @@ impl RecordedMember {
         };
         let node = match node {
             Ok(node) => node,
-            Err(error) if life.turns.next_event().transpose().is_none() => {
+            Err(error) if life.turns.read_event().transpose().is_none() => {
                 return Ok(Some(error.to_string()));
             }
             Err(error) => return Err(format!("{}: {error}", life.part.state_dir().display())),

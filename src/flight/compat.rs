@@ -22,8 +22,10 @@ norn_alias::ty! { Part = RecordingPart }
 norn_alias::ty! { Standing = NodeStatus }
 norn_alias::ty! { Turns = RecordedEvents }
 norn_alias::ty! { Witness = TurnObserver }
-norn_alias::function! { lives = read_runs(dir: &std::path::Path) -> Result<Vec<RecordedRun>, String> }
-norn_alias::function! { members = member_dirs(dir: &std::path::Path) -> Result<Vec<std::path::PathBuf>, String> }
+norn_alias::function! { lives = open_runs(dir: &std::path::Path) -> Result<Vec<RecordedRun>, String> }
+norn_alias::function! { read_runs = open_runs(dir: &std::path::Path) -> Result<Vec<RecordedRun>, String> }
+norn_alias::function! { members = find_members(dir: &std::path::Path) -> Result<Vec<std::path::PathBuf>, String> }
+norn_alias::function! { member_dirs = find_members(dir: &std::path::Path) -> Result<Vec<std::path::PathBuf>, String> }
 
 #[doc(hidden)]
 impl crate::Recorder {
@@ -75,7 +77,10 @@ impl Iterator for crate::RecordedEvents {
             }
             crate::RunEvent::Part(part) => RecordedEvent::Part(part),
         };
-        self.next_event().map(|event| event.map(convert)).transpose()
+        self.read_event()
+            .map(|event| event.map(convert))
+            .map_err(|error| error.to_string())
+            .transpose()
     }
 }
 
@@ -107,9 +112,13 @@ mod methods {
     use crate::{Recorder, TurnObserver};
     use norn_node::{Node, Reader};
     norn_alias::method! { crate::RecordingPart: state = state_dir(self: &Self) -> std::path::PathBuf }
-    norn_alias::method! { Recorder: begin = start(options: crate::Options, directory: crate::MemberDirs, config: &norn_node::Config, now: norn_node::Time, zero_unix_us: u64) -> Result<Self, String> }
-    norn_alias::method! { Recorder: begin_on = start_with_mirror(mirror: Option<crate::MirrorFn>, options: crate::Options, directory: crate::MemberDirs, config: &norn_node::Config, now: norn_node::Time, zero_unix_us: u64) -> Result<Self, String> }
-    norn_alias::method! { Recorder: turned = end_turn<R: Reader>(self: &mut Self, node: &Node<R>) -> Result<(), String> }
+    norn_alias::method! { crate::RecordedEvents: next_event = read_event(self: &mut Self) -> Result<Option<crate::RunEvent>, String> }
+    norn_alias::method! { Recorder: begin = create(options: crate::Options, directory: crate::MemberDirs, config: &norn_node::Config, now: norn_node::Time, zero_unix_us: u64) -> Result<Self, String> }
+    norn_alias::method! { Recorder: start = create(options: crate::Options, directory: crate::MemberDirs, config: &norn_node::Config, now: norn_node::Time, zero_unix_us: u64) -> Result<Self, String> }
+    norn_alias::method! { Recorder: begin_on = create_with_mirror(mirror: Option<crate::MirrorFn>, options: crate::Options, directory: crate::MemberDirs, config: &norn_node::Config, now: norn_node::Time, zero_unix_us: u64) -> Result<Self, String> }
+    norn_alias::method! { Recorder: start_with_mirror = create_with_mirror(mirror: Option<crate::MirrorFn>, options: crate::Options, directory: crate::MemberDirs, config: &norn_node::Config, now: norn_node::Time, zero_unix_us: u64) -> Result<Self, String> }
+    norn_alias::method! { Recorder: turned = finish_turn<R: Reader>(self: &mut Self, node: &Node<R>) -> Result<(), String> }
+    norn_alias::method! { Recorder: end_turn = finish_turn<R: Reader>(self: &mut Self, node: &Node<R>) -> Result<(), String> }
     norn_alias::method! { Recorder: give_up = abort(self: Self) }
     norn_alias::method! { crate::NodeStatus: of = from_node<R: Reader>(node: &Node<R>) -> Self }
     norn_alias::method! { TurnObserver: behind = resume_from(sum: u32) -> Self }

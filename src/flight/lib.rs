@@ -28,9 +28,10 @@ pub use capture::{MemberDirs, WAL_PREFIX_BYTES};
 pub use files::Options;
 pub use norn_words::DecodeError;
 pub use reader::{
-    PartHeader, RecordedEvents, RecordedRun, RecordingPart, RunEvent, member_dirs, read_runs,
+    PartHeader, ReadError, RecordedEvents, RecordedRun, RecordingPart, RunEvent, find_members,
+    open_runs,
 };
-pub use recorder::{MirrorFn, Recorder};
+pub use recorder::{MirrorFn, RecordError, Recorder};
 pub use turn::{NodeStatus, RecordedTurn, TurnObserver, TurnOutcome};
 
 #[doc(hidden)]

@@ -10,7 +10,7 @@ use norn_node::{Config, Time};
 use crate::capture::{STATE_DIR, received_path};
 use crate::frames;
 use crate::turn::{RecordedTurn, TurnOutcome};
-use norn_words::Codec;
+use norn_words::{Codec, DecodeError};
 
 /// The first frame of a part: the member's configuration and clock.
 #[derive(Clone, Debug, Codec)]
@@ -94,12 +94,27 @@ pub struct RecordedEvents {
     pub is_whole: bool,
 }
 
+/// Why a recording cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ReadError {
+    #[error("{path}: {source}")]
+    Io { path: PathBuf, source: io::Error },
+    #[error("{dir}: there is no recording of a member")]
+    NoRecording { dir: PathBuf },
+    /// A frame is invalid, and is not at the end of the part.
+    #[error("{path}: damaged, {bytes_left} bytes before its end")]
+    Damaged { path: PathBuf, bytes_left: usize },
+    #[error("{path}: {source}")]
+    Decode { path: PathBuf, source: DecodeError },
+}
+
 /// Returns one directory per recorded member: `dir` itself, or its subdirectories.
 ///
 /// # Errors
 /// There is no recording, or it cannot be read.
-pub fn member_dirs(dir: &Path) -> Result<Vec<PathBuf>, String> {
-    let with_path = |error: io::Error| format!("{}: {error}", dir.display());
+pub fn find_members(dir: &Path) -> Result<Vec<PathBuf>, ReadError> {
+    let with_path = |source| ReadError::Io { path: dir.to_owned(), source };
     if !part_numbers(dir).map_err(with_path)?.is_empty() {
         return Ok(vec![dir.to_owned()]);
     }
@@ -112,7 +127,7 @@ pub fn member_dirs(dir: &Path) -> Result<Vec<PathBuf>, String> {
     }
     members.sort();
     match members.is_empty() {
-        true => Err(format!("{}: there is no recording of a member", dir.display())),
+        true => Err(ReadError::NoRecording { dir: dir.to_owned() }),
         false => Ok(members),
     }
 }
@@ -121,8 +136,8 @@ pub fn member_dirs(dir: &Path) -> Result<Vec<PathBuf>, String> {
 ///
 /// # Errors
 /// There is no recording, or it cannot be read.
-pub fn read_runs(dir: &Path) -> Result<Vec<RecordedRun>, String> {
-    let with_path = |error: io::Error| format!("{}: {error}", dir.display());
+pub fn open_runs(dir: &Path) -> Result<Vec<RecordedRun>, ReadError> {
+    let with_path = |source| ReadError::Io { path: dir.to_owned(), source };
     let mut runs = Vec::new();
     let mut last = None;
     for number in part_numbers(dir).map_err(with_path)? {
@@ -130,7 +145,7 @@ pub fn read_runs(dir: &Path) -> Result<Vec<RecordedRun>, String> {
             (RecordedEvents::open(dir, number), RecordingPart(part_dir(dir, number)));
         // A process that exited immediately may have recorded nothing.
         let Some(mut frame) = turns.next_frame()? else { continue };
-        let begin = PartHeader::take(&mut frame).map_err(|error| turns.error_with_path(&error))?;
+        let begin = PartHeader::take(&mut frame).map_err(|error| turns.decode_error(error))?;
         // A continuation part either follows its predecessor or begins with an image of the member.
         let belongs = begin.goes_on && last == number.checked_sub(1);
         if belongs || !begin.goes_on || begin.has_digests || part.image().is_some() {
@@ -142,7 +157,7 @@ pub fn read_runs(dir: &Path) -> Result<Vec<RecordedRun>, String> {
         }
     }
     match runs.is_empty() {
-        true => Err(format!("{}: there is no recording of a member", dir.display())),
+        true => Err(ReadError::NoRecording { dir: dir.to_owned() }),
         false => Ok(runs),
     }
 }
@@ -175,38 +190,38 @@ impl RecordedEvents {
         part_dir(&self.dir, self.part).join(file_name(file))
     }
 
-    fn error_with_path(&self, error: &dyn std::fmt::Display) -> String {
-        format!("{}: {error}", self.path(self.file).display())
+    fn decode_error(&self, source: DecodeError) -> ReadError {
+        ReadError::Decode { path: self.path(self.file), source }
     }
 
     /// The next frame of this part.
-    fn next_frame(&mut self) -> Result<Option<Bytes>, String> {
+    fn next_frame(&mut self) -> Result<Option<Bytes>, ReadError> {
         loop {
             if let Some(frame) = frames::next(&mut self.frames) {
                 return Ok(Some(frame));
             }
             let next = self.path(self.file + 1);
             if !self.frames.is_empty() && next.exists() {
-                let left = self.frames.len();
-                return Err(self.error_with_path(&format!("damaged, {left} bytes before its end")));
+                let (path, bytes_left) = (self.path(self.file), self.frames.len());
+                return Err(ReadError::Damaged { path, bytes_left });
             }
             let bytes = match fs::read(&next) {
                 Ok(bytes) => bytes,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-                Err(error) => return Err(format!("{}: {error}", next.display())),
+                Err(source) => return Err(ReadError::Io { path: next, source }),
             };
             self.file += 1;
             self.frames = Bytes::from(bytes);
             let head = frames::decode_file_header(&mut self.frames);
-            self.build = head.map_err(|error| self.error_with_path(&error))?;
+            self.build = head.map_err(|error| self.decode_error(error))?;
         }
     }
 
     /// Advances to the next part if it belongs to the same run.
-    fn next_part(&mut self) -> Result<Option<RecordingPart>, String> {
+    fn next_part(&mut self) -> Result<Option<RecordingPart>, ReadError> {
         let mut next = RecordedEvents::open(&self.dir, self.part + 1);
         let Some(mut frame) = next.next_frame()? else { return Ok(None) };
-        let begin = PartHeader::take(&mut frame).map_err(|error| next.error_with_path(&error))?;
+        let begin = PartHeader::take(&mut frame).map_err(|error| next.decode_error(error))?;
         if !begin.goes_on {
             return Ok(None);
         }
@@ -218,7 +233,7 @@ impl RecordedEvents {
     ///
     /// # Errors
     /// The recording is damaged, or cannot be read.
-    pub fn next_event(&mut self) -> Result<Option<RunEvent>, String> {
+    pub fn read_event(&mut self) -> Result<Option<RunEvent>, ReadError> {
         if self.is_whole {
             return Ok(None);
         }
@@ -230,10 +245,10 @@ impl RecordedEvents {
             return Ok(None);
         }
         let turn_input =
-            RecordedTurn::take(&mut turn_input).map_err(|error| self.error_with_path(&error))?;
+            RecordedTurn::take(&mut turn_input).map_err(|error| self.decode_error(error))?;
         let outcome = match self.next_frame()?.filter(|frame| !frame.is_empty()) {
             Some(mut frame) => {
-                Some(TurnOutcome::take(&mut frame).map_err(|e| self.error_with_path(&e))?)
+                Some(TurnOutcome::take(&mut frame).map_err(|e| self.decode_error(e))?)
             }
             None => None,
         };
@@ -253,11 +268,11 @@ mod tests {
     #[test]
     fn a_recording_of_an_earlier_build_can_be_read() {
         let recording = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
-        let run = read_runs(&recording).expect("a recording").remove(0);
+        let run = open_runs(&recording).expect("a recording").remove(0);
         assert_eq!(run.begin.config.client_urls, ["http://127.0.0.1:28379"]);
         let mut turns = run.turns;
         let events: Vec<RunEvent> =
-            std::iter::from_fn(|| turns.next_event().expect("whole events")).collect();
+            std::iter::from_fn(|| turns.read_event().expect("whole events")).collect();
         assert!(turns.is_whole, "the recording ends after {} turns", events.len());
         let mut calls = Vec::new();
         let mut revision = 0;

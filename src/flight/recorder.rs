@@ -35,6 +35,30 @@ const PARTS: u64 = 64;
 /// A new image is written once this many times the last image's size has been recorded.
 const IMAGE_AMORTIZATION: u64 = 4;
 
+/// Why a recording cannot start, or has stopped. It can be cloned, because the threads of a
+/// recorder report it at every later turn.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RecordError {
+    /// A file or directory cannot be created or copied.
+    #[error("{path}: {source}")]
+    Capture { path: PathBuf, source: Arc<io::Error> },
+    #[error("a new part: {0}")]
+    NewPart(#[source] Arc<io::Error>),
+    /// Frames cannot be appended.
+    #[error(transparent)]
+    Write(Arc<io::Error>),
+    /// Too many frames are waiting to be written.
+    #[error("its disk is too slow")]
+    SlowDisk,
+}
+
+impl RecordError {
+    fn capture(path: impl Into<PathBuf>, source: io::Error) -> RecordError {
+        RecordError::Capture { path: path.into(), source: source.into() }
+    }
+}
+
 /// A task for the writer thread.
 #[derive(Debug)]
 enum WriteTask {
@@ -53,7 +77,7 @@ struct WriteQueue {
     /// Whether the recorder is closed: nothing more will come.
     is_closed: bool,
     /// Why the recording has stopped, if it has.
-    error: Option<String>,
+    error: Option<RecordError>,
 }
 
 impl WriteQueue {
@@ -76,7 +100,7 @@ impl SharedState {
         self.queue.lock().expect("no holder of this lock panics")
     }
 
-    fn fail(&self, why: String) {
+    fn fail(&self, why: RecordError) {
         self.lock_queue().error.get_or_insert(why);
     }
 }
@@ -109,26 +133,26 @@ pub struct Recorder {
 
 impl Recorder {
     /// Starts a recording and captures the member's current files. Call it before opening the node.
-    pub fn start(
+    pub fn create(
         options: Options,
         directory: MemberDirs,
         config: &Config,
         now: Time,
         zero_unix_us: u64,
-    ) -> Result<Recorder, String> {
-        Recorder::start_with_mirror(None, options, directory, config, now, zero_unix_us)
+    ) -> Result<Recorder, RecordError> {
+        Recorder::create_with_mirror(None, options, directory, config, now, zero_unix_us)
     }
 
-    /// Like [`Recorder::start`]. With a mirror, the member's disk is simulated.
-    pub fn start_with_mirror(
+    /// Like [`Recorder::create`]. With a mirror, the member's disk is simulated.
+    pub fn create_with_mirror(
         mirror: Option<MirrorFn>,
         options: Options,
         mut directory: MemberDirs,
         config: &Config,
         now: Time,
         zero_unix_us: u64,
-    ) -> Result<Recorder, String> {
-        let with_path = |error: io::Error| format!("{}: {error}", options.dir.display());
+    ) -> Result<Recorder, RecordError> {
+        let with_path = |error| RecordError::capture(&options.dir, error);
         create_private_dir(&options.dir).map_err(with_path)?;
         let part = part_numbers(&options.dir).map_err(with_path)?.last().map_or(1, |last| last + 1);
         let dir = part_dir(&options.dir, part);
@@ -220,7 +244,7 @@ impl Recorder {
                     .and_then(|files| files.capture_received(file, &self.dir(), self.received));
                 self.received += 1;
                 if let Err(error) = kept {
-                    self.shared.fail(format!("{file}: {error}"));
+                    self.shared.fail(RecordError::capture(file.to_string(), error));
                 }
             }
         }
@@ -239,7 +263,7 @@ impl Recorder {
     ///
     /// # Errors
     /// There is no space left, or the disk fails.
-    pub fn end_turn<R: Reader>(&mut self, node: &Node<R>) -> Result<(), String> {
+    pub fn finish_turn<R: Reader>(&mut self, node: &Node<R>) -> Result<(), RecordError> {
         let outcome = self.observer.end_turn(node);
         if let Some(redactor) = &self.redactor {
             outcome.sent.iter_mut().for_each(|message| *message = redactor.redact_message(message));
@@ -248,8 +272,7 @@ impl Recorder {
         frames::end(&mut self.frames, self.frame);
         self.enqueue_frames()?;
         if self.is_part_full() && (self.redactor.is_some() || node.can_be_imaged()) {
-            let with_path = |error: io::Error| format!("a new part: {error}");
-            self.begin_part(node).map_err(with_path)?;
+            self.begin_part(node).map_err(|error| RecordError::NewPart(error.into()))?;
         }
         Ok(())
     }
@@ -260,7 +283,7 @@ impl Recorder {
         self.shared.lock_queue().work.clear();
     }
 
-    fn enqueue_frames(&mut self) -> Result<(), String> {
+    fn enqueue_frames(&mut self) -> Result<(), RecordError> {
         self.part_bytes += self.frames.len() as u64;
         let mut queue = self.shared.lock_queue();
         if let Some(reason) = &queue.error {
@@ -272,10 +295,11 @@ impl Recorder {
             _ => queue.work.push(WriteTask::Frames(std::mem::take(&mut self.frames))),
         }
         if let Some((_, files)) = &mut self.simulated {
-            return run_tasks(files, queue.take()).map_err(|error| error.to_string());
+            return run_tasks(files, queue.take())
+                .map_err(|error| RecordError::Write(error.into()));
         }
         if queue.bytes > QUEUED_BYTES_MAX {
-            return Err("its disk is too slow".into());
+            return Err(RecordError::SlowDisk);
         }
         if std::mem::take(&mut queue.is_idle) {
             self.shared.wakeup.notify_one();
@@ -314,7 +338,7 @@ impl Recorder {
         let (image, shared) = (node.image(), Arc::clone(&self.shared));
         let write = move || match write_image(image, files, &dir, unfinished) {
             Ok(bytes) => shared.image_bytes.store(bytes, Ordering::Relaxed),
-            Err(error) => shared.fail(format!("{}: {error}", dir.display())),
+            Err(error) => shared.fail(RecordError::capture(dir, error)),
         };
         if self.simulated.is_some() {
             write();
@@ -368,7 +392,7 @@ fn run_writer(files: &mut RecordingWriter, shared: &SharedState) {
         let (work, is_closed) = (queue.take(), queue.is_closed);
         drop(queue);
         if let Err(error) = run_tasks(files, work) {
-            return shared.fail(error.to_string());
+            return shared.fail(RecordError::Write(error.into()));
         }
         if is_closed {
             return;

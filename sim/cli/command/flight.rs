@@ -18,8 +18,8 @@ pub fn flight(args: &Args) -> Result<RunStatus, String> {
     if mutant.is_some() {
         norn_planted::only(mutant);
     }
-    let members = args.dirs.iter().map(|dir| norn_flight::member_dirs(Path::new(dir)));
-    let dirs = members.collect::<Result<Vec<_>, _>>()?.concat();
+    let members = args.dirs.iter().map(|dir| norn_flight::find_members(Path::new(dir)));
+    let dirs = members.collect::<Result<Vec<_>, _>>().map_err(|error| error.to_string())?.concat();
     let us = |seconds: f64| (seconds * 1e6) as u64;
     let window = TimeWindow { from_us: us(args.from_s), until_us: us(args.until_s) };
     let summary = replay(&dirs, window)?;

@@ -66,9 +66,10 @@ impl Core {
         let deadline = norn_node::run_turn(node, &mut *disk, Node::install, now, inputs, outbox);
         drop(disk);
         if let Some(mut recorder) = outbox.flight.take() {
-            match recorder.end_turn(node) {
+            match recorder.finish_turn(node) {
                 Ok(()) => outbox.flight = Some(recorder),
                 Err(error) => {
+                    let error = error.to_string();
                     let fields = [("error", Value::from(&error))];
                     self.log
                         .warn("the flight recorder has stopped; the member keeps running", &fields);
