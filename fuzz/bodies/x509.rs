@@ -110,16 +110,16 @@ fn check_damaged_leaf(input: &mut FuzzInput<'_>) {
         }
     }
     if verify(&specs, &generated, &der, Purpose::Server, None).is_ok() {
-        let parsed = |der: &[u8]| format!("{:?}", Certificate::from_der(der));
+        let parsed = |der: &[u8]| format!("{:?}", Certificate::parse(der));
         assert_eq!(parsed(&der), parsed(&original), "a forged certificate is accepted");
     }
 }
 
 /// No certificate from the fuzzer is signed by a key that it does not have.
 fn check_arbitrary_der(der: &[u8]) {
-    let Ok(certificate) = Certificate::from_der(der) else { return };
+    let Ok(certificate) = Certificate::parse(der) else { return };
     for host in HOSTS {
-        drop(certificate.check_host(host));
+        drop(certificate.verify_host(host));
     }
     let mut specs = valid_chain();
     // Generated chains, which may be in the corpus, never use this key.
@@ -139,13 +139,12 @@ fn verify(
 ) -> Result<(), String> {
     let trusted = specs.iter().zip(generated).filter(|(spec, _)| spec.is_trusted);
     let pem: String = trusted.map(|(_, certificate)| certificate.pem()).collect();
-    let store = TrustStore::from_pem(pem.as_bytes(), "ca.pem").expect("valid certificates");
-    let parse = |certificate: &rcgen::Certificate| Certificate::from_der(certificate.der());
+    let store = TrustStore::parse(pem.as_bytes(), "ca.pem").expect("valid certificates");
+    let parse = |certificate: &rcgen::Certificate| Certificate::parse(certificate.der());
     let others: Result<Vec<_>, _> = generated[1..].iter().map(parse).collect();
     let others = others.expect("valid certificates");
-    store
-        .verify(&Certificate::from_der(leaf)?, &others, purpose, host, NOW)
-        .map_err(|error| error.text)
+    let leaf = Certificate::parse(leaf).map_err(|error| error.to_string())?;
+    store.verify(&leaf, &others, purpose, host, NOW).map_err(|error| error.text)
 }
 
 fn model_accepts(specs: &[Spec], purpose: Purpose, host: Option<&str>) -> bool {

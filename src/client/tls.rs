@@ -58,9 +58,9 @@ impl Tls {
     /// [`Error::Setup`] if a file is unusable. The message names the file and the problem.
     pub fn connector(&self) -> Result<ClientTlsConnector, Error> {
         let authorities = (!self.insecure_skip_verify)
-            .then(|| ReloadingTrustStore::open(&self.ca_file))
+            .then(|| ReloadingTrustStore::load(&self.ca_file))
             .transpose()
-            .map_err(Error::Setup)?;
+            .map_err(|error| Error::Setup(error.to_string()))?;
         let (cert, key) = self.cert_and_key.clone();
         if cert.is_empty() != key.is_empty() {
             return Err(Error::Setup(format!(
@@ -68,7 +68,10 @@ impl Tls {
             )));
         }
         let own = (!cert.is_empty()).then(|| ReloadingKeyPair::new(&KeyPairPaths { cert, key }));
-        own.as_ref().map(ReloadingKeyPair::read).transpose().map_err(Error::Setup)?;
+        own.as_ref()
+            .map(ReloadingKeyPair::load)
+            .transpose()
+            .map_err(|error| Error::Setup(error.to_string()))?;
         Ok(ClientTlsConnector { client_cert: own, trust_store: authorities })
     }
 }
@@ -115,7 +118,7 @@ impl ClientTlsConnector {
             .with_custom_certificate_verifier(verifier);
         Ok(match &self.client_cert {
             None => builder.with_no_client_auth(),
-            Some(own) => builder.with_client_cert_resolver(own.read().map_err(io::Error::other)?),
+            Some(own) => builder.with_client_cert_resolver(own.load().map_err(io::Error::other)?),
         })
     }
 }

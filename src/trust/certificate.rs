@@ -1,6 +1,7 @@
 //! Parses the parts of an X.509 certificate that verification needs.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use x509_parser::certificate::X509Certificate;
 use x509_parser::der_parser::asn1_rs::{Any, FromDer as _, Tag};
@@ -8,6 +9,7 @@ use x509_parser::extensions::{ExtendedKeyUsage, GeneralName, ParsedExtension, X5
 use x509_parser::x509::{X509Name, X509Version};
 
 use crate::constraints::{AlternativeNames, Constraints};
+use crate::error::ParseError;
 use crate::signature::Key;
 
 #[derive(Clone, Debug)]
@@ -64,24 +66,21 @@ impl Certificate {
 
     /// # Errors
     /// The certificate is malformed. The message is Go's.
-    pub fn from_der(der: &[u8]) -> Result<Certificate, String> {
-        let (rest, parsed) = X509Certificate::from_der(der).map_err(|error| {
-            format!("x509: malformed certificate: {}", describe_parse_error(&error))
-        })?;
+    pub fn parse(der: &[u8]) -> Result<Certificate, ParseError> {
+        let (rest, parsed) = X509Certificate::from_der(der).map_err(encoding_error)?;
         if !rest.is_empty() {
-            return Err("x509: trailing data".to_owned());
+            return Err(ParseError::TrailingData);
         }
-        let (signed, signed_by) = split_signed_parts(der).ok_or("x509: malformed certificate")?;
+        let (signed, signed_by) = split_signed_parts(der).ok_or(ParseError::Structure)?;
         let fields = &parsed.tbs_certificate;
         if fields.version.0 > X509Version::V3.0 {
-            return Err("x509: invalid version".to_owned());
+            return Err(ParseError::Version);
         }
         if fields.signature != parsed.signature_algorithm {
-            let text = "inner and outer signature algorithm identifiers don't match";
-            return Err(format!("x509: {text}"));
+            return Err(ParseError::AlgorithmMismatch);
         }
         if fields.raw_serial().first().is_some_and(|byte| *byte > 0x7f) {
-            return Err("x509: negative serial number".to_owned());
+            return Err(ParseError::NegativeSerial);
         }
         common_name(&fields.issuer)?;
         let mut certificate = Certificate {
@@ -114,8 +113,7 @@ impl Certificate {
             for (at, extension) in extensions.iter().enumerate() {
                 let oid = &extension.oid;
                 if extensions[..at].iter().any(|other| other.oid == *oid) {
-                    let text = "certificate contains duplicate extension with OID";
-                    return Err(format!("x509: {text} \"{oid}\""));
+                    return Err(ParseError::DuplicateExtension { oid: oid.to_string() });
                 }
                 let is_understood = certificate.read_extension(extension)?;
                 certificate.has_unhandled_critical_extension |=
@@ -135,7 +133,7 @@ impl Certificate {
         digits.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    fn read_extension(&mut self, extension: &X509Extension<'_>) -> Result<bool, String> {
+    fn read_extension(&mut self, extension: &X509Extension<'_>) -> Result<bool, ParseError> {
         match extension.parsed_extension() {
             ParsedExtension::SubjectAlternativeName(names) => {
                 self.has_alternative_names = true;
@@ -167,10 +165,10 @@ impl Certificate {
                 return Ok(is_fully_handled);
             }
             ParsedExtension::SubjectKeyIdentifier(_) if extension.critical => {
-                return Err("x509: subject key identifier incorrectly marked critical".to_owned());
+                return Err(ParseError::CriticalExtension { name: "subject key identifier" });
             }
             ParsedExtension::AuthorityInfoAccess(_) if extension.critical => {
-                return Err("x509: authority info access incorrectly marked critical".to_owned());
+                return Err(ParseError::CriticalExtension { name: "authority info access" });
             }
             // Go validates policies along the chain. We do not, so a certificate that requires an
             // explicit policy is not trusted.
@@ -191,26 +189,28 @@ impl Certificate {
             | ParsedExtension::PolicyConstraints(_)
             | ParsedExtension::InhibitAnyPolicy(_) => {}
             ParsedExtension::ParseError { error } if is_parsed_by_go(extension) => {
-                return Err(format!("x509: invalid extension {}: {error}", extension.oid));
+                return Err(ParseError::Extension {
+                    oid: extension.oid.to_string(),
+                    source: Arc::new(error.clone()),
+                });
             }
             _ => return Ok(false),
         }
         Ok(true)
     }
 
-    fn read_name(&mut self, name: &GeneralName<'_>) -> Result<(), String> {
+    fn read_name(&mut self, name: &GeneralName<'_>) -> Result<(), ParseError> {
         match name {
             GeneralName::DNSName(name) => self.dns_names.push((*name).to_owned()),
             GeneralName::RFC822Name(name) => self.emails.push((*name).to_owned()),
             GeneralName::URI(name) => self.uris.push((*name).to_owned()),
             GeneralName::IPAddress(bytes) => {
-                let address = ip_address(bytes).ok_or_else(|| {
-                    format!("x509: cannot parse IP address of length {}", bytes.len())
-                })?;
+                let address =
+                    ip_address(bytes).ok_or(ParseError::IpAddress { length: bytes.len() })?;
                 self.ip_addresses.push(address);
             }
             GeneralName::Invalid(tag, _) if [1, 2, 6].contains(&tag.0) => {
-                return Err("x509: SAN is malformed".to_owned());
+                return Err(ParseError::AlternativeName);
             }
             _ => {}
         }
@@ -244,12 +244,11 @@ fn split_signed_parts(der: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// Returns the CommonName. If there are several, the last one wins, as in Go. All other attributes
 /// must be valid strings too.
-fn common_name(name: &X509Name<'_>) -> Result<Option<String>, String> {
+fn common_name(name: &X509Name<'_>) -> Result<Option<String>, ParseError> {
     let mut common_name = None;
     for part in name.iter_attributes() {
         let value = part.attr_value();
-        let text = decode_asn1_string(value.tag(), value.data)
-            .ok_or("x509: invalid RDNSequence: invalid attribute value")?;
+        let text = decode_asn1_string(value.tag(), value.data).ok_or(ParseError::Name)?;
         if part.attr_type().to_id_string() == "2.5.4.3" {
             common_name = Some(text);
         }
@@ -285,11 +284,11 @@ fn ip_address(bytes: &[u8]) -> Option<IpAddr> {
     <[u8; 16]>::try_from(bytes).ok().map(IpAddr::from)
 }
 
-fn describe_parse_error(error: &x509_parser::nom::Err<x509_parser::error::X509Error>) -> String {
+fn encoding_error(error: x509_parser::nom::Err<x509_parser::error::X509Error>) -> ParseError {
     match error {
-        x509_parser::nom::Err::Incomplete(_) => "it is truncated".to_owned(),
+        x509_parser::nom::Err::Incomplete(_) => ParseError::Truncated,
         x509_parser::nom::Err::Error(error) | x509_parser::nom::Err::Failure(error) => {
-            error.to_string()
+            ParseError::Encoding(Arc::new(error))
         }
     }
 }
@@ -312,24 +311,24 @@ mod tests {
     #[test]
     fn parses_common_name_and_sans() {
         let made_one = self_signed(DnValue::from("root"), &["a.example", "127.0.0.1", "::1"]);
-        let names = Certificate::from_der(&made_one).unwrap();
+        let names = Certificate::parse(&made_one).unwrap();
         assert_eq!(names.common_name.as_deref(), Some("root"));
         assert_eq!(names.dns_names, ["a.example"]);
         let addresses: Vec<String> = names.ip_addresses.iter().map(ToString::to_string).collect();
         assert_eq!(addresses, ["127.0.0.1", "::1"]);
         let wide = self_signed(DnValue::BmpString("Jörð".try_into().unwrap()), &[]);
-        assert_eq!(Certificate::from_der(&wide).unwrap().common_name.as_deref(), Some("Jörð"));
+        assert_eq!(Certificate::parse(&wide).unwrap().common_name.as_deref(), Some("Jörð"));
     }
 
     #[test]
     fn truncated_or_corrupt_certificate_does_not_panic() {
         let whole = self_signed(DnValue::from("root"), &["a.example", "127.0.0.1"]);
         for end in 0..whole.len() {
-            assert!(Certificate::from_der(&whole[..end]).is_err(), "{end}");
+            assert!(Certificate::parse(&whole[..end]).is_err(), "{end}");
             let mut corrupted = whole.clone();
             for byte in [0, 0x7f, 0x82, 0xff] {
                 corrupted[end] = byte;
-                let _ = Certificate::from_der(&corrupted);
+                let _ = Certificate::parse(&corrupted);
             }
         }
     }

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
+use crate::error::{ContentError, LoadError};
 use crate::reloading::{Registry, Reloading};
-use crate::{Certificate, pem, private_key, read};
+use crate::{Certificate, pem, private_key, read_file};
 
 /// Paths of a certificate and its key. The certificate file may also contain intermediates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,23 +27,24 @@ impl KeyPairPaths {
     /// # Errors
     /// A file is unreadable or invalid, or the key does not match the certificate. The message is
     /// Go's, followed by the path.
-    pub fn read(&self) -> Result<Arc<SingleCertAndKey>, String> {
-        self.parse(&read(&self.cert)?, &read(&self.key)?)
+    pub fn load(&self) -> Result<Arc<SingleCertAndKey>, LoadError> {
+        self.parse(&read_file(&self.cert)?, &read_file(&self.key)?)
     }
 
-    fn parse(&self, cert_file: &[u8], key_file: &[u8]) -> Result<Arc<SingleCertAndKey>, String> {
+    fn parse(&self, cert_file: &[u8], key_file: &[u8]) -> Result<Arc<SingleCertAndKey>, LoadError> {
         let KeyPairPaths { cert, key } = self;
-        let chain = certificates(cert_file).map_err(|error| format!("{error} ({cert})"))?;
-        let leaf = Certificate::from_der(&chain[0]).map_err(|error| format!("{error} ({cert})"))?;
-        let signing = private_key(key_file).map_err(|error| format!("{error} ({key})"))?;
+        let chain = certificates(cert_file).map_err(|error| LoadError::invalid(cert, error))?;
+        let leaf =
+            Certificate::parse(&chain[0]).map_err(|error| LoadError::invalid(cert, error))?;
+        let signing = private_key(key_file).map_err(|error| LoadError::invalid(key, error))?;
         let public = signing.public_key();
         let public = public.as_ref().map_or(&[][..], |public| public.as_ref());
         if !leaf.key.matches(public) {
-            let text = match leaf.key.has_same_algorithm(public) {
-                true => "private key does not match public key",
-                false => "private key type does not match public key type",
-            };
-            return Err(format!("tls: {text}: {key} is not the key of {cert}"));
+            let (cert, key) = (cert.clone(), key.clone());
+            return Err(match leaf.key.has_same_algorithm(public) {
+                true => LoadError::KeyMismatch { cert, key },
+                false => LoadError::KeyTypeMismatch { cert, key },
+            });
         }
         Ok(Arc::new(CertifiedKey::new(chain, signing).into()))
     }
@@ -69,26 +71,26 @@ impl ReloadingKeyPair {
         ReloadingKeyPair { pair: pair.clone(), last }
     }
 
-    /// Like [`KeyPairPaths::read`], but returns the last valid pair while the files are invalid.
+    /// Like [`KeyPairPaths::load`], but returns the last valid pair while the files are invalid.
     ///
     /// # Errors
     /// The files have never been valid.
-    pub fn read(&self) -> Result<Arc<SingleCertAndKey>, String> {
+    pub fn load(&self) -> Result<Arc<SingleCertAndKey>, LoadError> {
         Ok(self.reload()?.resolver)
     }
 
     /// Why the last read did not use the files as they were, if so.
     pub fn reload_error(&self) -> Option<String> {
-        self.last.error()
+        self.last.error().map(|error| error.to_string())
     }
 
     /// The certificates that a handshake would present now, starting with the leaf.
     ///
     /// # Errors
     /// The files have never been valid.
-    pub fn chain(&self) -> Result<Vec<Certificate>, String> {
+    pub fn load_chain(&self) -> Result<Vec<Certificate>, LoadError> {
         let chain = self.reload()?.chain;
-        Ok(chain.iter().filter_map(|der| Certificate::from_der(der).ok()).collect())
+        Ok(chain.iter().filter_map(|der| Certificate::parse(der).ok()).collect())
     }
 
     /// The path of the certificate file.
@@ -96,7 +98,7 @@ impl ReloadingKeyPair {
         &self.pair.cert
     }
 
-    fn reload(&self) -> Result<ParsedKeyPair, String> {
+    fn reload(&self) -> Result<ParsedKeyPair, LoadError> {
         self.last.read(|files, _| {
             let resolver = self.pair.parse(&files[0], &files[1])?;
             Ok(ParsedKeyPair { resolver, chain: certificates(&files[0])?.into() })
@@ -107,53 +109,39 @@ impl ReloadingKeyPair {
     ///
     /// # Errors
     /// The file cannot be read, or has no valid certificate.
-    pub fn certificate(&self) -> Result<(Certificate, &str), String> {
-        let chain = certificates(&read(&self.pair.cert)?)?;
-        Ok((Certificate::from_der(&chain[0])?, &self.pair.cert))
+    pub fn load_leaf(&self) -> Result<(Certificate, &str), LoadError> {
+        let chain = certificates(&read_file(&self.pair.cert)?)?;
+        Ok((Certificate::parse(&chain[0]).map_err(ContentError::from)?, &self.pair.cert))
     }
 }
 
 /// Reads the certificates of a file. There is at least one.
-fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, ContentError> {
     let (found, others): (Vec<_>, Vec<_>) =
         pem::blocks(file).into_iter().partition(|block| block.label == "CERTIFICATE");
     if !found.is_empty() {
         return Ok(found.into_iter().map(|block| block.bytes.into()).collect());
     }
     Err(match &others[..] {
-        [] => "tls: failed to find any PEM data in certificate input".to_owned(),
-        [key] if key.label.ends_with("PRIVATE KEY") => {
-            "tls: failed to find certificate PEM data in certificate input, but did find a private \
-             key; PEM inputs may have been switched"
-                .to_owned()
-        }
-        others => format!(
-            "tls: failed to find \"CERTIFICATE\" PEM block in certificate input after skipping PEM \
-             blocks of the following types: [{}]",
-            labels(others)
-        ),
+        [] => ContentError::NoPemInCertificateFile,
+        [key] if key.label.ends_with("PRIVATE KEY") => ContentError::KeyInsteadOfCertificate,
+        others => ContentError::NoCertificate { labels: labels(others) },
     })
 }
 
-fn private_key(file: &[u8]) -> Result<Arc<dyn rustls::sign::SigningKey>, String> {
+fn private_key(file: &[u8]) -> Result<Arc<dyn rustls::sign::SigningKey>, ContentError> {
     let blocks = pem::blocks(file);
     let is_key = |label: &str| label == "PRIVATE KEY" || label.ends_with(" PRIVATE KEY");
     if let Some(block) = blocks.iter().find(|block| is_key(&block.label)) {
         return private_key::parse_private_key(block);
     }
     Err(match &blocks[..] {
-        [] => "tls: failed to find any PEM data in key input".to_owned(),
-        [one] if one.label == "CERTIFICATE" => {
-            "tls: found a certificate rather than a key in the PEM for the private key".to_owned()
-        }
-        others => format!(
-            "tls: failed to find PEM block with type ending in \"PRIVATE KEY\" in key input after \
-             skipping PEM blocks of the following types: [{}]",
-            labels(others)
-        ),
+        [] => ContentError::NoPemInKeyFile,
+        [one] if one.label == "CERTIFICATE" => ContentError::CertificateInsteadOfKey,
+        others => ContentError::NoKey { labels: labels(others) },
     })
 }
 
-fn labels(blocks: &[pem::Block]) -> String {
-    blocks.iter().map(|block| block.label.as_str()).collect::<Vec<_>>().join(" ")
+fn labels(blocks: &[pem::Block]) -> Vec<String> {
+    blocks.iter().map(|block| block.label.clone()).collect()
 }

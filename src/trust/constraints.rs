@@ -4,12 +4,25 @@ use std::net::IpAddr;
 
 use x509_parser::extensions::{GeneralName, GeneralSubtree, NameConstraints};
 
+use crate::error::ParseError;
+
 /// The names of one certificate.
 pub struct AlternativeNames<'a> {
     pub dns_names: &'a [String],
     pub ip_addresses: &'a [IpAddr],
     pub emails: &'a [String],
     pub uris: &'a [String],
+}
+
+/// A name that the constraints do not allow.
+#[derive(Debug, thiserror::Error)]
+pub enum Violation {
+    #[error("{kind} {name:?} is not permitted by any constraint")]
+    NotPermitted { kind: &'static str, name: String },
+    #[error("{kind} {name:?} is excluded by a constraint")]
+    Excluded { kind: &'static str, name: String },
+    #[error("URI {uri:?} has no host name to be matched")]
+    UriWithoutHost { uri: String },
 }
 
 #[derive(Clone, Debug)]
@@ -34,7 +47,7 @@ impl Constraints {
     ///
     /// # Errors
     /// A constraint is malformed. The message is Go's.
-    pub fn read(extension: &NameConstraints<'_>) -> Result<(Constraints, bool), String> {
+    pub fn read(extension: &NameConstraints<'_>) -> Result<(Constraints, bool), ParseError> {
         let mut is_fully_handled = true;
         let mut names = |list: &Option<Vec<GeneralSubtree<'_>>>| {
             let mut names = Subtrees::default();
@@ -47,7 +60,7 @@ impl Constraints {
                     _ => is_fully_handled = false,
                 }
             }
-            Ok::<_, String>(names)
+            Ok::<_, ParseError>(names)
         };
         let permitted = names(&extension.permitted_subtrees)?;
         let excluded = names(&extension.excluded_subtrees)?;
@@ -56,7 +69,7 @@ impl Constraints {
 
     /// # Errors
     /// A name is not permitted. The message includes it.
-    pub fn check(&self, names: &AlternativeNames<'_>) -> Result<(), String> {
+    pub fn check(&self, names: &AlternativeNames<'_>) -> Result<(), Violation> {
         let Constraints { permitted, excluded } = self;
         for name in names.dns_names {
             let (yes, no) = (&permitted.domains, &excluded.domains);
@@ -65,7 +78,7 @@ impl Constraints {
             if let Some(rest) = name.strip_prefix("*.")
                 && no.iter().any(|domain| domain.split_once('.').is_some_and(|(_, d)| d == rest))
             {
-                return Err(format!("DNS name {name:?} is excluded by a constraint"));
+                return Err(Violation::Excluded { kind: "DNS name", name: name.clone() });
             }
         }
         for address in names.ip_addresses {
@@ -89,7 +102,7 @@ impl Constraints {
             let host = authority.rsplit('@').next().unwrap_or_default();
             let host = host.split(':').next().unwrap_or_default();
             if host.is_empty() || host.starts_with('[') || host.parse::<IpAddr>().is_ok() {
-                return Err(format!("URI {uri:?} has no host name to be matched"));
+                return Err(Violation::UriWithoutHost { uri: uri.clone() });
             }
             check_name("URI", uri, yes, no, |domain| is_in_domain(host, domain))?;
         }
@@ -98,17 +111,17 @@ impl Constraints {
 }
 
 fn check_name<T>(
-    kind: &str,
+    kind: &'static str,
     name: &str,
     permitted: &[T],
     excluded: &[T],
     is_match: impl Fn(&T) -> bool,
-) -> Result<(), String> {
+) -> Result<(), Violation> {
     if !permitted.is_empty() && !permitted.iter().any(&is_match) {
-        return Err(format!("{kind} {name:?} is not permitted by any constraint"));
+        return Err(Violation::NotPermitted { kind, name: name.to_owned() });
     }
     match excluded.iter().any(&is_match) {
-        true => Err(format!("{kind} {name:?} is excluded by a constraint")),
+        true => Err(Violation::Excluded { kind, name: name.to_owned() }),
         false => Ok(()),
     }
 }
@@ -128,15 +141,13 @@ fn is_in_domain(name: &str, domain: &str) -> bool {
     }
 }
 
-fn parse_network(bytes: &[u8]) -> Result<(IpAddr, IpAddr), String> {
+fn parse_network(bytes: &[u8]) -> Result<(IpAddr, IpAddr), ParseError> {
     let (address, mask) = bytes.split_at(bytes.len() / 2);
     let part = |bytes: &[u8]| {
         let four = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
         four.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
     };
-    part(address)
-        .zip(part(mask))
-        .ok_or_else(|| format!("x509: IP constraint contained value of length {}", bytes.len()))
+    part(address).zip(part(mask)).ok_or(ParseError::IpConstraint { length: bytes.len() })
 }
 
 fn is_in_network(address: IpAddr, (network, mask): (IpAddr, IpAddr)) -> bool {

@@ -1,15 +1,34 @@
 //! Checks that a certificate is valid for the host that was dialled.
 
+use std::fmt::Display;
 use std::net::IpAddr;
 
 use crate::Certificate;
+
+/// Why a certificate is not valid for a host. The messages are Go's.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum HostError {
+    #[error("x509: certificate relies on legacy Common Name field, use SANs instead")]
+    LegacyCommonName,
+    #[error(
+        "x509: cannot validate certificate for {address} because it doesn't contain any IP SANs"
+    )]
+    NoAddresses { address: IpAddr },
+    #[error("{}", describe_mismatch("IP SANs", .valid, .address))]
+    OtherAddresses { valid: Vec<IpAddr>, address: IpAddr },
+    #[error("x509: certificate is not valid for any names, but wanted to match {host}")]
+    NoNames { host: String },
+    #[error("{}", describe_mismatch("names", .valid, .host))]
+    OtherNames { valid: Vec<String>, host: String },
+}
 
 impl Certificate {
     /// Matches the host against the IP or DNS subject alternative names.
     ///
     /// # Errors
     /// The certificate is not valid for the host. The message is Go's.
-    pub fn check_host(&self, host: &str) -> Result<(), String> {
+    pub fn verify_host(&self, host: &str) -> Result<(), HostError> {
         if let Ok(address) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
             let address = address.to_canonical();
             if self.ip_addresses.iter().any(|own| own.to_canonical() == address) {
@@ -17,28 +36,22 @@ impl Certificate {
             }
             if self.ip_addresses.is_empty() {
                 return Err(match self.matches_legacy_common_name(host) {
-                    true => LEGACY_COMMON_NAME_ERROR.to_owned(),
-                    false => format!(
-                        "x509: cannot validate certificate for {address} because it doesn't \
-                         contain any IP SANs"
-                    ),
+                    true => HostError::LegacyCommonName,
+                    false => HostError::NoAddresses { address },
                 });
             }
-            let own: Vec<String> = self.ip_addresses.iter().map(ToString::to_string).collect();
-            return Err(host_mismatch_error("IP SANs", &own, &address.to_string()));
+            return Err(HostError::OtherAddresses { valid: self.ip_addresses.clone(), address });
         }
         if self.dns_names.iter().any(|pattern| matches_pattern(host, pattern)) {
             return Ok(());
         }
         if self.matches_legacy_common_name(host) {
-            return Err(LEGACY_COMMON_NAME_ERROR.to_owned());
+            return Err(HostError::LegacyCommonName);
         }
         if self.dns_names.is_empty() {
-            return Err(format!(
-                "x509: certificate is not valid for any names, but wanted to match {host}"
-            ));
+            return Err(HostError::NoNames { host: host.to_owned() });
         }
-        Err(host_mismatch_error("names", &self.dns_names, host))
+        Err(HostError::OtherNames { valid: self.dns_names.clone(), host: host.to_owned() })
     }
 
     fn matches_legacy_common_name(&self, host: &str) -> bool {
@@ -47,12 +60,11 @@ impl Certificate {
     }
 }
 
-const LEGACY_COMMON_NAME_ERROR: &str =
-    "x509: certificate relies on legacy Common Name field, use SANs instead";
 /// From this many names on, an error counts them instead of listing them.
 const LISTED_MAX: usize = 100;
 
-fn host_mismatch_error(what: &str, own: &[String], host: &str) -> String {
+fn describe_mismatch<T: Display>(what: &str, own: &[T], host: &T) -> String {
+    let own: Vec<String> = own.iter().map(ToString::to_string).collect();
     match own.len() {
         count @ LISTED_MAX.. => {
             format!("x509: certificate is valid for {count} {what}, but none matched {host}")

@@ -9,6 +9,7 @@ mod certificate;
 mod certificate_and_key;
 mod compat;
 mod constraints;
+mod error;
 mod error_messages;
 mod host_check;
 mod pem;
@@ -23,6 +24,8 @@ mod verifier;
 
 pub use certificate::Certificate;
 pub use certificate_and_key::{KeyPairPaths, ReloadingKeyPair};
+pub use error::{ContentError, LoadError, ParseError};
+pub use host_check::HostError;
 pub use pem::{Block, blocks};
 pub use reloading_trust_store::ReloadingTrustStore;
 pub use revocation_list::RevocationList;
@@ -50,7 +53,7 @@ pub fn public_key(certificate: &[u8]) -> Option<Vec<u8>> {
 ///
 /// # Errors
 /// The file cannot be read. The message is Go's and includes the path.
-pub fn read(path: &str) -> Result<Vec<u8>, String> {
+pub fn read_file(path: &str) -> Result<Vec<u8>, LoadError> {
     std::fs::read(path)
-        .map_err(|error| format!("open {path}: {}", error_messages::go_io_error(&error)))
+        .map_err(|error| LoadError::Read { path: path.to_owned(), source: error.into() })
 }

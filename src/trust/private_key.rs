@@ -7,6 +7,7 @@ use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::SigningKey;
 
+use crate::error::ContentError;
 use crate::pem::Block;
 use crate::small_rsa::SmallRsa;
 
@@ -14,12 +15,10 @@ use crate::small_rsa::SmallRsa;
 ///
 /// # Errors
 /// The key is encrypted or of an unsupported type. The message is Go's, followed by the reason.
-pub fn parse_private_key(block: &Block) -> Result<Arc<dyn SigningKey>, String> {
+pub fn parse_private_key(block: &Block) -> Result<Arc<dyn SigningKey>, ContentError> {
     let bytes = block.bytes.as_slice();
     if block.is_encrypted || block.label == "ENCRYPTED PRIVATE KEY" {
-        let remedy =
-            "it is encrypted; `openssl pkey -in KEY -out PLAIN` writes it without its password";
-        return Err(format!("tls: failed to parse private key: {remedy}"));
+        return Err(ContentError::EncryptedKey);
     }
     let wrapped = [
         PrivateKeyDer::Pkcs1(bytes.into()),
@@ -33,11 +32,7 @@ pub fn parse_private_key(block: &Block) -> Result<Arc<dyn SigningKey>, String> {
     }
     match SmallRsa::read(bytes) {
         Some(key) => Ok(Arc::new(key)),
-        None => Err(
-            "tls: failed to parse private key: it is neither an RSA key of 1,024 to 8,192 bits, \
-                     nor an ECDSA key on P-256, P-384 or P-521, nor an Ed25519 key"
-                .into(),
-        ),
+        None => Err(ContentError::UnsupportedKey),
     }
 }
 

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use crate::error::LoadError;
+
 /// The files that a process has in use, by their paths.
 pub(crate) type Registry<T> = Mutex<BTreeMap<Vec<String>, Weak<Shared<T>>>>;
 
@@ -25,7 +27,7 @@ pub(crate) struct Shared<T> {
     /// Locked while the files are read, so that a slow thread cannot restore older contents.
     loaded: Mutex<Loaded<T>>,
     /// Has its own lock, which is never held during I/O.
-    error: Mutex<Option<String>>,
+    error: Mutex<Option<LoadError>>,
 }
 
 #[derive(Debug)]
@@ -52,11 +54,11 @@ impl<T: Clone> Reloading<T> {
     /// `parse` is whether there is such a value.
     pub(crate) fn read(
         &self,
-        parse: impl FnOnce(&[Vec<u8>], bool) -> Result<T, String>,
-    ) -> Result<T, String> {
+        parse: impl FnOnce(&[Vec<u8>], bool) -> Result<T, LoadError>,
+    ) -> Result<T, LoadError> {
         let Shared { paths, loaded, error } = &*self.shared;
         let mut loaded = lock(loaded);
-        match paths.iter().map(|path| crate::read(path)).collect::<Result<Vec<_>, _>>() {
+        match paths.iter().map(|path| crate::read_file(path)).collect::<Result<Vec<_>, _>>() {
             Err(failure) => (loaded.contents, *lock(error)) = (None, Some(failure)),
             Ok(contents) if loaded.contents.as_ref() == Some(&contents) => {}
             Ok(contents) => {
@@ -68,11 +70,11 @@ impl<T: Clone> Reloading<T> {
         let error = self.error();
         self.has_loaded.fetch_or(error.is_none(), Relaxed);
         let value = loaded.value.clone().filter(|_| self.has_loaded.load(Relaxed));
-        value.ok_or_else(|| error.unwrap_or_default())
+        value.ok_or_else(|| error.expect("files without an error have a value"))
     }
 
     /// Why the last read found no valid value.
-    pub(crate) fn error(&self) -> Option<String> {
+    pub(crate) fn error(&self) -> Option<LoadError> {
         lock(&self.shared.error).clone()
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::TrustStore;
+use crate::error::LoadError;
 use crate::reloading::{Registry, Reloading};
 
 static IN_USE: Registry<Arc<TrustStore>> = Registry::new(BTreeMap::new());
@@ -27,8 +28,8 @@ impl ReloadingTrustStore {
     /// Loads the CAs in the PEM file at `path`, or the system's if `path` is empty.
     ///
     /// # Errors
-    /// The same as for [`TrustStore::from_file`].
-    pub fn open(path: &str) -> Result<ReloadingTrustStore, String> {
+    /// The same as for [`TrustStore::load`].
+    pub fn load(path: &str) -> Result<ReloadingTrustStore, LoadError> {
         let store = ReloadingTrustStore(match path {
             "" => Source::System(Arc::new(TrustStore::from_system())),
             path => Source::File {
@@ -42,7 +43,7 @@ impl ReloadingTrustStore {
 
     /// Reads the file again. While it is unreadable, invalid or empty, the previous CAs stay.
     pub fn current(&self) -> Arc<TrustStore> {
-        // `open` has read a value. An empty store would trust nobody.
+        // `load` has read a value. An empty store would trust nobody.
         self.read().unwrap_or_default()
     }
 
@@ -50,18 +51,18 @@ impl ReloadingTrustStore {
     pub fn reload_error(&self) -> Option<String> {
         match &self.0 {
             Source::System(_) => None,
-            Source::File { store, .. } => store.error(),
+            Source::File { store, .. } => store.error().map(|error| error.to_string()),
         }
     }
 
-    fn read(&self) -> Result<Arc<TrustStore>, String> {
+    fn read(&self) -> Result<Arc<TrustStore>, LoadError> {
         match &self.0 {
             Source::System(store) => Ok(Arc::clone(store)),
             Source::File { path, store } => store.read(|files, is_reload| {
-                let store = TrustStore::from_pem(&files[0], path)?;
+                let store = TrustStore::parse(&files[0], path)?;
                 // A file is empty for a moment while it is overwritten.
                 if is_reload && store.names.is_empty() {
-                    return Err(format!("x509: {path} has no certificate"));
+                    return Err(LoadError::Empty { path: path.clone() });
                 }
                 Ok(Arc::new(store))
             }),

@@ -1,11 +1,13 @@
 //! Certificate revocation lists (CRLs).
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use x509_parser::der_parser::asn1_rs::FromDer as _;
 use x509_parser::revocation_list::CertificateRevocationList;
 
-use crate::{Certificate, pem, read};
+use crate::error::{ContentError, LoadError};
+use crate::{Certificate, pem, read_file};
 
 /// Serial numbers of revoked certificates.
 #[derive(Debug)]
@@ -17,8 +19,8 @@ impl RevocationList {
     ///
     /// # Errors
     /// The file cannot be read, or is not a CRL.
-    pub fn read(path: &str) -> Result<RevocationList, String> {
-        let file = read(path)?;
+    pub fn load(path: &str) -> Result<RevocationList, LoadError> {
+        let file = read_file(path)?;
         let blocks = pem::blocks(&file).into_iter().filter(|block| block.label == "X509 CRL");
         let mut lists: Vec<Vec<u8>> = blocks.map(|block| block.bytes).collect();
         if lists.is_empty() {
@@ -26,8 +28,9 @@ impl RevocationList {
         }
         let mut serials = BTreeSet::new();
         for der in &lists {
-            let (_, list) = CertificateRevocationList::from_der(der)
-                .map_err(|error| format!("x509: malformed crl: {error} ({path})"))?;
+            let (_, list) = CertificateRevocationList::from_der(der).map_err(|error| {
+                LoadError::invalid(path, ContentError::RevocationList(Arc::new(error)))
+            })?;
             serials.extend(list.iter_revoked_certificates().map(|one| one.raw_serial().to_vec()));
         }
         Ok(RevocationList(serials))

@@ -1,5 +1,7 @@
 //! Checks signatures of certificates and of handshakes.
 
+use std::sync::Arc;
+
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::alg_id;
 use rustls::{CertificateError, DigitallySignedStruct, Error, PeerMisbehaved, SignatureScheme};
@@ -7,11 +9,27 @@ use x509_parser::der_parser::asn1_rs::{Any, FromDer as _};
 use x509_parser::public_key::PublicKey;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
+use crate::error::ParseError;
 use crate::{provider, small_rsa};
 
 /// Smallest RSA key in bits for `aws-lc-rs`. Smaller ones are left to [`small_rsa`].
 const AWS_LC_RSA_BITS_MIN: usize = 2_048;
 pub const RSA_BITS_MAX: usize = 8_192;
+
+/// Why the signature of a certificate is rejected. The messages are Go's.
+#[derive(Debug, thiserror::Error)]
+pub enum SignatureError {
+    #[error("x509: invalid signature: parent certificate cannot sign this kind of certificate")]
+    NotAnAuthority,
+    #[error("x509: cannot verify signature: insecure algorithm {0}")]
+    InsecureAlgorithm(&'static str),
+    #[error("x509: cannot verify signature: algorithm unimplemented")]
+    UnknownAlgorithm,
+    #[error("crypto/rsa: verification error")]
+    InvalidRsa,
+    #[error("x509: signature verification failure")]
+    Invalid,
+}
 
 /// A public key from a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,11 +45,11 @@ pub struct Key {
 impl Key {
     /// # Errors
     /// The key is malformed. The message is Go's.
-    pub fn read(info: &SubjectPublicKeyInfo<'_>) -> Result<Key, String> {
-        let algorithm = spki_algorithm(info.raw).ok_or("x509: malformed spki")?;
+    pub fn read(info: &SubjectPublicKeyInfo<'_>) -> Result<Key, ParseError> {
+        let algorithm = spki_algorithm(info.raw).ok_or(ParseError::KeyInfo)?;
         let rsa_bits = match info.parsed() {
             Ok(PublicKey::RSA(_)) if algorithm != alg_id::RSA_ENCRYPTION.as_ref() => {
-                return Err("x509: RSA key missing NULL parameters".to_owned());
+                return Err(ParseError::RsaParameters);
             }
             Ok(PublicKey::RSA(key)) => {
                 let modulus = key.modulus.iter().skip_while(|byte| **byte == 0);
@@ -39,7 +57,7 @@ impl Key {
                 Some(modulus.count() * 8 - first)
             }
             Ok(_) => None,
-            Err(error) => return Err(format!("x509: invalid public key: {error}")),
+            Err(error) => return Err(ParseError::PublicKey(Arc::new(error))),
         };
         let bits = info.subject_public_key.data.to_vec();
         Ok(Key { info: info.raw.to_vec(), algorithm: algorithm.to_vec(), bits, rsa_bits })
@@ -69,13 +87,13 @@ impl Key {
         algorithm_id: &[u8],
         message: &[u8],
         signature: &[u8],
-    ) -> Result<(), String> {
+    ) -> Result<(), SignatureError> {
         let wrong = || match self.rsa_bits {
-            Some(_) => "crypto/rsa: verification error".to_owned(),
-            None => "x509: signature verification failure".to_owned(),
+            Some(_) => SignatureError::InvalidRsa,
+            None => SignatureError::Invalid,
         };
         if let Some((_, name)) = INSECURE.iter().find(|(oid, _)| algorithm_id.starts_with(oid)) {
-            return Err(format!("x509: cannot verify signature: insecure algorithm {name}"));
+            return Err(SignatureError::InsecureAlgorithm(name));
         }
         if self.is_small_rsa()
             && let Some((_, scheme)) = RSA.iter().find(|(id, _)| id.as_ref() == algorithm_id)
@@ -92,7 +110,7 @@ impl Key {
             Some(known) => {
                 known.verify_signature(&self.bits, message, signature).map_err(|_| wrong())
             }
-            None => Err("x509: cannot verify signature: algorithm unimplemented".to_owned()),
+            None => Err(SignatureError::UnknownAlgorithm),
         }
     }
 

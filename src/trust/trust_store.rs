@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use rustls::DistinguishedName;
 
-use crate::{Certificate, pem, read};
+use crate::constraints::Violation;
+use crate::error::LoadError;
+use crate::signature::SignatureError;
+use crate::{Certificate, pem, read_file};
 
 /// Maximum number of signature checks per verification. Otherwise a client could send many
 /// certificates to waste our CPU.
@@ -54,23 +57,24 @@ impl TrustStore {
     ///
     /// # Errors
     /// The file cannot be read, or has an invalid certificate.
-    pub fn from_file(path: &str) -> Result<TrustStore, String> {
-        TrustStore::from_pem(&read(path)?, path)
+    pub fn load(path: &str) -> Result<TrustStore, LoadError> {
+        TrustStore::parse(&read_file(path)?, path)
     }
 
-    /// Like [`from_file`](Self::from_file), for the contents of the file at `path`.
+    /// Like [`load`](Self::load), for the contents of the file at `path`.
     ///
     /// # Errors
     /// A certificate is invalid.
-    pub fn from_pem(file: &[u8], path: &str) -> Result<TrustStore, String> {
+    pub fn parse(file: &[u8], path: &str) -> Result<TrustStore, LoadError> {
         let mut authorities = TrustStore::default();
         for block in pem::blocks(file) {
             let certificate =
-                Certificate::from_der(&block.bytes).map_err(|error| match &*block.label {
-                    "CERTIFICATE" => format!("{error} ({path})"),
-                    label => {
-                    format!("x509: malformed certificate ({path} has a {label} between its certificates)")
-                }
+                Certificate::parse(&block.bytes).map_err(|error| match &*block.label {
+                    "CERTIFICATE" => LoadError::invalid(path, error),
+                    _ => LoadError::UnexpectedBlock {
+                        path: path.to_owned(),
+                        label: block.label.clone(),
+                    },
                 })?;
             authorities.names.push(certificate.subject.clone().into());
             authorities.add(certificate);
@@ -84,7 +88,7 @@ impl TrustStore {
         for der in rustls_native_certs::load_native_certs().certs {
             // A certificate that cannot be read is skipped: it matters only to clients that depend
             // on it.
-            if let Ok(certificate) = Certificate::from_der(&der) {
+            if let Ok(certificate) = Certificate::parse(&der) {
                 authorities.add(certificate);
             }
         }
@@ -119,7 +123,7 @@ impl TrustStore {
     ) -> Result<(), VerifyError> {
         leaf.validate_for_role(ChainRole::Leaf, &[], now)?;
         if let Some(host) = host {
-            leaf.check_host(host)?;
+            leaf.verify_host(host).map_err(|error| error.to_string())?;
         }
         let is_trusted = |trusted: &Certificate| {
             trusted.tbs_certificate == leaf.tbs_certificate && trusted.signature == leaf.signature
@@ -156,7 +160,7 @@ impl TrustStore {
 }
 
 /// Applies the name constraints of each certificate in the chain to all certificates before it.
-fn check_constraints(chain: &[&Certificate]) -> Result<(), String> {
+fn check_constraints(chain: &[&Certificate]) -> Result<(), Violation> {
     for (at, authority) in chain.iter().enumerate() {
         let Some(constraints) = &authority.constraints else { continue };
         chain[..at]
@@ -222,14 +226,13 @@ impl Certificate {
         Ok(())
     }
 
-    fn check_signature_from(&self, authority: &Certificate) -> Result<(), String> {
+    fn check_signature_from(&self, authority: &Certificate) -> Result<(), SignatureError> {
         let is_not_ca = match authority.basic_constraints {
             Some(basic) => !basic.is_ca,
             None => authority.is_version_3,
         };
         if is_not_ca || authority.signs_certificates == Some(false) {
-            let text = "parent certificate cannot sign this kind of certificate";
-            return Err(format!("x509: invalid signature: {text}"));
+            return Err(SignatureError::NotAnAuthority);
         }
         authority.key.verify_signature(
             &self.signature_algorithm,
@@ -273,7 +276,7 @@ impl<'a> ChainBuilder<'a> {
                 continue;
             }
             if let Err(error) = last.check_signature_from(candidate) {
-                hint.get_or_insert((error, candidate));
+                hint.get_or_insert_with(|| (error.to_string(), candidate));
                 continue;
             }
             let mut chain = partial_chain.to_vec();

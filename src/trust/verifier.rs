@@ -61,7 +61,7 @@ impl CertVerifier {
                 .into_iter()
                 .chain(intermediates)
                 .map(|der| parse_peer_certificate(der, purpose));
-            let presented = presented.collect::<Result<Vec<_>, String>>()?;
+            let presented = presented.collect::<Result<Vec<_>, VerifyError>>()?;
             let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
             authorities.verify(&presented[0], &presented[1..], purpose, host, now).map_err(
                 |refusal| {
@@ -87,17 +87,17 @@ impl CertVerifier {
 fn parse_peer_certificate(
     der: &CertificateDer<'_>,
     purpose: Purpose,
-) -> Result<Certificate, String> {
+) -> Result<Certificate, VerifyError> {
     let (parsed, sent) = match purpose {
         Purpose::Server => ("certificate from server", "server"),
         Purpose::Client => ("client certificate", "client"),
     };
-    let certificate = Certificate::from_der(der)
+    let certificate = Certificate::parse(der)
         .map_err(|error| format!("tls: failed to parse {parsed}: {error}"))?;
     match certificate.key.rsa_bits {
         Some(bits) if bits > RSA_BITS_MAX => {
             let text = "sent certificate containing RSA key larger than";
-            Err(format!("tls: {sent} {text} {RSA_BITS_MAX} bits"))
+            Err(format!("tls: {sent} {text} {RSA_BITS_MAX} bits").into())
         }
         _ => Ok(certificate),
     }
@@ -109,7 +109,8 @@ fn check_signature(
     certificate: &CertificateDer<'_>,
     signed: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let certificate = Certificate::from_der(certificate).map_err(Error::General)?;
+    let certificate =
+        Certificate::parse(certificate).map_err(|error| Error::General(error.to_string()))?;
     certificate.key.verify_handshake_signature(is_tls13, message, signed)
 }
 

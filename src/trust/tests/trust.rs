@@ -50,11 +50,11 @@ fn intermediate_ca(issuer: &Issuer, change: ParamsEdit) -> Issuer {
 fn leaf(issuer: &Issuer, change: ParamsEdit) -> Certificate {
     let key = KeyPair::generate().unwrap();
     let made = params("leaf", change).signed_by(&key, issuer).unwrap();
-    Certificate::from_der(made.der()).unwrap()
+    Certificate::parse(made.der()).unwrap()
 }
 
 fn parse_cert(issuer: &Issuer) -> Certificate {
-    Certificate::from_der(issuer.der()).unwrap()
+    Certificate::parse(issuer.der()).unwrap()
 }
 
 fn trust_store_with(issuers: &[&Issuer]) -> TrustStore {
@@ -62,7 +62,7 @@ fn trust_store_with(issuers: &[&Issuer]) -> TrustStore {
     let path = dir.path().join("trusted.pem");
     let text = issuers.iter().map(|issuer| issuer.pem()).collect::<Vec<_>>().join("some text\r\n");
     fs::write(&path, text).unwrap();
-    TrustStore::from_file(path.to_str().unwrap()).unwrap()
+    TrustStore::load(path.to_str().unwrap()).unwrap()
 }
 
 #[track_caller]
@@ -200,12 +200,12 @@ fn directly_trusted_certificate_is_accepted() {
 /// X.509 version 1 certificates from a version 1 CA, with 1,024-bit keys.
 #[test]
 fn accepts_v1_certificates_and_small_keys() {
-    let store = TrustStore::from_file(&format!("{FIXTURES}/authority-1.pem")).unwrap();
+    let store = TrustStore::load(&format!("{FIXTURES}/authority-1.pem")).unwrap();
     let now = 2_000_000_000;
     for name in ["version-1", "small"] {
         let file = format!("{FIXTURES}/{name}.pem");
         let own = rustls::pki_types::CertificateDer::from_pem_file(file).unwrap();
-        let own = Certificate::from_der(&own).unwrap();
+        let own = Certificate::parse(&own).unwrap();
         assert_eq!(store.verify(&own, &[], Purpose::Client, None, now), Ok(()), "{name}");
         let result = TrustStore::default().verify(&own, &[], Purpose::Client, None, now);
         assert_rejected(result, "x509: certificate signed by unknown authority");
@@ -226,19 +226,19 @@ fn write_key_pair(dir: &Path, name: &str, cert: &str, key: &str) -> KeyPairPaths
 /// Runs a handshake in which both sides present and trust this certificate.
 fn handshake(pair: &KeyPairPaths, version: &'static rustls::SupportedProtocolVersion) {
     let provider = Arc::new(provider());
-    let store = Arc::new(TrustStore::from_file(&pair.cert).unwrap());
+    let store = Arc::new(TrustStore::load(&pair.cert).unwrap());
     let verifier = || Arc::new(CertVerifier::new(Some(Arc::clone(&store)), None));
     let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[version])
         .unwrap()
         .with_client_cert_verifier(verifier())
-        .with_cert_resolver(pair.read().unwrap());
+        .with_cert_resolver(pair.load().unwrap());
     let client = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[version])
         .unwrap()
         .dangerous()
         .with_custom_certificate_verifier(verifier())
-        .with_client_cert_resolver(pair.read().unwrap());
+        .with_client_cert_resolver(pair.load().unwrap());
     let mut client = ClientConnection::new(client.into(), "localhost".try_into().unwrap()).unwrap();
     let mut server = ServerConnection::new(server.into()).unwrap();
     while client.is_handshaking() || server.is_handshaking() {
@@ -303,12 +303,15 @@ fn invalid_pem_files_give_descriptive_errors() {
     .enumerate()
     {
         let pair = write_key_pair(dir.path(), &format!("pair{at}"), cert, key);
-        let error = pair.read().unwrap_err();
+        let error = pair.load().unwrap_err().to_string();
         assert!(error.contains(text) && error.contains(&format!("pair{at}.")), "{text}: {error}");
     }
     let pair = KeyPairPaths { cert: missing.clone(), key: missing.clone() };
-    assert_eq!(pair.read().unwrap_err(), format!("open {missing}: no such file or directory"));
+    assert_eq!(
+        pair.load().unwrap_err().to_string(),
+        format!("open {missing}: no such file or directory")
+    );
     let mixed = write_key_pair(dir.path(), "mixed", &format!("{cert}{key}"), &key);
-    let error = TrustStore::from_file(&mixed.cert).unwrap_err();
+    let error = TrustStore::load(&mixed.cert).unwrap_err().to_string();
     assert!(error.contains("mixed.pem has a PRIVATE KEY between its certificates"), "{error}");
 }
