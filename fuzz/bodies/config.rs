@@ -32,8 +32,8 @@ fn check_parse(yaml: &str) -> Result<FlagValues, ConfigFileError> {
     let read = memory::with_limit(yaml.len(), 1000, fixed, || file::read(yaml));
     match &read {
         Ok(values) => {
-            if let Err(text) = MemberConfig::new(values) {
-                assert!(!text.is_empty());
+            if let Err(error) = MemberConfig::from_flags(values) {
+                assert!(!error.to_string().is_empty());
             }
         }
         Err(ConfigFileError::Verify(text) | ConfigFileError::Line(text)) => {

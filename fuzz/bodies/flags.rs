@@ -207,8 +207,8 @@ fn check_args_and_env(choices: &mut FuzzInput<'_>) {
                     assert!(go_duration(text).is_some(), "--{}={text}", flag.name);
                 }
             }
-            if let Err(text) = MemberConfig::new(&values) {
-                assert!(!text.is_empty());
+            if let Err(error) = MemberConfig::from_flags(&values) {
+                assert!(!error.to_string().is_empty());
             }
         }
         Err(FlagsError::Usage(text) | FlagsError::Verify(text) | FlagsError::Conflict(text)) => {

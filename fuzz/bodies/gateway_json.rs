@@ -103,18 +103,18 @@ fn split_values(text: &[u8], step: usize) -> Outcome {
         for chunk in text.chunks(step) {
             values.push(chunk);
             loop {
-                match values.next_value() {
+                match values.next_json() {
                     Ok(Some(value)) => got.push(value.as_bytes().to_vec()),
                     Ok(None) => break,
-                    Err(text) => return (got, Some(text)),
+                    Err(error) => return (got, Some(error.to_string())),
                 }
             }
         }
         loop {
-            match values.last_value() {
+            match values.last_json() {
                 Ok(Some(value)) => got.push(value.as_bytes().to_vec()),
                 Ok(None) => return (got, None),
-                Err(text) => return (got, Some(text)),
+                Err(error) => return (got, Some(error.to_string())),
             }
         }
     })
@@ -124,7 +124,7 @@ fn split_values(text: &[u8], step: usize) -> Outcome {
 fn parse_single_value(text: &[u8]) -> Json {
     let mut values = JsonSplitter::default();
     values.push(text);
-    values.last_value().ok().flatten().expect("a value parses again")
+    values.last_json().ok().flatten().expect("a value parses again")
 }
 
 fn check_body(descriptor: &MessageDescriptor, text: &[u8], step: usize) {
@@ -142,9 +142,11 @@ fn check_body(descriptor: &MessageDescriptor, text: &[u8], step: usize) {
         let value = parse_single_value(text);
         // An empty message still allocates its maps, and an error message repeats the rejected
         // text.
-        match memory::with_limit(text.len(), 200, 16 << 10, || json::decode(descriptor, &value)) {
+        match memory::with_limit(text.len(), 200, 16 << 10, || {
+            json::to_protobuf(descriptor, &value)
+        }) {
             Ok(message) => check_round_trip(descriptor, &message),
-            Err(text) => assert!(text.starts_with("proto: "), "{text}"),
+            Err(error) => assert!(error.to_string().starts_with("proto: "), "{error}"),
         }
     }
 }
@@ -185,10 +187,10 @@ fn compare_with_serde(text: &[u8], got: &[Vec<u8>], error_message: Option<&str>)
 
 /// Encodes a decoded message as JSON. Both parsers must decode the same message from it.
 fn check_round_trip(descriptor: &MessageDescriptor, message: &Bytes) {
-    let text = json::encode(descriptor, message.clone()).expect("our own message is one");
+    let text = json::from_protobuf(descriptor, message.clone()).expect("our own message is one");
     assert_eq!(split_values(text.as_bytes(), 7), (vec![text.as_bytes().to_vec()], None));
     assert_eq!(
-        json::decode(descriptor, &parse_single_value(text.as_bytes())),
+        json::to_protobuf(descriptor, &parse_single_value(text.as_bytes())),
         Ok(message.clone()),
         "{text}"
     );
@@ -237,8 +239,8 @@ fn check_path_and_headers(choices: &mut FuzzInput<'_>) {
             headers.append(name, value);
         }
     }
-    match memory::with_limit(200, 10, 8 << 10, || gateway::extract_metadata(&headers)) {
+    match memory::with_limit(200, 10, 8 << 10, || gateway::read_metadata(&headers)) {
         Ok(metadata) => assert!(metadata.headers.len() <= headers.len()),
-        Err(text) => assert!(text.starts_with("invalid "), "{text}"),
+        Err(error) => assert!(error.to_string().starts_with("invalid "), "{error}"),
     }
 }

@@ -113,7 +113,7 @@ impl Certificates {
             speaks_http2: true,
             ..Options::default()
         };
-        PeerTlsConnector::new(&options).expect("certificates that were just written")
+        PeerTlsConnector::from_options(&options).expect("certificates that were just written")
     }
 }
 

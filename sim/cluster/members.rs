@@ -26,8 +26,9 @@ const PARTITIONS_PER_REJECTION: u64 = 3;
 /// Runs `nornd` with a command line.
 pub async fn run_nornd(args: Vec<String>) -> Result<ProcessExit, String> {
     let values = flags::parse(&args, []).map_err(|refusal| format!("{refusal:?}"))?;
-    let log = Log::new(values.text("log-level"), "json", "default")?;
-    let config = MemberConfig::new(&values)?;
+    let log = Log::open(values.text("log-level"), "json", "default", None)
+        .map_err(|error| error.to_string())?;
+    let config = MemberConfig::from_flags(&values).map_err(|error| error.to_string())?;
     Ok(serve::serve_member(Rc::new(config), Rc::new(log)).await)
 }
 

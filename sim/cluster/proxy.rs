@@ -33,8 +33,8 @@ pub fn start_with(state: &State, host: usize, members: Range<usize>, flag: Strin
     ];
     flags.extend(state.certificates.borrow().iter().flat_map(Certificates::proxy_flags));
     world::start(host, "proxy", move || async move {
-        let log = Log::new("info", "json", "default").expect("a level that there is");
-        let ended = grpc_proxy::serve_with(&flags, Rc::new(log)).await;
+        let log = Log::open("info", "json", "default", None).expect("a level that there is");
+        let ended = grpc_proxy::serve_with_flags(&flags, Rc::new(log)).await;
         let detail = format!("{ended:?}");
         self::state().fail(Failure::new("A proxy never exits unexpectedly.", detail));
     });

@@ -2,17 +2,18 @@
 //! existing one.
 
 pub(crate) mod discovery;
+mod error;
 mod registry_client;
 mod same_address;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
 use norn_node::{LogOrigin, Member, Members, Node, NodeInput, SERVER_VERSION, Start};
 
+pub(crate) use self::error::BootstrapError;
 use crate::config::MemberConfig;
 use crate::connections::dialer::Dialer;
 use crate::event_loop::Core;
@@ -36,12 +37,12 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// them.
 ///
 /// # Errors
-/// A message for the operator if the flags or the other members rule out this start.
+/// The flags or the other members rule out this start.
 pub async fn choose_start(
     config: &MemberConfig,
     dialer: &Dialer,
     is_initialized: bool,
-) -> Result<(Start, Vec<Member>), String> {
+) -> Result<(Start, Vec<Member>), BootstrapError> {
     if is_initialized {
         return Ok((new_cluster_start(config), Vec::new()));
     }
@@ -63,46 +64,42 @@ fn new_cluster_start(config: &MemberConfig) -> Start {
 }
 
 /// Checks that the entry of this member in `--initial-cluster` has the URLs that it advertises.
-async fn check_initial_cluster(config: &MemberConfig) -> Result<(), String> {
+async fn check_initial_cluster(config: &MemberConfig) -> Result<(), BootstrapError> {
     let (name, text) = (&config.name, &config.initial_cluster_text);
     let own = own_urls(config)?;
     let is_same = same_address::urls_match(own, &config.advertise_peer_urls).await;
     for url in own.iter().filter(|_| !is_same) {
         if !config.advertise_peer_urls.contains(url) {
-            return Err(format!(
-                "--initial-cluster has {name}={url} but missing from \
-                 --initial-advertise-peer-urls={} ({url} is not advertised)",
-                config.advertise_peer_urls.join(",")
-            ));
+            return Err(BootstrapError::UrlNotAdvertised {
+                name: name.clone(),
+                url: url.clone(),
+                advertised: config.advertise_peer_urls.clone(),
+            });
         }
     }
     for url in config.advertise_peer_urls.iter().filter(|_| !is_same) {
         if !own.contains(url) {
-            return Err(format!(
-                "--initial-advertise-peer-urls has {url} but missing from --initial-cluster={text}"
-            ));
+            return Err(BootstrapError::UrlNotListed {
+                url: url.clone(),
+                initial_cluster: text.clone(),
+            });
         }
     }
     let mut ids = BTreeMap::new();
     for (name, urls) in &config.initial_cluster {
         let id = Member::new(name, urls.clone(), &config.token, None).id;
         if ids.insert(id, name).is_some() {
-            return Err(format!(
-                "member exists with identical ID {id:x}: two names in --initial-cluster have the same URLs"
-            ));
+            return Err(BootstrapError::DuplicateId { id });
         }
     }
     Ok(())
 }
 
-fn own_urls(config: &MemberConfig) -> Result<&Vec<String>, String> {
+fn own_urls(config: &MemberConfig) -> Result<&Vec<String>, BootstrapError> {
     let name = &config.name;
-    config.initial_cluster.get(name).ok_or_else(|| {
-        format!(
-            "couldn't find local name \"{name}\" in the initial cluster configuration: --initial-cluster needs an entry \
-             {name}={}, or --name one of its names",
-            config.advertise_peer_urls.join(",")
-        )
+    config.initial_cluster.get(name).ok_or_else(|| BootstrapError::NameNotListed {
+        name: name.clone(),
+        advertised: config.advertise_peer_urls.clone(),
     })
 }
 
@@ -155,25 +152,13 @@ fn has_run(member: &Member) -> bool {
     !member.client_urls.is_empty()
 }
 
-/// The error for a member that has lost its data and must not continue under its old ID.
-fn lost_data_error(id: u64, data_dir: &Path) -> String {
-    format!(
-        "member {id:x} has already been bootstrapped, and its data is not in {}: it has lost the votes and acknowledgements that it gave to \
-         the others. Start it with its data, or remove it (nornctl member remove {id:x}), add it again (nornctl member \
-         add; nornctl member replace does both) and start it with an empty directory and --initial-cluster-state=existing",
-        data_dir.display()
-    )
+fn lost_data_error(id: u64, config: &MemberConfig) -> BootstrapError {
+    BootstrapError::LostData { id, data_dir: config.data_dir.clone() }
 }
 
-/// The error for a member that was added to a running cluster but is configured to bootstrap a new
-/// one.
-fn must_join_error(config: &MemberConfig, members: &[Member]) -> String {
-    format!(
-        "the cluster is already running and this member was added to it: it must join that cluster, not bootstrap a new one. Start it with an \
-         empty data directory (--data-dir={} now) and {}",
-        config.data_dir.display(),
-        joining_flags(config, members)
-    )
+fn must_join_error(config: &MemberConfig, members: &[Member]) -> BootstrapError {
+    let flags = joining_flags(config, members);
+    BootstrapError::MustJoin { data_dir: config.data_dir.clone(), flags }
 }
 
 /// The flags with which this member joins a cluster of these members.
@@ -195,13 +180,16 @@ fn joining_flags(config: &MemberConfig, members: &[Member]) -> String {
 
 /// Refuses to bootstrap if another initial member knows that this member has run before, which
 /// means that it has lost its disk.
-async fn check_not_bootstrapped(config: &MemberConfig, dialer: &Dialer) -> Result<(), String> {
+async fn check_not_bootstrapped(
+    config: &MemberConfig,
+    dialer: &Dialer,
+) -> Result<(), BootstrapError> {
     let own = own_urls(config)?;
     let id = Member::new(&config.name, own.clone(), &config.token, None).id;
     for url in other_urls(config) {
         match query_peer(dialer, &url, id, own, PRECHECK_TIMEOUT).await {
             PeerKnowledge::AlreadyStarted { .. } => {
-                return Err(lost_data_error(id, &config.data_dir));
+                return Err(lost_data_error(id, config));
             }
             PeerKnowledge::AddedToCluster(members) => {
                 return Err(must_join_error(config, &members));
@@ -260,14 +248,16 @@ async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, reported:
                 NodeInput::BootstrapConfirmed { peer }
             }
             PeerKnowledge::AlreadyStarted { cluster } if is_ours(cluster) => {
-                let reason = match origin {
-                    LogOrigin::Restore => survivor_error(own, url),
-                    _ => lost_data_error(own, &config.data_dir),
+                let error = match origin {
+                    LogOrigin::Restore => BootstrapError::Survivor { id: own, url: url.clone() },
+                    _ => lost_data_error(own, &config),
                 };
-                NodeInput::BootstrapRejected { reason }
+                NodeInput::BootstrapRejected { reason: error.to_string() }
             }
             PeerKnowledge::AddedToCluster(members) if origin != LogOrigin::Restore => {
-                NodeInput::BootstrapRejected { reason: must_join_error(&config, &members) }
+                NodeInput::BootstrapRejected {
+                    reason: must_join_error(&config, &members).to_string(),
+                }
             }
             // A member of an earlier cluster at this URL knows nothing about this member's votes.
             _ => {
@@ -279,20 +269,15 @@ async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, reported:
     }
 }
 
-/// The error for a restored member whose cluster ID is also that of a member with other data.
-fn survivor_error(id: u64, url: &str) -> String {
-    format!(
-        "member {id:x} has already been bootstrapped, according to the member at {url}, which has the same cluster ID but was not \
-         restored with it. To restore the cluster, stop all its members, and restore each with a new --initial-cluster-token. To \
-         repair only this member, replace it (nornctl member replace {id:x})"
-    )
-}
-
 /// Checks that a data directory belongs to this member.
 ///
 /// # Errors
 /// The data directory belongs to another member.
-pub fn check_directory(config: &MemberConfig, id: u64, members: &Members) -> Result<(), String> {
+pub fn check_directory(
+    config: &MemberConfig,
+    id: u64,
+    members: &Members,
+) -> Result<(), BootstrapError> {
     let urls = sorted(&config.advertise_peer_urls);
     let Some(owner) = members.member(id) else { return Ok(()) };
     let Some(configured) = members.iter().find(|m| sorted(&m.peer_urls) == urls) else {
@@ -303,20 +288,21 @@ pub fn check_directory(config: &MemberConfig, id: u64, members: &Members) -> Res
     if configured.id == id || !owner.is_started() || owner.name == config.name {
         return Ok(());
     }
-    Err(format!(
-        "the data directory {} belongs to member {id:x} ({}), but --initial-advertise-peer-urls={} is member {:x} ({}): two \
-         members with one identity would lose data. Start this member with its own directory (--data-dir); if that is lost, \
-         remove the member, add it again, and start it with an empty one and --initial-cluster-state=existing",
-        config.data_dir.display(),
-        owner.name,
-        config.advertise_peer_urls.join(","),
-        configured.id,
-        configured.name
-    ))
+    Err(BootstrapError::ForeignDirectory {
+        data_dir: config.data_dir.clone(),
+        owner_id: id,
+        owner_name: owner.name.clone(),
+        advertised: config.advertise_peer_urls.clone(),
+        id: configured.id,
+        name: configured.name.clone(),
+    })
 }
 
 /// Joins a cluster: asks it for its members, and finds this one among them.
-async fn join(config: &MemberConfig, dialer: &Dialer) -> Result<(Start, Vec<Member>), String> {
+async fn join(
+    config: &MemberConfig,
+    dialer: &Dialer,
+) -> Result<(Start, Vec<Member>), BootstrapError> {
     let own = own_urls(config)?;
     let mut found = None;
     for url in other_urls(config) {
@@ -328,26 +314,19 @@ async fn join(config: &MemberConfig, dialer: &Dialer) -> Result<(Start, Vec<Memb
         }
     }
     let Some((members, cluster_id)) = found else {
-        return Err("cannot fetch cluster info from peer urls: could not retrieve cluster \
-             information from the given URLs. With --initial-cluster-state=existing one of the other members in \
-             --initial-cluster must be running. To bootstrap a new cluster, use --initial-cluster-state=new"
-            .into());
+        return Err(BootstrapError::ClusterUnreachable);
     };
     if members.len() != config.initial_cluster.len() {
-        return Err(format!(
-            "error validating peerURLs {{ClusterID:{cluster_id:x}}}: member count is unequal. {}",
-            join_hint(config, &members)
-        ));
+        return Err(BootstrapError::MemberCount { cluster_id, hint: join_hint(config, &members) });
     }
     for member in &members {
         if !is_listed(config, member).await {
-            return Err(format!(
-                "error validating peerURLs {{ClusterID:{cluster_id:x}}}: PeerURLs: no match found \
-                 for existing member ({:x}, {:?}). {}",
-                member.id,
-                member.peer_urls,
-                join_hint(config, &members)
-            ));
+            return Err(BootstrapError::MemberNotListed {
+                cluster_id,
+                id: member.id,
+                urls: member.peer_urls.clone(),
+                hint: join_hint(config, &members),
+            });
         }
     }
     let mut local = None;
@@ -357,19 +336,18 @@ async fn join(config: &MemberConfig, dialer: &Dialer) -> Result<(Start, Vec<Memb
         }
     }
     let Some(member) = local else {
-        let name = &config.name;
-        let how = join_hint(config, &members);
-        return Err(format!("could not find local member {name} in the cluster. {how}"));
+        let hint = join_hint(config, &members);
+        return Err(BootstrapError::NotAMember { name: config.name.clone(), hint });
     };
     if has_run(member) {
-        return Err(lost_data_error(member.id, &config.data_dir));
+        return Err(lost_data_error(member.id, config));
     }
     // The first member that responded may be lagging, so query the others too.
     for url in other_urls(config) {
         if let PeerKnowledge::AlreadyStarted { .. } =
             query_peer(dialer, &url, member.id, own, MEMBERS_TIMEOUT).await
         {
-            return Err(lost_data_error(member.id, &config.data_dir));
+            return Err(lost_data_error(member.id, config));
         }
     }
     check_versions(&other_urls(config), dialer).await?;
@@ -406,40 +384,29 @@ fn sorted(urls: &[String]) -> Vec<String> {
     urls
 }
 
-async fn check_versions(urls: &[String], dialer: &Dialer) -> Result<(), String> {
-    const INCOMPATIBLE: &str = "incompatible with current running cluster";
+async fn check_versions(urls: &[String], dialer: &Dialer) -> Result<(), BootstrapError> {
     let mut has_responded = false;
     for url in urls {
         let result = time::timeout(DOWNGRADE_QUERY_TIMEOUT, dialer.get(url, "/downgrade/enabled"));
         if let Ok(Ok((200, body))) = result.await
             && body == "true"
         {
-            return Err(format!(
-                "{INCOMPATIBLE}: a downgrade is in progress. Wait for it to finish, or cancel it with `nornctl downgrade \
-                 cancel`"
-            ));
+            return Err(BootstrapError::Downgrading);
         }
         if let Ok((200, body)) = dialer.get(url, "/version").await {
             has_responded = true;
             let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
             let cluster = json.get("etcdcluster").and_then(|v| v.as_str()).unwrap_or_default();
             if norn_node::parse_version(cluster) > norn_node::parse_version(SERVER_VERSION) {
-                return Err(format!(
-                    "{INCOMPATIBLE}: its version is {cluster}, this program's is {SERVER_VERSION}. Use a newer binary"
-                ));
+                return Err(BootstrapError::NewerCluster { version: cluster.to_owned() });
             }
             if server_version(&body).is_none() {
-                return Err(format!(
-                    "{INCOMPATIBLE}: {url}/version does not report an etcd version"
-                ));
+                return Err(BootstrapError::UnknownVersion { url: url.clone() });
             }
         }
     }
     match has_responded {
         true => Ok(()),
-        false => Err(format!(
-            "{INCOMPATIBLE}: no other member reported its version ({}). At least one must be running",
-            urls.join(", ")
-        )),
+        false => Err(BootstrapError::NoVersion { urls: urls.to_vec() }),
     }
 }

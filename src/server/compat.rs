@@ -219,6 +219,7 @@ pub(crate) mod in_config_flags {
     norn_alias::reexport! { Kind = crate::config::flags::FlagKind }
     norn_alias::reexport! { Refusal = crate::config::flags::FlagsError }
     norn_alias::ty! { Values = FlagValues }
+    norn_alias::function! { feature_gates = parse_feature_gates(text: &str) -> Result<std::collections::BTreeMap<String, bool>, String> }
 }
 
 pub(crate) mod in_config_removed_flags {
@@ -335,7 +336,8 @@ pub(crate) mod in_connections_tls {
     norn_alias::ty! { Secured = TlsPeerIdentity }
     norn_alias::reexport! { Wire = crate::connections::tls::MaybeTlsStream }
     norn_alias::function! { is_meant = is_tls_url(url: &str) -> bool }
-    norn_alias::function! { with_own_certificate = with_self_signed_certificate(options: &crate::tls::Options, dir: &std::path::Path, urls: &[String], log: &crate::log::Log) -> Result<crate::tls::Options, String> }
+    norn_alias::function! { with_own_certificate = ensure_certificate(options: &crate::tls::Options, dir: &std::path::Path, urls: &[String], log: &crate::log::Log) -> Result<crate::tls::Options, String> }
+    norn_alias::function! { with_self_signed_certificate = ensure_certificate(options: &crate::tls::Options, dir: &std::path::Path, urls: &[String], log: &crate::log::Log) -> Result<crate::tls::Options, String> }
 }
 
 pub(crate) mod in_connections_traffic {
@@ -349,11 +351,14 @@ pub(crate) mod in_formats {
 pub(crate) mod in_formats_json {
     use crate::formats::json::*;
     norn_alias::ty! { Shapes = MethodTypes }
+    norn_alias::function! { decode = to_protobuf(descriptor: &prost_reflect::MessageDescriptor, json: &values::Json) -> Result<bytes::Bytes, String> }
+    norn_alias::function! { encode = from_protobuf(descriptor: &prost_reflect::MessageDescriptor, message: bytes::Bytes) -> Result<String, String> }
 }
 
 pub(crate) mod in_formats_json_message {
     use crate::formats::json::message::*;
-    norn_alias::function! { message = parse_message(descriptor: &prost_reflect::MessageDescriptor, json: &crate::formats::json::values::Json) -> Result<prost_reflect::DynamicMessage, String> }
+    norn_alias::function! { message = read_message(descriptor: &prost_reflect::MessageDescriptor, json: &crate::formats::json::values::Json) -> Result<prost_reflect::DynamicMessage, String> }
+    norn_alias::function! { parse_message = read_message(descriptor: &prost_reflect::MessageDescriptor, json: &crate::formats::json::values::Json) -> Result<prost_reflect::DynamicMessage, String> }
 }
 
 pub(crate) mod in_formats_json_tokens {
@@ -375,6 +380,16 @@ pub(crate) mod in_formats_jwt {
 pub(crate) mod in_formats_prometheus {
     use crate::formats::prometheus::*;
     norn_alias::ty! { Page = MetricsPage }
+}
+
+pub(crate) mod in_proxies_grpc_proxy {
+    use crate::proxies::grpc_proxy::*;
+    norn_alias::function! { async serve_with = serve_with_flags(flags: &[String], log: std::rc::Rc<crate::log::Log>) -> Result<(), String> }
+}
+
+pub(crate) mod in_proxies_tcp_gateway {
+    use crate::proxies::tcp_gateway::*;
+    norn_alias::function! { async serve = forward_connections(options: Options, log: crate::log::Log) -> Result<(), String> }
 }
 
 pub(crate) mod in_serve {
@@ -399,6 +414,23 @@ impl<'a> crate::formats::json::tokens::Tokenizer<'a> {
         json: &'a crate::formats::json::values::Json,
     ) -> crate::formats::json::tokens::Tokenizer<'a> {
         Self::from_json(json)
+    }
+    norn_alias::associated! { next_token = read_token(self: &mut Self) -> Result<crate::formats::json::tokens::Token<'a>, String> }
+    #[deprecated(note = "use `DecodeError`")]
+    pub fn syntax_error(&self, at: usize, text: &str) -> String {
+        format!("proto: syntax error ({}): {text}", self.position(at))
+    }
+    #[deprecated(note = "use `DecodeError`")]
+    pub fn error(&self, at: usize, text: &str) -> String {
+        format!("proto: ({}): {text}", self.position(at))
+    }
+}
+
+#[doc(hidden)]
+impl crate::log::Log {
+    #[deprecated(note = "use `open`")]
+    pub fn new(level: &str, format: &str, outputs: &str) -> Result<Self, String> {
+        Self::open(level, format, outputs, None).map_err(|error| error.to_string())
     }
 }
 
@@ -452,9 +484,12 @@ mod methods {
     norn_alias::method! { Permit: async leave = throttle_tls_close(self: &Self) }
     norn_alias::method! { crate::api::listen::limiter::RateLimiter: async keep = throttle(self: &Self) }
     norn_alias::method! { crate::runtime::net::Listener: async bind_sharing = bind_with_reuse(address: &str, reuse_port: bool) -> std::io::Result<Self> }
-    norn_alias::method! { crate::api::listen::ListenerContext: async open_sharing = open_with_reuse(url: &str, serves: crate::connections::traffic::ListenerKind, options: &Options, reuse_port: bool) -> Result<Self, String> }
-    norn_alias::method! { Options: of_clients = from_client_flags(values: &FlagValues) -> Result<Self, String> }
-    norn_alias::method! { Options: of_members = from_peer_flags(values: &FlagValues) -> Result<Self, String> }
+    norn_alias::method! { crate::api::listen::ListenerContext: async open_sharing = bind_with_reuse(url: &str, serves: crate::connections::traffic::ListenerKind, options: &Options, reuse_port: bool) -> Result<Self, String> }
+    norn_alias::method! { crate::api::listen::ListenerContext: async open_with_reuse = bind_with_reuse(url: &str, serves: crate::connections::traffic::ListenerKind, options: &Options, reuse_port: bool) -> Result<Self, String> }
+    norn_alias::method! { Options: of_clients = for_clients(values: &FlagValues) -> Result<Self, String> }
+    norn_alias::method! { Options: from_client_flags = for_clients(values: &FlagValues) -> Result<Self, String> }
+    norn_alias::method! { Options: of_members = for_peers(values: &FlagValues) -> Result<Self, String> }
+    norn_alias::method! { Options: from_peer_flags = for_peers(values: &FlagValues) -> Result<Self, String> }
     norn_alias::method! { crate::connections::dialer::Dialer: over = with_links(self: Self, links: std::sync::Arc<crate::connections::links::LinkFaults>) -> Self }
     norn_alias::method! { crate::connections::dialer::Dialer: from_address = with_local_address(self: Self, local: Option<std::net::IpAddr>) -> Self }
     norn_alias::method! { PendingCalls: is_wanted = is_live(self: &Self, token: norn_node::CallId) -> bool }
@@ -523,6 +558,26 @@ mod methods {
     norn_alias::method! { NetworkMetrics: snapshot_begins = snapshot_send_started(self: &Self, to: u64) }
     norn_alias::method! { NetworkMetrics: snapshot_comes = snapshot_receive_started(self: &Self, from: u64) }
     norn_alias::method! { PendingCalls: into_callers = into_waiters(self: Self) -> impl Iterator<Item = crate::members::core::pending_calls::Waiter> }
+    norn_alias::method! { crate::embed::Server: start = start_with_flags(flags: impl IntoIterator<Item = String>) -> Result<Self, String> }
+    norn_alias::method! { crate::embed::Server: wait_ready = wait_until_ready(self: &mut Self, timeout: Duration) -> Result<Vec<String>, String> }
+    norn_alias::method! { crate::embed::Server: stop = shut_down(self: Self) -> Result<(), String> }
+    norn_alias::method! { crate::config::MemberConfig: new = from_flags(values: &FlagValues) -> Result<Self, String> }
+    norn_alias::method! { crate::config::MemberConfig: with_default_host = from_flags_with_host(values: &FlagValues, machine: Option<std::net::IpAddr>) -> Result<Self, String> }
+    norn_alias::method! { crate::config::discovery::Discovery: read = from_flags(values: &FlagValues) -> Result<Self, String> }
+    norn_alias::method! { crate::config::gates::Gates: read = parse(text: &str) -> Result<Self, String> }
+    norn_alias::method! { crate::config::tracing_flags::TracingConfig: read = from_flags(values: &FlagValues) -> Result<Option<Self>, String> }
+    norn_alias::method! { crate::tls::Options: check_suites = validate_suites(self: &Self) -> Result<(), String> }
+    norn_alias::method! { crate::tls::Acceptor: new = from_options(options: &Options, serves: crate::traffic::ListenerKind) -> Result<Self, String> }
+    norn_alias::method! { crate::tls::PeerTlsConnector: new = from_options(options: &Options) -> Result<Self, String> }
+    norn_alias::method! { crate::connections::dialer::Dialer: new = from_options(options: &Options) -> Result<Self, String> }
+    norn_alias::method! { crate::listener::ListenerContext: async open = bind(url: &str, serves: crate::traffic::ListenerKind, options: &Options) -> Result<Self, String> }
+    norn_alias::method! { crate::log::Log: rotating = open(level: &str, format: &str, outputs: &str, rotation: Option<&str>) -> Result<Self, String> }
+    norn_alias::method! { crate::jwt::JwtProvider: read = from_flag(flag: &str) -> Result<Option<Self>, String> }
+    norn_alias::method! { crate::json_values::JsonSplitter: next_value = next_json(self: &mut Self) -> Result<Option<crate::json_values::Json>, String> }
+    norn_alias::method! { crate::json_values::JsonSplitter: last_value = last_json(self: &mut Self) -> Result<Option<crate::json_values::Json>, String> }
+    norn_alias::method! { crate::runtime::net::Listener: bind_unix = bind_socket_file(path: &str) -> Result<Self, String> }
+    norn_alias::method! { crate::runtime::profile::Sampling: start = begin() -> Result<Self, String> }
+    norn_alias::method! { crate::runtime::profile::Sampling: async finish = into_file(self: Self) -> Result<Vec<u8>, String> }
 }
 
 pub mod api {
@@ -575,7 +630,8 @@ pub mod api {
             norn_alias::ty! { Lines = JsonLines }
             norn_alias::ty! { Metadata = GatewayMetadata }
             norn_alias::function! { bound = method_for_path(path: &str) -> Option<(&'static str, &'static str)> }
-            norn_alias::function! { metadata = extract_metadata(given: &::http::HeaderMap) -> Result<GatewayMetadata, String> }
+            norn_alias::function! { metadata = read_metadata(given: &::http::HeaderMap) -> Result<GatewayMetadata, String> }
+            norn_alias::function! { extract_metadata = read_metadata(given: &::http::HeaderMap) -> Result<GatewayMetadata, String> }
             norn_alias::function! { serves = is_gateway_path(path: &str) -> bool }
         }
         pub mod paths {

@@ -2,6 +2,7 @@
 
 pub mod default_host;
 pub mod discovery;
+mod error;
 mod exporter_variables;
 pub mod file;
 pub mod flag_defaults;
@@ -23,6 +24,7 @@ use norn_go::parse_duration_ns;
 use norn_node::AutoCompaction;
 
 use self::discovery::Discovery;
+pub use self::error::{ConfigError, GateError};
 use self::flag_defaults::NO_EFFECT;
 use self::flags::FlagValues;
 use self::gates::Gates;
@@ -162,20 +164,18 @@ const REQUEST_SUGGESTED_MAX: u64 = 10 << 20;
 
 impl MemberConfig {
     /// # Errors
-    /// The message that is logged after `failed to verify flags`.
-    pub fn new(values: &FlagValues) -> Result<MemberConfig, String> {
-        Self::with_default_host(values, None)
+    /// The flags are invalid, or contradict each other.
+    pub fn from_flags(values: &FlagValues) -> Result<MemberConfig, ConfigError> {
+        Self::from_flags_with_host(values, None)
     }
 
-    /// Like [`new`](Self::new), on a machine with the external address `machine`. A member that
-    /// listens on all addresses and has no advertise URL advertises that one.
-    pub fn with_default_host(
+    /// Like [`from_flags`](Self::from_flags), on a machine with the external address `machine`. A
+    /// member that listens on all addresses and has no advertise URL advertises that one.
+    pub fn from_flags_with_host(
         values: &FlagValues,
         machine: Option<IpAddr>,
-    ) -> Result<MemberConfig, String> {
-        if let Some(error) = logging_error(values) {
-            return Err(error);
-        }
+    ) -> Result<MemberConfig, ConfigError> {
+        check_logging(values)?;
         let name = values.text("name").to_owned();
         let listen_peer_urls = values.urls("listen-peer-urls");
         let listen_client_urls = values.urls("listen-client-urls");
@@ -188,19 +188,14 @@ impl MemberConfig {
                 check_bindable(url)?;
             }
         }
-        let client_tls = tls::Options::from_client_flags(values)?;
+        let client_tls = tls::Options::for_clients(values)?;
         if !client_tls.has_certificate() {
             let mut urls = listen_client_urls.iter().chain(&listen_client_http_urls);
             if let Some(url) = urls.find(|url| tls::is_tls_url(url)) {
-                return Err(format!(
-                    "TLS key/cert (--cert-file, --key-file) must be provided for client url {url} \
-                     with HTTPS scheme"
-                ));
+                return Err(ConfigError::ClientUrlWithoutCertificate { url: url.clone() });
             }
             if listen_metrics_urls.iter().any(|url| tls::is_tls_url(url)) {
-                return Err("client TLS key/cert (--cert-file, --key-file) must be provided for \
-                     metrics secure url"
-                    .into());
+                return Err(ConfigError::MetricsUrlWithoutCertificate);
             }
         }
         let mut advertise_peer_urls = values.urls("initial-advertise-peer-urls");
@@ -213,43 +208,30 @@ impl MemberConfig {
         }
         for url in &advertise_peer_urls {
             if host(url).is_empty() {
-                return Err(format!(
-                    "--initial-advertise-peer-urls \"{url}\" must be \"host:port\" \
-                     (missing host in {url})"
-                ));
+                return Err(ConfigError::PeerUrlWithoutHost { url: url.clone() });
             }
         }
         let advertise_client_urls = values.urls("advertise-client-urls");
         for url in &advertise_client_urls {
             if host(url).is_empty() {
-                return Err(format!(
-                    "--advertise-client-urls \"{url}\" must be in the format \"host:port\", \
-                     \"unix:/path/to/socket\" or \"unixs:/path/to/socket\" \
-                     (missing host in {url})"
-                ));
+                return Err(ConfigError::ClientUrlWithoutHost { url: url.clone() });
             }
         }
         for url in &listen_client_http_urls {
             if listen_client_urls.contains(url) {
-                return Err(format!(
-                    "cannot bind both --listen-client-urls and --listen-client-http-urls on the \
-                     same url {url}"
-                ));
+                return Err(ConfigError::SharedHttpUrl { url: url.clone() });
             }
         }
         let (tick_ms, election_ticks) = check_times(values)?;
         let is_listening = values.is_set("listen-client-urls") && !values.is_file;
         if is_listening && !values.is_set("advertise-client-urls") {
-            return Err(
-                "--advertise-client-urls is required when --listen-client-urls is set explicitly"
-                    .into(),
-            );
+            return Err(ConfigError::NoAdvertiseClientUrls);
         }
         let auto_compaction = auto_compaction(values)?;
         if values.duration("compact-hash-check-time").is_zero() {
-            return Err("--compact-hash-check-time must be >0 (set to 0s)".into());
+            return Err(ConfigError::ZeroCompactHashCheckTime);
         }
-        let discovery = Discovery::read(values)?;
+        let discovery = Discovery::from_flags(values)?;
         let is_named = values.is_set("name") || is_detected;
         let initial_cluster_text = if discovery != Discovery::Flags {
             String::new()
@@ -273,9 +255,9 @@ impl MemberConfig {
             // Go's gRPC pings at most once a second.
             (interval, timeout) => (interval.max(1_000), timeout),
         };
-        let gates = Gates::read(values.text("feature-gates"))?;
+        let gates = Gates::parse(values.text("feature-gates"))?;
         let mut config = MemberConfig {
-            initial_cluster: url::parse_initial_cluster(&initial_cluster_text)?,
+            initial_cluster: url::parse_cluster(&initial_cluster_text)?,
             initial_cluster_text,
             discovery,
             name,
@@ -336,9 +318,9 @@ impl MemberConfig {
                 Some("") | None => 0,
                 // JWTs carry their own expiry, so this value is not used for them.
                 Some("jwt") => 300_000,
-                Some(_) => return Err("auth: invalid auth options".into()),
+                Some(_) => return Err(ConfigError::UnknownTokenType),
             },
-            jwt: JwtProvider::read(values.text("auth-token"))?.map(Arc::new),
+            jwt: JwtProvider::from_flag(values.text("auth-token"))?.map(Arc::new),
             bcrypt_cost: u32::try_from(values.uint("bcrypt-cost"))
                 .ok()
                 .filter(|cost| (4..=31).contains(cost))
@@ -355,10 +337,10 @@ impl MemberConfig {
             cors: values.list("cors"),
             host_whitelist: values.list("host-whitelist"),
             client_tls,
-            peer_tls: tls::Options::from_peer_flags(values)?,
+            peer_tls: tls::Options::for_peers(values)?,
             reuse_port: values.bool("socket-reuse-port"),
             reuse_address: values.bool("socket-reuse-address"),
-            tracing: TracingConfig::read(values)?,
+            tracing: TracingConfig::from_flags(values)?,
             serves_without_leader: values.bool("serve-without-leader"),
             flight_recorder: flight_recorder(values),
             max_cluster_version: max_cluster_version(values),
@@ -469,52 +451,47 @@ fn or_default(value: u64, default: u64) -> u64 {
     if value == 0 { default } else { value }
 }
 
-fn logging_error(values: &FlagValues) -> Option<String> {
+fn check_logging(values: &FlagValues) -> Result<(), ConfigError> {
     match values.text("logger") {
-        "zap" => None,
-        "capnslog" => Some("--logger=capnslog is removed in v3.5".into()),
-        other => Some(format!("unknown logger option \"{other}\"")),
+        "zap" => {}
+        "capnslog" => return Err(ConfigError::RemovedLogger),
+        other => return Err(ConfigError::UnknownLogger(other.to_owned())),
     }
-    .or_else(|| {
-        let level = values.text("log-level");
-        Level::parse(level).is_none().then(|| format!("unrecognized level: \"{level}\""))
-    })
+    let level = values.text("log-level");
+    Level::parse(level).map(drop).ok_or_else(|| ConfigError::UnknownLogLevel(level.to_owned()))
 }
 
 /// Checks the heartbeat interval and the election timeout. Returns the first in milliseconds, and
 /// the second in heartbeats.
-fn check_times(values: &FlagValues) -> Result<(u64, u32), String> {
+fn check_times(values: &FlagValues) -> Result<(u64, u32), ConfigError> {
     let heartbeat = values.uint("heartbeat-interval");
     let election = values.uint("election-timeout");
     if heartbeat == 0 {
-        return Err("--heartbeat-interval must be >0 (set to 0ms)".into());
+        return Err(ConfigError::ZeroHeartbeatInterval);
     }
     if election == 0 {
-        return Err("--election-timeout must be >0 (set to 0ms)".into());
+        return Err(ConfigError::ZeroElectionTimeout);
     }
     if heartbeat.saturating_mul(5) > election {
-        return Err(format!(
-            "--election-timeout[{election}ms] should be at least as 5 times as \
-             --heartbeat-interval[{heartbeat}ms]"
-        ));
+        return Err(ConfigError::ElectionTimeoutTooShort {
+            election_ms: election,
+            heartbeat_ms: heartbeat,
+        });
     }
     if election > ELECTION_MS_MAX {
-        return Err(format!(
-            "--election-timeout[{election}ms] is too long, and should be set less than 50000ms"
-        ));
+        return Err(ConfigError::ElectionTimeoutTooLong { election_ms: election });
     }
     Ok((heartbeat, (election / heartbeat) as u32))
 }
 
-fn auto_compaction(values: &FlagValues) -> Result<AutoCompaction, String> {
+fn auto_compaction(values: &FlagValues) -> Result<AutoCompaction, ConfigError> {
     let text = values.text("auto-compaction-retention");
     let is_periodic = matches!(values.text("auto-compaction-mode"), "periodic" | "");
     let number: Option<u64> = text.parse().ok();
     let ns = match number {
         Some(n) => n.cast_signed(),
-        None => parse_duration_ns(text).ok_or_else(|| {
-            format!("error parsing CompactionRetention: time: invalid duration \"{text}\"")
-        })?,
+        None => parse_duration_ns(text)
+            .ok_or_else(|| ConfigError::CompactionRetention(text.to_owned()))?,
     };
     if ns <= 0 {
         return Ok(AutoCompaction::Off);
@@ -536,7 +513,7 @@ fn wildcard_port(urls: &[String]) -> Option<u16> {
     url::address(first).rsplit_once(':')?.1.parse().ok()
 }
 
-fn check_bindable(url: &str) -> Result<(), String> {
+fn check_bindable(url: &str) -> Result<(), ConfigError> {
     if url.starts_with("unix") {
         return Ok(());
     }
@@ -544,7 +521,7 @@ fn check_bindable(url: &str) -> Result<(), String> {
     if host == "localhost" || host.parse::<IpAddr>().is_ok() {
         return Ok(());
     }
-    Err(format!("expected IP in URL for binding ({url})"))
+    Err(ConfigError::NotBindable { url: url.to_owned() })
 }
 
 /// The limit that `--max-concurrent-streams` sets. Zero means none.
@@ -556,9 +533,9 @@ pub(crate) fn streams_max(flag: u64) -> u32 {
 mod tests {
     use super::*;
 
-    fn config(list: &[&str]) -> Result<MemberConfig, String> {
+    fn config(list: &[&str]) -> Result<MemberConfig, ConfigError> {
         let args: Vec<String> = list.iter().map(|a| (*a).to_owned()).collect();
-        MemberConfig::new(&flags::parse(&args, []).unwrap())
+        MemberConfig::from_flags(&flags::parse(&args, []).unwrap())
     }
 
     #[test]
@@ -584,7 +561,7 @@ mod tests {
         let at = |list: &[&str]| {
             let args: Vec<String> = list.iter().map(|a| (*a).to_owned()).collect();
             let values = flags::parse(&args, []).unwrap();
-            MemberConfig::with_default_host(&values, Some([10, 1, 2, 3].into())).unwrap()
+            MemberConfig::from_flags_with_host(&values, Some([10, 1, 2, 3].into())).unwrap()
         };
         let config = at(&["--name=m1", "--listen-peer-urls=http://0.0.0.0:2380"]);
         assert_eq!(config.advertise_peer_urls, ["http://10.1.2.3:2380"]);
@@ -597,7 +574,7 @@ mod tests {
 
     #[test]
     fn invalid_flags_have_etcd_error_messages() {
-        let text = |list: &[&str]| config(list).map(drop).unwrap_err();
+        let text = |list: &[&str]| config(list).map(drop).unwrap_err().to_string();
         assert_eq!(
             text(&["--election-timeout=400"]),
             "--election-timeout[400ms] should be at least as 5 times as --heartbeat-interval[100ms]"

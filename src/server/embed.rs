@@ -5,10 +5,10 @@
 //!
 //! use norn_server::embed::Server;
 //!
-//! # fn main() -> Result<(), String> {
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let dir = std::env::temp_dir().join(format!("norn-embedded-{}", std::process::id()));
 //! # let data_dir = dir.display();
-//! let mut server = Server::start([
+//! let mut server = Server::start_with_flags([
 //!     "--name=n1".to_owned(),
 //!     format!("--data-dir={data_dir}"),
 //!     // Port 0: the system chooses.
@@ -18,10 +18,10 @@
 //!     "--initial-advertise-peer-urls=http://127.0.0.1:0".to_owned(),
 //!     "--initial-cluster=n1=http://127.0.0.1:0".to_owned(),
 //! ])?;
-//! let addresses = server.wait_ready(Duration::from_secs(30))?;
+//! let addresses = server.wait_until_ready(Duration::from_secs(30))?;
 //! println!("clients are served at {}", addresses[0]);
-//! server.stop()?;
-//! # std::fs::remove_dir_all(&dir).map_err(|error| error.to_string())
+//! server.shut_down()?;
+//! # Ok(std::fs::remove_dir_all(&dir)?)
 //! # }
 //! ```
 
@@ -31,19 +31,39 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::config::MemberConfig;
 use crate::config::flags::{self, FlagsError};
+use crate::config::{ConfigError, MemberConfig};
 use crate::connections::links::LinkFaults;
-use crate::log::Log;
+use crate::log::{Log, LogError};
 use crate::platform::runtime::sync::{Notify, mpsc};
 use crate::serve;
+pub use crate::serve::error::RunError;
 use crate::serve::owner::{EmbedderLink, FaultCommand, PauseRequest, ServerEvent};
 
-/// A server on a thread of its own. When it is dropped, it stops as with [`Server::stop`].
+/// Why a server was not started. The messages are those that `nornd` prints.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    #[error("{text}", text = flags_message(.0))]
+    Flags(#[from] FlagsError),
+    #[error(transparent)]
+    Log(#[from] LogError),
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+}
+
+fn flags_message(error: &FlagsError) -> String {
+    match error {
+        FlagsError::Help => flags::usage(),
+        error => error.to_string(),
+    }
+}
+
+/// A server on a thread of its own. When it is dropped, it stops as with [`Server::shut_down`].
 ///
 /// Signals and the open file limit are left to the program. After a panic in one of its tasks or
-/// threads, the server stops and closes its ports, and [`Server::wait_ready`] or [`Server::stop`]
-/// returns the panic message. The program keeps running.
+/// threads, the server stops and closes its ports, and [`Server::wait_until_ready`] or
+/// [`Server::shut_down`] returns the panic message. The program keeps running.
 #[derive(Debug)]
 pub struct Server {
     thread: Option<JoinHandle<()>>,
@@ -59,18 +79,14 @@ impl Server {
     /// Starts a server with the flags of `nornd`. Environment variables are not read.
     ///
     /// # Errors
-    /// The message that `nornd` prints for a wrong flag.
-    pub fn start(flags: impl IntoIterator<Item = String>) -> Result<Server, String> {
+    /// A flag is invalid, or the log cannot be opened.
+    pub fn start_with_flags(flags: impl IntoIterator<Item = String>) -> Result<Server, StartError> {
         let flags: Vec<String> = flags.into_iter().collect();
-        let values = flags::parse(&flags, []).map_err(|error| match error {
-            FlagsError::Usage(text) | FlagsError::Verify(text) | FlagsError::Conflict(text) => text,
-            FlagsError::Help => flags::usage(),
-        })?;
+        let values = flags::parse(&flags, [])?;
         let text = |name| values.text(name);
         let rotation = values.bool("enable-log-rotation").then(|| text("log-rotation-config-json"));
-        let log =
-            Log::rotating(text("log-level"), text("log-format"), text("log-outputs"), rotation)?;
-        Ok(Self::start_with_config(MemberConfig::new(&values)?, log))
+        let log = Log::open(text("log-level"), text("log-format"), text("log-outputs"), rotation)?;
+        Ok(Self::start_with_config(MemberConfig::from_flags(&values)?, log))
     }
 
     pub fn start_with_config(config: MemberConfig, log: Log) -> Server {
@@ -95,12 +111,12 @@ impl Server {
     ///
     /// # Errors
     /// The reason why the server cannot start, or that it is not ready within `timeout`.
-    pub fn wait_ready(&mut self, timeout: Duration) -> Result<Vec<String>, String> {
+    pub fn wait_until_ready(&mut self, timeout: Duration) -> Result<Vec<String>, RunError> {
         match self.events.recv_timeout(timeout) {
             Ok(ServerEvent::Serving(addresses)) => Ok(addresses),
             Ok(ServerEvent::Failed(why)) => Err(why),
-            Err(RecvTimeoutError::Timeout) => Err(format!("not ready after {timeout:?}")),
-            Err(RecvTimeoutError::Disconnected) => Err("the server has ended".to_owned()),
+            Err(RecvTimeoutError::Timeout) => Err(RunError::NotReady { timeout }),
+            Err(RecvTimeoutError::Disconnected) => Err(RunError::Ended),
         }
     }
 
@@ -109,8 +125,8 @@ impl Server {
     ///
     /// # Errors
     /// The reason, if the server had failed before.
-    pub fn stop(mut self) -> Result<(), String> {
-        self.shut_down();
+    pub fn shut_down(mut self) -> Result<(), RunError> {
+        self.stop_and_join();
         let failure = self.events.try_iter().find_map(|events| match events {
             ServerEvent::Failed(why) => Some(why),
             ServerEvent::Serving(_) => None,
@@ -150,7 +166,7 @@ impl Server {
         self.links.cut(peer_urls);
     }
 
-    fn shut_down(&mut self) {
+    fn stop_and_join(&mut self) {
         self.resume();
         self.stop.notify_one();
         self.join();
@@ -166,7 +182,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        self.shut_down();
+        self.stop_and_join();
     }
 }
 
@@ -189,8 +205,8 @@ mod tests {
             "--heartbeat-interval=20".to_owned(),
             "--election-timeout=200".to_owned(),
         ]);
-        let mut server = Server::start(flags).unwrap();
-        let address = server.wait_ready(TIMEOUT).unwrap().remove(0);
+        let mut server = Server::start_with_flags(flags).unwrap();
+        let address = server.wait_until_ready(TIMEOUT).unwrap().remove(0);
         (server, address)
     }
 
@@ -210,11 +226,11 @@ mod tests {
             // Each start also shows that the previous server has released the data directory.
             let (mut server, _) = start(dir.path());
             assert!(server.commands.send(FaultCommand::Run(panic)).is_ok());
-            let error = server.wait_ready(TIMEOUT).unwrap_err();
+            let error = server.wait_until_ready(TIMEOUT).unwrap_err().to_string();
             assert!(error.contains("panicked: on purpose"), "{error}");
             server.join();
         }
         TcpStream::connect(other_address).expect("the other server still listens");
-        assert_eq!(other.stop(), Ok(()));
+        other.shut_down().unwrap();
     }
 }

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::convert::Infallible;
 use std::future::poll_fn;
+use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -58,42 +59,56 @@ pub struct ListenerContext {
     pub takes_plain_text: bool,
 }
 
+/// Why a URL cannot be listened on. Scripts match on the messages, which are Go's.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ListenError {
+    #[error("cannot listen on TLS for {address}: KeyFile and CertFile are not presented")]
+    NoCertificate { address: String },
+    #[error(transparent)]
+    Tls(#[from] tls::SetupError),
+    #[error("listen tcp: address {port}: invalid port")]
+    InvalidPort { port: String },
+    #[error("listen tcp {address}: bind: address already in use")]
+    AddressInUse { address: String },
+    #[error("listen tcp {address}: {source}")]
+    Tcp { address: String, source: io::Error },
+    #[error(transparent)]
+    Unix(io::Error),
+}
+
 impl ListenerContext {
     /// Binds the address of a URL.
     ///
     /// # Errors
     /// The address is malformed or taken, or a URL with TLS has no certificate.
-    pub async fn open(
+    pub(crate) async fn bind(
         url: &str,
         serves: ListenerKind,
         options: &tls::Options,
-    ) -> Result<ListenerContext, String> {
-        ListenerContext::open_with_reuse(url, serves, options, false).await
+    ) -> Result<ListenerContext, ListenError> {
+        ListenerContext::bind_with_reuse(url, serves, options, false).await
     }
 
-    /// Like [`open`](Self::open). With `reuse_port`, other processes may listen on the same
+    /// Like [`bind`](Self::bind). With `reuse_port`, other processes may listen on the same
     /// address.
     ///
     /// # Errors
-    /// The same causes as for [`open`](Self::open).
-    pub async fn open_with_reuse(
+    /// The same causes as for [`bind`](Self::bind).
+    pub(crate) async fn bind_with_reuse(
         url: &str,
         serves: ListenerKind,
         options: &tls::Options,
         reuse_port: bool,
-    ) -> Result<ListenerContext, String> {
+    ) -> Result<ListenerContext, ListenError> {
         // A socket file for members has no TLS, even if its URL says `unixs`, as in etcd.
         let is_secure = match serves {
             ListenerKind::Peers => url.starts_with("https:"),
             _ => tls::is_tls_url(url),
         };
         if is_secure && !options.has_certificate() {
-            let target = address(url);
-            return Err(format!(
-                "cannot listen on TLS for {target}: KeyFile and CertFile are not presented"
-            ));
+            return Err(ListenError::NoCertificate { address: address(url).to_owned() });
         }
-        let tls = is_secure.then(|| Acceptor::new(options, serves)).transpose()?;
+        let tls = is_secure.then(|| Acceptor::from_options(options, serves)).transpose()?;
         Ok(ListenerContext {
             listener: bind(url, reuse_port).await?,
             serves,
@@ -103,21 +118,18 @@ impl ListenerContext {
     }
 }
 
-async fn bind(url: &str, reuse_port: bool) -> Result<Listener, String> {
+async fn bind(url: &str, reuse_port: bool) -> Result<Listener, ListenError> {
     if let Some(path) = socket_path(url) {
-        return Listener::bind_unix(path);
+        return Listener::bind_socket_file(path).map_err(ListenError::Unix);
     }
     let target = address(url);
     let port = target.rsplit_once(':').map_or("", |(_, port)| port);
     if port.parse::<u16>().is_err() {
-        return Err(format!("listen tcp: address {port}: invalid port"));
+        return Err(ListenError::InvalidPort { port: port.to_owned() });
     }
-    Listener::bind_with_reuse(target, reuse_port).await.map_err(|error| match error.kind() {
-        // Scripts match on Go's message.
-        std::io::ErrorKind::AddrInUse => {
-            format!("listen tcp {target}: bind: address already in use")
-        }
-        _ => format!("listen tcp {target}: {error}"),
+    Listener::bind_with_reuse(target, reuse_port).await.map_err(|source| match source.kind() {
+        io::ErrorKind::AddrInUse => ListenError::AddressInUse { address: target.to_owned() },
+        _ => ListenError::Tcp { address: target.to_owned(), source },
     })
 }
 

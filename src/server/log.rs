@@ -126,27 +126,8 @@ pub enum LogError {
 }
 
 impl Log {
-    /// # Errors
-    /// The options are invalid. The message is etcd's.
-    pub fn new(level: &str, format: &str, outputs: &str) -> Result<Log, String> {
-        Log::rotating(level, format, outputs, None)
-    }
-
-    /// Like [`new`](Self::new), with a log file that is rotated when it is full. `rotation` is
-    /// JSON.
-    ///
-    /// # Errors
-    /// The options are refused, or `outputs` is not exactly one file.
-    pub fn rotating(
-        level: &str,
-        format: &str,
-        outputs: &str,
-        rotation: Option<&str>,
-    ) -> Result<Log, String> {
-        Log::open(level, format, outputs, rotation).map_err(|error| error.to_string())
-    }
-
-    /// Like [`rotating`](Self::rotating), with a typed error.
+    /// Opens the outputs. With `rotation`, which is JSON, the only output must be a file, and it is
+    /// rotated when it is full.
     ///
     /// # Errors
     /// An option is invalid, or an output cannot be opened.
@@ -156,10 +137,11 @@ impl Log {
         outputs: &str,
         rotation: Option<&str>,
     ) -> Result<Log, LogError> {
-        let rotation = rotation.map(Rotation::read).transpose().map_err(LogError::Output)?;
+        let rotation = rotation.map(Rotation::read).transpose();
+        let rotation = rotation.map_err(|error| LogError::Output(error.to_string()))?;
         let threshold =
             Level::parse(level).ok_or_else(|| LogError::UnknownLevel(level.to_owned()))?;
-        Log::with_threshold(threshold, format, outputs, rotation).map_err(LogError::Output)
+        Log::with_threshold(threshold, format, outputs, rotation)
     }
 
     fn with_threshold(
@@ -167,24 +149,27 @@ impl Log {
         format: &str,
         outputs: &str,
         rotation: Option<Rotation>,
-    ) -> Result<Log, String> {
+    ) -> Result<Log, LogError> {
         let is_console = match format {
             "json" => false,
             "console" => true,
             _ => {
-                return Err(format!(
+                return Err(LogError::Output(format!(
                     "unknown log format: {format}, supported values json, console"
-                ));
+                )));
             }
         };
         let names: Vec<&str> = outputs.split(',').collect();
         if names.len() > 1 && names.contains(&"default") {
-            return Err("multi logoutput for \"default\" is not supported yet".into());
+            let text = "multi logoutput for \"default\" is not supported yet";
+            return Err(LogError::Output(text.into()));
         }
         let is_file =
             |name: &&str| !matches!(*name, "default" | "stderr" | "stdout" | "systemd/journal");
         if rotation.is_some() && (names.len() != 1 || !names.iter().all(is_file)) {
-            return Err("--log-outputs requires a single file path when --log-rotate-config-json is defined".into());
+            let text = "--log-outputs requires a single file path when --log-rotate-config-json \
+                        is defined";
+            return Err(LogError::Output(text.into()));
         }
         let mut opened = Vec::new();
         for name in names {
@@ -194,7 +179,9 @@ impl Log {
                 "stdout" => Output::Stdout,
                 path => {
                     let file = LogFile::open(Path::new(path), rotation.clone());
-                    Output::File(Mutex::new(file.map_err(|error| format!("{path}: {error}"))?))
+                    let file =
+                        file.map_err(|error| LogError::Output(format!("{path}: {error}")))?;
+                    Output::File(Mutex::new(file))
                 }
             });
         }

@@ -21,7 +21,7 @@ fn main() {
     panic_hook::install();
     go::exit_on_broken_pipe();
     disable_huge_pages();
-    let started = go::arguments().and_then(|args| Ok((args, go::env_vars_with_prefix("ETCD_")?)));
+    let started = go::utf8_arguments().and_then(|args| Ok((args, go::utf8_env_vars("ETCD_")?)));
     let end = match started {
         Ok((args, variables)) => run(&args, variables),
         Err(error) => {
@@ -110,7 +110,7 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> ProcessExit {
         log.line(level, None, text, &[(field, value.into())]);
     }
     let host = default_host::detect();
-    let config = MemberConfig::with_default_host(&values, host);
+    let config = MemberConfig::from_flags_with_host(&values, host);
     if let (Some(path), Ok(_)) = (&file, &config) {
         let text = "loaded server configuration, other configuration command line flags and environment \
                     variables will be ignored if provided";
@@ -120,7 +120,7 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> ProcessExit {
     let mut config = match config {
         Ok(config) => config,
         Err(error) => {
-            log.warn("failed to verify flags", &[("error", (&error).into())]);
+            log.warn("failed to verify flags", &[("error", (&error.to_string()).into())]);
             return ProcessExit::Code(1);
         }
     };
@@ -128,9 +128,9 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> ProcessExit {
         log.warn(warning, &[]);
     }
     if let Some(tracing) = &mut config.tracing {
-        let warnings = match go::env_vars_with_prefix("OTEL_") {
+        let warnings = match go::utf8_env_vars("OTEL_") {
             Ok(variables) => tracing.apply_env(variables),
-            Err(error) => vec![error],
+            Err(error) => vec![error.to_string()],
         };
         for error in &warnings {
             log.warn(
@@ -146,7 +146,7 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> ProcessExit {
 /// Logs a flag error that etcd reports through its log. The flags cannot be trusted, so the logger
 /// uses its defaults.
 fn log_flags_error(flags_error: &FlagsError, all: &[String]) -> ProcessExit {
-    let Ok(log) = Log::new("info", "json", "default") else { return ProcessExit::Code(1) };
+    let Ok(log) = Log::open("info", "json", "default", None) else { return ProcessExit::Code(1) };
     match flags_error {
         FlagsError::Conflict(variable) => {
             let text = "conflicting environment variable is shadowed by corresponding command-line \

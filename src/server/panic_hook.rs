@@ -43,7 +43,8 @@ pub fn log_to(log: &Log) {
 }
 
 fn log(info: &PanicHookInfo<'_>, panic: &Panic) {
-    let Some(log) = LOG.get().cloned().or_else(|| Log::new("info", "json", "default").ok()) else {
+    let Some(log) = LOG.get().cloned().or_else(|| Log::open("info", "json", "default", None).ok())
+    else {
         return;
     };
     let error = panic.to_string();

@@ -2,5 +2,8 @@
 
 pub(crate) mod command_flags;
 pub(crate) mod discovered_endpoints;
+mod error;
 pub mod grpc_proxy;
 pub mod tcp_gateway;
+
+pub use error::ProxyError;

@@ -1,6 +1,7 @@
 //! The server's lifecycle: startup, serving and graceful shutdown.
 
 mod data_dir;
+pub(crate) mod error;
 mod flight;
 mod listeners;
 mod node_config;
@@ -13,6 +14,7 @@ pub(crate) mod systemd;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use self::error::{RunError, ServeError};
 use self::listeners::Listeners;
 use self::owner::EmbedderLink;
 use self::shutdown::ShutdownTrigger;
@@ -56,10 +58,6 @@ struct ProcessState {
     signals: Option<ShutdownSignals>,
 }
 
-/// The error returned when the caller has to restart the server.
-const RESTART_REQUIRED: &str =
-    "the store is damaged; start the member again, and it repairs itself";
-
 /// Runs the server on the current thread until it ends. It restarts to repair a damaged store.
 pub fn run_member(mut config: MemberConfig, log: Log) -> ProcessExit {
     let (log, mut process) = (Rc::new(log), ProcessState::default());
@@ -71,7 +69,7 @@ pub fn run_member(mut config: MemberConfig, log: Log) -> ProcessExit {
             None,
             &mut process,
         ));
-        match ran.map_err(|error| error.to_string()).flatten() {
+        match ran.map_err(ServeError::Runtime).flatten() {
             Ok(RunOutcome::Exit(end)) => return end,
             Ok(RunOutcome::Restart)
                 if process.disk_metrics.repair.record_restart() <= REPAIR_RESTARTS_MAX =>
@@ -102,12 +100,12 @@ pub(crate) fn run_embedded(config: MemberConfig, log: Log, owner: EmbedderLink) 
             () = owner.run_until_killed() => Ok(RunOutcome::Exit(ProcessExit::Code(0))),
         }
     });
-    match served.map_err(|error| error.to_string()).flatten() {
+    match served.map_err(ServeError::Runtime).flatten() {
         Ok(RunOutcome::Exit(_)) => {}
-        Ok(RunOutcome::Restart) => owner.report_failure(RESTART_REQUIRED),
+        Ok(RunOutcome::Restart) => owner.report_failure(RunError::RestartRequired),
         Err(error) => {
             fatal(&log, &error);
-            owner.report_failure(&error);
+            owner.report_failure(RunError::Failed(error.into()));
         }
     }
 }
@@ -118,15 +116,17 @@ pub async fn serve_member(config: Rc<MemberConfig>, log: Rc<Log>) -> ProcessExit
     match run_once(config, Rc::clone(&log), None, &mut ProcessState::default()).await {
         Ok(RunOutcome::Exit(end)) => end,
         Ok(RunOutcome::Restart) => {
-            log.line(Level::Fatal, None, "server stopped", &[("error", RESTART_REQUIRED.into())]);
+            let error = RunError::RestartRequired.to_string();
+            log.line(Level::Fatal, None, "server stopped", &[("error", (&error).into())]);
             ProcessExit::Code(1)
         }
         Err(error) => fatal(&log, &error),
     }
 }
 
-fn fatal(log: &Log, error: &str) -> ProcessExit {
-    let fields = [("error", error.into()), ("stacktrace", "".into())];
+fn fatal(log: &Log, error: &ServeError) -> ProcessExit {
+    let error = error.to_string();
+    let fields = [("error", (&error).into()), ("stacktrace", "".into())];
     log.line(Level::Fatal, None, "discovery failed", &fields);
     ProcessExit::Code(1)
 }
@@ -138,20 +138,20 @@ async fn run_once(
     log: Rc<Log>,
     owner: Option<&EmbedderLink>,
     process: &mut ProcessState,
-) -> Result<RunOutcome, String> {
+) -> Result<RunOutcome, ServeError> {
     const CANCELLED: RunOutcome = RunOutcome::Exit(ProcessExit::Code(0));
     let started = Instant::now();
     let mut trigger = ShutdownTrigger { owner, signals: &mut process.signals };
     // The default action of a signal terminates a starting process, unless it is PID 1 of a
     // container or has already installed handlers.
     if std::process::id() == 1 {
-        trigger.catch_signals().map_err(|error| error.to_string())?;
+        trigger.catch_signals().map_err(ServeError::Runtime)?;
     }
     // Running without locked memory is better than not running.
     if config.locks_memory
-        && let Err(error) = runtime::lock_memory()
+        && let Err(error) = runtime::lock_all_memory()
     {
-        log.warn("memory is not locked", &[("error", (&error).into())]);
+        log.warn("memory is not locked", &[("error", (&error.to_string()).into())]);
     }
     let (listeners, tls, mut dialer) = Listeners::open(&config, &log).await?;
     if let Some(owner) = owner {
@@ -165,7 +165,7 @@ async fn run_once(
         _ = trigger.requested() => return Ok(CANCELLED),
     };
     let OpenedMember { core, config, .. } = &member;
-    let _audit_log = core.start_audit_log(config).map_err(|error| error.to_string())?;
+    let _audit_log = core.start_audit_log(config)?;
     member.start(&tls)?;
     member.start_corruption_checks(process.has_restarted).await?;
     let (stop, stopped) = watch::channel(false);
@@ -183,7 +183,7 @@ async fn run_once(
     }
     // Install the signal handlers before logging "serving client traffic": operators may stop the
     // server as soon as they see that line.
-    trigger.catch_signals().map_err(|error| error.to_string())?;
+    trigger.catch_signals().map_err(ServeError::Runtime)?;
     let addresses = client_listeners.serve();
     match owner {
         Some(owner) => owner.report_serving(addresses),
@@ -191,5 +191,5 @@ async fn run_once(
     }
     shutdown::run_until_stopped(core, config, &stop, trigger)
         .await
-        .map_err(|error| error.to_string())
+        .map_err(ServeError::RestartMarkers)
 }

@@ -223,7 +223,7 @@ impl Cluster {
             all.map(|(index, member)| format!("n{index}={}", member.peer_port.url())).collect();
         let Member { client_port, peer_port, .. } = &self.members[member];
         let dir = self.dir.path().display();
-        let server = Server::start([
+        let server = Server::start_with_flags([
             format!("--name=n{member}"),
             format!("--data-dir={dir}/n{member}"),
             format!("--log-outputs={dir}/n{member}.log"),
@@ -256,7 +256,7 @@ impl Cluster {
 impl Member {
     fn wait_ready(&mut self) -> Result<(), Error> {
         if let Some(server) = &mut self.server {
-            server.wait_ready(START_TIMEOUT)?;
+            server.wait_until_ready(START_TIMEOUT)?;
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use norn_server::config::{MemberConfig, file};
 fn config(args: &[&str], env: &[(&str, &str)]) -> Result<MemberConfig, FlagsError> {
     let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
     let env = env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-    Ok(MemberConfig::new(&parse(&args, env)?).unwrap())
+    Ok(MemberConfig::from_flags(&parse(&args, env)?).unwrap())
 }
 
 #[test]
@@ -23,7 +23,7 @@ fn flags_variables_and_file_keys_set_the_successor() {
     for config in [
         config(&args, &[]).unwrap(),
         config(&[], &env).unwrap(),
-        MemberConfig::new(&file::read(yaml).unwrap()).unwrap(),
+        MemberConfig::from_flags(&file::read(yaml).unwrap()).unwrap(),
     ] {
         assert!(config.gates.is_on("InitialCorruptCheck"));
         assert_eq!(config.catch_up_entries, 7);

@@ -80,17 +80,18 @@ pub(super) fn run(mut rng: Rng, steps: &mut Vec<String>) -> Check {
         let padded = format!("{}{text}", space(&mut rng));
         let mut rest = padded.as_bytes();
         while !rest.is_empty() {
-            require_eq!(splitter.next_value(), Ok(None));
+            require_eq!(splitter.next_json(), Ok(None));
             let len = draw_size(&mut rng, rest.len());
             splitter.push(&rest[..len]);
             rest = &rest[len..];
         }
-        let value = splitter.next_value()?.ok_or("the request is not complete")?;
+        let value = splitter.next_json().map_err(|error| error.to_string())?;
+        let value = value.ok_or("the request is not complete")?;
         require_eq!((value.as_bytes(), splitter.buffered_len()), (text.as_bytes(), 0));
         let types = MethodTypes::lookup(method.0, method.1).ok_or("an unknown method")?;
-        require_eq!(json::decode(&types.question, &value).ok().map(Vec::from), expected);
+        require_eq!(json::to_protobuf(&types.question, &value).ok().map(Vec::from), expected);
     }
-    require_eq!(splitter.last_value(), Ok(None));
+    require_eq!(splitter.last_json(), Ok(None));
     (0..4).try_for_each(|_| check_syntax(&mut rng, steps))
 }
 
@@ -108,7 +109,7 @@ fn check_syntax(rng: &mut Rng, steps: &mut Vec<String>) -> Check {
     let expected = reference.next().and_then(Result::ok).map(|_| &text[..reference.byte_offset()]);
     let mut splitter = JsonSplitter::default();
     splitter.push(&text);
-    let value = splitter.last_value().ok().flatten();
+    let value = splitter.last_json().ok().flatten();
     require_eq!(value.as_ref().map(|value| value.as_bytes()), expected);
     Ok(())
 }

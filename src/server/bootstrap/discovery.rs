@@ -22,6 +22,27 @@ use crate::platform::runtime::time;
 const MAX_BACKOFF: Duration = Duration::from_secs(256);
 const RETRIES_MAX: u32 = 8;
 
+/// Why the initial members were not found. The messages are etcd's.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DiscoveryError {
+    #[error(transparent)]
+    Dns(#[from] norn_dns::DiscoveryError),
+    #[error("cannot find local etcd member {name:?} in SRV records")]
+    NotInRecords { name: String },
+    #[error(transparent)]
+    Registry(#[from] norn_client::Error),
+    #[error("discovery: too many retries")]
+    TooManyRetries,
+    #[error("discovery: size key not found")]
+    NoSize,
+    #[error("discovery: size key is bad")]
+    InvalidSize,
+    #[error("discovery: cluster is full")]
+    ClusterFull,
+    #[error(transparent)]
+    InvalidMembers(#[from] norn_go::urls::ClusterError),
+}
+
 /// Returns the configuration with the initial cluster filled in.
 ///
 /// # Errors
@@ -29,7 +50,7 @@ const RETRIES_MAX: u32 = 8;
 pub async fn resolve_initial_cluster(
     config: &MemberConfig,
     log: &Rc<Log>,
-) -> Result<MemberConfig, String> {
+) -> Result<MemberConfig, DiscoveryError> {
     let (text, token) = match &config.discovery {
         Discovery::Flags => return Ok(config.clone()),
         Discovery::Domain { domain, service_name } => {
@@ -40,7 +61,7 @@ pub async fn resolve_initial_cluster(
         }
     };
     Ok(MemberConfig {
-        initial_cluster: norn_go::urls::parse_initial_cluster(&text)?,
+        initial_cluster: norn_go::urls::parse_cluster(&text)?,
         initial_cluster_text: text,
         token,
         ..config.clone()
@@ -52,8 +73,8 @@ async fn discover_from_dns(
     domain: &str,
     service_name: &str,
     log: &Rc<Log>,
-) -> Result<String, String> {
-    let targets = norn_dns::targets("etcd-server", service_name, domain)?;
+) -> Result<String, DiscoveryError> {
+    let targets = norn_dns::discover("etcd-server", service_name, domain)?;
     let (mut members, mut unnamed, mut has_own) = (Vec::new(), 0, false);
     for (scheme, target) in targets {
         let host = match target.host.parse::<IpAddr>() {
@@ -81,7 +102,7 @@ async fn discover_from_dns(
         members.push(format!("{name}={url}"));
     }
     if !has_own {
-        return Err(format!("cannot find local etcd member {:?} in SRV records", config.name));
+        return Err(DiscoveryError::NotInRecords { name: config.name.clone() });
     }
     Ok(members.join(","))
 }
@@ -97,7 +118,7 @@ impl DiscoveryClient<'_> {
         format!("/_etcd/registry/{}/{rest}", self.registry.token)
     }
 
-    async fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, String> {
+    async fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, DiscoveryError> {
         let mut wait = Duration::from_secs(1);
         for _ in 0..RETRIES_MAX {
             if let Ok(reply) = self.cluster.call(&method::RANGE, request).await {
@@ -106,19 +127,19 @@ impl DiscoveryClient<'_> {
             time::sleep(wait).await;
             wait = (wait * 2).min(MAX_BACKOFF);
         }
-        Err("discovery: too many retries".to_owned())
+        Err(DiscoveryError::TooManyRetries)
     }
 
-    async fn size(&self) -> Result<usize, String> {
+    async fn size(&self) -> Result<usize, DiscoveryError> {
         let key = self.key("_config/size").into();
         let reply = self.range(&pb::RangeRequest { key, ..Default::default() }).await?;
-        let size = reply.kvs.first().ok_or("discovery: size key not found")?;
+        let size = reply.kvs.first().ok_or(DiscoveryError::NoSize)?;
         let size = std::str::from_utf8(&size.value).ok().and_then(|text| text.trim().parse().ok());
-        size.filter(|size| *size > 0).ok_or_else(|| "discovery: size key is bad".to_owned())
+        size.filter(|size| *size > 0).ok_or(DiscoveryError::InvalidSize)
     }
 
     /// The registered members in order: the id in hexadecimal, and `name=url`.
-    async fn members(&self) -> Result<Vec<(String, String)>, String> {
+    async fn members(&self) -> Result<Vec<(String, String)>, DiscoveryError> {
         let prefix = self.key("members/");
         let request = pb::RangeRequest {
             // `0` is the character after `/`, so this key ends the range of all keys with the
@@ -141,7 +162,7 @@ async fn discover_from_registry(
     config: &MemberConfig,
     registry: &Registry,
     log: &Rc<Log>,
-) -> Result<String, String> {
+) -> Result<String, DiscoveryError> {
     let endpoints = registry.endpoints.join(",");
     log.info("Bootstrapping cluster using v3 discovery", &[("endpoints", (&endpoints).into())]);
     let discovery = DiscoveryClient { registry, cluster: RegistryClient::new(registry).await? };
@@ -152,7 +173,7 @@ async fn discover_from_registry(
         |members: &[(String, String)]| members.iter().take(size).any(|(id, _)| *id == own_id);
     let mut members = discovery.members().await?;
     if members.len() >= size && !is_registered(&members) {
-        return Err("discovery: cluster is full".to_owned());
+        return Err(DiscoveryError::ClusterFull);
     }
     if !is_registered(&members) {
         let urls = config.advertise_peer_urls.iter().map(|url| format!("{}={url}", config.name));
@@ -176,7 +197,7 @@ async fn discover_from_registry(
         members = discovery.members().await?;
     }
     if !is_registered(&members) {
-        return Err("discovery: cluster is full".to_owned());
+        return Err(DiscoveryError::ClusterFull);
     }
     let initial_members: Vec<String> =
         members.into_iter().take(size).map(|(_, text)| text).collect();

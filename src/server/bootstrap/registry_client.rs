@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use norn_client::method::Method;
-use norn_client::{Client, Options};
+use norn_client::{Client, Error, Options};
 use prost::Message;
 
 use crate::config::discovery::Registry;
@@ -18,7 +18,7 @@ pub struct RegistryClient(Client);
 impl RegistryClient {
     /// # Errors
     /// A TLS file cannot be used, or the user and password are refused.
-    pub async fn new(registry: &Registry) -> Result<RegistryClient, String> {
+    pub async fn new(registry: &Registry) -> Result<RegistryClient, Error> {
         let mut options = Options::new(registry.endpoints.as_slice())
             .runtime(Arc::new(LocalClientRuntime::new(runtime::seed())))
             .tls(client_tls(&registry.tls))
@@ -27,8 +27,8 @@ impl RegistryClient {
         if let Some((name, password)) = &registry.user {
             options = options.user(name, password);
         }
-        let client = options.client().map_err(|error| error.to_string())?;
-        client.authenticate().await.map_err(|error| error.to_string())?;
+        let client = options.client()?;
+        client.authenticate().await?;
         Ok(RegistryClient(client))
     }
 
@@ -40,8 +40,8 @@ impl RegistryClient {
         &self,
         method: &Method<Q, R>,
         request: &Q,
-    ) -> Result<R, String> {
-        self.0.call(method, request).await.map_err(|error| error.to_string())
+    ) -> Result<R, Error> {
+        self.0.call(method, request).await
     }
 }
 

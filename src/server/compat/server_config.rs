@@ -150,14 +150,16 @@ fn convert(config: &ServerConfig) -> Rc<MemberConfig> {
 
 impl ServerConfig {
     pub fn new(values: &FlagValues) -> Result<ServerConfig, String> {
-        MemberConfig::new(values).map(to_old)
+        MemberConfig::from_flags(values).map(to_old).map_err(|error| error.to_string())
     }
 
     pub fn with_default_host(
         values: &FlagValues,
         machine: Option<IpAddr>,
     ) -> Result<ServerConfig, String> {
-        MemberConfig::with_default_host(values, machine).map(to_old)
+        MemberConfig::from_flags_with_host(values, machine)
+            .map(to_old)
+            .map_err(|error| error.to_string())
     }
 
     pub fn at(values: &FlagValues, machine: Option<IpAddr>) -> Result<ServerConfig, String> {

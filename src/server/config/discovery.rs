@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use norn_trust::KeyPairPaths;
 
+use super::error::ConfigError;
 use super::flags::FlagValues;
 use crate::connections::tls;
 
@@ -35,19 +36,17 @@ pub struct Registry {
 impl Discovery {
     /// # Errors
     /// The flags conflict or are incomplete. The message is etcd's.
-    pub fn read(values: &FlagValues) -> Result<Discovery, String> {
+    pub fn from_flags(values: &FlagValues) -> Result<Discovery, ConfigError> {
         let text = |name: &str| values.text(name).to_owned();
         let (token, endpoints) = (text("discovery-token"), text("discovery-endpoints"));
         let domain = text("discovery-srv");
         let is_listed = values.is_set("initial-cluster") && !text("initial-cluster").is_empty();
         let ways = [is_listed, !domain.is_empty(), !endpoints.is_empty()];
         if ways.into_iter().filter(|way| *way).count() > 1 {
-            return Err("multiple discovery or bootstrap flags are set. Choose one of \
-                        \"initial-cluster\", \"discovery-endpoints\" or \"discovery-srv\""
-                .to_owned());
+            return Err(ConfigError::ConflictingDiscovery);
         }
         if token.is_empty() != endpoints.is_empty() {
-            return Err("both --discovery-token and --discovery-endpoints must be set".to_owned());
+            return Err(ConfigError::IncompleteDiscovery);
         }
         if !domain.is_empty() {
             return Ok(Discovery::Domain { domain, service_name: text("discovery-srv-name") });
@@ -57,7 +56,7 @@ impl Discovery {
         }
         let is_plain = values.bool("discovery-insecure-transport");
         let endpoint = |endpoint: &str| match endpoint.trim() {
-            "" => Err("--discovery-endpoints must not contain empty endpoints".to_owned()),
+            "" => Err(ConfigError::EmptyDiscoveryEndpoint),
             url if url.contains("://") => Ok(url.to_owned()),
             address if is_plain => Ok(format!("http://{address}")),
             address => Ok(format!("https://{address}")),
@@ -87,15 +86,15 @@ mod tests {
     use super::*;
     use crate::config::flags;
 
-    fn read(list: &[&str]) -> Result<Discovery, String> {
+    fn read(list: &[&str]) -> Result<Discovery, ConfigError> {
         let args: Vec<String> = list.iter().map(|a| (*a).to_owned()).collect();
-        Discovery::read(&flags::parse(&args, []).unwrap())
+        Discovery::from_flags(&flags::parse(&args, []).unwrap())
     }
 
     #[test]
     fn conflicting_or_incomplete_discovery_flags_are_rejected() {
-        assert_eq!(read(&["--initial-cluster=a=http://a:1"]), Ok(Discovery::Flags));
-        let error = |list: &[&str]| read(list).unwrap_err();
+        assert_eq!(read(&["--initial-cluster=a=http://a:1"]).unwrap(), Discovery::Flags);
+        let error = |list: &[&str]| read(list).unwrap_err().to_string();
         assert!(error(&["--discovery-token=t"]).starts_with("both --discovery-token"));
         assert!(error(&["--discovery-endpoints=a:1"]).starts_with("both --discovery-token"));
         let both = ["--discovery-srv=example.com", "--initial-cluster=a=http://a:1"];

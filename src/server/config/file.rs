@@ -284,8 +284,11 @@ fn as_integer(number: &serde_json::Number) -> Option<i64> {
 fn check(flag: &Flag, text: &str) -> Result<(), ConfigFileError> {
     let mut urls = text.split(',').map(str::trim).filter(|url| !url.is_empty());
     let checked = match flag.kind {
-        FlagKind::Urls => urls.try_for_each(url::check),
-        FlagKind::Origins => urls.filter(|url| *url != "*").try_for_each(url::check),
+        FlagKind::Urls => urls.try_for_each(url::validate).map_err(|error| error.to_string()),
+        FlagKind::Origins => urls
+            .filter(|url| *url != "*")
+            .try_for_each(url::validate)
+            .map_err(|error| error.to_string()),
         FlagKind::Enum(allowed)
             if !allowed.contains(&text) && flag.name == "max-cluster-version" =>
         {
@@ -300,7 +303,9 @@ fn check(flag: &Flag, text: &str) -> Result<(), ConfigFileError> {
             .map(drop)
             .map_err(|error| format!("invalid value {text:?}: {error}")),
         _ if flag.name == "feature-gates" => {
-            return super::flags::feature_gates(text).map(drop).map_err(ConfigFileError::Verify);
+            return super::flags::parse_feature_gates(text)
+                .map(drop)
+                .map_err(|error| ConfigFileError::Verify(error.to_string()));
         }
         _ => Ok(()),
     };

@@ -8,12 +8,14 @@ mod deprecated;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use norn_go::{parse_bool, parse_duration_ns, parse_int, parse_uint, quote};
+use norn_go::{parse_boolean, parse_duration_ns, parse_int, parse_uint, quote};
 
 pub(super) use self::deprecated::DeprecatedFlag;
+use super::error::GateError;
 use super::flag_defaults::IGNORED;
 pub(crate) use super::flag_defaults::flag;
 pub use super::flag_defaults::{FLAGS, Flag, FlagKind, GATES};
+use super::memory_budget::{self, BudgetError};
 use norn_go::urls as url;
 
 #[doc(hidden)]
@@ -86,7 +88,7 @@ impl FlagValues {
     }
 
     pub fn bool(&self, name: &str) -> bool {
-        parse_bool(self.text(name)).unwrap_or(false)
+        parse_boolean(self.text(name)).unwrap_or(false)
     }
 
     pub fn uint(&self, name: &str) -> u64 {
@@ -322,30 +324,46 @@ fn read_variable(values: &mut FlagValues, variable: &str, value: String) -> Resu
     Ok(())
 }
 
-fn check(flag: &Flag, value: &str) -> Result<(), String> {
+/// Why the value of a flag is rejected.
+#[derive(Debug, thiserror::Error)]
+enum ValueError {
+    #[error("parse error")]
+    Malformed,
+    #[error("invalid value \"{0}\"")]
+    NotAllowed(String),
+    #[error("must be 3.5, 3.6 or 3.7")]
+    ClusterVersion,
+    #[error(transparent)]
+    Budget(#[from] BudgetError),
+    #[error(transparent)]
+    Gates(#[from] GateError),
+    #[error(transparent)]
+    Url(#[from] url::UrlError),
+}
+
+fn check(flag: &Flag, value: &str) -> Result<(), ValueError> {
     if flag.name == "feature-gates" {
-        return feature_gates(value).map(drop);
+        return Ok(parse_feature_gates(value).map(drop)?);
     }
-    let parse_error = || "parse error".to_owned();
+
     match flag.kind {
         FlagKind::Text if flag.name == "memory-budget" => {
-            super::memory_budget::parse(value).map(drop).map_err(|error| error.to_string())
+            Ok(memory_budget::parse(value).map(drop)?)
         }
         FlagKind::Text => Ok(()),
-        FlagKind::Bool => parse_bool(value).map(drop).map_err(|_| parse_error()),
-        FlagKind::Uint => parse_uint(value).map(drop).ok_or_else(parse_error),
-        FlagKind::Int => parse_int(value).map(drop).ok_or_else(parse_error),
-        FlagKind::Duration => parse_duration_ns(value).map(drop).ok_or_else(parse_error),
+        FlagKind::Bool => parse_boolean(value).map(drop).map_err(|_| ValueError::Malformed),
+        FlagKind::Uint => parse_uint(value).map(drop).ok_or(ValueError::Malformed),
+        FlagKind::Int => parse_int(value).map(drop).ok_or(ValueError::Malformed),
+        FlagKind::Duration => parse_duration_ns(value).map(drop).ok_or(ValueError::Malformed),
         FlagKind::Enum(allowed) if allowed.contains(&value) => Ok(()),
-        FlagKind::Enum(_) if flag.name == "max-cluster-version" => {
-            Err("must be 3.5, 3.6 or 3.7".into())
-        }
-        FlagKind::Enum(_) => Err(format!("invalid value \"{value}\"")),
+        FlagKind::Enum(_) if flag.name == "max-cluster-version" => Err(ValueError::ClusterVersion),
+        FlagKind::Enum(_) => Err(ValueError::NotAllowed(value.to_owned())),
         FlagKind::Urls | FlagKind::Origins if value.is_empty() => Ok(()),
-        FlagKind::Urls => split_urls(value).iter().try_for_each(|url| url::check(url)),
-        FlagKind::Origins => {
-            split_urls(value).iter().filter(|url| *url != "*").try_for_each(|url| url::check(url))
-        }
+        FlagKind::Urls => split_urls(value).iter().try_for_each(|url| Ok(url::validate(url)?)),
+        FlagKind::Origins => split_urls(value)
+            .iter()
+            .filter(|url| *url != "*")
+            .try_for_each(|url| Ok(url::validate(url)?)),
     }
 }
 
@@ -357,18 +375,20 @@ fn split_urls(text: &str) -> Vec<String> {
     urls
 }
 
-pub fn feature_gates(text: &str) -> Result<BTreeMap<String, bool>, String> {
+pub fn parse_feature_gates(text: &str) -> Result<BTreeMap<String, bool>, GateError> {
     let mut gates = BTreeMap::new();
     for pair in text.split(',').filter(|pair| !pair.is_empty()) {
         let Some((name, value)) = pair.split_once('=') else {
-            return Err(format!("missing bool value for {pair}"));
+            return Err(GateError::MissingValue { name: pair.to_owned() });
         };
         if !GATES.contains(&name) {
-            return Err(format!("unrecognized feature gate: {name}"));
+            return Err(GateError::Unknown { name: name.to_owned() });
         }
-        let value = value
-            .parse()
-            .map_err(|error| format!("invalid value of {name}={value}, err: {error}"))?;
+        let value = value.parse().map_err(|source| GateError::InvalidValue {
+            name: name.to_owned(),
+            value: value.to_owned(),
+            source,
+        })?;
         gates.insert(name.to_owned(), value);
     }
     Ok(gates)

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use super::error::GateError;
+
 /// The stage of a feature. `AllAlpha` and `AllBeta` switch all features of their stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
@@ -56,8 +58,8 @@ impl Gates {
     /// # Errors
     /// `--feature-gates` names an unknown gate, or a gate without the one that it requires. The
     /// message is etcd's.
-    pub fn read(text: &str) -> Result<Gates, String> {
-        let given = super::flags::feature_gates(text)?;
+    pub fn parse(text: &str) -> Result<Gates, GateError> {
+        let given = super::flags::parse_feature_gates(text)?;
         let all = |name: &str| given.get(name).copied();
         let is_on = |gate: &Gate| {
             given.get(gate.name).copied().or(match gate.stage {
@@ -71,10 +73,7 @@ impl Gates {
             if let Some(required) = gate.requires.filter(|_| gates[gate.name])
                 && !gates[required]
             {
-                let name = gate.name;
-                return Err(format!(
-                    "enabling feature gate {name} requires enabling feature gate {required}"
-                ));
+                return Err(GateError::Requires { name: gate.name, required });
             }
         }
         Ok(Gates(gates))
@@ -91,12 +90,17 @@ mod tests {
 
     #[test]
     fn explicit_gate_overrides_all_alpha_and_all_beta() {
-        let gates = Gates::read("AllAlpha=true,CompactHashCheck=false").unwrap();
+        let gates = Gates::parse("AllAlpha=true,CompactHashCheck=false").unwrap();
         assert!(gates.is_on("InitialCorruptCheck") && !gates.is_on("CompactHashCheck"));
         assert!(gates.is_on("FastLeaseKeepAlive"));
-        assert!(!Gates::read("AllBeta=false").unwrap().is_on("FastLeaseKeepAlive"));
-        assert!(Gates::read("LeaseCheckpointPersist=true").unwrap_err().contains("requires"));
-        assert!(Gates::read("LeaseCheckpointPersist=true,LeaseCheckpoint=true").is_ok());
+        assert!(!Gates::parse("AllBeta=false").unwrap().is_on("FastLeaseKeepAlive"));
+        assert!(
+            Gates::parse("LeaseCheckpointPersist=true")
+                .unwrap_err()
+                .to_string()
+                .contains("requires")
+        );
+        assert!(Gates::parse("LeaseCheckpointPersist=true,LeaseCheckpoint=true").is_ok());
     }
 
     #[test]

@@ -3,12 +3,12 @@
 use norn_trust::KeyPairPaths;
 
 use super::flags::FlagValues;
-use crate::connections::tls::{Options, TlsVersions};
+use crate::connections::tls::{Options, OptionsError, TlsVersions};
 
 impl Options {
     /// # Errors
     /// The client TLS flags conflict or are incomplete.
-    pub fn from_client_flags(values: &FlagValues) -> Result<Options, String> {
+    pub fn for_clients(values: &FlagValues) -> Result<Options, OptionsError> {
         Options {
             own: pair(values, "cert-file", "key-file"),
             dialling: pair(values, "client-cert-file", "client-key-file"),
@@ -24,7 +24,7 @@ impl Options {
 
     /// # Errors
     /// The peer TLS flags conflict or are incomplete.
-    pub fn from_peer_flags(values: &FlagValues) -> Result<Options, String> {
+    pub fn for_peers(values: &FlagValues) -> Result<Options, OptionsError> {
         Options {
             own: pair(values, "peer-cert-file", "peer-key-file"),
             dialling: pair(values, "peer-client-cert-file", "peer-client-key-file"),
@@ -40,22 +40,21 @@ impl Options {
         .with_shared_flags(values)
     }
 
-    fn with_shared_flags(mut self, values: &FlagValues) -> Result<Options, String> {
+    fn with_shared_flags(mut self, values: &FlagValues) -> Result<Options, OptionsError> {
         if !self.allowed_cns.is_empty() && !self.allowed_hostnames.is_empty() {
-            return Err(format!(
-                "AllowedCNs and AllowedHostnames are mutually exclusive (cns=[{}], hostnames=[{}])",
-                quoted(&self.allowed_cns),
-                quoted(&self.allowed_hostnames)
-            ));
+            return Err(OptionsError::ConflictingNames {
+                common_names: self.allowed_cns,
+                hostnames: self.allowed_hostnames,
+            });
         }
         self.auto_years = values.uint("self-signed-cert-validity");
         if self.is_auto && self.own.is_empty() && self.auto_years == 0 {
-            return Err("selfSignedCertValidity is invalid,it should be greater than 0".into());
+            return Err(OptionsError::ZeroValidity);
         }
         let (min, max) = (values.text("tls-min-version"), values.text("tls-max-version"));
         self.versions = TlsVersions::read(min, max)?;
         self.suites = values.list("cipher-suites");
-        self.check_suites()?;
+        self.validate_suites()?;
         Ok(self)
     }
 }
@@ -64,17 +63,13 @@ fn pair(values: &FlagValues, cert: &str, key: &str) -> KeyPairPaths {
     KeyPairPaths { cert: values.text(cert).to_owned(), key: values.text(key).to_owned() }
 }
 
-fn quoted(list: &[String]) -> String {
-    list.iter().map(|part| format!("{part:?}")).collect::<Vec<_>>().join(" ")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn options(flags: &[&str]) -> Result<Options, String> {
+    fn options(flags: &[&str]) -> Result<Options, OptionsError> {
         let args: Vec<String> = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        Options::from_peer_flags(&crate::config::flags::parse(&args, []).unwrap())
+        Options::for_peers(&crate::config::flags::parse(&args, []).unwrap())
     }
 
     #[test]
@@ -98,7 +93,7 @@ mod tests {
                 "AllowedCNs and AllowedHostnames are mutually exclusive (cns=[\"a\" \"b\"], hostnames=[\"c\"])",
             ),
         ] {
-            assert_eq!(options(flags).unwrap_err(), text);
+            assert_eq!(options(flags).unwrap_err().to_string(), text);
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Distributed tracing options, from the flags.
 
+use super::error::ConfigError;
 use super::exporter_variables::ExporterVariables;
 use super::flags::FlagValues;
 
@@ -25,16 +26,14 @@ impl TracingConfig {
     ///
     /// # Errors
     /// A value is out of range. The message is etcd's.
-    pub fn read(values: &FlagValues) -> Result<Option<TracingConfig>, String> {
+    pub fn from_flags(values: &FlagValues) -> Result<Option<TracingConfig>, ConfigError> {
         if !values.bool("enable-distributed-tracing") {
             return Ok(None);
         }
-        let invalid = |what| format!("distributed tracing configurition is not valid: ({what})");
+
         let rate = match values.int("distributed-tracing-sampling-rate") {
-            ..0 => return Err(invalid("tracing sampling rate must be positive")),
-            rate if rate > MILLION => {
-                return Err(invalid("tracing sampling rate must be less than 1000000"));
-            }
+            ..0 => return Err(ConfigError::NegativeSamplingRate),
+            rate if rate > MILLION => return Err(ConfigError::SamplingRateTooHigh),
             rate => rate as u32,
         };
         let address = values.text("distributed-tracing-address");

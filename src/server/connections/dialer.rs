@@ -42,9 +42,13 @@ pub struct Dialer {
 
 impl Dialer {
     /// # Errors
-    /// A message for the operator: see [`PeerTlsConnector::new`].
-    pub fn new(options: &tls::Options) -> Result<Dialer, String> {
-        Ok(Dialer { tls: PeerTlsConnector::new(options)?, links: Arc::default(), local: None })
+    /// See [`PeerTlsConnector::from_options`].
+    pub fn from_options(options: &tls::Options) -> Result<Dialer, tls::SetupError> {
+        Ok(Dialer {
+            tls: PeerTlsConnector::from_options(options)?,
+            links: Arc::default(),
+            local: None,
+        })
     }
 
     /// Makes a dialer that refuses members whose link is cut.

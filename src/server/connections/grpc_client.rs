@@ -98,7 +98,7 @@ impl GrpcClient {
         keepalive: UpstreamKeepalive,
         response_bytes_max: usize,
         log: Rc<Log>,
-    ) -> Result<GrpcClient, String> {
+    ) -> Result<GrpcClient, Error> {
         // Zero means never.
         let every = if keepalive.every.is_zero() { Duration::MAX } else { keepalive.every };
         let mut options = Options::new(urls)
@@ -111,7 +111,7 @@ impl GrpcClient {
         if keepalive.without_calls {
             options = options.keep_alive_always();
         }
-        let client = options.client().map_err(|error| error.to_string())?;
+        let client = options.client()?;
         let (filter, failures) = (EndpointFilter::default(), LogThrottle::default());
         let client = RefCell::new(client.with_relay_filter(filter.clone()));
         Ok(GrpcClient { client, filter, next_endpoint: Cell::new(0), log, failures })

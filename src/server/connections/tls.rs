@@ -8,6 +8,7 @@ mod acceptor;
 mod allowed_names;
 mod auto_tls;
 mod connector;
+mod error;
 mod loader;
 mod member_address;
 mod monitor;
@@ -15,8 +16,9 @@ mod options;
 mod plain_or_tls;
 
 pub use acceptor::Acceptor;
-pub use auto_tls::with_self_signed_certificate;
+pub use auto_tls::ensure_certificate;
 pub use connector::PeerTlsConnector;
+pub use error::{OptionsError, SetupError};
 pub(crate) use monitor::{FileStatus, TlsMonitor};
 pub use options::Options;
 pub(crate) use options::TlsVersions;

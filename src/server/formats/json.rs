@@ -1,6 +1,7 @@
 //! Converts etcd's messages to JSON and back with protobuf's own mapping. Fields are named as in
 //! the `.proto` files, and empty fields are left out.
 
+mod error;
 pub mod message;
 pub mod tokens;
 pub(crate) mod transcoder;
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, SerializeOptions};
 
+pub use self::error::{DecodeError, EncodeError, Position, SyntaxError};
 use self::values::Json;
 
 #[doc(hidden)]
@@ -52,21 +54,23 @@ impl MethodTypes {
 ///
 /// # Errors
 /// A message for the client that names the first invalid field.
-pub fn decode(descriptor: &MessageDescriptor, json: &Json) -> Result<Bytes, String> {
-    Ok(message::parse_message(descriptor, json)?.encode_to_vec().into())
+pub fn to_protobuf(descriptor: &MessageDescriptor, json: &Json) -> Result<Bytes, DecodeError> {
+    Ok(message::read_message(descriptor, json)?.encode_to_vec().into())
 }
 
+/// Writes an encoded message as JSON.
+///
 /// # Errors
 /// The bytes are not a message of this type.
-pub fn encode(descriptor: &MessageDescriptor, message: Bytes) -> Result<String, String> {
-    let message =
-        DynamicMessage::decode(descriptor.clone(), message).map_err(|error| error.to_string())?;
+pub fn from_protobuf(
+    descriptor: &MessageDescriptor,
+    message: Bytes,
+) -> Result<String, EncodeError> {
+    let message = DynamicMessage::decode(descriptor.clone(), message)?;
     let mut out = Vec::new();
     let options = SerializeOptions::new().use_proto_field_name(true);
-    message
-        .serialize_with_options(&mut serde_json::Serializer::new(&mut out), &options)
-        .map_err(|error| error.to_string())?;
-    String::from_utf8(out).map_err(|error| error.to_string())
+    message.serialize_with_options(&mut serde_json::Serializer::new(&mut out), &options)?;
+    Ok(String::from_utf8(out)?)
 }
 
 /// Escapes JSON for a web page. Characters with a meaning in HTML occur only inside JSON strings,
@@ -98,11 +102,11 @@ mod tests {
         MethodTypes::lookup("etcdserverpb.KV", method).unwrap()
     }
 
-    fn decode_range(json: &str) -> Result<pb::RangeRequest, String> {
+    fn decode_range(json: &str) -> Result<pb::RangeRequest, DecodeError> {
         let mut values = JsonSplitter::default();
         values.push(json.as_bytes());
-        let json = values.last_value()?.expect("there is a value");
-        let message = decode(&kv_method_types("Range").question, &json)?;
+        let json = values.last_json().unwrap().expect("there is a value");
+        let message = to_protobuf(&kv_method_types("Range").question, &json)?;
         Ok(pb::RangeRequest::decode(message).unwrap())
     }
 
@@ -175,7 +179,11 @@ mod tests {
             (r#"{"x":"\ud800"}"#, "unexpected EOF"),
         ];
         for (json, text) in cases {
-            assert_eq!(decode_range(json), Err(format!("proto: {text}")), "{json}");
+            assert_eq!(
+                decode_range(json).unwrap_err().to_string(),
+                format!("proto: {text}"),
+                "{json}"
+            );
         }
     }
 
@@ -189,12 +197,13 @@ mod tests {
         };
         let reply =
             pb::RangeResponse { header: Some(header), kvs: vec![kv], more: false, count: 1 };
-        let json = encode(&kv_method_types("Range").answer, reply.encode_to_vec().into()).unwrap();
+        let json =
+            from_protobuf(&kv_method_types("Range").answer, reply.encode_to_vec().into()).unwrap();
         let expected = r#"{"header":{"cluster_id":"18446744073709551615","revision":"3"},"kvs":[{"key":"Zm9v","mod_revision":"3"}],"count":"1"}"#;
         assert_eq!(json, expected);
         let status = MethodTypes::lookup("etcdserverpb.Maintenance", "Status").unwrap();
         let reply = pb::StatusResponse { db_size: 5, ..Default::default() };
-        let json = encode(&status.answer, reply.encode_to_vec().into()).unwrap();
+        let json = from_protobuf(&status.answer, reply.encode_to_vec().into()).unwrap();
         assert_eq!(json, r#"{"dbSize":"5"}"#);
     }
 }

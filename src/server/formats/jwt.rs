@@ -19,6 +19,37 @@ pub use crate::compat::in_formats_jwt::*;
 
 const DEFAULT_TTL: Duration = Duration::from_secs(5 * 60);
 
+const INVALID: &str = "auth: invalid auth options: --auth-token";
+
+/// Why the options of `--auth-token=jwt` are rejected.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum JwtError {
+    #[error("{INVALID}: {option:?} has no value")]
+    MissingValue { option: String },
+    #[error("{INVALID}: there is no option {name:?}")]
+    UnknownOption { name: String },
+    #[error("{INVALID}: {0}")]
+    Ttl(#[source] go::DurationError),
+    #[error("{INVALID}: ttl must be above 0")]
+    ZeroTtl,
+    #[error(
+        "{INVALID}: sign-method={method:?}: it must be one of RS, PS, ES or HS with 256, 384 or \
+         512, or EdDSA"
+    )]
+    UnknownMethod { method: String },
+    #[error(transparent)]
+    File(#[from] norn_trust::LoadError),
+    #[error("{INVALID}: priv-key must name a file with the secret")]
+    NoSecret,
+    #[error("{INVALID}: pub-key or priv-key must name a file with a key")]
+    NoKey,
+    #[error("{INVALID}: {path} has no key for {method}")]
+    UnsuitableKey { path: String, method: String },
+    #[error("{INVALID}: pub-key does not match priv-key")]
+    KeyMismatch,
+}
+
 /// Algorithm of a signing method.
 #[derive(Clone, Copy)]
 enum SigningFamily {
@@ -116,46 +147,46 @@ impl JwtProvider {
     ///
     /// # Errors
     /// An option is wrong, or a key file does not fit the method.
-    pub fn read(flag: &str) -> Result<Option<JwtProvider>, String> {
+    pub fn from_flag(flag: &str) -> Result<Option<JwtProvider>, JwtError> {
         let mut options = flag.split(',');
         if options.next() != Some("jwt") {
             return Ok(None);
         }
-        let wrong = |what: String| format!("auth: invalid auth options: --auth-token: {what}");
+
         let (mut method, mut public, mut private, mut ttl) = ("", "", "", DEFAULT_TTL);
         for option in options {
-            let (name, value) =
-                option.split_once('=').ok_or_else(|| wrong(format!("{option:?} has no value")))?;
+            let (name, value) = option
+                .split_once('=')
+                .ok_or_else(|| JwtError::MissingValue { option: option.to_owned() })?;
             match name {
                 "sign-method" => method = value,
                 "pub-key" => public = value,
                 "priv-key" => private = value,
                 "ttl" => {
-                    ttl = go::parse_duration(value).map_err(wrong)?;
+                    ttl = go::parse_unsigned_duration(value).map_err(JwtError::Ttl)?;
                     if ttl.is_zero() {
-                        return Err(wrong("ttl must be above 0".to_owned()));
+                        return Err(JwtError::ZeroTtl);
                     }
                 }
-                _ => return Err(wrong(format!("there is no option {name:?}"))),
+                _ => return Err(JwtError::UnknownOption { name: name.to_owned() }),
             }
         }
-        let family = signing_family(method).ok_or_else(|| {
-            wrong(format!(
-                "sign-method={method:?}: it must be one of RS, PS, ES or HS with 256, 384 or 512, or EdDSA"
-            ))
-        })?;
+        let family = signing_family(method)
+            .ok_or_else(|| JwtError::UnknownMethod { method: method.to_owned() })?;
         // An empty file counts as missing, as in etcd. With an empty secret, every client could
         // sign tokens.
         let file = |path: &str| {
-            let read = (!path.is_empty()).then(|| norn_trust::read(path)).transpose();
+            let read = (!path.is_empty()).then(|| norn_trust::read_file(path)).transpose();
             read.map(|bytes| bytes.filter(|bytes| !bytes.is_empty()))
         };
         let (public_file, private_file) = (file(public)?, file(private)?);
-        let unfit = |path: &str| wrong(format!("{path} has no key for {method}"));
+        let unfit = |path: &str| JwtError::UnsuitableKey {
+            path: path.to_owned(),
+            method: method.to_owned(),
+        };
         let (signer, verifier) = match family {
             SigningFamily::Hmac(algorithm) => {
-                let secret = private_file
-                    .ok_or_else(|| wrong("priv-key must name a file with the secret".to_owned()))?;
+                let secret = private_file.ok_or(JwtError::NoSecret)?;
                 let key = hmac::Key::new(algorithm, &secret);
                 (Some(Signer::Hmac(key.clone())), Verifier::Hmac(key))
             }
@@ -166,23 +197,21 @@ impl JwtProvider {
                 let key = match (&public_file, &signer) {
                     (Some(file), _) => read_public(file).ok_or_else(|| unfit(public))?,
                     (None, Some(signer)) => signer.public(),
-                    (None, None) => {
-                        return Err(wrong(
-                            "pub-key or priv-key must name a file with a key".to_owned(),
-                        ));
-                    }
+                    (None, None) => return Err(JwtError::NoKey),
                 };
                 (signer, family.verifier(key))
             }
         };
         let tokens = JwtProvider { method: method.to_owned(), signer, verifier, ttl };
-        tokens.check_pair().map_err(|()| wrong("pub-key does not match priv-key".to_owned()))?;
+        tokens.check_pair()?;
         Ok(Some(tokens))
     }
 
-    fn check_pair(&self) -> Result<(), ()> {
+    fn check_pair(&self) -> Result<(), JwtError> {
         match self.sign(b"") {
-            Some(signature) if !self.is_valid_signature(b"", &signature) => Err(()),
+            Some(signature) if !self.is_valid_signature(b"", &signature) => {
+                Err(JwtError::KeyMismatch)
+            }
             _ => Ok(()),
         }
     }
@@ -350,7 +379,7 @@ mod tests {
             let (public, private) = write_key_pair(dir.path(), algorithm);
             for method in methods {
                 let read = |keys: &str| {
-                    JwtProvider::read(&format!("jwt,sign-method={method},{keys},ttl=1m"))
+                    JwtProvider::from_flag(&format!("jwt,sign-method={method},{keys},ttl=1m"))
                 };
                 let tokens =
                     read(&format!("pub-key={public},priv-key={private}")).unwrap().unwrap();
@@ -371,13 +400,13 @@ mod tests {
 
     #[test]
     fn invalid_jwt_options_are_explained() {
-        let error = |flag: &str| JwtProvider::read(flag).map(drop).unwrap_err();
+        let error = |flag: &str| JwtProvider::from_flag(flag).map(drop).unwrap_err().to_string();
         assert!(error("jwt").contains("sign-method"));
         assert!(error("jwt,sign-method=none").contains("it must be one of"));
         assert!(error("jwt,sign-method=RS256").contains("must name a file"));
         assert!(error("jwt,sign-method=RS256,pub-key=/none").contains("open /none"));
         assert!(error("jwt,sign-method=HS256,ttl=soon").contains("soon"));
-        assert!(JwtProvider::read("simple").unwrap().is_none());
+        assert!(JwtProvider::from_flag("simple").unwrap().is_none());
         let dir = tempfile::tempdir().unwrap();
         let empty = dir.path().join("empty");
         std::fs::write(&empty, "").unwrap();

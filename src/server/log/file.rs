@@ -31,12 +31,15 @@ impl Default for Rotation {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("invalid log rotation config: {0}")]
+pub struct RotationError(#[from] serde_json::Error);
+
 impl Rotation {
     /// # Errors
     /// The text is not valid JSON, or a field has the wrong type.
-    pub fn read(json: &str) -> Result<Rotation, String> {
-        let rotation: Rotation = serde_json::from_str(json)
-            .map_err(|error| format!("invalid log rotation config: {error}"))?;
+    pub fn read(json: &str) -> Result<Rotation, RotationError> {
+        let rotation: Rotation = serde_json::from_str(json)?;
         Ok(if rotation.maxsize == 0 { Rotation { maxsize: 100, ..rotation } } else { rotation })
     }
 }
@@ -223,6 +226,8 @@ mod tests {
         names.sort();
         assert_eq!(names.len(), 3, "{names:?}");
         assert_eq!(std::fs::metadata(&path).unwrap().len(), line.len() as u64);
-        assert!(Rotation::read("{").unwrap_err().starts_with("invalid log rotation config"));
+        assert!(
+            Rotation::read("{").unwrap_err().to_string().starts_with("invalid log rotation config")
+        );
     }
 }

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
-use norn_go::{parse_bool, parse_duration, parse_duration_ns, parse_int, parse_uint, quote};
+use norn_go::{parse_boolean, parse_duration_ns, parse_int, parse_uint, parse_unsigned_duration};
 
+use super::error::{FlagError, ProxyError, ValueError};
 use crate::config::flags::{Flag, FlagKind, nearest_of};
 
 /// A command's flag values, with defaults for those not given.
@@ -18,47 +19,41 @@ impl CommandFlags {
     /// Parses the flags of `start`.
     ///
     /// # Errors
-    /// A message for the user: an unknown flag, or a missing or invalid value.
-    pub fn parse(table: &'static [Flag], args: &[String]) -> Result<CommandFlags, String> {
+    /// An unknown flag, or a missing or invalid value.
+    pub fn parse(table: &'static [Flag], args: &[String]) -> Result<CommandFlags, FlagError> {
         let mut values: Vec<String> = table.iter().map(|flag| flag.default.to_owned()).collect();
         let mut args = args.iter();
         while let Some(arg) = args.next() {
             let flag_text =
-                arg.strip_prefix("--").ok_or_else(|| format!("unknown argument {arg:?}"))?;
+                arg.strip_prefix("--").ok_or_else(|| FlagError::UnknownArgument(arg.clone()))?;
             let (name, value) = match flag_text.split_once('=') {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => (flag_text, None),
             };
             let Some(index) = table.iter().position(|flag| flag.name == name) else {
                 let names = table.iter().map(|flag| flag.name);
-                let suggestion = nearest_of(name, names)
-                    .map(|suggestion| format!(" (did you mean --{suggestion}?)"));
-                return Err(format!("unknown flag: --{name}{}", suggestion.unwrap_or_default()));
+                let nearest = nearest_of(name, names);
+                return Err(FlagError::Unknown { name: name.to_owned(), nearest });
             };
+            let name = table[index].name;
             let value = match value {
                 Some(value) => value,
                 None if table[index].kind == FlagKind::Bool => "true".to_owned(),
-                None => args
-                    .next()
-                    .cloned()
-                    .ok_or_else(|| format!("flag needs an argument: --{name}"))?,
+                None => args.next().cloned().ok_or(FlagError::MissingValue { name })?,
             };
             let problem = match table[index].kind {
-                FlagKind::Bool => parse_bool(&value).err(),
+                FlagKind::Bool => parse_boolean(&value).err().map(ValueError::Bool),
                 FlagKind::Duration if parse_duration_ns(&value).is_none() => {
-                    parse_duration(&value).err()
+                    parse_unsigned_duration(&value).err().map(ValueError::Duration)
                 }
                 FlagKind::Int if parse_int(&value).is_none() && parse_uint(&value).is_none() => {
-                    Some("not a number".to_owned())
+                    Some(ValueError::Number)
                 }
-                FlagKind::Uint if parse_uint(&value).is_none() => Some("not a number".to_owned()),
+                FlagKind::Uint if parse_uint(&value).is_none() => Some(ValueError::Number),
                 _ => None,
             };
-            if let Some(problem) = problem {
-                let flag_text = quote(value.as_bytes());
-                return Err(format!(
-                    "invalid argument {flag_text} for \"--{name}\" flag: {problem}"
-                ));
+            if let Some(source) = problem {
+                return Err(FlagError::InvalidValue { name, value, source });
             }
             values[index] = value;
         }
@@ -81,7 +76,7 @@ impl CommandFlags {
     }
 
     pub fn bool(&self, name: &str) -> bool {
-        parse_bool(self.str(name)).unwrap_or(false)
+        parse_boolean(self.str(name)).unwrap_or(false)
     }
 
     /// A negative number counts as zero.
@@ -91,7 +86,7 @@ impl CommandFlags {
 
     /// A negative duration counts as zero.
     pub fn duration(&self, name: &str) -> Duration {
-        parse_duration(self.str(name)).unwrap_or_default()
+        parse_unsigned_duration(self.str(name)).unwrap_or_default()
     }
 }
 
@@ -127,7 +122,7 @@ pub fn run(
     (command, about): (&str, &str),
     table: &'static [Flag],
     args: &[String],
-    serve: impl FnOnce(CommandFlags) -> Result<(), String>,
+    serve: impl FnOnce(CommandFlags) -> Result<(), ProxyError>,
 ) -> i32 {
     let asks_for_help = |arg: &String| arg == "--help" || arg == "-h";
     let (arg, flag_text) = split_subcommand(table, args);
@@ -142,7 +137,8 @@ pub fn run(
             return 0;
         }
     }
-    match CommandFlags::parse(table, &flag_text).and_then(serve) {
+    let flags = CommandFlags::parse(table, &flag_text);
+    match flags.map_err(ProxyError::from).and_then(serve) {
         Ok(()) => 0,
         Err(error) => {
             eprintln!("Error: {error}");
@@ -162,7 +158,7 @@ mod tests {
         Flag { name: "max-send-bytes", kind: FlagKind::Uint, default: "7", help: "" },
     ];
 
-    fn parse(line: &str) -> Result<CommandFlags, String> {
+    fn parse(line: &str) -> Result<CommandFlags, FlagError> {
         let args = line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
         CommandFlags::parse(TABLE, &args)
     }
@@ -195,12 +191,12 @@ mod tests {
             ("--endpoints", "flag needs an argument: --endpoints"),
             ("x", "unknown argument \"x\""),
         ] {
-            assert_eq!(parse(line).unwrap_err(), text);
+            assert_eq!(parse(line).unwrap_err().to_string(), text);
         }
         for line in ["--retry-delay=soon", "--debug=maybe", "--max-send-bytes=-1"] {
             let (flag, value) = line.split_once('=').unwrap();
             let start = format!("invalid argument {value:?} for \"{flag}\" flag: ");
-            assert!(parse(line).unwrap_err().starts_with(&start), "{line}");
+            assert!(parse(line).unwrap_err().to_string().starts_with(&start), "{line}");
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Endpoints from the SRV records of a domain, for `nornd gateway` and `nornd grpc-proxy`.
 
-use norn_dns::targets;
-
+use super::error::ErrorKind;
 use crate::connections::dialer::Dialer;
 use crate::connections::tls;
 use crate::log::Log;
@@ -23,32 +22,33 @@ pub struct SrvDiscovery {
 ///
 /// # Errors
 /// The DNS query fails, or no endpoint is left.
-pub async fn discover(domain: &SrvDiscovery, log: &Log) -> Result<Vec<String>, String> {
-    let targets = targets("etcd-client", &domain.service_name, &domain.name)?;
+pub async fn discover(domain: &SrvDiscovery, log: &Log) -> Result<Vec<String>, ErrorKind> {
+    let targets = norn_dns::discover("etcd-client", &domain.service_name, &domain.name)?;
     let tls = tls::Options {
         trusted_ca_file: domain.trusted_ca_file.clone(),
         speaks_http2: true,
         ..tls::Options::default()
     };
-    let dialer = Dialer::new(&tls)?;
+    let dialer = Dialer::from_options(&tls)?;
     let mut found = Vec::new();
     for (scheme, target) in targets {
         let url = format!("{scheme}://{}:{}", target.host, target.port);
         let verdict = match (domain.allow_plaintext, scheme) {
             (true, _) => Ok(()),
-            (false, "https") => dialer.dial(&url).await.map(drop).map_err(|e| e.to_string()),
-            (false, _) => Err("it has no TLS".to_owned()),
+            (false, "https") => dialer.dial(&url).await.map(drop),
+            (false, _) => Err("it has no TLS".into()),
         };
         match verdict {
             Ok(()) => found.push(url),
             Err(error) => {
+                let error = error.to_string();
                 let fields = [("endpoint", (&url).into()), ("error", (&error).into())];
                 log.warn("ignoring discovered endpoint", &fields);
             }
         }
     }
     match found.is_empty() {
-        true => Err("no usable endpoint was found".to_owned()),
+        true => Err(ErrorKind::NoUsableEndpoint),
         false => Ok(found),
     }
 }

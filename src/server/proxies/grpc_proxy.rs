@@ -42,7 +42,11 @@ use crate::listener::ListenerContext;
 use crate::log::Log;
 use crate::platform::open_files;
 use crate::platform::runtime::{self, task, time};
+use crate::proxies::error::{ErrorKind, ProxyError};
 use crate::proxies::{command_flags, discovered_endpoints};
+
+#[doc(hidden)]
+pub use crate::compat::in_proxies_grpc_proxy::*;
 
 /// A running proxy.
 struct Proxy {
@@ -62,23 +66,24 @@ pub fn run(args: &[String]) -> i32 {
     let about = "Forwards calls to the members of a cluster, coalescing watches and caching reads";
     command_flags::run(("grpc-proxy", about), FLAGS, args, |flags| {
         let options = Options::from_flags(&flags)?;
-        let log = Log::new(if options.is_verbose { "debug" } else { "info" }, "json", "default")?;
+        let log =
+            Log::open(if options.is_verbose { "debug" } else { "info" }, "json", "default", None)?;
         log.run_non_blocking(|| runtime::block_on(serve(options, Rc::new(log.clone()))))
-            .map_err(|error| error.to_string())?
+            .map_err(ErrorKind::Runtime)?
     })
 }
 
 /// Serves with the flags of `grpc-proxy start`, on the runtime of the caller.
 ///
 /// # Errors
-/// A message for the operator: a flag is invalid, or the proxy cannot serve with it.
-pub async fn serve_with(flags: &[String], log: Rc<Log>) -> Result<(), String> {
+/// A flag is invalid, or the proxy cannot serve with it.
+pub async fn serve_with_flags(flags: &[String], log: Rc<Log>) -> Result<(), ProxyError> {
     let flags = command_flags::CommandFlags::parse(FLAGS, flags)?;
     serve(Options::from_flags(&flags)?, log).await
 }
 
 /// Serves until the process ends.
-async fn serve(mut options: Options, log: Rc<Log>) -> Result<(), String> {
+async fn serve(mut options: Options, log: Rc<Log>) -> Result<(), ProxyError> {
     if options.has_leasing_prefix {
         let text =
             "--experimental-leasing-prefix has no effect: the members serve linearizable reads";
@@ -93,11 +98,11 @@ async fn serve(mut options: Options, log: Rc<Log>) -> Result<(), String> {
     let url = format!("{}://{}", if is_secure { "https" } else { "http" }, options.listen);
     let dir = Path::new(&options.data_dir).join("fixtures").join("proxy");
     let urls = [url.clone()];
-    let to_clients = tls::with_self_signed_certificate(&options.listener_tls, &dir, &urls, &log)?;
-    let listener = ListenerContext::open(&url, ListenerKind::GrpcAndHttp, &to_clients).await?;
+    let to_clients = tls::ensure_certificate(&options.listener_tls, &dir, &urls, &log)?;
+    let listener = ListenerContext::bind(&url, ListenerKind::GrpcAndHttp, &to_clients).await?;
     if !options.metrics.is_empty() {
         let listener =
-            ListenerContext::open(&options.metrics, ListenerKind::Metrics, &to_clients).await?;
+            ListenerContext::bind(&options.metrics, ListenerKind::Metrics, &to_clients).await?;
         log.info("gRPC proxy listening for metrics", &[("address", (&options.metrics).into())]);
         task::spawn_local(connections::accept(Rc::clone(&proxy), listener, Rc::clone(&limiter)));
     }
@@ -111,7 +116,7 @@ async fn serve(mut options: Options, log: Rc<Log>) -> Result<(), String> {
     Ok(())
 }
 
-fn build_proxy(options: &mut Options, log: &Rc<Log>) -> Result<Proxy, String> {
+fn build_proxy(options: &mut Options, log: &Rc<Log>) -> Result<Proxy, ErrorKind> {
     let http_tls = tls::Options { speaks_http2: false, ..options.upstream_tls.clone() };
     let (keepalive, bytes_max) = (options.keepalive, options.response_bytes_max);
     let (tls, endpoints) = (&options.upstream_tls, &options.endpoints);
@@ -146,7 +151,7 @@ fn build_proxy(options: &mut Options, log: &Rc<Log>) -> Result<Proxy, String> {
         request_bytes_max: options.request_bytes_max,
         pprof_enabled: options.pprof_enabled,
         logs_calls: options.logs_calls,
-        http_dialer: Dialer::new(&http_tls)?,
+        http_dialer: Dialer::from_options(&http_tls)?,
         log: Rc::clone(log),
     })
 }

@@ -2,18 +2,24 @@
 //! one address.
 
 use std::cell::Cell;
+use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
 use norn_go::urls;
 
 use crate::config::flags::{Flag, FlagKind, flag};
+use crate::listener::ListenError;
 use crate::log::{Log, Value};
 use crate::platform::runtime::io::copy_bidirectional;
 use crate::platform::runtime::net::{Listener, Stream};
 use crate::platform::runtime::{self, task, time};
 use crate::proxies::command_flags::{self, CommandFlags};
 use crate::proxies::discovered_endpoints::{self, SrvDiscovery};
+use crate::proxies::error::{ErrorKind, FlagError, ProxyError};
+
+#[doc(hidden)]
+pub use crate::compat::in_proxies_tcp_gateway::*;
 
 /// Timeout for connecting to an endpoint.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,7 +57,7 @@ pub struct Options {
 impl Options {
     /// # Errors
     /// `--endpoints` contains the gateway's own address.
-    fn from_flags(flags: &CommandFlags) -> Result<Options, String> {
+    fn from_flags(flags: &CommandFlags) -> Result<Options, FlagError> {
         let options = Options {
             listen: flags.string("listen-addr"),
             endpoints: flags.list("endpoints").iter().map(|url| address(url)).collect(),
@@ -64,10 +70,7 @@ impl Options {
             retry: flags.duration("retry-delay"),
         };
         if options.endpoints.contains(&options.listen) {
-            return Err(format!(
-                "--endpoints has {}, which is --listen-addr: connections would go in a circle",
-                options.listen
-            ));
+            return Err(FlagError::OwnEndpoint { address: options.listen, traffic: "connections" });
         }
         Ok(options)
     }
@@ -90,7 +93,7 @@ struct Endpoint {
 ///
 /// # Errors
 /// No endpoint was found, or the listen address is in use.
-pub async fn serve(options: Options, log: Log) -> Result<(), String> {
+pub(crate) async fn forward_connections(options: Options, log: Log) -> Result<(), ProxyError> {
     let endpoints = match options.domain.name.as_str() {
         "" => options.endpoints.clone(),
         _ => {
@@ -100,7 +103,7 @@ pub async fn serve(options: Options, log: Log) -> Result<(), String> {
     };
     let listener = Listener::bind(&options.listen)
         .await
-        .map_err(|error| format!("listen tcp {}: {error}", options.listen))?;
+        .map_err(|source| ListenError::Tcp { address: options.listen.clone(), source })?;
     log.info("ready to proxy client requests", &[("endpoints", endpoints.as_slice().into())]);
     crate::serve::systemd::notify_systemd();
     let endpoint = |address| Endpoint { address, is_active: Cell::new(true) };
@@ -148,7 +151,7 @@ async fn forward(
                     &[
                         ("address", (&endpoint.address).into()),
                         ("interval", Value::Text("until it responds")),
-                        ("error", (&error).into()),
+                        ("error", (&error.to_string()).into()),
                     ],
                 );
             }
@@ -156,10 +159,9 @@ async fn forward(
     }
 }
 
-async fn connect(address: &str) -> Result<Stream, String> {
+async fn connect(address: &str) -> io::Result<Stream> {
     let stream = time::timeout(DIAL_TIMEOUT, Stream::connect(address)).await;
-    let stream =
-        stream.map_err(|_| "i/o timeout".to_owned())?.map_err(|error| error.to_string())?;
+    let stream = stream.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "i/o timeout"))??;
     let _ = stream.set_nodelay(true);
     Ok(stream)
 }
@@ -182,9 +184,9 @@ pub fn run(args: &[String]) -> i32 {
     let about = "Forwards TCP connections to the members of a cluster";
     command_flags::run(("gateway", about), FLAGS, args, |flags| {
         let options = Options::from_flags(&flags)?;
-        let log = Log::new("info", "json", "default")?;
-        log.run_non_blocking(|| runtime::block_on(serve(options, log.clone())))
-            .map_err(|error| error.to_string())?
+        let log = Log::open("info", "json", "default", None)?;
+        log.run_non_blocking(|| runtime::block_on(forward_connections(options, log.clone())))
+            .map_err(ErrorKind::Runtime)?
     })
 }
 
@@ -201,6 +203,8 @@ mod tests {
         let options = read("--endpoints=http://a:1,b:2").unwrap();
         assert_eq!(options.endpoints, ["a:1", "b:2"]);
         assert_eq!((&*options.listen, options.retry), ("127.0.0.1:23790", Duration::from_secs(60)));
-        assert!(read("--listen-addr=a:1 --endpoints=a:1").unwrap_err().contains("circle"));
+        assert!(
+            read("--listen-addr=a:1 --endpoints=a:1").unwrap_err().to_string().contains("circle")
+        );
     }
 }

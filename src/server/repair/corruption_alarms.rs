@@ -13,16 +13,24 @@ use norn_proto::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
 use prost::Message;
 
-use super::data_hash::{self, DataHash};
+use super::data_hash::{self, CallError, DataHash};
 use crate::event_loop::Core;
 use crate::log::Value;
 use crate::platform::runtime::time;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InitialCheckError {
+    #[error(transparent)]
+    Hash(#[from] CallError),
+    #[error("{member:x} found data inconsistency with peers")]
+    Inconsistent { member: u64 },
+}
 
 /// Runs the check of `--feature-gates=InitialCorruptCheck=true` before a member serves clients.
 ///
 /// # Errors
 /// This member's data differs from its peers', so it must not start.
-pub async fn check_before_serving(core: &Rc<Core>) -> Result<(), String> {
+pub async fn check_before_serving(core: &Rc<Core>) -> Result<(), InitialCheckError> {
     let id = hex(core.transport.id());
     let fields = [("local-member-id", Value::Text(&id))];
     core.log.info("starting initial corruption check", &fields);
@@ -33,7 +41,7 @@ pub async fn check_before_serving(core: &Rc<Core>) -> Result<(), String> {
         let theirs = match data_hash::fetch_from_member(core, &urls, own.revision).await {
             Ok(theirs) => theirs,
             Err(error) => {
-                let text = "failed hash kv request";
+                let (text, error) = ("failed hash kv request", error.to_string());
                 core.log
                     .warn(text, &[("remote-peer-id", (&peer).into()), ("error", (&error).into())]);
                 continue;
@@ -55,8 +63,8 @@ pub async fn check_before_serving(core: &Rc<Core>) -> Result<(), String> {
         }
     }
     if differing > 0 {
-        let error = format!("{id} found data inconsistency with peers");
-        core.log.warn("checkInitialHashKV failed", &[("error", (&error).into())]);
+        let error = InitialCheckError::Inconsistent { member: core.transport.id() };
+        core.log.warn("checkInitialHashKV failed", &[("error", (&error.to_string()).into())]);
         return Err(error);
     }
     let text = "initial corruption checking passed; no corruption";
@@ -75,25 +83,25 @@ pub async fn run_periodic_check(core: Rc<Core>, every: Duration) {
         if core.with_node(|node| node.is_leader())
             && let Err(error) = compare_newest(&core).await
         {
-            core.log.warn("failed to check hash KV", &[("error", (&error).into())]);
+            core.log.warn("failed to check hash KV", &[("error", (&error.to_string()).into())]);
         }
     }
 }
 
-async fn compare_newest(core: &Rc<Core>) -> Result<(), String> {
+async fn compare_newest(core: &Rc<Core>) -> Result<(), CallError> {
     let first = data_hash::local_hash(core, 0).await?;
     let mut peer_hashes = Vec::new();
     for (id, urls) in data_hash::other_members(core) {
         match data_hash::fetch_from_member(core, &urls, first.revision).await {
             Ok(hash) => peer_hashes.push((id, hash)),
             Err(error) => {
-                let id = hex(id);
+                let (id, error) = (hex(id), error.to_string());
                 let fields = [("remote-peer-id", (&id).into()), ("error", (&error).into())];
                 core.log.warn("failed hash kv request", &fields);
             }
         }
     }
-    core.call(Method::Barrier, Bytes::new()).await.map_err(|error| error.to_string())?;
+    core.call(Method::Barrier, Bytes::new()).await?;
     let second = data_hash::local_hash(core, 0).await?;
     // `second.compacted` may be older: the hash stored by a compaction names the previous
     // compaction.
@@ -128,7 +136,7 @@ fn find_corrupt_member(
     peer_hashes.iter().find(|(_, theirs)| is_wrong(theirs)).map(|(id, _)| *id)
 }
 
-async fn raise_corrupt_alarm(core: &Core, member_id: u64) -> Result<(), String> {
+async fn raise_corrupt_alarm(core: &Core, member_id: u64) -> Result<(), CallError> {
     let id = hex(member_id);
     let fields = [("member-id", (&id).into())];
     core.log.error("found data corruption; raising the alarm CORRUPT", &fields);
@@ -138,7 +146,7 @@ async fn raise_corrupt_alarm(core: &Core, member_id: u64) -> Result<(), String> 
         alarm: pb::AlarmType::Corrupt as i32,
     };
     let result = core.call(Method::Alarm, request.encode_to_vec().into()).await;
-    result.map(drop).map_err(|error| error.to_string())
+    Ok(result.map(drop)?)
 }
 
 /// Runs the check of `--feature-gates=CompactHashCheck=true` for the life of the server: while this
@@ -157,12 +165,12 @@ pub async fn run_compact_hash_check(core: Rc<Core>, every: Duration) {
         }
         core.log.info("starting compact hash check", &[]);
         if let Err(error) = compare_compactions(&core, &mut verified).await {
-            core.log.warn("failed compact hash check", &[("error", (&error).into())]);
+            core.log.warn("failed compact hash check", &[("error", (&error.to_string()).into())]);
         }
     }
 }
 
-async fn compare_compactions(core: &Rc<Core>, verified: &mut i64) -> Result<(), String> {
+async fn compare_compactions(core: &Rc<Core>, verified: &mut i64) -> Result<(), CallError> {
     let hashes: Vec<_> = core.with_node(|node| {
         let hashes = node.store().compaction_hashes().copied();
         hashes.filter(|hash| hash.hash_revision > *verified).collect()
@@ -179,8 +187,10 @@ async fn compare_compactions(core: &Rc<Core>, verified: &mut i64) -> Result<(), 
                     peer_hashes.insert(*id, theirs.hash);
                 }
                 other => {
-                    let reason =
-                        other.err().unwrap_or_else(|| "it was compacted differently".to_owned());
+                    let reason = match other {
+                        Ok(_) => "it was compacted differently".to_owned(),
+                        Err(error) => error.to_string(),
+                    };
                     let id = hex(*id);
                     let fields = [
                         ("remote-peer-id", (&id).into()),

@@ -6,6 +6,7 @@ use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
+use crate::connections::dialer::DialError;
 use crate::event_loop::Core;
 
 /// A member's response to a hash request.
@@ -33,14 +34,39 @@ impl DataHash {
     }
 }
 
+/// Why a call to the local node failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CallError {
+    #[error(transparent)]
+    Node(#[from] norn_node::Error),
+    #[error(transparent)]
+    Response(#[from] prost::DecodeError),
+}
+
+/// Why a peer's hash is not available.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FetchHashError {
+    #[error("it has no peer URL")]
+    NoUrl,
+    #[error(transparent)]
+    Request(DialError),
+    #[error("{body}")]
+    Refused { body: String },
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    /// The response lacks this field.
+    #[error("no {0}")]
+    Missing(&'static str),
+}
+
 /// Computes the local member's hash. Revision 0 means the current revision.
 ///
 /// # Errors
 /// The revision is compacted, or does not exist yet.
-pub async fn local_hash(core: &Core, revision: i64) -> Result<DataHash, String> {
+pub async fn local_hash(core: &Core, revision: i64) -> Result<DataHash, CallError> {
     let body = pb::HashKvRequest { revision }.encode_to_vec().into();
-    let reply = core.call(Method::HashKv, body).await.map_err(|error| error.to_string())?;
-    let reply = pb::HashKvResponse::decode(reply).map_err(|error| error.to_string())?;
+    let reply = core.call(Method::HashKv, body).await?;
+    let reply = pb::HashKvResponse::decode(reply)?;
     Ok(DataHash {
         hash: reply.hash,
         revision: reply.hash_revision,
@@ -63,8 +89,8 @@ pub async fn fetch_from_member(
     core: &Rc<Core>,
     urls: &[String],
     revision: i64,
-) -> Result<DataHash, String> {
-    let mut reason = "it has no peer URL".to_owned();
+) -> Result<DataHash, FetchHashError> {
+    let mut reason = FetchHashError::NoUrl;
     for url in urls {
         match fetch_from_url(core, url, revision).await {
             Ok(hash) => return Ok(hash),
@@ -74,22 +100,29 @@ pub async fn fetch_from_member(
     Err(reason)
 }
 
-async fn fetch_from_url(core: &Rc<Core>, url: &str, revision: i64) -> Result<DataHash, String> {
+async fn fetch_from_url(
+    core: &Rc<Core>,
+    url: &str,
+    revision: i64,
+) -> Result<DataHash, FetchHashError> {
     let body = format!("{{\"revision\":{revision}}}").into();
     let response = core.transport.get_with_body(url, "/members/hashkv", body).await;
-    let (status, body) = response.map_err(|error| error.to_string())?;
+    let (status, body) = response.map_err(FetchHashError::Request)?;
     if status != 200 {
-        return Err(String::from_utf8_lossy(&body).trim().to_owned());
+        return Err(FetchHashError::Refused {
+            body: String::from_utf8_lossy(&body).trim().to_owned(),
+        });
     }
-    let json: serde_json::Value =
-        serde_json::from_slice(&body).map_err(|error| error.to_string())?;
+    let json: serde_json::Value = serde_json::from_slice(&body)?;
     let number = |name: &str| json.get(name).and_then(serde_json::Value::as_i64);
     let newest = json.get("header").and_then(|header| header.get("revision")?.as_i64());
     Ok(DataHash {
-        hash: number("hash").and_then(|hash| u32::try_from(hash).ok()).ok_or("no hash")?,
+        hash: number("hash")
+            .and_then(|hash| u32::try_from(hash).ok())
+            .ok_or(FetchHashError::Missing("hash"))?,
         // etcd 3.5 omits the revision and hashes the requested one.
         revision: number("hash_revision").unwrap_or(revision),
-        compacted: number("compact_revision").ok_or("no compact revision")?,
+        compacted: number("compact_revision").ok_or(FetchHashError::Missing("compact revision"))?,
         newest: newest.unwrap_or(revision),
         is_ambiguous: false,
     })

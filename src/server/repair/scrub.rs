@@ -16,8 +16,8 @@ use std::time::Duration;
 use norn_node::{Inspection, Node};
 use norn_proto::nornpb::damaged_file::Outcome;
 use norn_proto::nornpb::{DamagedFile, ScrubResponse};
-use norn_storage::FileName;
 use norn_storage::scrub::{ScrubError, ScrubTarget};
+use norn_storage::{DiskError, FileName, REMEDY};
 
 use super::transfer::{self, SnapshotFetcher};
 use crate::event_loop::Core;
@@ -134,6 +134,42 @@ async fn check(core: &Core, file: &FileName) -> Result<Option<u64>, (ScrubTarget
     Ok(None)
 }
 
+const LOST: &str =
+    "a revision is lost, and a read of it (also by hashkv or defrag) stops the member";
+
+/// Why a file that failed verification is not repaired.
+#[derive(Debug, thiserror::Error)]
+enum RepairError {
+    #[error("it cannot be checked; check its owner and permissions")]
+    Unreadable,
+    #[error(transparent)]
+    Verify(ScrubError),
+    #[error(transparent)]
+    Disk(DiskError),
+    #[error(
+        "it was not replaced within {}: check the disk",
+        norn_go::format_duration(REWRITE_TIMEOUT)
+    )]
+    RewriteTimeout,
+    #[error(
+        "{LOST}. A rebuild of the store needs {} of disk space, and {} is free: free some space \
+         and scrub again",
+        norn_go::format_size(*.needed), norn_go::format_size(*.free)
+    )]
+    NoSpace { needed: u64, free: u64 },
+    #[error(
+        "{LOST}. There is no peer to repair from: stop the member, and recover what is readable \
+         (nornutl salvage) or restore a snapshot (nornutl snapshot restore)"
+    )]
+    NoPeer,
+    #[error(
+        "{LOST}. No snapshot was fetched from a peer ({}). Scrub again when that is resolved, or \
+         {REMEDY}",
+        .failures.join(", ")
+    )]
+    NoSnapshot { failures: Vec<String> },
+}
+
 async fn repair(core: &Core, target: ScrubTarget, error: &ScrubError) -> DamagedFile {
     let (file, text) = (target.file().to_string(), error.to_string());
     let repaired = if error.is_damage() {
@@ -148,11 +184,11 @@ async fn repair(core: &Core, target: ScrubTarget, error: &ScrubError) -> Damaged
             Ok(Err(error)) if error.is_damage() => {
                 prepare_rebuild(core).await.map(|()| Outcome::Restarting)
             }
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(error) => Err(error.to_string()),
+            Ok(Err(error)) => Err(RepairError::Verify(error)),
+            Err(error) => Err(RepairError::Disk(error)),
         }
     } else {
-        Err("it cannot be checked; check its owner and permissions".to_owned())
+        Err(RepairError::Unreadable)
     };
     let (outcome, error) = match repaired {
         Ok(outcome) => (outcome, text),
@@ -169,7 +205,7 @@ async fn repair(core: &Core, target: ScrubTarget, error: &ScrubError) -> Damaged
 }
 
 /// Makes the node rewrite a file and waits until it is on disk.
-async fn rewrite(core: &Core, target: ScrubTarget) -> Result<(), String> {
+async fn rewrite(core: &Core, target: ScrubTarget) -> Result<(), RepairError> {
     let file = target.file().clone();
     let dir = core.with_node(|node| node.config().quarantine_dir());
     let copy = match disk::preserve(&core.reader(), &target, dir).await {
@@ -187,12 +223,7 @@ async fn rewrite(core: &Core, target: ScrubTarget) -> Result<(), String> {
             }
         }
     };
-    time::timeout(REWRITE_TIMEOUT, rewritten).await.map_err(|_| {
-        format!(
-            "it was not replaced within {}: check the disk",
-            norn_go::format_duration(REWRITE_TIMEOUT)
-        )
-    })?;
+    time::timeout(REWRITE_TIMEOUT, rewritten).await.map_err(|_| RepairError::RewriteTimeout)?;
     core.disk_metrics.repair.record_rewrite();
     let fields = [("file", file.as_str().into()), ("copy", (&copy).into())];
     core.log.warn("repaired a file from memory; check the health of the disk", &fields);
@@ -202,15 +233,11 @@ async fn rewrite(core: &Core, target: ScrubTarget) -> Result<(), String> {
 /// Ensures that a restart could replace the store, from the WAL or from a peer's snapshot. The
 /// member keeps serving meanwhile, and also if there is no source, because most of its data is
 /// intact. The error explains why there is no source.
-async fn prepare_rebuild(core: &Core) -> Result<(), String> {
-    let lost = "a revision is lost, and a read of it (also by hashkv or defrag) stops the member";
+async fn prepare_rebuild(core: &Core) -> Result<(), RepairError> {
     let (reader, config) = (core.reader(), core.with_node(|node| node.config().clone()));
     let needed = REBUILD_SPACE_FACTOR * core.with_node(|node| node.db_bytes().1);
     if let Some(free) = disk::free_bytes(&reader).await.filter(|free| *free < needed) {
-        let (needed, free) = (norn_go::format_size(needed), norn_go::format_size(free));
-        return Err(format!(
-            "{lost}. A rebuild of the store needs {needed} of disk space, and {free} is free: free some space and scrub again"
-        ));
+        return Err(RepairError::NoSpace { needed, free });
     }
     let file = config.fetched_database_file();
     let in_wal = disk::in_background(move |_| Inspection::can_rebuild_from_wal(&reader, &config));
@@ -220,10 +247,7 @@ async fn prepare_rebuild(core: &Core) -> Result<(), String> {
     let (member, cluster) = (core.transport.id(), core.transport.cluster_id());
     let urls = core.with_node(|node| transfer::peer_urls(node.members(), member));
     if urls.is_empty() {
-        return Err(format!(
-            "{lost}. There is no peer to repair from: stop the member, and recover what is readable (nornutl salvage) or restore a \
-             snapshot (nornutl snapshot restore)"
-        ));
+        return Err(RepairError::NoPeer);
     }
     let (dialer, data_dir) = (&core.transport.dialer, core.data_dir());
     let requester =
@@ -235,9 +259,5 @@ async fn prepare_rebuild(core: &Core) -> Result<(), String> {
             Err(error) => failures.push(format!("{url}: {error}")),
         }
     }
-    Err(format!(
-        "{lost}. No snapshot was fetched from a peer ({}). Scrub again when that is resolved, or {}",
-        failures.join(", "),
-        norn_storage::REMEDY
-    ))
+    Err(RepairError::NoSnapshot { failures })
 }

@@ -1,12 +1,13 @@
 //! Inspects the data directory at startup, and fetches a peer's snapshot if the store needs one.
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use norn_node::{Config, Inspection};
-use norn_storage::{Disk as _, DiskOp, REMEDY};
+use norn_node::{BootError, Config, Inspection};
+use norn_storage::{Disk as _, DiskError, DiskOp, REMEDY};
 
 use super::transfer::{self, FetchError, SnapshotFetcher};
-use crate::bootstrap;
+use crate::bootstrap::{self, BootstrapError};
 use crate::config::MemberConfig;
 use crate::connections::dialer::Dialer;
 use crate::log::Log;
@@ -21,6 +22,32 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
+/// Why a node cannot be opened on the data directory.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StartupError {
+    #[error("--data-dir {data_dir}{}: {source}", wal_note(.wal_dir.as_deref()))]
+    Store { data_dir: PathBuf, wal_dir: Option<PathBuf>, source: Box<StoreError> },
+    #[error(transparent)]
+    WrongMember(#[from] BootstrapError),
+}
+
+fn wal_note(wal_dir: Option<&Path>) -> String {
+    wal_dir.map(|dir| format!(" (member/wal is --wal-dir {})", dir.display())).unwrap_or_default()
+}
+
+/// What is wrong with the files. Their names are relative to the data directory.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StoreError {
+    #[error(transparent)]
+    Boot(#[from] BootError),
+    #[error(transparent)]
+    Disk(#[from] DiskError),
+    #[error("{damage}; {REMEDY}")]
+    NoPeer { damage: String },
+    #[error("{damage}; no peer provides a snapshot: {}; {REMEDY}", .failures.join(", "))]
+    NoSnapshot { damage: String, failures: Vec<String> },
+}
+
 /// A server before its node is opened.
 pub(crate) struct Startup<'a> {
     pub(crate) config: &'a MemberConfig,
@@ -31,12 +58,12 @@ pub(crate) struct Startup<'a> {
 
 impl Startup<'_> {
     /// Inspects the data directory, and repairs it if necessary, so that a node can be opened on
-    /// it. `wake` is notified of disk completions. The error is a message for the operator.
+    /// it. `wake` is notified of disk completions.
     pub(crate) async fn inspect(
         &self,
         disk: &mut Disk,
         wake: &Notify,
-    ) -> Result<Inspection<Reader>, String> {
+    ) -> Result<Inspection<Reader>, StartupError> {
         let reader = disk.reader();
         let inspection = self.inspect_once(&reader)?;
         let (Some(reason), Some(ids)) = (inspection.missing_state(), inspection.ids()) else {
@@ -48,13 +75,12 @@ impl Startup<'_> {
             members => transfer::peer_urls(members, ids.0),
         };
         if urls.is_empty() {
-            return Err(self.with_directories(&format!("{reason}; {REMEDY}")));
+            return Err(self.with_directories(StoreError::NoPeer { damage: reason.to_owned() }));
         }
         let text = "the store is damaged or missing; fetching a snapshot from a peer";
         self.log.error(text, &[("error", reason.into())]);
         let dir = self.node_config.snap_dir.clone();
-        disk.execute(&DiskOp::MakeDir { dir })
-            .map_err(|error| self.with_directories(&error.to_string()))?;
+        disk.execute(&DiskOp::MakeDir { dir }).map_err(|error| self.with_directories(error))?;
         // There is no node yet to consume the disk's completions.
         let drain = async {
             loop {
@@ -62,37 +88,36 @@ impl Startup<'_> {
                 while disk.poll().is_some() {}
             }
         };
-        let fetched = runtime::select! {
-            fetched = self.fetch(&reader, &urls, ids) => fetched,
+        runtime::select! {
+            fetched = self.fetch(&reader, &urls, ids, reason) => fetched,
             () = drain => unreachable!("it never ends"),
-        };
-        fetched.map_err(|why| {
-            self.with_directories(&format!(
-                "{reason}; no peer provides a snapshot: {why}; {REMEDY}"
-            ))
-        })?
+        }
     }
 
-    fn inspect_once(&self, reader: &Reader) -> Result<Inspection<Reader>, String> {
+    fn inspect_once(&self, reader: &Reader) -> Result<Inspection<Reader>, StartupError> {
         let inspection = Inspection::new(reader.clone(), self.node_config);
-        let inspection = inspection.map_err(|error| self.with_directories(&error.0))?;
+        let inspection = inspection.map_err(|error| self.with_directories(error))?;
         if let Some((id, _)) = inspection.ids() {
             bootstrap::check_directory(self.config, id, inspection.members())?;
         }
         Ok(inspection)
     }
 
-    /// Fetches from each peer in turn and inspects the result. The outer error explains why no peer
-    /// could help.
+    /// Fetches from each peer in turn and inspects the result. `damage` says why a snapshot is
+    /// needed.
     async fn fetch(
         &self,
         reader: &Reader,
         urls: &[String],
         (member, cluster): (u64, u64),
-    ) -> Result<Result<Inspection<Reader>, String>, String> {
+        damage: &str,
+    ) -> Result<Inspection<Reader>, StartupError> {
         let file = &self.node_config.fetched_database_file();
         let (dialer, log, data_dir) = (self.dialer, self.log, self.config.data_dir.as_path());
         let requester = SnapshotFetcher { dialer, log, member, cluster, data_dir, file };
+        let no_snapshot = |failures| {
+            self.with_directories(StoreError::NoSnapshot { damage: damage.to_owned(), failures })
+        };
         let (began, mut backoff) = (Instant::now(), INITIAL_BACKOFF);
         loop {
             let (mut failures, mut may_change) = (Vec::new(), false);
@@ -102,16 +127,18 @@ impl Startup<'_> {
                         Ok(inspection) if inspection.missing_state().is_some() => {
                             FetchError::Failed("the peer is too far behind".into())
                         }
-                        inspected => return Ok(inspected),
+                        inspected => return inspected,
                     },
-                    Err(FetchError::Removed) => return Err(FetchError::Removed.to_string()),
+                    Err(FetchError::Removed) => {
+                        return Err(no_snapshot(vec![FetchError::Removed.to_string()]));
+                    }
                     Err(error) => error,
                 };
                 may_change |= matches!(why, FetchError::Failed(_));
                 failures.push(format!("{url}: {why}"));
             }
             if !may_change || began.elapsed() >= FETCH_TIMEOUT {
-                return Err(failures.join(", "));
+                return Err(no_snapshot(failures));
             }
             time::sleep(backoff).await;
             backoff = (backoff * 2).min(BACKOFF_MAX);
@@ -119,13 +146,11 @@ impl Startup<'_> {
     }
 
     /// Prefixes an error with the directories that its file names are relative to.
-    pub(crate) fn with_directories(&self, error: &str) -> String {
-        let wal_dir = self.config.wal_dir.as_ref();
-        let wal_dir = wal_dir.map(|dir| format!(" (member/wal is --wal-dir {})", dir.display()));
-        format!(
-            "--data-dir {}{}: {error}",
-            self.config.data_dir.display(),
-            wal_dir.unwrap_or_default()
-        )
+    pub(crate) fn with_directories(&self, error: impl Into<StoreError>) -> StartupError {
+        StartupError::Store {
+            data_dir: self.config.data_dir.clone(),
+            wal_dir: self.config.wal_dir.clone(),
+            source: Box::new(error.into()),
+        }
     }
 }

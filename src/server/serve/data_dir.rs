@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use norn_storage::{ACCESS_REMEDY, DiskError};
+use norn_storage::DiskError;
 
+use super::error::ServeError;
 use crate::config::MemberConfig;
 use crate::log::Log;
 use crate::platform::disk::DiskMetrics;
@@ -13,20 +14,16 @@ use crate::platform::runtime::time;
 
 /// Waits for the data directory's lock, then opens it. A previous process may still be exiting, as
 /// in a rolling update. Like etcd, this waits indefinitely and leaves the limit to the operator.
-pub async fn open(
+pub(super) async fn open(
     config: &MemberConfig,
     log: &Log,
     metrics: &Arc<DiskMetrics>,
     wake: impl Fn() + Clone + Send + 'static,
-) -> Result<Disk, String> {
+) -> Result<Disk, ServeError> {
     if let Some(wal_dir) = &config.wal_dir
         && let Some(found) = disk::misplaced_wal(&config.data_dir, wal_dir)
     {
-        let (wal_dir, found) = (wal_dir.display(), found.display());
-        return Err(format!(
-            "there is no write-ahead log in --wal-dir {wal_dir}, but one in {found}. Correct or drop the flag, or move the log \
-             while the member is stopped: mkdir -p {wal_dir} && mv {found}/*.wal {wal_dir}/"
-        ));
+        return Err(ServeError::MisplacedWal { wal_dir: wal_dir.clone(), found });
     }
     let mut has_waited = false;
     loop {
@@ -47,7 +44,7 @@ pub async fn open(
                 }
                 return Ok(disk);
             }
-            Err(error) => return Err(format!("{error}. {ACCESS_REMEDY}")),
+            Err(error) => return Err(ServeError::DataDir(error)),
         }
     }
 }

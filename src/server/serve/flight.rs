@@ -1,6 +1,6 @@
 //! Starts the flight recorder if `--flight-recorder` is set.
 
-use norn_flight::{MemberDirs, Recorder};
+use norn_flight::{MemberDirs, RecordError, Recorder};
 use norn_node::{Config, Time};
 
 use crate::config::MemberConfig;
@@ -19,7 +19,7 @@ pub fn start_recorder(
     now: Time,
     started: Instant,
     log: &Log,
-) -> Result<Option<Recorder>, String> {
+) -> Result<Option<Recorder>, RecordError> {
     let Some(options) = &config.flight_recorder else { return Ok(None) };
     let directory =
         MemberDirs { data_dir: config.data_dir.clone(), wal_dir: config.wal_dir.clone() };
@@ -35,8 +35,7 @@ pub fn start_recorder(
     let options = norn_flight::Options { dir, ..options.clone() };
     let dir = options.dir.display().to_string();
     let recorder =
-        Recorder::start_with_mirror(disk::MIRROR, options, directory, node, now, zero_unix_us)
-            .map_err(|error| format!("--flight-recorder: {error}"))?;
+        Recorder::create_with_mirror(disk::MIRROR, options, directory, node, now, zero_unix_us)?;
     log.info("recording everything that this member receives", &[("dir", (&dir).into())]);
     Ok(Some(recorder))
 }

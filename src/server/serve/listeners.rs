@@ -5,13 +5,14 @@ use std::rc::Rc;
 
 use norn_go::urls::host;
 
+use super::error::ServeError;
 use crate::admission::connection_limiter::ConnectionLimiter;
 use crate::config::MemberConfig;
 use crate::connections::dialer::Dialer;
 use crate::connections::tls;
 use crate::connections::traffic::ListenerKind;
 use crate::event_loop::Core;
-use crate::listener::{self, ListenerContext};
+use crate::listener::{self, ListenError, ListenerContext};
 use crate::log::Log;
 use crate::platform::open_files::FdBudget;
 use crate::platform::runtime::sync::watch;
@@ -35,26 +36,22 @@ impl Listeners {
     pub(super) async fn open(
         config: &MemberConfig,
         log: &Log,
-    ) -> Result<(Listeners, TlsSetup, Dialer), String> {
+    ) -> Result<(Listeners, TlsSetup, Dialer), ServeError> {
         let (fixtures, reuse) = (config.data_dir.join("fixtures"), config.reuse_port);
         let urls = config.listen_peer_urls.as_slice();
         log.info("configuring peer listeners", &[("listen-peer-urls", urls.into())]);
-        let peer =
-            tls::with_self_signed_certificate(&config.peer_tls, &fixtures.join("peer"), urls, log)?;
+        let peer = tls::ensure_certificate(&config.peer_tls, &fixtures.join("peer"), urls, log)?;
         peer.warn_of_plain_text(log, "peer-url", urls);
-        let dialer = Dialer::new(&peer)?.with_local_address(member_local_address(config, log));
+        let dialer =
+            Dialer::from_options(&peer)?.with_local_address(member_local_address(config, log));
         let peers = open_listeners(urls, ListenerKind::Peers, &peer, reuse).await?;
 
         let (urls, http_urls) =
             (config.listen_client_urls.as_slice(), &config.listen_client_http_urls);
         log.info("configuring client listeners", &[("listen-client-urls", urls.into())]);
         let all_urls = [urls, http_urls].concat();
-        let client = tls::with_self_signed_certificate(
-            &config.client_tls,
-            &fixtures.join("client"),
-            &all_urls,
-            log,
-        )?;
+        let client =
+            tls::ensure_certificate(&config.client_tls, &fixtures.join("client"), &all_urls, log)?;
         client.warn_of_plain_text(log, "client-url", &all_urls);
         let kind =
             if http_urls.is_empty() { ListenerKind::GrpcAndHttp } else { ListenerKind::GrpcOnly };
@@ -150,7 +147,7 @@ async fn open_listeners(
     kind: ListenerKind,
     options: &tls::Options,
     reuses_port: bool,
-) -> Result<Vec<ListenerContext>, String> {
+) -> Result<Vec<ListenerContext>, ListenError> {
     let mut listeners = Vec::new();
     for url in urls {
         // An `http` and an `https` URL may share a port. The TLS listener then accepts plaintext
@@ -164,7 +161,7 @@ async fn open_listeners(
         if is_shared && url.starts_with("http:") {
             continue;
         }
-        let listener = ListenerContext::open_with_reuse(url, kind, options, reuses_port).await?;
+        let listener = ListenerContext::bind_with_reuse(url, kind, options, reuses_port).await?;
         listeners.push(ListenerContext { takes_plain_text: is_shared, ..listener });
     }
     Ok(listeners)

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender};
 
+use super::error::RunError;
 use crate::connections::links::LinkFaults;
 use crate::platform::runtime::sync::{Notify, mpsc};
 
@@ -35,7 +36,7 @@ pub(crate) struct PauseRequest {
 #[derive(Debug)]
 pub(crate) enum ServerEvent {
     Serving(Vec<String>),
-    Failed(String),
+    Failed(RunError),
 }
 
 impl EmbedderLink {
@@ -44,8 +45,8 @@ impl EmbedderLink {
         let _ = self.events.send(ServerEvent::Serving(addresses));
     }
 
-    pub(crate) fn report_failure(&self, why: &str) {
-        let _ = self.events.send(ServerEvent::Failed(why.to_owned()));
+    pub(crate) fn report_failure(&self, error: RunError) {
+        let _ = self.events.send(ServerEvent::Failed(error));
     }
 
     pub(crate) async fn stopped(&self) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use norn_node::NodeInput;
 use norn_storage::DiskError;
 
+use super::error::RunError;
 use super::{ProcessExit, RunOutcome};
 use crate::config::MemberConfig;
 use crate::event_loop::{Core, Phase};
@@ -114,12 +115,11 @@ pub(super) fn outcome_for_phase(
     let damage = core.with_node(|node| node.store_damage()).map(|damage| damage.to_string());
     match phase {
         Phase::Removed => {
-            let text = "the member has been permanently removed from the cluster";
-            log.error("server error", &[("error", text.into())]);
+            log.error("server error", &[("error", (&RunError::Removed.to_string()).into())]);
             log.warn("data-dir used by this member must be removed", &[]);
             log.warn(REJOIN_HINT, &[]);
             if let Some(owner) = owner {
-                owner.report_failure(text);
+                owner.report_failure(RunError::Removed);
             }
             Some(RunOutcome::Exit(ProcessExit::Code(0)))
         }
@@ -134,7 +134,7 @@ pub(super) fn outcome_for_phase(
         Phase::Failed(reason) => {
             log.line(Level::Fatal, None, "server stopped", &[("error", reason.into())]);
             if let Some(owner) = owner {
-                owner.report_failure(reason);
+                owner.report_failure(RunError::Halted { reason: reason.clone() });
             }
             Some(RunOutcome::Exit(ProcessExit::Code(1)))
         }

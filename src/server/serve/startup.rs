@@ -7,10 +7,12 @@ use std::time::Duration;
 use norn_node::{Config, Host, Node, RepairSource, Time};
 use norn_storage::{DiskError, placeholder};
 
+use super::error::ServeError;
 use super::listeners::TlsSetup;
 use super::node_config::node_config;
 use super::start_log::log_start;
 use super::{data_dir, flight};
+use crate::bootstrap::discovery::DiscoveryError;
 use crate::bootstrap::{self, discovery};
 use crate::config::MemberConfig;
 use crate::config::discovery::Discovery;
@@ -26,6 +28,7 @@ use crate::platform::runtime::disk::Reader;
 use crate::platform::runtime::sync::Notify;
 use crate::platform::runtime::time::Instant;
 use crate::platform::runtime::{self, task};
+use crate::repair::corruption_alarms::InitialCheckError;
 use crate::repair::startup::Startup;
 use crate::repair::{corruption_alarms, corruption_check, presence, scrub};
 use crate::telemetry::spans::RequestTracer;
@@ -47,7 +50,7 @@ impl OpenedMember {
         dialer: Dialer,
         disk_metrics: Arc<DiskMetrics>,
         started: Instant,
-    ) -> Result<OpenedMember, String> {
+    ) -> Result<OpenedMember, ServeError> {
         let wake = Arc::new(Notify::new());
         let waker = Arc::clone(&wake);
         let mut disk =
@@ -63,11 +66,11 @@ impl OpenedMember {
         let (node_config, now) = (Config { start, ..base.clone() }, Time::from_ms(1));
         let recorder = flight::start_recorder(&config, &node_config, now, started, log)?;
         let opened = inspection.open(&mut disk, node_config, now);
-        let node = opened.map_err(|error| startup.with_directories(&error.0))?;
+        let node = opened.map_err(|error| startup.with_directories(error))?;
         match placeholder::create(&mut disk, &node.config().etcd_database_file()) {
             // A full disk must not prevent a start. The WAL is locked all the same.
             Ok(()) | Err(DiskError::NoSpace { .. }) => {}
-            Err(error) => return Err(startup.with_directories(&error.to_string())),
+            Err(error) => return Err(startup.with_directories(error).into()),
         }
         if let Some(source) = repair {
             disk_metrics.repair.record_rebuild(source);
@@ -94,7 +97,7 @@ impl OpenedMember {
     }
 
     /// Starts the event loop, and what must be there before its first turn.
-    pub(super) fn start(&self, tls: &TlsSetup) -> Result<(), String> {
+    pub(super) fn start(&self, tls: &TlsSetup) -> Result<(), ServeError> {
         let OpenedMember { core, config, .. } = self;
         let server = Rc::downgrade(core);
         core.enable_io_threads(IoThreadPool::new(config.connection_threads, server));
@@ -114,9 +117,7 @@ impl OpenedMember {
         let client = has_tls(&client_urls).then_some(&tls.client);
         let peer =
             has_tls(&[&config.listen_peer_urls, &config.advertise_peer_urls]).then_some(&tls.peer);
-        let monitoring = core.tls_monitor.start(client, peer);
-        monitoring
-            .map_err(|error| format!("cannot start the thread that reloads TLS files: {error}"))?;
+        core.tls_monitor.start(client, peer).map_err(ServeError::TlsMonitor)?;
         task::spawn_local(Rc::clone(core).run());
         task::spawn_local(Rc::clone(&core.transport).keep_alive());
         task::spawn_local(Rc::clone(&core.transport).poll_versions(Rc::clone(core)));
@@ -125,7 +126,10 @@ impl OpenedMember {
     }
 
     /// Runs the corruption checks that precede serving, and spawns the periodic ones.
-    pub(super) async fn start_corruption_checks(&self, has_restarted: bool) -> Result<(), String> {
+    pub(super) async fn start_corruption_checks(
+        &self,
+        has_restarted: bool,
+    ) -> Result<(), InitialCheckError> {
         let OpenedMember { core, config, is_initialized, repair } = self;
         if *is_initialized && config.gates.is_on("InitialCorruptCheck") {
             corruption_alarms::check_before_serving(core).await?;
@@ -166,7 +170,7 @@ async fn with_initial_cluster(
     config: &Rc<MemberConfig>,
     log: &Rc<Log>,
     is_initialized: bool,
-) -> Result<Rc<MemberConfig>, String> {
+) -> Result<Rc<MemberConfig>, DiscoveryError> {
     if is_initialized {
         log.info(
             "server has already been initialized",

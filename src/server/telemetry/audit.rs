@@ -23,7 +23,7 @@ pub(crate) use self::record::{Field, Origin, Record};
 use self::writer::RecordQueue;
 use crate::config::AuditLogConfig;
 use crate::log::Log;
-use crate::log::file::{LogFile, Rotation};
+use crate::log::file::{LogFile, Rotation, RotationError};
 
 /// Maximum number of proposals whose origin is remembered: as many as can be pending. Beyond that
 /// the oldest is forgotten, which was lost with a leader.
@@ -32,7 +32,7 @@ const ORIGINS_MAX: usize = 200_000;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AuditError {
     #[error("--audit-log-rotation-config-json: {0}")]
-    Rotation(String),
+    Rotation(#[source] RotationError),
     #[error(
         "--audit-log: cannot open {path}: {source}; use a writable file in an existing directory"
     )]

@@ -28,6 +28,7 @@ use self::export::{SPAN_TARGET, SpanExportLayer, SpanPosition};
 use self::operations::emit;
 use crate::config::tracing_flags::TracingConfig;
 use crate::connections::metadata::Metadata;
+use crate::connections::tls;
 use crate::log::Log;
 use crate::platform::runtime::time::{self, Instant};
 use crate::platform::runtime::{self, task};
@@ -109,8 +110,11 @@ struct RequestTrace {
 
 impl RequestTracer {
     /// # Errors
-    /// The collector's address is malformed.
-    pub fn start(options: &TracingConfig, log: &Rc<Log>) -> Result<Rc<RequestTracer>, String> {
+    /// A TLS file cannot be used.
+    pub fn start(
+        options: &TracingConfig,
+        log: &Rc<Log>,
+    ) -> Result<Rc<RequestTracer>, tls::SetupError> {
         let (layer, export) = SpanExportLayer::with_exporter(options, log)?;
         let export = Rc::new(export);
         task::spawn_local(Rc::clone(&export).run());

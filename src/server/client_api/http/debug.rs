@@ -70,11 +70,11 @@ pub async fn profile(query: &str) -> Response<Body> {
         let text = format!("profile duration exceeds {PROFILE_SECONDS_MAX} seconds\n");
         return page(400, PLAIN, text);
     }
-    let taken = match Sampling::start() {
+    let taken = match Sampling::begin() {
         Err(error) => Err(error),
         Ok(sampling) => {
             time::sleep(Duration::from_secs(seconds)).await;
-            sampling.finish().await
+            sampling.into_file().await
         }
     };
     match taken {

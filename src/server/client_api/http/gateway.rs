@@ -140,9 +140,11 @@ where
             format!("{service}/{method} has no descriptor"),
         ));
     };
-    let GatewayMetadata { headers, deadline } = match extract_metadata(&head.headers) {
+    let GatewayMetadata { headers, deadline } = match read_metadata(&head.headers) {
         Ok(metadata) => metadata,
-        Err(text) => return error_response(&Status::new(Code::InvalidArgument, text)),
+        Err(error) => {
+            return error_response(&Status::new(Code::InvalidArgument, error.to_string()));
+        }
     };
     let (sender, given) = mpsc::channel(REQUEST_BUFFER);
     let remote = RemoteAddress::of(&head.extensions);
@@ -202,10 +204,21 @@ pub struct GatewayMetadata {
     pub deadline: Option<Duration>,
 }
 
+/// Why a client's headers are rejected. The messages are for the client.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum MetadataError {
+    #[error("invalid grpc-timeout: {0}")]
+    Timeout(String),
+    #[error("invalid binary header Grpc-Metadata-{name}: illegal base64 data at input byte {at}")]
+    Binary { name: String, at: usize },
+    #[error("too many metadata headers")]
+    TooManyHeaders,
+}
+
 /// # Errors
-/// A message for the client: a timeout or a binary header is malformed, or there are too many
-/// headers.
-pub fn extract_metadata(given: &HeaderMap) -> Result<GatewayMetadata, String> {
+/// A timeout or a binary header is malformed, or there are too many headers.
+pub fn read_metadata(given: &HeaderMap) -> Result<GatewayMetadata, MetadataError> {
     let mut headers = HeaderMap::new();
     for (name, value) in given {
         let name = match name.as_str() {
@@ -218,11 +231,11 @@ pub fn extract_metadata(given: &HeaderMap) -> Result<GatewayMetadata, String> {
         if name.as_str().ends_with("-bin") {
             check_binary(&name, value)?;
         }
-        headers.try_append(name, value.clone()).map_err(|_| "too many metadata headers")?;
+        headers.try_append(name, value.clone()).map_err(|_| MetadataError::TooManyHeaders)?;
     }
     let timeout = given.get("grpc-timeout").filter(|text| !text.is_empty());
     let text = String::from_utf8_lossy(timeout.map_or(b"0n", |text| text.as_bytes()));
-    let nanos = timeout_ns(&text).ok_or_else(|| format!("invalid grpc-timeout: {text}"))?;
+    let nanos = timeout_ns(&text).ok_or_else(|| MetadataError::Timeout(text.to_string()))?;
     // A negative timeout expires immediately. 0 means no timeout.
     let deadline = (nanos != 0).then(|| Duration::from_nanos(nanos.try_into().unwrap_or(0)));
     Ok(GatewayMetadata { headers, deadline })
@@ -243,7 +256,7 @@ fn timeout_ns(text: &str) -> Option<i64> {
     number.parse::<i64>().ok().map(|number| number.wrapping_mul(unit))
 }
 
-fn check_binary(name: &HeaderName, value: &HeaderValue) -> Result<(), String> {
+fn check_binary(name: &HeaderName, value: &HeaderValue) -> Result<(), MetadataError> {
     let engine = match value.len() % 4 {
         0 => &BASE64_STANDARD,
         _ => &BASE64_STANDARD_NO_PAD,
@@ -259,9 +272,7 @@ fn check_binary(name: &HeaderName, value: &HeaderValue) -> Result<(), String> {
         first.to_ascii_uppercase() + rest
     });
     let name = words.collect::<Vec<_>>().join("-");
-    Err(format!(
-        "invalid binary header Grpc-Metadata-{name}: illegal base64 data at input byte {at}"
-    ))
+    Err(MetadataError::Binary { name, at })
 }
 
 /// A response that fits into one chunk has a `Content-Length`.

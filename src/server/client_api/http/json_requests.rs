@@ -145,14 +145,22 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
         let has_ended = self.has_ended;
         let parsing = async move {
             values.push(&data);
-            let value = if has_ended { values.last_value() } else { values.next_value() }?;
-            let request = value.map(|value| json::decode(&descriptor, &value)).transpose()?;
+            let value = if has_ended { values.last_json() } else { values.next_json() }
+                .map_err(invalid_argument)?;
+            let request = value
+                .map(|value| json::to_protobuf(&descriptor, &value))
+                .transpose()
+                .map_err(invalid_argument)?;
             // An empty splitter would keep the buffer of a large request.
-            Ok::<_, String>((request, Some(values).filter(|values| values.buffered_len() > 0)))
+            Ok::<_, Status>((request, Some(values).filter(|values| values.buffered_len() > 0)))
         };
         let parsed = if is_small { parsing.await } else { run_on_helper(parsing).await };
-        let (request, values) = parsed.map_err(|text| Status::new(Code::InvalidArgument, text))?;
+        let (request, values) = parsed?;
         self.values = values.unwrap_or_default();
         Ok(request)
     }
+}
+
+fn invalid_argument(error: impl std::error::Error) -> Status {
+    Status::new(Code::InvalidArgument, error.to_string())
 }

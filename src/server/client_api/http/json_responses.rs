@@ -15,7 +15,7 @@ use crate::admission::budget::{Charge, Use};
 use crate::admission::fair_queue::Client;
 use crate::connections::reply::{Body, BodyPart, FRAME_HEAD_BYTES, Status};
 use crate::formats::json;
-use crate::formats::json::transcoder::Transcoder;
+use crate::formats::json::transcoder::{MalformedMessage, Transcoder};
 use crate::platform::runtime::run_on_helper;
 use crate::platform::runtime::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -106,7 +106,7 @@ impl JsonResponses {
                 is_ready
             };
             let converter = self.converter.insert(converter);
-            if is_ready.map_err(|text| Status::new(Code::Internal, text))? {
+            if is_ready.map_err(|error| Status::new(Code::Internal, error.to_string()))? {
                 self.is_within_response = !converter.is_between_responses();
                 converter.response_start = 0;
                 let mut text = std::mem::take(&mut converter.out);
@@ -169,6 +169,14 @@ impl AsRef<[u8]> for UnsentChunk {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+enum ConvertError {
+    #[error(transparent)]
+    Small(#[from] json::EncodeError),
+    #[error(transparent)]
+    Large(#[from] MalformedMessage),
+}
+
 struct Converter {
     descriptor: MessageDescriptor,
     is_stream: bool,
@@ -195,7 +203,7 @@ impl Converter {
     }
 
     /// Returns whether `out` is ready to be sent. Otherwise more input is needed.
-    fn fill_chunk(&mut self) -> Result<bool, String> {
+    fn fill_chunk(&mut self) -> Result<bool, ConvertError> {
         let is_ready = self.convert();
         if self.input.is_empty() {
             // Even an empty slice keeps its buffer, and the charge for it.
@@ -204,7 +212,7 @@ impl Converter {
         is_ready
     }
 
-    fn convert(&mut self) -> Result<bool, String> {
+    fn convert(&mut self) -> Result<bool, ConvertError> {
         loop {
             match &mut self.state {
                 State::Prefix => {
@@ -216,14 +224,14 @@ impl Converter {
                 }
                 &mut State::Small(length) => {
                     let Some(message) = self.take(length) else { return Ok(false) };
-                    let text = json::encode(&self.descriptor, message)?;
+                    let text = json::from_protobuf(&self.descriptor, message)?;
                     let text = if self.is_stream { json::escaped_for_html(text) } else { text };
                     self.out.extend_from_slice(text.as_bytes());
                 }
                 State::Large(transcoder) => {
                     let out_max = self.response_start + CHUNK_BYTES.get();
                     let has_ended = transcoder.convert(&mut self.input, &mut self.out, out_max);
-                    if !has_ended.map_err(|error| error.to_string())? {
+                    if !has_ended? {
                         return Ok(self.out.len() >= out_max);
                     }
                 }

@@ -1,7 +1,7 @@
 //! Flags of etcd 3.5 and 3.6 that etcd 3.7 has removed, and that are accepted with a warning, so
 //! that a migration needs no new command line.
 
-use super::{Flag, FlagKind, FlagValues, feature_gates, find};
+use super::{Flag, FlagKind, FlagValues, find, parse_feature_gates};
 
 /// Flags whose successor is the same name without `experimental-`.
 const GRADUATED: &[&str] = &[
@@ -98,7 +98,9 @@ impl DeprecatedFlag {
     /// Whether the value asks for a feature that does not exist any more.
     pub(in crate::config) fn is_unsupported(&self, value: &str) -> bool {
         match (self.successor, self.flag.kind) {
-            (Successor::Removed { .. }, FlagKind::Bool) => norn_go::parse_bool(value) != Ok(false),
+            (Successor::Removed { .. }, FlagKind::Bool) => {
+                norn_go::parse_boolean(value) != Ok(false)
+            }
             (Successor::Removed { off }, _) => off.is_some_and(|off| off != value),
             (Successor::Flag(_) | Successor::Gate(_), _) => false,
         }
@@ -115,7 +117,7 @@ impl DeprecatedFlag {
 
     /// Passes the value on to the successor, unless that is set too. Returns the warning to log.
     pub(in crate::config) fn apply(&self, values: &mut FlagValues, value: &str) -> String {
-        let is_on = norn_go::parse_bool(value).unwrap_or(false).to_string();
+        let is_on = norn_go::parse_boolean(value).unwrap_or(false).to_string();
         let name = self.flag.name;
         let Some(replacement) = self.replacement(&is_on) else {
             return format!("--{name} is deprecated and has no effect: the v2 API is gone");
@@ -123,7 +125,7 @@ impl DeprecatedFlag {
         let setting = match self.successor {
             Successor::Flag(flag) if !values.is_set(flag.name) => Some((flag, value.to_owned())),
             Successor::Gate(gate) => {
-                let gates = feature_gates(values.text("feature-gates")).unwrap_or_default();
+                let gates = parse_feature_gates(values.text("feature-gates")).unwrap_or_default();
                 let flag = find("feature-gates").filter(|_| !gates.contains_key(gate));
                 flag.map(|flag| (flag, format!("{gate}={is_on}")))
             }

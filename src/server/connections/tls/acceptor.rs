@@ -1,5 +1,6 @@
 //! Server-side TLS handshakes with clients and members.
 
+use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use rustls::{ServerConfig, SupportedProtocolVersion};
 use tokio_rustls::{LazyConfigAcceptor, TlsStream};
 
 use super::allowed_names::PeerCertPolicy;
+use super::error::SetupError;
 use super::loader::FileLoader;
 use super::{CertNames, MaybeTlsStream, Options, TlsPeerIdentity, member_address};
 use crate::connections::traffic::ListenerKind;
@@ -79,11 +81,11 @@ enum Cause {
 }
 
 impl HandshakeFailure {
-    fn new(server_name: &str, error: impl Into<String>) -> HandshakeFailure {
+    fn new(server_name: &str, error: impl Display) -> HandshakeFailure {
         HandshakeFailure {
             server_name: server_name.to_owned(),
             names: None,
-            error: error.into(),
+            error: error.to_string(),
             cause: Cause::Other,
         }
     }
@@ -112,17 +114,17 @@ impl HandshakeFailure {
 
 impl Acceptor {
     /// # Errors
-    /// A message for the operator: a file is missing or invalid.
-    pub fn new(options: &Options, serves: ListenerKind) -> Result<Acceptor, String> {
+    /// A file is missing or invalid.
+    pub fn from_options(options: &Options, serves: ListenerKind) -> Result<Acceptor, SetupError> {
         options.check_pairs()?;
         // The certificate is reloaded for every handshake. Reading it here reports a bad file at
         // startup.
         let own = ReloadingKeyPair::new(&options.own);
-        own.read()?;
+        own.load()?;
         let client_auth = match options.client_cert_auth || !options.trusted_ca_file.is_empty() {
             false => None,
             true => {
-                let trust_store = ReloadingTrustStore::open(&options.trusted_ca_file)?;
+                let trust_store = ReloadingTrustStore::load(&options.trusted_ca_file)?;
                 Some((trust_store, PeerCertPolicy::for_incoming(options)))
             }
         };
@@ -170,7 +172,7 @@ impl Acceptor {
                 false => runtime::run_on_helper(handshake).await?,
             };
             let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-            let presented = presented.and_then(|presented| Certificate::from_der(presented).ok());
+            let presented = presented.and_then(|presented| Certificate::parse(presented).ok());
             let names = presented.map(CertNames::from).unwrap_or_default();
             if let (true, Some(address)) = (self.checks_peer_address, address)
                 && let Err(error) = member_address::check(&names, address.ip()).await
@@ -178,7 +180,7 @@ impl Acceptor {
                 return Err(HandshakeFailure {
                     server_name,
                     names: Some(names),
-                    error,
+                    error: error.to_string(),
                     cause: Cause::Other,
                 });
             }
@@ -246,7 +248,7 @@ impl Acceptor {
             return None;
         }
         let key_pair = &self.handshakes.key_pair;
-        let (chain, file) = (key_pair.chain().ok()?, key_pair.cert_path());
+        let (chain, file) = (key_pair.load_chain().ok()?, key_pair.cert_path());
         let now = time::unix().as_secs().cast_signed();
         if let Some(error) = chain.iter().find_map(|one| one.check_validity(now).err()) {
             return Some(format!(
@@ -296,11 +298,11 @@ impl HandshakeConfig {
         }
     }
 
-    fn read_files(&self) -> Result<FileContents, String> {
+    fn read_files(&self) -> Result<FileContents, SetupError> {
         let client_auth = self.client_auth.as_ref();
         let client_auth = client_auth
             .map(|(store, policy)| (store.current(), Arc::new(policy.with_current_crl())));
-        Ok(FileContents { certificate: self.key_pair.read()?, client_auth })
+        Ok(FileContents { certificate: self.key_pair.load()?, client_auth })
     }
 
     /// Makes the settings for one handshake.
@@ -308,10 +310,10 @@ impl HandshakeConfig {
         &self,
         certificate: Arc<SingleCertAndKey>,
         verifier: Option<Arc<CertVerifier>>,
-    ) -> Result<ServerConfig, String> {
+    ) -> Result<ServerConfig, SetupError> {
         let builder = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(&self.versions)
-            .map_err(|error| format!("tls: {error}"))?;
+            .map_err(SetupError::Protocol)?;
         let builder = match verifier {
             None => builder.with_no_client_auth(),
             Some(verifier) => builder.with_client_cert_verifier(verifier),

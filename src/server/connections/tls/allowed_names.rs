@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use norn_trust::{CertPolicy, Certificate, RevocationList};
+use norn_trust::{CertPolicy, Certificate, LoadError, RevocationList};
 
 use super::Options;
 
@@ -14,7 +14,7 @@ pub struct PeerCertPolicy {
     /// Path of the CRL. It applies to incoming connections, not to members that we dial.
     crl_file: String,
     /// Its contents, if they were read in advance.
-    crl: Option<Result<Arc<RevocationList>, String>>,
+    crl: Option<Result<Arc<RevocationList>, LoadError>>,
 }
 
 impl PeerCertPolicy {
@@ -40,8 +40,8 @@ impl PeerCertPolicy {
         PeerCertPolicy { crl, ..self.clone() }
     }
 
-    fn read_crl(&self) -> Result<Arc<RevocationList>, String> {
-        RevocationList::read(&self.crl_file).map(Arc::new)
+    fn read_crl(&self) -> Result<Arc<RevocationList>, LoadError> {
+        RevocationList::load(&self.crl_file).map(Arc::new)
     }
 
     /// Whether the certificate has one of the allowed names.
@@ -53,7 +53,7 @@ impl PeerCertPolicy {
                 .is_some_and(|own| self.common_names.contains(own));
         }
         self.hostnames.is_empty()
-            || self.hostnames.iter().any(|host| certificate.check_host(host).is_ok())
+            || self.hostnames.iter().any(|host| certificate.verify_host(host).is_ok())
     }
 }
 
@@ -67,7 +67,8 @@ impl CertPolicy for PeerCertPolicy {
         }
         // The list is read again each time, so a revoked certificate is refused from the next
         // connection on.
-        let revoked = self.crl.clone().unwrap_or_else(|| self.read_crl())?;
+        let revoked = self.crl.clone().unwrap_or_else(|| self.read_crl());
+        let revoked = revoked.map_err(|error| error.to_string())?;
         match presented.iter().find(|certificate| revoked.contains(certificate)) {
             None => Ok(()),
             Some(certificate) => {

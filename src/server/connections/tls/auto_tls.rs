@@ -11,6 +11,7 @@ use norn_trust::KeyPairPaths;
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair, KeyUsagePurpose};
 
 use super::Options;
+use super::error::SetupError;
 use crate::log::Log;
 use crate::platform::runtime::time;
 use norn_go::urls::host;
@@ -21,13 +22,13 @@ const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 /// in `dir` is reused; otherwise one is generated there.
 ///
 /// # Errors
-/// The certificate cannot be generated. The message is for the operator.
-pub fn with_self_signed_certificate(
+/// The certificate cannot be generated.
+pub fn ensure_certificate(
     options: &Options,
     dir: &Path,
     urls: &[String],
     log: &Log,
-) -> Result<Options, String> {
+) -> Result<Options, SetupError> {
     let mut options = options.clone();
     if !options.is_auto {
         return Ok(options);
@@ -41,16 +42,17 @@ pub fn with_self_signed_certificate(
     let path = |name: &str| dir.join(name).to_string_lossy().into_owned();
     let pair = KeyPairPaths { cert: path("cert.pem"), key: path("key.pem") };
     let is_there = Path::new(&pair.cert).exists() && Path::new(&pair.key).exists();
-    match pair.read() {
+    match pair.load() {
         Ok(_) => {}
         Err(error) => {
             if is_there {
                 let text = "cannot use the self-signed certificate found; making another one";
+                let error = error.to_string();
                 let fields = [("path", (&pair.cert).into()), ("error", (&error).into())];
                 log.warn(text, &fields);
             }
             generate_certificate(&pair, dir, urls, options.auto_years)
-                .map_err(|error| format!("failed to get self-signed certs: {error}"))?;
+                .map_err(|error| SetupError::SelfSigned(error.into()))?;
             let fields = [("path", (&pair.cert).into())];
             log.info("created cert file", &fields);
         }

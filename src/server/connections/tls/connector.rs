@@ -11,6 +11,7 @@ use rustls::sign::SingleCertAndKey;
 use tokio_rustls::TlsConnector;
 
 use super::allowed_names::PeerCertPolicy;
+use super::error::SetupError;
 use super::loader::FileLoader;
 use super::{MaybeTlsStream, Options};
 use crate::platform::runtime::net::Stream;
@@ -39,17 +40,17 @@ struct Files {
 }
 
 impl Files {
-    fn read(&self) -> Result<FileContents, String> {
+    fn read(&self) -> Result<FileContents, SetupError> {
         let authorities = self.trust_store()?;
-        let certificate = self.key_pair.as_ref().map(ReloadingKeyPair::read).transpose()?;
+        let certificate = self.key_pair.as_ref().map(ReloadingKeyPair::load).transpose()?;
         Ok(FileContents { certificate, authorities })
     }
 
-    fn trust_store(&self) -> Result<Option<Arc<TrustStore>>, String> {
+    fn trust_store(&self) -> Result<Option<Arc<TrustStore>>, SetupError> {
         if self.trust_store.get().is_none() {
             let options = &self.options;
             let verifies = !options.is_auto && !options.trusts_everybody;
-            let opened = verifies.then(|| ReloadingTrustStore::open(&options.trusted_ca_file));
+            let opened = verifies.then(|| ReloadingTrustStore::load(&options.trusted_ca_file));
             let opened = opened.transpose()?;
             self.trust_store.get_or_init(|| opened);
         }
@@ -59,14 +60,14 @@ impl Files {
 
 impl PeerTlsConnector {
     /// # Errors
-    /// A message for the operator: a file is missing or invalid.
-    pub fn new(options: &Options) -> Result<PeerTlsConnector, String> {
+    /// A file is missing or invalid.
+    pub fn from_options(options: &Options) -> Result<PeerTlsConnector, SetupError> {
         let Options { own: key_pair, dialling, .. } = options;
         let key_pair = if dialling.is_empty() { key_pair } else { dialling };
         let key_pair = (!key_pair.is_empty()).then(|| ReloadingKeyPair::new(key_pair));
         if options.has_certificate() {
             options.check_pairs()?;
-            key_pair.as_ref().map(ReloadingKeyPair::read).transpose()?;
+            key_pair.as_ref().map(ReloadingKeyPair::load).transpose()?;
         }
         let files = Files { options: options.clone(), key_pair, trust_store: OnceLock::new() };
         let mut initial = None;
@@ -100,11 +101,11 @@ impl PeerTlsConnector {
         &self,
         certificate: Option<Arc<SingleCertAndKey>>,
         verifier: Arc<CertVerifier>,
-    ) -> Result<ClientConfig, String> {
+    ) -> Result<ClientConfig, SetupError> {
         let options = &self.files.options;
         let builder = ClientConfig::builder_with_provider(options.provider())
             .with_protocol_versions(&options.protocol_versions())
-            .map_err(|error| format!("tls: {error}"))?
+            .map_err(SetupError::Protocol)?
             .dangerous()
             .with_custom_certificate_verifier(verifier);
         let mut config = match certificate {

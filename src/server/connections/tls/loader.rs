@@ -6,6 +6,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use super::error::SetupError;
 use crate::platform::runtime::sync::{Semaphore, oneshot};
 use crate::platform::runtime::{self, time};
 
@@ -15,7 +16,7 @@ const LOAD_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(super) struct FileLoader<T> {
-    last: Arc<Mutex<Option<Result<T, String>>>>,
+    last: Arc<Mutex<Option<Result<T, SetupError>>>>,
     /// One read at a time, so that a hung mount blocks only one thread.
     permit: Arc<Semaphore>,
 }
@@ -33,8 +34,8 @@ impl<T: Clone + Send + 'static> FileLoader<T> {
     /// Returns the result of `read`, or the previous one if it takes too long.
     pub(super) async fn load(
         &self,
-        read: impl Fn() -> Result<T, String> + Send + 'static,
-    ) -> Result<T, String> {
+        read: impl Fn() -> Result<T, SetupError> + Send + 'static,
+    ) -> Result<T, SetupError> {
         let mut loading = std::pin::pin!(self.run(read));
         if let Ok(result) = time::timeout(LOAD_TIMEOUT, &mut loading).await {
             return result;
@@ -48,10 +49,9 @@ impl<T: Clone + Send + 'static> FileLoader<T> {
 
     async fn run(
         &self,
-        read: impl Fn() -> Result<T, String> + Send + 'static,
-    ) -> Result<T, String> {
-        let failed = |error: &dyn std::error::Error| format!("cannot read the TLS files: {error}");
-        let permit = Arc::clone(&self.permit).acquire_owned().await.map_err(|e| failed(&e))?;
+        read: impl Fn() -> Result<T, SetupError> + Send + 'static,
+    ) -> Result<T, SetupError> {
+        let permit = Arc::clone(&self.permit).acquire_owned().await.map_err(loader_error)?;
         let (sender, receiver) = oneshot::channel();
         let (last, mut pending) = (Arc::clone(&self.last), Some((sender, permit)));
         let read_once = move || {
@@ -63,7 +63,11 @@ impl<T: Clone + Send + 'static> FileLoader<T> {
             false
         };
         runtime::poll_in_background("norn-tls-load", Duration::ZERO, read_once)
-            .map_err(|error| failed(&error))?;
-        receiver.await.map_err(|error| failed(&error))?
+            .map_err(loader_error)?;
+        receiver.await.map_err(loader_error)?
     }
+}
+
+fn loader_error(error: impl std::error::Error + Send + Sync + 'static) -> SetupError {
+    SetupError::Loader(Arc::new(error))
 }

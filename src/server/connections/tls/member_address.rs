@@ -3,7 +3,21 @@
 use std::net::IpAddr;
 
 use super::CertNames;
+use super::error::quoted;
 use crate::platform::runtime::net::{resolve, reverse_lookup};
+
+/// Why a certificate is not valid for the address that a member connects from.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AddressError {
+    #[error("x509: certificate is valid for {}, not {from}", join(.valid))]
+    OtherAddresses { valid: Vec<IpAddr>, from: IpAddr },
+    #[error("tls: \"{from}\" does not match any of DNSNames [{}]", quoted(.valid))]
+    OtherNames { valid: Vec<String>, from: IpAddr },
+}
+
+fn join(addresses: &[IpAddr]) -> String {
+    addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
 
 /// Matches the address against the certificate's IP SANs, and then against its DNS names: the
 /// reverse lookup of the address must match one, or one must resolve to the address. A certificate
@@ -11,15 +25,14 @@ use crate::platform::runtime::net::{resolve, reverse_lookup};
 ///
 /// # Errors
 /// The address does not match. The message is for the log.
-pub async fn check(names: &CertNames, from: IpAddr) -> Result<(), String> {
+pub async fn check(names: &CertNames, from: IpAddr) -> Result<(), AddressError> {
     let CertNames { ip_addresses, dns_names, .. } = names;
     let from = from.to_canonical();
     if ip_addresses.contains(&from) || (ip_addresses.is_empty() && dns_names.is_empty()) {
         return Ok(());
     }
     if dns_names.is_empty() {
-        let listed: Vec<String> = ip_addresses.iter().map(ToString::to_string).collect();
-        return Err(format!("x509: certificate is valid for {}, not {from}", listed.join(", ")));
+        return Err(AddressError::OtherAddresses { valid: ip_addresses.clone(), from });
     }
     if let Some(name) = reverse_lookup(from).await
         && dns_names.iter().any(|pattern| matches_pattern(&name, pattern))
@@ -31,9 +44,7 @@ pub async fn check(names: &CertNames, from: IpAddr) -> Result<(), String> {
             return Ok(());
         }
     }
-    let listed: Vec<String> = dns_names.iter().map(|name| format!("{name:?}")).collect();
-    let (from, listed) = (from.to_string(), listed.join(" "));
-    Err(format!("tls: {from:?} does not match any of DNSNames [{listed}]"))
+    Err(AddressError::OtherNames { valid: dns_names.clone(), from })
 }
 
 fn matches_pattern(name: &str, pattern: &str) -> bool {
@@ -63,9 +74,9 @@ mod tests {
         assert_eq!(check(&["10.0.0.1"], &[], "::ffff:10.0.0.1"), Ok(()));
         assert_eq!(check(&["10.0.0.1"], &["localhost"], "127.0.0.1"), Ok(()));
         let text = "x509: certificate is valid for 127.0.0.1, not 10.0.0.1";
-        assert_eq!(check(&["127.0.0.1"], &[], "10.0.0.1"), Err(text.into()));
+        assert_eq!(check(&["127.0.0.1"], &[], "10.0.0.1").unwrap_err().to_string(), text);
         let text = "tls: \"192.0.2.1\" does not match any of DNSNames [\"localhost\"]";
-        assert_eq!(check(&[], &["localhost"], "192.0.2.1"), Err(text.into()));
+        assert_eq!(check(&[], &["localhost"], "192.0.2.1").unwrap_err().to_string(), text);
     }
 
     #[test]

@@ -50,7 +50,7 @@ impl TlsMonitor {
             files.push((cert, own.cert.clone(), Contents::KeyPair(ReloadingKeyPair::new(own))));
             files.push((crl, crl_file.clone(), Contents::Crl));
             if !trusted_ca_file.is_empty()
-                && let Ok(store) = ReloadingTrustStore::open(trusted_ca_file)
+                && let Ok(store) = ReloadingTrustStore::load(trusted_ca_file)
             {
                 files.push((ca, trusted_ca_file.clone(), Contents::Cas(store)));
             }
@@ -86,11 +86,13 @@ impl Contents {
     fn poll(&self, flag: &'static str, path: &str) -> FileStatus {
         let (expiry, error) = match self {
             Contents::KeyPair(pair) => {
-                let chain = pair.chain().unwrap_or_default();
+                let chain = pair.load_chain().unwrap_or_default();
                 (chain.iter().map(Certificate::not_after).min(), pair.reload_error())
             }
             Contents::Cas(store) => (store.current().earliest_expiry(), store.reload_error()),
-            Contents::Crl => (None, RevocationList::read(path).err()),
+            Contents::Crl => {
+                (None, RevocationList::load(path).err().map(|error| error.to_string()))
+            }
         };
         FileStatus { flag, path: path.to_owned(), expiry, error }
     }

@@ -6,6 +6,7 @@ use norn_trust::KeyPairPaths;
 use rustls::crypto::CryptoProvider;
 use rustls::{SupportedProtocolVersion, version};
 
+use super::error::{OptionsError, SetupError};
 use crate::log::{Log, Value};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,17 +46,15 @@ pub struct TlsVersions {
 impl TlsVersions {
     /// # Errors
     /// A version is unknown, or the lowest is above the highest.
-    pub fn read(min: &str, max: &str) -> Result<TlsVersions, String> {
+    pub fn read(min: &str, max: &str) -> Result<TlsVersions, OptionsError> {
         for text in [min, max] {
             if !["", "TLS1.2", "TLS1.3"].contains(&text) {
-                return Err(format!(
-                    "unexpected TLS version {text:?} (must be one of: TLS1.2, TLS1.3)"
-                ));
+                return Err(OptionsError::UnknownVersion(text.to_owned()));
             }
         }
         let versions = TlsVersions { needs_13: min == "TLS1.3", ends_at_12: max == "TLS1.2" };
         if versions.needs_13 && versions.ends_at_12 {
-            return Err("min version (TLS1.3) is greater than max version (TLS1.2)".into());
+            return Err(OptionsError::VersionOrder);
         }
         Ok(versions)
     }
@@ -64,12 +63,12 @@ impl TlsVersions {
 impl Options {
     /// # Errors
     /// A suite is unknown, or suites are given although only TLS 1.3 is allowed.
-    pub fn check_suites(&self) -> Result<(), String> {
+    pub fn validate_suites(&self) -> Result<(), OptionsError> {
         if let Some(name) = self.suites.iter().find(|name| !is_suite(name)) {
-            return Err(format!("unexpected TLS cipher suite {name:?}"));
+            return Err(OptionsError::UnknownSuite(name.clone()));
         }
         if self.versions.needs_13 && !self.suites.is_empty() {
-            return Err("cipher suites cannot be configured when only TLS1.3 is enabled".into());
+            return Err(OptionsError::SuitesWithoutTls12);
         }
         Ok(())
     }
@@ -79,19 +78,14 @@ impl Options {
         self.is_auto || !self.own.is_empty()
     }
 
-    pub(super) fn check_pairs(&self) -> Result<(), String> {
+    pub(super) fn check_pairs(&self) -> Result<(), SetupError> {
         let KeyPairPaths { cert, key } = &self.own;
         if cert.is_empty() || key.is_empty() {
-            return Err(format!(
-                "KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"
-            ));
+            return Err(SetupError::IncompletePair { cert: cert.clone(), key: key.clone() });
         }
         let KeyPairPaths { cert, key } = &self.dialling;
         if cert.is_empty() != key.is_empty() {
-            return Err(format!(
-                "ClientKeyFile and ClientCertFile must both be present or both absent: \
-                 key: {key}, cert: {cert}]"
-            ));
+            return Err(SetupError::IncompleteClientPair { cert: cert.clone(), key: key.clone() });
         }
         Ok(())
     }

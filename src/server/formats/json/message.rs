@@ -11,6 +11,7 @@ use prost_reflect::{
     Cardinality, DynamicMessage, FieldDescriptor, Kind as Type, MessageDescriptor, Value,
 };
 
+use super::error::DecodeError;
 use super::tokens::{Kind, Token, Tokenizer, is_literal_byte};
 use super::values::Json;
 
@@ -25,10 +26,10 @@ const DIGITS_MAX: usize = 20;
 
 /// # Errors
 /// A message for the client that names the first invalid field.
-pub fn parse_message(
+pub(crate) fn read_message(
     descriptor: &MessageDescriptor,
     json: &Json,
-) -> Result<DynamicMessage, String> {
+) -> Result<DynamicMessage, DecodeError> {
     MessageParser { tokens: Tokenizer::from_json(json), depth: 0 }.message(descriptor)
 }
 
@@ -38,19 +39,19 @@ struct MessageParser<'a> {
 }
 
 impl MessageParser<'_> {
-    fn message(&mut self, descriptor: &MessageDescriptor) -> Result<DynamicMessage, String> {
+    fn message(&mut self, descriptor: &MessageDescriptor) -> Result<DynamicMessage, DecodeError> {
         if self.depth == DEPTH_MAX {
-            return Err("proto: exceeded max recursion depth".to_owned());
+            return Err(DecodeError::TooDeep);
         }
         self.depth += 1;
-        let token = self.tokens.next_token()?;
+        let token = self.tokens.read_token()?;
         if token.kind != Kind::ObjectOpen {
             return Err(self.unexpected(&token));
         }
         let mut message = DynamicMessage::new(descriptor.clone());
         let mut seen = SeenFields::default();
         loop {
-            let token = self.tokens.next_token()?;
+            let token = self.tokens.read_token()?;
             match &token.kind {
                 Kind::ObjectClose => break,
                 Kind::Name(name) => {
@@ -73,12 +74,13 @@ impl MessageParser<'_> {
         field: &FieldDescriptor,
         name: &Token<'_>,
         seen: &mut SeenFields,
-    ) -> Result<(), String> {
+    ) -> Result<(), DecodeError> {
         if !seen.fields.insert(field.number()) {
-            return Err(self.tokens.error(name.at, &format!("duplicate field {}", name.raw)));
+            let at = self.tokens.position(name.at);
+            return Err(DecodeError::DuplicateField { at, token: name.raw.to_owned() });
         }
         if self.tokens.peek() == Some(b'n') {
-            self.tokens.next_token()?;
+            self.tokens.read_token()?;
             return Ok(());
         }
         if field.cardinality() == Cardinality::Repeated {
@@ -89,9 +91,11 @@ impl MessageParser<'_> {
         if let Some(oneof) = field.containing_oneof()
             && !seen.oneofs.insert(oneof.full_name().to_owned())
         {
-            let (raw, oneof) = (name.raw, oneof.full_name());
-            let text = format!("error parsing {raw}, oneof {oneof} is already set");
-            return Err(self.tokens.error(name.at, &text));
+            return Err(DecodeError::OneofAlreadySet {
+                at: self.tokens.position(name.at),
+                token: name.raw.to_owned(),
+                oneof: oneof.full_name().to_owned(),
+            });
         }
         if let Some(value) = self.value(field)? {
             message.set_field(field, value);
@@ -99,8 +103,8 @@ impl MessageParser<'_> {
         Ok(())
     }
 
-    fn list(&mut self, field: &FieldDescriptor) -> Result<Vec<Value>, String> {
-        let token = self.tokens.next_token()?;
+    fn list(&mut self, field: &FieldDescriptor) -> Result<Vec<Value>, DecodeError> {
+        let token = self.tokens.read_token()?;
         if token.kind != Kind::ArrayOpen {
             return Err(self.unexpected(&token));
         }
@@ -108,33 +112,34 @@ impl MessageParser<'_> {
         while self.tokens.peek() != Some(b']') {
             list.extend(self.value(field)?);
         }
-        self.tokens.next_token()?;
+        self.tokens.read_token()?;
         Ok(list)
     }
 
     /// Reads one value of a field. `None`: an enum value with an unknown name.
-    fn value(&mut self, field: &FieldDescriptor) -> Result<Option<Value>, String> {
+    fn value(&mut self, field: &FieldDescriptor) -> Result<Option<Value>, DecodeError> {
         if let Type::Message(descriptor) = field.kind() {
             return self.message(&descriptor).map(|message| Some(Value::Message(message)));
         }
-        let token = self.tokens.next_token()?;
+        let token = self.tokens.read_token()?;
         if let (Type::Enum(names), Kind::String(name)) = (field.kind(), &token.kind) {
             return Ok(names
                 .get_value_by_name(name)
                 .map(|value| Value::EnumNumber(value.number())));
         }
-        scalar(&field.kind(), &token).map(Some).ok_or_else(|| {
-            let (kind, name, raw) = (kind_name(&field.kind()), field.json_name(), token.raw);
-            let text = format!("invalid value for {kind} field {name}: {raw}");
-            self.tokens.error(token.at, &text)
+        scalar(&field.kind(), &token).map(Some).ok_or_else(|| DecodeError::InvalidValue {
+            at: self.tokens.position(token.at),
+            token: token.raw.to_owned(),
+            kind: kind_name(&field.kind()),
+            field: field.json_name().to_owned(),
         })
     }
 
     /// Skips the value of an unknown field.
-    fn skip_value(&mut self) -> Result<(), String> {
+    fn skip_value(&mut self) -> Result<(), DecodeError> {
         let mut open = 0;
         loop {
-            match self.tokens.next_token()?.kind {
+            match self.tokens.read_token()?.kind {
                 Kind::ObjectOpen | Kind::ArrayOpen => open += 1,
                 Kind::ObjectClose | Kind::ArrayClose => open -= 1,
                 _ => {}
@@ -145,8 +150,11 @@ impl MessageParser<'_> {
         }
     }
 
-    fn unexpected(&self, token: &Token<'_>) -> String {
-        self.tokens.syntax_error(token.at, &format!("unexpected token {}", token.raw))
+    fn unexpected(&self, token: &Token<'_>) -> DecodeError {
+        DecodeError::UnexpectedToken {
+            at: self.tokens.position(token.at),
+            token: token.raw.to_owned(),
+        }
     }
 }
 

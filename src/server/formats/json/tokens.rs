@@ -3,8 +3,7 @@
 
 use std::borrow::Cow;
 
-use norn_go::quote;
-
+use super::error::{DecodeError, Position};
 use super::values::Json;
 
 #[doc(hidden)]
@@ -52,8 +51,8 @@ impl<'a> Tokenizer<'a> {
 
     /// # Errors
     /// A string is not valid Unicode.
-    pub fn next_token(&mut self) -> Result<Token<'a>, String> {
-        let first = self.peek().ok_or_else(unexpected_eof)?;
+    pub(crate) fn read_token(&mut self) -> Result<Token<'a>, DecodeError> {
+        let first = self.peek().ok_or(DecodeError::UnexpectedEof)?;
         let at = self.at;
         let (kind, len) = match first {
             b'{' => (Kind::ObjectOpen, 1),
@@ -73,31 +72,26 @@ impl<'a> Tokenizer<'a> {
             }
         };
         self.at = (at + len).min(self.text.len());
-        let raw = str::from_utf8(&self.text[at..self.at]).map_err(|_| unexpected_eof())?;
+        let raw =
+            str::from_utf8(&self.text[at..self.at]).map_err(|_| DecodeError::UnexpectedEof)?;
         Ok(Token { kind, raw, at })
     }
 
-    /// The error for invalid syntax at a position.
-    pub fn syntax_error(&self, at: usize, text: &str) -> String {
+    pub(crate) fn position(&self, at: usize) -> Position {
         let (line, column) = position(self.text, at);
-        format!("proto: syntax error (line {line}:{column}): {text}")
+        Position { line, column }
     }
 
-    pub fn error(&self, at: usize, text: &str) -> String {
-        let (line, column) = position(self.text, at);
-        format!("proto: (line {line}:{column}): {text}")
-    }
-
-    fn string(&mut self) -> Result<Token<'a>, String> {
+    fn string(&mut self) -> Result<Token<'a>, DecodeError> {
         let (text, begins) = (self.text, self.at);
         let mut at = begins + 1;
         let mut whole = Cow::Borrowed("");
         loop {
             let rest = text.get(at..).unwrap_or_default();
             let len = rest.iter().position(|byte| matches!(byte, b'"' | b'\\'));
-            let len = len.ok_or_else(unexpected_eof)?;
+            let len = len.ok_or(DecodeError::UnexpectedEof)?;
             let plain = str::from_utf8(&rest[..len])
-                .map_err(|_| self.syntax_error(begins, "invalid UTF-8 in string"))?;
+                .map_err(|_| DecodeError::InvalidUtf8 { at: self.position(begins) })?;
             // A string without escapes is not copied.
             if whole.is_empty() {
                 whole = Cow::Borrowed(plain);
@@ -113,32 +107,32 @@ impl<'a> Tokenizer<'a> {
             at += len;
         }
         self.at = at + 1;
-        let raw = str::from_utf8(&text[begins..self.at]).map_err(|_| unexpected_eof())?;
+        let raw = str::from_utf8(&text[begins..self.at]).map_err(|_| DecodeError::UnexpectedEof)?;
         let kind = if self.is_colon_next() { Kind::Name(whole) } else { Kind::String(whole) };
         Ok(Token { kind, raw, at: begins })
     }
 
     /// Reads an escape. Returns its character and its length.
-    fn escaped(&self, string: usize, at: usize) -> Result<(char, usize), String> {
-        let wrong = |escape: &[u8]| {
-            let text = format!("invalid escape code {} in string", quote(escape));
-            self.syntax_error(string, &text)
+    fn escaped(&self, string: usize, at: usize) -> Result<(char, usize), DecodeError> {
+        let wrong = |escape: &[u8]| DecodeError::InvalidEscape {
+            at: self.position(string),
+            escape: escape.to_vec(),
         };
         let rest = &self.text[at..];
-        let plain = match rest.get(1).ok_or_else(unexpected_eof)? {
+        let plain = match rest.get(1).ok_or(DecodeError::UnexpectedEof)? {
             b'b' => '\x08',
             b'f' => '\x0c',
             b'n' => '\n',
             b'r' => '\r',
             b't' => '\t',
             b'u' => {
-                let escape = rest.get(..6).ok_or_else(unexpected_eof)?;
+                let escape = rest.get(..6).ok_or(DecodeError::UnexpectedEof)?;
                 let first = parse_unicode_escape(escape).ok_or_else(|| wrong(escape))?;
                 if let Some(c) = char::from_u32(first) {
                     return Ok((c, 6));
                 }
                 // This is the first half of a surrogate pair, so the second must follow.
-                let escape = rest.get(6..12).ok_or_else(unexpected_eof)?;
+                let escape = rest.get(6..12).ok_or(DecodeError::UnexpectedEof)?;
                 let second =
                     parse_unicode_escape(escape).filter(|half| (0xdc00..0xe000).contains(half));
                 let pair = second
@@ -161,10 +155,6 @@ impl<'a> Tokenizer<'a> {
         }
         is_colon
     }
-}
-
-fn unexpected_eof() -> String {
-    "proto: unexpected EOF".to_owned()
 }
 
 /// Reads `\u` and four digits.

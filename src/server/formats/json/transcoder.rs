@@ -1,5 +1,6 @@
 //! Converts an encoded message to JSON in chunks, so that neither has to be in memory as a whole.
-//! The text is that of [`encode`](super::encode) if the fields are encoded in ascending order.
+//! The text is that of [`from_protobuf`](super::from_protobuf) if the fields are encoded in
+//! ascending order.
 
 use std::io::Write as _;
 
@@ -14,14 +15,9 @@ const LENGTH_DELIMITED: u64 = 2;
 /// Number of bytes that base64 encodes together.
 const BASE64_GROUP: usize = 3;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the response is not a valid message of its type")]
 pub(crate) struct MalformedMessage;
-
-impl std::fmt::Display for MalformedMessage {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("the response is not a valid message of its type")
-    }
-}
 
 pub(crate) struct Transcoder {
     /// The messages that have begun and not ended, outermost first.
@@ -247,7 +243,7 @@ mod tests {
     use prost::Message as _;
     use prost_reflect::{DynamicMessage, Value};
 
-    use super::super::{POOL, encode};
+    use super::super::{POOL, from_protobuf};
     use super::*;
 
     /// A message with every field set. `variant` selects the values, and the member of a oneof.
@@ -298,7 +294,8 @@ mod tests {
             {
                 let descriptor = method.output();
                 let message = Bytes::from(sample(&descriptor, variant, 0).encode_to_vec());
-                let expected = escaped_for_html(encode(&descriptor, message.clone()).unwrap());
+                let expected =
+                    escaped_for_html(from_protobuf(&descriptor, message.clone()).unwrap());
                 for step in [1, 2, 5, 64, 1 << 20] {
                     assert_eq!(transcode(&descriptor, &message, step), expected, "{step}");
                 }

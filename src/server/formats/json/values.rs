@@ -2,7 +2,8 @@
 //! once. The errors are those of Go's encoding/json, which etcd's gateway uses.
 
 use bytes::{Buf, Bytes, BytesMut};
-use norn_go::quote_byte;
+
+use super::error::SyntaxError;
 
 #[doc(hidden)]
 pub use crate::compat::in_formats_json_values::*;
@@ -43,8 +44,8 @@ impl JsonSplitter {
     /// The next value. `None`: it is not complete yet.
     ///
     /// # Errors
-    /// A message for the client. Nothing more can be read after an error.
-    pub fn next_value(&mut self) -> Result<Option<Json>, String> {
+    /// The bytes are not JSON. Nothing more can be read after an error.
+    pub fn next_json(&mut self) -> Result<Option<Json>, SyntaxError> {
         if self.scanned == 0 {
             let blank = self.buffer.iter().take_while(|byte| is_space(**byte)).count();
             self.buffer.advance(blank);
@@ -64,13 +65,13 @@ impl JsonSplitter {
     ///
     /// # Errors
     /// The value is not complete.
-    pub fn last_value(&mut self) -> Result<Option<Json>, String> {
-        match self.next_value()? {
+    pub fn last_json(&mut self) -> Result<Option<Json>, SyntaxError> {
+        match self.next_json()? {
             Some(value) => Ok(Some(value)),
             None if self.buffer.is_empty() => Ok(None),
             None => match self.scan.step(b' ') {
                 Ok(ScanStep::Ended) => Ok(Some(self.take(self.buffer.len()))),
-                _ => Err("unexpected EOF".to_owned()),
+                _ => Err(SyntaxError::UnexpectedEof),
             },
         }
     }
@@ -137,7 +138,7 @@ struct Scanner {
 }
 
 impl Scanner {
-    fn step(&mut self, byte: u8) -> Result<ScanStep, String> {
+    fn step(&mut self, byte: u8) -> Result<ScanStep, SyntaxError> {
         let next = match self.expects {
             ScanState::Value | ScanState::ElementOrEnd | ScanState::Key | ScanState::KeyOrEnd
                 if is_space(byte) =>
@@ -174,8 +175,8 @@ impl Scanner {
             ScanState::Word(word, at) => {
                 let letter = word.as_bytes()[at];
                 if byte != letter {
-                    let context = format!("in literal {word} (expecting '{}')", letter as char);
-                    return invalid_character(byte, &context);
+                    let expected = char::from(letter);
+                    return Err(SyntaxError::InvalidLiteral { byte, literal: word, expected });
                 }
                 let is_whole = at + 1 == word.len();
                 if is_whole { ScanState::AfterValue } else { ScanState::Word(word, at + 1) }
@@ -214,7 +215,7 @@ impl Scanner {
         Ok(ScanStep::More)
     }
 
-    fn begin(&mut self, byte: u8) -> Result<ScanStep, String> {
+    fn begin(&mut self, byte: u8) -> Result<ScanStep, SyntaxError> {
         self.expects = match byte {
             b'{' => self.push_context(OpenContext::Key, ScanState::KeyOrEnd, byte)?,
             b'[' => self.push_context(OpenContext::Element, ScanState::ElementOrEnd, byte)?,
@@ -235,7 +236,7 @@ impl Scanner {
         open: OpenContext,
         then: ScanState,
         byte: u8,
-    ) -> Result<ScanState, String> {
+    ) -> Result<ScanState, SyntaxError> {
         if self.open.len() == DEPTH_MAX {
             return invalid_character(byte, "exceeded max depth");
         }
@@ -250,7 +251,7 @@ impl Scanner {
         }
     }
 
-    fn after_value(&mut self, byte: u8) -> Result<ScanStep, String> {
+    fn after_value(&mut self, byte: u8) -> Result<ScanStep, SyntaxError> {
         let Some(open) = self.open.last().copied() else { return Ok(ScanStep::Ended) };
         self.expects = match (open, byte) {
             (_, byte) if is_space(byte) => ScanState::AfterValue,
@@ -280,8 +281,8 @@ impl Scanner {
     }
 }
 
-fn invalid_character<T>(byte: u8, context: &str) -> Result<T, String> {
-    Err(format!("invalid character {} {context}", quote_byte(byte)))
+fn invalid_character<T>(byte: u8, context: &'static str) -> Result<T, SyntaxError> {
+    Err(SyntaxError::InvalidCharacter { byte, context })
 }
 
 #[cfg(test)]
@@ -289,24 +290,24 @@ mod tests {
     use super::*;
 
     /// Returns all values of an input that arrives in chunks of this length.
-    fn split_values(text: &[u8], chunk: usize) -> (Vec<Vec<u8>>, Result<(), String>) {
+    fn split_values(text: &[u8], chunk: usize) -> (Vec<Vec<u8>>, Result<(), SyntaxError>) {
         let mut values = JsonSplitter::default();
         let mut got = Vec::new();
         for chunk in text.chunks(chunk) {
             values.push(chunk);
             loop {
-                match values.next_value() {
+                match values.next_json() {
                     Ok(Some(value)) => got.push(value.as_bytes().to_vec()),
                     Ok(None) => break,
-                    Err(text) => return (got, Err(text)),
+                    Err(error) => return (got, Err(error)),
                 }
             }
         }
         loop {
-            match values.last_value() {
+            match values.last_json() {
                 Ok(Some(value)) => got.push(value.as_bytes().to_vec()),
                 Ok(None) => return (got, Ok(())),
-                Err(text) => return (got, Err(text)),
+                Err(error) => return (got, Err(error)),
             }
         }
     }
@@ -358,11 +359,9 @@ mod tests {
             (b"nul", "unexpected EOF"),
         ];
         for (text, expected) in cases {
-            assert_eq!(
-                split_values(text, 1),
-                (Vec::new(), Err((*expected).to_owned())),
-                "{text:?}"
-            );
+            let (values, end) = split_values(text, 1);
+            assert!(values.is_empty(), "{text:?}");
+            assert_eq!(end.unwrap_err().to_string(), *expected, "{text:?}");
         }
         // The rest after a complete value belongs to the next value.
         assert_eq!(split_values(b"{}x", 3).0, [b"{}"]);
@@ -372,9 +371,9 @@ mod tests {
     #[test]
     fn depth_is_bounded() {
         let deep = "[".repeat(DEPTH_MAX);
-        assert_eq!(split_values(deep.as_bytes(), 1 << 20).1, Err("unexpected EOF".to_owned()));
+        assert_eq!(split_values(deep.as_bytes(), 1 << 20).1, Err(SyntaxError::UnexpectedEof));
         let deeper = "[".repeat(DEPTH_MAX + 1);
         let text = "invalid character '[' exceeded max depth";
-        assert_eq!(split_values(deeper.as_bytes(), 1 << 20).1, Err(text.to_owned()));
+        assert_eq!(split_values(deeper.as_bytes(), 1 << 20).1.unwrap_err().to_string(), text);
     }
 }

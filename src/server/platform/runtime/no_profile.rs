@@ -2,14 +2,18 @@
 
 pub struct Sampling;
 
+#[derive(Debug, thiserror::Error)]
+#[error("this program was built without CPU profiles")]
+pub(crate) struct ProfileError;
+
 impl Sampling {
     /// # Errors
     /// Always.
-    pub fn start() -> Result<Sampling, String> {
-        Err("this program was built without CPU profiles".to_owned())
+    pub(crate) fn begin() -> Result<Sampling, ProfileError> {
+        Err(ProfileError)
     }
 
-    pub async fn finish(self) -> Result<Vec<u8>, String> {
+    pub(crate) async fn into_file(self) -> Result<Vec<u8>, ProfileError> {
         Ok(Vec::new())
     }
 }

@@ -184,20 +184,30 @@ pub async fn run_on_helper<T: Send + 'static>(work: impl Future<Output = T> + Se
     done.expect("it does not panic, and is not canceled")
 }
 
+const MEMLOCK_REMEDY: &str = "--memory-mlock needs an unlimited size of locked memory \
+                              (ulimit -l unlimited, or LimitMEMLOCK=infinity for systemd)";
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MemoryLockError {
+    #[error("{MEMLOCK_REMEDY}")]
+    Limited,
+    #[error("{MEMLOCK_REMEDY}: {0}")]
+    Refused(#[source] rustix::io::Errno),
+}
+
 /// Locks all memory of the process, so that it is never swapped out. Memory that is taken later is
 /// locked, too.
 ///
 /// # Errors
 /// The system does not allow it. The text tells the operator how to change that.
-pub fn lock_memory() -> Result<(), String> {
+pub(crate) fn lock_all_memory() -> Result<(), MemoryLockError> {
     use rustix::mm::{MlockAllFlags, mlockall};
     use rustix::process::{Resource, getrlimit};
-    let remedy = "--memory-mlock needs an unlimited size of locked memory (ulimit -l unlimited, or LimitMEMLOCK=infinity for systemd)";
+
     if getrlimit(Resource::Memlock).current.is_some() {
-        return Err(remedy.to_owned());
+        return Err(MemoryLockError::Limited);
     }
-    mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE)
-        .map_err(|error| format!("{remedy}: {error}"))
+    mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE).map_err(MemoryLockError::Refused)
 }
 
 /// The default output of the log.

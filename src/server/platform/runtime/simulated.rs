@@ -375,7 +375,7 @@ pub(crate) fn memory_limit() -> Option<u64> {
 }
 
 /// Does nothing, because simulated machines do not swap.
-pub fn lock_memory() -> Result<(), String> {
+pub(crate) fn lock_all_memory() -> std::io::Result<()> {
     Ok(())
 }
 

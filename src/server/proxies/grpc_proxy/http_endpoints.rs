@@ -39,11 +39,22 @@ pub async fn serve<B>(proxy: &Rc<Proxy>, request: &Request<B>) -> Response<Body>
     }
 }
 
-fn health_response(result: Result<(), String>) -> Response<Body> {
+/// Why a health check failed. The messages are etcd's.
+#[derive(Debug, thiserror::Error)]
+enum Unhealthy {
+    #[error("GET ERROR:{message}")]
+    RangeFailed { message: String },
+    #[error("GET ERROR:context deadline exceeded")]
+    RangeTimeout,
+    #[error("WATCH TIMEOUT")]
+    WatchTimeout,
+}
+
+fn health_response(result: Result<(), Unhealthy>) -> Response<Body> {
     match result {
         Ok(()) => page(200, JSON, "{\"health\":\"true\",\"reason\":\"\"}"),
         Err(reason) => {
-            let reason = serde_json::Value::from(reason);
+            let reason = serde_json::Value::from(reason.to_string());
             page(503, JSON, format!("{{\"health\":\"false\",\"reason\":{reason}}}"))
         }
     }
@@ -63,7 +74,7 @@ async fn upstream_metrics(proxy: &Rc<Proxy>) -> Response<Body> {
     }
 }
 
-async fn upstream_health(proxy: &Rc<Proxy>) -> Result<(), String> {
+async fn upstream_health(proxy: &Rc<Proxy>) -> Result<(), Unhealthy> {
     let key = Bytes::from_static(HEALTH_KEY.as_bytes());
     let request = RangeRequest { key, ..RangeRequest::default() }.encode_to_vec().into();
     let no_headers = HeaderMap::new();
@@ -74,18 +85,18 @@ async fn upstream_health(proxy: &Rc<Proxy>) -> Result<(), String> {
         Ok(Err(status)) if status.message == norn_node::Error::PermissionDenied.to_string() => {
             Ok(())
         }
-        Ok(Err(status)) => Err(format!("GET ERROR:{}", status.message)),
-        Err(_) => Err("GET ERROR:context deadline exceeded".to_owned()),
+        Ok(Err(status)) => Err(Unhealthy::RangeFailed { message: status.message }),
+        Err(_) => Err(Unhealthy::RangeTimeout),
     }
 }
 
 /// Whether the proxy can open a watch.
-async fn proxy_health(proxy: &Rc<Proxy>) -> Result<(), String> {
+async fn proxy_health(proxy: &Rc<Proxy>) -> Result<(), Unhealthy> {
     let key = Bytes::from_static(HEALTH_KEY.as_bytes());
     let watch_key = WatchKey { key, ..WatchKey::default() };
     let check = MemberWatch::open(&proxy.calls.upstream, &watch_key, 0);
     // A refusal still shows that the member is working.
-    time::timeout(HEALTH_TIMEOUT, check).await.map(drop).map_err(|_| "WATCH TIMEOUT".to_owned())
+    time::timeout(HEALTH_TIMEOUT, check).await.map(drop).map_err(|_| Unhealthy::WatchTimeout)
 }
 
 fn proxy_metrics(proxy: &Proxy) -> String {

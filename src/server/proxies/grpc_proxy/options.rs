@@ -12,11 +12,12 @@ use crate::config::flags::{Flag, FlagKind, flag};
 use crate::connections::grpc_client::UpstreamKeepalive;
 use crate::connections::tls::{self, TlsVersions};
 use crate::proxies::command_flags::CommandFlags;
+use crate::proxies::discovered_endpoints::SrvDiscovery;
+use crate::proxies::error::FlagError;
 
 /// grpc-go's defaults for pings to clients, which a flag of zero selects.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2 * 3600);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
-use crate::proxies::discovered_endpoints::SrvDiscovery;
 
 #[rustfmt::skip]
 pub const FLAGS: &[Flag] = &[
@@ -95,17 +96,15 @@ pub struct Options {
 impl Options {
     /// # Errors
     /// Flags contradict each other, or a certificate file cannot be used.
-    pub fn from_flags(flags: &CommandFlags) -> Result<Options, String> {
+    pub fn from_flags(flags: &CommandFlags) -> Result<Options, FlagError> {
         let (prefix, ttl_s) = (flags.string("resolver-prefix"), flags.str("resolver-ttl"));
-        let ttl_s: i64 = ttl_s.parse().map_err(|_| format!("invalid resolver-ttl {ttl_s}"))?;
+        let ttl_s: i64 = ttl_s.parse().map_err(|_| FlagError::ResolverTtl(ttl_s.to_string()))?;
         let advertised = flags.string("advertise-client-url");
         let resolver = match (prefix.is_empty(), ttl_s) {
             (true, ..1) => None,
-            (true, _) => return Err(format!("invalid resolver-prefix {prefix:?}")),
-            (false, ..1) => return Err(format!("invalid resolver-ttl {ttl_s}")),
-            (false, _) if advertised.is_empty() => {
-                return Err(format!("invalid advertise-client-url {advertised:?}"));
-            }
+            (true, _) => return Err(FlagError::NoResolverPrefix),
+            (false, ..1) => return Err(FlagError::ResolverTtl(ttl_s.to_string())),
+            (false, _) if advertised.is_empty() => return Err(FlagError::NoAdvertiseUrl),
             (false, _) => Some(ResolverOptions { prefix, ttl_s }),
         };
         let upstream_tls = upstream_tls_options(flags)?;
@@ -117,12 +116,10 @@ impl Options {
         let listen = flags.string("listen-addr");
         let endpoints: Vec<String> = flags.list("endpoints").into_iter().map(with_scheme).collect();
         if endpoints.is_empty() {
-            return Err("--endpoints is empty: name at least one member".to_owned());
+            return Err(FlagError::NoEndpoints);
         }
         if endpoints.iter().any(|url| urls::address(url) == listen) {
-            return Err(format!(
-                "--endpoints has {listen}, which is --listen-addr: calls would go in a circle"
-            ));
+            return Err(FlagError::OwnEndpoint { address: listen, traffic: "calls" });
         }
         // A limit that is not positive selects the default of etcd's client library.
         let size_limit = |name, default| match flags.uint(name) {
@@ -172,18 +169,19 @@ impl Options {
     }
 }
 
-fn upstream_tls_options(flags: &CommandFlags) -> Result<tls::Options, String> {
+fn upstream_tls_options(flags: &CommandFlags) -> Result<tls::Options, FlagError> {
     let own = KeyPairPaths { cert: flags.string("cert"), key: flags.string("key") };
     if !own.cert.is_empty() {
         // A certificate with a common name would authenticate every client of the proxy as that
         // user.
         let file = &own.cert;
-        let certificate = CertificateDer::from_pem_file(file)
-            .map_err(|error| format!("--cert={file}: {error}"))?;
-        let certificate = norn_trust::Certificate::from_der(&certificate)
-            .map_err(|error| format!("--cert={file}: {error}"))?;
+        let invalid = |source| FlagError::Certificate { path: file.clone(), source };
+        let certificate =
+            CertificateDer::from_pem_file(file).map_err(|error| invalid(error.into()))?;
+        let certificate =
+            norn_trust::Certificate::parse(&certificate).map_err(|error| invalid(error.into()))?;
         if certificate.common_name.is_some_and(|name| !name.is_empty()) {
-            return Err(format!("cert has non empty Common Name (CN): {file}"));
+            return Err(FlagError::CommonName { path: file.clone() });
         }
     }
     Ok(tls::Options {
@@ -195,7 +193,7 @@ fn upstream_tls_options(flags: &CommandFlags) -> Result<tls::Options, String> {
     })
 }
 
-fn listener_tls_options(flags: &CommandFlags) -> Result<tls::Options, String> {
+fn listener_tls_options(flags: &CommandFlags) -> Result<tls::Options, FlagError> {
     let options = tls::Options {
         own: KeyPairPaths { cert: flags.string("cert-file"), key: flags.string("key-file") },
         trusted_ca_file: flags.string("trusted-ca-file"),
@@ -206,7 +204,7 @@ fn listener_tls_options(flags: &CommandFlags) -> Result<tls::Options, String> {
         suites: flags.list("listen-cipher-suites"),
         ..tls::Options::default()
     };
-    options.check_suites()?;
+    options.validate_suites()?;
     Ok(options)
 }
 
@@ -214,7 +212,7 @@ fn listener_tls_options(flags: &CommandFlags) -> Result<tls::Options, String> {
 mod tests {
     use super::*;
 
-    fn parse(line: &str) -> Result<Options, String> {
+    fn parse(line: &str) -> Result<Options, FlagError> {
         let words = line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
         CommandFlags::parse(FLAGS, &words).and_then(|flags| Options::from_flags(&flags))
     }
@@ -234,8 +232,8 @@ mod tests {
                 "invalid advertise-client-url \"\"",
             ),
         ] {
-            assert_eq!(parse(line).unwrap_err(), text);
+            assert_eq!(parse(line).unwrap_err().to_string(), text);
         }
-        assert!(parse("--endpoints=127.0.0.1:23790").unwrap_err().contains("circle"));
+        assert!(parse("--endpoints=127.0.0.1:23790").unwrap_err().to_string().contains("circle"));
     }
 }

@@ -200,7 +200,7 @@ mod tests {
         assert_eq!(queue.dropped(), 3);
 
         queue.lock().is_closing = true;
-        let (file, log) = (LogFile::open(&path, None), Log::new("fatal", "json", "stderr"));
+        let (file, log) = (LogFile::open(&path, None), Log::open("fatal", "json", "stderr", None));
         Writer { queue, file: file.unwrap(), log: log.unwrap(), unmarked: 0, is_failing: false }
             .run();
         let text = std::fs::read_to_string(path).unwrap();

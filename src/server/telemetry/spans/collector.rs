@@ -8,17 +8,34 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use h2::client::SendRequest;
 use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE};
-use http::{Request, Version};
+use http::{Request, StatusCode, Version};
 use norn_go::urls;
 
 use crate::config::tracing_flags::TracingConfig;
-use crate::connections::dialer::Dialer;
+use crate::connections::dialer::{DialError, Dialer};
 use crate::connections::reply::{Status, framed};
 use crate::connections::tls;
 use crate::platform::runtime::task;
 use crate::platform::runtime::write_buffer::WriteBuffer;
 
 const PATH: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
+
+/// Why spans did not reach the collector.
+#[derive(Debug, thiserror::Error)]
+pub enum ExportError {
+    #[error(transparent)]
+    Dial(DialError),
+    #[error(transparent)]
+    Request(#[from] http::Error),
+    #[error(transparent)]
+    Http2(#[from] h2::Error),
+    #[error("{message}")]
+    Refused { message: String },
+    #[error("it responded with HTTP status {0} and is not a gRPC collector")]
+    NotGrpc(StatusCode),
+    #[error("it did not respond")]
+    Timeout,
+}
 
 pub struct CollectorClient {
     pub url: String,
@@ -32,9 +49,9 @@ pub struct CollectorClient {
 impl CollectorClient {
     /// # Errors
     /// A TLS file cannot be used.
-    pub fn new(options: &TracingConfig) -> Result<CollectorClient, String> {
+    pub fn new(options: &TracingConfig) -> Result<CollectorClient, tls::SetupError> {
         let exporter = &options.exporter;
-        let dialer = Dialer::new(&tls::Options {
+        let dialer = Dialer::from_options(&tls::Options {
             own: exporter.own.clone(),
             trusted_ca_file: exporter.trusted_ca_file.clone(),
             speaks_http2: true,
@@ -55,41 +72,31 @@ impl CollectorClient {
 
     /// # Errors
     /// The collector cannot be reached, or refuses the message.
-    pub async fn send(&self, message: &[u8]) -> Result<(), String> {
-        let text = |error: h2::Error| error.to_string();
+    pub async fn send(&self, message: &[u8]) -> Result<(), ExportError> {
         let mut connection = self.connect().await?;
         let scheme = if tls::is_tls_url(&self.url) { "https" } else { "http" };
         let mut request = Request::post(format!("{scheme}://{}{PATH}", urls::address(&self.url)))
             .version(Version::HTTP_2)
             .header(CONTENT_TYPE, "application/grpc")
             .header(TE, "trailers")
-            .body(())
-            .map_err(|error| error.to_string())?;
+            .body(())?;
         request.headers_mut().extend(self.headers.clone());
-        let (response, mut body) = connection.send_request(request, false).map_err(text)?;
-        body.send_data(self.frame(message), true).map_err(text)?;
-        let (head, response_body) = response.await.map_err(text)?.into_parts();
+        let (response, mut body) = connection.send_request(request, false)?;
+        body.send_data(self.frame(message), true)?;
+        let (head, response_body) = response.await?.into_parts();
         let mut status = Status::from_trailers(&head.headers);
         if status.is_none() {
             let mut response_body = response_body;
             while let Some(chunk) = response_body.data().await {
-                let bytes = chunk.map_err(text)?.len();
-                response_body.flow_control().release_capacity(bytes).map_err(text)?;
+                let bytes = chunk?.len();
+                response_body.flow_control().release_capacity(bytes)?;
             }
-            status = response_body
-                .trailers()
-                .await
-                .map_err(text)?
-                .as_ref()
-                .and_then(Status::from_trailers);
+            status = response_body.trailers().await?.as_ref().and_then(Status::from_trailers);
         }
         match status {
             Some(status) if status.code == 0 => Ok(()),
-            Some(status) => Err(status.message),
-            None => Err(format!(
-                "it responded with HTTP status {} and is not a gRPC collector",
-                head.status
-            )),
+            Some(status) => Err(ExportError::Refused { message: status.message }),
+            None => Err(ExportError::NotGrpc(head.status)),
         }
     }
 
@@ -105,17 +112,17 @@ impl CollectorClient {
         frame.into()
     }
 
-    async fn connect(&self) -> Result<SendRequest<Bytes>, String> {
+    async fn connect(&self) -> Result<SendRequest<Bytes>, ExportError> {
         let kept = self.connection.borrow().clone();
         if let Some(kept) = kept
             && let Ok(ready) = kept.ready().await
         {
             return Ok(ready);
         }
-        let wire = self.dialer.dial(&self.url).await.map_err(|error| error.to_string())?;
+        let wire = self.dialer.dial(&self.url).await.map_err(ExportError::Dial)?;
         let (stream, flush) = WriteBuffer::new(wire);
         let handshake = flush.run_with_flush(h2::client::handshake(stream)).await;
-        let (sender, connection) = handshake.map_err(|error| error.to_string())?;
+        let (sender, connection) = handshake?;
         // An error of the connection also ends the call, which reports it.
         task::spawn_local(async move {
             let _ = flush.run_with_flush(connection).await;

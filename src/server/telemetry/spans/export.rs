@@ -15,9 +15,10 @@ use tracing::{Metadata, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-use super::collector::CollectorClient;
+use super::collector::{CollectorClient, ExportError};
 use super::messages::{self as otlp, ExportRequest, Span};
 use crate::config::tracing_flags::TracingConfig;
+use crate::connections::tls;
 use crate::log::Log;
 use crate::platform::runtime::time;
 
@@ -95,7 +96,7 @@ impl SpanExportLayer {
     pub fn with_exporter(
         options: &TracingConfig,
         log: &Rc<Log>,
-    ) -> Result<(SpanExportLayer, Exporter), String> {
+    ) -> Result<(SpanExportLayer, Exporter), tls::SetupError> {
         let waiting = Arc::new(Mutex::new(SpanQueue::default()));
         let collector = CollectorClient::new(options)?;
         let exporter = &options.exporter;
@@ -169,7 +170,7 @@ impl Exporter {
         for batch in spans.chunks(EXPORT_SPANS_MAX) {
             // The other batches would each wait for the same failure.
             if let Err(failure) = self.export(batch.to_vec()).await {
-                error = Some(failure);
+                error = Some(failure.to_string());
                 break;
             }
         }
@@ -179,7 +180,7 @@ impl Exporter {
         }
     }
 
-    async fn export(&self, spans: Vec<Span>) -> Result<(), String> {
+    async fn export(&self, spans: Vec<Span>) -> Result<(), ExportError> {
         let scope =
             otlp::Scope { name: "norn".to_owned(), version: env!("CARGO_PKG_VERSION").to_owned() };
         let scope_spans = vec![otlp::ScopeSpans { scope: Some(scope), spans }];
@@ -187,6 +188,6 @@ impl Exporter {
             vec![otlp::ResourceSpans { resource: Some(self.resource.clone()), scope_spans }];
         let message = ExportRequest { resource_spans }.encode_to_vec();
         let sent = time::timeout(self.timeout, self.collector.send(&message)).await;
-        sent.unwrap_or_else(|_| Err("it did not respond".to_owned()))
+        sent.unwrap_or(Err(ExportError::Timeout))
     }
 }

@@ -11,6 +11,7 @@ pub(crate) mod in_machine_runtime {
         crate::platform::runtime::run_blocking(work).await
     }
     norn_alias::function! { secret = secure_random() -> [u8; 16] }
+    norn_alias::function! { lock_memory = lock_all_memory() -> Result<(), String> }
     norn_alias::function! { sends = observe_messages(messages: &[norn_raft::Message]) }
     norn_alias::function! { shape = adjust_config(config: norn_node::Config) -> norn_node::Config }
     #[allow(deprecated)]

@@ -64,11 +64,13 @@ impl Listener {
     ///
     /// # Errors
     /// The path cannot be used. The message is Go's.
-    pub fn bind_unix(path: &str) -> Result<Listener, String> {
-        remove(Path::new(path))
-            .map_err(|error| format!("remove {path}: {}", error_message(&error)))?;
-        let listener = UnixListener::bind(path)
-            .map_err(|error| format!("listen unix {path}: bind: {}", error_message(&error)))?;
+    pub(crate) fn bind_socket_file(path: &str) -> io::Result<Listener> {
+        remove(Path::new(path)).map_err(|source| {
+            io::Error::other(SocketFileError::Remove { path: path.to_owned(), source })
+        })?;
+        let listener = UnixListener::bind(path).map_err(|source| {
+            io::Error::other(SocketFileError::Bind { path: path.to_owned(), source })
+        })?;
         Ok(Listener::Unix(UnixFile { listener, path: path.into() }))
     }
 
@@ -99,6 +101,14 @@ fn remove(path: &Path) -> io::Result<()> {
         Err(_) if path.is_dir() => std::fs::remove_dir(path),
         result => result,
     }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum SocketFileError {
+    #[error("remove {path}: {}", error_message(.source))]
+    Remove { path: String, source: io::Error },
+    #[error("listen unix {path}: bind: {}", error_message(.source))]
+    Bind { path: String, source: io::Error },
 }
 
 /// The message of a system error as Go prints it, without the number that Rust adds.

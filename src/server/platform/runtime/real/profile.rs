@@ -24,14 +24,25 @@ pub struct Sampling {
     began: SystemTime,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ProfileError {
+    #[error("cpu profiling already in use")]
+    InUse,
+    #[error(transparent)]
+    Profiler(pprof::Error),
+    /// The task that looks up the symbols has panicked.
+    #[error(transparent)]
+    Symbols(tokio::task::JoinError),
+}
+
 impl Sampling {
     /// # Errors
     /// Another profile is running, or the timer cannot be created.
-    pub fn start() -> Result<Sampling, String> {
+    pub(crate) fn begin() -> Result<Sampling, ProfileError> {
         let guard = ProfilerGuardBuilder::default().frequency(SAMPLES_HZ).build();
         let guard = guard.map_err(|error| match error {
-            pprof::Error::Running => "cpu profiling already in use".to_owned(),
-            error => error.to_string(),
+            pprof::Error::Running => ProfileError::InUse,
+            error => ProfileError::Profiler(error),
         })?;
         Ok(Sampling { guard, began: SystemTime::now() })
     }
@@ -40,14 +51,14 @@ impl Sampling {
     ///
     /// # Errors
     /// The samples cannot be read.
-    pub async fn finish(self) -> Result<Vec<u8>, String> {
-        let seen = self.guard.report().build_unresolved().map_err(|error| error.to_string())?;
+    pub(crate) async fn into_file(self) -> Result<Vec<u8>, ProfileError> {
+        let seen = self.guard.report().build_unresolved().map_err(ProfileError::Profiler)?;
         let began = self.began;
         drop(self.guard);
         // Symbolization reads the symbols of the whole program, so it must not run on the thread
         // that serves clients.
         let named = tokio::task::spawn_blocking(move || encode(seen, began));
-        named.await.map_err(|error| error.to_string())
+        named.await.map_err(ProfileError::Symbols)
     }
 }
 
@@ -100,12 +111,12 @@ mod tests {
     #[test]
     fn cpu_profile_names_hot_functions_and_is_exclusive() {
         let taken = runtime::block_on(async {
-            let sampling = Sampling::start().expect("no other profile is running");
-            let second = Sampling::start().err();
+            let sampling = Sampling::begin().expect("no other profile is running");
+            let second = Sampling::begin().err().map(|error| error.to_string());
             assert_eq!(second.as_deref(), Some("cpu profiling already in use"));
             busy_loop(Instant::now() + Duration::from_millis(500));
-            let profile = sampling.finish().await.expect("samples");
-            drop(Sampling::start().expect("the first is done"));
+            let profile = sampling.into_file().await.expect("samples");
+            drop(Sampling::begin().expect("the first is done"));
             profile
         });
         let profile = Profile::decode(&taken.expect("a runtime")[..]).expect("a profile");

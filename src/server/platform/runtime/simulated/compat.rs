@@ -10,6 +10,7 @@ pub(crate) mod in_machine_runtime_simulated {
     norn_alias::function! { async compute = run_blocking<T>(work: impl FnOnce() -> T) -> T }
     norn_alias::function! { here = current_host() -> Option<Host> }
     norn_alias::function! { jump = jump_clock(host: Host, by: std::time::Duration) }
+    norn_alias::function! { lock_memory = lock_all_memory() -> Result<(), String> }
     norn_alias::function! { mend = heal_links() }
     norn_alias::function! { secret = secure_random() -> [u8; 16] }
     norn_alias::function! { sends = observe_messages(messages: &[norn_raft::Message]) }

@@ -219,8 +219,8 @@ impl Listener {
     ///
     /// # Errors
     /// Always.
-    pub fn bind_unix(path: &str) -> Result<Listener, String> {
-        Err(format!("listen unix {path}: not in the simulation"))
+    pub(crate) fn bind_socket_file(path: &str) -> io::Result<Listener> {
+        Err(io::Error::other(format!("listen unix {path}: not in the simulation")))
     }
 
     pub fn address(&self) -> Option<String> {
@@ -325,7 +325,7 @@ impl Stream {
     }
 
     /// # Errors
-    /// Always: see [`Listener::bind_unix`].
+    /// Always, because simulated machines have no Unix sockets.
     pub async fn connect_unix(_: &str) -> io::Result<Stream> {
         Err(ErrorKind::Unsupported.into())
     }

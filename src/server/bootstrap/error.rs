@@ -1,0 +1,111 @@
+//! Why a member must not start or cannot join its cluster. The messages begin with etcd's, and go
+//! on with advice for the operator.
+
+use std::path::PathBuf;
+
+use norn_node::SERVER_VERSION;
+
+const INCOMPATIBLE: &str = "incompatible with current running cluster";
+
+/// The flags or the other members rule out a start. `advertised` is
+/// `--initial-advertise-peer-urls`.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BootstrapError {
+    #[error(
+        "couldn't find local name \"{name}\" in the initial cluster configuration: \
+         --initial-cluster needs an entry {name}={}, or --name one of its names",
+        .advertised.join(",")
+    )]
+    NameNotListed { name: String, advertised: Vec<String> },
+    #[error(
+        "--initial-cluster has {name}={url} but missing from --initial-advertise-peer-urls={} \
+         ({url} is not advertised)",
+        .advertised.join(",")
+    )]
+    UrlNotAdvertised { name: String, url: String, advertised: Vec<String> },
+    #[error(
+        "--initial-advertise-peer-urls has {url} but missing from \
+         --initial-cluster={initial_cluster}"
+    )]
+    UrlNotListed { url: String, initial_cluster: String },
+    #[error(
+        "member exists with identical ID {id:x}: two names in --initial-cluster have the same \
+         URLs"
+    )]
+    DuplicateId { id: u64 },
+    /// The member has lost its data, and must not continue under its old ID.
+    #[error(
+        "member {id:x} has already been bootstrapped, and its data is not in {data_dir}: it has \
+         lost the votes and acknowledgements that it gave to the others. Start it with its data, \
+         or remove it (nornctl member remove {id:x}), add it again (nornctl member add; nornctl \
+         member replace does both) and start it with an empty directory and \
+         --initial-cluster-state=existing"
+    )]
+    LostData { id: u64, data_dir: PathBuf },
+    /// The member was added to a running cluster, but is configured to bootstrap a new one.
+    #[error(
+        "the cluster is already running and this member was added to it: it must join that \
+         cluster, not bootstrap a new one. Start it with an empty data directory \
+         (--data-dir={data_dir} now) and {flags}"
+    )]
+    MustJoin { data_dir: PathBuf, flags: String },
+    /// The member was restored, and its cluster ID is also that of a member with other data.
+    #[error(
+        "member {id:x} has already been bootstrapped, according to the member at {url}, which has \
+         the same cluster ID but was not restored with it. To restore the cluster, stop all its \
+         members, and restore each with a new --initial-cluster-token. To repair only this \
+         member, replace it (nornctl member replace {id:x})"
+    )]
+    Survivor { id: u64, url: String },
+    #[error(
+        "the data directory {data_dir} belongs to member {owner_id:x} ({owner_name}), but \
+         --initial-advertise-peer-urls={} is member {id:x} ({name}): two members with one \
+         identity would lose data. Start this member with its own directory (--data-dir); if that \
+         is lost, remove the member, add it again, and start it with an empty one and \
+         --initial-cluster-state=existing",
+        .advertised.join(",")
+    )]
+    ForeignDirectory {
+        data_dir: PathBuf,
+        owner_id: u64,
+        owner_name: String,
+        advertised: Vec<String>,
+        id: u64,
+        name: String,
+    },
+    #[error(
+        "cannot fetch cluster info from peer urls: could not retrieve cluster information from \
+         the given URLs. With --initial-cluster-state=existing one of the other members in \
+         --initial-cluster must be running. To bootstrap a new cluster, use \
+         --initial-cluster-state=new"
+    )]
+    ClusterUnreachable,
+    #[error(
+        "error validating peerURLs {{ClusterID:{cluster_id:x}}}: member count is unequal. {hint}"
+    )]
+    MemberCount { cluster_id: u64, hint: String },
+    #[error(
+        "error validating peerURLs {{ClusterID:{cluster_id:x}}}: PeerURLs: no match found for \
+         existing member ({id:x}, {urls:?}). {hint}"
+    )]
+    MemberNotListed { cluster_id: u64, id: u64, urls: Vec<String>, hint: String },
+    #[error("could not find local member {name} in the cluster. {hint}")]
+    NotAMember { name: String, hint: String },
+    #[error(
+        "{INCOMPATIBLE}: a downgrade is in progress. Wait for it to finish, or cancel it with \
+         `nornctl downgrade cancel`"
+    )]
+    Downgrading,
+    #[error(
+        "{INCOMPATIBLE}: its version is {version}, this program's is {SERVER_VERSION}. Use a \
+         newer binary"
+    )]
+    NewerCluster { version: String },
+    #[error("{INCOMPATIBLE}: {url}/version does not report an etcd version")]
+    UnknownVersion { url: String },
+    #[error(
+        "{INCOMPATIBLE}: no other member reported its version ({}). At least one must be running",
+        .urls.join(", ")
+    )]
+    NoVersion { urls: Vec<String> },
+}

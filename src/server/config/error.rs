@@ -1,0 +1,101 @@
+//! Why a configuration is rejected. The messages are etcd's.
+
+use std::str::ParseBoolError;
+
+use norn_go::urls::ClusterError;
+
+use crate::connections::tls;
+use crate::formats::jwt::JwtError;
+
+const INVALID_TRACING: &str = "distributed tracing configurition is not valid";
+
+/// Flags are invalid or contradict each other. `nornd` logs it as `failed to verify flags`.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConfigError {
+    #[error("--logger=capnslog is removed in v3.5")]
+    RemovedLogger,
+    #[error("unknown logger option \"{0}\"")]
+    UnknownLogger(String),
+    #[error("unrecognized level: \"{0}\"")]
+    UnknownLogLevel(String),
+    #[error("expected IP in URL for binding ({url})")]
+    NotBindable { url: String },
+    #[error(
+        "TLS key/cert (--cert-file, --key-file) must be provided for client url {url} with HTTPS \
+         scheme"
+    )]
+    ClientUrlWithoutCertificate { url: String },
+    #[error(
+        "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url"
+    )]
+    MetricsUrlWithoutCertificate,
+    #[error(
+        "--initial-advertise-peer-urls \"{url}\" must be \"host:port\" (missing host in {url})"
+    )]
+    PeerUrlWithoutHost { url: String },
+    #[error(
+        "--advertise-client-urls \"{url}\" must be in the format \"host:port\", \
+         \"unix:/path/to/socket\" or \"unixs:/path/to/socket\" (missing host in {url})"
+    )]
+    ClientUrlWithoutHost { url: String },
+    #[error(
+        "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url \
+         {url}"
+    )]
+    SharedHttpUrl { url: String },
+    #[error("--advertise-client-urls is required when --listen-client-urls is set explicitly")]
+    NoAdvertiseClientUrls,
+    #[error("--heartbeat-interval must be >0 (set to 0ms)")]
+    ZeroHeartbeatInterval,
+    #[error("--election-timeout must be >0 (set to 0ms)")]
+    ZeroElectionTimeout,
+    #[error(
+        "--election-timeout[{election_ms}ms] should be at least as 5 times as \
+         --heartbeat-interval[{heartbeat_ms}ms]"
+    )]
+    ElectionTimeoutTooShort { election_ms: u64, heartbeat_ms: u64 },
+    #[error("--election-timeout[{election_ms}ms] is too long, and should be set less than 50000ms")]
+    ElectionTimeoutTooLong { election_ms: u64 },
+    #[error("error parsing CompactionRetention: time: invalid duration \"{0}\"")]
+    CompactionRetention(String),
+    #[error("--compact-hash-check-time must be >0 (set to 0s)")]
+    ZeroCompactHashCheckTime,
+    #[error(
+        "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \
+         \"discovery-endpoints\" or \"discovery-srv\""
+    )]
+    ConflictingDiscovery,
+    #[error("both --discovery-token and --discovery-endpoints must be set")]
+    IncompleteDiscovery,
+    #[error("--discovery-endpoints must not contain empty endpoints")]
+    EmptyDiscoveryEndpoint,
+    #[error("{INVALID_TRACING}: (tracing sampling rate must be positive)")]
+    NegativeSamplingRate,
+    #[error("{INVALID_TRACING}: (tracing sampling rate must be less than 1000000)")]
+    SamplingRateTooHigh,
+    #[error("auth: invalid auth options")]
+    UnknownTokenType,
+    #[error(transparent)]
+    Jwt(#[from] JwtError),
+    #[error(transparent)]
+    InitialCluster(#[from] ClusterError),
+    #[error(transparent)]
+    Gates(#[from] GateError),
+    #[error(transparent)]
+    Tls(#[from] tls::OptionsError),
+}
+
+/// Why `--feature-gates` is rejected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum GateError {
+    #[error("missing bool value for {name}")]
+    MissingValue { name: String },
+    #[error("unrecognized feature gate: {name}")]
+    Unknown { name: String },
+    #[error("invalid value of {name}={value}, err: {source}")]
+    InvalidValue { name: String, value: String, source: ParseBoolError },
+    #[error("enabling feature gate {name} requires enabling feature gate {required}")]
+    Requires { name: &'static str, required: &'static str },
+}

@@ -1,0 +1,74 @@
+//! Why a server does not start, or stops without being asked to.
+
+use std::error::Error;
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use norn_flight::RecordError;
+use norn_storage::{ACCESS_REMEDY, DiskError};
+
+use crate::bootstrap::BootstrapError;
+use crate::bootstrap::discovery::DiscoveryError;
+use crate::connections::tls;
+use crate::listener::ListenError;
+use crate::repair::corruption_alarms::InitialCheckError;
+use crate::repair::startup::StartupError;
+use crate::telemetry::audit::AuditError;
+
+/// Why one run of the server has failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ServeError {
+    /// The runtime or the signal handlers cannot be set up, or a task has panicked.
+    #[error(transparent)]
+    Runtime(io::Error),
+    #[error(transparent)]
+    Tls(#[from] tls::SetupError),
+    #[error("cannot start the thread that reloads TLS files: {0}")]
+    TlsMonitor(#[source] io::Error),
+    #[error(transparent)]
+    Listen(#[from] ListenError),
+    #[error(
+        "there is no write-ahead log in --wal-dir {wal_dir}, but one in {found}. Correct or drop \
+         the flag, or move the log while the member is stopped: mkdir -p {wal_dir} && mv \
+         {found}/*.wal {wal_dir}/"
+    )]
+    MisplacedWal { wal_dir: PathBuf, found: PathBuf },
+    #[error("{0}. {ACCESS_REMEDY}")]
+    DataDir(#[source] DiskError),
+    #[error(transparent)]
+    Startup(#[from] StartupError),
+    #[error(transparent)]
+    Discovery(#[from] DiscoveryError),
+    #[error(transparent)]
+    Bootstrap(#[from] BootstrapError),
+    #[error("--flight-recorder: {0}")]
+    FlightRecorder(#[from] RecordError),
+    #[error(transparent)]
+    Audit(#[from] AuditError),
+    #[error(transparent)]
+    InitialCheck(#[from] InitialCheckError),
+    #[error(transparent)]
+    RestartMarkers(DiskError),
+}
+
+/// Why an embedded server is not serving.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RunError {
+    #[error("not ready after {timeout:?}")]
+    NotReady { timeout: Duration },
+    /// The server could not start, or has panicked.
+    #[error("{0}")]
+    Failed(#[source] Box<dyn Error + Send + Sync>),
+    /// The node has stopped because it cannot continue safely, for example after a failed write.
+    #[error("{reason}")]
+    Halted { reason: String },
+    #[error("the store is damaged; start the member again, and it repairs itself")]
+    RestartRequired,
+    #[error("the member has been permanently removed from the cluster")]
+    Removed,
+    /// The server has ended, and any reason was returned by an earlier call.
+    #[error("the server has ended")]
+    Ended,
+}
