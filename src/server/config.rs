@@ -8,6 +8,7 @@ pub mod file;
 pub mod flag_defaults;
 pub mod flags;
 pub mod gates;
+mod member_urls;
 mod memory_budget;
 pub mod removed_flags;
 pub mod start_line;
@@ -15,12 +16,12 @@ mod tls_flags;
 pub mod tracing_flags;
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use norn_go::parse_duration_ns;
+use norn_go::{parse_duration_ns, urls as url};
 use norn_node::AutoCompaction;
 
 use self::discovery::Discovery;
@@ -28,11 +29,11 @@ pub use self::error::{ConfigError, GateError};
 use self::flag_defaults::NO_EFFECT;
 use self::flags::FlagValues;
 use self::gates::Gates;
+use self::member_urls::MemberUrls;
 use self::tracing_flags::TracingConfig;
 use crate::connections::tls;
 use crate::formats::jwt::JwtProvider;
 use crate::log::Level;
-use norn_go::urls::{self as url, host};
 
 #[doc(hidden)]
 #[allow(deprecated)]
@@ -177,51 +178,7 @@ impl MemberConfig {
     ) -> Result<MemberConfig, ConfigError> {
         check_logging(values)?;
         let name = values.text("name").to_owned();
-        let listen_peer_urls = values.urls("listen-peer-urls");
-        let listen_client_urls = values.urls("listen-client-urls");
-        let listen_client_http_urls = values.urls("listen-client-http-urls");
-        let listen_metrics_urls = values.urls("listen-metrics-urls");
-        for list in
-            [&listen_peer_urls, &listen_client_urls, &listen_client_http_urls, &listen_metrics_urls]
-        {
-            for url in list {
-                check_bindable(url)?;
-            }
-        }
-        let client_tls = tls::Options::for_clients(values)?;
-        if !client_tls.has_certificate() {
-            let mut urls = listen_client_urls.iter().chain(&listen_client_http_urls);
-            if let Some(url) = urls.find(|url| tls::is_tls_url(url)) {
-                return Err(ConfigError::ClientUrlWithoutCertificate { url: url.clone() });
-            }
-            if listen_metrics_urls.iter().any(|url| tls::is_tls_url(url)) {
-                return Err(ConfigError::MetricsUrlWithoutCertificate);
-            }
-        }
-        let mut advertise_peer_urls = values.urls("initial-advertise-peer-urls");
-        let mut is_detected = false;
-        if let (Some(machine), false) = (machine, values.is_set("initial-advertise-peer-urls"))
-            && let Some(port) = wildcard_port(&listen_peer_urls)
-        {
-            advertise_peer_urls = vec![format!("http://{}", SocketAddr::new(machine, port))];
-            is_detected = true;
-        }
-        for url in &advertise_peer_urls {
-            if host(url).is_empty() {
-                return Err(ConfigError::PeerUrlWithoutHost { url: url.clone() });
-            }
-        }
-        let advertise_client_urls = values.urls("advertise-client-urls");
-        for url in &advertise_client_urls {
-            if host(url).is_empty() {
-                return Err(ConfigError::ClientUrlWithoutHost { url: url.clone() });
-            }
-        }
-        for url in &listen_client_http_urls {
-            if listen_client_urls.contains(url) {
-                return Err(ConfigError::SharedHttpUrl { url: url.clone() });
-            }
-        }
+        let (urls, client_tls) = MemberUrls::from_flags(values, machine)?;
         let (tick_ms, election_ticks) = check_times(values)?;
         let is_listening = values.is_set("listen-client-urls") && !values.is_file;
         if is_listening && !values.is_set("advertise-client-urls") {
@@ -232,14 +189,9 @@ impl MemberConfig {
             return Err(ConfigError::ZeroCompactHashCheckTime);
         }
         let discovery = Discovery::from_flags(values)?;
-        let is_named = values.is_set("name") || is_detected;
-        let initial_cluster_text = if discovery != Discovery::Flags {
-            String::new()
-        } else if is_named && !values.is_set("initial-cluster") {
-            let own = advertise_peer_urls.iter().map(|url| format!("{name}={url}"));
-            own.collect::<Vec<_>>().join(",")
-        } else {
-            values.text("initial-cluster").to_owned()
+        let initial_cluster_text = match discovery {
+            Discovery::Flags => urls.initial_cluster(values),
+            _ => String::new(),
         };
         let data_dir = match values.text("data-dir") {
             "" => PathBuf::from(format!("{name}.etcd")),
@@ -263,12 +215,12 @@ impl MemberConfig {
             name,
             data_dir,
             wal_dir: wal_dir.map(PathBuf::from),
-            listen_peer_urls,
-            listen_client_urls,
-            listen_client_http_urls,
-            listen_metrics_urls,
-            advertise_peer_urls,
-            advertise_client_urls,
+            listen_peer_urls: urls.listen_peer_urls,
+            listen_client_urls: urls.listen_client_urls,
+            listen_client_http_urls: urls.listen_client_http_urls,
+            listen_metrics_urls: urls.listen_metrics_urls,
+            advertise_peer_urls: urls.advertise_peer_urls,
+            advertise_client_urls: urls.advertise_client_urls,
             is_new_cluster: values.text("initial-cluster-state") == "new",
             token: values.text("initial-cluster-token").to_owned(),
             tick_ms,
@@ -505,23 +457,6 @@ fn auto_compaction(values: &FlagValues) -> Result<AutoCompaction, ConfigError> {
         }
         (false, _) => AutoCompaction::Revision { retention: ns },
     })
-}
-
-/// The port of the first URL, if that URL stands for all addresses of this machine.
-fn wildcard_port(urls: &[String]) -> Option<u16> {
-    let first = urls.first().filter(|url| host(url) == "0.0.0.0")?;
-    url::address(first).rsplit_once(':')?.1.parse().ok()
-}
-
-fn check_bindable(url: &str) -> Result<(), ConfigError> {
-    if url.starts_with("unix") {
-        return Ok(());
-    }
-    let host = host(url);
-    if host == "localhost" || host.parse::<IpAddr>().is_ok() {
-        return Ok(());
-    }
-    Err(ConfigError::NotBindable { url: url.to_owned() })
 }
 
 /// The limit that `--max-concurrent-streams` sets. Zero means none.
