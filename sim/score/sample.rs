@@ -15,8 +15,8 @@ pub(crate) const CRATES: [&str; 7] =
 pub(crate) const DRAWN_PER_CRATE: usize = 200;
 
 /// Files and directories with these names have tests, or aliases of other items.
-const NOT_THE_PRODUCT: [&str; 6] =
-    ["tests", "tests.rs", "examples", "compat.rs", "build.rs", "main.rs"];
+const NOT_THE_PRODUCT: [&str; 7] =
+    ["tests", "tests.rs", "examples", "compat", "compat.rs", "build.rs", "main.rs"];
 /// Prefixes of the paths under `src` that no simulation runs, or that are part of the simulator.
 /// docs/simulator.md lists them under "Limitations".
 const NOT_SIMULATED: [&str; 35] = [
@@ -25,22 +25,22 @@ const NOT_SIMULATED: [&str; 35] = [
     // The simulator's own disk, network and clock.
     "storage/contract.rs",
     "storage/mem_disk",
-    "server/machine/runtime/simulated",
+    "server/platform/runtime/simulated",
     // What they replace.
     "client/proxy.rs",
     "client/runtime.rs",
     "client/tls.rs",
     "server/embed.rs",
     "server/log",
-    "server/machine/disk",
-    "server/machine/memory.rs",
-    "server/machine/open_files.rs",
-    "server/machine/runtime/no_profile.rs",
-    "server/machine/runtime/profile_file.rs",
-    "server/machine/runtime/real",
-    "server/machine/supervisor.rs",
-    "server/members/data_dir.rs",
-    "server/members/owner.rs",
+    "server/platform/disk",
+    "server/platform/memory.rs",
+    "server/platform/open_files.rs",
+    "server/platform/runtime/no_profile.rs",
+    "server/platform/runtime/profile_file.rs",
+    "server/platform/runtime/real",
+    "server/platform/supervisor.rs",
+    "server/serve/data_dir.rs",
+    "server/serve/owner.rs",
     "server/panic_hook.rs",
     // Offline tools.
     "storage/revlog/salvage",
@@ -48,13 +48,13 @@ const NOT_SIMULATED: [&str; 35] = [
     "storage/wal/inspect.rs",
     "storage/wal/salvage.rs",
     // Configuration, discovery and telemetry.
-    "server/api/http/debug.rs",
-    "server/api/http/profiles.rs",
+    "server/client_api/http/debug.rs",
+    "server/client_api/http/profiles.rs",
     "server/config",
     "server/connections/tls/auto_tls.rs",
     "server/formats/prometheus",
-    "server/members/cluster/discovery.rs",
-    "server/members/cluster/registry_client.rs",
+    "server/bootstrap/discovery.rs",
+    "server/bootstrap/registry_client.rs",
     "server/proxies/command_flags.rs",
     "server/proxies/discovered_endpoints.rs",
     "server/proxies/grpc_proxy/options.rs",
