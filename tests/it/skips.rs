@@ -17,7 +17,7 @@ fn a_skipped_test_is_visible_and_counted() {
     let output = run_without_h2spec("");
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{output:?}");
-    assert!(stderr.starts_with("SKIPPED") && stderr.contains("h2spec"), "{output:?}");
+    assert!(stderr.starts_with("SKIPPED") && stderr.contains("H2SPEC"), "{output:?}");
     assert_eq!(stderr.trim_end().lines().count(), 2, "one line for each reason: {output:?}");
 }
 
