@@ -115,12 +115,20 @@ async fn etcdctl_uses_the_other_members_while_one_is_full() {
     let leader = cluster.leader().await;
     let (healthy, full) = (cluster.servers[leader].client(), &cluster.servers[(leader + 1) % 3]);
     let mut stream = full.client().watch(watch("other")).await;
+    grant_leases(&healthy, &[1, 2]).await;
+    lock(&healthy, "l", 1).await.unwrap();
+    let waiter = full.client();
+    let waiter = tokio::spawn(async move { lock(&waiter, "l", 2).await });
+    wait_for_queue_len(&full.client(), "l", 2).await;
     let mut strace = inject(full, "pwrite64,pwritev", "error=ENOSPC");
     let ended = until_async("the end of the watch", TIMEOUT, async || {
         healthy.put(put("k", "v")).await.unwrap();
         stream.next_within(Duration::from_millis(100)).await
     });
     ended.await.unwrap_err();
+    // The waiter leaves the queue now, and not when it may hold the lock through another member.
+    waiter.await.unwrap().unwrap_err();
+    wait_for_queue_len(&healthy, "l", 1).await;
     // Nothing retries this call, so it fails if it reaches the full member.
     for role in 0..8 {
         let mut command = Command::new(&etcdctl);

@@ -41,13 +41,6 @@ impl Core {
             && matches!(method, Put | DeleteRange | Txn | LeaseGrant | LeaseRevoke)
     }
 
-    /// Completes when the node can apply entries.
-    pub(crate) async fn wait_until_available(&self) {
-        while self.unavailability.is_active.get() {
-            time::sleep(Duration::from_millis(self.with_node(|node| node.config().tick_ms))).await;
-        }
-    }
-
     pub(crate) fn closes_channels(&self) -> bool {
         *self.unavailability.closes_channels.borrow()
     }

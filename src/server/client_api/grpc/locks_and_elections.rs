@@ -339,11 +339,14 @@ impl Drop for QueueGuard<'_> {
         if let Some(request) = self.cleanup.take() {
             let (caller, origin) = (self.caller.clone(), self.origin);
             task::spawn_local(async move {
-                // A member that cannot apply would reject the call, and the key would get the lock.
-                caller.wait_until_available().await;
-                let call = pin!(caller.call(Method::Txn, request.encode_to_vec().into()));
-                // If the call fails, the key is deleted when its lease expires.
-                let _ = caller.on_behalf_of(origin, call).await;
+                let body = Bytes::from(request.encode_to_vec());
+                let call = pin!(caller.call(Method::Txn, body.clone()));
+                // If this fails, the key is deleted when its lease expires. It must not be retried
+                // later: by then the client may hold the lock through another member.
+                if caller.on_behalf_of(origin, call).await == Err(Error::TimeoutWaitAppliedIndex) {
+                    // A member that cannot apply still proposes the server's own transactions.
+                    let _ = caller.core.call(Method::Txn, body).await;
+                }
             });
         }
     }
