@@ -415,13 +415,19 @@ impl<R: Reader> Node<R> {
                 parts.into_iter().for_each(|part| self.complete_bulk_part(part));
             }
             Some(WriteOutcome::DiskFull) => {
-                // An export gives way, and the disk is full only if the retry fails too.
-                if !snapshots.exports.is_writing() || self.health.disk.lacks_space(turn) {
+                // A client's export gives way at once, and the disk is full only if the retry fails
+                // too. A member's may be needed for a quorum, so it first gets the space of the
+                // spare WAL segment, which a full member releases.
+                let is_retry = self.health.disk.lacks_space(turn);
+                let is_for_client = snapshots.exports.is_writing_for_client();
+                if is_retry || !is_for_client {
                     self.health.disk.on_no_space(turn.now);
                 }
-                for member in snapshots.exports.on_no_space(turn, &mut log.work) {
-                    self.tasks.log_memory.snapshot_sent(turn.now, false, 0);
-                    log.raft.report_snapshot(member, false);
+                if is_retry || is_for_client {
+                    for member in snapshots.exports.on_no_space(turn, &mut log.work) {
+                        self.tasks.log_memory.snapshot_sent(turn.now, false, 0);
+                        log.raft.report_snapshot(member, false);
+                    }
                 }
                 self.act_on_health();
             }

@@ -300,9 +300,9 @@ impl Exports {
         self.in_flight -= 1;
     }
 
-    /// Whether the file of an unfinished export takes space.
-    pub(crate) fn is_writing(&self) -> bool {
-        self.job.is_some()
+    /// Whether the file of a client's unfinished export takes space.
+    pub(crate) fn is_writing_for_client(&self) -> bool {
+        self.job.as_ref().is_some_and(|job| matches!(job.purpose, ExportTarget::Client(_)))
     }
 
     /// Fails all exports because the disk is full, and removes the unfinished file. Returns the
