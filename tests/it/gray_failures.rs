@@ -138,6 +138,10 @@ async fn etcdctl_uses_the_other_members_while_one_is_full() {
     let mut add = Command::new(nornctl_path());
     let full_first = format!("{},{}", full.client_url(), cluster.servers[leader].client_url());
     run(add.args(["--endpoints", &full_first, "role", "add", "r"]), TIMEOUT).ok();
+    let mut update = Command::new(nornctl_path());
+    let id = format!("{:x}", id_of(&cluster.servers[leader]).await);
+    let url = format!("--peer-urls={}", cluster.servers[leader].peer_port.url());
+    run(update.args(["--endpoints", &full_first, "member", "update", &id, &url]), TIMEOUT).ok();
     let mut status = Command::new(nornctl_path());
     run(status.args(["--endpoints", &full.client_url(), "endpoint", "status"]), TIMEOUT).ok();
     strace.kill().unwrap();

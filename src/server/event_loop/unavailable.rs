@@ -36,9 +36,12 @@ impl Core {
     /// Whether a call is refused at the HTTP/2 level. Clients retry a read after `Unavailable`, but
     /// a write only if its stream was refused.
     pub(super) fn must_redirect(&self, method: Method) -> bool {
-        use Method::{DeleteRange, LeaseGrant, LeaseRevoke, Put, Txn};
+        use Method::{
+            DeleteRange, LeaseGrant, LeaseRevoke, MemberAdd, MemberRemove, MemberUpdate, Put, Txn,
+        };
         self.unavailability.is_active.get()
-            && matches!(method, Put | DeleteRange | Txn | LeaseGrant | LeaseRevoke)
+            && (matches!(method, Put | DeleteRange | Txn | LeaseGrant | LeaseRevoke)
+                || matches!(method, MemberAdd | MemberRemove | MemberUpdate))
     }
 
     pub(crate) fn closes_channels(&self) -> bool {
