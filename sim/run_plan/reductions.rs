@@ -19,7 +19,7 @@ pub struct Reductions {
     pub faults: Option<Vec<usize>>,
     pub clients: Option<Vec<usize>>,
     pub watchers: Option<Vec<usize>>,
-    /// Rates that are set to zero, as names in [`RATES`](crate::run_plan::leaving_out::RATES).
+    /// Rates that are set to zero, as names in [`RATES`](crate::run_plan::reduction_syntax::RATES).
     pub off: Vec<&'static str>,
 }
 

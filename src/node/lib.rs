@@ -1,4 +1,4 @@
-//! The whole server as one state machine: raft, apply, leases, members, alarms, reads and watchers.
+//! A member as one state machine: raft, apply, leases, members, alarms, reads and watchers.
 //!
 //! ```text
 //!            NodeInput                                     NodeOutput

@@ -67,7 +67,8 @@ fn header_contains(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool 
     values.flat_map(|value| value.split(',')).any(|word| word.trim().eq_ignore_ascii_case(wanted))
 }
 
-/// Responds to an upgrade request. With status 101, the response has a [`Call`] in its extensions,
+/// Responds to an upgrade request. With status 101, the response has an [`UpgradedCall`] in its
+/// extensions,
 /// which takes over the connection.
 pub fn handshake<B>(request: &Request<B>) -> Response<Body> {
     let headers = request.headers();
