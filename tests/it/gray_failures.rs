@@ -126,9 +126,7 @@ async fn etcdctl_uses_the_other_members_while_one_is_full() {
         stream.next_within(Duration::from_millis(100)).await
     });
     ended.await.unwrap_err();
-    // The waiter leaves the queue now, and not when it may hold the lock through another member.
     waiter.await.unwrap().unwrap_err();
-    wait_for_queue_len(&healthy, "l", 1).await;
     // Nothing retries this call, so it fails if it reaches the full member.
     for role in 0..8 {
         let mut command = Command::new(&etcdctl);
@@ -154,6 +152,8 @@ async fn etcdctl_uses_the_other_members_while_one_is_full() {
         .stdout,
         "v\n"
     );
+    // The waiter may have gone on at another member, so its key stays.
+    wait_for_queue_len(&healthy, "l", 2).await;
 }
 
 #[tokio::test]

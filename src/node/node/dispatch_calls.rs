@@ -153,13 +153,8 @@ impl<R: Reader> Node<R> {
     /// Responds to a call, or queues it where it waits for its response.
     fn respond_or_wait(&mut self, token: CallId, response: Result<Dispatch, Error>) {
         let Node { turn, log, state, calls, reads, health, .. } = self;
-        // The server removes a lock's waiter this way. No other member would do that for it.
-        let is_cleanup = turn.credentials == Credentials::Server
-            && matches!(response, Ok(Dispatch::Propose(Command::Txn(_))));
         match response {
-            Ok(Dispatch::Propose(_) | Dispatch::ReadIndex(_))
-                if !health.serves_clients(turn) && !is_cleanup =>
-            {
+            Ok(Dispatch::Propose(_) | Dispatch::ReadIndex(_)) if !health.serves_clients(turn) => {
                 turn.fail_call(token, Error::TimeoutWaitAppliedIndex);
             }
             Ok(Dispatch::Respond(reply)) => turn.reply(token, Ok(reply)),

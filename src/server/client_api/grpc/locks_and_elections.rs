@@ -339,14 +339,11 @@ impl Drop for QueueGuard<'_> {
         if let Some(request) = self.cleanup.take() {
             let (caller, origin) = (self.caller.clone(), self.origin);
             task::spawn_local(async move {
-                let body = Bytes::from(request.encode_to_vec());
-                let call = pin!(caller.call(Method::Txn, body.clone()));
-                // If this fails, the key is deleted when its lease expires. It must not be retried
-                // later: by then the client may hold the lock through another member.
-                if caller.on_behalf_of(origin, call).await == Err(Error::TimeoutWaitAppliedIndex) {
-                    // A member that cannot apply still proposes the server's own transactions.
-                    let _ = caller.core.call(Method::Txn, body).await;
-                }
+                let call = pin!(caller.call(Method::Txn, request.encode_to_vec().into()));
+                // If the call fails, as on a member that cannot apply, the key is deleted when its
+                // lease expires. A retry could delete it while the client, which has gone on at
+                // another member with the same key, holds the lock.
+                let _ = caller.on_behalf_of(origin, call).await;
             });
         }
     }
