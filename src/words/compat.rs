@@ -8,7 +8,7 @@ mod methods {
     norn_alias::method! { crate::Image: later = push_deferred(self: &mut Self, value: impl crate::Codec + Send + 'static) }
 }
 
-/// Implements [`Codec`] for a struct from the list of its fields. Fields after `else` are not
+/// Implements `Codec` for a struct from the list of its fields. Fields after `else` are not
 /// encoded, and get the given values when decoded.
 #[deprecated(note = "use `#[derive(Codec)]`")]
 #[macro_export]
@@ -35,7 +35,7 @@ macro_rules! fields {
     };
 }
 
-/// Implements [`Codec`] for an enum from the list of its variants and their fields.
+/// Implements `Codec` for an enum from the list of its variants and their fields.
 #[deprecated(note = "use `#[derive(Codec)]`")]
 #[macro_export]
 macro_rules! variants {

@@ -68,8 +68,7 @@ fn header_contains(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool 
 }
 
 /// Responds to an upgrade request. With status 101, the response has an [`UpgradedCall`] in its
-/// extensions,
-/// which takes over the connection.
+/// extensions, which takes over the connection.
 pub fn handshake<B>(request: &Request<B>) -> Response<Body> {
     let headers = request.headers();
     if request.method() != Method::GET {
