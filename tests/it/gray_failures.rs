@@ -164,7 +164,10 @@ async fn full_member_rejects_renewals_at_once_if_it_does_not_know_the_leader() {
     let mut cluster =
         Cluster::start_with(3, &ServerSetup::default().flag("--strict-reconfig-check=false"));
     let leader = cluster.leader().await;
-    let (healthy, full) = (cluster.servers[leader].client(), &cluster.servers[(leader + 1) % 3]);
+    // A joining member asks the lowest peer URL for the members, and a full one's list is stale.
+    let mut followers = [1, 2].map(|after| &cluster.servers[(leader + after) % 3]);
+    followers.sort_by_key(|follower| follower.peer_port.url());
+    let (healthy, [follower, full]) = (cluster.servers[leader].client(), followers);
     grant_leases(&healthy, &[1]).await;
     let (requests, receiver) = tokio::sync::mpsc::channel(1);
     let mut client = full.client();
@@ -190,8 +193,11 @@ async fn full_member_rejects_renewals_at_once_if_it_does_not_know_the_leader() {
     let added = healthy.member_add(&new.peer_port.url(), false).await.unwrap();
     let members = format!("{},new={}", initial_cluster(&cluster.servers), new.peer_port.url());
     new.setup.initial_cluster = Some(members);
+    follower.client().member_list().await.unwrap();
     new.launch();
     new.wait_ready();
+    // The transfer is given up if the new member does not catch up within an election timeout.
+    new.client().range(get("k")).await.unwrap();
     healthy.move_leader(added.member.unwrap().id).await.unwrap();
     let rejected = until_async("a rejection", TIMEOUT, async || renew().await.err());
     assert!(rejected.await.message().contains("waiting for the applied index"));
