@@ -414,27 +414,31 @@ impl<R: Reader> Node<R> {
             Some(WriteOutcome::Bulk(parts)) => {
                 parts.into_iter().for_each(|part| self.complete_bulk_part(part));
             }
-            Some(WriteOutcome::DiskFull) => {
-                // A client's export gives way at once, and the disk is full only if the retry fails
-                // too. A member's may be needed for a quorum, so it first gets the space of the
-                // spare WAL segment, which a full member releases.
-                let is_retry = self.health.disk.lacks_space(turn);
-                let is_for_client = snapshots.exports.is_writing_for_client();
-                if is_retry || !is_for_client {
-                    self.health.disk.on_no_space(turn.now);
-                }
-                if is_retry || is_for_client {
-                    for member in snapshots.exports.on_no_space(turn, &mut log.work) {
-                        self.tasks.log_memory.snapshot_sent(turn.now, false, 0);
-                        log.raft.report_snapshot(member, false);
-                    }
-                }
-                self.act_on_health();
-            }
+            Some(WriteOutcome::DiskFull) => self.handle_full_disk(),
             Some(WriteOutcome::NoSpaceForReplacement) => {
                 snapshots.on_no_space_for_replacement(turn, &mut log.work);
             }
         }
+    }
+
+    /// An export gives way, and the disk lacks space only if a write fails without it.
+    fn handle_full_disk(&mut self) {
+        let Node { turn, log, snapshots: Snapshots { exports, .. }, health, tasks, .. } = self;
+        let (lacked_space, is_exporting) = (health.disk.lacks_space(turn), exports.is_writing());
+        if lacked_space || !is_exporting {
+            health.disk.on_no_space(turn.now);
+        }
+        if !lacked_space && exports.retry_for_member() {
+            // It may be needed for a quorum, so it gets the space of the spare WAL segment.
+            health.disk.on_no_space_for_export(turn.now);
+        } else if lacked_space || is_exporting {
+            for member in exports.on_no_space(turn, &mut log.work) {
+                tasks.log_memory.snapshot_sent(turn.now, false, 0);
+                log.raft.report_snapshot(member, false);
+                health.on_export_failed(turn);
+            }
+        }
+        self.act_on_health();
     }
 
     fn complete_bulk_part(&mut self, part: BulkPart) {

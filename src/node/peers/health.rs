@@ -51,11 +51,22 @@ pub(crate) struct Health {
     /// Whether NOSPACE was active at the last check, and when it may be raised again.
     has_alarm: bool,
     next_alarm: Time,
+    /// Until when this member resigns because a snapshot for a follower does not fit on its disk.
+    cannot_export_until: Option<Time>,
 }
 
 impl Health {
     pub(crate) fn campaigns_last(&self) -> bool {
         policy::campaigns_last(self.condition)
+    }
+
+    /// Another member may have the space. If none has, they must not keep passing the leadership.
+    pub(crate) fn on_export_failed(&mut self, turn: &Turn) {
+        let timeout_ms = turn.config.election_ms();
+        let is_recent = |until| turn.now.since(until) < BACKOFF_RESET_TIMEOUTS * timeout_ms;
+        if !self.cannot_export_until.is_some_and(is_recent) {
+            self.cannot_export_until = Some(turn.now + PROBATION_TIMEOUTS * timeout_ms);
+        }
     }
 
     pub(crate) fn serves_clients(&self, turn: &Turn) -> bool {
@@ -166,7 +177,8 @@ impl Health {
     }
 
     fn leader(&self, turn: &Turn, raft: &RawNode) -> Leader {
-        let fault = if self.disk.lacks_space(turn) {
+        let lacks_space = self.disk.lacks_space(turn);
+        let fault = if lacks_space || self.cannot_export_until.is_some_and(|at| turn.now < at) {
             Some(Reason::DiskFull)
         } else if self.disk.is_stalled(turn) {
             Some(Reason::DiskStalled)
@@ -174,7 +186,8 @@ impl Health {
             self.disk.is_slow(turn).then_some(Reason::DiskSlow)
         };
         let is_on_probation = turn.now < self.probation_until;
-        Leader { id: raft.id(), fault, is_blocked: self.disk.blocked_ticks() > 1, is_on_probation }
+        let is_blocked = self.disk.blocked_ticks() > 1;
+        Leader { id: raft.id(), fault, lacks_space, is_blocked, is_on_probation }
     }
 }
 

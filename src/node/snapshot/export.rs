@@ -81,7 +81,7 @@ struct ExportJob {
     /// synced yet.
     is_large: bool,
     unsynced: usize,
-
+    has_lacked_space: bool,
     is_complete: bool,
 }
 
@@ -300,9 +300,17 @@ impl Exports {
         self.in_flight -= 1;
     }
 
-    /// Whether the file of a client's unfinished export takes space.
-    pub(crate) fn is_writing_for_client(&self) -> bool {
-        self.job.as_ref().is_some_and(|job| matches!(job.purpose, ExportTarget::Client(_)))
+    /// Whether the file of an unfinished export takes space.
+    pub(crate) fn is_writing(&self) -> bool {
+        self.job.is_some()
+    }
+
+    /// Whether the running export is for a member, and lacks space for the first time.
+    pub(crate) fn retry_for_member(&mut self) -> bool {
+        self.job.as_mut().is_some_and(|job| {
+            matches!(job.purpose, ExportTarget::Member(_))
+                && !std::mem::replace(&mut job.has_lacked_space, true)
+        })
     }
 
     /// Fails all exports because the disk is full, and removes the unfinished file. Returns the
@@ -379,7 +387,7 @@ impl Exports {
             to_main: state.store.current(),
             is_large: state.backend.log.size_in_use() >= turn.config.limits.export_unsynced_bytes,
             unsynced: 0,
-
+            has_lacked_space: false,
             is_complete: false,
         })
     }

@@ -28,6 +28,8 @@ const SLOW_EXPIRY_TIMEOUTS: u64 = 3;
 
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct DiskMonitor {
+    /// When a write last failed for lack of space, and when one did that no export was to blame for.
+    low_at: Option<Time>,
     no_space_at: Option<Time>,
     /// The WAL write that was in flight at the last tick, and for how many ticks it has been.
     write: Option<BatchId>,
@@ -44,30 +46,33 @@ pub(crate) struct DiskMonitor {
 
 impl DiskMonitor {
     pub(crate) fn on_no_space(&mut self, now: Time) {
-        self.no_space_at = Some(now);
+        (self.low_at, self.no_space_at) = (Some(now), Some(now));
+    }
+
+    /// An export has taken the remaining space. It gives that back, so other writes lack none.
+    pub(crate) fn on_no_space_for_export(&mut self, now: Time) {
+        self.low_at = Some(now);
     }
 
     pub(crate) fn on_space_freed(&mut self) {
-        self.no_space_at = None;
-    }
-
-    fn has_failed_within(&self, turn: &Turn, ms: u64) -> bool {
-        self.no_space_at.is_some_and(|at| turn.now.since(at) < ms)
+        (self.low_at, self.no_space_at) = (None, None);
     }
 
     /// Whether no optional file may be created.
     pub(crate) fn is_low_on_space(&self, turn: &Turn) -> bool {
-        self.has_failed_within(turn, SPACE_RETRY_MS)
+        self.low_at.is_some_and(|at| turn.now.since(at) < SPACE_RETRY_MS)
     }
 
     /// It stays true until the next attempt to preallocate has had time to fail.
     pub(super) fn is_full(&self, turn: &Turn) -> bool {
-        self.has_failed_within(turn, SPACE_RETRY_MS + turn.config.election_ms())
+        let ms = SPACE_RETRY_MS + turn.config.election_ms();
+        self.low_at.is_some_and(|at| turn.now.since(at) < ms)
     }
 
     /// It stays true while a write is retried for lack of space.
     pub(crate) fn lacks_space(&self, turn: &Turn) -> bool {
-        self.has_failed_within(turn, writes::RETRY_MS + 3 * turn.config.tick_ms)
+        let ms = writes::RETRY_MS + 3 * turn.config.tick_ms;
+        self.no_space_at.is_some_and(|at| turn.now.since(at) < ms)
     }
 
     pub(super) fn is_stalled(&self, turn: &Turn) -> bool {

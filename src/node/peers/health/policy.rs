@@ -17,6 +17,7 @@ pub(super) struct Leader {
     pub(super) id: NodeId,
     /// What is wrong with its disk now.
     pub(super) fault: Option<Reason>,
+    pub(super) lacks_space: bool,
     /// Whether its writes do not complete, so that it cannot vote.
     pub(super) is_blocked: bool,
     /// Whether it has resigned recently, and leads again.
@@ -50,7 +51,7 @@ pub(super) fn serves_clients(lacks_space: bool, blocked_ticks: u32, election_tic
 /// the remaining space. That only helps if every quorum has a member that lacks space now.
 pub(super) fn no_space(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
     let others = voters.iter().filter(|voter| voter.lacks_space);
-    let own = (leader.fault == Some(Reason::DiskFull)).then_some(leader.id);
+    let own = leader.lacks_space.then_some(leader.id);
     let full: Vec<NodeId> = own.into_iter().chain(others.map(|voter| voter.id)).collect();
     let count = voters.len() + 1;
     full.first().copied().filter(|_| count - full.len() < quorum(count))

@@ -155,3 +155,32 @@ fn export_that_does_not_fit_fails_and_frees_its_space() {
         assert!(world.disks[&id].used_bytes() < used + 100_000);
     }
 }
+
+#[test]
+fn snapshot_that_fits_on_no_member_stops_no_writes() {
+    let (mut world, leader, followers) = cluster(3, |config| {
+        small_files(config);
+        (config.snapshot_count, config.catch_up_entries, config.memory_entries) = (10, 5, 10);
+    });
+    let (other, lagging) = (followers[0], followers[1]);
+    let paused = world.nodes.remove(&lagging).unwrap();
+    for key in 0..60 {
+        world.put(leader, &key.to_string(), &"v".repeat(100_000));
+    }
+    write_for(&mut world, leader, 20 * ELECTION_MS);
+    for id in [leader, other] {
+        world.disks[&id].limit_bytes(Some(world.disks[&id].used_bytes() + 2_000_000));
+    }
+    let before = term(&world, leader);
+    world.nodes.insert(lagging, paused);
+    world.run(60 * ELECTION_MS);
+    world.put(leader, "k", "last");
+    assert!(alarms(&world, leader).is_empty());
+    assert!(world.node(lagging).applied() < 10, "the snapshot was sent");
+    assert!(term(&world, leader) <= before + 2, "each member resigns once");
+    for id in [leader, other] {
+        world.disks[&id].limit_bytes(None);
+    }
+    world.run(15 * ELECTION_MS);
+    assert_eq!(world.get(lagging, "k").as_deref(), Some("last"));
+}

@@ -25,7 +25,8 @@ fn voters(letters: &str) -> Vec<Voter> {
 }
 
 fn leader(fault: Option<Reason>) -> Leader {
-    Leader { id: NodeId(1), fault, is_blocked: fault == Some(DiskStalled), is_on_probation: false }
+    let (lacks_space, is_blocked) = (fault == Some(DiskFull), fault == Some(DiskStalled));
+    Leader { id: NodeId(1), fault, lacks_space, is_blocked, is_on_probation: false }
 }
 
 #[test]
