@@ -298,61 +298,73 @@ pub fn check_directory(
     })
 }
 
-/// Joins a cluster: asks it for its members, and finds this one among them.
+/// Joins a cluster: asks it for its members, and finds this one among them. A peer that lags has an
+/// outdated list, so the first one that matches the flags counts.
 async fn join(
     config: &MemberConfig,
     dialer: &Dialer,
 ) -> Result<(Start, Vec<Member>), BootstrapError> {
     let own = own_urls(config)?;
-    let mut found = None;
+    let mut mismatch = None;
     for url in other_urls(config) {
-        if let Ok((200, body, cluster_id)) = dialer.get_with_cluster(&url, "/members").await
-            && let Some(members) = parse_members(&body)
-        {
-            found = Some((members, cluster_id));
-            break;
+        let Ok((200, body, cluster_id)) = dialer.get_with_cluster(&url, "/members").await else {
+            continue;
+        };
+        let Some(members) = parse_members(&body) else { continue };
+        let member_id = match find_self(config, cluster_id, &members).await {
+            Ok(id) => id,
+            Err(error) => {
+                mismatch.get_or_insert(error);
+                continue;
+            }
+        };
+        for url in other_urls(config) {
+            if let PeerKnowledge::AlreadyStarted { .. } =
+                query_peer(dialer, &url, member_id, own, MEMBERS_TIMEOUT).await
+            {
+                return Err(lost_data_error(member_id, config));
+            }
         }
+        check_versions(&other_urls(config), dialer).await?;
+        return Ok((Start::Join { cluster_id, member_id, members: members.clone() }, members));
     }
-    let Some((members, cluster_id)) = found else {
-        return Err(BootstrapError::ClusterUnreachable);
-    };
+    Err(mismatch.unwrap_or(BootstrapError::ClusterUnreachable))
+}
+
+/// The ID of this member in a cluster's list, which must match the flags.
+async fn find_self(
+    config: &MemberConfig,
+    cluster_id: u64,
+    members: &[Member],
+) -> Result<u64, BootstrapError> {
+    let own = own_urls(config)?;
     if members.len() != config.initial_cluster.len() {
-        return Err(BootstrapError::MemberCount { cluster_id, hint: join_hint(config, &members) });
+        return Err(BootstrapError::MemberCount { cluster_id, hint: join_hint(config, members) });
     }
-    for member in &members {
+    for member in members {
         if !is_listed(config, member).await {
             return Err(BootstrapError::MemberNotListed {
                 cluster_id,
                 id: member.id,
                 urls: member.peer_urls.clone(),
-                hint: join_hint(config, &members),
+                hint: join_hint(config, members),
             });
         }
     }
     let mut local = None;
-    for member in &members {
+    for member in members {
         if same_address::urls_match(&member.peer_urls, own).await {
             local = Some(member);
         }
     }
     let Some(member) = local else {
-        let hint = join_hint(config, &members);
+        let hint = join_hint(config, members);
         return Err(BootstrapError::NotAMember { name: config.name.clone(), hint });
     };
     if has_run(member) {
         return Err(lost_data_error(member.id, config));
     }
-    // The first member that responded may be lagging, so query the others too.
-    for url in other_urls(config) {
-        if let PeerKnowledge::AlreadyStarted { .. } =
-            query_peer(dialer, &url, member.id, own, MEMBERS_TIMEOUT).await
-        {
-            return Err(lost_data_error(member.id, config));
-        }
-    }
-    check_versions(&other_urls(config), dialer).await?;
-    let start = Start::Join { cluster_id, member_id: member.id, members: members.clone() };
-    Ok((start, members))
+    Ok(member.id)
 }
 
 /// Advice for the operator when the flags do not list the members of the cluster to join.

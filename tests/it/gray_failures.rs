@@ -164,10 +164,10 @@ async fn full_member_rejects_renewals_at_once_if_it_does_not_know_the_leader() {
     let mut cluster =
         Cluster::start_with(3, &ServerSetup::default().flag("--strict-reconfig-check=false"));
     let leader = cluster.leader().await;
-    // A joining member asks the lowest peer URL for the members, and a full one's list is stale.
+    // A joining member asks the lower peer URLs first, and the full one's list of members is stale.
     let mut followers = [1, 2].map(|after| &cluster.servers[(leader + after) % 3]);
     followers.sort_by_key(|follower| follower.peer_port.url());
-    let (healthy, [follower, full]) = (cluster.servers[leader].client(), followers);
+    let (healthy, [full, follower]) = (cluster.servers[leader].client(), followers);
     grant_leases(&healthy, &[1]).await;
     let (requests, receiver) = tokio::sync::mpsc::channel(1);
     let mut client = full.client();
