@@ -4,6 +4,7 @@
 
 use std::fmt::Write as _;
 use std::pin::pin;
+use std::time::Duration;
 
 use bytes::Bytes;
 use norn_node::{Code, Error, Method, NodeInput, StreamId};
@@ -16,13 +17,15 @@ use crate::client_api::auth::Caller;
 pub use crate::connections::grpc_methods::Recipe;
 use crate::connections::reply::{Body, BodyPart, FRAME_HEAD_BYTES, Status, framed};
 use crate::platform::runtime::sync::mpsc;
-use crate::platform::runtime::{self, task};
+use crate::platform::runtime::{self, task, time};
 use crate::telemetry::audit::Origin;
 
 /// TTL in seconds of the lease for a client that provides none.
 const LEASE_TTL: i64 = 60;
 /// Number of responses buffered for a slow observer before the observation pauses.
 const OBSERVE_BUFFER: usize = 4;
+/// Pause between two reads on a member that cannot apply entries: the default heartbeat interval.
+const STALL_RETRY: Duration = Duration::from_millis(100);
 
 pub async fn run(caller: &Caller, recipe: Recipe, message: Bytes) -> Result<Bytes, Status> {
     let inner = RecipeClient(caller);
@@ -229,7 +232,18 @@ impl RecipeClient<'_> {
     }
 
     async fn range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
-        self.call(Method::Range, &request).await
+        // A client that has waited through a stall of this member's disk must not fail at its end.
+        let request = Bytes::from(request.encode_to_vec());
+        loop {
+            match self.0.call(Method::Range, request.clone()).await {
+                Err(Error::TimeoutWaitAppliedIndex) if !self.0.closes_channels() => {
+                    time::sleep(STALL_RETRY).await;
+                }
+                reply => {
+                    return Message::decode(reply.map_err(unknown_status)?).map_err(unknown_status);
+                }
+            }
+        }
     }
 
     async fn call<M: Message + Default>(
