@@ -24,12 +24,17 @@ const STREAM_BYTES_MIN: Knob<usize> = Knob::new(16 << 10, 100..=1_000);
 /// most a few hundred kilobytes, so a client on a link of 200 kbit/s makes progress in time.
 const STALL_MS_MAX: u64 = 15_000;
 
+/// Memory of a watcher and its index entries without its keys, as measured.
+const WATCHER_BYTES: usize = 600;
+
 /// Id of a watcher: its stream, and its number there.
 pub(super) type WatcherId = (StreamId, i64);
 
 #[derive(Debug, norn_words::Codec)]
 pub(super) struct Watcher {
     pub(super) filter: EventFilter,
+    /// Length of the keys that delimit its range.
+    pub(super) key_bytes: usize,
     /// First revision that the client wants. 0: from now on. The watcher gets nothing before this
     /// revision, not even progress.
     pub(super) start: i64,
@@ -46,10 +51,18 @@ pub(super) struct Watcher {
     pub(super) had_events: bool,
 }
 
+impl Watcher {
+    pub(super) fn bytes(&self) -> usize {
+        WATCHER_BYTES + self.key_bytes
+    }
+}
+
 #[derive(Debug, norn_words::Codec)]
 pub(super) struct WatchStream {
     pub(super) credentials: Credentials,
     pub(super) watchers: BTreeMap<i64, Watcher>,
+    /// Sum of [`Watcher::bytes`].
+    pub(super) watcher_bytes: usize,
     /// Next id for a watcher whose client has chosen none. These ids only grow.
     pub(super) next_id: i64,
     pub(super) progress_due: Time,

@@ -49,7 +49,8 @@ pub struct Watchers {
     streams: BTreeMap<StreamId, WatchStream>,
     /// Synced watchers by the keys that they watch.
     synced: WatcherIndex<WatcherId>,
-    catching_up: BTreeSet<WatcherId>,
+    /// Lagging watchers by stream, next revision and id. A stream's oldest is fed first.
+    catching_up: BTreeSet<(StreamId, i64, i64)>,
     /// Streams that may have both lagging watchers and capacity. A full stream is listed again when
     /// its client consumes a response, so stalled streams cost no time.
     can_catch_up: BTreeSet<StreamId>,
@@ -117,6 +118,7 @@ impl Watchers {
         let fresh = WatchStream {
             credentials,
             watchers: BTreeMap::new(),
+            watcher_bytes: 0,
             next_id: 0,
             progress_due: now + every,
             progress_every_ms: every,
@@ -128,7 +130,7 @@ impl Watchers {
     pub fn close(&mut self, stream: StreamId) {
         let Some(closed) = self.streams.remove(&stream) else { return };
         for (id, watcher) in closed.watchers {
-            self.remove_from_indexes(&watcher.filter.range, (stream, id));
+            self.remove_from_indexes(&watcher, (stream, id));
         }
         self.can_catch_up.remove(&stream);
         self.outbox.bytes -= closed.responses.bytes();
@@ -165,6 +167,11 @@ impl Watchers {
 
     pub fn watcher_count(&self) -> usize {
         self.streams.values().map(|s| s.watchers.len()).sum()
+    }
+
+    /// An estimate of the memory that a stream's watchers take, without their responses.
+    pub fn watcher_bytes(&self, stream: StreamId) -> usize {
+        self.streams.get(&stream).map_or(0, |state| state.watcher_bytes)
     }
 
     pub fn catching_up_count(&self) -> usize {
@@ -234,6 +241,7 @@ impl Watchers {
         };
         let watcher = Watcher {
             filter,
+            key_bytes: r.key.len() + r.range_end.len(),
             start: r.start_revision,
             next,
             is_synced: next > current,
@@ -244,6 +252,7 @@ impl Watchers {
             had_events: false,
         };
         let is_synced = watcher.is_synced;
+        state.watcher_bytes += watcher.bytes();
         let other = state.watchers.insert(id, watcher);
         assert!(other.is_none(), "watcher {id} of {stream:?} is replaced: {other:?}");
         // A queued progress response would not hold for the new watcher. It stays if a client gave
@@ -256,7 +265,7 @@ impl Watchers {
         if is_synced {
             self.synced.insert(range, (stream, id));
         } else {
-            self.catching_up.insert((stream, id));
+            self.catching_up.insert((stream, next, id));
             self.can_catch_up.insert(stream);
         }
         let response = encode_response(header, id, |w| w.bool(3, true));
@@ -266,9 +275,10 @@ impl Watchers {
     pub fn cancel(&mut self, stream: StreamId, id: i64, header: &Header) {
         let Some(state) = self.streams.get_mut(&stream) else { return };
         let Some(watcher) = state.watchers.remove(&id) else { return };
+        state.watcher_bytes -= watcher.bytes();
         let response = encode_response(header, id, |w| w.bool(4, true));
         state.responses.end_watcher((stream, id), response, &mut self.outbox);
-        self.remove_from_indexes(&watcher.filter.range, (stream, id));
+        self.remove_from_indexes(&watcher, (stream, id));
     }
 
     /// Responds to a progress request if all watchers of the stream are synced. Otherwise the
@@ -321,7 +331,7 @@ impl Watchers {
             for (id, watcher) in &mut state.watchers {
                 if watcher.is_synced && !watcher.is_compacted {
                     watcher.is_synced = false;
-                    self.catching_up.insert((*stream, *id));
+                    self.catching_up.insert((*stream, watcher.next, *id));
                     self.can_catch_up.insert(*stream);
                 }
             }
@@ -342,13 +352,15 @@ impl Watchers {
         }
     }
 
-    fn lagging(&self, stream: StreamId) -> impl Iterator<Item = WatcherId> + '_ {
-        self.catching_up.range((stream, i64::MIN)..=(stream, i64::MAX)).copied()
+    /// The next revisions and the ids of a stream's lagging watchers, oldest first.
+    fn lagging(&self, stream: StreamId) -> impl Iterator<Item = (i64, i64)> + '_ {
+        let all = (stream, i64::MIN, i64::MIN)..=(stream, i64::MAX, i64::MAX);
+        self.catching_up.range(all).map(|(_, next, id)| (*next, *id))
     }
 
-    fn remove_from_indexes(&mut self, range: &KeyRange, id: WatcherId) {
-        self.catching_up.remove(&id);
-        self.synced.remove(range, &id);
+    fn remove_from_indexes(&mut self, watcher: &Watcher, id: WatcherId) {
+        self.catching_up.remove(&(id.0, watcher.next, id.1));
+        self.synced.remove(&watcher.filter.range, &id);
     }
 }
 

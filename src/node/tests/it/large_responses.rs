@@ -253,3 +253,26 @@ fn turns_to_catch_up_grow_linearly_with_the_watchers_of_a_stream() {
     let (few, many) = (turns(2_500), turns(10_000));
     assert!(many <= 5 * few, "{few} and {many} turns");
 }
+
+#[test]
+fn watchers_of_a_full_stream_advance_together() {
+    const WATCHERS: usize = 600;
+    let (mut world, id) = filled(0, 0, |config| config.watch_limits.responses_in_flight = 16);
+    let stream = StreamId(1);
+    world.input(id, NodeInput::WatchOpen { stream, credentials: Credentials::None });
+    for _ in 0..WATCHERS {
+        world.input(id, NodeInput::WatchRequest { stream, body: watch_request("k", "l", 0) });
+    }
+    // The client reads 16 responses for each write, which would be 600.
+    for _ in 0..200 {
+        world.put(id, "k", "v");
+        world.input(id, NodeInput::WatchDrained { stream, count: usize::MAX });
+        world.run(2);
+    }
+    let mut events = [0; WATCHERS];
+    for response in world.take_watch_responses(id) {
+        events[response.watch_id as usize] += response.events.len();
+    }
+    let (least, most) = (events.iter().min().unwrap(), events.iter().max().unwrap());
+    assert!(2 * least >= *most && *least > 0, "between {least} and {most} events");
+}

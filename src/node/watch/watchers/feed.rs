@@ -1,7 +1,7 @@
 //! Feeds watchers: with new events, from history, and with the parts of streamed responses.
 
 use std::collections::BTreeSet;
-use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::Bound::{Excluded, Unbounded};
 
 use bytes::Bytes;
 use norn_knobs::Knob;
@@ -95,7 +95,7 @@ impl Watchers {
                     watcher.is_synced = false;
                     watcher.next = main;
                     self.synced.remove(&watcher.filter.range, &id);
-                    self.catching_up.insert(id);
+                    self.catching_up.insert((stream, main, id.1));
                     continue;
                 }
                 let target = Target { id, watcher: &mut *watcher, responses, outbox };
@@ -117,8 +117,8 @@ impl Watchers {
     /// Feeds lagging watchers from history in one bounded step. Returns whether more can be done
     /// immediately.
     ///
-    /// The streams take turns in choosing where history is read. The watchers of other streams
-    /// share the step if they are at a revision that it covers.
+    /// The streams take turns in choosing where history is read, and each feeds its oldest watchers
+    /// first. Other streams share the step if it covers their oldest watcher.
     pub fn catch_up<V: Values>(
         &mut self,
         header: &Header,
@@ -147,12 +147,14 @@ impl Watchers {
         let (mut stream, mut visits) = (first, 0);
         for _ in 0..self.can_catch_up.len() {
             let state = self.streams.get_mut(&stream).expect("a listed stream exists");
-            let mut rest = (Included((stream, i64::MIN)), Included((stream, i64::MAX)));
+            let (oldest, newest) = ((stream, i64::MIN, i64::MIN), (stream, i64::MAX, i64::MAX));
             visits += 1;
             while visits <= CATCH_UP_WATCHERS.get()
-                && let Some(id) = self.catching_up.range(rest).next().copied()
+                && let Some(&(_, next, id)) = self.catching_up.range(oldest..=newest).next()
+                && next >= from
+                && (next <= upto || next > current)
             {
-                rest.0 = Excluded(id);
+                let id = (stream, id);
                 let (responses, outbox) = (&mut state.responses, &mut self.outbox);
                 if !responses.has_capacity(outbox) || delivery.sent.1 >= CATCH_UP_BYTES.get() {
                     break;
@@ -160,9 +162,7 @@ impl Watchers {
                 visits += 1;
                 let watcher = state.watchers.get_mut(&id.1).expect("a listed watcher exists");
                 assert!(!watcher.is_synced && !watcher.is_compacted, "{id:?} lags: {watcher:?}");
-                if watcher.next < from {
-                    continue;
-                }
+                self.catching_up.remove(&(stream, next, id.1));
                 if watcher.next <= upto {
                     let target = Target { id, watcher: &mut *watcher, responses, outbox };
                     let unsent = delivery.send_matching(target, true)?;
@@ -170,8 +170,12 @@ impl Watchers {
                 }
                 if watcher.next > current {
                     watcher.is_synced = true;
-                    self.catching_up.remove(&id);
                     self.synced.insert(watcher.filter.range.clone(), id);
+                } else {
+                    self.catching_up.insert((stream, watcher.next, id.1));
+                    if watcher.next == next {
+                        break;
+                    }
                 }
             }
             let is_spent =
@@ -202,23 +206,17 @@ impl Watchers {
             if self.unlist_if_idle(stream) {
                 continue;
             }
-            let (mut from, mut overtaken) = (None, Vec::new());
-            let watchers = &self.streams[&stream].watchers;
-            for id in self.lagging(stream).take(CATCH_UP_WATCHERS.get()) {
-                let next = watchers[&id.1].next;
-                if next < compacted {
-                    overtaken.push(id);
-                } else {
-                    from = Some(from.map_or(next, |from: i64| from.min(next)));
-                }
-            }
-            for id in overtaken {
+            let is_overtaken = |(next, _): &(i64, i64)| *next < compacted;
+            let overtaken = self.lagging(stream).take(CATCH_UP_WATCHERS.get());
+            let overtaken: Vec<_> = overtaken.take_while(is_overtaken).collect();
+            for id in overtaken.into_iter().map(|(_, id)| (stream, id)) {
                 if self.streams[&stream].responses.has_capacity(&self.outbox) {
                     let last = self.mark_compacted(id, header, compacted);
                     self.send_ordered(id, last);
                 }
             }
-            return Some((stream, from?));
+            let oldest = self.lagging(stream).next().filter(|oldest| !is_overtaken(oldest));
+            return Some((stream, oldest?.0));
         }
         None
     }
@@ -228,7 +226,7 @@ impl Watchers {
         let state = self.streams.get_mut(&id.0).expect("a listed watcher has a stream");
         let watcher = state.watchers.get_mut(&id.1).expect("a listed watcher exists");
         (watcher.is_compacted, watcher.is_synced) = (true, false);
-        self.catching_up.remove(&id);
+        self.catching_up.remove(&(id.0, watcher.next, id.1));
         self.synced.remove(&watcher.filter.range, &id);
         encode_response(&Header { revision: 0, ..*header }, id.1, |w| {
             w.bool(4, true);
