@@ -3,17 +3,25 @@
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
+use std::iter::{Flatten, Peekable};
+use std::mem::take;
 
 use bytes::Bytes;
 
 use crate::range::MatchedKey;
 use crate::{RangeRequest, SortOrder, SortTarget};
 
+/// Keys per piece of a merged run.
+const PIECE_KEYS: usize = 64;
+
 /// Drops the last `by` runs. Returns true when none is left.
 pub(crate) fn drop_runs<T>(runs: &mut Vec<T>, by: usize) -> bool {
     runs.truncate(runs.len().saturating_sub(by));
     runs.is_empty()
 }
+
+/// A sorted run, in pieces that are freed as they are consumed.
+pub(crate) type Pieces = Vec<Vec<MatchedKey>>;
 
 /// The sort order of a response. Ties keep index order, even when descending.
 #[derive(Clone, Copy)]
@@ -47,10 +55,11 @@ impl SortSpec {
         if self.is_descending { !number } else { number }
     }
 
-    fn sort_key(self, item: &MatchedKey) -> SortKey {
+    /// Moves the value out of the item: nothing needs it after the merge.
+    fn take_sort_key(self, item: &mut MatchedKey) -> SortKey {
         match (self.target, self.is_descending) {
-            (SortTarget::Value, false) => SortKey::Value(item.bytes.clone()),
-            (SortTarget::Value, true) => SortKey::ValueDescending(Reverse(item.bytes.clone())),
+            (SortTarget::Value, false) => SortKey::Value(take(&mut item.bytes)),
+            (SortTarget::Value, true) => SortKey::ValueDescending(Reverse(take(&mut item.bytes))),
             _ => SortKey::Number(self.numeric_key(item)),
         }
     }
@@ -69,7 +78,9 @@ impl SortSpec {
 /// A merge in progress, with a heap of each run's first key.
 #[derive(Clone, Debug)]
 pub(crate) struct Merge {
-    runs: Vec<std::vec::IntoIter<MatchedKey>>,
+    runs: Vec<Peekable<Flatten<std::vec::IntoIter<Vec<MatchedKey>>>>>,
+    /// Runs whose first key is not in `heads` yet.
+    unlisted: Vec<usize>,
     /// First key of each run.
     heads: BinaryHeap<Reverse<Head>>,
     merged: Vec<Vec<MatchedKey>>,
@@ -105,50 +116,52 @@ impl Ord for Head {
 }
 
 impl Merge {
-    pub(crate) fn new(order: SortSpec, runs: Vec<Vec<MatchedKey>>, limit: usize) -> Merge {
+    pub(crate) fn new(order: SortSpec, runs: Vec<Pieces>, limit: usize) -> Merge {
         assert_ne!(order.target, SortTarget::Key, "keys have no rank to be merged by");
-        let runs = runs.into_iter().map(Vec::into_iter).collect();
-        let mut merge =
-            Merge { runs, heads: BinaryHeap::new(), merged: Vec::new(), remaining: limit };
-        (0..merge.runs.len()).for_each(|run| merge.refill(order, run));
-        merge
-    }
-
-    fn refill(&mut self, order: SortSpec, run: usize) {
-        match self.runs[run].next() {
-            Some(item) => self.heads.push(Reverse(Head { rank: order.sort_key(&item), run, item })),
-            // The run is empty: free its memory.
-            None => self.runs[run] = Vec::new().into_iter(),
+        Merge {
+            unlisted: (0..runs.len()).collect(),
+            runs: runs.into_iter().map(|run| run.into_iter().flatten().peekable()).collect(),
+            heads: BinaryHeap::new(),
+            merged: Vec::new(),
+            remaining: limit,
         }
     }
 
-    /// Merges up to `keys_max` more keys. Returns all merged keys once there are enough.
-    pub(crate) fn step(
+    /// Merges until about `work_max` is done. Returns all merged keys once there are enough. `load`
+    /// completes a key before it is compared, and returns the work that this took. If it fails, the
+    /// step can be repeated.
+    pub(crate) fn step<E>(
         &mut self,
         order: SortSpec,
-        keys_max: usize,
-    ) -> Option<Vec<Vec<MatchedKey>>> {
-        let room = keys_max.min(self.remaining);
-        let mut some = Vec::new();
-        while some.len() < room
-            && let Some(Reverse(first)) = self.heads.pop()
-        {
-            self.refill(order, first.run);
-            debug_assert!(
-                self.heads.peek().is_none_or(|Reverse(next)| *next >= first),
-                "run {} is not sorted after {}",
-                first.run,
-                first.item.at.modified
-            );
-            some.push(first.item);
+        work_max: usize,
+        mut load: impl FnMut(&mut MatchedKey) -> Result<usize, E>,
+    ) -> Result<Option<Pieces>, E> {
+        let mut work = 0;
+        while work < work_max && self.remaining > 0 {
+            if let Some(&run) = self.unlisted.last() {
+                work += 1 + self.runs[run].peek_mut().map_or(Ok(0), &mut load)?;
+                self.unlisted.pop();
+                match self.runs[run].next() {
+                    Some(mut item) => {
+                        let rank = order.take_sort_key(&mut item);
+                        self.heads.push(Reverse(Head { rank, run, item }));
+                    }
+                    // The run is empty: free its memory.
+                    None => self.runs[run] = Vec::new().into_iter().flatten().peekable(),
+                }
+            } else if let Some(Reverse(first)) = self.heads.pop() {
+                self.unlisted.push(first.run);
+                self.remaining -= 1;
+                match self.merged.last_mut() {
+                    Some(piece) if piece.len() < PIECE_KEYS => piece.push(first.item),
+                    _ => self.merged.push(vec![first.item]),
+                }
+            } else {
+                self.remaining = 0;
+            }
         }
-        self.remaining -= some.len();
-        if !some.is_empty() {
-            self.merged.push(some);
-        }
-        let are_enough = self.remaining == 0 || self.heads.is_empty();
-        (are_enough && drop_runs(&mut self.runs, keys_max))
-            .then(|| std::mem::take(&mut self.merged))
+        let is_done = self.remaining == 0 && drop_runs(&mut self.runs, work_max);
+        Ok(is_done.then(|| take(&mut self.merged)))
     }
 
     /// Frees up to `runs_max` runs of a merge that is no longer needed. Returns `true` when nothing
@@ -175,19 +188,19 @@ mod tests {
             sort_target: SortTarget::Mod,
             ..RangeRequest::for_range(KeyRange::Key(Bytes::new()))
         });
-        let runs = (0..100).map(|run| (0..5).rev().map(|i| found(100 * i + run)).collect());
+        let runs = (0..100).map(|run| vec![(0..5).rev().map(|i| found(100 * i + run)).collect()]);
         let mut merge = Merge::new(order, runs.collect(), 3);
         let mut steps = 1;
         let merged = loop {
             let left = merge.runs.len();
-            let merged = merge.step(order, 10);
+            let merged = merge.step(order, 10, |_| Ok::<_, ()>(0)).unwrap();
             assert!(left - merge.runs.len() <= 10);
             if let Some(merged) = merged {
                 break merged;
             }
             steps += 1;
         };
-        assert_eq!(steps, 10);
+        assert_eq!(steps, 20, "ten to list the runs, and ten to free them");
         let mains: Vec<i64> = merged.iter().flatten().map(|item| item.at.modified.main).collect();
         assert_eq!(mains, [499, 498, 497]);
     }

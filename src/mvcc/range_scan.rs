@@ -5,14 +5,18 @@
 //!   in the order of keys    walk the index ───────────────────────────────────> read values
 //!   in another order        walk the index, sort each run   ──> merge them ──> read values
 //! ```
+//!
+//! A sort by value holds only some of the values. When it has too many, it merges their runs into a
+//! *long run* and drops them. The last merge reads them again, one per long run at a time.
 
+use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use norn_knobs::Knob;
 
-use crate::merge::{Merge, SortSpec, drop_runs};
+use crate::merge::{Merge, Pieces, SortSpec, drop_runs};
 use crate::range::{MatchedKey, View};
 use crate::{
     Error, KeyIndex, KeyRange, KeyValue, RangeRequest, RangeResult, Revision, SortOrder,
@@ -25,6 +29,8 @@ const BYTES_PER_RECORD_COST: Knob<usize> = Knob::new(1 << 10, 16..=128);
 /// are still unknown.
 const BATCH_INITIAL: Knob<usize> = Knob::new(16, 1..=3);
 const BATCH_MAX: Knob<usize> = Knob::new(64, 1..=6);
+/// Bytes of values from which a sort makes a long run.
+const SORTED_VALUE_BYTES: Knob<usize> = Knob::new(4 << 20, 20..=2_000);
 
 /// A range read in progress. Until it is done, no record visible at [`RangeScan::oldest_main`] may
 /// be removed: see [`Store::purged`]. A step that fails to read a value can be repeated.
@@ -44,6 +50,30 @@ pub struct RangeScan {
     /// Number of keys in the range, if it was known without walking through all of them.
     counted: Option<usize>,
     batch: usize,
+    long_runs: LongRuns,
+}
+
+#[derive(Clone, Debug, Default)]
+struct LongRuns {
+    runs: Vec<Pieces>,
+    /// Bytes of the values in the runs that are not merged yet, and of the largest one.
+    held_bytes: usize,
+    largest_bytes: usize,
+    /// Bytes that the last merge may hold: the largest value of each long run.
+    merge_bytes: usize,
+}
+
+impl LongRuns {
+    /// Runs get longer with their number, so memory grows with the square root of the values' size.
+    fn is_due(&self) -> bool {
+        self.held_bytes >= SORTED_VALUE_BYTES.get().max(self.merge_bytes)
+    }
+
+    fn push(&mut self, run: Pieces) {
+        self.runs.push(run);
+        self.merge_bytes += self.largest_bytes;
+        (self.held_bytes, self.largest_bytes) = (0, 0);
+    }
 }
 
 /// Number of records that the current step may still process. `usize::MAX` is unlimited.
@@ -72,8 +102,9 @@ enum ScanPhase {
     InOrder(IndexWalk),
     /// The walk, and the sorted runs that it has produced.
     Sorting(IndexWalk, Vec<Vec<MatchedKey>>),
-    /// The merge, and the number of keys that the walk visited.
-    Merging(Merge, usize),
+    /// The merge of the runs that the walk has produced since the last long run.
+    Merging(IndexWalk, Merge),
+    MergingLongRuns(IndexWalk, Merge),
     /// The sorted response. It is shared, because measuring the response size runs on a clone of
     /// the scan.
     Sorted {
@@ -218,7 +249,13 @@ impl RangeScan {
             more: false,
             counted,
             batch: BATCH_INITIAL.get(),
+            long_runs: LongRuns::default(),
         })
+    }
+
+    /// An estimate of the memory that values take while this many of this size are sorted.
+    pub fn sorted_value_bytes(keys: usize, value_bytes: usize) -> usize {
+        SORTED_VALUE_BYTES.get().max((2 * keys).isqrt() * value_bytes)
     }
 
     /// The revision that is read.
@@ -277,8 +314,11 @@ impl RangeScan {
     /// Number of keys in the range, regardless of limit and filters.
     pub fn count(&self) -> i64 {
         let visited = match &self.phase {
-            ScanPhase::InOrder(walk) | ScanPhase::Sorting(walk, _) => walk.visited,
-            ScanPhase::Merging(_, visited) | ScanPhase::Sorted { visited, .. } => *visited,
+            ScanPhase::InOrder(walk)
+            | ScanPhase::Sorting(walk, _)
+            | ScanPhase::Merging(walk, _)
+            | ScanPhase::MergingLongRuns(walk, _) => walk.visited,
+            ScanPhase::Sorted { visited, .. } => *visited,
         };
         self.counted.unwrap_or(visited) as i64
     }
@@ -376,9 +416,12 @@ impl RangeScan {
     /// millions of keys at once would take as long as a hundred puts.
     pub fn free_incrementally(&mut self, runs_max: usize) -> bool {
         match &mut self.phase {
+            _ if self.long_runs.runs.pop().is_some() => false,
             ScanPhase::InOrder(_) => true,
             ScanPhase::Sorting(_, runs) => drop_runs(runs, runs_max),
-            ScanPhase::Merging(merge, _) => merge.free_incrementally(runs_max),
+            ScanPhase::Merging(_, merge) | ScanPhase::MergingLongRuns(_, merge) => {
+                merge.free_incrementally(runs_max)
+            }
             // If another copy of the scan shares the runs, that copy frees them.
             ScanPhase::Sorted { runs, .. } => {
                 Arc::get_mut(runs).is_none_or(|runs| drop_runs(runs, runs_max))
@@ -396,7 +439,7 @@ impl RangeScan {
             ScanPhase::Sorted { runs, run, .. } => {
                 *run >= runs.len() || self.returned >= self.limit
             }
-            ScanPhase::Sorting(..) | ScanPhase::Merging(..) => false,
+            _ => false,
         }
     }
 
@@ -440,7 +483,7 @@ impl RangeScan {
                     (*run, *at) = (*run + 1, 0);
                 }
             }
-            ScanPhase::Sorting(..) | ScanPhase::Merging(..) => unreachable!("they are prepared"),
+            _ => unreachable!("they are prepared"),
         }
         assert!(
             self.returned <= self.limit,
@@ -482,21 +525,56 @@ impl RangeScan {
                     // No run can contribute more keys than the limit.
                     run.truncate(self.limit);
                     run.shrink_to_fit();
+                    let long_runs = &mut self.long_runs;
+                    for item in run.iter_mut().filter(|_| is_read) {
+                        // A slice would keep the buffer of all values that were read with it.
+                        item.bytes = Bytes::copy_from_slice(&item.bytes);
+                        long_runs.held_bytes += item.bytes.len();
+                        long_runs.largest_bytes = long_runs.largest_bytes.max(item.bytes.len());
+                    }
                     runs.push(run);
-                    if walk.remaining.is_none() {
-                        let (visited, found) = (walk.visited, walk.found);
-                        self.more = found > self.limit;
-                        self.phase =
-                            phase_after_sorting(order, std::mem::take(runs), visited, self.limit);
+                    self.more = walk.found > self.limit;
+                    if walk.remaining.is_none() || long_runs.is_due() {
+                        let (walk, mut runs) = (walk.clone(), std::mem::take(runs));
+                        self.phase = if order.target == SortTarget::Key {
+                            runs.reverse();
+                            sorted_phase(runs, walk.visited)
+                        } else if runs.len() == 1 && !is_read {
+                            sorted_phase(runs, walk.visited)
+                        } else {
+                            let runs = runs.into_iter().map(|run| vec![run]).collect();
+                            ScanPhase::Merging(walk, Merge::new(order, runs, self.limit))
+                        };
                     }
                     self.adapt_batch_size(keys_max, long);
                 }
-                ScanPhase::Merging(merge, visited) => {
+                ScanPhase::Merging(walk, merge) => {
                     let keys_max = budget.keys(BATCH_MAX.get());
-                    if let Some(runs) = merge.step(order, keys_max) {
-                        self.phase = sorted_phase(runs, *visited);
-                    }
                     budget.spend(keys_max);
+                    let Ok(merged) = merge.step(order, keys_max, |_| Ok::<_, Infallible>(0));
+                    let Some(merged) = merged else { continue };
+                    let (walk, long_runs) = (walk.clone(), &mut self.long_runs);
+                    self.phase = if walk.remaining.is_some() {
+                        long_runs.push(merged);
+                        ScanPhase::Sorting(walk, Vec::new())
+                    } else if long_runs.runs.is_empty() {
+                        sorted_phase(merged, walk.visited)
+                    } else {
+                        long_runs.push(merged);
+                        let runs = std::mem::take(&mut long_runs.runs);
+                        ScanPhase::MergingLongRuns(walk, Merge::new(order, runs, self.limit))
+                    };
+                }
+                ScanPhase::MergingLongRuns(walk, merge) => {
+                    let keys_max = budget.keys(BATCH_MAX.get());
+                    budget.spend(keys_max);
+                    let load = |item: &mut MatchedKey| {
+                        let bytes = read_values(view, std::slice::from_mut(item))?;
+                        Ok::<_, Error<E>>(bytes / BYTES_PER_RECORD_COST.get())
+                    };
+                    if let Some(merged) = merge.step(order, keys_max, load)? {
+                        self.phase = sorted_phase(merged, walk.visited);
+                    }
                 }
                 ScanPhase::InOrder(_) | ScanPhase::Sorted { .. } => {}
             }
@@ -508,21 +586,6 @@ impl RangeScan {
 fn sorted_phase(mut runs: Vec<Vec<MatchedKey>>, visited: usize) -> ScanPhase {
     runs.retain(|run| !run.is_empty());
     ScanPhase::Sorted { runs: Arc::new(runs), run: 0, at: 0, visited }
-}
-
-/// The phase after sorting: a merge, unless the order of the runs is already known.
-fn phase_after_sorting(
-    order: SortSpec,
-    mut runs: Vec<Vec<MatchedKey>>,
-    visited: usize,
-    limit: usize,
-) -> ScanPhase {
-    if order.target == SortTarget::Key {
-        runs.reverse();
-    } else if runs.len() > 1 {
-        return ScanPhase::Merging(Merge::new(order, runs, limit), visited);
-    }
-    sorted_phase(runs, visited)
 }
 
 /// Loads each key's value for sorting. Returns the total length of the records.

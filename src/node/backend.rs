@@ -15,7 +15,7 @@ use norn_storage::revlog::{
 
 use norn_words::{Codec, DecodeError, Image};
 
-pub(crate) use self::limited::{LimitedValues, ReadLimits, Unread};
+pub(crate) use self::limited::{LimitedError, LimitedValues, ReadLimits, Unread};
 pub(crate) use self::view::ReadView;
 use crate::Reader;
 

@@ -17,7 +17,7 @@ use norn_mvcc::{RangeScan, SortTarget};
 
 use self::layout::{Item, Pairs};
 pub(crate) use self::layout::{Layout, PairsKind};
-use crate::backend::{LimitedValues, ReadLimits, ReadView, Unread};
+use crate::backend::{LimitedError, LimitedValues, ReadLimits, ReadView, Unread};
 use crate::encoding::wire::{Writer, field_bytes};
 use crate::{Error, Reader};
 
@@ -98,6 +98,11 @@ impl ChunkedRange {
         self.would_block
     }
 
+    /// The oldest revision that it reads. A compaction at a later one waits for it.
+    pub fn oldest_revision(&self) -> i64 {
+        self.layout.oldest_main()
+    }
+
     /// The response without its key-value pairs and without the counts of its ranges.
     pub fn outline(&self) -> Bytes {
         let mut w = Writer::default();
@@ -121,9 +126,15 @@ impl ChunkedRange {
     pub(crate) fn estimate_sort_bytes<R: Reader>(&self, view: &ReadView<'_, R>) -> usize {
         let sorted = self.layout.pairs().filter(|pairs| pairs.scan.needs_sorting());
         let bytes = sorted.map(|Pairs { scan, .. }| {
-            let holds_values = scan.request().sort_target == SortTarget::Value;
-            let value_bytes = if holds_values { view.values.mean_record_bytes() } else { 0 };
-            scan.keys_to_visit(view.store) * (SORTED_KEY_BYTES + value_bytes)
+            let (keys, request) = (scan.keys_to_visit(view.store), scan.request());
+            if request.sort_target == SortTarget::Value {
+                let value_bytes = view.values.mean_record_bytes();
+                return keys * SORTED_KEY_BYTES + RangeScan::sorted_value_bytes(keys, value_bytes);
+            }
+            // Each step sorts its keys, and keeps no more than the limit.
+            let steps = keys.div_ceil(self.records_per_step * KEYS_PER_RECORD);
+            let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
+            keys.min(steps.saturating_mul(limit.unwrap_or(keys))) * SORTED_KEY_BYTES
         });
         bytes.max().unwrap_or(0)
     }
@@ -152,7 +163,6 @@ impl ChunkedRange {
 
     fn measure<R: Reader>(&mut self, view: &ReadView<'_, R>) -> Result<RangeStep, Error> {
         let keys = self.records_per_step * KEYS_PER_RECORD;
-        let values = LimitedValues::new(view.values, ReadLimits::NON_BLOCKING);
         while self.layout.0.get(self.at).is_some_and(|item| !matches!(item, Item::Pairs(_))) {
             self.at += 1;
         }
@@ -165,19 +175,19 @@ impl ChunkedRange {
             (self.at, self.left) = (0, length);
             return Ok(RangeStep::Length(length));
         };
-        let is_done = Unread::split(match &mut self.stage {
+        let is_done = within_step(view, keys, |values, keys| match &mut self.stage {
             ReadStage::Measuring(scan) => {
                 let mut add_record = |record: usize| pairs.bytes += field_bytes(record as u64);
-                match scan.prepare(view.store, &values, keys) {
-                    Ok(true) => scan.measure(view.store, &values, keys, &mut add_record),
+                match scan.prepare(view.store, values, keys) {
+                    Ok(true) => scan.measure(view.store, values, keys, &mut add_record),
                     unprepared => unprepared,
                 }
             }
             _ if self.sorts_twice => Ok(true),
-            _ => pairs.scan.prepare(view.store, &values, keys),
+            _ => pairs.scan.prepare(view.store, values, keys),
         })?;
-        self.would_block = is_done.is_err();
-        if is_done == Ok(true) {
+        self.would_block = is_done.is_none();
+        if is_done == Some(true) {
             self.stage = match &self.stage {
                 ReadStage::Measuring(scan) => {
                     let mut suffix = Writer::default();
@@ -245,18 +255,30 @@ impl ChunkedRange {
 pub(crate) fn read_step<R: Reader>(
     scan: &mut RangeScan,
     view: &ReadView<'_, R>,
-    mut records: usize,
+    records: usize,
     kvs: &mut Vec<Bytes>,
 ) -> Result<Option<bool>, Error> {
     let before = kvs.len();
+    within_step(view, records, |values, records| match kvs.len() > before {
+        true => Ok(false),
+        false => scan.read(view.store, values, records, kvs),
+    })
+}
+
+/// Repeats `step` with fewer records until their values fit into [`STEP_BYTES_MAX`]. `None` if it
+/// stopped at a value that is not in the page cache.
+fn within_step<R: Reader>(
+    view: &ReadView<'_, R>,
+    mut records: usize,
+    mut step: impl FnMut(&LimitedValues<'_, R>, usize) -> Result<bool, norn_mvcc::Error<LimitedError>>,
+) -> Result<Option<bool>, Error> {
     loop {
         let bytes = if records > 1 { STEP_BYTES_MAX.get() } else { usize::MAX };
         let values =
             LimitedValues::new(view.values, ReadLimits { bytes, ..ReadLimits::NON_BLOCKING });
-        match Unread::split(scan.read(view.store, &values, records, kvs))? {
+        match Unread::split(step(&values, records))? {
             Ok(is_done) => return Ok(Some(is_done)),
             Err(Unread::WouldBlock) => return Ok(None),
-            Err(Unread::TooLarge) if kvs.len() > before => return Ok(Some(false)),
             Err(Unread::TooLarge) => records = records.div_ceil(4),
         }
     }
