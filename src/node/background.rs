@@ -200,6 +200,21 @@ impl BackgroundTasks {
         self.collector.due(turn, state, self.are_other_tasks_idle(exports)).filter(|_| can_run)
     }
 
+    /// An operator does not wait for a slow client.
+    pub(crate) fn release_operators<R: Reader>(
+        &mut self,
+        turn: &mut Turn,
+        state: &State<R>,
+        (long_ranges, watchers): (&LongRanges, &Watchers),
+    ) {
+        let is_held = state.store.next_compaction().is_some_and(|at| {
+            long_ranges.reads_below(at, turn.now) || watchers.reads_below(at, turn.now)
+        });
+        if self.compaction.release_callers(turn, is_held) {
+            self.reclaim.postpone(turn);
+        }
+    }
+
     /// When the next compaction step may run. `None` if there is none or it is blocked.
     ///
     /// Exports, hashes and long ranges read history, so the revisions that they still need must not

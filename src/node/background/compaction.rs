@@ -18,12 +18,20 @@ use crate::{Error, Reader, Time};
 /// million keys take longer than that.
 const SPEED_UP_AFTER_MS: Knob<u64> = Knob::new(120_000, 50..=1_000);
 const PAUSE_DIVISOR: u64 = 5;
+/// Time for which an operator's call waits while a client's response holds a compaction back. It is
+/// below etcdctl's timeout, and a host that has the memory reads the response sooner.
+const HELD_MS_MAX: u64 = 3_000;
+
+pub(super) const POSTPONED: &str =
+    "a client is still reading compacted revisions; their space is freed when it has finished";
 
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct CompactionTask {
     pace: Pacer,
     /// Time when the running compaction began, and `Counters::keys_compacted` at that time.
     started: Option<(Time, u64)>,
+    /// Since when a client's response has held the compaction back.
+    held_since: Option<Time>,
     /// Calls waiting for a physical compaction: revision, call id and reply.
     #[codec(skip)]
     waiting: Vec<(i64, CallId, Result<Bytes, Error>)>,
@@ -41,6 +49,18 @@ impl CompactionTask {
 
     pub(crate) fn cancel(&mut self, token: CallId) {
         self.waiting.retain(|(_, other, _)| *other != token);
+    }
+
+    /// Responds to the calls that wait, if a client's response has held the compaction back for too
+    /// long. Returns whether it has.
+    pub(super) fn release_callers(&mut self, turn: &mut Turn, is_held: bool) -> bool {
+        self.held_since = self.held_since.or(Some(turn.now)).filter(|_| is_held);
+        let is_late = self.held_since.is_some_and(|since| turn.now.since(since) >= HELD_MS_MAX);
+        for (_, token, reply) in self.waiting.extract_if(.., |_| is_late) {
+            turn.warn(POSTPONED, Vec::new());
+            turn.reply(token, reply);
+        }
+        is_late
     }
 
     /// When the next step may run.

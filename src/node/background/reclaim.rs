@@ -14,6 +14,7 @@ use bytes::Bytes;
 use norn_knobs::Knob;
 use norn_raft::Index;
 
+use super::compaction::POSTPONED;
 use crate::Reader;
 use crate::ids::CallId;
 use crate::log::writes::WriteQueues;
@@ -28,6 +29,8 @@ pub(crate) struct SpaceReclaimer {
     stage: ReclaimStage,
     /// Calls of Defragment that wait for the end of a round.
     callers: Vec<CallId>,
+    /// Whether a round is due for calls that already have their response.
+    is_postponed: bool,
     /// Number of leading `callers` that the current round serves.
     served: usize,
     /// The revision log's dead record count at the start of the last round, if there was one.
@@ -77,6 +80,16 @@ impl SpaceReclaimer {
         self.callers.push(token);
     }
 
+    /// Responds to the calls now, and runs their round when the compaction has ended.
+    pub(super) fn postpone(&mut self, turn: &mut Turn) {
+        self.served = 0;
+        for token in self.callers.drain(..) {
+            self.is_postponed = true;
+            turn.warn(POSTPONED, Vec::new());
+            turn.reply(token, Ok(Bytes::new()));
+        }
+    }
+
     /// Starts a round or advances it. Returns whether the collector should run. `is_saving` is true
     /// while a checkpoint is in flight, `is_short` if the disk was full recently.
     pub(super) fn step<R: Reader>(
@@ -90,7 +103,7 @@ impl SpaceReclaimer {
         match self.stage {
             ReclaimStage::Idle if !is_saving && self.should_reclaim(turn, state, is_short) => {
                 self.dead_record_count = Some(state.backend.log.dead_record_count());
-                self.served = self.callers.len();
+                (self.served, self.is_postponed) = (self.callers.len(), false);
                 self.stage = ReclaimStage::Saving { is_taken: false };
                 // An empty batch begins the new segment, so that the one before it can be
                 // collected.
@@ -136,7 +149,10 @@ impl SpaceReclaimer {
         if state.applied == Index::ZERO || state.store.is_compacting() {
             return false;
         }
-        if !self.callers.is_empty() || state.backend.log.has_segment_to_rewrite() {
+        if !self.callers.is_empty()
+            || self.is_postponed
+            || state.backend.log.has_segment_to_rewrite()
+        {
             return true;
         }
         let log = &state.backend.log;
