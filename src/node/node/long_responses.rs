@@ -1,11 +1,17 @@
 //! Long responses, which the host reads in chunks between the node's turns.
 
 use bytes::Bytes;
+use norn_proto::etcdserverpb as pb;
+use norn_storage::revlog::Table;
+use prost::Message as _;
 
 use crate::chunked_range::{ChunkedRange, RangeStep};
 use crate::reads::long::at_once_limits;
 use crate::reads::stream::{RangeStream, StreamStep};
-use crate::{CallId, Error, Node, Reader};
+use crate::{AuthCall, CallId, Error, Method, Node, Reader};
+
+/// The tag and the length of a key in a response.
+const KEY_PREFIX_BYTES: usize = 4;
 
 impl ChunkedRange {
     /// Runs one bounded step between two turns. An error ends the response.
@@ -46,6 +52,30 @@ impl<R: Reader> Node<R> {
     /// chunks. Otherwise a single turn reads them, however long they are.
     pub fn enable_chunked_ranges(&mut self) {
         self.long_ranges.enable_chunking();
+    }
+
+    /// An estimate of the part of a call's response that grows with the state, and that a turn
+    /// builds as a whole. Key-value pairs do not count, because they are read in chunks.
+    pub fn whole_response_bytes(&self, method: Method, request: &[u8]) -> usize {
+        let table = |table| self.state.backend.log.table(table).bytes() as usize;
+        match method {
+            Method::LeaseTimeToLive => match pb::LeaseTimeToLiveRequest::decode(request) {
+                Ok(request) if request.keys => {
+                    let (keys, bytes) = self.state.lessor.key_sizes(request.id);
+                    keys * KEY_PREFIX_BYTES + bytes
+                }
+                _ => 0,
+            },
+            Method::LeaseLeases => table(Table::Lease),
+            Method::Alarm | Method::Status => table(Table::Alarm),
+            Method::MemberList
+            | Method::MemberAdd
+            | Method::MemberRemove
+            | Method::MemberUpdate => table(Table::Members),
+            Method::Auth(AuthCall::UserGet | AuthCall::UserList) => table(Table::AuthUsers),
+            Method::Auth(AuthCall::RoleGet | AuthCall::RoleList) => table(Table::AuthRoles),
+            _ => 0,
+        }
     }
 
     /// Calls whose [`ChunkedRange`] were dropped between the last two turns. The last turn depended

@@ -55,6 +55,8 @@ struct Lease {
     checkpoint_due: Option<Time>,
     /// Attached keys. Ascending, because revocation deletes them in this order on all members.
     keys: BTreeSet<Bytes>,
+    /// Sum of the lengths of `keys`.
+    key_bytes: usize,
 }
 
 impl Lease {
@@ -164,6 +166,7 @@ impl Lessor {
             due: None,
             checkpoint_due: None,
             keys: BTreeSet::new(),
+            key_bytes: 0,
         };
         self.leases.insert(id, lease);
     }
@@ -172,6 +175,11 @@ impl Lessor {
     /// until they are deleted.
     pub fn keys_of(&self, id: i64) -> Option<impl Iterator<Item = &Bytes>> {
         self.leases.get(&id).map(|lease| lease.keys.iter())
+    }
+
+    /// The number and the total length of the keys that are attached to a lease.
+    pub(crate) fn key_sizes(&self, id: i64) -> (usize, usize) {
+        self.leases.get(&id).map_or((0, 0), |lease| (lease.keys.len(), lease.key_bytes))
     }
 
     /// Removes a lease, after its keys were deleted.
@@ -199,6 +207,7 @@ impl Lessor {
             // keep that buffer for as long as the lease lives.
             let key = Bytes::copy_from_slice(key);
             entry.keys.insert(key.clone());
+            entry.key_bytes += key.len();
             let other = self.keys.insert(key.clone(), lease);
             assert!(other.is_none(), "{} has two leases: {other:?}, {lease}", key.escape_ascii());
         }
@@ -212,7 +221,9 @@ impl Lessor {
     /// Detaches all keys from their leases.
     pub(crate) fn detach_all(&mut self) {
         self.keys.clear();
-        self.leases.values_mut().for_each(|lease| lease.keys.clear());
+        for lease in self.leases.values_mut() {
+            (lease.keys, lease.key_bytes) = Default::default();
+        }
     }
 
     pub fn detach(&mut self, key: &[u8]) {
@@ -227,6 +238,7 @@ impl Lessor {
                 "{} is not attached to lease {old}",
                 key.escape_ascii()
             );
+            lease.key_bytes -= key.len();
         }
     }
 

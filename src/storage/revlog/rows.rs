@@ -85,7 +85,7 @@ impl Rows {
     }
 
     /// Length of all keys and values together.
-    pub(super) fn bytes(&self) -> u64 {
+    pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
