@@ -39,6 +39,7 @@ pub(super) fn node_config(config: &MemberConfig, started: Instant) -> Config {
         limits: Limits {
             log_bytes: defaults.limits.log_bytes.min(budget / 4),
             unwritten_bytes: defaults.limits.unwritten_bytes.min(budget / 4),
+            unapplied_bytes: defaults.limits.unapplied_bytes.min(budget as u64 / 4),
             ..defaults.limits
         },
         watch_limits: WatchLimits {
