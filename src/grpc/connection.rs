@@ -3,6 +3,7 @@
 mod backpressure;
 mod requests;
 mod responses;
+mod window_growth;
 
 use std::collections::VecDeque;
 
@@ -39,8 +40,8 @@ const FLOOD_FRAMES_MAX: u32 = 100_000;
 /// Interval after which the frame count is reset. Otherwise an idle client that pings every few
 /// seconds would reach the limit within weeks.
 const FLOOD_WINDOW: Time = Time::from_secs(60);
-/// Limit on buffered response data, for callers that do not limit it themselves. A client that
-/// never reads would fill the memory.
+/// Limit on buffered response data and on unread request data, for callers that do not limit them
+/// themselves. A client that never reads would fill the memory.
 const BUFFERED_BYTES_MAX: usize = 1 << 30;
 /// Number of locally reset streams to remember. Frames in flight for them would otherwise be
 /// treated as errors.
@@ -101,6 +102,7 @@ pub struct Connection {
     /// New streams that `next_request` has not returned yet.
     requests: VecDeque<u32>,
     recv_window: RecvWindow,
+    growth: window_growth::WindowGrowth,
     /// Memory of the open streams, without their data.
     stream_bytes: usize,
     /// Request data that handlers have not read, and how much of it no longer counts against
@@ -179,6 +181,7 @@ impl Connection {
             reset_streams: VecDeque::new(),
             requests: VecDeque::new(),
             recv_window: RecvWindow::new(limits.connection_window),
+            growth: Default::default(),
             stream_bytes: 0,
             unread_bytes: 0,
             released_early: 0,
@@ -356,6 +359,8 @@ impl Connection {
                 && matches!(self.go_away_state, GoAwayState::Announced { .. })
             {
                 self.send_final_go_away();
+            } else if content == window_growth::SAMPLE_PING {
+                self.finish_sample();
             }
             return Ok(());
         }

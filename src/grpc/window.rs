@@ -17,13 +17,15 @@ pub struct RecvWindow {
     available: u32,
     /// Bytes that were consumed but not yet announced in a WINDOW_UPDATE.
     released: u32,
+    /// Bytes that were released before they are consumed.
+    ahead: u32,
 }
 
 impl RecvWindow {
     /// Creates a window of `size` bytes. Panics above [`BYTES_MAX`].
     pub fn new(size: u32) -> RecvWindow {
         assert!(size <= BYTES_MAX, "a window of {size} bytes");
-        RecvWindow { size, available: size, released: 0 }
+        RecvWindow { size, available: size, released: 0, ahead: 0 }
     }
 
     /// # Errors
@@ -41,9 +43,11 @@ impl RecvWindow {
 
     /// Like [`release`](Self::release), with an update once `threshold` bytes are released.
     pub(crate) fn release_from(&mut self, bytes: u32, threshold: u32) -> Option<u32> {
-        self.released += bytes;
+        let covered = bytes.min(self.ahead);
+        self.ahead -= covered;
+        self.released += bytes - covered;
         assert!(
-            self.available + self.released <= self.size,
+            self.available + self.released <= self.size + self.ahead,
             "{} bytes released and {} available exceed the window of {}",
             self.released,
             self.available,
@@ -54,6 +58,26 @@ impl RecvWindow {
         }
         self.available += self.released;
         Some(std::mem::take(&mut self.released))
+    }
+
+    /// Releases the next `bytes` now, instead of when they are consumed.
+    pub(crate) fn release_ahead(&mut self, bytes: u32, threshold: u32) -> Option<u32> {
+        // The other half is left for the window to grow.
+        let bytes = bytes.min((BYTES_MAX / 2).saturating_sub(self.size + self.ahead));
+        self.ahead += bytes;
+        self.released += bytes;
+        self.release_from(0, threshold)
+    }
+
+    /// Bytes that were released ahead, and are not consumed yet.
+    pub(crate) fn ahead(&self) -> usize {
+        self.ahead as usize
+    }
+
+    /// Enlarges the window. The caller tells the client.
+    pub(crate) fn grow(&mut self, bytes: u32) {
+        self.size += bytes;
+        self.available += bytes;
     }
 }
 

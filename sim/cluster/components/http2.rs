@@ -98,8 +98,6 @@ struct Episode<'a> {
     unacknowledged: VecDeque<i64>,
     acknowledged_window: i64,
     backpressure: Backpressure,
-    /// Whether some unread data may no longer count against the connection's window.
-    has_released_early: bool,
     data_bytes: u64,
     timers: Timers,
     shutdown: Shutdown,
@@ -188,7 +186,6 @@ impl<'a> Episode<'a> {
             unacknowledged: VecDeque::new(),
             acknowledged_window: limits.stream_window.into(),
             backpressure: Backpressure::Off,
-            has_released_early: false,
             data_bytes: 0,
             timers: Timers::new(now),
             shutdown: Shutdown::NotStarted,

@@ -75,16 +75,25 @@ impl MessageDecoder {
 
     /// The length of the incomplete message at the start of the body, once its prefix has arrived.
     pub fn next_len(&self) -> Option<usize> {
-        message_lengths(self.single_chunk.as_deref().unwrap_or(&self.buffer)).next()
+        message_lengths(self.buffered()).next()
     }
 
-    /// Allocates the memory for the incomplete message at once, instead of doubling it. Call it
-    /// after [`next_message`](Self::next_message), which checks the length.
+    /// The bytes of the body that have arrived and are not returned yet, from a prefix on.
+    pub fn buffered(&self) -> &[u8] {
+        self.single_chunk.as_deref().unwrap_or(&self.buffer)
+    }
+
+    /// The limit on the length of a message.
+    pub fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
+    /// Allocates the memory for the incomplete message at once, instead of doubling it.
     pub fn reserve(&mut self) {
-        if let (Some(len), Some(first)) =
-            (self.next_len(), self.single_chunk.take_if(|first| first.len() >= PREFIX_BYTES))
-        {
-            self.buffer = BytesMut::with_capacity(PREFIX_BYTES + len);
+        let Some(len) = self.next_len().filter(|len| *len <= self.bytes_max) else { return };
+        if self.buffered().len() < PREFIX_BYTES + len {
+            let first = self.single_chunk.take().unwrap_or_default();
+            self.buffer.reserve(PREFIX_BYTES + len - self.buffer.len());
             self.buffer.extend_from_slice(&first);
         }
     }
@@ -92,7 +101,7 @@ impl MessageDecoder {
     /// Returns the next complete message. A length over the limit is rejected before memory is
     /// reserved for it.
     pub fn next_message(&mut self) -> Result<Option<Bytes>, ErrorStatus> {
-        let head: &[u8] = self.single_chunk.as_deref().unwrap_or(&self.buffer);
+        let head = self.buffered();
         if head.len() < PREFIX_BYTES {
             return Ok(None);
         }

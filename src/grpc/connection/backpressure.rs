@@ -1,18 +1,20 @@
 //! What a connection holds in memory, and how it slows down its client.
 //!
 //! It cannot stop reading, because the WINDOW_UPDATE frames that would free its responses are
-//! behind the client's requests. So it lowers its settings: the client may open few more streams,
-//! and send only one frame on each until the handler reads it.
+//! behind the client's requests. So it lowers the initial window of streams: the client may send
+//! little on each until the handler asks for more. The limit on streams never drops, because gRPC's
+//! C core then fails calls that it has already started.
 
-use super::{Connection, write_control_frame, write_window_update};
+use super::{BUFFERED_BYTES_MAX, Connection, write_control_frame, write_window_update};
 use crate::frame::{self, PAYLOAD_BYTES_MAX};
 use crate::{settings, window};
 
-/// Receive window of each stream while the connection is throttled. Most requests fit.
-pub(super) const THROTTLED_WINDOW: u32 = 16 << 10;
-/// Number of streams that a throttled client may open beyond those it has, so that its watches
-/// cannot keep it from making calls.
-const SPARE_STREAMS: u32 = 64;
+/// Receive window of each stream while the connection is throttled. Reads and lease renewals fit,
+/// and it costs no more than the stream itself.
+const THROTTLED_WINDOW: u32 = 2 << 10;
+/// Unread data of a stream beyond which a client has ignored the throttle: two frames that it had
+/// prepared before.
+pub(super) const THROTTLED_UNREAD_MAX: usize = 2 * PAYLOAD_BYTES_MAX;
 /// Estimated memory of an open stream and its handler, without headers and data.
 const STREAM_BYTES: usize = 2 << 10;
 
@@ -23,8 +25,7 @@ pub enum Backpressure {
     /// The limits of the connection apply.
     #[default]
     Off,
-    /// The client is told to open few more streams, and to send little on each. Unread requests do
-    /// not block those of other streams.
+    /// The client is told to send little on each stream until its handler reads it.
     Throttle,
     /// As before, but new streams are refused.
     Refuse,
@@ -41,6 +42,8 @@ pub struct MemoryUsage {
     /// Unsent responses, up to one frame per stream. Their producers account for larger ones, which
     /// the connection does not copy.
     pub unsent: usize,
+    /// Number of open streams.
+    pub stream_count: usize,
 }
 
 /// The memory that a stream with these headers counts for.
@@ -57,6 +60,7 @@ impl Connection {
             streams: self.stream_bytes + block + self.unread_bytes,
             unread: self.unread_bytes,
             unsent: copied + self.output.len(),
+            stream_count: self.streams.len(),
         }
     }
 
@@ -65,7 +69,7 @@ impl Connection {
         self.data_bytes
     }
 
-    /// The limits that the connection was created with.
+    /// The current limits. They only grow.
     pub fn limits(&self) -> &super::Limits {
         &self.limits
     }
@@ -80,18 +84,7 @@ impl Connection {
         let was_off = std::mem::replace(&mut self.backpressure, level) == Backpressure::Off;
         let is_off = level == Backpressure::Off;
         if was_off != is_off {
-            let (mut streams, mut window) = (self.limits.streams_max, self.limits.stream_window);
-            if !is_off {
-                streams = streams.min((self.streams.len() as u32).saturating_add(SPARE_STREAMS));
-                window = window.min(THROTTLED_WINDOW);
-            }
-            let ours = settings::write(&[
-                // Some clients read this as a signed number.
-                (settings::MAX_CONCURRENT_STREAMS, streams.min(window::BYTES_MAX)),
-                (settings::INITIAL_WINDOW_SIZE, window),
-            ]);
-            write_control_frame(&mut self.output, frame::SETTINGS, 0, &ours);
-            self.unacknowledged_settings = self.unacknowledged_settings.saturating_add(1);
+            self.send_setting(settings::INITIAL_WINDOW_SIZE, self.announced_stream_window());
         }
         if was_off && !is_off {
             // Consumed bytes that were not announced could exceed the smaller window.
@@ -104,12 +97,43 @@ impl Connection {
         self.release_unread();
     }
 
+    /// Lets the client open this many concurrent streams. A lower number has no effect.
+    pub fn raise_stream_limit(&mut self, streams: u32) {
+        // Some clients read it as a signed number.
+        let streams = streams.min(window::BYTES_MAX);
+        if streams > self.limits.streams_max {
+            self.limits.streams_max = streams;
+            self.send_setting(settings::MAX_CONCURRENT_STREAMS, streams);
+        }
+    }
+
+    /// Lets the client send `bytes` more on a stream, whatever its window is, because the handler
+    /// will read them.
+    pub fn release_ahead(&mut self, id: u32, bytes: usize) {
+        let (threshold, bytes) = (self.stream_update_bytes(), bytes.try_into().unwrap_or(u32::MAX));
+        if let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.is_read)
+            && let Some(bytes) = stream.receiving.release_ahead(bytes, threshold)
+        {
+            write_window_update(&mut self.output, id, bytes);
+        }
+    }
+
+    pub(super) fn send_setting(&mut self, setting: u16, value: u32) {
+        let payload = settings::write(&[(setting, value)]);
+        write_control_frame(&mut self.output, frame::SETTINGS, 0, &payload);
+        self.unacknowledged_settings = self.unacknowledged_settings.saturating_add(1);
+    }
+
+    fn announced_stream_window(&self) -> u32 {
+        match self.backpressure {
+            Backpressure::Off => self.limits.stream_window,
+            _ => self.limits.stream_window.min(THROTTLED_WINDOW),
+        }
+    }
+
     /// Consumed bytes of a stream from which its window is updated.
     pub(super) fn stream_update_bytes(&self) -> u32 {
-        match self.backpressure {
-            Backpressure::Off => self.limits.stream_window / 2,
-            _ => self.limits.stream_window.min(THROTTLED_WINDOW) / 2,
-        }
+        self.announced_stream_window() / 2
     }
 
     /// Whether the client has acknowledged the smaller windows of its streams.
@@ -117,9 +141,11 @@ impl Connection {
         self.backpressure != Backpressure::Off && self.unacknowledged_settings == 0
     }
 
-    /// Returns the connection's capacity for all unread data, if the streams' windows limit it.
+    /// Returns the connection's capacity for all unread data, so that a stream that is not read
+    /// blocks no other. A client that has not acknowledged the throttle gets none.
     pub(super) fn release_unread(&mut self) {
-        if self.has_small_windows() {
+        let is_obedient = self.backpressure == Backpressure::Off || self.has_small_windows();
+        if is_obedient && self.unread_bytes < BUFFERED_BYTES_MAX {
             let bytes = self.unread_bytes - self.released_early;
             self.released_early = self.unread_bytes;
             self.release_capacity(bytes as u32);

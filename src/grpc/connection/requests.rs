@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::backpressure::{THROTTLED_WINDOW, stream_bytes};
+use super::backpressure::{THROTTLED_UNREAD_MAX, stream_bytes};
 use super::{Backpressure, Connection, GoAwayState, StreamEvent, write_window_update};
 use crate::frame::{self, FrameHead};
 use crate::head::RequestHead;
@@ -116,13 +116,13 @@ impl Connection {
             None => true,
             Some(left) => left.checked_sub(data.len() as u64).map(|rest| *left = rest).is_some(),
         };
-        // Some clients still send a frame that they had prepared before the smaller window. An
-        // empty frame, which may end the request, is allowed in any window (RFC, section 6.9.1).
-        let exceeds_throttle =
-            !data.is_empty() && stream.inbound.len() > 2 * THROTTLED_WINDOW as usize;
+        // An empty frame, which may end the request, is allowed in any window (RFC, section 6.9.1).
+        let allowed = THROTTLED_UNREAD_MAX + stream.receiving.ahead();
+        let exceeds_throttle = !data.is_empty() && stream.inbound.len() > allowed;
         self.unread_bytes += data.len();
         self.data_bytes += data.len() as u64;
         self.release_unread();
+        self.sample_data(head.len as u32);
         if exceeds_throttle && self.has_small_windows() && self.backpressure == Backpressure::Refuse
         {
             return Err(Http2Error::Stream(id, Reason::FlowControlError));

@@ -9,7 +9,7 @@ use norn_grpc::frame::{
     PRIORITY, RST_STREAM, SETTINGS, WINDOW_UPDATE,
 };
 use norn_grpc::keepalive::KeepaliveConfig;
-use norn_grpc::{Connection, Inbound, Limits, Reason, StreamEvent, Time};
+use norn_grpc::{Backpressure, Connection, Inbound, Limits, Reason, StreamEvent, Time, settings};
 
 const KEEPALIVE: KeepaliveConfig = KeepaliveConfig {
     ping_min: Duration::from_secs(5),
@@ -238,4 +238,50 @@ fn parses_a_request_fed_one_byte_at_a_time() {
     assert_eq!((id, header.method(), header.path()), (1, &b"POST"[..], &b"/"[..]));
     assert_eq!(connection.read_data(id), Inbound::Data("body".into()));
     assert_eq!(connection.read_data(id), Inbound::End);
+}
+
+/// The settings that the server has announced, in order.
+fn announced(client: &mut RawClient, setting: u16) -> Vec<u32> {
+    let frames = client.frames().into_iter().filter(|frame| frame.0 == SETTINGS);
+    let all = frames.flat_map(|frame| settings::read(&frame.3).unwrap().collect::<Vec<_>>());
+    all.filter(|(id, _)| *id == setting).map(|(_, value)| value).collect()
+}
+
+#[test]
+fn throttle_lowers_only_the_window_until_a_handler_asks_for_more() {
+    let mut client = RawClient::new();
+    client.send(HEADERS, END_HEADERS, 1, REQUEST);
+    client.connection.set_backpressure(Backpressure::Throttle);
+    client.connection.raise_stream_limit(10);
+    client.connection.release_ahead(1, 1_000_000);
+    assert!(announced(&mut client, settings::MAX_CONCURRENT_STREAMS).is_empty());
+    assert_eq!(announced(&mut client, settings::INITIAL_WINDOW_SIZE), [1 << 20, 2 << 10]);
+    assert_eq!(
+        client.frames().pop(),
+        Some((WINDOW_UPDATE, 0, 1, 1_000_000_u32.to_be_bytes().into()))
+    );
+}
+
+#[test]
+fn windows_grow_only_if_much_is_in_flight() {
+    let mut client = RawClient::new();
+    client.connection.allow_window(16 << 20);
+    client.send(HEADERS, END_HEADERS, 1, REQUEST);
+    let mut window_after = |frames_per_round_trip: usize| {
+        let send = |client: &mut RawClient| {
+            client.send(DATA, 0, 1, &[0; 16 << 10]);
+            client.connection.read_data(1);
+        };
+        let ping = loop {
+            client.received.clear();
+            send(&mut client);
+            if let Some(ping) = client.frames().into_iter().find(|frame| frame.0 == PING) {
+                break ping.3;
+            }
+        };
+        (0..frames_per_round_trip).for_each(|_| send(&mut client));
+        client.send(PING, ACK, 0, &ping);
+        client.connection.limits().connection_window >> 20
+    };
+    assert_eq!([10, 128, 512].map(&mut window_after), [4, 8, 16]);
 }

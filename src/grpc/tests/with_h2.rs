@@ -83,6 +83,7 @@ async fn serve(mut stream: DuplexStream, read_max: usize, toggle_reads: usize) {
                 Poll::Ready(_) => connection.receive(bytes.filled(), Time::ZERO),
             }
             reads += 1;
+            connection.allow_window(reads << 16);
             let is_throttled = reads / toggle_reads % 2 == 1;
             connection.set_backpressure(if is_throttled {
                 Backpressure::Throttle
@@ -120,6 +121,9 @@ fn advance_one(connection: &mut Connection, id: u32, serving: &mut BTreeMap<u32,
         match connection.read_data(id) {
             Inbound::Data(data) => {
                 assert!(data.iter().all(|byte| *byte == id as u8));
+                if now.got == 0 && id % 4 == 1 {
+                    connection.release_ahead(id, now.call.request_bytes - data.len());
+                }
                 now.got += data.len();
             }
             Inbound::Later => return,

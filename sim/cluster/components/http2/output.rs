@@ -15,9 +15,8 @@ use crate::cluster::components::Check;
 
 /// Data is queued only while less than this is unwritten, apart from its own headers.
 const UNWRITTEN_BYTES_MAX: usize = (64 << 10) + 3 * PAYLOAD_MAX;
-/// A throttled client's stream window, and how many more streams it may open.
-const THROTTLED_WINDOW: i64 = 16 << 10;
-const SPARE_STREAMS: u32 = 64;
+/// A throttled client's stream window.
+const THROTTLED_WINDOW: i64 = 2 << 10;
 /// The most that a stream may be charged for, besides its headers and data.
 const STREAM_BYTES_MAX: usize = 4 << 10;
 
@@ -127,9 +126,8 @@ impl Episode<'_> {
                 .find(|each| word(&each[..2]) == u32::from(id))
                 .map(|each| word(&each[2..]))
         };
-        let (mut streams, mut window) = (self.limits.streams_max, self.limits.stream_window.into());
+        let (streams, mut window) = (self.limits.streams_max, self.limits.stream_window.into());
         if self.backpressure != Backpressure::Off {
-            streams = streams.min(self.streams.len() as u32 + SPARE_STREAMS);
             window = THROTTLED_WINDOW.min(window);
         }
         require_eq!(value(INITIAL_WINDOW_SIZE).map(i64::from), Some(window));
@@ -225,8 +223,8 @@ impl Episode<'_> {
         Ok(())
     }
 
-    /// The server returns capacity only for data that it no longer holds, and before the client
-    /// runs out of it.
+    /// The server returns a stream's capacity only for data that it no longer holds, and the
+    /// connection's at once, unless the client has yet to acknowledge a throttle.
     fn check_receive_windows(&mut self) -> Check {
         let size = i64::from(self.limits.stream_window);
         let announced = self.unacknowledged.back().copied().unwrap_or(self.acknowledged_window);
@@ -235,12 +233,10 @@ impl Episode<'_> {
             require!((0..announced / 2).contains(&withheld));
         }
         let unread = self.streams.values().map(|stream| stream.unread.len() as i64).sum::<i64>();
-        self.has_released_early =
-            unread > 0 && (self.has_released_early || self.has_small_windows());
+        let is_obedient = self.backpressure == Backpressure::Off || self.has_small_windows();
         let size = i64::from(self.limits.connection_window);
         let used = size - self.recv_window;
-        require!(used >= if self.has_released_early { 0 } else { unread });
-        require!(used < size / 2 + if self.has_small_windows() { 0 } else { unread });
+        require!((0..size / 2 + if is_obedient { 0 } else { unread }).contains(&used));
         Ok(())
     }
 
