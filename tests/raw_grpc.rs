@@ -168,8 +168,13 @@ pub struct OpenCall {
 
 impl OpenCall {
     pub fn send(&mut self, message: &impl Message, is_last: bool) {
+        self.send_data(frame_message(0, &message.encode_to_vec()), is_last);
+    }
+
+    /// Sends bytes of the request's body, which may be any part of a message.
+    pub fn send_data(&mut self, data: Bytes, is_last: bool) {
         // An error means that the server has ended the call, which `next` reports.
-        let _ = self.requests.send_data(frame_message(0, &message.encode_to_vec()), is_last);
+        let _ = self.requests.send_data(data, is_last);
     }
 
     /// Waits until the server resets the stream, without reading from it.
@@ -216,7 +221,8 @@ impl OpenCall {
     }
 }
 
-fn frame_message(flag: u8, message: &[u8]) -> Bytes {
+/// A message with its prefix. `flag` is 1 if it is compressed.
+pub fn frame_message(flag: u8, message: &[u8]) -> Bytes {
     let mut frame = BytesMut::new();
     frame.put_u8(flag);
     frame.put_u32(message.len() as u32);

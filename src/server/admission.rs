@@ -1,8 +1,19 @@
 //! Admission control: how many connections are accepted, how much memory clients may hold, and in
-//! which order their requests are served. `docs/overload.md` describes it for operators.
+//! which order their requests are served. `docs/overload.md` has the rules.
+//!
+//! ```text
+//!   socket ──> meter ──> upload ──> fair_queue ──> node ──> response ──> socket
+//!                │         │                                   │
+//!                └─────────┴─> account: reserve, or charge <───┘
+//!                                 │           │
+//!                               budget      stall: evicts a client that others wait for
+//! ```
 
+pub(crate) mod account;
 pub(crate) mod budget;
 pub mod connection_limiter;
 pub(crate) mod fair_queue;
+pub(crate) mod meter;
+pub(crate) mod stall;
 pub(crate) mod upload;
 pub(crate) mod weak_map;

@@ -134,7 +134,7 @@ impl Core {
             disk: RefCell::new(disk),
             outbox: RefCell::default(),
             inbox: RefCell::default(),
-            clients: Clients::new(config.memory_budget_bytes()),
+            clients: Clients::new(config, &log),
             wake,
             long_ranges: LongRanges::default(),
             started,

@@ -15,7 +15,7 @@ use hyper_util::rt::TokioIo;
 
 use crate::admission::connection_limiter::{self, ConnectionLimiter, Permit, RateLimiter};
 use crate::client_api::http::abortable_body::AbortableBody;
-use crate::client_api::http::{eviction, routes, websocket};
+use crate::client_api::http::{routes, websocket};
 use crate::client_api::http2;
 use crate::config::MemberConfig;
 use crate::connections::tls::{self, Acceptor, MaybeTlsStream, TlsPeerIdentity};
@@ -253,7 +253,9 @@ async fn serve_connection(
             stop,
         ));
         let stall_timer = || async {
-            let evicted = eviction::stalled_connection(&core, remote.map(|remote| remote.0));
+            let evicted = async {
+                core.client_at(remote.map(|remote| remote.0)).account.wait_for_eviction().await;
+            };
             runtime::select! {
                 () = time::sleep(write_stall_timeout(serves)) => {}
                 () = evicted, if serves != ListenerKind::Peers => {}

@@ -1,12 +1,14 @@
 //! `--memory-budget`: clients that ask for more than it get backpressure, and others are served.
 
+mod every_rpc;
+
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use norn_tests::pb::watch_request::RequestUnion;
 use norn_tests::pb::*;
 use norn_tests::poll::until_async;
-use norn_tests::raw_grpc::{Connection, OpenCall};
+use norn_tests::raw_grpc::{Connection, OpenCall, frame_message};
 use norn_tests::req::*;
 use norn_tests::{Client, Server, ServerSetup, http};
 use prost::Message as _;
@@ -16,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const RANGE: &str = "/etcdserverpb.KV/Range";
 
 fn start() -> (Server, Client) {
-    let setup = ServerSetup::single_member().flag("--unsafe-no-fsync");
+    let setup = ServerSetup::single_member().flag("--unsafe-no-fsync").flag("--bcrypt-cost=4");
     let server = Server::start_with(setup.flag(format!("--memory-budget={BUDGET_MB}MB")));
     let client = Client::with_timeout(&server.client_url(), TIMEOUT);
     (server, client)
@@ -292,14 +294,139 @@ async fn sorted_ranges_of_a_transaction_take_turns_and_delay_no_upload() {
     peak.assert_within_budget(0);
 }
 
-#[tokio::test]
-async fn unread_response_delays_a_compaction_only_briefly() {
-    let (server, client) = start();
-    fill(&client, 200, 100_000).await;
+/// Begins to read all keys, deletes them, and compacts. Returns the call and its connection.
+async fn compact_under_a_reader(server: &Server, client: &Client) -> (OpenCall, Connection) {
     let connection = Connection::open(&server.client_address()).await.unwrap();
-    let _unread = connection.start_call(RANGE, &prefix("k")).await.unwrap();
+    let unread = send_call(&connection, RANGE, &prefix("k")).await;
+    let streaming = "norn_memory_budget_used_bytes{use=\"streaming\"}";
+    until_async("a chunk", TIMEOUT, async || (metric(server, streaming) > 0.0).then_some(())).await;
     let revision = client.delete(del_prefix("k")).await.unwrap().header.unwrap().revision;
     client.compact_with(CompactionRequest { revision, physical: true }).await.unwrap();
+    client.defragment().await.unwrap();
+    (unread, connection)
+}
+
+#[tokio::test]
+async fn response_that_a_compaction_waits_for_is_read_into_free_memory() {
+    let (server, client) = start();
+    fill(&client, 40, 100_000).await;
+    let (mut unread, _connection) = compact_under_a_reader(&server, &client).await;
+    let is_freed = async || (client.status().await.unwrap().db_size < 1_000_000).then_some(());
+    until_async("free space", TIMEOUT, is_freed).await;
+    assert_eq!(RangeResponse::decode(unread.next().await.unwrap()).unwrap().kvs.len(), 40);
+}
+
+#[tokio::test]
+async fn operator_does_not_wait_for_a_response_that_does_not_fit() {
+    let (server, client) = start();
+    fill(&client, 300, 100_000).await;
+    let (mut unread, _connection) = compact_under_a_reader(&server, &client).await;
+    assert_eq!(RangeResponse::decode(unread.next().await.unwrap()).unwrap().kvs.len(), 300);
+    let is_freed = async || (client.status().await.unwrap().db_size < 1_000_000).then_some(());
+    until_async("free space", TIMEOUT, is_freed).await;
+}
+
+#[tokio::test]
+async fn stalled_connection_is_closed_when_a_compaction_waits_for_it() {
+    let (mut server, client) = start();
+    fill(&client, 300, 100_000).await;
+    let (mut unread, _connection) = compact_under_a_reader(&server, &client).await;
+    let is_freed = async || (client.status().await.unwrap().db_size < 1_000_000).then_some(());
+    until_async("free space", TIMEOUT, is_freed).await;
+    server.wait_log("closed a stalled connection because a compaction waits for it");
+    assert_eq!(unread.next().await.unwrap_err().code, 1, "a status within a message is ignored");
+}
+
+#[tokio::test]
+async fn stream_limit_grows_until_memory_is_short_and_then_says_so() {
+    let (mut server, client) = start();
+    let connection = Connection::open(&server.client_address()).await.unwrap();
+    let mut watches = Vec::new();
+    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(watch("k"))) };
+    let open = async {
+        loop {
+            let mut call = connection.open_call("/etcdserverpb.Watch/Watch", &[]).await;
+            call.send(&create, false);
+            call.next().await.unwrap();
+            watches.push(call);
+        }
+    };
+    let is_limited = async || (actions(&server, "limit_streams") > 0.0).then_some(());
+    tokio::select! {
+        () = open => {}
+        () = until_async("the limit", TIMEOUT, is_limited) => {}
+    }
+    assert!(watches.len() > 2_500, "{} streams; the first limit is below 2,000", watches.len());
+    server.wait_log("a connection cannot open more streams");
+    client.put(put("k", "")).await.unwrap();
+}
+
+#[tokio::test]
+async fn compressed_requests_are_admitted_before_they_are_decompressed() {
+    let (server, _) = start();
+    let peak = Peak::reset(&server);
+    let with = compare::TargetUnion::Value(bytes("v".repeat(1_000_000)));
+    let request = txn(vec![compare("k", compare::CompareResult::Equal, with)], vec![], vec![]);
+    let frame = frame_message(1, &crate::calls::gzip(&request.encode_to_vec()));
+    let connection = Connection::open(&server.client_address()).await.unwrap();
+    let send = async || {
+        let headers = [("grpc-encoding", "gzip")];
+        let mut call = connection.open_call("/etcdserverpb.KV/Txn", &headers).await;
+        call.send_data(frame.clone(), true);
+        call.next().await.unwrap();
+    };
+    join_all((0..200).map(|_| send())).await;
+    peak.assert_within_budget(0);
+}
+
+#[tokio::test]
+async fn uploads_that_have_sent_only_a_prefix_hold_nothing() {
+    let (server, client) = start();
+    let mut uploads = Vec::new();
+    for _ in 0..30 {
+        let connection = Connection::open(&server.client_address()).await.unwrap();
+        let mut call = connection.open_call("/etcdserverpb.KV/Put", &[]).await;
+        call.send_data(frame_message(0, &vec![0; 1_400_000]).slice(..100), false);
+        connection.call(RANGE, &get("k")).await.unwrap();
+        uploads.push((call, connection));
+    }
+    client.put(put("large", &"v".repeat(1_400_000))).await.unwrap();
+    assert_eq!(metric(&server, "norn_memory_budget_backpressure_total"), 0.0);
+}
+
+#[tokio::test]
+async fn sort_by_value_holds_few_values() {
+    const KEYS: usize = 1_200;
+    let (server, client) = start();
+    // They differ only at their ends.
+    let value = |i: usize| format!("{:0>60000}{:04}{:0>60000}", "", i * 7 % (KEYS / 2), "");
+    for i in 0..KEYS {
+        client.put(put(&format!("k{i:04}"), &value(i))).await.unwrap();
+    }
+    let peak = Peak::reset(&server);
+    let sorted = RangeRequest { sort_order: 1, sort_target: 4, keys_only: true, ..prefix("k") };
+    let keys = client.range(sorted).await.unwrap().kvs.into_iter().map(|kv| kv.key);
+    let mut expected: Vec<usize> = (0..KEYS).collect();
+    expected.sort_by_key(|i| i * 7 % (KEYS / 2));
+    assert!(keys.eq(expected.iter().map(|i| format!("k{i:04}"))));
+    peak.assert_within_budget(0);
+}
+
+#[tokio::test]
+async fn watchers_beyond_the_budget_are_rejected_with_a_reason() {
+    let (mut server, client) = start();
+    let (mut stream, create) = (client.open_watch(), watch(&"k".repeat(100_000)));
+    let mut created = 0;
+    let rejection = loop {
+        match stream.create(create.clone()).await {
+            response if response.canceled => break response.cancel_reason,
+            _ => created += 1,
+        }
+        assert!(created < 200);
+    };
+    assert!(created > 100 && rejection.contains("too many requests"), "{created}: {rejection}");
+    server.wait_log("rejected a stream or a watch");
+    assert!(!server.client().open_watch().create(create).await.canceled);
 }
 
 #[tokio::test]

@@ -25,14 +25,17 @@ use crate::rng::Rng;
 
 /// Size that a stalled upload announces. The budget admits two at most.
 const UPLOAD_BYTES: usize = 1_400_000;
+/// What an upload sends at once, which makes the member reserve its memory.
+const SENT_BYTES: usize = 2_000;
 const STALLED_UPLOADS: usize = 5;
 /// A stalled connection is closed after ten checks, one per second. A member's clock may drift,
 /// and each migration to another thread delays a check.
 const EVICTION_TIME: Range<Duration> = Duration::from_secs(8)..Duration::from_secs(16);
 const SLOW_UPLOAD_BYTES: usize = 200_000;
-/// The slow client sends a byte at this interval, for longer than two evictions take.
+/// The slow client sends a chunk at this interval, for longer than two evictions take.
 const SLOW_INTERVAL: Duration = Duration::from_secs(2);
-const SLOW_BYTES: usize = 16;
+const SLOW_CHUNKS: usize = 16;
+const SLOW_CHUNK_BYTES: usize = 12_000;
 /// Time for a request or a closed connection to reach the member.
 const DELIVERY_TIME: Duration = Duration::from_millis(500);
 const INVARIANT: &str = "A member closes the connections of stalled clients, and no others.";
@@ -63,7 +66,7 @@ async fn begin_upload(
     let head = http::Request::post("http://norn/etcdserverpb.KV/Put");
     let head = head.header("content-type", "application/grpc").body(()).expect("it is valid");
     let (response, mut upload) = connection.send_request(head, false)?;
-    upload.send_data(message::prefix(bytes).to_vec().into(), false)?;
+    upload.send_data([&message::prefix(bytes)[..], &vec![0; SENT_BYTES]].concat().into(), false)?;
     let start_us = State::now_us();
     let kept = spawn_local(async move {
         let _ = response.await;
@@ -84,10 +87,12 @@ async fn stall_uploads(member: usize) -> Result<(), String> {
     if !(UPLOAD_BYTES..SMALL_BUDGET_BYTES).contains(&held) {
         return Err(format!("it counts {held} bytes for the uploads"));
     }
-    for _ in 0..SLOW_BYTES {
+    for _ in 0..SLOW_CHUNKS {
         sleep(SLOW_INTERVAL).await;
-        let sent = slow.send_data(Bytes::from_static(b"."), false);
+        let sent = slow.send_data(vec![0; SLOW_CHUNK_BYTES].into(), false);
         sent.map_err(|error| format!("a slow upload has failed: {error}"))?;
+        // A trickle is no progress.
+        let _ = stalled[0].0.send_data(Bytes::from_static(b"."), false);
     }
     let mut closed_after = Vec::new();
     for (upload, kept) in &mut stalled {

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use norn_knobs::Knob;
 use norn_node::{CallId, Credentials, NodeInput, Time};
 
-use super::budget::{Account, Use};
+use super::account::Account;
 use super::weak_map::WeakMap;
 
 /// Bytes that cost as much time as a request.
@@ -97,10 +97,10 @@ impl ClientCall {
 }
 
 impl Client {
-    pub(crate) fn new(account: Arc<Account>, remote: Option<SocketAddr>) -> Client {
+    pub(crate) fn new(account: Arc<Account>) -> Client {
         Client {
+            remote: account.remote,
             account,
-            remote,
             is_server: false,
             group: RefCell::default(),
             queue: RefCell::default(),
@@ -114,7 +114,7 @@ impl Client {
 
     /// The client for the member's own calls.
     pub(crate) fn server(account: Arc<Account>) -> Client {
-        Client { is_server: true, ..Client::new(account, None) }
+        Client { is_server: true, ..Client::new(account) }
     }
 
     pub(crate) fn begin_call(self: &Rc<Client>) -> ClientCall {
@@ -144,11 +144,6 @@ impl Client {
 
     pub(crate) fn has_taken(&self, pushed: u64) -> bool {
         self.taken.get() >= pushed
-    }
-
-    /// Whether backpressure has failed to keep its requests within the memory budget.
-    pub(crate) fn must_reject_calls(&self) -> bool {
-        !self.is_server && self.account.must_reject(Use::Requests)
     }
 
     fn has_too_many_in_flight(&self) -> bool {
@@ -288,7 +283,7 @@ impl FairQueue {
                 passed_over.push(client);
             } else if client.has_too_many_in_flight() {
                 self.saturated.push(client);
-            } else if !client.is_server && !client.account.may_start_call() {
+            } else if !client.is_server && !client.account.fits(0) {
                 blocked.push(client);
             } else {
                 let most = if is_heavy { left.min(heavy_left) } else { left };
@@ -385,7 +380,7 @@ mod tests {
     use norn_node::Method;
 
     use super::*;
-    use crate::admission::budget::MemoryBudget;
+    use crate::admission::budget::{MemoryBudget, Use};
 
     struct Bench {
         queue: FairQueue,
@@ -396,12 +391,12 @@ mod tests {
 
     impl Bench {
         fn new() -> Bench {
-            let budget = MemoryBudget::new(64 << 20);
+            let budget = MemoryBudget::new(64 << 20, u32::MAX, None);
             Bench { queue: FairQueue::default(), budget, calls: Vec::new(), now: Time::default() }
         }
 
         fn connect(&mut self, user: &str) -> Rc<Client> {
-            let client = Rc::new(Client::new(self.budget.open_account(), None));
+            let client = Rc::new(Client::new(Account::open(&self.budget, None)));
             self.queue.identify(&client, &Credentials::None, || Some(user.into()));
             client
         }

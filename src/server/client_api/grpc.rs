@@ -18,6 +18,7 @@ use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -30,10 +31,12 @@ use self::counted::{CancelOnDrop, MeteredStream};
 use self::framing::MessageReader;
 use self::request_stream::MessageSource;
 pub use self::request_stream::RequestStream;
+use crate::admission::account::READ_BYTES;
+use crate::admission::budget::Use;
 use crate::client_api::auth::{Caller, ExpiringToken, credentials, passwords, stream_credentials};
 use crate::connections::compression::{Compression, FromHeaders as _};
 use crate::connections::grpc_deadline::Deadline;
-use crate::connections::grpc_methods::{ROUTES, Route};
+use crate::connections::grpc_methods::{ROUTES, Recipe, Route};
 use crate::connections::http2_stream::{self, Responder, refuse_stream_after_goaway, send_status};
 use crate::connections::metadata::Metadata;
 use crate::connections::reply::{Body, Status};
@@ -114,7 +117,7 @@ pub fn accept(
     let source = MessageSource::Client { frames: MessageReader::new(core, compression), body };
     let stream_request = request_stream(core, at, source, head, extensions);
     match ROUTES[at].3 {
-        Route::Unary(method) => {
+        Route::Unary(method) if core.response_reservation(method, &[]).is_none() => {
             let (service, name, ..) = ROUTES[at];
             let telemetry = core.telemetry();
             let span = telemetry.and_then(|t| t.sample(head, (service, name)));
@@ -321,6 +324,19 @@ async fn serve_message(
     message: Bytes,
 ) -> Result<Reply, Status> {
     let (caller, remote) = (&request.caller, request.remote);
+    let response_bytes = match route {
+        Route::Unary(method) => caller.response_reservation(method, &message),
+        Route::TimeToLive => caller.response_reservation(Method::LeaseTimeToLive, &message),
+        Route::Recipe(Recipe::Leader) => Some(READ_BYTES.get()),
+        _ => None,
+    };
+    // The response is charged in its place as soon as it is returned.
+    let _reserved = match response_bytes {
+        Some(bytes) => {
+            Some(Arc::clone(&request.client().account).reserve(Use::Responses, bytes).await)
+        }
+        None => None,
+    };
     Ok(match route {
         Route::Unary(method) if request.accepts_parts => {
             match caller.call_streamed(remote, caller.by.clone(), method, message).await? {
@@ -339,7 +355,11 @@ async fn serve_message(
         Route::Recipe(recipe) => {
             Reply::Message(locks_and_elections::run(caller, recipe, message).await?)
         }
-        Route::Observe => Reply::Stream(locks_and_elections::observe(caller, message)?),
+        Route::Observe => Reply::Stream(locks_and_elections::observer::observe(
+            &request.client().account,
+            caller,
+            message,
+        )?),
         Route::HealthWatch => Reply::Stream(health::watch(&caller.core, message)?),
         Route::RangeStream => Reply::Stream(streams::range_from(remote, caller, message).await?),
         Route::Snapshot => {

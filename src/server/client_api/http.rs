@@ -2,7 +2,6 @@
 
 pub(crate) mod abortable_body;
 pub mod debug;
-pub(crate) mod eviction;
 pub mod gateway;
 mod json_requests;
 mod json_responses;

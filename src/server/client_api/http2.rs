@@ -34,16 +34,9 @@ use crate::platform::runtime;
 use crate::platform::runtime::sync::watch;
 use crate::platform::runtime::time::Instant;
 
-/// Receive windows of a stream and of the connection. Requests are at most two megabytes, so larger
-/// windows only cost memory.
+/// Receive windows of a stream and of the connection, unless the memory budget sets them.
 const STREAM_WINDOW: Knob<u32> = Knob::new(1 << 20, 65_536..=70_000);
 const CONNECTION_WINDOW: u32 = 4 << 20;
-/// With a smaller budget than 1 GB, the windows of 256 connections add up to it, and the small
-/// requests of one connection can at most fill it.
-const BUDGET_PER_WINDOW_BYTE: usize = 1 << 10;
-const STREAM_WINDOW_MIN: u32 = 64 << 10;
-const BUDGET_PER_STREAM: usize = 16 << 10;
-const STREAMS_UNLIMITED_FROM: u32 = 60_000;
 /// Maximum size of a request's header list, as in grpc-go's server.
 const HEADERS_BYTES_MAX: u32 = 16 << 20;
 
@@ -85,19 +78,6 @@ impl Http2Limits {
     }
 }
 
-/// Lowers the limits for a small budget. A client can use them up before it learns of backpressure.
-fn scale_to_budget(limits: Limits, budget: usize) -> Limits {
-    let per = |bytes: usize| u32::try_from(budget / bytes).unwrap_or(u32::MAX);
-    let stream_window = per(BUDGET_PER_WINDOW_BYTE).clamp(STREAM_WINDOW_MIN, limits.stream_window);
-    let streams = Some(per(BUDGET_PER_STREAM)).filter(|streams| *streams < STREAMS_UNLIMITED_FROM);
-    Limits {
-        streams_max: limits.streams_max.min(streams.unwrap_or(u32::MAX)),
-        stream_window,
-        connection_window: stream_window * (CONNECTION_WINDOW / STREAM_WINDOW.production()),
-        ..limits
-    }
-}
-
 /// Serves a connection until either side closes it. `read` holds the bytes read to detect the
 /// protocol. `tls_peer` is the peer's identity, if the connection uses TLS.
 ///
@@ -136,7 +116,6 @@ pub async fn serve_connection(
         }
     };
     serve_client((wire, read), limits, stop, core.threads(), Rc::new(accept), served).await;
-    core.disconnect_client(&client);
 }
 
 /// A connection whose requests are served on this thread.
@@ -194,8 +173,8 @@ async fn serve_client(
     client: Option<Rc<Client>>,
 ) {
     let began = Instant::now();
-    let budget = client.as_ref().map(|client| client.account.budget().limit());
-    let limits = budget.map_or(limits.limits(), |budget| scale_to_budget(limits.limits(), budget));
+    let limits = limits.limits();
+    let limits = client.as_ref().map_or(limits, |client| client.account.initial_limits(limits));
     let link = ConnectionHandle::for_client(Connection::new(limits, Time::ZERO), client);
     link.with(|connection| connection.receive(&read, Time::ZERO));
     let served = async {

@@ -4,12 +4,23 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use norn_grpc::call::MessageDecoder;
+use norn_grpc::call::message::PREFIX_BYTES;
 pub use norn_grpc::call::message::check_len;
+use norn_knobs::Knob;
 use norn_node::Code;
 
+use crate::admission::upload::COPIES;
 use crate::connections::compression::Compression;
-use crate::connections::http2_stream::RequestBody;
+use crate::connections::http2_stream::{RequestBody, RequestCancelled};
 use crate::connections::reply::Status;
+
+/// Bytes of a message that are read without a reservation. They fit into a throttled window, and a
+/// client that sends only a prefix holds nothing.
+const UNRESERVED_BYTES: Knob<usize> = Knob::new(1 << 10, 16..=500);
+/// The same for a compressed message: a lease renewal, which must not wait.
+const UNRESERVED_GZIP_BYTES: usize = 48;
+/// The highest compression ratio of DEFLATE. The length in a gzip trailer may be false.
+const GZIP_RATIO_MAX: usize = 1_032;
 
 /// Splits a request body into messages.
 pub struct MessageReader(pub(crate) MessageDecoder);
@@ -25,23 +36,37 @@ impl MessageReader {
         body: &mut RequestBody,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, Status>>> {
+        let cancelled = |error: RequestCancelled| Status::new(Code::Canceled, error.to_string());
         loop {
+            if let Some((bytes, missing)) = self.reservation()
+                && ready!(body.poll_reserve(bytes, missing, cx)).map_err(cancelled)?
+            {
+                self.0.reserve();
+            }
             if let Some(next) = self.0.next_message().transpose() {
                 let charged = next.map(|message| body.charge_message(message));
                 return Poll::Ready(Some(charged.map_err(Status::from)));
             }
-            if let Some(len) = self.0.next_len()
-                && ready!(body.poll_reserve(len, cx))
-            {
-                self.0.reserve();
-            }
             match ready!(body.poll_data(cx)) {
-                Some(Ok(data)) => self.0.push(data),
-                Some(Err(error)) => {
-                    return Poll::Ready(Some(Err(Status::new(Code::Canceled, error.to_string()))));
-                }
+                Some(data) => self.0.push(data.map_err(cancelled)?),
                 None => return Poll::Ready(None),
             }
         }
+    }
+
+    /// The memory that the next message needs before more of it is read or decompressed, and the
+    /// number of its bytes that have not arrived.
+    fn reservation(&self) -> Option<(usize, usize)> {
+        let (buffered, bytes_max) = (self.0.buffered(), self.0.bytes_max());
+        let len = self.0.next_len().filter(|len| *len <= bytes_max)?;
+        let missing = (PREFIX_BYTES + len).saturating_sub(buffered.len());
+        let bytes = match (buffered[0], missing) {
+            (_, 1..) if buffered.len() < UNRESERVED_BYTES.get() => return None,
+            (0, 0) => return None,
+            (0, _) => len,
+            _ if len <= UNRESERVED_GZIP_BYTES => return None,
+            _ => bytes_max.min(len * GZIP_RATIO_MAX),
+        };
+        Some((COPIES * bytes, missing))
     }
 }

@@ -1,7 +1,5 @@
 //! Drives a connection: moves bytes between its socket and its state machine.
 
-mod meter;
-
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
 use std::mem::MaybeUninit;
@@ -13,8 +11,9 @@ use std::time::Duration;
 use norn_grpc::Connection;
 use norn_knobs::Knob;
 
-use self::meter::{CHECK_INTERVAL, Meter};
-use crate::admission::budget::Account;
+use crate::admission::account::Account;
+use crate::admission::meter::Meter;
+use crate::admission::stall::CHECK_INTERVAL;
 use crate::connections::tls::MaybeTlsStream;
 use crate::platform::runtime::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::platform::runtime::time::{Instant, sleep};
@@ -80,6 +79,9 @@ pub(crate) async fn drive_metered(
     poll_fn(|cx| {
         // This task needs no wakeups while it is running.
         owner.set_writer(None);
+        if meter.as_ref().is_some_and(Meter::is_evicted) {
+            return Poll::Ready(DriveOutcome::Closed);
+        }
         while timer.as_mut().poll(cx).is_ready() {
             let next = owner.with(|connection| connection.handle_timeout(began.elapsed()));
             let Some(next) = next else { return Poll::Ready(DriveOutcome::Closed) };

@@ -15,7 +15,8 @@ use norn_knobs::Knob;
 use super::mailbox::BatchSender;
 use super::messages::{ConnectionCommand, ConnectionEvent, ConnectionId, Fields};
 use super::reply::frame_head;
-use crate::admission::budget::{Account, Use};
+use crate::admission::account::Account;
+use crate::admission::budget::Use;
 use crate::admission::fair_queue::Client;
 
 #[doc(hidden)]
@@ -91,6 +92,8 @@ struct RemoteStream {
     is_read: bool,
     /// Response bytes sent since the last capacity notification.
     in_flight: usize,
+    /// Request bytes that were reported as consumed before they were.
+    released_ahead: usize,
 }
 
 impl HandleState {
@@ -314,7 +317,9 @@ impl ConnectionHandle {
             ConnectionEvent::Request { stream, data, is_read, .. } => {
                 let inbound =
                     if data.is_empty() { VecDeque::new() } else { VecDeque::from([data]) };
-                remote.streams.insert(stream, RemoteStream { inbound, is_read, in_flight: 0 });
+                remote
+                    .streams
+                    .insert(stream, RemoteStream { inbound, is_read, ..Default::default() });
                 return;
             }
             ConnectionEvent::Data { stream, data, is_read } => {
@@ -359,6 +364,22 @@ impl ConnectionHandle {
         }
         state.wake_tasks();
         Poll::Ready(next)
+    }
+
+    /// Lets the client send this much more of a request's body, because it will be read.
+    pub(super) fn release_ahead(&self, stream: u32, bytes: usize) {
+        if let Location::Remote(remote) = &mut self.state.borrow_mut().location
+            && let Some(mirror) = remote.streams.get_mut(&stream)
+        {
+            mirror.released_ahead += bytes;
+        }
+        self.run_or_send(
+            stream,
+            false,
+            bytes,
+            |connection, bytes| connection.release_ahead(stream, bytes),
+            |bytes| ConnectionCommand::Took { stream, bytes },
+        );
     }
 
     /// Resolves to `Ok` when the stream has send capacity, or to `Err` when it is closed.
@@ -533,8 +554,10 @@ impl RemoteConnection {
         let Some(mirror) = self.streams.get_mut(&stream) else { return Inbound::Gone };
         match mirror.inbound.pop_front() {
             Some(data) => {
-                if !mirror.is_read {
-                    self.send_command(ConnectionCommand::Took { stream, bytes: data.len() });
+                let bytes = data.len().saturating_sub(mirror.released_ahead);
+                mirror.released_ahead -= data.len() - bytes;
+                if !mirror.is_read && bytes > 0 {
+                    self.send_command(ConnectionCommand::Took { stream, bytes });
                 }
                 Inbound::Data(data)
             }

@@ -19,7 +19,7 @@ use norn_knobs::Knob;
 
 use super::http2_link::ConnectionHandle;
 use crate::admission::fair_queue::Client;
-use crate::admission::upload::Upload;
+use crate::admission::upload::{Upload, charge_request};
 use crate::connections::reply::{Body, JSON, Status};
 use crate::platform::runtime::{task, time};
 
@@ -30,6 +30,9 @@ pub use crate::compat::in_connections_http2_stream::*;
 /// message larger than a quarter of that is not worth copying.
 const FRAME_BYTES: usize = 16 << 10;
 const COALESCE_BYTES_MAX: Knob<usize> = Knob::new(FRAME_BYTES / 4, 16..=500);
+
+/// Bytes of an HTTP request that its client may send at once: the JSON of the largest message.
+const RELEASED_BYTES_MAX: u64 = 4 << 20;
 
 /// Time for a removed member to send GOAWAY on all its connections.
 const GOAWAY_DELAY: Duration = Duration::from_millis(20);
@@ -45,7 +48,9 @@ impl Request {
     /// The request as HTTP libraries know it. `None`: its path or method is invalid, or it has more
     /// header names than a `HeaderMap` holds.
     pub fn into_http(self) -> Option<http::Request<RequestBody>> {
-        let mut request = http::Request::new(self.body);
+        let content_length =
+            self.head.content_length.map(|bytes| bytes.min(RELEASED_BYTES_MAX) as usize);
+        let mut request = http::Request::new(RequestBody { content_length, ..self.body });
         *request.version_mut() = http::Version::HTTP_2;
         *request.method_mut() = http::Method::from_bytes(self.head.method()).ok()?;
         *request.uri_mut() = http::Uri::try_from(self.head.path()).ok()?;
@@ -67,6 +72,8 @@ pub struct RequestBody {
     link: ConnectionHandle,
     stream: u32,
     upload: Upload,
+    /// The length of an HTTP request's body, until its handler begins to read it.
+    content_length: Option<usize>,
 }
 
 /// The client has cancelled its request or disconnected.
@@ -83,7 +90,7 @@ impl std::error::Error for RequestCancelled {}
 
 impl RequestBody {
     pub fn new(link: ConnectionHandle, stream: u32) -> RequestBody {
-        RequestBody { link, stream, upload: Upload::default() }
+        RequestBody { link, stream, upload: Upload::default(), content_length: None }
     }
 
     /// The connection's client. `None` in a proxy.
@@ -91,22 +98,30 @@ impl RequestBody {
         self.link.client()
     }
 
-    /// Resolves when the rest of a message of this length may be read, or the stream is closed.
-    /// Returns whether memory was reserved for the message.
-    pub(super) fn poll_reserve(&mut self, bytes: usize, cx: &mut Context<'_>) -> Poll<bool> {
-        let Some(client) = self.link.client() else { return Poll::Ready(false) };
-        match self.upload.poll_reserve(&client.account, bytes, cx) {
-            Poll::Ready(()) => Poll::Ready(true),
-            Poll::Pending => {
-                self.link.poll_closed_as_reader(self.stream, cx.waker()).map(|()| false)
-            }
+    /// Resolves when a message has this much memory, or the stream is closed. Returns whether it has
+    /// only just got it. The client may then send the `missing` bytes.
+    pub(super) fn poll_reserve(
+        &mut self,
+        bytes: usize,
+        missing: usize,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<bool, RequestCancelled>> {
+        let Some(client) = self.link.client() else { return Poll::Ready(Ok(false)) };
+        let Poll::Ready(is_new) = self.upload.poll_reserve(&client.account, bytes, cx) else {
+            let closed = self.link.poll_closed_as_reader(self.stream, cx.waker());
+            return closed.map(|()| Err(RequestCancelled));
+        };
+        if is_new && missing > 0 {
+            self.link.release_ahead(self.stream, missing);
         }
+        Poll::Ready(Ok(is_new))
     }
 
-    /// Charges a complete message to the connection until it is dropped.
+    /// Charges a complete message in place of its reservation.
     pub(super) fn charge_message(&mut self, message: Bytes) -> Bytes {
+        let _reservation = std::mem::take(&mut self.upload);
         match self.link.client() {
-            Some(client) => self.upload.finish(&client.account, message),
+            Some(client) => charge_request(&client.account, message),
             None => message,
         }
     }
@@ -133,6 +148,10 @@ impl http_body::Body for RequestBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, RequestCancelled>>> {
+        // The gateway reserves the memory before it reads.
+        if let Some(bytes) = self.content_length.take() {
+            self.link.release_ahead(self.stream, bytes);
+        }
         self.poll_data(cx).map(|next| next.map(|data| data.map(Frame::data)))
     }
 }

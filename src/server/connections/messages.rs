@@ -57,7 +57,7 @@ pub enum ConnectionCommand {
     GiveUp {
         stream: u32,
     },
-    /// The server has consumed this much of a request body.
+    /// The server has consumed this much of a request body, or has reserved the memory for it.
     Took {
         stream: u32,
         bytes: usize,

@@ -80,8 +80,7 @@ impl Core {
         result.unwrap_or(Err(Error::Stopped))
     }
 
-    /// Registers a call. It is rejected if backpressure has not kept its connection's requests
-    /// within the memory budget.
+    /// Registers a call, unless there are too many.
     pub(super) fn add_call(
         &self,
         client: &Rc<Client>,
@@ -89,9 +88,6 @@ impl Core {
         info: RequestInfo,
         deadline: Option<Time>,
     ) -> Result<CallId, Waiter> {
-        if info.method() != Method::LeaseKeepAlive && client.must_reject_calls() {
-            return Err(waiter);
-        }
         self.outbox.borrow_mut().calls.add_for(Some(client.begin_call()), waiter, info, deadline)
     }
 

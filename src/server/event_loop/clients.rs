@@ -4,16 +4,22 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
-use norn_node::NodeInput;
+use norn_knobs::Knob;
+use norn_node::{Method, NodeInput};
 
 use super::{Core, inbox};
-use crate::admission::budget::{MemoryBudget, Use};
+use crate::admission::account::Account;
+use crate::admission::budget::MemoryBudget;
 use crate::admission::fair_queue::Client;
 use crate::admission::weak_map::WeakMap;
+use crate::config::MemberConfig;
 use crate::formats::prometheus::MetricsPage;
+use crate::log::Log;
 use crate::platform::runtime::task;
+
+/// Size up to which a response costs no more than its stream.
+const UNRESERVED_RESPONSE_BYTES: Knob<usize> = Knob::new(4 << 10, 100..=1_000);
 
 pub(super) struct Clients {
     budget: Arc<MemoryBudget>,
@@ -23,47 +29,26 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    pub(super) fn new(budget_bytes: usize) -> Clients {
-        let budget = MemoryBudget::new(budget_bytes);
-        let server = Rc::new(Client::server(budget.open_account()));
+    pub(super) fn new(config: &MemberConfig, log: &Log) -> Clients {
+        let (bytes, log) = (config.memory_budget_bytes(), Some(log.clone()));
+        let budget = MemoryBudget::new(bytes, config.streams_max, log);
+        let server = Rc::new(Client::server(Account::open(&budget, None)));
         Clients { budget, server, by_address: RefCell::default() }
     }
 
     pub(super) fn write_metrics(&self, page: &mut MetricsPage) {
-        let budget = &self.budget;
-        let help = "The limit on memory that is held for clients.";
-        page.gauge("norn_memory_budget_bytes", help, budget.limit() as f64);
-        let mut family =
-            page.gauges("norn_memory_budget_used_bytes", "Memory that is held for clients.");
-        for (what, name) in Use::ALL {
-            family.sample(&[("use", name)], budget.used(what) as f64);
-        }
-        drop(family);
-        let help = "Times that a connection had to wait for memory, was throttled, or was closed.";
-        page.counters("norn_memory_budget_backpressure_total", help)
-            .sample(&[("action", "wait")], budget.waits.load(Relaxed) as f64)
-            .sample(&[("action", "throttle")], budget.throttles.load(Relaxed) as f64)
-            .sample(&[("action", "close")], budget.evictions.load(Relaxed) as f64);
+        self.budget.write_metrics(page);
     }
 }
 
 impl Core {
     /// Registers a new HTTP/2 connection.
     pub(crate) fn connect_client(&self, remote: Option<SocketAddr>) -> Rc<Client> {
-        let client = Rc::new(Client::new(self.clients.budget.open_account(), remote));
+        let client = Rc::new(Client::new(Account::open(&self.clients.budget, remote)));
         if let Some(remote) = remote {
             self.clients.by_address.borrow_mut().insert(remote, &client);
         }
         client
-    }
-
-    /// Logs why a connection has ended, if it was to free its memory.
-    pub(crate) fn disconnect_client(&self, client: &Client) {
-        if client.account.is_evicted.load(Relaxed) {
-            let remote = client.remote.map(|remote| remote.to_string()).unwrap_or_default();
-            let text = "closed a stalled connection because --memory-budget is exhausted";
-            self.log.warn(text, &[("remote", (&remote).into())]);
-        }
     }
 
     /// The connection at this address. An HTTP/1.1 connection is only known while it is in use.
@@ -72,7 +57,16 @@ impl Core {
         let Some(address) = remote else { return Rc::clone(server) };
         by_address
             .borrow_mut()
-            .get_or_insert(address, || Client::new(budget.open_account(), remote))
+            .get_or_insert(address, || Client::new(Account::open(budget, remote)))
+    }
+
+    /// The memory to reserve for a call's response. `None` if it is small, or is read in chunks.
+    pub(crate) fn response_reservation(&self, method: Method, request: &[u8]) -> Option<usize> {
+        if matches!(method, Method::Range | Method::Put | Method::Txn) {
+            return None;
+        }
+        let bytes = self.with_node(|node| node.whole_response_bytes(method, request));
+        (bytes > UNRESERVED_RESPONSE_BYTES.get()).then_some(bytes)
     }
 
     /// Whether a client is active for which latency matters more than throughput.

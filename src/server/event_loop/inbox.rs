@@ -82,6 +82,7 @@ mod tests {
     use norn_node::Credentials;
 
     use super::*;
+    use crate::admission::account::Account;
     use crate::admission::budget::MemoryBudget;
 
     #[test]
@@ -92,7 +93,8 @@ mod tests {
             body: Bytes::new(),
             credentials: Credentials::None,
         };
-        let client = Rc::new(Client::new(MemoryBudget::new(1 << 30).open_account(), None));
+        let client =
+            Rc::new(Client::new(Account::open(&MemoryBudget::new(1 << 30, 1, None), None)));
         let mut inbox = Inbox::default();
         inbox.requests.identify(&client, &Credentials::None, || None);
         for input in [

@@ -3,39 +3,32 @@
 //! faster than the client consumes them. Connections take turns in both.
 
 use std::cell::Cell;
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use bytes::Bytes;
-use norn_knobs::Knob;
 use norn_node::{CallId, ChunkedRange, Code, Error, Method, NodeInput, RangeStep};
 
 use super::pending_calls::Waiter;
 use super::streamed_calls::StreamedCalls;
 use super::{Core, UnaryResponder};
-use crate::admission::budget::{SortMemory, Use};
+use crate::admission::account::{Account, Counted, READ_BYTES};
+use crate::admission::budget::Use;
 use crate::admission::fair_queue::Client;
+use crate::admission::stall::CHECK_INTERVAL;
 use crate::connections::http2_stream;
 use crate::connections::reply::{Body, BodyPart, Status, frame_head, grpc_response};
-use crate::connections::threads::response_reader::{PrefetchBackoff, ResponseReader};
+use crate::connections::threads::response_reader::{PrefetchBackoff, ResponseReader, Step};
 use crate::platform::runtime::sync::{Semaphore, mpsc};
 use crate::platform::runtime::{self, run_on_helper, task, time};
 use crate::telemetry::metrics::RequestInfo;
 use crate::telemetry::slow_log::ResponseStats;
 
-/// Maximum number of chunks queued for the connection, per response.
-const QUEUED_CHUNKS_MAX: usize = 2;
-/// Bytes of values that are read on this thread: the largest value of the default configuration.
-const AT_ONCE_BYTES_MAX: Knob<usize> = Knob::new(2 << 20, 100..=2_000);
+/// The reader limits the chunks that are queued for the connection, so their channel need not.
+const QUEUED_CHUNKS_MAX: usize = 1 << 24;
 /// Estimated memory of a response that waits, and of the tasks and the channel of a long one.
 const WAITING_BYTES: usize = 2 << 10;
-const RUNNING_BYTES: usize = 8 << 10;
-
-/// Time without progress after which a response is abandoned if a compaction waits for it.
-const STALL_MAX: Duration = Duration::from_secs(15);
+const RUNNING_BYTES: usize = 5 << 10;
 
 pub(super) struct LongRanges {
     running: Cell<usize>,
@@ -84,50 +77,56 @@ pub(super) fn spawn(core: &Rc<Core>, unread: UnreadResponse) {
     let running = &core.long_ranges.running;
     running.set(running.get() + 1);
     let running = RunningGuard(Rc::clone(core));
-    let mut overhead = unread.client.account.charge(Use::Streams, WAITING_BYTES);
     task::spawn_local(async move {
-        let UnreadResponse { token, mut waiter, client, info, mut range } = unread;
-        let core = &running.0;
-        let admitted = runtime::select! {
-            admitted = admit(core, &client, &mut range) => Some(admitted),
-            () = waiter.cancelled() => None,
-        };
-        let response = match admitted {
-            Some(Ok(Admitted::Long { _sort_memory })) => {
-                overhead.resize(RUNNING_BYTES);
-                let unread = UnreadResponse { token, waiter, client, info, range };
-                return Box::pin(read_long(core, unread)).await;
-            }
-            Some(Ok(Admitted::Complete(response))) => Ok(response),
-            Some(Err(error)) => core.check_read_result(Err(error)),
-            None => {
-                if let Waiter::Client(UnaryResponder { call, .. }) = waiter {
-                    core.grpc_metrics.borrow_mut().record_handled(call, Code::Canceled as u8);
-                }
-                return core.slow_log.log_request(&info, None);
-            }
-        };
-        finish(core, waiter, &info, response);
+        let (core, account) = (&running.0, Arc::clone(&unread.client.account));
+        runtime::select! {
+            () = watch_for_compaction(core, &account, unread.range.oldest_revision()) => {}
+            () = read(core, unread) => {}
+        }
     });
 }
 
-enum Admitted {
-    Complete(Bytes),
-    /// The response must be read in chunks. The charge lasts until it has been.
-    Long {
-        _sort_memory: Option<SortMemory>,
-    },
+/// Tells the account when a compaction waits for a response. It never returns.
+async fn watch_for_compaction(core: &Core, account: &Account, revision: i64) {
+    while core.with_node(|node| node.store().compacted()) <= revision {
+        time::sleep(CHECK_INTERVAL).await;
+    }
+    let _blocked = Counted::new(&account.blocked_compactions);
+    std::future::pending::<()>().await;
 }
 
-async fn admit(core: &Core, client: &Client, range: &mut ChunkedRange) -> Result<Admitted, Error> {
-    if let Some(response) = read_if_short(core, client, range).await? {
-        return Ok(Admitted::Complete(response));
-    }
-    let sort_memory = match core.with_node(|node| range.sort_bytes(node)) {
-        0 => None,
-        bytes => Some(Arc::clone(&client.account).reserve_sort(bytes).await),
+async fn read(core: &Rc<Core>, mut unread: UnreadResponse) {
+    let UnreadResponse { waiter, client, range, .. } = &mut unread;
+    let mut overhead = client.account.charge(Use::Streams, WAITING_BYTES);
+    let mut _sort_memory = None;
+    let admit = async {
+        let response = read_if_short(core, client, range).await.transpose();
+        if response.is_none()
+            && let bytes @ 1.. = core.with_node(|node| range.sort_bytes(node))
+        {
+            _sort_memory = Some(Arc::clone(&client.account).reserve_sort(bytes).await);
+        }
+        response
     };
-    Ok(Admitted::Long { _sort_memory: sort_memory })
+    let admitted = runtime::select! {
+        admitted = admit => Some(admitted),
+        () = waiter.cancelled() => None,
+    };
+    match admitted {
+        Some(Some(result)) => {
+            finish(core, unread.waiter, &unread.info, core.check_read_result(result));
+        }
+        Some(None) => {
+            overhead.resize(RUNNING_BYTES);
+            Box::pin(read_long(core, unread)).await;
+        }
+        None => {
+            if let Waiter::Client(UnaryResponder { call, .. }) = unread.waiter {
+                core.grpc_metrics.borrow_mut().record_handled(call, Code::Canceled as u8);
+            }
+            core.slow_log.log_request(&unread.info, None);
+        }
+    }
 }
 
 /// Reads the whole response once the connection has memory, unless it is long.
@@ -138,25 +137,12 @@ async fn read_if_short(
 ) -> Result<Option<Bytes>, Error> {
     let mut backoff = PrefetchBackoff::default();
     loop {
-        let mut admission = pin!(client.account.admit_response());
-        let admitted = loop {
-            if let Ok(permit) = time::timeout(STALL_MAX, &mut admission).await {
-                break permit;
-            }
-            let is_stalled =
-                u64::from(client.account.stalled_seconds.load(Relaxed)) >= STALL_MAX.as_secs() / 2;
-            if is_stalled && let Some(error) = core.with_node(|node| range.delays_compaction(node))
-            {
-                return Err(error);
-            }
-        };
-        let permits = (admitted, core.long_ranges.at_once.acquire().await);
+        let turn = client.account.turn(Use::Responses).await;
+        let reserved = turn.reserve(READ_BYTES.get()).await;
+        let permits = (turn, reserved, core.long_ranges.at_once.acquire().await);
         // While others wait for the permit, the connections and the node run in between.
         task::yield_now().await;
-        if !client.account.may_read_response() {
-            continue;
-        }
-        let response = core.with_node(|node| range.try_read_all(node, AT_ONCE_BYTES_MAX.get()))?;
+        let response = core.with_node(|node| range.try_read_all(node, READ_BYTES.get()))?;
         if !range.would_block() {
             client.charge_bytes(response.as_ref().map_or(0, Bytes::len));
             return Ok(response);
@@ -184,6 +170,7 @@ async fn read_long(
     UnreadResponse { token, waiter, client, info, range }: UnreadResponse,
 ) {
     let reader = ResponseReader::new(Arc::clone(&core.node), Arc::clone(&client.account));
+    let (account, method) = (Arc::clone(&client.account), info.method());
     let UnaryResponder { respond, call } = match waiter {
         Waiter::Client(responder) => responder,
         Waiter::Task(mut waiter) => {
@@ -191,14 +178,14 @@ async fn read_long(
                 // The caller takes the parts when its call completes, and records their metrics.
                 drop(waiter.send(Ok(Bytes::new())));
                 let (stats, end) =
-                    run_on_helper(stream_response(reader, info.method(), range, parts)).await;
+                    run_on_helper(stream_response(reader, (account, method), range, parts)).await;
                 let end = end.map(|end| core.check_read_result(end));
                 return core
                     .slow_log
                     .log_request(&info, stats.filter(|_| matches!(end, Some(Ok(())))));
             }
             let response = runtime::select! {
-                response = run_on_helper(collect_response(reader, range)) => response,
+                response = run_on_helper(collect_response(reader, account, range)) => response,
                 () = waiter.closed() => return core.slow_log.log_request(&info, None),
             };
             return finish(core, Waiter::Task(waiter), &info, core.check_read_result(response));
@@ -207,7 +194,8 @@ async fn read_long(
     let (sender, parts) = mpsc::channel(QUEUED_CHUNKS_MAX);
     let body = core.count_long_response(&info, Body::Stream(parts));
     task::spawn_local(http2_stream::send(respond, grpc_response(body)));
-    let (stats, end) = run_on_helper(stream_response(reader, info.method(), range, sender)).await;
+    let (stats, end) =
+        run_on_helper(stream_response(reader, (account, method), range, sender)).await;
     core.slow_log.log_request(&info, stats.filter(|_| matches!(end, Some(Ok(())))));
     if let Some(stats) = stats {
         core.grpc_metrics.borrow_mut().record_sent(call.route, stats.bytes);
@@ -235,42 +223,35 @@ async fn next_step(
     reader: &mut ResponseReader,
     range: &mut ChunkedRange,
 ) -> Result<RangeStep, Error> {
-    let step = reader.step(|node, charge| {
-        let step = range.next(node).map(|step| match step {
-            RangeStep::Bytes(bytes) => RangeStep::Bytes(charge(bytes)),
-            step => step,
-        });
+    let step = reader.step(|node| {
+        let step = match range.next(node) {
+            Ok(RangeStep::Bytes(bytes)) => Step::Chunk(bytes),
+            other => Step::Other(other),
+        };
         (step, range.would_block())
     });
-    step.await
+    match step.await {
+        Step::Chunk(bytes) => Ok(RangeStep::Bytes(bytes)),
+        Step::Partial => Ok(RangeStep::Later),
+        Step::Other(other) => other,
+    }
 }
 
 /// Sends the response as one gRPC message, followed by the status. Returns the message's
 /// statistics, if sending began, and the call's result, which is `None` if the client is gone.
 async fn stream_response(
     mut reader: ResponseReader,
-    method: Method,
+    (account, method): (Arc<Account>, Method),
     mut range: ChunkedRange,
     parts: mpsc::Sender<BodyPart>,
 ) -> (Option<ResponseStats>, Option<Result<(), Error>>) {
     let mut stats = None;
     let end = loop {
-        let next =
-            async { Some((parts.reserve().await.ok()?, next_step(&mut reader, &mut range).await)) };
-        let next = runtime::select! {
-            next = time::timeout(STALL_MAX, next) => next,
+        let step = runtime::select! {
+            step = next_step(&mut reader, &mut range) => step,
             () = parts.closed() => break None,
         };
-        let (slot, step) = match next {
-            Ok(Some(next)) => next,
-            Ok(None) => break None,
-            Err(_) => {
-                match reader.node().read_between_turns(|node| range.delays_compaction(node)).await {
-                    Some(error) => break Some(Err(error)),
-                    None => continue,
-                }
-            }
-        };
+        let Ok(slot) = parts.try_reserve() else { break None };
         match step {
             Ok(RangeStep::Later) => {}
             Ok(RangeStep::Length(length)) => {
@@ -285,10 +266,12 @@ async fn stream_response(
                 }
                 slot.send(BodyPart::Raw(bytes));
             }
-            Ok(RangeStep::Over) => {
-                break Some(Ok(()));
-            }
+            Ok(RangeStep::Over) => break Some(Ok(())),
             Err(error) => {
+                // gRPC clients ignore a status that arrives within a message.
+                if stats.is_some() {
+                    account.evict("closed a connection because a response could not be completed");
+                }
                 break Some(Err(error));
             }
         }
@@ -296,8 +279,6 @@ async fn stream_response(
     while !range.free_incrementally() {
         task::yield_now().await;
     }
-    // A stalled client may take long to read the status, and a compaction must not wait for that.
-    drop((range, reader));
     if let Some(end) = &end {
         let status = end.as_ref().map_or_else(|error| error.clone().into(), |()| Status::OK);
         let _ = parts.send(BodyPart::End(status)).await;
@@ -308,6 +289,7 @@ async fn stream_response(
 /// Reads the whole response into memory, which is reserved first.
 async fn collect_response(
     mut reader: ResponseReader,
+    account: Arc<Account>,
     mut range: ChunkedRange,
 ) -> Result<Bytes, Error> {
     let (mut all, mut reserved) = (Vec::new(), None);
@@ -316,7 +298,7 @@ async fn collect_response(
             RangeStep::Later => {}
             RangeStep::Length(length) => {
                 reserved =
-                    Some(Arc::clone(reader.account()).reserve_response(length as usize).await);
+                    Some(Arc::clone(&account).reserve(Use::Responses, length as usize).await);
                 all.reserve_exact(length as usize);
             }
             RangeStep::Bytes(bytes) => all.extend_from_slice(&bytes),

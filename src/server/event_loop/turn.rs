@@ -22,7 +22,7 @@ impl Core {
         let mut node = self.node.lock_for_turn();
         let now = self.now();
         let deadline = self.run_node(&mut node, &mut outbox, now);
-        self.flush_watch_streams(&mut outbox);
+        self.flush_watch_streams(&node, &mut outbox);
         self.update_availability(&node, &mut outbox);
         runtime::observe_turn(&node);
         self.audit_turn(&mut node, &outbox);
@@ -80,11 +80,12 @@ impl Core {
         deadline
     }
 
-    fn flush_watch_streams(&self, outbox: &mut TurnOutputs) {
+    fn flush_watch_streams(&self, node: &Node<Reader>, outbox: &mut TurnOutputs) {
         let TurnOutputs { dirty_streams, streams, .. } = outbox;
         for stream in dirty_streams.drain(..) {
             if let Some(parts) = streams.get_mut(&stream) {
                 parts.flush();
+                parts.watchers.resize(node.watchers().watcher_bytes(stream));
                 if let assembled @ 1.. = parts.take_assembled() {
                     self.inbox.borrow_mut().push_watch_drained(stream, assembled);
                 }

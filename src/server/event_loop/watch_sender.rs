@@ -7,6 +7,7 @@ use bytes::Bytes;
 use norn_knobs::Knob;
 use norn_node::{Code, WatchAssembler, WatchPart};
 
+use crate::admission::account::Charge;
 use crate::admission::budget::Use;
 use crate::admission::fair_queue::Client;
 use crate::connections::reply::{BodyPart, FRAME_HEAD_BYTES, Status, frame_head, framed};
@@ -19,6 +20,8 @@ const BATCH_BYTES_MAX: Knob<usize> = Knob::new(16 << 10, 30..=500);
 pub struct WatchSender {
     pub(super) client: Rc<Client>,
     pub(super) requires_leader: bool,
+    /// The memory of the stream's watchers in the node.
+    pub(super) watchers: Charge,
     parts: mpsc::UnboundedSender<BodyPart>,
     /// Number of responses pushed so far, and how many of them the connection has consumed. A part
     /// of a response counts as one.
@@ -64,6 +67,7 @@ impl WatchSender {
             false => Delivery::Whole { assembler: WatchAssembler::default(), unreported: 0 },
         };
         WatchSender {
+            watchers: client.account.charge(Use::Watchers, 0),
             client,
             requires_leader: false,
             parts,
@@ -181,7 +185,7 @@ impl WatchSender {
 
     fn send(&self, kind: fn(Bytes) -> BodyPart, bytes: Bytes) {
         // A send error means that the stream is being closed.
-        let _ = self.parts.send(kind(self.client.account.charge_buffer(Use::Streaming, bytes)));
+        let _ = self.parts.send(kind(self.client.account.charge_buffer(Use::Events, bytes)));
     }
 
     pub fn end(mut self, status: Status) {

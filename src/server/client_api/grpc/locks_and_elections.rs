@@ -2,28 +2,29 @@
 //! clients that can only make RPCs. Both are a queue of keys under one prefix, ordered by create
 //! revision. Each client waits until no older key is left. See api.md 3.9 and 3.10.
 
+mod internal_watcher;
+pub(super) mod observer;
+
 use std::fmt::Write as _;
 use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_node::{Code, Error, Method, NodeInput, StreamId};
+use norn_node::{Code, Error, Method};
+use norn_proto::etcdserverpb::watch_create_request::FilterType;
 use norn_proto::etcdserverpb::{compare, range_request, request_op, response_op};
 use norn_proto::{etcdserverpb as pb, mvccpb, v3electionpb as election, v3lockpb as lock};
 use prost::Message;
 
-use super::streams;
+use self::internal_watcher::{InternalWatcher, watch_request};
 use crate::client_api::auth::Caller;
 pub use crate::connections::grpc_methods::Recipe;
-use crate::connections::reply::{Body, BodyPart, FRAME_HEAD_BYTES, Status, framed};
-use crate::platform::runtime::sync::mpsc;
-use crate::platform::runtime::{self, task, time};
+use crate::connections::reply::{Body, Status};
+use crate::platform::runtime::{task, time};
 use crate::telemetry::audit::Origin;
 
 /// TTL in seconds of the lease for a client that provides none.
 const LEASE_TTL: i64 = 60;
-/// Number of responses buffered for a slow observer before the observation pauses.
-const OBSERVE_BUFFER: usize = 4;
 /// Pause between two reads on a member that cannot apply entries: the default heartbeat interval.
 const STALL_RETRY: Duration = Duration::from_millis(100);
 
@@ -66,7 +67,7 @@ impl RecipeClient<'_> {
         let lease = self.lease_or_grant(request.lease).await?;
         let prefix = queue_prefix(&request.name);
         let key = queue_key(&prefix, lease);
-        let oldest = range_op(oldest_key_request(&prefix));
+        let oldest = range_op(pb::RangeRequest { keys_only: true, ..oldest_key_request(&prefix) });
         let reply = self
             .txn(pb::TxnRequest {
                 compare: vec![create_revision_is(&key, 0)],
@@ -212,7 +213,7 @@ impl RecipeClient<'_> {
     /// predecessor, so each deletion wakes one client instead of all.
     async fn wait_for_older(&self, prefix: &Bytes, revision: i64) -> Result<(), Status> {
         let predecessor = pb::RangeRequest {
-            limit: 1,
+            keys_only: true,
             max_create_revision: revision - 1,
             sort_order: range_request::SortOrder::Descend as i32,
             ..oldest_key_request(prefix)
@@ -221,9 +222,13 @@ impl RecipeClient<'_> {
             let reply = self.range(predecessor.clone()).await?;
             let Some(before) = reply.kvs.first() else { return Ok(()) };
             let since = reply.header.map_or(0, |header| header.revision);
+            let create = pb::WatchCreateRequest {
+                filters: vec![FilterType::Noput.into()],
+                ..watch_request(before.key.clone(), Bytes::new(), since)
+            };
             let mut watcher =
-                InternalWatcher::open(self.0, before.key.clone(), Bytes::new(), since);
-            while !watcher.next().await?.events.iter().any(is_delete) {}
+                InternalWatcher::open(self.0, &self.0.client_at(None).account, create);
+            while watcher.next().await?.events.is_empty() {}
         }
     }
 
@@ -260,78 +265,7 @@ impl RecipeClient<'_> {
 /// Streams the leader of an election: each value of the leader's key until it is deleted, then
 /// those of the next leader.
 pub fn observe(caller: &Caller, message: Bytes) -> Result<Body, Status> {
-    let request: election::LeaderRequest = streams::decode(message)?;
-    let (sender, parts) = mpsc::channel(OBSERVE_BUFFER);
-    let caller = caller.clone();
-    task::spawn_local(async move {
-        let prefix = queue_prefix(&request.name);
-        let closed_probe = sender.clone();
-        let status = runtime::select! {
-            // `follow_leader` only ends with an error, and etcd has one message for all of them.
-            _ = follow_leader(&caller, &prefix, &sender) => unknown_status("election: observe closed early"),
-            () = closed_probe.closed() => Status::OK,
-        };
-        let _ = closed_probe.send(BodyPart::End(status)).await;
-    });
-    Ok(Body::Stream(parts))
-}
-
-async fn follow_leader(
-    caller: &Caller,
-    prefix: &Bytes,
-    sender: &mpsc::Sender<BodyPart>,
-) -> Result<(), Status> {
-    loop {
-        let mut reply = RecipeClient(caller).range(oldest_key_request(prefix)).await?;
-        let header = reply.header.unwrap_or_default();
-        let (header, kv) = match reply.kvs.pop() {
-            Some(kv) => (header, kv),
-            None => wait_for_first_put(caller, prefix, header.revision).await?,
-        };
-        let (key, since) = (kv.key.clone(), header.revision + 1);
-        send_leader(sender, header, kv).await?;
-        let mut watcher = InternalWatcher::open(caller, key, Bytes::new(), since);
-        let mut leads = true;
-        while leads {
-            let response = watcher.next().await?;
-            let header = response.header.unwrap_or_default();
-            for event in response.events {
-                leads = !is_delete(&event);
-                match event.kv {
-                    Some(kv) if leads => send_leader(sender, header, kv).await?,
-                    _ => break,
-                }
-            }
-        }
-    }
-}
-
-/// Returns the first key that is put under a prefix. There was none at `revision`.
-async fn wait_for_first_put(
-    caller: &Caller,
-    prefix: &Bytes,
-    revision: i64,
-) -> Result<(pb::ResponseHeader, mvccpb::KeyValue), Status> {
-    let mut watcher = InternalWatcher::open(caller, prefix.clone(), prefix_end(prefix), revision);
-    loop {
-        let response = watcher.next().await?;
-        let header = response.header.unwrap_or_default();
-        let put = response.events.into_iter().find(|event| !is_delete(event));
-        if let Some(kv) = put.and_then(|event| event.kv) {
-            // The header of the response may have a later revision.
-            return Ok((pb::ResponseHeader { revision: kv.mod_revision, ..header }, kv));
-        }
-    }
-}
-
-async fn send_leader(
-    sender: &mpsc::Sender<BodyPart>,
-    header: pb::ResponseHeader,
-    kv: mvccpb::KeyValue,
-) -> Result<(), Status> {
-    let response = election::LeaderResponse { header: Some(header), kv: Some(kv) };
-    let part = BodyPart::Message(framed(&response.encode_to_vec()));
-    sender.send(part).await.map_err(|_| unknown_status("the observer has gone"))
+    observer::observe(&caller.client_at(None).account, caller, message)
 }
 
 /// Removes a client's key from the queue if it stops waiting: it cancelled, timed out or hit an
@@ -361,58 +295,6 @@ impl Drop for QueueGuard<'_> {
             });
         }
     }
-}
-
-/// An internal watch stream with a single watch.
-struct InternalWatcher<'a> {
-    caller: &'a Caller,
-    stream: StreamId,
-    parts: mpsc::UnboundedReceiver<BodyPart>,
-}
-
-impl InternalWatcher<'_> {
-    fn open(
-        caller: &Caller,
-        key: Bytes,
-        range_end: Bytes,
-        start_revision: i64,
-    ) -> InternalWatcher<'_> {
-        let (stream, parts) = caller.open_watch();
-        let create =
-            pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
-        let request = pb::watch_request::RequestUnion::CreateRequest(create);
-        let body = pb::WatchRequest { request_union: Some(request) }.encode_to_vec().into();
-        caller.enqueue(NodeInput::WatchRequest { stream, body });
-        InternalWatcher { caller, stream, parts }
-    }
-
-    async fn next(&mut self) -> Result<pb::WatchResponse, Status> {
-        let frame = match self.parts.recv().await {
-            Some(BodyPart::Message(frame)) => frame,
-            Some(BodyPart::End(status)) => return Err(status),
-            _ => return Err(unknown_status(Error::Stopped)),
-        };
-        self.caller.watch_response_consumed(self.stream);
-        let response =
-            pb::WatchResponse::decode(frame.slice(FRAME_HEAD_BYTES..)).map_err(unknown_status)?;
-        if response.compact_revision != 0 {
-            return Err(unknown_status(Error::Compacted));
-        }
-        if response.canceled {
-            return Err(unknown_status(response.cancel_reason));
-        }
-        Ok(response)
-    }
-}
-
-impl Drop for InternalWatcher<'_> {
-    fn drop(&mut self) {
-        self.caller.close_watch(self.stream);
-    }
-}
-
-fn is_delete(event: &mvccpb::Event) -> bool {
-    event.r#type() == mvccpb::event::EventType::Delete
 }
 
 /// The prefix of all keys of a queue.

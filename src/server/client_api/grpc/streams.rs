@@ -15,19 +15,20 @@ use norn_knobs::Knob;
 use norn_node::{Code, Credentials, Error, Method, NodeInput, RangeStream, StreamId, StreamStep};
 use norn_proto::etcdserverpb as pb;
 use norn_storage::{DiskRead, FileName};
-use prost::Message;
+use prost::{Message, encoding};
 use sha2::{Digest, Sha256};
 
 use super::generator::generate;
 pub use super::leader_calls::{downgrade, promote, time_to_live};
 use super::leader_calls::{header, renew};
 use super::request_stream::RequestStream;
+use crate::admission::budget::Use;
 use crate::client_api::auth::Caller;
 use crate::connections::reply::{
     Body, BodyPart, FRAME_HEAD_BYTES, Status, frame_head, frame_lengths, framed,
 };
-use crate::connections::threads::response_reader::ResponseReader;
-use crate::event_loop::Core;
+use crate::connections::threads::response_reader::{ResponseReader, Step};
+use crate::event_loop::{Core, UnaryResponse};
 use crate::platform::runtime::disk::Reader;
 use crate::platform::runtime::sync::mpsc;
 use crate::platform::runtime::time::Instant;
@@ -36,12 +37,9 @@ use crate::telemetry::metrics::StreamFailure;
 
 /// Number of parts buffered for the connection before the producer pauses.
 const PARTS_MAX: Knob<usize> = Knob::new(4, 1..=2);
-/// Bytes of a range that are read on this thread before another thread reads the rest. Most ranges
+/// Chunks of a range that are read on this thread before another thread reads the rest. Most ranges
 /// are smaller, and waking another thread costs as much as reading a hundred keys.
-const INLINE_RANGE_BYTES: Knob<usize> = Knob::new(512 << 10, 30..=1_000);
-/// How long a later chunk of those may take. It may be waiting for the memory that the earlier ones
-/// hold until they are sent.
-const INLINE_WAIT_MAX: Duration = Duration::from_millis(10);
+const INLINE_CHUNKS: Knob<usize> = Knob::new(10, 1..=3);
 /// Size of the slices in which a connection takes a large watch response: one HTTP/2 frame.
 const SLICE_BYTES: Knob<usize> = Knob::new(16 << 10, 30..=1_000);
 /// Bytes per message of a snapshot, as etcd sends them.
@@ -143,7 +141,7 @@ impl Drop for WatchResponses {
 /// responses are buffered, and HTTP/2 flow control then stops the client. A half-closed stream
 /// still gets its events without this task.
 async fn read_watch_requests(core: &Rc<Core>, mut requests_in: RequestStream, stream: StreamId) {
-    let mut submitted = 0;
+    let (client, mut submitted) = (requests_in.client(), 0);
     while let Some(next) = requests_in.next().await {
         let body = match next.and_then(validate_message::<pb::WatchRequest>) {
             Ok(body) => body,
@@ -153,6 +151,11 @@ async fn read_watch_requests(core: &Rc<Core>, mut requests_in: RequestStream, st
             }
         };
         let _span = requests_in.span.as_ref().map(|span| span.operation(&body));
+        if creates_watch(&body) && !client.account.admits_watcher() {
+            core.wait_for_watch_capacity(stream).await;
+            core.send_watch_response(stream, &watch_rejection(core, &Error::TooManyRequests));
+            continue;
+        }
         if let Credentials::Token(_) = requests_in.caller.by {
             // The node learns of a token later than the member that issued it, so this call waits
             // until it has caught up. If the token is invalid, the node rejects the watch request.
@@ -336,70 +339,82 @@ pub(super) async fn range_from(
     let encoded = message.clone();
     let request: pb::RangeRequest = decode(message)?;
     let mut stream = RangeStream::new(&request)?.with_length_prefix(frame_head);
+    if request.limit < 0 {
+        return range_as_one_chunk(remote, caller, encoded).await;
+    }
     if !stream.is_serializable {
         caller.call(Method::Barrier, Bytes::new()).await?;
     }
     caller.call(Method::MayRead, encoded).await?;
     let (core, account) = (Rc::clone(&caller.core), Arc::clone(&caller.client_at(remote).account));
     let mut reader = ResponseReader::new(caller.shared_node(), account);
-    let (mut first_parts, mut bytes) = (Vec::new(), 0);
-    while bytes < INLINE_RANGE_BYTES.get() {
-        let next = next_chunk(&mut reader, &mut stream);
-        let next = match bytes {
-            0 => next.await,
-            _ => match time::timeout(INLINE_WAIT_MAX, next).await {
-                Ok(next) => next,
-                Err(_) => break,
-            },
-        };
-        let end = match core.check_read_result(next) {
-            Ok(Some(chunk)) => {
-                bytes += chunk.len();
-                first_parts.push(BodyPart::Message(chunk));
-                continue;
-            }
-            Ok(None) => Status::OK,
-            // An error before the first chunk fails the whole call, so no stream is opened until
-            // then.
-            Err(error) if first_parts.is_empty() => return Err(error.into()),
-            Err(error) => error.into(),
-        };
-        first_parts.push(BodyPart::End(end));
-        return Ok(Body::from_stream(iter(first_parts)));
-    }
+    // An error before the first chunk fails the whole call, so no stream is opened until then.
+    let first = core.check_read_result(next_chunk(&mut reader, &mut stream).await)?;
     let (sender, mut parts) = mpsc::channel(PARTS_MAX.get());
     task::spawn_local(async move {
         // `send_chunks` also reports an error to the client.
-        let _ = core
-            .check_read_result(runtime::run_on_helper(send_chunks(reader, stream, sender)).await);
+        let _ = core.check_read_result(
+            match send_chunks(reader, stream, sender, INLINE_CHUNKS.get()).await {
+                Ok(Some((reader, stream, sender))) => {
+                    runtime::run_on_helper(send_chunks(reader, stream, sender, usize::MAX)).await
+                }
+                done => done,
+            },
+        );
     });
-    Ok(Body::from_stream(iter(first_parts).chain(poll_fn(move |cx| parts.poll_recv(cx)))))
+    let rest = poll_fn(move |cx| parts.poll_recv(cx));
+    Ok(Body::from_stream(iter(first.map(BodyPart::Message)).chain(rest)))
 }
 
-/// Sends the remaining chunks of a range.
+/// With a negative limit, etcd sends the response of a Range as the only chunk.
+async fn range_as_one_chunk(
+    remote: Option<SocketAddr>,
+    caller: &Caller,
+    request: Bytes,
+) -> Result<Body, Status> {
+    let chunk_prefix = |len: usize| {
+        let mut field = Vec::new();
+        encoding::encode_key(1, encoding::WireType::LengthDelimited, &mut field);
+        encoding::encode_varint(len as u64, &mut field);
+        [&frame_head(field.len() + len)[..], &field].concat()
+    };
+    match caller.call_streamed(remote, caller.by.clone(), Method::Range, request).await? {
+        UnaryResponse::Whole(range) => {
+            let chunk = [&chunk_prefix(range.len())[..], &range].concat().into();
+            let chunk = caller.client_at(remote).account.charge_buffer(Use::Responses, chunk);
+            Ok(Body::from_stream(iter([BodyPart::Message(chunk), BodyPart::End(Status::OK)])))
+        }
+        UnaryResponse::Parts(mut parts) => Ok(Body::from_stream(
+            poll_fn(move |cx| parts.poll_part(cx)).map(move |part| match part {
+                BodyPart::Message(prefix) => {
+                    BodyPart::Message(chunk_prefix(frame_lengths(&prefix).sum()).into())
+                }
+                part => part,
+            }),
+        )),
+    }
+}
+
+/// Sends up to `count` more chunks of a range. Returns its arguments if there may be more.
 async fn send_chunks(
     mut reader: ResponseReader,
     mut stream: RangeStream,
     sender: mpsc::Sender<BodyPart>,
-) -> Result<(), Error> {
-    let end = loop {
+    count: usize,
+) -> Result<Option<(ResponseReader, RangeStream, mpsc::Sender<BodyPart>)>, Error> {
+    for _ in 0..count {
         let next = runtime::select! {
-        next = next_chunk(&mut reader, &mut stream) => next,
-        () = sender.closed() => return Ok(()),
+            next = next_chunk(&mut reader, &mut stream) => next,
+            () = sender.closed() => return Ok(None),
         };
-        match next {
-            Ok(Some(chunk)) => {
-                if sender.send(BodyPart::Message(chunk)).await.is_err() {
-                    return Ok(());
-                }
-            }
-            Ok(None) => break Ok(()),
-            Err(error) => break Err(error),
-        }
-    };
-    let status = end.as_ref().map_or_else(|error| error.clone().into(), |()| Status::OK);
-    let _ = sender.send(BodyPart::End(status)).await;
-    end
+        let Ok(Some(chunk)) = next else {
+            let status = next.as_ref().map_or_else(|error| error.clone().into(), |_| Status::OK);
+            let _ = sender.send(BodyPart::End(status)).await;
+            return next.map(|_| None);
+        };
+        let _ = sender.send(BodyPart::Message(chunk)).await;
+    }
+    Ok(Some((reader, stream, sender)))
 }
 
 /// The next message of the stream. `None`: there are no more.
@@ -408,17 +423,18 @@ async fn next_chunk(
     stream: &mut RangeStream,
 ) -> Result<Option<Bytes>, Error> {
     loop {
-        let step = reader.step(|node, charge| {
-            let step = stream.next(node).map(|step| match step {
-                StreamStep::Message(chunk) => StreamStep::Message(charge(chunk)),
-                step => step,
-            });
+        let step = reader.step(|node| {
+            let step = match stream.next(node) {
+                Ok(StreamStep::Later) => Step::Partial,
+                Ok(StreamStep::Message(chunk)) => Step::Chunk(chunk),
+                end => Step::Other(end.map(|_| None)),
+            };
             (step, stream.would_block())
         });
-        match step.await? {
-            StreamStep::Later => {}
-            StreamStep::Message(chunk) => return Ok(Some(chunk)),
-            StreamStep::Over => return Ok(None),
+        match step.await {
+            Step::Partial => {}
+            Step::Chunk(chunk) => return Ok(Some(chunk)),
+            Step::Other(end) => return end,
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Reads the gateway's requests. A large one is admitted to the memory budget before it is read,
 //! and parsed on a helper thread.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use http::header::CONTENT_LENGTH;
@@ -12,9 +12,10 @@ use norn_knobs::Knob;
 use norn_node::Code;
 use prost_reflect::MessageDescriptor;
 
-use super::eviction;
-use crate::admission::budget::{Charge, Use};
+use crate::admission::account::Charge;
+use crate::admission::budget::Use;
 use crate::admission::fair_queue::Client;
+use crate::admission::upload::{self, LARGE_BYTES, Upload, charge_request};
 use crate::client_api::grpc::framing::{check_len, message_bytes_max};
 use crate::connections::reply::Status;
 use crate::connections::traffic::RemoteAddress;
@@ -23,8 +24,6 @@ use crate::formats::json::{self, values::JsonSplitter};
 use crate::platform::runtime::sync::mpsc;
 use crate::platform::runtime::{self, run_on_helper};
 
-/// Size up to which a request needs no reservation, as over gRPC.
-pub(super) const UNRESERVED_BYTES_MAX: Knob<usize> = Knob::new(16 << 10, 16..=200);
 /// Size up to which JSON is parsed on the node's thread, which takes about 0.2 ms at most.
 const INLINE_BYTES_MAX: Knob<usize> = Knob::new(4 << 10, 16..=200);
 
@@ -41,8 +40,9 @@ pub(super) struct JsonRequests<B> {
     descriptor: MessageDescriptor,
     values: JsonSplitter,
     json_bytes_max: usize,
-    is_admitted: bool,
-    reserved: Option<Charge>,
+    upload: Upload,
+    /// The charge for the text, if the transport admits it.
+    admitted: Option<Charge>,
 }
 
 impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
@@ -53,17 +53,20 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
         json_bytes_max: usize,
     ) -> JsonRequests<B> {
         let length = head.headers.get(CONTENT_LENGTH);
+        let client = core.client_at(RemoteAddress::of(&head.extensions));
+        let is_admitted = head.extensions.get::<AdmittedByTransport>().is_some();
         JsonRequests {
             core: Rc::clone(core),
-            client: core.client_at(RemoteAddress::of(&head.extensions)),
             body,
             content_length: length.and_then(|length| length.to_str().ok()?.parse().ok()),
             has_ended: false,
             descriptor,
             values: JsonSplitter::default(),
             json_bytes_max,
-            is_admitted: head.extensions.get::<AdmittedByTransport>().is_some(),
-            reserved: None,
+            upload: Upload::default(),
+            // As a request, it could keep the transport from admitting its own remainder.
+            admitted: is_admitted.then(|| client.account.charge(Use::Streams, 0)),
+            client,
         }
     }
 
@@ -82,8 +85,9 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
     /// Reads the requests of a stream one by one, until the body ends or a request is invalid.
     pub(super) async fn forward_stream(mut self, to: mpsc::Sender<Bytes>) {
         while let Ok(Some(request)) = self.next_request().await {
-            if self.values.buffered_len() <= UNRESERVED_BYTES_MAX.get() {
-                self.reserved = None;
+            if self.values.buffered_len() <= LARGE_BYTES.get() {
+                self.upload = Upload::default();
+                self.admitted.iter_mut().for_each(|charge| charge.resize(0));
             }
             if to.send(request).await.is_err() {
                 return;
@@ -95,7 +99,7 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
         let mut data = Bytes::new();
         loop {
             if let Some(request) = self.parse(data).await? {
-                return Ok(Some(self.client.account.charge_buffer(Use::Requests, request)));
+                return Ok(Some(charge_request(&self.client.account, request)));
             }
             if self.has_ended {
                 return Ok(None);
@@ -111,31 +115,30 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
 
     /// Reserves memory for the whole request, if it is known to have at least `bytes`.
     async fn reserve_for(&mut self, bytes: usize) {
-        if bytes <= UNRESERVED_BYTES_MAX.get() {
+        if bytes <= LARGE_BYTES.get() {
             return;
         }
-        let account = &self.client.account;
-        if self.is_admitted {
-            // As a request, it could keep the transport from admitting its own remainder.
-            self.reserved = Some(account.charge(Use::Streams, bytes));
-        } else if self.reserved.is_none() {
-            let bytes = self.json_bytes_max.min(self.content_length.unwrap_or(usize::MAX));
-            self.reserved = Some(Arc::clone(account).reserve(bytes).await);
+        if let Some(charge) = &mut self.admitted {
+            return charge.resize(bytes);
         }
+        let bytes = self.json_bytes_max.min(self.content_length.unwrap_or(usize::MAX));
+        poll_fn(|cx| self.upload.poll_reserve(&self.client.account, bytes, cx)).await;
     }
 
     /// The next data of the body, which may be empty.
     async fn read(&mut self) -> Result<Bytes, Status> {
         let frame = runtime::select! {
             frame = self.body.frame() => frame,
-            () = eviction::stalled_request(&self.core, self.client.remote), if self.reserved.is_some() => {
-                return Err(Status::new(Code::Unavailable, eviction::STALLED_REQUEST));
+            () = poll_fn(|cx| self.upload.poll_evicted(cx)) => {
+                return Err(Status::new(Code::Unavailable, upload::STALLED));
             }
         };
         self.has_ended = frame.is_none();
         let frame =
             frame.transpose().map_err(|_| Status::new(Code::Canceled, "the client has gone"))?;
-        Ok(frame.and_then(|frame| frame.into_data().ok()).unwrap_or_default())
+        let data = frame.and_then(|frame| frame.into_data().ok()).unwrap_or_default();
+        self.upload.on_data(data.len());
+        Ok(data)
     }
 
     /// Adds data, and returns the next request if it is complete.

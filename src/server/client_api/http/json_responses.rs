@@ -11,7 +11,8 @@ use norn_node::Code;
 use prost_reflect::MessageDescriptor;
 use serde_json::json;
 
-use crate::admission::budget::{Charge, Use};
+use crate::admission::account::Charge;
+use crate::admission::budget::Use;
 use crate::admission::fair_queue::Client;
 use crate::connections::reply::{Body, BodyPart, FRAME_HEAD_BYTES, Status};
 use crate::formats::json;

@@ -14,7 +14,8 @@ use norn_node::Error;
 
 use super::reads::{LocalReads, ReadResponder, ReceivedCall};
 use super::shared_node::SharedNode;
-use crate::admission::budget::{Account, Use};
+use crate::admission::account::Account;
+use crate::admission::budget::Use;
 use crate::connections::http2_driver::{ConnectionOwner, DriveOutcome, drive_metered};
 use crate::connections::http2_link::{self, charge_unary, execute_command, send_unary};
 use crate::connections::http2_stream::{header_fields, status_headers};
@@ -35,8 +36,8 @@ const NOTIFY_AFTER_BYTES: Knob<usize> = Knob::new(http2_link::IN_FLIGHT_BYTES_MI
 /// Request body bytes per stream that may be in flight to the node thread. Flow control holds back
 /// the rest.
 const BODY_IN_FLIGHT_BYTES_MAX: Knob<usize> = Knob::new(256 << 10, 16..=500);
-/// The same under backpressure: one frame.
-const THROTTLED_BODY_BYTES_MAX: usize = 16 << 10;
+/// The same under backpressure: any one frame.
+const THROTTLED_BODY_BYTES_MAX: usize = 1;
 
 /// The accounts of connections that are migrating to an I/O thread.
 #[derive(Clone, Default)]
@@ -88,13 +89,14 @@ pub(super) async fn run_metered(
                         Rc::clone(&sender),
                         reads.clone(),
                     );
+                    // The next command may be for one of its streams.
+                    hosted.adopt_open_streams();
                     all.borrow_mut().insert(id, Rc::clone(&hosted));
                     let all = Rc::clone(&all);
                     task::spawn_local(async move {
                         // If it cannot be registered with this thread's reactor, its previous
                         // thread keeps delivering its readiness events.
                         let _ = wire.register_here();
-                        hosted.adopt_open_streams();
                         let outcome =
                             drive_metered(&*hosted, &mut wire, began, hosted.account.as_ref())
                                 .await;
@@ -127,8 +129,9 @@ struct HostedConnection {
     began: Instant,
     connection: RefCell<Connection>,
     writer: Cell<Option<Waker>>,
-    /// Bytes of each request body that the node thread has not consumed.
-    body_in_flight: RefCell<BTreeMap<u32, usize>>,
+    /// Bytes of each request body that the node thread has not consumed. Negative if it has
+    /// reserved memory for more.
+    body_in_flight: RefCell<BTreeMap<u32, isize>>,
     /// Bytes of each response sent since the last capacity notification.
     unreported: RefCell<BTreeMap<u32, usize>>,
     is_recalled: Cell<bool>,
@@ -273,7 +276,7 @@ impl HostedConnection {
             Backpressure::Off => BODY_IN_FLIGHT_BYTES_MAX.get(),
             _ => THROTTLED_BODY_BYTES_MAX,
         };
-        while *in_flight < bytes_max {
+        while *in_flight < bytes_max as isize {
             let (data, is_read) = match connection.read_data(stream) {
                 Inbound::Data(data) => (data, false),
                 Inbound::End => (Bytes::new(), true),
@@ -283,7 +286,7 @@ impl HostedConnection {
                     return;
                 }
             };
-            *in_flight += data.len();
+            *in_flight += data.len() as isize;
             self.emit(ConnectionEvent::Data { stream, data, is_read });
             if is_read {
                 all.remove(&stream);
@@ -306,7 +309,9 @@ impl HostedConnection {
             match command {
                 ConnectionCommand::Took { stream, bytes } => {
                     if let Some(in_flight) = self.body_in_flight.borrow_mut().get_mut(&stream) {
-                        *in_flight = in_flight.saturating_sub(bytes);
+                        *in_flight -= bytes as isize;
+                        connection
+                            .release_ahead(stream, (-*in_flight).clamp(0, bytes as isize) as usize);
                     }
                     self.forward_body(connection, stream);
                 }
@@ -383,14 +388,14 @@ impl ConnectionOwner for HostedConnection {
                 },
                 false => (head, data),
             };
-            let len = data.len();
+            let len = data.len() as isize;
             self.emit(ConnectionEvent::Request { stream, head, data, is_read });
             if is_read {
                 continue;
             }
             self.body_in_flight.borrow_mut().insert(stream, len);
             if let Inbound::Data(data) = next {
-                *self.body_in_flight.borrow_mut().entry(stream).or_default() += data.len();
+                *self.body_in_flight.borrow_mut().entry(stream).or_default() += data.len() as isize;
                 self.emit(ConnectionEvent::Data { stream, data, is_read: false });
                 self.forward_body(&mut connection, stream);
             }

@@ -24,7 +24,7 @@ use norn_node::{Error, ShortRange};
 
 use super::shared_node::SharedNode;
 use super::slow_reads::SlowRead;
-use crate::admission::budget::Account;
+use crate::admission::account::Account;
 use crate::connections::grpc_head;
 use crate::connections::grpc_timeout::{self, DEADLINE_GRACE};
 use crate::connections::mailbox::BatchSender;

@@ -9,11 +9,15 @@ use bytes::Bytes;
 use norn_node::Node;
 
 use super::shared_node::SharedNode;
-use crate::admission::budget::{Account, Charge, Use, hold_with};
+use crate::admission::account::{Account, Charge, READ_BYTES, hold_with};
+use crate::admission::budget::Use;
+use crate::admission::stall::CHECK_INTERVAL;
 use crate::platform::runtime::disk::Reader;
 use crate::platform::runtime::sync::Notify;
 use crate::platform::runtime::{self, task, time};
 
+/// Number of unsent chunks of a response: the next is read while one is sent.
+const UNSENT_CHUNKS_MAX: usize = 2;
 /// Number of retries at the end of the next turn, before the backoff begins. On an idle member that
 /// is the turn that the completed prefetch causes.
 const PROMPT_RETRIES: u32 = 3;
@@ -53,86 +57,86 @@ struct Unsent {
 /// Counts a chunk as unsent until it is dropped.
 struct ChunkGuard {
     unsent: Arc<Unsent>,
-    charge: Charge,
-    bytes: usize,
+    _charge: Charge,
 }
 
 impl Drop for ChunkGuard {
     fn drop(&mut self) {
-        self.charge.account().budget().chunk_bytes.fetch_sub(self.bytes, Relaxed);
         self.unsent.count.fetch_sub(1, Relaxed);
         self.unsent.sent.notify_one();
     }
 }
 
+/// The result of one step of a response.
+pub(crate) enum Step<T> {
+    Chunk(Bytes),
+    /// A chunk is partly read, and keeps its memory.
+    Partial,
+    Other(T),
+}
+
 pub(crate) struct ResponseReader {
-    /// `None` until the response is admitted.
-    admission: Option<Charge>,
     unsent: Arc<Unsent>,
     node: Arc<SharedNode>,
     account: Arc<Account>,
     backoff: PrefetchBackoff,
     would_block: bool,
+    /// The memory of the chunk that is being read.
+    reserved: Option<Charge>,
 }
 
 impl ResponseReader {
     pub(crate) fn new(node: Arc<SharedNode>, account: Arc<Account>) -> ResponseReader {
-        ResponseReader {
-            admission: None,
-            unsent: Arc::default(),
-            node,
-            account,
-            backoff: PrefetchBackoff::default(),
-            would_block: false,
+        let (unsent, backoff) = Default::default();
+        ResponseReader { unsent, node, account, backoff, would_block: false, reserved: None }
+    }
+
+    /// Whether the client has read enough for the next chunk. If a compaction waits for it, it
+    /// need not: the rest of the response then takes memory, as all of it does in etcd.
+    fn may_read(&self) -> bool {
+        let is_urgent = self.account.blocked_compactions.load(Relaxed) > 0;
+        match self.unsent.count.load(Relaxed) {
+            0 => true,
+            count => (count < UNSENT_CHUNKS_MAX || is_urgent) && self.account.may_read_ahead(),
         }
-    }
-
-    pub(crate) fn account(&self) -> &Arc<Account> {
-        &self.account
-    }
-
-    pub(crate) fn node(&self) -> &Arc<SharedNode> {
-        &self.node
     }
 
     /// Runs one step once the connection has memory for it. The responses of a connection take
     /// turns, so it gets no more time than one with a single response. `step` also returns whether
-    /// it missed the page cache, and passes what it has read through the function that it is given.
+    /// it missed the page cache.
     pub(crate) async fn step<T>(
         &mut self,
-        mut step: impl FnMut(&Node<Reader>, &dyn Fn(Bytes) -> Bytes) -> (T, bool),
-    ) -> T {
+        step: impl FnMut(&Node<Reader>) -> (Step<T>, bool),
+    ) -> Step<T> {
         if self.would_block {
             self.backoff.wait(&self.node).await;
         } else {
             self.backoff = PrefetchBackoff::default();
         }
-        let (account, unsent) = (&self.account, &self.unsent);
-        if self.admission.is_none() {
-            self.admission = Some(account.admit_stream().await);
+        let mut _turn = None;
+        if self.reserved.is_none() {
+            while !self.may_read() {
+                let _ = time::timeout(CHECK_INTERVAL, self.unsent.sent.notified()).await;
+            }
+            let turn = _turn.insert(self.account.turn(Use::Streaming).await);
+            self.reserved = Some(turn.reserve(READ_BYTES.get()).await);
         }
-        let _permit = loop {
-            while unsent.count.load(Relaxed) > 0 && !account.may_read_ahead() {
-                unsent.sent.notified().await;
+        task::yield_now().await;
+        let result;
+        (result, self.would_block) = self.node.read_between_turns(step).await;
+        match (result, self.reserved.take()) {
+            (Step::Chunk(chunk), Some(mut charge)) => {
+                charge.resize(chunk.len());
+                self.unsent.count.fetch_add(1, Relaxed);
+                Step::Chunk(hold_with(
+                    chunk,
+                    ChunkGuard { unsent: Arc::clone(&self.unsent), _charge: charge },
+                ))
             }
-            account.wait_to_continue_stream().await;
-            let permit = account.reading.acquire().await;
-            // Lets other tasks run first. They may take the memory.
-            task::yield_now().await;
-            if account.may_continue_stream() {
-                break permit;
+            (result, charge) => {
+                self.reserved = charge.filter(|_| matches!(result, Step::Partial));
+                result
             }
-        };
-        let charge = |chunk: Bytes| {
-            let bytes = chunk.len();
-            unsent.count.fetch_add(1, Relaxed);
-            account.budget().chunk_bytes.fetch_add(bytes, Relaxed);
-            let charge = account.charge(Use::Streaming, bytes);
-            hold_with(chunk, ChunkGuard { unsent: Arc::clone(unsent), charge, bytes })
-        };
-        let charged = |node: &Node<Reader>| step(node, &charge);
-        let (result, would_block) = self.node.read_between_turns(charged).await;
-        self.would_block = would_block;
-        result
+        }
     }
 }

@@ -4,50 +4,31 @@
 use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use crate::admission::budget::Charge;
 use crate::admission::fair_queue::Client;
-use crate::client_api::http::eviction;
-use crate::client_api::http::json_requests::UNRESERVED_BYTES_MAX;
-use crate::event_loop::Core;
+use crate::admission::upload::{self, LARGE_BYTES, Upload};
 use crate::platform::runtime::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Size of the header of a client's control frame.
 const CONTROL_HEADER_BYTES: usize = 6;
 
-type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;
-
 pub(super) struct AdmittedStream<S> {
     stream: S,
-    core: Rc<Core>,
     pub(super) client: Rc<Client>,
     message_bytes_max: usize,
     /// Bytes read since the last complete message.
     received: usize,
-    reservation: Reservation,
-}
-
-enum Reservation {
-    None,
-    Waiting(LocalFuture<Charge>),
-    Held { _charge: Charge, stall: Option<LocalFuture<()>> },
+    upload: Upload,
 }
 
 impl<S> AdmittedStream<S> {
-    pub(super) fn new(
-        stream: S,
-        core: Rc<Core>,
-        client: Rc<Client>,
-        message_bytes_max: usize,
-    ) -> AdmittedStream<S> {
-        let reservation = Reservation::None;
-        AdmittedStream { stream, core, client, message_bytes_max, received: 0, reservation }
+    pub(super) fn new(stream: S, client: Rc<Client>, message_bytes_max: usize) -> Self {
+        AdmittedStream { stream, client, message_bytes_max, received: 0, upload: Upload::default() }
     }
 
     pub(super) fn on_message(&mut self) {
-        (self.received, self.reservation) = (0, Reservation::None);
+        (self.received, self.upload) = Default::default();
     }
 
     /// Pings and pongs may come between the frames of a message, and take no memory.
@@ -63,31 +44,17 @@ impl<S: AsyncRead + Unpin> AsyncRead for AdmittedStream<S> {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if matches!(this.reservation, Reservation::None)
-            && this.received > UNRESERVED_BYTES_MAX.get()
-        {
-            let reserving = Arc::clone(&this.client.account).reserve(this.message_bytes_max);
-            this.reservation = Reservation::Waiting(Box::pin(reserving));
+        if this.received > LARGE_BYTES.get() {
+            ready!(this.upload.poll_reserve(&this.client.account, this.message_bytes_max, cx));
         }
-        if let Reservation::Waiting(reserving) = &mut this.reservation {
-            let _charge = ready!(reserving.as_mut().poll(cx));
-            this.reservation = Reservation::Held { _charge, stall: None };
+        if this.upload.poll_evicted(cx).is_ready() {
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, upload::STALLED)));
         }
         let before = buf.filled().len();
         let read = Pin::new(&mut this.stream).poll_read(cx, buf);
         this.received += buf.filled().len() - before;
-        let Reservation::Held { stall, .. } = &mut this.reservation else { return read };
-        if read.is_ready() {
-            *stall = None;
-            return read;
-        }
-        let evicted = stall.get_or_insert_with(|| {
-            let (core, remote) = (Rc::clone(&this.core), this.client.remote);
-            Box::pin(async move { eviction::stalled_request(&core, remote).await })
-        });
-        ready!(evicted.as_mut().poll(cx));
-        *stall = None;
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, eviction::STALLED_REQUEST)))
+        this.upload.on_data(buf.filled().len() - before);
+        read
     }
 }
 

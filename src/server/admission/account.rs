@@ -1,0 +1,273 @@
+//! The memory that is held for one connection.
+//!
+//! For each [`Use`] a connection may hold half of what is free, its *share*. So the heaviest one
+//! waits first, and memory remains for the others. One that holds next to nothing may also draw on
+//! a *reserve*, so that a message of any size can proceed, and no use can block another.
+
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use norn_knobs::Knob;
+
+use super::budget::{Action, MemoryBudget, SHARE_MIN, Totals, USES, Use, queues};
+use super::stall::StallDetector;
+use crate::platform::runtime::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use crate::platform::runtime::{self, time};
+
+/// What is reserved for one read of the store: the largest value of the default configuration.
+pub(crate) const READ_BYTES: Knob<usize> = Knob::new(2 << 20, 100..=2_000);
+/// The reserve of each use is this fraction of the budget.
+const RESERVE_DIVISOR: usize = 6;
+/// A sort counts for at most this fraction, or it could slow every client down for as long as its
+/// response is read. Larger ones run one at a time.
+const SORT_DIVISOR: usize = 8;
+/// Size from which a buffer is charged by itself, which costs an allocation. The estimate for a
+/// stream covers smaller ones.
+const CHARGED_BYTES_MIN: Knob<usize> = Knob::new(1 << 10, 1..=64);
+/// Interval at which a connection that is over its share checks whether that has grown. Waking all
+/// of them at each release would cost more than the requests that release it.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug)]
+pub(crate) struct Account {
+    pub(super) budget: Arc<MemoryBudget>,
+    pub(crate) remote: Option<SocketAddr>,
+    pub(super) held: Totals,
+    released: Notify,
+    /// Not 0 while a task waits for memory.
+    pub(super) waiting: AtomicUsize,
+    queues: [Semaphore; USES.len()],
+    /// Number of requests that have their memory, and wait for the client's data.
+    pub(super) uploads: AtomicUsize,
+    /// Number of its responses that a compaction waits for.
+    pub(crate) blocked_compactions: AtomicUsize,
+    /// Its HTTP/2 connection's, which outlives a migration to another thread.
+    pub(super) stall: Mutex<StallDetector>,
+    pub(super) is_evicted: AtomicBool,
+}
+
+/// The first place in one of a connection's queues.
+pub(crate) struct Turn<'a> {
+    account: &'a Arc<Account>,
+    what: Use,
+    _permit: SemaphorePermit<'a>,
+}
+
+impl Account {
+    pub(crate) fn open(budget: &Arc<MemoryBudget>, remote: Option<SocketAddr>) -> Arc<Account> {
+        Arc::new(Account {
+            budget: Arc::clone(budget),
+            remote,
+            held: Totals::default(),
+            released: Notify::new(),
+            waiting: AtomicUsize::new(0),
+            queues: queues(),
+            uploads: AtomicUsize::new(0),
+            blocked_compactions: AtomicUsize::new(0),
+            stall: Mutex::default(),
+            is_evicted: AtomicBool::new(false),
+        })
+    }
+
+    pub(crate) fn budget(&self) -> &MemoryBudget {
+        &self.budget
+    }
+
+    pub(super) fn report(&self, action: Action, what: Use) {
+        self.budget.report(action, what, self.remote);
+    }
+
+    /// Whether the connection's responses are within its share, with this many more bytes.
+    pub(crate) fn fits(&self, bytes: usize) -> bool {
+        let held = self.held.of(Use::Responses).saturating_add(bytes);
+        held <= SHARE_MIN.get() || held <= self.budget.share()
+    }
+
+    /// Waits until the connection may start a call, whose response is small or is reserved itself.
+    pub(crate) async fn wait_to_start_call(&self) {
+        self.report(Action::Wait, Use::Responses);
+        let _waiting = Counted::new(&self.waiting);
+        wait_until(&self.released, || self.fits(0)).await;
+    }
+
+    /// Whether a long response may read a chunk while earlier ones are unsent.
+    pub(crate) fn may_read_ahead(&self) -> bool {
+        self.held.of(Use::Streaming) <= self.budget.share() / 2
+    }
+
+    /// Whether the connection may create a watcher. Watchers do not end by themselves, so a client
+    /// cannot wait for their memory, and only other watchers count.
+    pub(crate) fn admits_watcher(&self) -> bool {
+        let (held, used) = (self.held.of(Use::Watchers), self.budget.used.of(Use::Watchers));
+        let admits = held < SHARE_MIN.production() || held + used < self.budget.limit;
+        if !admits {
+            self.report(Action::Reject, Use::Watchers);
+        }
+        admits
+    }
+
+    /// Waits for the connection's earlier reservations of this use.
+    pub(crate) async fn turn(self: &Arc<Account>, what: Use) -> Turn<'_> {
+        let _permit = self.queues[what as usize].acquire().await.expect("it is never closed");
+        Turn { account: self, what, _permit }
+    }
+
+    /// Waits until the connection may take this memory, and charges it.
+    pub(crate) async fn reserve(self: Arc<Account>, what: Use, bytes: usize) -> Charge {
+        self.turn(what).await.reserve(bytes).await
+    }
+
+    /// Like [`reserve`](Self::reserve), for a sort. The permit must be held while it runs.
+    pub(crate) async fn reserve_sort(
+        self: Arc<Account>,
+        bytes: usize,
+    ) -> (Charge, Option<OwnedSemaphorePermit>) {
+        let (budget, mut permit) = (&self.budget, None);
+        let bytes_max = budget.limit / SORT_DIVISOR;
+        if bytes > bytes_max {
+            if budget.large_sort.available_permits() == 0 {
+                self.report(Action::Wait, Use::Sorts);
+            }
+            // The queue of this use is left to smaller sorts, and nothing waits in that of streams.
+            let _queued = Counted::new(&budget.queued.0[Use::Streams as usize]);
+            permit = Arc::clone(&budget.large_sort).acquire_owned().await.ok();
+        }
+        (self.reserve(Use::Sorts, bytes.min(bytes_max)).await, permit)
+    }
+
+    /// Charges memory without waiting, because it is already allocated.
+    pub(crate) fn charge(self: &Arc<Account>, what: Use, bytes: usize) -> Charge {
+        let mut charge = Charge { account: Arc::clone(self), what, bytes: 0 };
+        charge.resize(bytes);
+        charge
+    }
+
+    /// Charges a buffer until its last slice is dropped.
+    pub(crate) fn charge_buffer(self: &Arc<Account>, what: Use, buffer: Bytes) -> Bytes {
+        if buffer.len() < CHARGED_BYTES_MIN.get() {
+            return buffer;
+        }
+        self.charge(what, buffer.len()).attach(buffer)
+    }
+}
+
+impl Turn<'_> {
+    /// Waits until the connection may take this memory, and charges it. Over its share it waits for
+    /// its own memory. Otherwise it joins the budget's queue, so connections are served round robin.
+    pub(crate) async fn reserve(&self, bytes: usize) -> Charge {
+        let (account, what, budget) = (self.account, self.what, &self.account.budget);
+        let is_light = || account.held.of(what) < SHARE_MIN.get();
+        let may_take = || {
+            let total = account.held.of(what).saturating_add(bytes);
+            total <= budget.share().min(budget.free() / 2)
+                || (is_light() && budget.used.of(what) < budget.limit / RESERVE_DIVISOR)
+        };
+        if budget.queued.of(what) == 0 && may_take() {
+            return account.charge(what, bytes);
+        }
+        account.report(Action::Wait, what);
+        let _waiting = Counted::new(&account.waiting);
+        loop {
+            wait_until(&account.released, || is_light() || may_take()).await;
+            let _queued = Counted::new(&budget.queued.0[what as usize]);
+            let _first = budget.queues[what as usize].acquire().await;
+            wait_until(&budget.released, || !is_light() || may_take()).await;
+            if may_take() {
+                return account.charge(what, bytes);
+            }
+        }
+    }
+}
+
+async fn wait_until(released: &Notify, is_done: impl Fn() -> bool) {
+    loop {
+        let mut released = pin!(released.notified());
+        released.as_mut().enable();
+        if is_done() {
+            return;
+        }
+        runtime::select! {
+            () = released => {}
+            () = time::sleep(RECHECK_INTERVAL) => {}
+        }
+    }
+}
+
+/// Increments a counter until it is dropped.
+pub(crate) struct Counted<'a>(&'a AtomicUsize);
+
+impl Counted<'_> {
+    pub(crate) fn new(counter: &AtomicUsize) -> Counted<'_> {
+        counter.fetch_add(1, Relaxed);
+        Counted(counter)
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
+}
+
+/// Bytes that count against an account until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Charge {
+    pub(super) account: Arc<Account>,
+    what: Use,
+    bytes: usize,
+}
+
+impl Charge {
+    pub(crate) fn resize(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        if bytes == before {
+            return;
+        }
+        let Account { budget, held, released, waiting, .. } = &*self.account;
+        for totals in [held, &budget.used] {
+            totals.0[self.what as usize].fetch_add(bytes.wrapping_sub(before), Relaxed);
+        }
+        if bytes < before && waiting.load(Relaxed) > 0 {
+            released.notify_waiters();
+        }
+        if bytes < before && budget.queued.sum() > 0 {
+            budget.released.notify_waiters();
+        }
+    }
+
+    /// Makes the charge last as long as any slice of the buffer.
+    pub(crate) fn attach(mut self, buffer: Bytes) -> Bytes {
+        self.resize(buffer.len());
+        hold_with(buffer, self)
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+/// Keeps `guard` until the last slice of the buffer is dropped.
+pub(crate) fn hold_with(buffer: Bytes, guard: impl Send + 'static) -> Bytes {
+    Bytes::from_owner(GuardedBuffer { buffer, _guard: guard })
+}
+
+struct GuardedBuffer<G> {
+    buffer: Bytes,
+    _guard: G,
+}
+
+impl<G> AsRef<[u8]> for GuardedBuffer<G> {
+    fn as_ref(&self) -> &[u8] {
+        &self.buffer
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,142 @@
+//! Charges an HTTP/2 connection's buffers to its account, and sets its limits by what is free.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, PoisonError};
+
+use norn_grpc::{Backpressure, Connection, Limits};
+use norn_knobs::Knob;
+
+use super::account::{Account, Charge};
+use super::budget::{Action, SHARE_MIN, Use};
+use super::stall::StallDetector;
+
+/// Charges are rounded down to this, so that most requests do not write to the shared counters.
+const GRANULARITY: Knob<usize> = Knob::new(32 << 10, 16..=500);
+/// The receive windows of a new connection. They grow if its link needs that.
+const INITIAL_WINDOW: u32 = 256 << 10;
+/// Memory of a stream that waits for its turn, with its throttled window.
+const STREAM_BYTES: usize = 8 << 10;
+/// Streams that a connection may always open, as RFC 9113 recommends.
+const STREAMS_MIN: u32 = 100;
+/// From this number no limit is announced, as with etcd.
+const STREAMS_UNLIMITED_FROM: u32 = 60_000;
+
+impl Account {
+    /// Lowers the limits of a new connection. A client can use them up before it learns of a
+    /// throttle, and they cannot be taken back.
+    pub(crate) fn initial_limits(&self, limits: Limits) -> Limits {
+        let streams = Some(self.spare_streams()).filter(|count| *count < STREAMS_UNLIMITED_FROM);
+        Limits {
+            streams_max: limits.streams_max.min(streams.unwrap_or(u32::MAX).max(STREAMS_MIN)),
+            stream_window: limits.stream_window.min(INITIAL_WINDOW),
+            connection_window: INITIAL_WINDOW,
+            ..limits
+        }
+    }
+
+    fn spare_streams(&self) -> u32 {
+        let bytes = (self.budget.free() / 2).saturating_sub(self.held.of(Use::Streams));
+        u32::try_from(bytes / STREAM_BYTES).unwrap_or(u32::MAX)
+    }
+
+    /// Whether waiting has failed to bound the connection's streams. That takes a budget that is
+    /// exceeded by a quarter, and the more it is, the less a connection may hold.
+    fn must_refuse_streams(&self) -> bool {
+        let (limit, used) = (self.budget.limit, self.budget.used.sum());
+        let allowed = limit.saturating_add(limit / 2).saturating_sub(used) / 4;
+        used >= limit.saturating_add(limit / 4)
+            && self.held.of(Use::Streams) > allowed.max(SHARE_MIN.production())
+    }
+}
+
+pub(crate) struct Meter {
+    streams: Charge,
+    unsent: Charge,
+    /// [`Connection::data_bytes`] at the last check.
+    data_bytes: u64,
+    is_at_stream_limit: bool,
+}
+
+impl Meter {
+    /// A connection gets a new meter when it migrates, which must not count as progress.
+    pub(crate) fn new(account: &Arc<Account>, connection: &Connection) -> Meter {
+        Meter {
+            streams: account.charge(Use::Streams, 0),
+            unsent: account.charge(Use::Responses, 0),
+            data_bytes: connection.data_bytes(),
+            is_at_stream_limit: false,
+        }
+    }
+
+    pub(crate) fn is_evicted(&self) -> bool {
+        self.streams.account.is_evicted.load(Relaxed)
+    }
+
+    /// Returns whether there may be new frames to write.
+    pub(crate) fn update(&mut self, connection: &mut Connection) -> bool {
+        let (usage, output_before) = (connection.memory_usage(), connection.output().len());
+        self.streams.resize(usage.streams / GRANULARITY.get() * GRANULARITY.get());
+        self.unsent.resize(usage.unsent / GRANULARITY.get() * GRANULARITY.get());
+        let account = &self.streams.account;
+        let (before, share) = (connection.backpressure(), account.budget.share());
+        let inbound = account.held.of(Use::Streams) + account.held.of(Use::Requests);
+        // The threshold for ending a throttle is lower, so that it is stable.
+        let level = match inbound > if before == Backpressure::Off { share } else { share / 3 * 2 }
+        {
+            true if account.must_refuse_streams() => Backpressure::Refuse,
+            true => Backpressure::Throttle,
+            false => Backpressure::Off,
+        };
+        if level > before {
+            let is_refusal = level == Backpressure::Refuse;
+            account
+                .report(if is_refusal { Action::Reject } else { Action::Throttle }, Use::Streams);
+        }
+        if level != before {
+            connection.set_backpressure(level);
+        }
+        connection.allow_window(share / 4);
+        self.raise_stream_limit(connection, usage.stream_count as u32);
+        connection.output().len() > output_before
+    }
+
+    /// Raises the limit by an eighth or more, before the client has to wait for that.
+    fn raise_stream_limit(&mut self, connection: &mut Connection, open: u32) {
+        let (account, limit) = (&self.streams.account, connection.limits().streams_max);
+        let configured = account.budget.streams_max;
+        if open < limit / 2 || limit >= configured {
+            self.is_at_stream_limit = false;
+            return;
+        }
+        let possible = open.saturating_add(account.spare_streams());
+        if possible > limit.saturating_add(limit / 8) {
+            connection.raise_stream_limit(possible.min(configured));
+        } else if open >= limit && !std::mem::replace(&mut self.is_at_stream_limit, true) {
+            account.report(Action::LimitStreams, Use::Streams);
+        }
+    }
+
+    /// Whether [`check`](Self::check) should run after an interval.
+    pub(crate) fn needs_check(&self, connection: &Connection) -> bool {
+        let account = &self.streams.account;
+        connection.data_bytes() != self.data_bytes
+            || connection.backpressure() != Backpressure::Off
+            || connection.memory_usage().unsent > 0
+            // Nothing wakes the connection when an upload is admitted.
+            || account.waiting.load(Relaxed) > 0
+            || account.held.sum() >= SHARE_MIN.get()
+    }
+
+    /// Returns whether the connection must be closed.
+    pub(crate) fn check(&mut self, connection: &Connection) -> bool {
+        let account = &self.streams.account;
+        let mut stall = account.stall.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = std::mem::replace(&mut self.data_bytes, connection.data_bytes());
+        stall.on_transfer((self.data_bytes - before) as usize);
+        if connection.memory_usage().unsent == 0 && account.uploads.load(Relaxed) == 0 {
+            *stall = StallDetector::default();
+            return false;
+        }
+        stall.check(account)
+    }
+}
