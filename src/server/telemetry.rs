@@ -6,3 +6,4 @@ pub(crate) mod audit;
 pub mod metrics;
 pub(crate) mod slow_log;
 pub(crate) mod spans;
+pub(crate) mod summary;

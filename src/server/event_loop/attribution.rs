@@ -20,10 +20,11 @@ use crate::connections::grpc_methods::{ROUTES, Route};
 use crate::connections::reply::{Body, BodyPart, FRAME_HEAD_BYTES, frame_lengths};
 use crate::connections::traffic::ListenerKind;
 use crate::platform::runtime::time;
-use crate::telemetry::activity::{Activity, OpenConnection, Usage, request_key};
+use crate::telemetry::activity::{Activity, OpenConnection, Usage};
 use crate::telemetry::audit::Origin;
 use crate::telemetry::metrics::RequestInfo;
 use crate::telemetry::slow_log::ResponseStats;
+use crate::telemetry::summary::request_key;
 
 #[derive(Default)]
 pub(super) struct Diagnostics {

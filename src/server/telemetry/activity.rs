@@ -15,7 +15,7 @@ use norn_proto::nornpb;
 use norn_proto::nornpb::top_request::Order;
 
 use self::heavy_hitters::{HeavyHitters, NAMES_KEPT, Row};
-pub(crate) use self::usage::{Usage, request_key};
+pub(crate) use self::usage::Usage;
 use crate::platform::runtime::time::Instant;
 
 /// Maximum number of concurrent measurements. Each adds work to every request, and holds up to a

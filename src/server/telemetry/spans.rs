@@ -243,10 +243,7 @@ impl RequestTracer {
         message: &Bytes,
     ) {
         let at = request.child(from, to);
-        // A malformed message has no operation. The span of its RPC has the error.
-        let _ = with_default(&self.spans, || {
-            operations::emit_operation(at, request.method, message.clone())
-        });
+        with_default(&self.spans, || operations::emit_operation(at, request.method, message));
     }
 
     /// Sends the remaining spans.

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use norn_proto::nornpb::top_request::Order;
-use prost::Message as _;
 
 use crate::connections::grpc_methods::Route;
 use crate::formats::protobuf::{nested_field, nested_fields};
+use crate::telemetry::summary::decode;
 
 const READ_NS: u64 = 2_000;
 const WRITE_NS: u64 = 5_000;
@@ -22,9 +22,6 @@ const WATCH_NS: u64 = 5_000;
 const CONNECTION_NS: u64 = 50_000;
 /// For each of bcrypt's 2^cost rounds.
 const BCRYPT_ROUND_NS: u64 = 70_000;
-
-/// Maximum nesting depth of a transaction in which a key is looked for.
-const TXN_DEPTH_MAX: usize = 8;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Usage {
@@ -107,39 +104,11 @@ impl Usage {
 
 /// Whether a range request reads every key in its range, however few it returns.
 fn reads_whole_range(request: &Bytes) -> bool {
-    pb::RangeRequest::decode(request.clone()).is_ok_and(|r| {
+    decode(request).is_some_and(|r: pb::RangeRequest| {
         let filters =
             [r.min_mod_revision, r.max_mod_revision, r.min_create_revision, r.max_create_revision];
         r.sort_target != 0
             || r.sort_order() == pb::range_request::SortOrder::Descend
             || filters != [0; 4]
     })
-}
-
-/// The key that a request is attributed to. For a transaction, that is its first.
-pub(crate) fn request_key(route: Route, message: &[u8]) -> Option<&[u8]> {
-    use crate::connections::grpc_methods::Recipe::{Proclaim, Resign};
-    match route {
-        Route::Unary(Method::Txn) => txn_key(message, 0),
-        Route::Watch | Route::Recipe(Proclaim | Resign) => {
-            nested_field(nested_field(message, 1)?, 1)
-        }
-        Route::Unary(Method::Range | Method::Put | Method::DeleteRange)
-        | Route::RangeStream
-        | Route::Recipe(_)
-        | Route::Observe => nested_field(message, 1),
-        _ => None,
-    }
-}
-
-fn txn_key(txn: &[u8], depth: usize) -> Option<&[u8]> {
-    match nested_fields(txn).next()? {
-        (1, compare) => nested_field(compare, 3),
-        (2 | 3, operation) => match nested_fields(operation).next()? {
-            (1..=3, request) => nested_field(request, 1),
-            (4, inner) if depth < TXN_DEPTH_MAX => txn_key(inner, depth + 1),
-            _ => None,
-        },
-        _ => None,
-    }
 }

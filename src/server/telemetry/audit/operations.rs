@@ -6,9 +6,9 @@ use norn_node::{AuthCall, AuthRequest, Command, Method};
 use norn_proto::etcdserverpb as pb;
 use norn_proto::etcdserverpb::alarm_request::AlarmAction;
 use norn_proto::etcdserverpb::request_op::Request;
-use prost::Message;
 
 use super::{Field, Record};
+use crate::telemetry::summary::{self, decode};
 
 fn record(operation: &'static str, fields: Vec<(&'static str, Field)>) -> Record {
     Record { operation, fields, ..Record::default() }
@@ -104,20 +104,11 @@ pub(crate) fn describe_authentication(user: &str) -> Record {
 
 /// Describes a call to the node. `None` if it is malformed or not audited.
 pub(crate) fn describe_call(method: Method, body: &Bytes) -> Option<Record> {
-    fn decode<M: Message + Default>(body: &Bytes) -> Option<M> {
-        M::decode(body.clone()).ok()
-    }
     let member = |id| ("target_member", Field::Id(id));
     let urls = |urls: &[String]| ("peer_urls", Field::text(urls.join(",")));
-    let command = |command| describe_command(&command, false);
     match method {
-        Method::Put => command(Command::Put(decode(body)?)),
-        Method::DeleteRange => command(Command::DeleteRange(decode(body)?)),
-        Method::Txn => command(Command::Txn(decode(body)?)),
-        Method::Compact => command(Command::Compaction(decode(body)?)),
-        Method::LeaseGrant => command(Command::LeaseGrant(decode(body)?)),
-        Method::LeaseRevoke => command(Command::LeaseRevoke(decode(body)?)),
-        Method::Alarm => command(Command::Alarm(decode(body)?)),
+        Method::Range => None,
+        Method::Alarm => describe_command(&Command::Alarm(decode(body)?), false),
         // The caller records a failed authentication, whichever step fails.
         Method::Auth(AuthCall::Authenticate) => None,
         Method::Auth(call) => describe_auth(&AuthRequest::decode(call, body.clone()).ok()?),
@@ -148,6 +139,6 @@ pub(crate) fn describe_call(method: Method, body: &Bytes) -> Option<Record> {
         }
         Method::Defragment => Some(record("Defragment", Vec::new())),
         Method::Export => Some(record("Snapshot", Vec::new())),
-        _ => None,
+        _ => describe_command(&summary::command(method, body)?, false),
     }
 }

@@ -4,27 +4,17 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use norn_go::quote;
-use norn_node::Method;
-use norn_proto::etcdserverpb as pb;
-use norn_proto::etcdserverpb::request_op::Request;
-use prost::Message as _;
+use norn_node::{Command, Method};
+use norn_proto::etcdserverpb::TxnRequest;
+
+use crate::telemetry::summary::{command, decode, key_range, txn_operation};
 
 /// Maximum length of the output. A transaction can have thousands of operations.
 const TEXT_MAX: usize = 1_000;
 
 /// Describes a request. Returns an empty string for methods with nothing to show.
 pub fn describe_request(method: Method, body: &Bytes) -> String {
-    let body = body.clone();
-    let request = match method {
-        Method::Range => pb::RangeRequest::decode(body).map(Request::RequestRange),
-        Method::Put => pb::PutRequest::decode(body).map(Request::RequestPut),
-        Method::DeleteRange => {
-            pb::DeleteRangeRequest::decode(body).map(Request::RequestDeleteRange)
-        }
-        Method::Txn => pb::TxnRequest::decode(body).map(Request::RequestTxn),
-        _ => return String::new(),
-    };
-    let mut text = request.map(|request| describe_operation(&request)).unwrap_or_default();
+    let mut text = command(method, body).map(describe_operation).unwrap_or_default();
     if let Some((end, _)) = text.char_indices().nth(TEXT_MAX) {
         text.truncate(end);
         text.push_str("...");
@@ -36,65 +26,58 @@ pub fn describe_request(method: Method, body: &Bytes) -> String {
 pub fn count_operations(method: Method, body: &Bytes, succeeded: bool) -> i64 {
     match method {
         Method::Put => 1,
-        Method::Txn => pb::TxnRequest::decode(body.clone())
+        Method::Txn => decode::<TxnRequest>(body)
             .map_or(0, |txn| if succeeded { txn.success } else { txn.failure }.len() as i64),
         _ => 0,
     }
 }
 
-fn describe_operation(request: &Request) -> String {
+fn describe_operation(command: Command) -> String {
     let mut text = String::new();
     let mut field = |name: &str, value: String| {
         let space = if text.is_empty() { "" } else { " " };
         write!(text, "{space}{name}:{value}").expect("writing to a string");
     };
-    match request {
-        Request::RequestRange(range) => {
-            field("key", quote(&range.key));
-            if !range.range_end.is_empty() {
-                field("range_end", quote(&range.range_end));
-            }
+    if let Some((key, range_end)) = key_range(&command) {
+        field("key", quote(key));
+        if !range_end.is_empty() {
+            field("range_end", quote(range_end));
+        }
+    }
+    match command {
+        Command::Range(range) => {
             for (name, value) in [("limit", range.limit), ("revision", range.revision)] {
                 if value != 0 {
                     field(name, value.to_string());
                 }
             }
         }
-        Request::RequestPut(put) => {
-            field("key", quote(&put.key));
+        Command::Put(put) => {
             field("value_size", put.value.len().to_string());
             if put.lease != 0 {
                 field("lease", put.lease.to_string());
             }
         }
-        Request::RequestDeleteRange(delete) => {
-            field("key", quote(&delete.key));
-            if !delete.range_end.is_empty() {
-                field("range_end", quote(&delete.range_end));
-            }
-        }
-        Request::RequestTxn(txn) => {
+        Command::Txn(txn) => {
             for compare in &txn.compare {
                 field("compare", format!("<key:{}>", quote(&compare.key)));
             }
-            for (name, branch) in [("success", &txn.success), ("failure", &txn.failure)] {
-                for request in branch.iter().filter_map(|op| op.request.as_ref()) {
-                    let kind = match request {
-                        Request::RequestRange(_) => "request_range",
-                        Request::RequestPut(_) => "request_put",
-                        Request::RequestDeleteRange(_) => "request_delete_range",
-                        Request::RequestTxn(_) => "request_txn",
-                    };
-                    field(name, format!("<{kind}:<{}>>", describe_operation(request)));
+            for (name, branch) in [("success", txn.success), ("failure", txn.failure)] {
+                for (kind, operation) in branch.into_iter().filter_map(txn_operation) {
+                    field(name, format!("<request_{kind}:<{}>>", describe_operation(operation)));
                 }
             }
         }
+        _ => {}
     }
     text
 }
 
 #[cfg(test)]
 mod tests {
+    use norn_proto::etcdserverpb::{self as pb, request_op::Request};
+    use prost::Message as _;
+
     use super::*;
 
     #[test]

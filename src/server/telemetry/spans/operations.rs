@@ -1,11 +1,13 @@
 //! The span of an operation, inside the span of its RPC. Names and attributes are etcd's.
 
 use bytes::Bytes;
+use norn_node::{Command, Method};
 use norn_proto::etcdserverpb as pb;
 use pb::request_op::Request;
-use prost::Message as _;
 
 use super::export::{SPAN_TARGET, SpanPosition};
+use crate::connections::grpc_methods::{ROUTES, Route};
+use crate::telemetry::summary::{command, decode, key_range, txn_operation};
 
 /// Maximum length of a key in an attribute. Keys may be a megabyte, and queued spans are limited
 /// only by their number.
@@ -28,99 +30,70 @@ macro_rules! emit {
 }
 pub(super) use emit;
 
-/// Emits the span for a request message of the RPC `method`, if etcd has one.
-pub(super) fn emit_operation(
-    at: SpanPosition,
-    method: &str,
-    message: Bytes,
-) -> Result<(), prost::DecodeError> {
-    match method {
-        "Range" => {
-            let r = pb::RangeRequest::decode(message)?;
+/// Emits the span for a request message of the RPC `method`, if etcd has one. A malformed message
+/// has none: the span of its RPC has the error.
+pub(super) fn emit_operation(at: SpanPosition, method: &str, message: &Bytes) -> Option<()> {
+    match ROUTES.iter().find(|route| route.1 == method)?.3 {
+        Route::Unary(method) => emit_command(at, command(method, message)?, false),
+        Route::RangeStream => emit_command(at, command(Method::Range, message)?, true),
+        Route::KeepAlive => {
+            emit!(at, "lease_renew", id = decode::<pb::LeaseKeepAliveRequest>(message)?.id);
+        }
+        Route::Watch => {
+            let request = decode::<pb::WatchRequest>(message)?.request_union?;
+            let pb::watch_request::RequestUnion::CreateRequest(r) = request else { return None };
             emit!(
                 at,
-                "range",
-                range_begin = text(&r.key),
+                "watch",
+                key = text(&r.key),
                 range_end = text(&r.range_end),
-                rev = r.revision,
-                limit = r.limit,
-                count_only = r.count_only,
-                keys_only = r.keys_only
+                start_rev = r.start_revision,
+                progress_notify = r.progress_notify,
+                prev_kv = r.prev_kv,
+                fragment = r.fragment
             );
-        }
-        "RangeStream" => {
-            let r = pb::RangeRequest::decode(message)?;
-            emit!(
-                at,
-                "range_streaming",
-                range_begin = text(&r.key),
-                range_end = text(&r.range_end),
-                rev = r.revision,
-                limit = r.limit,
-                count_only = r.count_only
-            );
-        }
-        "Put" => {
-            let r = pb::PutRequest::decode(message)?;
-            emit!(at, "put", key = text(&r.key));
-        }
-        "DeleteRange" => {
-            let r = pb::DeleteRangeRequest::decode(message)?;
-            emit!(at, "delete_range", range_begin = text(&r.key), range_end = text(&r.range_end));
-        }
-        "Txn" => emit_txn(at, &pb::TxnRequest::decode(message)?),
-        "Compact" => {
-            let r = pb::CompactionRequest::decode(message)?;
-            emit!(at, "compact", is_physical = r.physical, rev = r.revision);
-        }
-        "LeaseGrant" => {
-            let r = pb::LeaseGrantRequest::decode(message)?;
-            emit!(at, "lease_grant", id = r.id, ttl = r.ttl);
-        }
-        "LeaseRevoke" => {
-            let r = pb::LeaseRevokeRequest::decode(message)?;
-            emit!(at, "lease_revoke", id = r.id);
-        }
-        "LeaseKeepAlive" => {
-            let r = pb::LeaseKeepAliveRequest::decode(message)?;
-            emit!(at, "lease_renew", id = r.id);
-        }
-        "Watch" => {
-            let request = pb::WatchRequest::decode(message)?.request_union;
-            if let Some(pb::watch_request::RequestUnion::CreateRequest(r)) = request {
-                emit!(
-                    at,
-                    "watch",
-                    key = text(&r.key),
-                    range_end = text(&r.range_end),
-                    start_rev = r.start_revision,
-                    progress_notify = r.progress_notify,
-                    prev_kv = r.prev_kv,
-                    fragment = r.fragment
-                );
-            }
         }
         _ => {}
     }
-    Ok(())
+    Some(())
+}
+
+fn emit_command(at: SpanPosition, command: Command, is_stream: bool) {
+    match command {
+        Command::Range(r) => emit!(
+            at,
+            "range",
+            span.name = is_stream.then_some("range_streaming"),
+            range_begin = text(&r.key),
+            range_end = text(&r.range_end),
+            rev = r.revision,
+            limit = r.limit,
+            count_only = r.count_only,
+            keys_only = (!is_stream).then_some(r.keys_only)
+        ),
+        Command::Put(r) => emit!(at, "put", key = text(&r.key)),
+        Command::DeleteRange(r) => {
+            emit!(at, "delete_range", range_begin = text(&r.key), range_end = text(&r.range_end));
+        }
+        Command::Txn(txn) => emit_txn(at, &txn),
+        Command::Compaction(r) => emit!(at, "compact", is_physical = r.physical, rev = r.revision),
+        Command::LeaseGrant(r) => emit!(at, "lease_grant", id = r.id, ttl = r.ttl),
+        Command::LeaseRevoke(r) => emit!(at, "lease_revoke", id = r.id),
+        _ => {}
+    }
 }
 
 fn emit_txn(at: SpanPosition, txn: &pb::TxnRequest) {
-    let (key, kind, lease): (&[u8], _, _) =
-        match txn.success.first().and_then(|op| op.request.as_ref()) {
-            Some(Request::RequestRange(r)) => (&r.key, "range", -1),
-            Some(Request::RequestPut(r)) => (&r.key, "put", r.lease),
-            Some(Request::RequestDeleteRange(r)) => (&r.key, "delete_range", -1),
-            Some(Request::RequestTxn(_)) => (&[], "txn", -1),
-            None => (&[], "", -1),
-        };
+    let (kind, first) = txn.success.first().cloned().and_then(txn_operation).unzip();
+    let (key, _) = first.as_ref().and_then(key_range).unwrap_or_default();
+    let lease = if let Some(Command::Put(put)) = &first { put.lease } else { -1 };
     let mut operations = txn.success.iter().chain(&txn.failure);
     emit!(
         at,
         "txn",
         compare_first_key = text(txn.compare.first().map_or(&[], |compare| &compare.key)),
         success_first_key = text(key),
-        success_first_type = kind,
+        success_first_type = kind.unwrap_or_default(),
         success_first_lease = lease,
         compare_len = txn.compare.len(),
         success_len = txn.success.len(),
