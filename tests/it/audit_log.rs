@@ -8,7 +8,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use norn_proto::v3lockpb::{LockRequest, UnlockRequest};
+use norn_tests::authority::TestCa;
 use norn_tests::client::with_token;
+use norn_tests::command::nornctl_path;
 use norn_tests::pb::compare::{CompareResult, TargetUnion};
 use norn_tests::pb::{DeleteRangeRequest, PutRequest};
 use norn_tests::req::{compare, del, del_prefix, op_del, op_put, op_txn, put, txn};
@@ -18,6 +20,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::auth::{authenticate, enable_auth};
+use crate::tls::{put_as_json, run_ctl, start_with_client_certificates};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -150,6 +153,25 @@ async fn users_denials_and_administration_are_recorded_without_secrets() {
     for secret in ["secret", "wonder", "mistyped", "JDJh", &token[..16]] {
         assert!(!text.contains(secret), "{secret}");
     }
+}
+
+#[test]
+fn certificate_is_recorded_and_is_not_a_user() {
+    let audit = AuditFile::new();
+    let ca = TestCa::new(audit.dir.path(), "ca");
+    let server = start_with_client_certificates(&ca, audit.flag());
+    let own = ca.issue("operator");
+    let ctl = |args: &[&str]| run_ctl(nornctl_path(), &server, &ca.file, Some(&own), args);
+    ctl(&["put", "k", "v"]).ok();
+    ctl(&["user", "add", "alice:wonder"]).ok();
+    ctl(&["snapshot", "save", audit.dir.path().join("db").to_str().unwrap()]).ok();
+    assert!(!ctl(&["member", "remove", "dead"]).status.success());
+    for operation in ["Put", "UserAdd", "Snapshot", "MemberRemove"] {
+        audit.client_line(json!({ "operation": operation, "certificate": "operator" }));
+    }
+    put_as_json(&server, &ca, &ca.issue("script"));
+    audit.client_line(json!({ "key": "web", "certificate": "script" }));
+    assert!(!audit.text().contains(r#""user""#), "{}", audit.text());
 }
 
 fn start_cluster() -> ([AuditFile; 3], Cluster) {

@@ -31,6 +31,15 @@ pub fn prepare_tls_server(flags: impl IntoIterator<Item = String>) -> Server {
     server
 }
 
+/// Starts a member that requires client certificates from `ca`. Authentication is off.
+pub fn start_with_client_certificates(ca: &TestCa, flag: String) -> Server {
+    let own = [format!("--trusted-ca-file={}", ca.file), "--client-cert-auth".to_owned(), flag];
+    let mut server = prepare_tls_server(cert_flags(&ca.issue("server")).into_iter().chain(own));
+    server.launch();
+    server.wait_ready();
+    server
+}
+
 pub fn cert_flags(pair: &CertAndKey) -> [String; 2] {
     [format!("--cert-file={}", pair.cert), format!("--key-file={}", pair.key)]
 }
@@ -97,6 +106,33 @@ pub fn https_get(
     let mut response = String::new();
     stream.read_to_string(&mut response)?;
     Ok(response)
+}
+
+/// Puts the key `web` through the JSON gateway, with a client certificate.
+pub fn put_as_json(server: &Server, ca: &TestCa, own: &CertAndKey) {
+    let head = "POST /v3/kv/put HTTP/1.1\r\nHost: norn\r\nContent-Length: 14\r\n\r\n";
+    send_to_gateway(server, ca, own, &[head.as_bytes(), br#"{"key":"d2Vi"}"#]);
+}
+
+/// Creates a watch over a WebSocket, with a client certificate.
+pub fn watch_over_websocket(server: &Server, ca: &TestCa, own: &CertAndKey) {
+    let head = "GET /v3/watch HTTP/1.1\r\nHost: norn\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
+                Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
+    let message = br#"{"create_request":{"key":"d2Vi"}}"#;
+    // One text frame, whose mask is zero.
+    let frame_head = [0x81, 0x80 | message.len() as u8, 0, 0, 0, 0];
+    send_to_gateway(server, ca, own, &[head.as_bytes(), &frame_head, message]);
+}
+
+/// Sends the parts of a request, and waits for a response that has a revision.
+fn send_to_gateway(server: &Server, ca: &TestCa, own: &CertAndKey, parts: &[&[u8]]) {
+    let mut stream = connect(&server.client_address(), &ca.file, Some(own)).unwrap();
+    stream.write_all(&parts.concat()).unwrap();
+    let (mut response, mut byte) = (Vec::new(), [0]);
+    while !response.ends_with(b"revision") {
+        stream.read_exact(&mut byte).unwrap();
+        response.extend(byte);
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use norn_tests::authority::TestCa;
 use norn_tests::client::with_token;
 use norn_tests::command::{Output, find_tool, nornbench_path, nornctl_path, run};
 use norn_tests::req::{put, watch_prefix};
@@ -14,6 +15,7 @@ use serde_json::Value;
 
 use crate::auth::{authenticate, enable_auth};
 use crate::threads::has_connection_thread;
+use crate::tls::{put_as_json, run_ctl, start_with_client_certificates, watch_over_websocket};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -126,6 +128,44 @@ fn reads_on_io_threads_are_counted() {
         let counts = report["clients"].as_array().unwrap().iter().map(|row| &row["requests"]);
         let busy = counts.filter(|count| count.as_u64() > Some(10)).count();
         (busy == 20).then_some(())
+    });
+}
+
+#[test]
+fn certificates_name_the_clients_while_authentication_is_off() {
+    let dir = tempfile::tempdir().unwrap();
+    let ca = TestCa::new(dir.path(), "ca");
+    let server = start_with_client_certificates(&ca, "--connection-threads=3".to_owned());
+    let names = ["reader", "writer", "script", "browser"];
+    let ([reader, writer, script, browser], admin) =
+        (names.map(|n| ca.issue(n)), ca.issue("admin"));
+    let ctl = |own, args: &[&str]| run_ctl(nornctl_path(), &server, &ca.file, Some(own), args).ok();
+    let mut command = Command::new(nornbench_path());
+    command.args(["range", "--duration=60s", "--keys=100", "--clients=200", "--conns=20"]);
+    command.args(["--disposable", "--cacert", &ca.file, "--cert", &reader.cert]);
+    command.args(["--key", &reader.key, "--endpoints"]);
+    command.arg(format!("https://{}", server.client_address())).stdout(Stdio::null());
+    let _load = KillOnDrop(command.spawn().unwrap());
+    poll::until("an I/O thread", TIMEOUT, || has_connection_thread(&server).then_some(()));
+    poll::until("a sample with all clients", TIMEOUT, || {
+        let report = std::thread::scope(|scope| {
+            let args = ["top", "--count=1", "--interval=300ms", "-w=json", "--command-timeout=30s"];
+            let (ctl, admin) = (&ctl, &admin);
+            let sampler = scope.spawn(move || ctl(admin, &args));
+            while !sampler.is_finished() {
+                ctl(&writer, &["put", "k", "v"]);
+                put_as_json(&server, &ca, &script);
+                watch_over_websocket(&server, &ca, &browser);
+            }
+            json(&sampler.join().unwrap())
+        });
+        let users = report["users"].as_array().unwrap();
+        for field in ["requests", "sent_bytes"] {
+            let named: u64 = users.iter().map(|row| row[field].as_u64().unwrap()).sum();
+            assert_eq!(report["total"][field], named, "{report}");
+        }
+        let is_listed = |name| users.iter().any(|row| row["user"] == name);
+        names.into_iter().all(is_listed).then_some(())
     });
 }
 

@@ -18,6 +18,7 @@ use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -37,6 +38,7 @@ use crate::connections::grpc_methods::{ROUTES, Route};
 use crate::connections::http2_stream::{self, Responder, refuse_stream_after_goaway, send_status};
 use crate::connections::metadata::Metadata;
 use crate::connections::reply::{Body, Status};
+use crate::connections::tls::TlsPeerIdentity;
 use crate::connections::traffic::RemoteAddress;
 use crate::connections::{grpc_head, grpc_timeout};
 use crate::event_loop::{Core, UnaryResponder, UnaryResponse};
@@ -145,7 +147,17 @@ fn request_stream(
         _ => (credentials(core, headers, extensions), None),
     };
     let (caller, remote) = (Caller { core: Rc::clone(core), by }, RemoteAddress::of(extensions));
-    RequestStream { caller, route, source, expiring, remote, span: None, accepts_parts: true }
+    let certificate = TlsPeerIdentity::common_name_of(extensions);
+    RequestStream {
+        caller,
+        route,
+        source,
+        expiring,
+        remote,
+        certificate,
+        span: None,
+        accepts_parts: true,
+    }
 }
 
 /// Starts the span of a call that a task serves, if the call is sampled.
@@ -217,7 +229,7 @@ fn serve_unary(
     response: UnaryResponder,
     span: Option<spans::SampledRequest>,
 ) {
-    let observed = (stream_request.remote, span);
+    let observed = (stream_request.origin(), span);
     // The message usually arrives together with the headers.
     match stream_request.poll_unary(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(Ok(message)) => {
@@ -366,13 +378,15 @@ pub async fn call(
     deadline: Option<Duration>,
     needs_leader: bool,
 ) -> Result<Reply, Status> {
-    let caller = InProcessCaller { remote: None, accepts_parts: false };
+    let caller = InProcessCaller { remote: None, certificate: None, accepts_parts: false };
     call_from(core, (at, caller), messages, headers, deadline, needs_leader).await
 }
 
 /// The client of a call that did not arrive over gRPC.
 pub(crate) struct InProcessCaller {
     pub(crate) remote: Option<SocketAddr>,
+    /// The CommonName of its certificate. It is reported, and is not a credential.
+    pub(crate) certificate: Option<Arc<str>>,
     /// Whether it takes gRPC frames that are divided into body parts in any way. A long response of
     /// a unary call is then a [`Reply::Stream`].
     pub(crate) accepts_parts: bool,
@@ -381,7 +395,7 @@ pub(crate) struct InProcessCaller {
 /// Like [`call`], for a known client.
 pub(crate) async fn call_from(
     core: &Rc<Core>,
-    (at, InProcessCaller { remote, accepts_parts }): (usize, InProcessCaller),
+    (at, InProcessCaller { remote, certificate, accepts_parts }): (usize, InProcessCaller),
     messages: mpsc::Receiver<Bytes>,
     headers: &HeaderMap,
     deadline: Option<Duration>,
@@ -398,7 +412,7 @@ pub(crate) async fn call_from(
         request_stream(core, at, MessageSource::Channel(messages), headers, &Extensions::new());
     let span = sample_call(core, at, headers);
     let stream_request =
-        RequestStream { remote, accepts_parts, span: span.clone(), ..stream_request };
+        RequestStream { remote, certificate, accepts_parts, span: span.clone(), ..stream_request };
     let deadline = Deadline::after(deadline);
     let served = async {
         if needs_leader && !core.with_node(|node| node.has_leader()) {

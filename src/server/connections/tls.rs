@@ -36,6 +36,13 @@ pub struct TlsPeerIdentity {
     pub common_name: Option<std::sync::Arc<str>>,
 }
 
+impl TlsPeerIdentity {
+    /// The CommonName of the certificate on a request's connection.
+    pub(crate) fn common_name_of(extensions: &http::Extensions) -> Option<std::sync::Arc<str>> {
+        extensions.get::<TlsPeerIdentity>()?.common_name.clone()
+    }
+}
+
 /// The names in the peer's certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct CertNames {

@@ -1,6 +1,6 @@
 //! Attributes requests and responses to their clients, for `nornctl top` and the logs.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -31,7 +31,7 @@ pub(super) struct Diagnostics {
     activity: Rc<Activity>,
     pub(super) auditing: RefCell<Option<Auditing>>,
     /// The client of the future that is being polled. See [`Core::on_behalf_of`].
-    current_origin: Cell<Origin>,
+    current_origin: RefCell<Origin>,
 }
 
 impl Core {
@@ -42,18 +42,18 @@ impl Core {
         origin: Origin,
         mut work: Pin<&mut impl Future<Output = T>>,
     ) -> T {
-        let current = &self.diagnostics.current_origin;
+        let (current, other) = (&self.diagnostics.current_origin, RefCell::new(origin));
         poll_fn(|cx| {
-            let outer = current.replace(origin);
+            current.swap(&other);
             let polled = work.as_mut().poll(cx);
-            current.set(outer);
+            current.swap(&other);
             polled
         })
         .await
     }
 
     pub(crate) fn current_origin(&self) -> Origin {
-        self.diagnostics.current_origin.get()
+        self.diagnostics.current_origin.borrow().clone()
     }
 
     /// Measures the load for `duration`. `None` if too many measurements are running.
@@ -81,14 +81,15 @@ impl Core {
     /// Counts a request message. `route` is the index in [`ROUTES`].
     pub(crate) fn count_request(
         &self,
-        (route, remote): (usize, Option<SocketAddr>),
+        route: usize,
+        origin: &Origin,
         by: &Credentials,
         message: &[u8],
     ) {
         if self.diagnostics.activity.is_measuring() {
             let route = ROUTES[route].3;
             let usage = Usage::of_request(route, message, self.bcrypt_cost);
-            self.count(remote, by, request_key(route, message), &usage);
+            self.count(origin, by, request_key(route, message), &usage);
         }
     }
 
@@ -110,21 +111,21 @@ impl Core {
         if self.diagnostics.activity.is_measuring() && is_client && !is_step {
             let usage = Usage::of_response(method, info.body(), bytes, count);
             let key = request_key(Route::Unary(method), info.body());
-            self.count(info.remote(), info.credentials(), key, &usage);
+            self.count(info.origin(), info.credentials(), key, &usage);
         }
     }
 
     /// Counts a long response to a call while it is sent, which may take longer than a measurement.
     pub(super) fn count_long_response(self: &Rc<Core>, info: &RequestInfo, body: Body) -> Body {
         let request = (Route::Unary(info.method()), info.body().clone());
-        self.count_stream(info.remote(), info.credentials(), request, body)
+        self.count_stream(info.origin().clone(), info.credentials(), request, body)
     }
 
     /// Counts the parts of a response stream while they are sent. `request` is empty if the call
     /// has a stream of them.
     pub(crate) fn count_stream(
         self: &Rc<Core>,
-        remote: Option<SocketAddr>,
+        origin: Origin,
         by: &Credentials,
         (route, request): (Route, Bytes),
         mut body: Body,
@@ -140,35 +141,33 @@ impl Core {
                 // A large watch response continues in raw parts.
                 if route == Route::Watch && matches!(part, Poll::Ready(Some(BodyPart::Message(_))))
                 {
-                    core.count_watch_responses(remote, &by, bytes);
+                    core.count_watch_responses(&origin, &by, bytes);
                 } else {
                     let usage = Usage::of_sent_bytes(bytes.len());
-                    core.count(remote, &by, request_key(route, &request), &usage);
+                    core.count(&origin, &by, request_key(route, &request), &usage);
                 }
             }
             part
         }))
     }
 
-    fn count_watch_responses(&self, remote: Option<SocketAddr>, by: &Credentials, frames: &Bytes) {
+    fn count_watch_responses(&self, origin: &Origin, by: &Credentials, frames: &Bytes) {
         let mut start = 0;
         for len in frame_lengths(frames) {
             let response = start + FRAME_HEAD_BYTES..start + FRAME_HEAD_BYTES + len;
             start = response.end;
             let (usage, key) =
                 Usage::of_watch_response(&frames[response.start..response.end.min(frames.len())]);
-            self.count(remote, by, key, &usage);
+            self.count(origin, by, key, &usage);
         }
     }
 
-    fn count(
-        &self,
-        remote: Option<SocketAddr>,
-        by: &Credentials,
-        key: Option<&[u8]>,
-        usage: &Usage,
-    ) {
+    /// A client that has no user counts under the name in its certificate.
+    fn count(&self, origin: &Origin, by: &Credentials, key: Option<&[u8]>, usage: &Usage) {
         let activity = &self.diagnostics.activity;
-        self.with_node(|node| activity.record(remote, node.user_name(by), key, usage));
+        self.with_node(|node| {
+            let user = node.user_name(by).or(origin.certificate.as_deref());
+            activity.record(origin.address, user, key, usage);
+        });
     }
 }

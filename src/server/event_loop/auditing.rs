@@ -51,7 +51,7 @@ impl Core {
                     records.extend(info(token).and_then(|info| describe(node, info, "started")));
                 }
                 JournalEvent::Proposed { token, request_id } => {
-                    let origin = info(token).map(RequestInfo::origin);
+                    let origin = info(token).map(|info| info.origin().clone());
                     log.remember_origin(request_id, origin.unwrap_or_default());
                 }
                 JournalEvent::Applied(applied) => {
@@ -101,7 +101,7 @@ fn describe(node: &Node<Reader>, info: &RequestInfo, result: impl ToString) -> O
     }
     let record = audit::describe_call(info.method(), info.body())?;
     let user = node.user_name(info.credentials()).unwrap_or_default().to_owned();
-    Some(Record { user, origin: info.origin(), result: result.to_string(), ..record })
+    Some(Record { user, origin: info.origin().clone(), result: result.to_string(), ..record })
 }
 
 /// A record for the entries that this member has skipped, because it has installed a snapshot.

@@ -11,6 +11,7 @@ use super::pending_calls::{self, Waiter};
 use super::{Core, UnaryResponder};
 use crate::admission::fair_queue::Client;
 use crate::platform::runtime::sync::oneshot;
+use crate::telemetry::audit::Origin;
 use crate::telemetry::metrics::RequestInfo;
 use crate::telemetry::spans;
 
@@ -105,7 +106,7 @@ impl Core {
         timeout: Option<Duration>,
         response: UnaryResponder,
     ) {
-        self.submit_traced(by, method, body, timeout, response, (None, None));
+        self.submit_traced(by, method, body, timeout, response, (self.current_origin(), None));
     }
 
     pub(crate) fn submit_traced(
@@ -115,15 +116,16 @@ impl Core {
         body: Bytes,
         timeout: Option<Duration>,
         response: UnaryResponder,
-        (remote, span): (Option<SocketAddr>, Option<spans::SampledRequest>),
+        (origin, span): (Origin, Option<spans::SampledRequest>),
     ) {
+        let remote = origin.address;
         if self.is_removed() || self.must_redirect(method) {
             return response.redirect_to_other_member(&self.grpc_metrics);
         }
         let deadline =
             timeout.map(|after| pending_calls::client_deadline(self.started.elapsed(), after));
         let info = RequestInfo::new(method, &body).with_body(&body).with_remote(remote);
-        let info = info.with_caller(&by, self.current_origin());
+        let info = info.with_caller(&by, origin);
         let client = response.respond.client().cloned().unwrap_or_else(|| self.client_at(remote));
         let added = self.add_call(&client, Waiter::Client(response), info, deadline);
         match added {

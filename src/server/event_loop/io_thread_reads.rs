@@ -13,6 +13,7 @@ use crate::connections::messages::{BarrierResult, ServedRead};
 use crate::connections::threads::ReadService;
 use crate::connections::threads::shared_node::SharedNode;
 use crate::platform::runtime::task;
+use crate::telemetry::audit::Origin;
 use crate::telemetry::metrics::RequestInfo;
 use crate::telemetry::slow_log::ResponseStats;
 
@@ -45,9 +46,10 @@ impl ReadService for Core {
             let info = RequestInfo::new(Method::Range, &read.request).with_body(&read.request);
             let stats =
                 read.response.map(|(bytes, count)| ResponseStats { bytes, count, succeeded: true });
-            let info = info.with_remote(read.remote);
+            let origin = Origin { address: read.remote, certificate: read.certificate, rpc: None };
+            let info = info.with_caller(&Credentials::None, origin);
             self.slow_log.log_request_that_took(read.took, &info, stats);
-            self.count_request((route, read.remote), &Credentials::None, &read.request);
+            self.count_request(route, info.origin(), &Credentials::None, &read.request);
             self.count_response(&info, stats);
         }
         for ServedRead { question: request, asked_at, answer: response, .. } in calls {

@@ -116,6 +116,7 @@ impl AuditLog {
     ) -> Option<Record> {
         let AppliedCommand { index, header, command, changes, result, revision, .. } = applied;
         let origin = self.origins.remove(&header.id);
+        let has_origin = origin.is_some();
         if matches!(command, Command::Txn(_)) && changes.is_empty() && result.is_ok() {
             return None;
         }
@@ -129,11 +130,11 @@ impl AuditLog {
         match command {
             // A leader revokes an expired lease as root, or as nobody while authentication is off.
             // Only that leader can tell this from a client's request.
-            Command::LeaseRevoke(_) if origin.is_none() && applied.is_awaited => {
+            Command::LeaseRevoke(_) if !has_origin && applied.is_awaited => {
                 record.operation = "LeaseExpire";
                 record.user.clear();
             }
-            Command::LeaseRevoke(_) if origin.is_none() && matches!(&*record.user, "" | "root") => {
+            Command::LeaseRevoke(_) if !has_origin && matches!(&*record.user, "" | "root") => {
                 record.operation = "LeaseRevokeOrExpire";
                 record.user.clear();
             }

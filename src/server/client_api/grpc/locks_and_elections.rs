@@ -337,7 +337,7 @@ impl<'a> QueueGuard<'a> {
 impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
         if let Some(request) = self.cleanup.take() {
-            let (caller, origin) = (self.caller.clone(), self.origin);
+            let (caller, origin) = (self.caller.clone(), self.origin.clone());
             task::spawn_local(async move {
                 let call = pin!(caller.call(Method::Txn, request.encode_to_vec().into()));
                 // If the call fails, as on a member that cannot apply, the key is deleted when its

@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
@@ -27,6 +28,8 @@ pub struct RequestStream {
     /// The caller's JWT, if it may expire before the last message arrives.
     pub(super) expiring: Option<ExpiringToken>,
     pub(super) remote: Option<SocketAddr>,
+    /// See [`Origin::certificate`].
+    pub(super) certificate: Option<Arc<str>>,
     /// `None` if the call is not traced, or if the node's turns trace it.
     pub(super) span: Option<CallSpan>,
     /// Whether a body part may hold several responses, and a response may take several parts.
@@ -67,28 +70,29 @@ impl RequestStream {
         }
         if let Some(Ok(message)) = &next {
             self.caller.core.grpc_metrics.borrow_mut().record_received(self.route, message.len());
-            self.caller.count_request((self.route, self.remote), &self.caller.by, message);
+            self.caller.count_request(self.route, &self.origin(), &self.caller.by, message);
         }
         Poll::Ready(next)
     }
 
     /// The client, for the calls that its RPC makes.
     pub(super) fn origin(&self) -> Origin {
-        Origin { address: self.remote, rpc: Some(ROUTES[self.route].1) }
+        let certificate = self.certificate.clone();
+        Origin { address: self.remote, certificate, rpc: Some(ROUTES[self.route].1) }
     }
 
     /// Makes a reply from the response stream that `open` returns, and attributes it to the client.
     pub(super) fn attribute_stream(self, open: impl FnOnce(RequestStream) -> Body) -> Reply {
-        let (Caller { core, by }, remote) = (self.caller.clone(), self.remote);
+        let (Caller { core, by }, origin) = (self.caller.clone(), self.origin());
         let request = (ROUTES[self.route].3, Bytes::new());
-        Reply::Stream(core.count_stream(remote, &by, request, open(self)))
+        Reply::Stream(core.count_stream(origin, &by, request, open(self)))
     }
 
     /// Attributes a reply to the client, if it is a stream. A turn attributes other replies.
     pub(super) fn attribute_reply(&self, request: Bytes, reply: Reply) -> Reply {
         let Reply::Stream(body) = reply else { return reply };
         let (Caller { core, by }, route) = (&self.caller, ROUTES[self.route].3);
-        Reply::Stream(core.count_stream(self.remote, by, (route, request), body))
+        Reply::Stream(core.count_stream(self.origin(), by, (route, request), body))
     }
 
     /// Whether the caller's token has expired since the call began.

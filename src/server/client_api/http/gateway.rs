@@ -22,6 +22,7 @@ use super::paths;
 use crate::client_api::grpc::framing::message_bytes_max;
 use crate::client_api::grpc::{self, Reply};
 use crate::connections::reply::{Body, BodyPart, JSON, Status, page};
+use crate::connections::tls::TlsPeerIdentity;
 use crate::connections::traffic::RemoteAddress;
 use crate::event_loop::Core;
 use crate::formats::json::MethodTypes;
@@ -165,7 +166,8 @@ where
         return error_response(&Error::DeadlineExceeded.into());
     }
     let needs_leader = headers.get(grpc::HAS_LEADER).is_some_and(|value| value == "true");
-    let caller = grpc::InProcessCaller { remote, accepts_parts: true };
+    let certificate = TlsPeerIdentity::common_name_of(&head.extensions);
+    let caller = grpc::InProcessCaller { remote, certificate, accepts_parts: true };
     match grpc::call_from(core, (at, caller), given, &headers, deadline, needs_leader).await {
         Ok(Reply::Message(message)) => {
             unary_response(JsonResponses::from_message(message, descriptors.answer, client)).await

@@ -32,6 +32,7 @@ use super::json_requests::AdmittedByTransport;
 use crate::admission::budget::Use;
 use crate::client_api::grpc::framing::message_bytes_max;
 use crate::connections::reply::{Body, BodyPart, PLAIN, page};
+use crate::connections::tls::TlsPeerIdentity;
 use crate::connections::traffic::RemoteAddress;
 use crate::event_loop::Core;
 use crate::platform::runtime;
@@ -55,6 +56,7 @@ pub struct UpgradedCall {
     uri: Uri,
     headers: HeaderMap,
     remote: Option<RemoteAddress>,
+    tls_peer: Option<TlsPeerIdentity>,
 }
 
 pub fn is_upgrade_request(headers: &HeaderMap) -> bool {
@@ -87,6 +89,7 @@ pub fn handshake<B>(request: &Request<B>) -> Response<Body> {
         uri: request.uri().clone(),
         headers: forwarded_headers(headers),
         remote: request.extensions().get().copied(),
+        tls_peer: request.extensions().get().cloned(),
     });
     let response_headers = response.headers_mut();
     response_headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
@@ -184,6 +187,9 @@ async fn relay_messages<S>(
     *request.headers_mut() = call.headers;
     if let Some(remote) = call.remote {
         request.extensions_mut().insert(remote);
+    }
+    if let Some(tls_peer) = call.tls_peer {
+        request.extensions_mut().insert(tls_peer);
     }
     request.extensions_mut().insert(AdmittedByTransport);
     let mut responding = pin!(run_call(core, request, frames));

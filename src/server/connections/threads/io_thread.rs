@@ -83,6 +83,7 @@ pub(super) async fn run_metered(
                     let hosted = HostedConnection::new(
                         id,
                         (wire.remote_address(), accounts.take(id)),
+                        wire.peer_common_name(),
                         connection,
                         began,
                         Rc::clone(&sender),
@@ -133,6 +134,7 @@ struct HostedConnection {
     unreported: RefCell<BTreeMap<u32, usize>>,
     is_recalled: Cell<bool>,
     remote: Option<SocketAddr>,
+    certificate: Option<Arc<str>>,
     account: Option<Arc<Account>>,
     reads: Option<Rc<LocalReads>>,
     /// Number of calls being served here. The connection only migrates when there are none.
@@ -142,6 +144,10 @@ struct HostedConnection {
 impl ReadResponder for HostedConnection {
     fn remote_address(&self) -> Option<SocketAddr> {
         self.remote
+    }
+
+    fn certificate(&self) -> Option<Arc<str>> {
+        self.certificate.clone()
     }
 
     fn id(&self) -> ConnectionId {
@@ -175,6 +181,7 @@ impl HostedConnection {
     fn new(
         id: ConnectionId,
         (remote, account): (Option<SocketAddr>, Option<Arc<Account>>),
+        certificate: Option<Arc<str>>,
         connection: Connection,
         began: Instant,
         sender: Rc<BatchSender<(ConnectionId, ConnectionEvent)>>,
@@ -193,6 +200,7 @@ impl HostedConnection {
             unreported: RefCell::default(),
             is_recalled: Cell::new(false),
             remote,
+            certificate,
             account,
         })
     }

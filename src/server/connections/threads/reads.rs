@@ -72,6 +72,9 @@ pub trait ReadResponder {
 
     fn remote_address(&self) -> Option<std::net::SocketAddr>;
 
+    /// The CommonName of the client's certificate.
+    fn certificate(&self) -> Option<Arc<str>>;
+
     fn respond(&self, stream: u32, message: Result<Bytes, Error>);
 
     /// Forwards the call to the node thread.
@@ -296,6 +299,7 @@ impl LocalReads {
             if self.node.slow_reads.is_wanted(took) {
                 self.node.slow_reads.push(SlowRead {
                     remote: call.from.remote_address(),
+                    certificate: call.from.certificate(),
                     request: request.clone(),
                     took,
                     response: response

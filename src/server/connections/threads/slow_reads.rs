@@ -3,13 +3,15 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 
 pub(crate) struct SlowRead {
     pub(crate) remote: Option<SocketAddr>,
+    /// The CommonName of the client's certificate.
+    pub(crate) certificate: Option<Arc<str>>,
     pub(crate) request: Bytes,
     pub(crate) took: Duration,
     /// The size and the `count` of the response. `None`: the read failed.

@@ -1,5 +1,8 @@
 //! A connection, with TLS or without.
 
+use std::sync::Arc;
+
+use norn_trust::Certificate;
 use tokio_rustls::TlsStream;
 
 use crate::platform::runtime::either::Either;
@@ -32,6 +35,13 @@ impl MaybeTlsStream {
             Either::One(stream) => stream.remote_address(),
             Either::Other(stream) => stream.get_ref().0.remote_address(),
         }
+    }
+
+    /// The CommonName of the other side's certificate, which is parsed for this.
+    pub(crate) fn peer_common_name(&self) -> Option<Arc<str>> {
+        let Either::Other(stream) = self else { return None };
+        let certificate = Certificate::parse(stream.get_ref().1.peer_certificates()?.first()?);
+        certificate.ok()?.common_name.filter(|name| !name.is_empty()).map(Arc::from)
     }
 
     pub fn tls(stream: impl Into<TlsStream<Stream>>) -> MaybeTlsStream {

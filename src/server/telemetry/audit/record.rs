@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -13,9 +14,12 @@ use norn_node::KeyChange;
 const TEXT_BYTES_MAX: usize = 4 << 10;
 
 /// Who has made a request.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Origin {
     pub(crate) address: Option<SocketAddr>,
+    /// The CommonName of the connection's verified certificate. It is only reported: permissions
+    /// depend on the call's `Credentials` alone.
+    pub(crate) certificate: Option<Arc<str>>,
     /// The client's RPC, if the request is only one step of it.
     pub(crate) rpc: Option<&'static str>,
 }
@@ -85,6 +89,7 @@ impl Record {
             + size_of_val(&self.fields[..])
             + size_of_val(&self.changes[..])
             + self.user.len()
+            + self.origin.certificate.as_deref().map_or(0, str::len)
             + self.fields.iter().map(field).sum::<usize>()
             + self.changes.iter().map(change).sum::<usize>()
     }
@@ -101,6 +106,9 @@ impl Record {
         }
         if let Some(address) = self.origin.address {
             write_text(&mut head, "address", address.to_string().as_bytes());
+        }
+        if let Some(name) = &self.origin.certificate {
+            write_text(&mut head, "certificate", name.as_bytes());
         }
         if let Some(rpc) = self.origin.rpc.filter(|rpc| *rpc != self.operation) {
             write_text(&mut head, "rpc", rpc.as_bytes());

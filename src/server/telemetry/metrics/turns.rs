@@ -78,17 +78,21 @@ impl RequestInfo {
     }
 
     pub(crate) fn with_remote(self, remote: Option<std::net::SocketAddr>) -> RequestInfo {
-        RequestInfo { origin: Origin { address: remote, rpc: None }, ..self }
+        RequestInfo { origin: Origin { address: remote, ..Origin::default() }, ..self }
     }
 
-    /// Adds the credentials. Without an address of its own, the request is a step of `outer`'s RPC.
+    /// Adds the credentials, and `outer`'s certificate. Without an address of its own, the request
+    /// is a step of `outer`'s RPC.
     pub(crate) fn with_caller(self, by: &Credentials, outer: Origin) -> RequestInfo {
-        let origin = if self.origin.address.is_some() { self.origin } else { outer };
+        let origin = match self.origin.address {
+            None => outer,
+            address => Origin { address, rpc: None, ..outer },
+        };
         RequestInfo { origin, credentials: by.clone(), ..self }
     }
 
-    pub(crate) fn origin(&self) -> Origin {
-        self.origin
+    pub(crate) fn origin(&self) -> &Origin {
+        &self.origin
     }
 
     pub(crate) fn credentials(&self) -> &Credentials {
