@@ -28,6 +28,7 @@ use crate::platform::runtime::disk::SnapshotReceiver;
 use crate::platform::runtime::task;
 use crate::platform::runtime::time::{self, Instant};
 use crate::repair::transfer;
+use crate::telemetry::audit::PeerDownload;
 
 /// Largest raft message in a POST.
 const POST_BYTES_MAX: usize = 512 << 20;
@@ -70,7 +71,7 @@ async fn route(
         "/leases/internal" if is(HttpMethod::POST) => serve_lease_time_to_live(core, request).await,
         "/members/hashkv" if is(HttpMethod::GET) => hash_kv(core, request).await,
         "/downgrade/enabled" if is(HttpMethod::GET) => downgrade_enabled(core).await,
-        transfer::PATH if is(HttpMethod::GET) => transfer::serve(core, request.headers()),
+        transfer::PATH if is(HttpMethod::GET) => transfer::serve(core, &request),
         transfer::PATH
         | "/version"
         | "/members"
@@ -86,7 +87,7 @@ async fn route(
                 if !is(HttpMethod::GET) {
                     return page(405, PLAIN, "Method Not Allowed\n");
                 }
-                return serve_stream(core, rest, request.headers());
+                return serve_stream(core, rest, &request);
             }
             if let Some(id) = path.strip_prefix("/members/promote/") {
                 if !is(HttpMethod::POST) {
@@ -170,7 +171,8 @@ fn record_sender_urls(core: &Core, headers: &HeaderMap) {
     }
 }
 
-fn serve_stream(core: &Rc<Core>, path: &str, headers: &HeaderMap) -> Response<Body> {
+fn serve_stream(core: &Rc<Core>, path: &str, request: &Request<Incoming>) -> Response<Body> {
+    let headers = request.headers();
     if let Err(refused) = check_versions(core, headers) {
         return *refused;
     }
@@ -202,6 +204,9 @@ fn serve_stream(core: &Rc<Core>, path: &str, headers: &HeaderMap) -> Response<Bo
         ("remote-peer-id", (&remote).into()),
     ];
     core.log.info(STREAM_ESTABLISHED, &fields);
+    // The stream carries every later write.
+    let download = PeerDownload::new("PeerStream", request.extensions(), Some(from));
+    core.audit_download(&download, "started", false);
     let mut response = Response::new(Body::Stream(parts));
     response.headers_mut().insert(FAST_FAILOVER, HeaderValue::from_static("1"));
     response

@@ -186,6 +186,26 @@ fn start_cluster() -> ([AuditFile; 3], Cluster) {
 }
 
 #[tokio::test]
+async fn downloads_from_the_peer_port_are_recorded() {
+    let (audits, mut cluster) = start_cluster();
+    cluster.leader().await;
+    let header = cluster.servers[1].client().status().await.unwrap().header.unwrap();
+    let (cluster_id, peer) =
+        (format!("{:x}", header.cluster_id), format!("{:x}", header.member_id));
+    audits[0].client_line(json!({ "operation": "PeerStream", "peer": peer }));
+    let address = cluster.servers[0].peer_address();
+    for (from, status) in [(&*peer, 200), ("dead", 412)] {
+        let headers = [("X-Etcd-Cluster-ID", &*cluster_id), ("X-Server-From", from)];
+        let response = http::exchange_with(&address, "GET", "/norn/snapshot", &headers, &[]);
+        assert_eq!(response.status, status);
+    }
+    for (from, result) in [(&*peer, "started"), (&*peer, "ok"), ("dead", "unknown member")] {
+        audits[0]
+            .client_line(json!({ "operation": "PeerSnapshot", "peer": from, "result": result }));
+    }
+}
+
+#[tokio::test]
 async fn write_that_is_applied_after_its_timeout_is_recorded_on_every_member() {
     let (audits, mut cluster) = start_cluster();
     let leader = cluster.leader().await;

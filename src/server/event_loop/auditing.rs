@@ -8,7 +8,9 @@ use super::{Core, TurnOutputs};
 use crate::config::MemberConfig;
 use crate::formats::prometheus::MetricsPage;
 use crate::platform::runtime::disk::Reader;
-use crate::telemetry::audit::{self, AuditError, AuditLog, CloseOnDrop, Field, Record};
+use crate::telemetry::audit::{
+    self, AuditError, AuditLog, CloseOnDrop, Field, PeerDownload, Record,
+};
 use crate::telemetry::metrics::RequestInfo;
 
 pub(super) struct Auditing {
@@ -81,6 +83,13 @@ impl Core {
                 is_rejected: true,
                 ..audit::describe_authentication(user)
             }]);
+        }
+    }
+
+    /// Records a request on the peer port that gives out keys and values.
+    pub(crate) fn audit_download(&self, download: &PeerDownload, result: &str, is_rejected: bool) {
+        if let Some(Auditing { log, .. }) = &*self.diagnostics.auditing.borrow() {
+            log.write(vec![Record { result: result.to_owned(), is_rejected, ..download.record() }]);
         }
     }
 

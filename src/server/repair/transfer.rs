@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use http::{HeaderMap, Response};
+use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use norn_knobs::Knob;
@@ -34,6 +34,7 @@ use crate::log::Log;
 use crate::platform::runtime::disk::{Reader, SnapshotReceiver};
 use crate::platform::runtime::sync::{OwnedSemaphorePermit, mpsc};
 use crate::platform::runtime::{self, task, time};
+use crate::telemetry::audit::PeerDownload;
 
 pub(crate) const PATH: &str = "/norn/snapshot";
 const FROM: &str = "X-Server-From";
@@ -53,10 +54,16 @@ pub(crate) fn peer_urls(members: &Members, own: u64) -> Vec<String> {
 }
 
 /// Handles a peer's request. The caller has checked the cluster ID if the request has one.
-pub(crate) fn serve(core: &Rc<Core>, headers: &HeaderMap) -> Response<Body> {
+pub(crate) fn serve(core: &Rc<Core>, request: &Request<Incoming>) -> Response<Body> {
+    let headers = request.headers();
     let from = headers.get(FROM).and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok());
+    let download = PeerDownload::new("PeerSnapshot", request.extensions(), from);
+    let refuse = |status, text: &'static str| {
+        core.audit_download(&download, text.trim_end(), true);
+        page(status, PLAIN, text)
+    };
     let Some(from) = from.filter(|_| headers.contains_key(CLUSTER_ID)) else {
-        return page(400, PLAIN, "the request names no member and cluster\n");
+        return refuse(400, "the request names no member and cluster\n");
     };
     let refusal = core.with_node(|node| {
         let is_corrupt = node.alarms().any(|alarm| alarm == (node.id(), AlarmType::Corrupt.into()));
@@ -71,29 +78,41 @@ pub(crate) fn serve(core: &Rc<Core>, headers: &HeaderMap) -> Response<Body> {
         }
     });
     if let Some((status, text)) = refusal {
-        return page(status, PLAIN, text);
+        return refuse(status, text);
     }
     let Ok(permit) = Arc::clone(&core.repairs.transfers).try_acquire_owned() else {
-        return page(429, PLAIN, "too many snapshots are being sent\n");
+        return refuse(429, "too many snapshots are being sent\n");
     };
     let id = format!("{from:x}");
-    core.log.info("sending a snapshot for a repair", &[("remote-peer-id", (&id).into())]);
+    let remote = download.origin.address.map(|address| address.to_string()).unwrap_or_default();
+    let fields = [("remote-peer-id", (&id).into()), ("remote", (&remote).into())];
+    core.log.info("sending a snapshot for a repair", &fields);
+    core.audit_download(&download, "started", false);
     let (parts, body) = mpsc::channel(CHUNKS_MAX);
-    task::spawn_local(export(Rc::clone(core), parts, permit));
+    let core = Rc::clone(core);
+    task::spawn_local(async move {
+        let sent = export(&core, parts, permit).await;
+        core.audit_download(&download, sent.map_or("incomplete", |()| "ok"), false);
+    });
     Response::new(Body::Stream(body))
 }
 
-async fn export(core: Rc<Core>, parts: mpsc::Sender<BodyPart>, _permit: OwnedSemaphorePermit) {
+/// `None` if the export failed, or the peer stopped reading.
+async fn export(
+    core: &Rc<Core>,
+    parts: mpsc::Sender<BodyPart>,
+    _permit: OwnedSemaphorePermit,
+) -> Option<()> {
     let mut exported = pin!(core.export(Credentials::Server));
     let file = loop {
         match time::timeout(HEARTBEAT, &mut exported).await {
             Ok(Ok(file)) => break file,
-            Ok(Err(_)) => return,
+            Ok(Err(_)) => return None,
             Err(_) => drop(parts.try_send(BodyPart::Raw(Bytes::from_static(&[0])))),
         }
     };
     // The peer detects a failure by the missing hash.
-    let _ = send_file(core.reader(), file.name(), &parts).await;
+    send_file(core.reader(), file.name(), &parts).await
 }
 
 async fn send_file(reader: Reader, file: &FileName, parts: &mpsc::Sender<BodyPart>) -> Option<()> {

@@ -4,6 +4,7 @@
 //! client has gone, and even if the member that received it has crashed.
 
 mod operations;
+mod peer_download;
 mod record;
 mod torn_line;
 mod writer;
@@ -19,6 +20,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
 pub(crate) use self::operations::{describe_authentication, describe_call};
+pub(crate) use self::peer_download::PeerDownload;
 pub(crate) use self::record::{Field, Origin, Record};
 use self::writer::RecordQueue;
 use crate::config::AuditLogConfig;
