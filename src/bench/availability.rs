@@ -5,6 +5,7 @@ mod cold_reads;
 mod failover;
 mod floods;
 mod lossy_link;
+pub mod matrix;
 mod memory;
 mod servers;
 mod traffic;
@@ -111,7 +112,7 @@ impl Scenario {
 pub struct AvailabilityResults {
     /// In Markdown.
     pub table: String,
-    /// Number of measurements that ended with an error. A missed goal is not one.
+    /// Number of measurements that ended with an error. A missed goal is one only in the matrix.
     pub failures: usize,
 }
 

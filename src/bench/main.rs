@@ -30,7 +30,9 @@ mod wire;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
+use availability::{AvailabilityResults, matrix};
 use error::BenchError;
 use norn_command::exit::{self, CommandError, CommandResult, bad_args, failed};
 use norn_command::flags::FlagKind::{Bool, Int, List, Text, Time};
@@ -41,6 +43,8 @@ use run::block_on;
 
 const LOAD: &str = "Workloads";
 const OTHER: &str = "Other commands";
+/// The default of `--duration` in the workload matrix. Its diagonal then takes three minutes.
+const MATRIX_DURATION: Duration = Duration::from_secs(3);
 
 const fn spec(
     group: &'static str,
@@ -114,6 +118,30 @@ static COMMANDS: &[CommandSpec] = &[
             flag("rounds", Int, "9", "times that the leader is killed"),
             flag("shrink", Int, "1", "divide the numbers of requests, watchers and keys by this"),
             flag("memory-cap-mb", Int, "3000", "kill a server whose resident memory exceeds this"),
+            flag(
+                "matrix",
+                Text,
+                "",
+                "run the workload matrix instead of the scenarios: \"diagonal\" or \"all\"",
+            ),
+            flag("workloads", List, "", "matrix: some of bulk, lists, watchers, streams, bursts"),
+            flag("libraries", List, "", "matrix: go or grpcio (default: both)"),
+            flag("links", List, "", "matrix: some of loopback, 80ms, 1.5MBps"),
+            flag("budgets", List, "", "matrix: default or 64MiB (default: both)"),
+            flag("compaction", List, "", "matrix: off or on (default: both)"),
+            flag("quiet-client", List, "", "matrix: off or on (default: both)"),
+            flag(
+                "go-client",
+                Text,
+                "target/etcd-tools/norn-golang",
+                "matrix: the binary of tests/golang",
+            ),
+            flag(
+                "python",
+                Text,
+                "target/clients/grpcio/bin/python",
+                "matrix: a Python interpreter that has grpcio",
+            ),
         ],
     ),
     spec(
@@ -406,6 +434,25 @@ async fn run_one_shot(
     })
 }
 
+fn run_matrix(
+    line: &CommandLine,
+    mut plan: availability::Plan,
+) -> CommandResult<AvailabilityResults> {
+    if plan.binaries.len() != 2 {
+        return bad_args("--matrix needs one --etcd");
+    }
+    if !line.is_set("duration") {
+        plan.duration = MATRIX_DURATION;
+    }
+    let selection =
+        matrix::Selection::parse(line.text("matrix"), |flag| non_empty_values(line, flag));
+    let programs = matrix::ClientPrograms {
+        go: line.text("go-client").into(),
+        python: line.text("python").into(),
+    };
+    Ok(matrix::run(&plan, &selection.or_else(bad_args)?, &programs))
+}
+
 fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options) -> CommandResult {
     let binaries = binaries(line)?;
     if binaries.len() < 2 && name == "compare" {
@@ -422,7 +469,10 @@ fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options
                 shrink: line.int("shrink").max(1) as usize,
                 memory_cap: (line.int("memory-cap-mb").max(1) as u64).saturating_mul(1_000_000),
             };
-            let results = availability::run(&plan).map_err(error_exit)?;
+            let results = match line.text("matrix") {
+                "" => availability::run(&plan).map_err(error_exit)?,
+                _ => run_matrix(line, plan)?,
+            };
             failures = results.failures;
             publish::availability_report(&results.table, args)
         }

@@ -16,7 +16,7 @@ fn repository_root() -> PathBuf {
 }
 
 /// Directory with a language's libraries, or `None` if they were not downloaded.
-fn libraries_dir(language: &str) -> Option<PathBuf> {
+pub fn libraries_dir(language: &str) -> Option<PathBuf> {
     let client_dir = repository_root().join("target/clients").join(language);
     if !client_dir.exists() {
         norn_tests::skip::skip(&format!("the {language} client is missing: run .ci/clients"));

@@ -19,7 +19,7 @@ use crate::process::{Launch, rss, status_field};
 use crate::requests::{DELETE_RANGE, RANGE, TXN, WATCH, encode_watch_create, op_put};
 use crate::wire::{DEFAULT_WINDOW, GrpcConnection};
 
-const BUDGET_FLAG: &str = "--memory-budget";
+pub const BUDGET_FLAG: &str = "--memory-budget";
 const BUDGET_MB: u64 = 256;
 const GOAL: &str = "grows by at most 384 MB; no election";
 const LARGE_VALUE_BYTES: usize = 700_000;
@@ -100,7 +100,7 @@ fn measure(target: &Target<'_>, case: Case, count: usize) -> Result<Cell> {
 
 /// The peak resident memory until `is_done`. `None` if it exceeded `cap`, and the server was killed
 /// to protect the machine.
-fn peak_memory(pid: u32, cap: u64, is_done: &AtomicBool) -> Option<u64> {
+pub fn peak_memory(pid: u32, cap: u64, is_done: &AtomicBool) -> Option<u64> {
     let high_water_mark = || status_field(pid, "VmHWM:").map_or(0, |kib| kib * 1024);
     let (earlier_mark, mut peak) = (high_water_mark(), 0);
     while !is_done.load(Ordering::Relaxed) {
