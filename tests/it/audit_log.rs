@@ -8,7 +8,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use norn_proto::v3lockpb::{LockRequest, UnlockRequest};
+use norn_tests::authority::TestCa;
 use norn_tests::client::with_token;
+use norn_tests::command::nornctl_path;
 use norn_tests::pb::compare::{CompareResult, TargetUnion};
 use norn_tests::pb::{DeleteRangeRequest, PutRequest};
 use norn_tests::req::{compare, del, del_prefix, op_del, op_put, op_txn, put, txn};
@@ -18,6 +20,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::auth::{authenticate, enable_auth};
+use crate::tls::{put_as_json, run_ctl, start_with_client_certificates};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -152,6 +155,25 @@ async fn users_denials_and_administration_are_recorded_without_secrets() {
     }
 }
 
+#[test]
+fn certificate_is_recorded_and_is_not_a_user() {
+    let audit = AuditFile::new();
+    let ca = TestCa::new(audit.dir.path(), "ca");
+    let server = start_with_client_certificates(&ca, audit.flag());
+    let own = ca.issue("operator");
+    let ctl = |args: &[&str]| run_ctl(nornctl_path(), &server, &ca.file, Some(&own), args);
+    ctl(&["put", "k", "v"]).ok();
+    ctl(&["user", "add", "alice:wonder"]).ok();
+    ctl(&["snapshot", "save", audit.dir.path().join("db").to_str().unwrap()]).ok();
+    assert!(!ctl(&["member", "remove", "dead"]).status.success());
+    for operation in ["Put", "UserAdd", "Snapshot", "MemberRemove"] {
+        audit.client_line(json!({ "operation": operation, "certificate": "operator" }));
+    }
+    put_as_json(&server, &ca, &ca.issue("script"));
+    audit.client_line(json!({ "key": "web", "certificate": "script" }));
+    assert!(!audit.text().contains(r#""user""#), "{}", audit.text());
+}
+
 fn start_cluster() -> ([AuditFile; 3], Cluster) {
     let audits = [(); 3].map(|()| AuditFile::new());
     let servers = audits.iter().zip(1..).map(|(audit, number)| {
@@ -161,6 +183,26 @@ fn start_cluster() -> ([AuditFile; 3], Cluster) {
     });
     let cluster = Cluster::bootstrap(servers.collect());
     (audits, cluster)
+}
+
+#[tokio::test]
+async fn downloads_from_the_peer_port_are_recorded() {
+    let (audits, mut cluster) = start_cluster();
+    cluster.leader().await;
+    let header = cluster.servers[1].client().status().await.unwrap().header.unwrap();
+    let (cluster_id, peer) =
+        (format!("{:x}", header.cluster_id), format!("{:x}", header.member_id));
+    audits[0].client_line(json!({ "operation": "PeerStream", "peer": peer }));
+    let address = cluster.servers[0].peer_address();
+    for (from, status) in [(&*peer, 200), ("dead", 412)] {
+        let headers = [("X-Etcd-Cluster-ID", &*cluster_id), ("X-Server-From", from)];
+        let response = http::exchange_with(&address, "GET", "/norn/snapshot", &headers, &[]);
+        assert_eq!(response.status, status);
+    }
+    for (from, result) in [(&*peer, "started"), (&*peer, "ok"), ("dead", "unknown member")] {
+        audits[0]
+            .client_line(json!({ "operation": "PeerSnapshot", "peer": from, "result": result }));
+    }
 }
 
 #[tokio::test]

@@ -8,7 +8,9 @@ use super::{Core, TurnOutputs};
 use crate::config::MemberConfig;
 use crate::formats::prometheus::MetricsPage;
 use crate::platform::runtime::disk::Reader;
-use crate::telemetry::audit::{self, AuditError, AuditLog, CloseOnDrop, Field, Record};
+use crate::telemetry::audit::{
+    self, AuditError, AuditLog, CloseOnDrop, Field, PeerDownload, Record,
+};
 use crate::telemetry::metrics::RequestInfo;
 
 pub(super) struct Auditing {
@@ -51,7 +53,7 @@ impl Core {
                     records.extend(info(token).and_then(|info| describe(node, info, "started")));
                 }
                 JournalEvent::Proposed { token, request_id } => {
-                    let origin = info(token).map(RequestInfo::origin);
+                    let origin = info(token).map(|info| info.origin().clone());
                     log.remember_origin(request_id, origin.unwrap_or_default());
                 }
                 JournalEvent::Applied(applied) => {
@@ -84,6 +86,13 @@ impl Core {
         }
     }
 
+    /// Records a request on the peer port that gives out keys and values.
+    pub(crate) fn audit_download(&self, download: &PeerDownload, result: &str, is_rejected: bool) {
+        if let Some(Auditing { log, .. }) = &*self.diagnostics.auditing.borrow() {
+            log.write(vec![Record { result: result.to_owned(), is_rejected, ..download.record() }]);
+        }
+    }
+
     pub(super) fn write_audit_metrics(&self, page: &mut MetricsPage) {
         if let Some(Auditing { log, .. }) = &*self.diagnostics.auditing.borrow() {
             page.counters(
@@ -101,7 +110,7 @@ fn describe(node: &Node<Reader>, info: &RequestInfo, result: impl ToString) -> O
     }
     let record = audit::describe_call(info.method(), info.body())?;
     let user = node.user_name(info.credentials()).unwrap_or_default().to_owned();
-    Some(Record { user, origin: info.origin(), result: result.to_string(), ..record })
+    Some(Record { user, origin: info.origin().clone(), result: result.to_string(), ..record })
 }
 
 /// A record for the entries that this member has skipped, because it has installed a snapshot.

@@ -4,6 +4,7 @@
 //! client has gone, and even if the member that received it has crashed.
 
 mod operations;
+mod peer_download;
 mod record;
 mod torn_line;
 mod writer;
@@ -19,6 +20,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
 pub(crate) use self::operations::{describe_authentication, describe_call};
+pub(crate) use self::peer_download::PeerDownload;
 pub(crate) use self::record::{Field, Origin, Record};
 use self::writer::RecordQueue;
 use crate::config::AuditLogConfig;
@@ -116,6 +118,7 @@ impl AuditLog {
     ) -> Option<Record> {
         let AppliedCommand { index, header, command, changes, result, revision, .. } = applied;
         let origin = self.origins.remove(&header.id);
+        let has_origin = origin.is_some();
         if matches!(command, Command::Txn(_)) && changes.is_empty() && result.is_ok() {
             return None;
         }
@@ -129,11 +132,11 @@ impl AuditLog {
         match command {
             // A leader revokes an expired lease as root, or as nobody while authentication is off.
             // Only that leader can tell this from a client's request.
-            Command::LeaseRevoke(_) if origin.is_none() && applied.is_awaited => {
+            Command::LeaseRevoke(_) if !has_origin && applied.is_awaited => {
                 record.operation = "LeaseExpire";
                 record.user.clear();
             }
-            Command::LeaseRevoke(_) if origin.is_none() && matches!(&*record.user, "" | "root") => {
+            Command::LeaseRevoke(_) if !has_origin && matches!(&*record.user, "" | "root") => {
                 record.operation = "LeaseRevokeOrExpire";
                 record.user.clear();
             }

@@ -84,6 +84,7 @@ pub(super) async fn run_metered(
                     let hosted = HostedConnection::new(
                         id,
                         (wire.remote_address(), accounts.take(id)),
+                        wire.peer_common_name(),
                         connection,
                         began,
                         Rc::clone(&sender),
@@ -136,6 +137,7 @@ struct HostedConnection {
     unreported: RefCell<BTreeMap<u32, usize>>,
     is_recalled: Cell<bool>,
     remote: Option<SocketAddr>,
+    certificate: Option<Arc<str>>,
     account: Option<Arc<Account>>,
     reads: Option<Rc<LocalReads>>,
     /// Number of calls being served here. The connection only migrates when there are none.
@@ -145,6 +147,10 @@ struct HostedConnection {
 impl ReadResponder for HostedConnection {
     fn remote_address(&self) -> Option<SocketAddr> {
         self.remote
+    }
+
+    fn certificate(&self) -> Option<Arc<str>> {
+        self.certificate.clone()
     }
 
     fn id(&self) -> ConnectionId {
@@ -178,6 +184,7 @@ impl HostedConnection {
     fn new(
         id: ConnectionId,
         (remote, account): (Option<SocketAddr>, Option<Arc<Account>>),
+        certificate: Option<Arc<str>>,
         connection: Connection,
         began: Instant,
         sender: Rc<BatchSender<(ConnectionId, ConnectionEvent)>>,
@@ -196,6 +203,7 @@ impl HostedConnection {
             unreported: RefCell::default(),
             is_recalled: Cell::new(false),
             remote,
+            certificate,
             account,
         })
     }
