@@ -56,7 +56,7 @@ impl LineWriter {
     pub(super) fn start_thread(self: &Arc<LineWriter>) -> std::io::Result<()> {
         let queue = Arc::new(LineQueue::default());
         let (writer, lines, mut reported) = (Arc::clone(self), Arc::clone(&queue), 0);
-        std::thread::Builder::new().name("norn-log".to_owned()).spawn(move || {
+        std::thread::Builder::new().name("norn-output".to_owned()).spawn(move || {
             loop {
                 lines.write_next(|line, dropped| {
                     writer.report_dropped(dropped - std::mem::replace(&mut reported, dropped));
