@@ -61,6 +61,8 @@ jobs:
           path: sim/seeds.txt
       - run: fuzz/mutants
         if: ${{ !cancelled() }}
+      - run: .ci/run flight
+        if: ${{ !cancelled() }}
 
   fuzz:
     runs-on: ubuntu-latest

@@ -5,19 +5,24 @@
 //! Structured bodies decode their operations from the bytes with [`choices::FuzzInput`], so a
 //! corpus is plain files and no input is wasted.
 
+#[cfg(feature = "programs")]
 pub mod backup_object;
 pub mod bbolt;
 pub mod canary;
 pub mod choices;
+#[cfg(feature = "programs")]
 pub mod config;
 mod database;
+#[cfg(feature = "programs")]
 pub mod flags;
+#[cfg(feature = "programs")]
 pub mod gateway_json;
 pub mod grpc_convert;
 pub mod http2;
 pub mod memory;
 pub mod mvcc_ops;
 pub mod node_ops;
+#[cfg(feature = "programs")]
 pub mod peer_stream;
 pub mod raft_cluster;
 pub mod raft_log;
@@ -30,6 +35,7 @@ pub mod wal_replay;
 #[path = "../../src/node/tests/it/world.rs"]
 #[allow(dead_code, unreachable_pub)]
 mod world;
+#[cfg(feature = "programs")]
 pub mod x509;
 
 use norn_planted::Mutant;
@@ -113,6 +119,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 300,
         cases: 30,
     },
+    #[cfg(feature = "programs")]
     FuzzTarget {
         name: "peer_stream",
         body: peer_stream::body,
@@ -134,6 +141,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 400,
         cases: 2000,
     },
+    #[cfg(feature = "programs")]
     FuzzTarget {
         name: "flags",
         body: flags::body,
@@ -141,6 +149,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 80,
         cases: 2000,
     },
+    #[cfg(feature = "programs")]
     FuzzTarget {
         name: "gateway_json",
         body: gateway_json::body,
@@ -148,6 +157,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 120,
         cases: 2000,
     },
+    #[cfg(feature = "programs")]
     FuzzTarget {
         name: "config",
         body: config::body,
@@ -155,6 +165,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 120,
         cases: 1000,
     },
+    #[cfg(feature = "programs")]
     FuzzTarget {
         name: "x509",
         body: x509::body,
@@ -162,6 +173,7 @@ pub const TARGETS: &[FuzzTarget] = &[
         bytes_max: 40,
         cases: 1000,
     },
+    #[cfg(feature = "programs")]
     FuzzTarget {
         name: "backup_object",
         body: backup_object::body,
