@@ -42,6 +42,8 @@ pub(crate) struct Account {
     /// Not 0 while a task waits for memory.
     pub(super) waiting: AtomicUsize,
     queues: [Semaphore; USES.len()],
+    /// The part of its responses that is reserved for calls that have yet to run.
+    promised: AtomicUsize,
     /// Number of requests that have their memory, and wait for the client's data.
     pub(super) uploads: AtomicUsize,
     /// Number of its responses that a compaction waits for.
@@ -67,6 +69,7 @@ impl Account {
             released: Notify::new(),
             waiting: AtomicUsize::new(0),
             queues: queues(),
+            promised: AtomicUsize::new(0),
             uploads: AtomicUsize::new(0),
             blocked_compactions: AtomicUsize::new(0),
             stall: Mutex::default(),
@@ -82,9 +85,10 @@ impl Account {
         self.budget.report(action, what, self.remote);
     }
 
-    /// Whether the connection's responses are within its share, with this many more bytes.
+    /// Whether the connection's responses are within its share, with this many more bytes. Those
+    /// that are only promised do not count, or a call would wait for its own response.
     pub(crate) fn fits(&self, bytes: usize) -> bool {
-        let held = self.held.of(Use::Responses).saturating_add(bytes);
+        let held = self.held.of(Use::Responses).saturating_sub(self.promised.load(Relaxed)) + bytes;
         held <= SHARE_MIN.get() || held <= self.budget.share()
     }
 
@@ -120,6 +124,13 @@ impl Account {
     /// Waits until the connection may take this memory, and charges it.
     pub(crate) async fn reserve(self: Arc<Account>, what: Use, bytes: usize) -> Charge {
         self.turn(what).await.reserve(bytes).await
+    }
+
+    /// Like [`reserve`](Self::reserve), for the response of a call that has yet to run.
+    pub(crate) async fn promise_response(self: Arc<Account>, bytes: usize) -> PromisedResponse {
+        let charge = self.reserve(Use::Responses, bytes).await;
+        charge.account.promised.fetch_add(bytes, Relaxed);
+        PromisedResponse(charge)
     }
 
     /// Like [`reserve`](Self::reserve), for a sort. The permit must be held while it runs.
@@ -195,6 +206,14 @@ async fn wait_until(released: &Notify, is_done: impl Fn() -> bool) {
             () = released => {}
             () = time::sleep(RECHECK_INTERVAL) => {}
         }
+    }
+}
+
+pub(crate) struct PromisedResponse(Charge);
+
+impl Drop for PromisedResponse {
+    fn drop(&mut self) {
+        self.0.account.promised.fetch_sub(self.0.bytes, Relaxed);
     }
 }
 

@@ -32,7 +32,6 @@ use self::framing::MessageReader;
 use self::request_stream::MessageSource;
 pub use self::request_stream::RequestStream;
 use crate::admission::account::READ_BYTES;
-use crate::admission::budget::Use;
 use crate::client_api::auth::{Caller, ExpiringToken, credentials, passwords, stream_credentials};
 use crate::connections::compression::{Compression, FromHeaders as _};
 use crate::connections::grpc_deadline::Deadline;
@@ -343,9 +342,7 @@ async fn serve_message(
     };
     // The response is charged in its place as soon as it is returned.
     let _reserved = match response_bytes {
-        Some(bytes) => {
-            Some(Arc::clone(&request.client().account).reserve(Use::Responses, bytes).await)
-        }
+        Some(bytes) => Some(Arc::clone(&request.client().account).promise_response(bytes).await),
         None => None,
     };
     Ok(match route {

@@ -107,8 +107,7 @@ async fn no_rpc_takes_more_than_the_budget() {
             }
             call.next().await.map_or(0, |response| response.len())
         };
-        let sizes =
-            join_all((0..if largest.is_some() { CALLS } else { 1 }).map(call)).await;
+        let sizes = join_all((0..if largest.is_some() { CALLS } else { 1 }).map(call)).await;
         assert!(largest.is_none() || sizes.iter().all(|size| *size >= RESPONSE_BYTES), "{path}");
         println!("{path}");
         peak.assert_within_budget(0);

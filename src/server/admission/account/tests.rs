@@ -85,3 +85,11 @@ fn slice_keeps_its_whole_buffer_charged() {
         assert_eq!(accounts[0].held.sum(), MIB);
     });
 }
+
+#[test]
+fn call_does_not_wait_for_its_own_response() {
+    with_accounts(16 * MIB, 1, |accounts| {
+        let promised = Arc::clone(&accounts[0]).promise_response(20 * MIB).now_or_never();
+        assert!(promised.is_some() && accounts[0].fits(0));
+    });
+}
