@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The range of the keys that begin with `k`.
 const ALL: &str = r#"{"key":"aw==","range_end":"bA=="}"#;
 const WATCH: &str = r#"{"create_request":{"key":"aw==","range_end":"bA==","prev_kv":true}}"#;
-const REQUESTS: &str = "norn_memory_budget_used_bytes{use=\"requests\"}";
+const UPLOADS: &str = "norn_memory_budget_used_bytes{use=\"uploads\"}";
 const RESPONSES: &str = "norn_memory_budget_used_bytes{use=\"responses\"}";
 
 /// A member with the smallest budget, and with keys of this size.
@@ -154,16 +154,16 @@ async fn watchers_of_a_large_revision_hold_little_until_they_read() {
 async fn large_request_is_admitted_before_it_is_read() {
     let (server, _) = start(0, 0).await;
     let stream = begin_post(&server, "/v3/kv/put", 1_000_000, "{");
-    wait_for_metric(&server, REQUESTS, |bytes| bytes == 1e6);
+    wait_for_metric(&server, UPLOADS, |bytes| bytes == 1e6);
     drop(stream);
-    wait_for_metric(&server, REQUESTS, |bytes| bytes == 0.0);
+    wait_for_metric(&server, UPLOADS, |bytes| bytes == 0.0);
 
     let (mut socket, _) = WebSocket::open(&server.client_address(), "/v3/watch", &[]);
     socket.send_frame(1, format!("{}{WATCH}", " ".repeat(60_000)).as_bytes());
-    wait_for_metric(&server, REQUESTS, |bytes| bytes > 60_000.0);
+    wait_for_metric(&server, UPLOADS, |bytes| bytes > 60_000.0);
     socket.send_frame(0x80, b" ");
     assert!(matches!(socket.receive(), ServerMessage::Text(text) if text.contains("created")));
-    wait_for_metric(&server, REQUESTS, |bytes| bytes == 0.0);
+    wait_for_metric(&server, UPLOADS, |bytes| bytes == 0.0);
 }
 
 #[tokio::test]

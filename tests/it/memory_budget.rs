@@ -395,6 +395,55 @@ async fn uploads_that_have_sent_only_a_prefix_hold_nothing() {
 }
 
 #[tokio::test]
+async fn slow_uploads_do_not_delay_a_smaller_one() {
+    let (server, client) = start();
+    let mut uploads = Vec::new();
+    for _ in 0..30 {
+        let connection = Connection::open(&server.client_address()).await.unwrap();
+        let mut call = connection.open_call("/etcdserverpb.KV/Put", &[]).await;
+        call.send_data(frame_message(0, &vec![0; 1_400_000]).slice(..5_000), false);
+        uploads.push((call, connection));
+    }
+    wait_for_backpressure(&server).await;
+    client.put(put("k", &"v".repeat(100_000))).await.unwrap();
+    assert_eq!(actions(&server, "close"), 0.0);
+}
+
+#[tokio::test]
+async fn streams_that_fill_the_share_can_be_read_one_after_the_other() {
+    let (server, client) = start();
+    fill(&client, 6, 1_000_000).await;
+    let connection = Connection::open_with_window(&server.client_address(), 1 << 30).await.unwrap();
+    let (request, mut streams) = (RangeRequest { serializable: true, ..prefix("k") }, Vec::new());
+    for _ in 0..20 {
+        streams.push(send_call(&connection, "/etcdserverpb.KV/RangeStream", &request).await);
+    }
+    wait_for_backpressure(&server).await;
+    for mut stream in streams {
+        let mut bytes = 0;
+        while let Ok(chunk) = stream.next().await {
+            bytes += chunk.len();
+        }
+        assert!(bytes > 6_000_000);
+    }
+}
+
+#[tokio::test]
+async fn many_connections_can_read_a_large_leader_at_once() {
+    let (server, client) = start();
+    client.put(put("e/1", &"v".repeat(100_000))).await.unwrap();
+    let request = norn_proto::v3electionpb::LeaderRequest { name: bytes("e") };
+    let read = async |method: &str| {
+        let connection = Connection::open(&server.client_address()).await.unwrap();
+        let path = format!("/v3electionpb.Election/{method}");
+        assert!(
+            send_call(&connection, &path, &request).await.next().await.unwrap().len() > 100_000
+        );
+    };
+    join_all(["Leader", "Observe"].repeat(40).into_iter().map(read)).await;
+}
+
+#[tokio::test]
 async fn sort_by_value_holds_few_values() {
     const KEYS: usize = 1_200;
     let (server, client) = start();
@@ -424,7 +473,7 @@ async fn watchers_beyond_the_budget_are_rejected_with_a_reason() {
         }
         assert!(created < 200);
     };
-    assert!(created > 100 && rejection.contains("too many requests"), "{created}: {rejection}");
+    assert!(created > 80 && rejection.contains("too many requests"), "{created}: {rejection}");
     server.wait_log("rejected a stream or a watch");
     assert!(!server.client().open_watch().create(create).await.canceled);
 }

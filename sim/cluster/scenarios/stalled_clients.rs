@@ -23,11 +23,11 @@ use crate::cluster::command_line::{
 use crate::cluster::state::State;
 use crate::rng::Rng;
 
-/// Size that a stalled upload announces. The budget admits two at most.
+/// Size that a stalled upload announces. The budget admits eleven at most.
 const UPLOAD_BYTES: usize = 1_400_000;
 /// What an upload sends at once, which makes the member reserve its memory.
 const SENT_BYTES: usize = 2_000;
-const STALLED_UPLOADS: usize = 5;
+const STALLED_UPLOADS: usize = 24;
 /// A stalled connection is closed after ten checks, one per second. A member's clock may drift,
 /// and each migration to another thread delays a check.
 const EVICTION_TIME: Range<Duration> = Duration::from_secs(8)..Duration::from_secs(16);
@@ -72,7 +72,6 @@ async fn begin_upload(
         let _ = response.await;
         Duration::from_micros(State::now_us() - start_us)
     });
-    sleep(DELIVERY_TIME).await;
     Ok((upload, kept))
 }
 
@@ -80,7 +79,11 @@ async fn stall_uploads(member: usize) -> Result<(), String> {
     let begin =
         async |bytes| begin_upload(member, bytes).await.map_err(|error| format!("{error:?}"));
     let (mut slow, mut stalled) = (begin(SLOW_UPLOAD_BYTES).await?.0, Vec::new());
-    for _ in 0..STALLED_UPLOADS {
+    for count in 0..STALLED_UPLOADS {
+        // The slow upload and the first stalled one must not wait.
+        if count < 2 {
+            sleep(DELIVERY_TIME).await;
+        }
         stalled.push(begin(UPLOAD_BYTES).await?);
     }
     let held = Metrics::scrape(member).await?.budget_used("");
@@ -106,7 +109,7 @@ async fn stall_uploads(member: usize) -> Result<(), String> {
     }
     slow.send_reset(h2::Reason::CANCEL);
     sleep(DELIVERY_TIME).await;
-    match Metrics::scrape(member).await?.budget_used("requests") {
+    match Metrics::scrape(member).await?.budget_used("uploads") {
         ..UPLOAD_BYTES => Ok(()),
         held => Err(format!("it counts {held} bytes for cancelled uploads")),
     }

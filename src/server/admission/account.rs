@@ -16,16 +16,13 @@ use norn_knobs::Knob;
 
 use super::budget::{Action, MemoryBudget, SHARE_MIN, Totals, USES, Use, queues};
 use super::stall::StallDetector;
-use crate::platform::runtime::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+use crate::platform::runtime::sync::{Notify, Semaphore, SemaphorePermit};
 use crate::platform::runtime::{self, time};
 
 /// What is reserved for one read of the store: the largest value of the default configuration.
 pub(crate) const READ_BYTES: Knob<usize> = Knob::new(2 << 20, 100..=2_000);
 /// The reserve of each use is this fraction of the budget.
 const RESERVE_DIVISOR: usize = 6;
-/// A sort counts for at most this fraction, or it could slow every client down for as long as its
-/// response is read. Larger ones run one at a time.
-const SORT_DIVISOR: usize = 8;
 /// Size from which a buffer is charged by itself, which costs an allocation. The estimate for a
 /// stream covers smaller ones.
 const CHARGED_BYTES_MIN: Knob<usize> = Knob::new(1 << 10, 1..=64);
@@ -42,6 +39,7 @@ pub(crate) struct Account {
     /// Not 0 while a task waits for memory.
     pub(super) waiting: AtomicUsize,
     queues: [Semaphore; USES.len()],
+    next_chunk_queue: Semaphore,
     /// The part of its responses that is reserved for calls that have yet to run.
     promised: AtomicUsize,
     /// Number of requests that have their memory, and wait for the client's data.
@@ -69,6 +67,7 @@ impl Account {
             released: Notify::new(),
             waiting: AtomicUsize::new(0),
             queues: queues(),
+            next_chunk_queue: Semaphore::new(1),
             promised: AtomicUsize::new(0),
             uploads: AtomicUsize::new(0),
             blocked_compactions: AtomicUsize::new(0),
@@ -105,10 +104,11 @@ impl Account {
     }
 
     /// Whether the connection may create a watcher. Watchers do not end by themselves, so a client
-    /// cannot wait for their memory, and only other watchers count.
+    /// cannot wait for their memory, and only other watchers count. All of them get half of the
+    /// budget at most.
     pub(crate) fn admits_watcher(&self) -> bool {
         let (held, used) = (self.held.of(Use::Watchers), self.budget.used.of(Use::Watchers));
-        let admits = held < SHARE_MIN.production() || held + used < self.budget.limit;
+        let admits = held < SHARE_MIN.production() || held + 2 * used < self.budget.limit;
         if !admits {
             self.report(Action::Reject, Use::Watchers);
         }
@@ -133,22 +133,22 @@ impl Account {
         PromisedResponse(charge)
     }
 
-    /// Like [`reserve`](Self::reserve), for a sort. The permit must be held while it runs.
-    pub(crate) async fn reserve_sort(
-        self: Arc<Account>,
-        bytes: usize,
-    ) -> (Charge, Option<OwnedSemaphorePermit>) {
-        let (budget, mut permit) = (&self.budget, None);
-        let bytes_max = budget.limit / SORT_DIVISOR;
-        if bytes > bytes_max {
-            if budget.large_sort.available_permits() == 0 {
-                self.report(Action::Wait, Use::Sorts);
-            }
-            // The queue of this use is left to smaller sorts, and nothing waits in that of streams.
-            let _queued = Counted::new(&budget.queued.0[Use::Streams as usize]);
-            permit = Arc::clone(&budget.large_sort).acquire_owned().await.ok();
+    /// Reserves the memory for another chunk of a response that has begun. Its client may be reading
+    /// only this one, so it must not wait for the chunks of others that fill the share.
+    pub(crate) async fn reserve_next_chunk(self: &Arc<Account>) -> (SemaphorePermit<'_>, Charge) {
+        let (budget, bytes) = (&self.budget, READ_BYTES.get());
+        let turn = self.next_chunk_queue.acquire().await.expect("it is never closed");
+        let may_take = || {
+            let held = self.held.of(Use::Streaming);
+            budget.free() > (2 * (held + bytes)).min(budget.limit / 4)
+                || budget.used.of(Use::Streaming) < budget.limit / RESERVE_DIVISOR * 2
+        };
+        if !may_take() {
+            self.report(Action::Wait, Use::Streaming);
+            let _waiting = Counted::new(&self.waiting);
+            wait_until(&self.released, may_take).await;
         }
-        (self.reserve(Use::Sorts, bytes.min(bytes_max)).await, permit)
+        (turn, self.charge(Use::Streaming, bytes))
     }
 
     /// Charges memory without waiting, because it is already allocated.
@@ -178,7 +178,8 @@ impl Turn<'_> {
             total <= budget.share().min(budget.free() / 2)
                 || (is_light() && budget.used.of(what) < budget.limit / RESERVE_DIVISOR)
         };
-        if budget.queued.of(what) == 0 && may_take() {
+        let is_small = account.held.of(what).saturating_add(bytes) <= SHARE_MIN.get();
+        if is_small || (budget.queued.of(what) == 0 && may_take()) {
             return account.charge(what, bytes);
         }
         account.report(Action::Wait, what);
@@ -257,6 +258,12 @@ impl Charge {
         if bytes < before && budget.queued.sum() > 0 {
             budget.released.notify_waiters();
         }
+    }
+
+    /// Moves all bytes to a new charge.
+    pub(super) fn split_off(&mut self) -> Charge {
+        let bytes = std::mem::take(&mut self.bytes);
+        Charge { account: Arc::clone(&self.account), what: self.what, bytes }
     }
 
     /// Makes the charge last as long as any slice of the buffer.

@@ -27,7 +27,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) enum Use {
     /// Open streams, with their headers and receive buffers.
     Streams,
-    /// Request messages until their calls complete.
+    /// Request messages that are arriving, for as long as their clients take.
+    Uploads,
+    /// Complete request messages until their calls complete.
     Requests,
     /// Whole responses until they are sent.
     Responses,
@@ -39,8 +41,8 @@ pub(crate) enum Use {
     Events,
 }
 
-pub(super) const USES: [&str; 7] =
-    ["streams", "requests", "responses", "streaming", "sorts", "watchers", "events"];
+pub(super) const USES: [&str; 8] =
+    ["streams", "uploads", "requests", "responses", "streaming", "sorts", "watchers", "events"];
 
 /// What the budget does to a connection, from the mildest to the harshest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +91,6 @@ pub(crate) struct MemoryBudget {
     pub(super) queues: [Semaphore; USES.len()],
     pub(super) queued: Totals,
     pub(super) released: Notify,
-    pub(super) large_sort: Arc<Semaphore>,
     pub(super) log: Option<Log>,
     actions: [(AtomicU64, Mutex<Option<Instant>>); ACTIONS.len()],
 }
@@ -103,7 +104,6 @@ impl MemoryBudget {
             queues: queues(),
             queued: Totals::default(),
             released: Notify::new(),
-            large_sort: Arc::new(Semaphore::new(1)),
             log,
             actions: Default::default(),
         })
@@ -129,9 +129,13 @@ impl MemoryBudget {
         self.used.of(Use::Streaming) + self.used.of(Use::Events) > self.limit / 16
     }
 
+    pub(super) fn count(&self, action: Action) {
+        self.actions[action as usize].0.fetch_add(1, Relaxed);
+    }
+
     pub(super) fn report(&self, action: Action, what: Use, remote: Option<SocketAddr>) {
-        let (count, logged_at) = &self.actions[action as usize];
-        count.fetch_add(1, Relaxed);
+        let (_, logged_at) = &self.actions[action as usize];
+        self.count(action);
         let Some(log) = &self.log else { return };
         let mut logged_at = logged_at.lock().unwrap_or_else(PoisonError::into_inner);
         if action != Action::Close && logged_at.is_some_and(|at| at.elapsed() < LOG_INTERVAL) {

@@ -16,8 +16,8 @@ const GRANULARITY: Knob<usize> = Knob::new(32 << 10, 16..=500);
 const INITIAL_WINDOW: u32 = 256 << 10;
 /// Memory of a stream that waits for its turn, with its throttled window.
 const STREAM_BYTES: usize = 8 << 10;
-/// Streams that a connection may always open, as RFC 9113 recommends.
-const STREAMS_MIN: u32 = 100;
+/// Streams that a connection may always open, so that its watches do not block its calls.
+const STREAMS_MIN: u32 = 1_000;
 /// From this number no limit is announced, as with etcd.
 const STREAMS_UNLIMITED_FROM: u32 = 60_000;
 
@@ -79,7 +79,8 @@ impl Meter {
         self.unsent.resize(usage.unsent / GRANULARITY.get() * GRANULARITY.get());
         let account = &self.streams.account;
         let (before, share) = (connection.backpressure(), account.budget.share());
-        let inbound = account.held.of(Use::Streams) + account.held.of(Use::Requests);
+        let inbound = [Use::Streams, Use::Uploads, Use::Requests].map(|what| account.held.of(what));
+        let inbound: usize = inbound.into_iter().sum();
         // The threshold for ending a throttle is lower, so that it is stable.
         let level = match inbound > if before == Backpressure::Off { share } else { share / 3 * 2 }
         {

@@ -37,7 +37,7 @@ impl StallDetector {
         }
         if account.held.sum() >= SHARE_MIN.get() && account.budget.is_exhausted() {
             let is_upload = account.uploads.load(Relaxed) > 0;
-            account.report(Action::Close, if is_upload { Use::Requests } else { Use::Responses });
+            account.report(Action::Close, if is_upload { Use::Uploads } else { Use::Responses });
             return true;
         }
         let blocks_compaction = account.blocked_compactions.load(Relaxed) > 0;
@@ -53,6 +53,7 @@ impl Account {
     pub(crate) fn evict(&self, reason: &'static str) {
         if let (false, Some(log)) = (self.is_evicted.swap(true, Relaxed), &self.budget.log) {
             let remote = self.remote.map(|remote| remote.to_string()).unwrap_or_default();
+            self.budget.count(Action::Close);
             log.warn(reason, &[("remote", (&remote).into())]);
         }
     }

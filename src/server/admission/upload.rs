@@ -1,5 +1,7 @@
-//! Admission of large request messages, for gRPC, JSON and WebSocket: their memory is reserved
+//! Admission of large request messages, for gRPC, JSON and WebSocket: their buffer is reserved
 //! before their data is read. Flow control holds back the clients of those that wait.
+//!
+//! The memory for serving a message is reserved when it is complete, so a slow client holds none.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,7 +18,7 @@ use crate::platform::runtime::time;
 
 /// Copies of a large write that exist at once: the request, its log entry, and the WAL or store
 /// record.
-pub(crate) const COPIES: usize = 3;
+const COPIES: usize = 3;
 /// Size from which a message counts as large.
 pub(crate) const LARGE_BYTES: Knob<usize> = Knob::new(16 << 10, 16..=200);
 
@@ -32,6 +34,9 @@ pub(crate) enum Upload {
     Unreserved,
     Waiting(LocalFuture<Charge>),
     Reserved(Box<Reservation>),
+    /// It is complete, and waits for the memory to be served. Until then it keeps its buffer's.
+    Complete(LocalFuture<Charge>),
+    Admitted(Charge),
 }
 
 impl std::fmt::Debug for Upload {
@@ -54,7 +59,7 @@ impl Drop for Reservation {
 }
 
 impl Upload {
-    /// Resolves when the message has this much memory. Returns whether it has only just got it.
+    /// Resolves when the message's buffer has this much memory. Returns whether it has only just got it.
     pub(crate) fn poll_reserve(
         &mut self,
         account: &Arc<Account>,
@@ -62,7 +67,7 @@ impl Upload {
         cx: &mut Context<'_>,
     ) -> Poll<bool> {
         if let Upload::Unreserved = self {
-            *self = Upload::Waiting(Box::pin(Arc::clone(account).reserve(Use::Requests, bytes)));
+            *self = Upload::Waiting(Box::pin(Arc::clone(account).reserve(Use::Uploads, bytes)));
         }
         let Upload::Waiting(reserving) = self else { return Poll::Ready(false) };
         let charge = ready!(reserving.as_mut().poll(cx));
@@ -70,6 +75,41 @@ impl Upload {
         let stall = StallDetector::default();
         *self = Upload::Reserved(Box::new(Reservation { charge, stall, next_check: None }));
         Poll::Ready(true)
+    }
+
+    /// Resolves when a complete message of up to `len` bytes may be served.
+    pub(crate) fn poll_admit(
+        &mut self,
+        account: &Arc<Account>,
+        len: usize,
+        cx: &mut Context<'_>,
+    ) -> Poll<()> {
+        let buffer = match self {
+            Upload::Unreserved if len <= LARGE_BYTES.get() => return Poll::Ready(()),
+            Upload::Complete(_) | Upload::Admitted(_) => None,
+            Upload::Reserved(reservation) => Some(reservation.charge.split_off()),
+            _ => Some(account.charge(Use::Uploads, 0)),
+        };
+        if let Some(buffer) = buffer {
+            let reserving = Arc::clone(account).reserve(Use::Requests, request_bytes(len));
+            *self = Upload::Complete(Box::pin(async move {
+                let _buffer = buffer;
+                reserving.await
+            }));
+        }
+        if let Upload::Complete(reserving) = self {
+            *self = Upload::Admitted(ready!(reserving.as_mut().poll(cx)));
+        }
+        Poll::Ready(())
+    }
+
+    /// Charges an admitted message until it is dropped, and prepares for the next one.
+    pub(crate) fn finish(&mut self, account: &Arc<Account>, message: Bytes) -> Bytes {
+        let Upload::Admitted(mut charge) = std::mem::take(self) else {
+            return account.charge_buffer(Use::Requests, message);
+        };
+        charge.resize(request_bytes(message.len()));
+        hold_with(message, charge)
     }
 
     /// Records that data has arrived. Only [`poll_evicted`](Self::poll_evicted) needs that.
@@ -95,10 +135,6 @@ impl Upload {
     }
 }
 
-/// Charges a complete message until it is dropped.
-pub(crate) fn charge_request(account: &Arc<Account>, message: Bytes) -> Bytes {
-    match message.len() {
-        len if len <= LARGE_BYTES.get() => account.charge_buffer(Use::Requests, message),
-        len => hold_with(message, account.charge(Use::Requests, COPIES * len)),
-    }
+fn request_bytes(len: usize) -> usize {
+    if len > LARGE_BYTES.get() { COPIES * len } else { len }
 }

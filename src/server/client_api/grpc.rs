@@ -31,11 +31,10 @@ use self::counted::{CancelOnDrop, MeteredStream};
 use self::framing::MessageReader;
 use self::request_stream::MessageSource;
 pub use self::request_stream::RequestStream;
-use crate::admission::account::READ_BYTES;
 use crate::client_api::auth::{Caller, ExpiringToken, credentials, passwords, stream_credentials};
 use crate::connections::compression::{Compression, FromHeaders as _};
 use crate::connections::grpc_deadline::Deadline;
-use crate::connections::grpc_methods::{ROUTES, Recipe, Route};
+use crate::connections::grpc_methods::{ROUTES, Route};
 use crate::connections::http2_stream::{self, Responder, refuse_stream_after_goaway, send_status};
 use crate::connections::metadata::Metadata;
 use crate::connections::reply::{Body, Status};
@@ -337,7 +336,6 @@ async fn serve_message(
     let response_bytes = match route {
         Route::Unary(method) => caller.response_reservation(method, &message),
         Route::TimeToLive => caller.response_reservation(Method::LeaseTimeToLive, &message),
-        Route::Recipe(Recipe::Leader) => Some(READ_BYTES.get()),
         _ => None,
     };
     // The response is charged in its place as soon as it is returned.

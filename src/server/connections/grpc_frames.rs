@@ -9,7 +9,6 @@ pub use norn_grpc::call::message::check_len;
 use norn_knobs::Knob;
 use norn_node::Code;
 
-use crate::admission::upload::COPIES;
 use crate::connections::compression::Compression;
 use crate::connections::http2_stream::{RequestBody, RequestCancelled};
 use crate::connections::reply::Status;
@@ -54,19 +53,16 @@ impl MessageReader {
         }
     }
 
-    /// The memory that the next message needs before more of it is read or decompressed, and the
-    /// number of its bytes that have not arrived.
+    /// The length for which the next message needs memory before it is read or decompressed, and
+    /// the number of its bytes that have not arrived.
     fn reservation(&self) -> Option<(usize, usize)> {
         let (buffered, bytes_max) = (self.0.buffered(), self.0.bytes_max());
         let len = self.0.next_len().filter(|len| *len <= bytes_max)?;
         let missing = (PREFIX_BYTES + len).saturating_sub(buffered.len());
-        let bytes = match (buffered[0], missing) {
-            (_, 1..) if buffered.len() < UNRESERVED_BYTES.get() => return None,
-            (0, 0) => return None,
-            (0, _) => len,
-            _ if len <= UNRESERVED_GZIP_BYTES => return None,
-            _ => bytes_max.min(len * GZIP_RATIO_MAX),
-        };
-        Some((COPIES * bytes, missing))
+        match missing {
+            1.. => (buffered.len() >= UNRESERVED_BYTES.get()).then_some((len, missing)),
+            0 if buffered[0] == 0 || len <= UNRESERVED_GZIP_BYTES => Some((len, 0)),
+            0 => Some((bytes_max.min(len * GZIP_RATIO_MAX), 0)),
+        }
     }
 }

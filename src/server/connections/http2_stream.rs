@@ -19,7 +19,7 @@ use norn_knobs::Knob;
 
 use super::http2_link::ConnectionHandle;
 use crate::admission::fair_queue::Client;
-use crate::admission::upload::{Upload, charge_request};
+use crate::admission::upload::Upload;
 use crate::connections::reply::{Body, JSON, Status};
 use crate::platform::runtime::{task, time};
 
@@ -98,30 +98,33 @@ impl RequestBody {
         self.link.client()
     }
 
-    /// Resolves when a message has this much memory, or the stream is closed. Returns whether it has
-    /// only just got it. The client may then send the `missing` bytes.
+    /// Resolves when more of a message of up to `len` bytes may be read, or served if none of it is
+    /// `missing`. Returns whether its buffer has only just been reserved.
     pub(super) fn poll_reserve(
         &mut self,
-        bytes: usize,
+        len: usize,
         missing: usize,
         cx: &mut Context<'_>,
     ) -> Poll<Result<bool, RequestCancelled>> {
         let Some(client) = self.link.client() else { return Poll::Ready(Ok(false)) };
-        let Poll::Ready(is_new) = self.upload.poll_reserve(&client.account, bytes, cx) else {
+        let reserved = match missing {
+            0 => self.upload.poll_admit(&client.account, len, cx).map(|()| false),
+            _ => self.upload.poll_reserve(&client.account, len, cx),
+        };
+        let Poll::Ready(is_new) = reserved else {
             let closed = self.link.poll_closed_as_reader(self.stream, cx.waker());
             return closed.map(|()| Err(RequestCancelled));
         };
-        if is_new && missing > 0 {
+        if is_new {
             self.link.release_ahead(self.stream, missing);
         }
         Poll::Ready(Ok(is_new))
     }
 
-    /// Charges a complete message in place of its reservation.
+    /// Charges a complete message to the connection until it is dropped.
     pub(super) fn charge_message(&mut self, message: Bytes) -> Bytes {
-        let _reservation = std::mem::take(&mut self.upload);
         match self.link.client() {
-            Some(client) => charge_request(&client.account, message),
+            Some(client) => self.upload.finish(&client.account, message),
             None => message,
         }
     }

@@ -104,7 +104,7 @@ async fn read(core: &Rc<Core>, mut unread: UnreadResponse) {
         if response.is_none()
             && let bytes @ 1.. = core.with_node(|node| range.sort_bytes(node))
         {
-            _sort_memory = Some(Arc::clone(&client.account).reserve_sort(bytes).await);
+            _sort_memory = Some(Arc::clone(&client.account).reserve(Use::Sorts, bytes).await);
         }
         response
     };

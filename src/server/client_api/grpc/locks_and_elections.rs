@@ -6,6 +6,7 @@ mod internal_watcher;
 pub(super) mod observer;
 
 use std::fmt::Write as _;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ const LEASE_TTL: i64 = 60;
 const STALL_RETRY: Duration = Duration::from_millis(100);
 
 pub async fn run(caller: &Caller, recipe: Recipe, message: Bytes) -> Result<Bytes, Status> {
-    let inner = RecipeClient(caller);
+    let inner = RecipeClient(caller, caller.current_origin().address);
     Ok(match recipe {
         Recipe::Lock => inner.lock(decode(message)?).await?.encode_to_vec(),
         Recipe::Unlock => inner.unlock(decode(message)?).await?.encode_to_vec(),
@@ -51,8 +52,8 @@ fn unknown_status(error: impl std::fmt::Display) -> Status {
     Status::new(Code::Unknown, error.to_string())
 }
 
-/// An in-process client that runs the recipes.
-struct RecipeClient<'a>(&'a Caller);
+/// An in-process client that runs the recipes. Its reads take the memory of this connection.
+struct RecipeClient<'a>(&'a Caller, Option<SocketAddr>);
 
 /// A client's key in the queue of a lock or election.
 struct QueueEntry {
@@ -240,7 +241,8 @@ impl RecipeClient<'_> {
         // A client that has waited through a stall of this member's disk must not fail at its end.
         let request = Bytes::from(request.encode_to_vec());
         loop {
-            match self.0.call(Method::Range, request.clone()).await {
+            match self.0.call_from(self.1, self.0.by.clone(), Method::Range, request.clone()).await
+            {
                 Err(Error::TimeoutWaitAppliedIndex) if !self.0.closes_channels() => {
                     time::sleep(STALL_RETRY).await;
                 }

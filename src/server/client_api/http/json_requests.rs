@@ -15,7 +15,7 @@ use prost_reflect::MessageDescriptor;
 use crate::admission::account::Charge;
 use crate::admission::budget::Use;
 use crate::admission::fair_queue::Client;
-use crate::admission::upload::{self, LARGE_BYTES, Upload, charge_request};
+use crate::admission::upload::{self, LARGE_BYTES, Upload};
 use crate::client_api::grpc::framing::{check_len, message_bytes_max};
 use crate::connections::reply::Status;
 use crate::connections::traffic::RemoteAddress;
@@ -86,7 +86,6 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
     pub(super) async fn forward_stream(mut self, to: mpsc::Sender<Bytes>) {
         while let Ok(Some(request)) = self.next_request().await {
             if self.values.buffered_len() <= LARGE_BYTES.get() {
-                self.upload = Upload::default();
                 self.admitted.iter_mut().for_each(|charge| charge.resize(0));
             }
             if to.send(request).await.is_err() {
@@ -99,7 +98,9 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
         let mut data = Bytes::new();
         loop {
             if let Some(request) = self.parse(data).await? {
-                return Ok(Some(charge_request(&self.client.account, request)));
+                let account = &self.client.account;
+                poll_fn(|cx| self.upload.poll_admit(account, request.len(), cx)).await;
+                return Ok(Some(self.upload.finish(account, request)));
             }
             if self.has_ended {
                 return Ok(None);

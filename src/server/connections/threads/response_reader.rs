@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use norn_knobs::Knob;
 use norn_node::Node;
 
 use super::shared_node::SharedNode;
@@ -18,6 +19,8 @@ use crate::platform::runtime::{self, task, time};
 
 /// Number of unsent chunks of a response: the next is read while one is sent.
 const UNSENT_CHUNKS_MAX: usize = 2;
+/// What a response holds from its first chunk on. That limits how many can read beyond the share.
+const BEGUN_BYTES: Knob<usize> = Knob::new(128 << 10, 20..=200);
 /// Number of retries at the end of the next turn, before the backoff begins. On an idle member that
 /// is the turn that the completed prefetch causes.
 const PROMPT_RETRIES: u32 = 3;
@@ -83,12 +86,21 @@ pub(crate) struct ResponseReader {
     would_block: bool,
     /// The memory of the chunk that is being read.
     reserved: Option<Charge>,
+    begun: Option<Charge>,
 }
 
 impl ResponseReader {
     pub(crate) fn new(node: Arc<SharedNode>, account: Arc<Account>) -> ResponseReader {
         let (unsent, backoff) = Default::default();
-        ResponseReader { unsent, node, account, backoff, would_block: false, reserved: None }
+        ResponseReader {
+            unsent,
+            node,
+            account,
+            backoff,
+            would_block: false,
+            reserved: None,
+            begun: None,
+        }
     }
 
     /// Whether the client has read enough for the next chunk. If a compaction waits for it, it
@@ -113,19 +125,27 @@ impl ResponseReader {
         } else {
             self.backoff = PrefetchBackoff::default();
         }
-        let mut _turn = None;
+        let mut _turns = (None, None);
         if self.reserved.is_none() {
             while !self.may_read() {
                 let _ = time::timeout(CHECK_INTERVAL, self.unsent.sent.notified()).await;
             }
-            let turn = _turn.insert(self.account.turn(Use::Streaming).await);
-            self.reserved = Some(turn.reserve(READ_BYTES.get()).await);
+            self.reserved = Some(if self.begun.is_some() {
+                let (turn, charge) = self.account.reserve_next_chunk().await;
+                _turns.0 = Some(turn);
+                charge
+            } else {
+                let turn = _turns.1.insert(self.account.turn(Use::Streaming).await);
+                turn.reserve(READ_BYTES.get()).await
+            });
         }
         task::yield_now().await;
         let result;
         (result, self.would_block) = self.node.read_between_turns(step).await;
         match (result, self.reserved.take()) {
             (Step::Chunk(chunk), Some(mut charge)) => {
+                self.begun
+                    .get_or_insert_with(|| self.account.charge(Use::Streaming, BEGUN_BYTES.get()));
                 charge.resize(chunk.len());
                 self.unsent.count.fetch_add(1, Relaxed);
                 Step::Chunk(hold_with(
