@@ -34,7 +34,11 @@ pub async fn check_before_serving(core: &Rc<Core>) -> Result<(), InitialCheckErr
     let id = hex(core.transport.id());
     let fields = [("local-member-id", Value::Text(&id))];
     core.log.info("starting initial corruption check", &fields);
-    let own = data_hash::local_hash(core, 0).await?;
+    let own = match data_hash::local_hash(core, 0).await {
+        // The node has found damage and stopped. The restart repairs it, and checks again.
+        Err(_) if core.with_node(|node| node.has_failed()) => return Ok(()),
+        own => own?,
+    };
     let mut differing = 0;
     for (peer, urls) in data_hash::other_members(core) {
         let peer = hex(peer);
