@@ -343,12 +343,15 @@ async fn stream_limit_grows_until_memory_is_short_and_then_says_so() {
     let connection = Connection::open(&server.client_address()).await.unwrap();
     let mut watches = Vec::new();
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(watch("k"))) };
+    let open_one = async || {
+        let mut call = connection.open_call("/etcdserverpb.Watch/Watch", &[]).await;
+        call.send(&create, false);
+        call.next().await.unwrap();
+        call
+    };
     let open = async {
         loop {
-            let mut call = connection.open_call("/etcdserverpb.Watch/Watch", &[]).await;
-            call.send(&create, false);
-            call.next().await.unwrap();
-            watches.push(call);
+            watches.extend(join_all((0..250).map(|_| open_one())).await);
         }
     };
     let is_limited = async || (actions(&server, "limit_streams") > 0.0).then_some(());
