@@ -68,6 +68,8 @@ pub struct CommandLine {
     /// The number of `args` before `--`, if there is one.
     pub dash_at: Option<usize>,
     values: BTreeMap<&'static str, String>,
+    /// Every value of every flag, in order.
+    occurrences: Vec<(&'static str, String)>,
     defaults: BTreeMap<&'static str, &'static str>,
 }
 
@@ -124,6 +126,12 @@ impl CommandLine {
         self.text(name).split(',').map(|s| s.trim().to_owned()).collect()
     }
 
+    /// Each value of a repeated flag. They may contain commas, and are still escaped.
+    pub fn occurrences(&self, name: &str) -> Vec<&str> {
+        let matching = self.occurrences.iter().filter(|(flag, _)| *flag == name);
+        matching.map(|(_, value)| value.as_str()).collect()
+    }
+
     /// Unescapes the flag values and checks that they are UTF-8. Does the same for the arguments
     /// unless `takes_bytes` is set.
     ///
@@ -164,6 +172,7 @@ impl CommandLine {
             FlagKind::Int | FlagKind::Time | FlagKind::Text | FlagKind::List => {}
         }
         let name = flag.name;
+        self.occurrences.push((name, value.to_owned()));
         match self.values.get_mut(name) {
             Some(old) if flag.kind == FlagKind::List => {
                 old.push(',');
@@ -527,6 +536,7 @@ fn empty_command_line() -> CommandLine {
         args: Vec::new(),
         dash_at: None,
         values: BTreeMap::new(),
+        occurrences: Vec::new(),
         defaults: BTreeMap::new(),
     }
 }
