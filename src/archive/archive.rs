@@ -1,24 +1,36 @@
 //! Typed access to the objects of an archive.
 
-use std::io;
+use std::cell::Cell;
+use std::io::{self, ErrorKind};
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 
 use crate::error::{Error, ObjectError};
-use crate::format::{self, Defect, Digest, Key, Manifest, NONCE_BYTES, Name, Segment, SnapshotId};
-use crate::ports::{Host, ObjectStore};
+use crate::format::{
+    self, Defect, Digest, Key, Manifest, NONCE_BYTES, Name, Pack, Segment, SnapshotId,
+};
+use crate::point::{Point, Timestamp};
+use crate::ports::{Host, Level, ObjectStore};
+use crate::sync::Backoff;
 
 /// Concurrent downloads. They hide the latency of small segments, and hold about 150 MiB if all
 /// segments are full.
-const DOWNLOADS_MAX: usize = 16;
+pub(crate) const DOWNLOADS_MAX: usize = 16;
+/// How long an operation is retried after its first failure. It outlasts throttling and the restart
+/// of a store, and still reports a wrong endpoint to an operator who waits.
+const RETRY_TIME: Duration = Duration::from_secs(60);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// A backup in an object store.
 pub struct Archive {
     store: Rc<dyn ObjectStore>,
     pub(crate) host: Rc<dyn Host>,
     key: Option<Key>,
+    pub(crate) retry_time: Duration,
+    rejects_conditions: Cell<bool>,
 }
 
 /// A snapshot whose manifest has been read.
@@ -33,12 +45,16 @@ impl Snapshot {
     pub fn name(&self) -> Name {
         Name::Manifest(self.timeline, self.id)
     }
+
+    pub fn point(&self) -> Point {
+        Point { revision: self.manifest.revision, time: Timestamp(self.manifest.time_ms) }
+    }
 }
 
 impl Archive {
     /// Creates a handle without accessing the store. With a key, all objects are encrypted.
     pub fn new(store: Rc<dyn ObjectStore>, host: Rc<dyn Host>, key: Option<Key>) -> Archive {
-        Archive { store, host, key }
+        Archive { store, host, key, retry_time: RETRY_TIME, rejects_conditions: Cell::new(false) }
     }
 
     pub(crate) fn seal(&self, name: Name, payload: &[u8]) -> Bytes {
@@ -47,25 +63,80 @@ impl Archive {
         format::seal(name, payload, self.key.as_ref(), nonce)
     }
 
-    /// Returns `false` if the name is taken.
+    /// Makes one attempt. Returns `false` if the name is taken, and the store can tell.
     pub(crate) async fn create(&self, name: Name, object: Bytes) -> Result<bool, Error> {
-        let created = self.store.create(&name.to_string(), object).await;
-        created.map_err(|source| store_error("create", name, source))
+        let text = name.to_string();
+        let failed = |source| Error::Store { operation: format!("create {name}"), source };
+        if !self.rejects_conditions.get() {
+            match self.store.create(&text, object.clone()).await {
+                Err(error) if error.kind() == ErrorKind::Unsupported => {}
+                other => return other.map_err(failed),
+            }
+        }
+        self.store.overwrite(&text, object).await.map_err(failed)?;
+        // Only this success shows that the condition was the cause.
+        self.rejects_conditions.set(true);
+        Ok(true)
+    }
+
+    /// Repeats an idempotent operation while its failures are transient.
+    async fn retry<T>(
+        &self,
+        (verb, object): (&str, &str),
+        mut attempt: impl AsyncFnMut() -> io::Result<T>,
+    ) -> Result<T, Error> {
+        let (mut backoff, mut first_failure) = (Backoff::up_to(BACKOFF_MAX), None);
+        loop {
+            let source = match attempt().await {
+                Ok(result) => return Ok(result),
+                Err(source) => source,
+            };
+            let is_transient =
+                matches!(source.kind(), ErrorKind::TimedOut | ErrorKind::Interrupted);
+            let error = Error::Store { operation: format!("{verb} {object}"), source };
+            let now = self.host.monotonic();
+            if !is_transient || now - first_failure.unwrap_or(now) >= self.retry_time {
+                return Err(error);
+            }
+            if first_failure.is_none() {
+                first_failure = Some(now);
+                let message = "a request to the store failed, and is retried";
+                self.host.log(Level::Warning, message, &[("error", &error.to_string())]);
+            }
+            backoff.wait(&*self.host).await;
+        }
     }
 
     pub(crate) async fn delete(&self, name: Name) -> Result<(), Error> {
-        let deleted = self.store.delete(&name.to_string()).await;
-        deleted.map_err(|source| store_error("delete", name, source))
+        let name = name.to_string();
+        self.retry(("delete", &name), async || self.store.delete(&name).await).await
     }
 
+    /// A name may be visited more than once.
     pub(crate) async fn list(&self, visit: &mut dyn FnMut(&str)) -> Result<(), Error> {
-        let listed = self.store.list(visit).await;
-        listed.map_err(|source| Error::Store { operation: "list the backup".to_owned(), source })
+        self.retry(("list", "the backup"), async || self.store.list(visit).await).await
     }
 
     /// Reads an object without checking it. `None`: it does not exist.
     pub(crate) async fn read_sealed(&self, name: Name) -> Result<Option<Bytes>, Error> {
-        self.store.read(&name.to_string()).await.map_err(|source| store_error("read", name, source))
+        let name = name.to_string();
+        self.retry(("read", &name), async || self.store.read(&name).await).await
+    }
+
+    /// Reads an object that must exist, without checking it.
+    pub(crate) async fn read_existing(&self, name: Name) -> Result<Bytes, Error> {
+        Ok(self.read_sealed(name).await?.ok_or(ObjectError::new(name, Defect::Missing))?)
+    }
+
+    /// Checks and parses an object.
+    pub(crate) fn open<T>(
+        &self,
+        name: Name,
+        object: &[u8],
+        parse: fn(Bytes) -> Result<T, Defect>,
+    ) -> Result<(T, Digest), Error> {
+        let payload = format::open(name, object, self.key.as_ref()).and_then(parse);
+        Ok((payload.map_err(|defect| ObjectError::new(name, defect))?, format::digest_of(object)))
     }
 
     async fn read<T>(
@@ -73,33 +144,24 @@ impl Archive {
         name: Name,
         parse: fn(Bytes) -> Result<T, Defect>,
     ) -> Result<(T, Digest), Error> {
-        let unusable = |defect| ObjectError::new(name, defect);
-        let object = self.read_sealed(name).await?.ok_or_else(|| unusable(Defect::Missing))?;
-        let payload = format::open(name, &object, self.key.as_ref()).and_then(parse);
-        Ok((payload.map_err(unusable)?, format::digest_of(&object)))
+        self.open(name, &self.read_existing(name).await?, parse)
     }
 
     pub(crate) async fn read_manifest(&self, name: Name) -> Result<Manifest, Error> {
         Ok(self.read(name, Manifest::parse).await?.0)
     }
 
+    pub(crate) async fn read_pack(&self, name: Name) -> Result<Pack, Error> {
+        Ok(self.read(name, Pack::parse).await?.0)
+    }
+
+    /// Reads a segment that is not merged yet.
     pub(crate) async fn read_segment(
         &self,
         timeline: u32,
         sequence: u64,
     ) -> Result<(Segment, Digest), Error> {
         self.read(Name::Segment(timeline, sequence), Segment::parse).await
-    }
-
-    /// Reads segments in order, with read-ahead.
-    pub(crate) fn read_segments<'a>(
-        &'a self,
-        timeline: u32,
-        sequences: impl Iterator<Item = u64> + 'a,
-    ) -> impl Stream<Item = (u64, Result<(Segment, Digest), Error>)> + 'a {
-        let read =
-            move |sequence| async move { (sequence, self.read_segment(timeline, sequence).await) };
-        stream::iter(sequences).map(read).buffered(DOWNLOADS_MAX)
     }
 
     /// Reads the chunks of a snapshot in order, with read-ahead.
@@ -118,8 +180,4 @@ impl Archive {
         };
         stream::iter(snapshot.manifest.chunks()).map(read).buffered(DOWNLOADS_MAX)
     }
-}
-
-fn store_error(verb: &str, name: Name, source: io::Error) -> Error {
-    Error::Store { operation: format!("{verb} {name}"), source }
 }

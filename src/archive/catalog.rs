@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::archive::{Archive, Snapshot};
 use crate::error::{Error, ObjectError};
-use crate::format::{Defect, Digest, Header, Name, SnapshotId};
+use crate::format::{Defect, Digest, Header, Name, Predecessor, SnapshotId};
+use crate::log::{Extent, Log, LogReader};
 use crate::point::{Point, RestorableRange, Timestamp};
 
 /// Maximum number of unknown names that are kept for a report.
@@ -23,8 +24,7 @@ pub struct Catalog {
 
 #[derive(Debug, Default)]
 pub(crate) struct Timeline {
-    /// The sequence numbers of the segments, ascending.
-    pub segments: Vec<u64>,
+    pub log: Log,
     /// The indexes of the chunks of each snapshot, whether or not it is complete.
     pub chunks: BTreeMap<SnapshotId, BTreeSet<u32>>,
     pub manifests: BTreeSet<SnapshotId>,
@@ -52,6 +52,8 @@ pub(crate) struct Chain {
     /// Oldest first, and not empty.
     pub snapshots: Vec<Snapshot>,
     pub last_segment: u64,
+    /// That segment. `None`: the log does not reach the snapshot's revision.
+    pub end: Option<Head>,
 }
 
 impl Catalog {
@@ -70,7 +72,7 @@ impl Catalog {
     ) -> Result<Catalog, Error> {
         let mut catalog = Catalog::default();
         archive.list(&mut |name| catalog.add(name)).await?;
-        catalog.problems.extend(unusable.iter().map(|error| (error.name, error.defect.clone())));
+        unusable.iter().for_each(|error| catalog.exclude(error));
         for (number, timeline) in &mut catalog.timelines {
             let problems = &mut catalog.problems;
             let heads = BTreeMap::new();
@@ -81,17 +83,31 @@ impl Catalog {
 
     fn add(&mut self, text: &str) {
         let Some(name) = Name::parse(text) else {
-            if self.unknown_names.len() < UNKNOWN_NAMES_MAX {
+            let is_new = || self.unknown_names.iter().all(|known| known != text);
+            if self.unknown_names.len() < UNKNOWN_NAMES_MAX && is_new() {
                 self.unknown_names.push(text.to_owned());
             }
             return;
         };
         let timeline = self.timelines.entry(name.timeline()).or_default();
+        timeline.log.timeline = name.timeline();
         match name {
-            Name::Segment(_, sequence) => timeline.segments.push(sequence),
+            Name::Segment(..) | Name::Pack(..) => timeline.log.objects.extend(Extent::of(name)),
             Name::Manifest(_, id) => drop(timeline.manifests.insert(id)),
             Name::Chunk(_, id, index) => drop(timeline.chunks.entry(id).or_default().insert(index)),
         }
+    }
+
+    fn exclude(&mut self, ObjectError { name, defect }: &ObjectError) {
+        let log = self.timelines.get_mut(&name.timeline()).map(|timeline| &mut timeline.log);
+        if let Some((log, extent)) = log.zip(Extent::of(*name)) {
+            let is_merged = log.holder(extent.first).is_some_and(|pack| pack.len() > extent.len());
+            if is_merged && *defect == Defect::Missing {
+                return;
+            }
+            log.unusable.extend((extent.len() > 1).then_some(extent));
+        }
+        self.problems.insert(*name, defect.clone());
     }
 
     /// The restorable ranges, by timeline and then by age.
@@ -123,6 +139,28 @@ impl Catalog {
         self.timelines.values().flat_map(|timeline| &timeline.chains)
     }
 
+    /// The entries of a timeline's predecessors that have not continued since.
+    pub(crate) fn predecessors(&self, timeline: u32) -> Vec<Predecessor> {
+        let head = self.timelines.get(&timeline).and_then(|timeline| timeline.head.as_ref());
+        let recorded = head.iter().flat_map(|head| &head.header.predecessors);
+        recorded.filter(|entry| self.has_ended(entry)).copied().collect()
+    }
+
+    pub(crate) fn has_ended(&self, entry: &Predecessor) -> bool {
+        let timeline = self.timelines.get(&entry.timeline);
+        timeline.is_some_and(|timeline| timeline.log.last().unwrap_or(0) <= entry.last_segment)
+    }
+
+    /// The timelines that no other one has replaced. A stray object is not a timeline.
+    pub(crate) fn current_timelines(&self) -> Vec<u32> {
+        let entries = self.timelines.keys().flat_map(|number| self.predecessors(*number));
+        let replaced: BTreeSet<u32> = entries.map(|entry| entry.timeline).collect();
+        let is_real =
+            |timeline: &Timeline| timeline.head.is_some() || !timeline.manifests.is_empty();
+        let real = self.timelines.iter().filter(|(_, timeline)| is_real(timeline));
+        real.map(|(number, _)| *number).filter(|number| !replaced.contains(number)).collect()
+    }
+
     /// The highest revision on any timeline, restorable or not.
     pub(crate) fn highest_revision(&self) -> i64 {
         let heads = self.timelines.values().filter_map(|timeline| timeline.head.as_ref());
@@ -146,7 +184,7 @@ impl Survey<'_> {
         self.complete_listing().await?;
         let snapshots = self.read_manifests().await?;
         self.timeline.id = self.majority_id(&snapshots).await?;
-        if let Some(last) = self.timeline.segments.last().copied() {
+        if let Some(last) = self.timeline.log.last() {
             self.timeline.head = self.own_head(last).await?;
         }
         for snapshot in snapshots {
@@ -162,22 +200,37 @@ impl Survey<'_> {
 
     /// A listing may miss a new segment and still show a newer one, so each hole is probed.
     async fn complete_listing(&mut self) -> Result<(), Error> {
-        let segments = &mut self.timeline.segments;
-        segments.sort_unstable();
-        segments.dedup();
-        let mut missed = Vec::new();
-        let ends = segments.windows(2).map(|pair| (pair[0], pair[1]));
-        for (before, after) in ends.filter(|(before, after)| before + 1 < *after) {
-            for sequence in before + 1..after {
-                match self.archive.read_sealed(Name::Segment(self.number, sequence)).await? {
-                    Some(_) => missed.push(sequence),
-                    None => break,
-                }
+        for pair in self.timeline.log.stretches().windows(2) {
+            let mut sequence = pair[0].end() + 1;
+            while sequence < *pair[1].start()
+                && let Some(found) = self.probe(sequence).await?
+            {
+                sequence = found.last + 1;
             }
         }
-        segments.append(&mut missed);
-        segments.sort_unstable();
         Ok(())
+    }
+
+    /// Looks for an unlisted object that has a segment.
+    async fn probe(&mut self, sequence: u64) -> Result<Option<Extent>, Error> {
+        // Narrowest first, which is the direction in which merging moves a segment.
+        for extent in Extent::all_around(sequence).rev() {
+            if !self.timeline.log.objects.contains(&extent)
+                && self.archive.read_sealed(extent.name(self.number)).await?.is_some()
+            {
+                self.timeline.log.objects.insert(extent);
+                return Ok(Some(extent));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Records that the log lacks a segment, unless a damaged pack explains that.
+    fn note_hole(&mut self, sequence: u64) {
+        let unusable = &self.timeline.log.unusable;
+        if !Extent::all_around(sequence).any(|pack| unusable.contains(&pack)) {
+            self.problems.entry(Name::Segment(self.number, sequence)).or_insert(Defect::Missing);
+        }
     }
 
     /// Records the defect of an unusable object, and returns `None` for it.
@@ -209,9 +262,11 @@ impl Survey<'_> {
     /// others look foreign.
     async fn majority_id(&mut self, snapshots: &[Snapshot]) -> Result<u64, Error> {
         let mut ids: Vec<u64> = snapshots.iter().map(|s| s.manifest.timeline_id).collect();
-        let segments = &self.timeline.segments;
-        let sample: BTreeSet<u64> =
-            segments.iter().take(1).chain(segments.iter().rev().take(2)).copied().collect();
+        let log = &self.timeline.log;
+        let newest = log.objects.iter().rev().take(2);
+        // The oldest segment is often in a large pack, so it is read only if votes are scarce.
+        let oldest = log.objects.first().filter(|_| ids.len() < 2);
+        let sample: BTreeSet<u64> = newest.chain(oldest).map(|extent| extent.last).collect();
         for sequence in sample {
             ids.extend(self.head(sequence).await?.map(|head| head.header.timeline_id));
         }
@@ -224,11 +279,18 @@ impl Survey<'_> {
         if self.problems.contains_key(&Name::Segment(timeline, sequence)) {
             return Ok(None);
         }
-        if !self.heads.contains_key(&sequence) {
-            let read = self.archive.read_segment(timeline, sequence).await;
+        while !self.heads.contains_key(&sequence) && self.timeline.log.holder(sequence).is_some() {
+            let read = LogReader::new(self.archive, &self.timeline.log).read(sequence).await;
+            let pack = match &read {
+                Err(Error::Object(error)) => Extent::of(error.name).filter(|e| e.len() > 1),
+                _ => None,
+            };
             if let Some((segment, digest)) = self.usable(read)? {
                 self.heads
                     .insert(sequence, Head { timeline, sequence, digest, header: segment.header });
+            } else if !pack.is_some_and(|pack| self.timeline.log.unusable.insert(pack)) {
+                // Only a damaged pack has an alternative: its parts.
+                break;
             }
         }
         Ok(self.heads.get(&sequence).cloned())
@@ -271,17 +333,19 @@ impl Survey<'_> {
     async fn replay_end(&mut self, anchor: u64) -> Result<Option<Head>, Error> {
         let timeline = self.number;
         let name = |sequence| Name::Segment(timeline, sequence);
-        self.exists(name(anchor), self.timeline.segments.binary_search(&anchor).is_ok()).await?;
-        let segments = &self.timeline.segments;
-        let mut end = anchor;
-        for sequence in &segments[segments.partition_point(|sequence| *sequence <= anchor)..] {
-            if *sequence != end + 1 {
-                self.problems.entry(name(end + 1)).or_insert(Defect::Missing);
-            }
-            if self.problems.contains_key(&name(end + 1)) {
-                break;
-            }
-            end += 1;
+        if self.timeline.log.holder(anchor).is_none() && self.probe(anchor).await?.is_none() {
+            self.note_hole(anchor);
+        }
+        let log = &self.timeline.log;
+        let stretch = log.stretches().into_iter().find(|stretch| stretch.contains(&(anchor + 1)));
+        let mut end = stretch.map_or(anchor, |stretch| *stretch.end());
+        if log.last().is_some_and(|last| last > end) {
+            self.note_hole(end + 1);
+        }
+        if let Some((Name::Segment(_, unusable), _)) =
+            self.problems.range(name(anchor + 1)..=name(end + 1)).next()
+        {
+            end = unusable - 1;
         }
         while end >= anchor {
             match self.own_head(end).await? {
@@ -295,13 +359,16 @@ impl Survey<'_> {
 
     fn add_to_chain(&mut self, snapshot: Snapshot, end: Option<Head>) {
         let manifest = &snapshot.manifest;
-        let first = Point { revision: manifest.revision, time: Timestamp(manifest.time_ms) };
-        let (last, last_segment) = match end {
-            Some(Head { header, sequence, .. }) if header.last_revision >= first.revision => {
-                let time = first.time.max(Timestamp(header.end_ms));
-                (Point { revision: header.last_revision, time }, sequence)
+        let first = snapshot.point();
+        let end = end.filter(|end| end.header.last_revision >= first.revision);
+        let (last, last_segment) = match &end {
+            Some(Head { header, sequence, .. }) => {
+                let is_comparable = manifest.clock_period == header.clock.number;
+                let time =
+                    Timestamp(header.end_ms.max(manifest.time_ms * u64::from(is_comparable)));
+                (Point { revision: header.last_revision, time }, *sequence)
             }
-            _ => (first, snapshot.id.anchor),
+            None => (first, snapshot.id.anchor),
         };
         let is_continued = |chain: &&mut Chain| {
             chain.last_segment == last_segment
@@ -316,6 +383,6 @@ impl Survey<'_> {
         }
         let (timeline, cluster_id) = (self.number, manifest.cluster_id);
         let range = RestorableRange { timeline, cluster_id, first, last, snapshots: 1 };
-        self.timeline.chains.push(Chain { range, snapshots: vec![snapshot], last_segment });
+        self.timeline.chains.push(Chain { range, snapshots: vec![snapshot], last_segment, end });
     }
 }

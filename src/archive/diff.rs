@@ -1,4 +1,4 @@
-//! The keys under a prefix at one revision, and their differences from those at another.
+//! Selected keys at one revision, and their differences from those at another.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,13 @@ use bytes::Bytes;
 use norn_mvcc::KeyValue;
 
 use crate::error::Error;
+use crate::filter::KeyFilter;
 use crate::history::{History, decode_record};
 
 /// Maximum size of a set, which is held in memory: etcd's default quota.
 const BYTES_MAX: usize = 2 << 30;
 
-/// The live keys under a prefix.
+/// The live keys that a filter selects.
 #[derive(Clone, Debug, Default)]
 pub struct KeySet {
     pub(crate) keys: BTreeMap<Bytes, KeyValue>,
@@ -74,11 +75,19 @@ impl History {
     /// # Errors
     /// They do not fit into memory, or a temporary file failed.
     pub fn keys(&self, prefix: &[u8]) -> Result<KeySet, Error> {
+        self.keys_in(&KeyFilter::default().prefix(prefix))
+    }
+
+    /// The live keys that `filter` selects.
+    ///
+    /// # Errors
+    /// They do not fit into memory, or a temporary file failed.
+    pub fn keys_in(&self, filter: &KeyFilter) -> Result<KeySet, Error> {
         let mut set = KeySet::default();
         self.scan("reading the keys", i64::MAX, &mut |revision, is_tombstone, record| {
             let key = decode_record(revision, record)?.key;
             // `--bump-revision` leaves a record without a key.
-            if key.is_empty() || !key.starts_with(prefix) {
+            if key.is_empty() || !filter.contains(&key) {
                 return Ok(());
             }
             if is_tombstone {

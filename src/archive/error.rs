@@ -3,7 +3,7 @@
 use std::{fmt, io};
 
 use crate::format::{Defect, Name};
-use crate::point::{Point, RestorableRange, Target};
+use crate::point::{Point, RestorableRange, Target, Timestamp};
 use crate::ports::ClusterError;
 
 /// Maximum number of objects, and of ranges, that one message lists.
@@ -56,6 +56,28 @@ pub enum Error {
     /// The revision on which an undo plan is based is gone.
     #[error("revision {0}, on which the plan is based, is compacted: make a new plan")]
     PlanCompacted(i64),
+    /// The follower's clock jumped, so that the time does not identify a revision.
+    #[error(transparent)]
+    AmbiguousTime(AmbiguousTime),
+}
+
+/// A time near a jump of the follower's clock, with the revisions that it may mean.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{time} is ambiguous, because the clock of `follow` jumped. Compare the candidates with \
+     `diff`, and select a revision:{}",
+    indented(&.candidates.iter().map(describe_candidate).collect::<Vec<_>>())
+)]
+#[non_exhaustive]
+pub struct AmbiguousTime {
+    /// The request.
+    pub time: Timestamp,
+    /// The timeline and revision of each candidate, oldest first.
+    pub candidates: Vec<(u32, i64)>,
+}
+
+fn describe_candidate((timeline, revision): &(u32, i64)) -> String {
+    format!("revision {revision} of timeline {timeline}")
 }
 
 /// An object that cannot be used.

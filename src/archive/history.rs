@@ -4,26 +4,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use norn_mvcc::{KeyIndex, KeyValue, Revision};
 
 use crate::archive::Archive;
-use crate::catalog::{Catalog, OTHER_BACKUP};
+use crate::catalog::Catalog;
 use crate::error::{Error, ObjectError};
-use crate::format::{Changes, Defect, Name, Segment};
-use crate::plan::Plan;
-use crate::point::{Point, Selection, Target, Timestamp};
+use crate::format::{Changes, Defect, Segment};
+use crate::log::LogReader;
+use crate::plan::{Cursor, PLANS_MAX, Plan};
+use crate::point::{Point, Selection, Timestamp};
 use crate::ports::{Host, Level};
 use crate::snapshot_file::{Database, KEY_BUCKET, Spool};
 
-/// Maximum number of plans for one target. Each avoids the objects that earlier ones failed on.
-const PLANS_MAX: usize = 16;
-/// A follower that keeps up knows each commit time to about a second. More uncertainty than this
-/// is reported.
-const UNCERTAINTY_MAX: Duration = Duration::from_millis(2_500);
+/// Maximum number of segments after the target that are searched for the TTLs of its leases. The
+/// search ends earlier where a segment records that all lookups have finished.
+const LOOKAHEAD_SEGMENTS_MAX: u64 = 1024;
+/// The same limit for segments of release 0.1.0, which do not record that.
+const BLIND_LOOKAHEAD_SEGMENTS_MAX: u64 = 32;
 
 /// A callback for records: revision, whether it is a tombstone, and the stored `KeyValue`.
 pub(crate) type Visit<'a> = &'a mut dyn FnMut(Revision, bool, &Bytes) -> Result<(), Error>;
@@ -32,7 +32,7 @@ pub(crate) type Visit<'a> = &'a mut dyn FnMut(Revision, bool, &Bytes) -> Result<
 pub struct History {
     pub(crate) host: Rc<dyn Host>,
     pub(crate) snapshot: Spool,
-    pub(crate) snapshot_revision: i64,
+    pub(crate) snapshot_point: Point,
     changes: Spool,
     /// The first revision and the length of each segment's part of `changes`.
     segments: Vec<(i64, usize)>,
@@ -45,6 +45,8 @@ pub struct History {
     cluster_id: u64,
     point: Point,
     uncertain_since: Option<Timestamp>,
+    precedes_clock_jump: bool,
+    unproven_predecessor: Option<u32>,
 }
 
 impl History {
@@ -56,8 +58,11 @@ impl History {
         let mut unusable = Vec::new();
         loop {
             let catalog = Catalog::load_without(archive, &unusable).await?;
-            match History::download(archive, &catalog.plan(selection)?).await {
-                Ok(history) => {
+            let download = async {
+                History::download(archive, &catalog.plan(archive, selection).await?).await
+            };
+            match download.await {
+                Ok(mut history) => {
                     for problem in catalog.problems() {
                         let message = "an unusable object was not needed";
                         archive.host.log(
@@ -66,7 +71,13 @@ impl History {
                             &[("error", &problem.to_string())],
                         );
                     }
-                    return Ok(History { highest_revision: catalog.highest_revision(), ..history });
+                    history.highest_revision = catalog.highest_revision();
+                    let has_data = |number| !catalog.timelines[&number].chains.is_empty();
+                    history.unproven_predecessor = (catalog.predecessors(history.timeline).iter())
+                        .rfind(|entry| !entry.is_proven && has_data(entry.timeline))
+                        .filter(|_| selection.timeline.is_none())
+                        .map(|entry| entry.timeline);
+                    return Ok(history);
                 }
                 Err(Error::Object(error)) if unusable.len() + 1 < PLANS_MAX => unusable.push(error),
                 Err(error) => return Err(error),
@@ -95,6 +106,18 @@ impl History {
         self.uncertain_since
     }
 
+    /// Whether the target is a time after which the follower's clock jumped. That clock may have
+    /// been wrong at the target.
+    pub fn precedes_clock_jump(&self) -> bool {
+        self.precedes_clock_jump
+    }
+
+    /// If no timeline was selected, and the chosen one may be of another cluster than the one
+    /// before it: the number of that one.
+    pub fn unproven_predecessor(&self) -> Option<u32> {
+        self.unproven_predecessor
+    }
+
     pub(crate) async fn download(archive: &Archive, plan: &Plan<'_>) -> Result<History, Error> {
         let (host, manifest) = (&*archive.host, &plan.snapshot.manifest);
         let mut snapshot = Spool::new(host)?;
@@ -110,7 +133,7 @@ impl History {
         let mut history = History {
             host: Rc::clone(&archive.host),
             snapshot,
-            snapshot_revision: manifest.revision,
+            snapshot_point: plan.snapshot.point(),
             changes: Spool::new(host)?,
             segments: Vec::new(),
             leases: BTreeMap::new(),
@@ -118,91 +141,58 @@ impl History {
             highest_revision: manifest.revision,
             timeline: plan.snapshot.timeline,
             cluster_id: manifest.cluster_id,
-            point: Point { revision: manifest.revision, time: Timestamp(manifest.time_ms) },
-            uncertain_since: None,
+            point: plan.snapshot.point(),
+            uncertain_since: plan.timing.and_then(|timing| timing.uncertain_since),
+            precedes_clock_jump: plan.timing.is_some_and(|timing| timing.precedes_jump),
+            unproven_predecessor: None,
         };
-        if plan.target != Target::Revision(manifest.revision) {
+        if plan.revision != manifest.revision {
             history.replay(archive, plan).await?;
         }
         Ok(history)
     }
 
     async fn replay(&mut self, archive: &Archive, plan: &Plan<'_>) -> Result<(), Error> {
-        let (anchor, manifest) = (plan.snapshot.id.anchor, &plan.snapshot.manifest);
-        let mut segments =
-            pin!(archive.read_segments(self.timeline, anchor + 1..=plan.last_segment));
-        let mut previous_digest = manifest.anchor_digest.to_vec();
-        while let Some((sequence, read)) = segments.next().await {
-            let (segment, digest) = read?;
-            let name = Name::Segment(self.timeline, sequence);
-            if segment.header.timeline_id != manifest.timeline_id {
-                return Err(ObjectError::new(name, OTHER_BACKUP).into());
+        let (anchor, last) = (plan.snapshot.id.anchor, plan.chain.last_segment);
+        let mut reader = LogReader::ahead(archive, plan.log, anchor + 1..=last);
+        let mut cursor = Cursor::after(plan.snapshot);
+        while self.point.revision < plan.revision {
+            self.append(&cursor.advance(&mut reader, plan.snapshot).await?, plan.revision)?;
+            self.host.progress("reading the changes", cursor.sequence - anchor, last - anchor);
+        }
+        // The TTL of a lease is looked up after its first change, and so may be in a later segment.
+        for distance in 1..=LOOKAHEAD_SEGMENTS_MAX.min(last - cursor.sequence) {
+            let Segment { header, leases, .. } =
+                match cursor.advance(&mut reader, plan.snapshot).await {
+                    Ok(segment) => segment,
+                    // The summary of the restore counts the TTLs that stay unknown.
+                    Err(Error::Object(_)) => break,
+                    Err(error) => return Err(error),
+                };
+            for lease in leases {
+                self.leases.entry(lease.id).or_insert(lease.ttl);
             }
-            if segment.header.previous_digest != previous_digest
-                || segment.first_revision > self.point.revision + 1
-            {
-                let defect = Defect::Foreign("it does not fit into the log");
-                let name = if sequence == anchor + 1 { plan.snapshot.name() } else { name };
-                return Err(ObjectError::new(name, defect).into());
-            }
-            previous_digest = digest.to_vec();
-            self.host.progress(
-                "reading the changes",
-                sequence - anchor,
-                plan.last_segment - anchor,
-            );
-            if self.append(&segment, plan.target)? {
-                // The TTL of a new lease may have arrived after its segment was written.
-                if let Some((_, Ok((next, _)))) = segments.next().await
-                    && next.header.previous_digest == previous_digest
-                {
-                    self.add_metadata(&next);
-                }
+            self.compactions.extend((distance == 1).then_some(header.compacted));
+            let is_blind = header.leases_revision == 0 && distance >= BLIND_LOOKAHEAD_SEGMENTS_MAX;
+            if is_blind || header.leases_revision >= plan.revision {
                 break;
             }
         }
         Ok(())
     }
 
-    fn add_metadata(&mut self, segment: &Segment) {
+    /// Adds the changes of a segment up to the revision `last`.
+    fn append(&mut self, segment: &Segment, last: i64) -> Result<(), Error> {
         self.leases.extend(segment.leases.iter().map(|lease| (lease.id, lease.ttl)));
         self.compactions.insert(segment.header.compacted);
-    }
-
-    /// Adds the changes of a segment that precede the target. Returns whether it is reached.
-    fn append(&mut self, segment: &Segment, target: Target) -> Result<bool, Error> {
-        self.add_metadata(segment);
-        let first_new = self.point.revision + 1;
-        // The next revision was committed after this time. `arrived`: when it was received.
-        let (mut confirmed_ms, mut arrived) = (segment.header.confirmed_ms, None);
-        for mark in segment.marks.iter().filter(|mark| mark.revision >= first_new) {
-            let revision = match target {
-                Target::Time(time) if mark.before_ms > time.0 => {
-                    (confirmed_ms, arrived) = (mark.after_ms, Some(Timestamp(mark.before_ms)));
-                    break;
-                }
-                Target::Revision(revision) if revision <= self.point.revision => break,
-                Target::Revision(revision) => mark.revision.min(revision),
-                Target::Time(_) | Target::Latest => mark.revision,
-            };
+        let revision = segment.header.last_revision.min(last);
+        let mark = segment.marks.iter().find(|mark| mark.revision >= revision);
+        if let Some(mark) = mark.filter(|_| revision > self.point.revision) {
             self.point = Point { revision, time: Timestamp(mark.before_ms) };
-        }
-        if self.point.revision >= first_new {
             self.changes.append(&segment.changes)?;
             self.segments.push((segment.first_revision, segment.changes.len()));
         }
-        Ok(match target {
-            Target::Time(time) => {
-                let known = Timestamp(confirmed_ms);
-                let is_replaying = segment.header.last_revision >= self.snapshot_revision;
-                let is_uncertain =
-                    known < time && arrived.unwrap_or(time).since(known) > UNCERTAINTY_MAX;
-                self.uncertain_since = (is_replaying && is_uncertain).then_some(known);
-                is_replaying && segment.header.end_ms > time.0
-            }
-            Target::Revision(revision) => self.point.revision == revision,
-            Target::Latest => false,
-        })
+        Ok(())
     }
 
     /// Visits the records up to the revision `last`, in order. `operation` labels the progress.
@@ -230,7 +220,7 @@ impl History {
         for (first_revision, len) in self.segments.iter().take_while(|(first, _)| *first <= last) {
             let changes = Changes::new(*first_revision, self.changes.read(offset, *len)?);
             for (revision, is_tombstone, record) in changes {
-                if (self.snapshot_revision + 1..=last).contains(&revision.main) {
+                if (self.snapshot_point.revision + 1..=last).contains(&revision.main) {
                     visit(revision, is_tombstone, &record)?;
                 }
             }

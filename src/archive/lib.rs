@@ -19,6 +19,8 @@
 //! - The next segment has only one possible name. Of two writers, one fails to create it.
 //! - A snapshot's manifest is written last, and deleted first.
 //! - Retention deletes a snapshot only after it has read a newer one completely.
+//! - Revisions and sequence numbers order everything. The wall clock only labels them.
+//! - A timeline is continued only by a cluster whose content shows that it has the same history.
 
 #![warn(missing_docs)]
 
@@ -26,23 +28,34 @@ mod archive;
 mod catalog;
 mod diff;
 mod error;
+mod filter;
 mod follow;
 pub mod format;
+mod health;
 mod history;
+mod identity;
+mod log;
+mod merge;
 mod plan;
 mod point;
 pub mod ports;
 mod restore;
 mod retention;
+mod revisions;
 mod snapshot_file;
+mod source;
+mod sync;
+mod timing;
 mod undo;
 mod verify;
 
 pub use archive::Archive;
 pub use catalog::Catalog;
 pub use diff::{Difference, KeySet};
-pub use error::{Error, ObjectError, Unrestorable};
+pub use error::{AmbiguousTime, Error, ObjectError, Unrestorable};
+pub use filter::KeyFilter;
 pub use follow::{FollowOptions, Follower, FollowerStatus};
+pub use health::Health;
 pub use history::History;
 pub use point::{Point, RestorableRange, Selection, Target, Timestamp};
 pub use restore::RestoreSummary;

@@ -2,68 +2,159 @@
 
 use std::collections::BTreeSet;
 
-use crate::archive::Snapshot;
-use crate::catalog::{Catalog, Chain};
-use crate::error::{Error, ObjectError, Unrestorable};
-use crate::format::Defect;
-use crate::point::{Point, Selection, Target};
+use crate::archive::{Archive, Snapshot};
+use crate::catalog::{Catalog, Chain, OTHER_BACKUP};
+use crate::error::{AmbiguousTime, Error, ObjectError, Unrestorable};
+use crate::format::{Defect, Name, Segment};
+use crate::log::{Log, LogReader};
+use crate::point::{Point, Selection, Target, Timestamp};
+use crate::timing::{self, Candidate};
 
-/// A snapshot, and the replay that leads from it to a target.
+/// Maximum number of plans for one target. Each avoids the objects that earlier ones failed on.
+pub(crate) const PLANS_MAX: usize = 16;
+
+/// A snapshot, and the replay that leads from it to a revision.
 pub(crate) struct Plan<'a> {
+    pub log: &'a Log,
+    pub chain: &'a Chain,
     pub snapshot: &'a Snapshot,
-    /// The last segment that the replay may use.
-    pub last_segment: u64,
-    /// A revision or a time.
-    pub target: Target,
+    pub revision: i64,
+    /// How the revision was found, if the target is a time.
+    pub timing: Option<Candidate>,
+}
+
+/// The position of a replay, which checks that each segment continues the previous one.
+pub(crate) struct Cursor {
+    /// The last segment that was read.
+    pub sequence: u64,
+    digest: Vec<u8>,
+    revision: i64,
+}
+
+impl Cursor {
+    pub fn after(snapshot: &Snapshot) -> Cursor {
+        let (sequence, manifest) = (snapshot.id.anchor, &snapshot.manifest);
+        Cursor { sequence, digest: manifest.anchor_digest.to_vec(), revision: manifest.revision }
+    }
+
+    /// Reads the next segment of a replay from `snapshot`.
+    pub async fn advance(
+        &mut self,
+        reader: &mut LogReader<'_>,
+        snapshot: &Snapshot,
+    ) -> Result<Segment, Error> {
+        let (segment, digest) = reader.read(self.sequence + 1).await?;
+        let name = Name::Segment(snapshot.timeline, self.sequence + 1);
+        if segment.header.timeline_id != snapshot.manifest.timeline_id {
+            return Err(ObjectError::new(name, OTHER_BACKUP).into());
+        }
+        if segment.header.previous_digest != self.digest
+            || segment.first_revision > self.revision + 1
+        {
+            let name = if self.sequence == snapshot.id.anchor { snapshot.name() } else { name };
+            let defect = Defect::Foreign("it does not fit into the log");
+            return Err(ObjectError::new(name, defect).into());
+        }
+        self.sequence += 1;
+        self.digest = digest.to_vec();
+        self.revision = self.revision.max(segment.header.last_revision);
+        Ok(segment)
+    }
 }
 
 impl Catalog {
-    pub(crate) fn plan(&self, selection: Selection) -> Result<Plan<'_>, Error> {
-        let Selection { target, timeline } = selection;
+    pub(crate) async fn plan(
+        &self,
+        archive: &Archive,
+        selection: Selection,
+    ) -> Result<Plan<'_>, Error> {
+        let Selection { target, mut timeline } = selection;
         if let Some(unknown) = timeline.filter(|timeline| !self.timelines.contains_key(timeline)) {
             return Err(Error::UnknownTimeline(unknown, self.ranges()));
+        }
+        if timeline.is_none() && target == Target::Latest {
+            timeline = match self.current_timelines()[..] {
+                [] => None,
+                [only] => Some(only),
+                _ => return Err(Error::AmbiguousTimeline(self.ranges())),
+            };
         }
         let chains: Vec<&Chain> = self
             .chains()
             .filter(|chain| timeline.is_none_or(|timeline| chain.range.timeline == timeline))
             .collect();
-        let matches: Vec<&Chain> =
-            chains.iter().copied().filter(|chain| self.covers(chain, target)).collect();
-        // A later timeline may come from a trial restore, so it is never the default. That holds
-        // even if the oldest timeline has become unusable.
-        let timelines: BTreeSet<u32> = matches.iter().map(|chain| chain.range.timeline).collect();
-        let is_oldest = timelines.iter().eq(self.timelines.keys().take(1));
-        let is_clear = timelines.is_empty() || (is_oldest && target != Target::Latest);
-        if timeline.is_none() && self.timelines.len() > 1 && !is_clear {
-            return Err(Error::AmbiguousTimeline(self.ranges()));
-        }
+        let timing = match target {
+            Target::Time(time) => self.resolve(archive, &chains, time, timeline).await?,
+            Target::Latest | Target::Revision(_) => None,
+        };
+        let covers = |chain: &&Chain| {
+            let range = chain.range;
+            let has = |revision| (range.first.revision..=range.last.revision).contains(&revision);
+            match target {
+                Target::Revision(revision) => has(revision),
+                Target::Time(_) => timing
+                    .is_some_and(|found| found.timeline == range.timeline && has(found.revision)),
+                // An older revision must not silently stand in for one that is lost.
+                Target::Latest => {
+                    let last = self.timelines[&range.timeline].log.last();
+                    last.is_none_or(|last| last <= chain.last_segment)
+                }
+            }
+        };
+        let matches: Vec<&Chain> = chains.iter().copied().filter(covers).collect();
+        self.require_one(timeline, matches.iter().map(|chain| chain.range.timeline))?;
         let Some(chain) = matches.last() else {
             return Err(self.unrestorable(target, &chains));
         };
-        let target = match target {
-            Target::Latest => Target::Revision(chain.range.last.revision),
-            other => other,
+        let revision = match (target, timing) {
+            (Target::Revision(revision), _) | (_, Some(Candidate { revision, .. })) => revision,
+            _ => chain.range.last.revision,
         };
-        let snapshot = chain.snapshots.iter().rfind(|snapshot| match target {
-            Target::Revision(revision) => snapshot.manifest.revision <= revision,
-            Target::Time(time) => snapshot.manifest.time_ms <= time.0,
-            Target::Latest => true,
-        });
+        let snapshot = chain.snapshots.iter().rfind(|s| s.manifest.revision <= revision);
         let snapshot = snapshot.expect("a range begins with its first snapshot");
-        Ok(Plan { snapshot, last_segment: chain.last_segment, target })
+        Ok(Plan { log: &self.timelines[&snapshot.timeline].log, chain, snapshot, revision, timing })
     }
 
-    fn covers(&self, chain: &Chain, target: Target) -> bool {
-        let (first, last) = (chain.range.first, chain.range.last);
-        match target {
-            Target::Revision(revision) => (first.revision..=last.revision).contains(&revision),
-            Target::Time(time) => (first.time..=last.time).contains(&time),
-            // An older revision must not silently stand in for one that is lost.
-            Target::Latest => {
-                let segments = &self.timelines[&chain.range.timeline].segments;
-                segments.last().is_none_or(|last| *last <= chain.last_segment)
+    /// Fails unless the user has chosen a timeline, or the `matching` ones leave no doubt.
+    fn require_one(
+        &self,
+        chosen: Option<u32>,
+        matching: impl Iterator<Item = u32>,
+    ) -> Result<(), Error> {
+        let matching: Vec<u32> = matching.collect::<BTreeSet<u32>>().into_iter().collect();
+        // Of timelines that run side by side, the later ones may come from trial restores.
+        let is_clear = match matching[..] {
+            [] => true,
+            [only] => {
+                let current = self.current_timelines();
+                chosen.is_some() || current.first().is_none_or(|oldest| only <= *oldest)
             }
+            _ => false,
+        };
+        if is_clear { Ok(()) } else { Err(Error::AmbiguousTimeline(self.ranges())) }
+    }
+
+    /// The revision that a time means. `None`: no chain has the time.
+    async fn resolve(
+        &self,
+        archive: &Archive,
+        chains: &[&Chain],
+        time: Timestamp,
+        chosen: Option<u32>,
+    ) -> Result<Option<Candidate>, Error> {
+        let mut found = Vec::new();
+        for chain in chains {
+            let timeline = &self.timelines[&chain.range.timeline];
+            found.extend(timing::candidates(archive, timeline, chain, time).await?);
         }
+        let clear = timing::choose(&found);
+        if clear.is_some() || found.is_empty() {
+            return Ok(clear);
+        }
+        self.require_one(chosen, found.iter().map(|candidate| candidate.timeline))?;
+        let mut candidates: Vec<_> = found.iter().map(|c| (c.timeline, c.revision)).collect();
+        candidates.dedup();
+        Err(Error::AmbiguousTime(AmbiguousTime { time, candidates }))
     }
 
     fn unrestorable(&self, target: Target, chains: &[&Chain]) -> Error {

@@ -71,7 +71,7 @@ impl fmt::Display for Target {
 pub struct Selection {
     /// The state to select.
     pub target: Target,
-    /// `None`: the oldest timeline, unless the target also fits another one.
+    /// `None`: the only timeline that fits the target.
     pub timeline: Option<u32>,
 }
 

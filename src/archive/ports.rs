@@ -50,9 +50,17 @@ pub trait RandomAccessFile {
 pub type StoreFuture<'a, T> = LocalBoxFuture<'a, io::Result<T>>;
 
 /// A directory or a bucket. An operation that failed may still take effect, also later.
+///
+/// Reads, listings and deletions are retried after an error of the kind `TimedOut` or
+/// `Interrupted`.
 pub trait ObjectStore {
-    /// Creates an object atomically and durably. Returns `false` if the name is taken.
+    /// Creates an object atomically and durably. Returns `false` if the name is taken. The
+    /// error is of the kind `Unsupported` if the store rejects that condition.
     fn create<'a>(&'a self, name: &'a str, content: Bytes) -> StoreFuture<'a, bool>;
+    /// Writes an object, whether or not it exists. It replaces an unsupported `create`.
+    fn overwrite<'a>(&'a self, _name: &'a str, _content: Bytes) -> StoreFuture<'a, ()> {
+        Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
+    }
     /// Reads an object, but at most [`OBJECT_BYTES_MAX`](crate::format::OBJECT_BYTES_MAX) of it.
     /// `None`: it does not exist.
     fn read<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<Bytes>>;

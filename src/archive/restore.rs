@@ -13,10 +13,12 @@ use prost::Message as _;
 
 use crate::error::Error;
 use crate::history::{History, decode_record};
+use crate::point::Point;
 use crate::ports::RandomAccessFile;
 use crate::snapshot_file::{CHECKSUM_BYTES, COMPACTION_KEYS, Database, KEY_BUCKET, META_BUCKET};
 
 const LEASE_BUCKET: &[u8] = b"lease";
+const ALARM_BUCKET: &[u8] = b"alarm";
 /// bbolt's page size on nearly every machine.
 const PAGE_BYTES: u32 = 4096;
 /// The size of reads and writes of the output.
@@ -39,6 +41,12 @@ pub struct RestoreSummary {
     pub unknown_ttls: usize,
     /// The `--bump-revision` that lifts the new cluster above every revision of the old one.
     pub revision_bump: i64,
+    /// The snapshot that the users, the roles and the leases without keys are from.
+    pub snapshot: Point,
+    /// Whether authentication was enabled in that snapshot.
+    pub is_auth_enabled: bool,
+    /// The number of alarms in that snapshot. They are left out.
+    pub dropped_alarms: usize,
 }
 
 impl History {
@@ -78,8 +86,16 @@ impl History {
         let (leases, unknown_ttls) = self.new_leases(&database, attached)?;
         copy_bucket(&database, &mut writer, LEASE_BUCKET, leases)?;
         copy_bucket(&database, &mut writer, META_BUCKET, meta)?;
+        // An alarm may have been disarmed since, and names a member that a restore replaces. If its
+        // cause persists, the new cluster raises it again.
+        let mut dropped_alarms = 0;
+        database.scan(ALARM_BUCKET, &mut |_, _| {
+            dropped_alarms += 1;
+            Ok(())
+        })?;
+        writer.bucket(ALARM_BUCKET)?;
         for (name, _) in database.reader.buckets()? {
-            if ![KEY_BUCKET, LEASE_BUCKET, META_BUCKET].contains(&&name[..]) {
+            if ![KEY_BUCKET, LEASE_BUCKET, META_BUCKET, ALARM_BUCKET].contains(&&name[..]) {
                 copy_bucket(&database, &mut writer, &name, BTreeMap::new())?;
             }
         }
@@ -87,7 +103,15 @@ impl History {
         sink.flush()?;
         self.append_checksum(output, len)?;
         let revision_bump = (self.highest_revision - newest).max(0) + REVISION_MARGIN;
-        Ok(RestoreSummary { bytes: len + CHECKSUM_BYTES, compacted, unknown_ttls, revision_bump })
+        Ok(RestoreSummary {
+            bytes: len + CHECKSUM_BYTES,
+            compacted,
+            unknown_ttls,
+            revision_bump,
+            snapshot: self.snapshot_point,
+            is_auth_enabled: database.auth_status()?.0,
+            dropped_alarms,
+        })
     }
 
     /// Writes all records except the `dead` ones, which are sorted. Returns the leases of the live
@@ -101,7 +125,7 @@ impl History {
         let mut attached = BTreeMap::<Vec<u8>, i64>::new();
         writer.bucket(KEY_BUCKET)?;
         self.scan("writing", i64::MAX, &mut |revision, is_tombstone, record| {
-            if revision.main > self.snapshot_revision {
+            if revision.main > self.snapshot_point.revision {
                 let kv = decode_record(revision, record)?;
                 match kv.lease {
                     0 => attached.remove(&kv.key[..]),

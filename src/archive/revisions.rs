@@ -1,6 +1,8 @@
 //! Turns the responses of a watch into whole revisions, with records as the server stores them.
 
-use std::collections::VecDeque;
+use std::cell::Cell;
+use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
 use std::time::Duration;
 
 use norn_mvcc::KeyValue;
@@ -8,21 +10,40 @@ use norn_proto::etcdserverpb as pb;
 use norn_proto::mvccpb::Event;
 use norn_proto::mvccpb::event::EventType;
 
-use super::sync::unless;
 use crate::format::put_change;
 use crate::ports::{ClusterError, Host, WatchStream};
+use crate::sync::unless;
 
 /// A progress notification is requested after this much silence. etcd before 3.5.13 responds even
 /// while it catches up, which it does every 100 ms, so the request must come later than that.
 const SILENCE: Duration = Duration::from_millis(500);
 /// Number of silences without progress after which the member counts as stalled: five seconds.
-const SILENCES_MAX: u32 = 10;
+const SILENCES_MIN: u32 = 10;
+/// That number doubles up to this many times, to 160 s.
+const DOUBLINGS_MAX: u32 = 5;
+/// Maximum number of leases that wait for a lookup. Further ones get none, and a restore makes up
+/// their TTL.
+pub(crate) const LOOKUPS_MAX: usize = 100_000;
 /// A revision is held in memory as a whole. A larger one is skipped, which leaves a gap.
-pub(super) const REVISION_BYTES_MAX: usize = 256 << 20;
+pub(crate) const REVISION_BYTES_MAX: usize = 256 << 20;
+
+/// The time after which a silent watch is given up, shared by consecutive watches. It doubles with
+/// each stall, because the member may need longer for a large revision, and would start again with
+/// every new watch.
+#[derive(Clone, Default)]
+pub(crate) struct StallTimeout {
+    doublings: Rc<Cell<u32>>,
+}
+
+impl StallTimeout {
+    pub fn reset(&self) {
+        self.doublings.set(0);
+    }
+}
 
 /// All changes of one revision.
 #[derive(Default)]
-pub(super) struct Transaction {
+pub(crate) struct Transaction {
     pub revision: i64,
     /// The records, encoded for a segment. Incomplete if `is_too_large`.
     pub changes: Vec<u8>,
@@ -33,23 +54,39 @@ pub(super) struct Transaction {
     pub leases: Vec<i64>,
 }
 
-pub(super) enum Item {
+pub(crate) enum Item {
     Transaction(Transaction),
     /// The watch has delivered everything up to this revision.
     Progress(i64),
 }
 
-pub(super) struct RevisionReader {
+pub(crate) struct RevisionReader {
     watch: Box<dyn WatchStream>,
     ready: VecDeque<Item>,
     /// The revision that the next fragment may continue.
     partial: Option<Transaction>,
     silences: u32,
+    stall_timeout: StallTimeout,
+    /// The leases of the revisions after `leases_after` that [`Self::checksum`] has consumed.
+    pub leases: BTreeSet<i64>,
+    leases_after: i64,
 }
 
 impl RevisionReader {
-    pub fn new(watch: Box<dyn WatchStream>) -> RevisionReader {
-        RevisionReader { watch, ready: VecDeque::new(), partial: None, silences: 0 }
+    pub fn new(watch: Box<dyn WatchStream>, stall_timeout: StallTimeout) -> RevisionReader {
+        RevisionReader {
+            watch,
+            ready: VecDeque::new(),
+            partial: None,
+            silences: 0,
+            stall_timeout,
+            leases: BTreeSet::new(),
+            leases_after: i64::MAX,
+        }
+    }
+
+    pub fn collect_leases_after(&mut self, revision: i64) {
+        self.leases_after = revision;
     }
 
     /// The next item. A member that sends no event, or no progress up to `expected`, is stalled.
@@ -58,13 +95,17 @@ impl RevisionReader {
             if let Some(item) = self.ready.pop_front() {
                 return Ok(item);
             }
+            let doublings = self.stall_timeout.doublings.get();
             match unless(host.sleep(SILENCE), self.watch.next()).await {
                 Some(response) => self.receive(response?, expected)?,
-                None if self.silences < SILENCES_MAX => {
+                None if self.silences < SILENCES_MIN << doublings => {
                     self.silences += 1;
                     self.watch.request_progress();
                 }
-                None => return Err(ClusterError::Unavailable("the watch has stalled".to_owned())),
+                None => {
+                    self.stall_timeout.doublings.set(DOUBLINGS_MAX.min(doublings + 1));
+                    return Err(ClusterError::Unavailable("the watch has stalled".to_owned()));
+                }
             }
         }
     }
@@ -77,7 +118,14 @@ impl RevisionReader {
             return Ok(0);
         }
         loop {
-            match self.next(host, revision).await? {
+            let item = self.next(host, revision).await?;
+            if let Item::Transaction(next) = &item
+                && next.revision > self.leases_after
+                && self.leases.len() < LOOKUPS_MAX
+            {
+                self.leases.extend(&next.leases);
+            }
+            match item {
                 Item::Transaction(next) if next.revision == revision => return Ok(next.checksum),
                 Item::Transaction(Transaction { revision: other, .. }) | Item::Progress(other)
                     if other < revision => {}

@@ -14,7 +14,7 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 
 /// State that concurrent futures of one thread share, with a condition variable.
 #[derive(Default)]
-pub(super) struct Shared<T> {
+pub(crate) struct Shared<T> {
     value: RefCell<T>,
     waiters: RefCell<Vec<Waker>>,
 }
@@ -50,7 +50,7 @@ impl<T> Shared<T> {
 }
 
 /// Runs `work` until `interruption` completes. `None`: it was cancelled.
-pub(super) async fn unless<T>(
+pub(crate) async fn unless<T>(
     interruption: impl Future<Output = ()>,
     work: impl Future<Output = T>,
 ) -> Option<T> {
@@ -61,7 +61,7 @@ pub(super) async fn unless<T>(
 }
 
 /// Exponential backoff.
-pub(super) struct Backoff {
+pub(crate) struct Backoff {
     next: Duration,
     max: Duration,
 }

@@ -1,4 +1,4 @@
-//! Puts the keys under a prefix back to an earlier state, in a running cluster.
+//! Puts selected keys back to an earlier state, in a running cluster.
 //!
 //! A plan is the difference between the cluster at one revision and the backup. Each write is
 //! conditional on the key's `mod_revision` at that revision. So a later change is never
@@ -16,6 +16,7 @@ use pb::response_op::Response;
 
 use crate::diff::{Difference, KeySet};
 use crate::error::Error;
+use crate::filter::KeyFilter;
 use crate::ports::{Cluster, ClusterError, Host};
 
 /// Keys in one read of the cluster.
@@ -38,7 +39,7 @@ pub enum ExpiredLeases {
     Detach,
 }
 
-/// The writes that put a prefix back.
+/// The writes that put keys back.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct UndoPlan {
@@ -75,11 +76,26 @@ impl UndoPlan {
     pub async fn new(
         cluster: &dyn Cluster,
         prefix: &[u8],
+        wanted: KeySet,
+        revision: Option<i64>,
+        expired_leases: ExpiredLeases,
+    ) -> Result<UndoPlan, Error> {
+        let filter = KeyFilter::default().prefix(prefix);
+        UndoPlan::for_keys(cluster, &filter, wanted, revision, expired_leases).await
+    }
+
+    /// Like [`UndoPlan::new`], for the keys that `filter` selects.
+    ///
+    /// # Errors
+    /// The cluster failed, `revision` is compacted, or the keys do not fit into memory.
+    pub async fn for_keys(
+        cluster: &dyn Cluster,
+        filter: &KeyFilter,
         mut wanted: KeySet,
         revision: Option<i64>,
         expired_leases: ExpiredLeases,
     ) -> Result<UndoPlan, Error> {
-        let (current, header) = read_prefix(cluster, prefix, revision).await?;
+        let (current, header) = read_keys(cluster, filter, revision).await?;
         let mut steps = current.differences(&wanted);
         let leases: BTreeSet<i64> = steps.iter().map(lease).filter(|lease| *lease != 0).collect();
         let mut is_expired = BTreeMap::from([(0, false)]);
@@ -143,18 +159,18 @@ fn lease(step: &Difference) -> i64 {
     step.after.as_ref().map_or(0, |kv| kv.lease)
 }
 
-/// Reads a prefix at one revision, which the returned header has.
-async fn read_prefix(
+/// Reads the selected keys at one revision, which the returned header has.
+async fn read_keys(
     cluster: &dyn Cluster,
-    prefix: &[u8],
+    filter: &KeyFilter,
     mut revision: Option<i64>,
 ) -> Result<(KeySet, pb::ResponseHeader), Error> {
-    let mut set = KeySet::default();
-    let mut key = Bytes::copy_from_slice(if prefix.is_empty() { &[0] } else { prefix });
-    loop {
+    let (mut set, mut header) = (KeySet::default(), pb::ResponseHeader::default());
+    let mut ranges = filter.ranges();
+    while let Some((key, range_end)) = ranges.pop() {
         let request = pb::RangeRequest {
             key,
-            range_end: prefix_end(prefix),
+            range_end: range_end.clone(),
             limit: PAGE_KEYS,
             revision: revision.unwrap_or(0),
             ..Default::default()
@@ -163,32 +179,23 @@ async fn read_prefix(
             (ClusterError::Compacted, Some(revision)) => Error::PlanCompacted(revision),
             (error, _) => error.into(),
         })?;
-        let header = page.header.unwrap_or_default();
-        let revision = *revision.get_or_insert(header.revision);
+        header = page.header.unwrap_or_default();
+        header.revision = *revision.get_or_insert(header.revision);
         let next = page.kvs.last().filter(|_| page.more).map(|kv| [&kv.key[..], &[0]].concat());
-        for kv in page.kvs {
+        ranges.extend(next.map(|next| (next.into(), range_end)));
+        for kv in page.kvs.iter().filter(|kv| filter.contains(&kv.key)) {
+            // A slice would keep the whole page in memory, with the keys that are not selected.
             set.insert(KeyValue {
-                key: kv.key,
+                key: Bytes::copy_from_slice(&kv.key),
                 create_revision: kv.create_revision,
                 mod_revision: kv.mod_revision,
                 version: kv.version,
-                value: kv.value,
+                value: Bytes::copy_from_slice(&kv.value),
                 lease: kv.lease,
             })?;
         }
-        match next {
-            Some(next) => key = next.into(),
-            None => return Ok((set, pb::ResponseHeader { revision, ..header })),
-        }
     }
-}
-
-/// The `range_end` for all keys that start with `prefix`.
-fn prefix_end(prefix: &[u8]) -> Bytes {
-    match prefix.iter().rposition(|byte| *byte < u8::MAX) {
-        Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat().into(),
-        None => Bytes::from_static(&[0]),
-    }
+    Ok((set, header))
 }
 
 /// The number of steps that fit into one transaction, and at least one.

@@ -1,7 +1,7 @@
 //! Reads a whole archive, and compares its replayed history with the cluster's recorded hashes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, RangeInclusive};
 use std::pin::pin;
 
 use bytes::Bytes;
@@ -13,8 +13,8 @@ use crate::catalog::{Catalog, Chain, OTHER_BACKUP, Timeline};
 use crate::error::{Error, ObjectError};
 use crate::format::{Defect, Digest, Name, RecordedHash};
 use crate::history::History;
+use crate::log::{Log, LogReader};
 use crate::plan::Plan;
-use crate::point::Target;
 use crate::snapshot_file::Database;
 
 /// The findings of [`Archive::verify`].
@@ -34,10 +34,11 @@ pub struct Verification {
 }
 
 impl Verification {
-    /// Whether nothing is damaged, and something can be restored.
+    /// Whether nothing is damaged, something can be restored, and a hash was compared.
     pub fn is_ok(&self) -> bool {
         self.catalog.problems().is_empty()
             && self.wrong_hashes.is_empty()
+            && self.matching_hashes > 0
             && !self.catalog.ranges().is_empty()
     }
 }
@@ -59,11 +60,15 @@ impl Archive {
         let (unusable, hashes, found) = Default::default();
         let mut verifier = Verifier { archive: self, unusable, hashes, found };
         for (number, timeline) in &Catalog::load(self).await?.timelines {
-            verifier.check_log(*number, timeline).await?;
+            for stretch in timeline.log.stretches() {
+                verifier.check_log(*number, timeline, stretch).await?;
+            }
         }
-        for chain in Catalog::load_without(self, &verifier.unusable).await?.chains() {
+        let catalog = Catalog::load_without(self, &verifier.unusable).await?;
+        for chain in catalog.chains() {
+            let log = &catalog.timelines[&chain.range.timeline].log;
             for index in 0..chain.snapshots.len() {
-                verifier.check_snapshot(chain, index).await?;
+                verifier.check_snapshot(log, chain, index).await?;
             }
         }
         // Retention may have deleted objects meanwhile. A new listing tells which ones are lost.
@@ -76,19 +81,26 @@ impl Archive {
 impl Verifier<'_> {
     fn note(&mut self, error: Error) -> Result<(), Error> {
         let Error::Object(error) = error else { return Err(error) };
-        self.unusable.push(error);
+        // Each segment of a damaged pack has the same error.
+        if self.unusable.last() != Some(&error) {
+            self.unusable.push(error);
+        }
         Ok(())
     }
 
-    async fn check_log(&mut self, number: u32, timeline: &Timeline) -> Result<(), Error> {
+    async fn check_log(
+        &mut self,
+        number: u32,
+        timeline: &Timeline,
+        sequences: RangeInclusive<u64>,
+    ) -> Result<(), Error> {
         let archive = self.archive;
-        let mut segments = pin!(archive.read_segments(number, timeline.segments.iter().copied()));
+        let mut reader = LogReader::ahead(archive, &timeline.log, sequences.clone());
         let mut previous: Option<(u64, Digest)> = None;
-        let mut done = 0;
-        while let Some((sequence, read)) = segments.next().await {
-            done += 1;
-            archive.host.progress("verifying the log", done, timeline.segments.len() as u64);
-            let (header, digest) = match read {
+        let (first, last) = (*sequences.start(), *sequences.end());
+        for sequence in sequences {
+            archive.host.progress("verifying the log", sequence + 1 - first, last + 1 - first);
+            let (header, digest) = match reader.read(sequence).await {
                 Ok((segment, digest)) => (segment.header, digest),
                 Err(error) => {
                     self.note(error)?;
@@ -113,13 +125,17 @@ impl Verifier<'_> {
 
     /// Replays from one snapshot to the next. The hash at the next one's revision is thus compared
     /// with both of them.
-    async fn check_snapshot(&mut self, chain: &Chain, index: usize) -> Result<(), Error> {
+    async fn check_snapshot(
+        &mut self,
+        log: &Log,
+        chain: &Chain,
+        index: usize,
+    ) -> Result<(), Error> {
         let snapshot = &chain.snapshots[index];
         let first = snapshot.manifest.revision;
         let next = chain.snapshots.get(index + 1).map(|next| next.manifest.revision);
         let last = next.unwrap_or(chain.range.last.revision).max(first);
-        let plan =
-            Plan { snapshot, last_segment: chain.last_segment, target: Target::Revision(last) };
+        let plan = Plan { log, chain, snapshot, revision: last, timing: None };
         let history = match History::download(self.archive, &plan).await {
             Ok(history) => history,
             Err(error) => {
@@ -132,12 +148,13 @@ impl Verifier<'_> {
         let keys = history.index(last)?;
         let run = (snapshot.timeline, 0)..=(snapshot.timeline, snapshot.id.anchor);
         let hashes = self.hashes.range(run).next_back().into_iter().flat_map(|(_, hashes)| hashes);
+        let hashes: BTreeSet<&RecordedHash> = hashes.chain(&snapshot.manifest.hash).collect();
         // A hash from before the snapshot's compaction covers records that the snapshot lacks.
         let is_comparable = |recorded: &&RecordedHash| {
             (first..=last).contains(&recorded.revision)
                 && (compacted..=recorded.revision).contains(&recorded.compact_revision.max(0))
         };
-        for recorded in hashes.filter(is_comparable) {
+        for recorded in hashes.into_iter().filter(is_comparable) {
             let RecordedHash { revision, compact_revision, hash } = *recorded;
             let store = Store::restore(keys.clone(), last, compact_revision, compact_revision);
             let computed = match store.hash(revision).map_err(unwrap_error)? {

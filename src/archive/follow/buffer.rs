@@ -1,10 +1,11 @@
 //! The changes that are not in the store yet, cut into segments between revisions.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
-use super::revisions::Transaction;
-use crate::format::{Header, Lease, Mark, RecordedHash, Segment};
+use super::clock::{Reading, STEP_MS_MAX};
+use crate::format::{ClockPeriod, Header, Lease, Mark, RecordedHash, Segment};
 use crate::point::Timestamp;
+use crate::revisions::{LOOKUPS_MAX, Transaction};
 
 /// Number of revisions that are compared with the cluster's before a follower resumes.
 const TAIL_REVISIONS: usize = 16;
@@ -13,6 +14,10 @@ const TAIL_REVISIONS: usize = 16;
 const CONFIRMATIONS_MAX: usize = 64;
 /// A session that ends records how long the cluster was idle, if that was longer than this.
 const IDLE_MS_MIN: u64 = 5000;
+/// A longer time between two sessions is recorded, because it may have been a jump of the clock.
+const DOWNTIME_MS_MIN: u64 = 60_000;
+/// Beyond this many, leases are forgotten, and looked up again when they next appear.
+const KNOWN_LEASES_MAX: usize = 200_000;
 
 pub(super) struct Buffer {
     /// The state of the log after the last buffered revision.
@@ -32,10 +37,16 @@ pub(super) struct Buffer {
     segment_bytes: usize,
     /// The size of the segments that are full or being written.
     cut_bytes: usize,
+    /// The number of this process's clock jumps that have begun a period.
+    jumps: u64,
+    /// Leases whose TTL is recorded, or is in `lookups`.
+    known_leases: BTreeSet<i64>,
+    /// Leases whose TTL is still needed, each after the revision of its first change.
+    lookups: VecDeque<(i64, i64)>,
 }
 
 impl Buffer {
-    pub fn new(header: Header, is_header_new: bool, segment_bytes: usize) -> Buffer {
+    pub fn new(header: Header, is_header_new: bool, segment_bytes: usize, jumps: u64) -> Buffer {
         Buffer {
             first_revision: header.last_revision + 1,
             cut_confirmed_ms: header.confirmed_ms,
@@ -48,7 +59,38 @@ impl Buffer {
             confirmations: VecDeque::new(),
             segment_bytes,
             cut_bytes: 0,
+            jumps,
+            known_leases: BTreeSet::new(),
+            lookups: VecDeque::new(),
         }
+    }
+
+    /// Compares the first reading of a session with the log. Returns whether the clock has jumped.
+    pub fn resume(&mut self, now: Reading) -> bool {
+        let end_ms = self.header.end_ms;
+        let has_jumped = now.jumps > self.jumps || now.time.0 + STEP_MS_MAX < end_ms;
+        if has_jumped {
+            self.begin_period(now);
+        } else if now.time.0.saturating_sub(end_ms) > DOWNTIME_MS_MIN {
+            (self.header.clock.paused_ms, self.header.clock.resumed_ms) = (end_ms, now.time.0);
+        }
+        has_jumped
+    }
+
+    pub fn jumps(&self) -> u64 {
+        self.jumps
+    }
+
+    /// Records a jump of the clock. A segment has the times of only one period.
+    pub fn begin_period(&mut self, now: Reading) {
+        if !self.marks.is_empty() || self.header.confirmed_ms > self.cut_confirmed_ms {
+            self.cut();
+        }
+        let number = self.header.clock.number.saturating_add(1);
+        self.header.clock = ClockPeriod { number, start_ms: now.time.0, ..ClockPeriod::default() };
+        (self.header.end_ms, self.header.confirmed_ms, self.cut_confirmed_ms) = (now.time.0, 0, 0);
+        self.confirmations.clear();
+        (self.jumps, self.is_header_new) = (now.jumps, true);
     }
 
     pub fn header(&self) -> &Header {
@@ -90,15 +132,22 @@ impl Buffer {
         while let Some((_, time)) = self.confirmations.front().filter(|(at, _)| *at <= revision) {
             let time = *time;
             self.confirmations.pop_front();
-            self.confirm(revision, time);
+            self.confirm_at(revision, time);
         }
+        self.request_lookups(revision, transaction.leases.iter().copied());
         if size(&self.changes, &self.marks) >= self.segment_bytes {
             self.cut();
         }
     }
 
-    /// Records that a linearizable read, begun at `time`, returned `revision`.
-    pub fn confirm(&mut self, revision: i64, time: Timestamp) {
+    /// Records that a linearizable read, begun at `began`, returned `revision`.
+    pub fn confirm(&mut self, revision: i64, began: Reading) {
+        if began.jumps == self.jumps {
+            self.confirm_at(revision, began.time);
+        }
+    }
+
+    fn confirm_at(&mut self, revision: i64, time: Timestamp) {
         if revision <= self.header.last_revision {
             self.header.confirmed_ms = self.header.confirmed_ms.max(time.0);
             self.header.end_ms = self.header.end_ms.max(time.0);
@@ -112,8 +161,37 @@ impl Buffer {
         self.header.compacted = revision;
     }
 
-    pub fn add_lease(&mut self, lease: Lease) {
-        self.leases.push(lease);
+    /// Queues the lookups of those leases of a revision that are not known yet.
+    pub fn request_lookups(&mut self, revision: i64, leases: impl Iterator<Item = i64>) {
+        if self.known_leases.len() >= KNOWN_LEASES_MAX {
+            self.forget_leases();
+        }
+        for lease in leases {
+            if self.lookups.len() < LOOKUPS_MAX && self.known_leases.insert(lease) {
+                self.lookups.push_back((revision, lease));
+            }
+        }
+    }
+
+    pub fn forget_leases(&mut self) {
+        self.known_leases.clear();
+    }
+
+    /// The leases that wait for a lookup, oldest first.
+    pub fn lookups(&self) -> impl Iterator<Item = i64> {
+        self.lookups.iter().map(|(_, lease)| *lease)
+    }
+
+    /// Records the result of the oldest lookup. `None`: the lease has expired.
+    pub fn finish_lookup(&mut self, ttl: Option<i64>) {
+        if let Some(((_, id), ttl)) = self.lookups.pop_front().zip(ttl) {
+            self.leases.push(Lease { id, ttl });
+            self.is_header_new = true;
+        }
+    }
+
+    /// Makes the writer add a segment, even without changes.
+    pub fn force_segment(&mut self) {
         self.is_header_new = true;
     }
 
@@ -142,6 +220,8 @@ impl Buffer {
     fn cut(&mut self) {
         self.cut_bytes += size(&self.changes, &self.marks);
         self.changes.shrink_to_fit();
+        self.header.leases_revision =
+            self.lookups.front().map_or(self.header.last_revision, |(revision, _)| revision - 1);
         self.full.push_back(Segment {
             header: self.header.clone(),
             first_revision: self.first_revision,

@@ -6,18 +6,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::context::{Context, Session};
-use super::revisions::{Item, REVISION_BYTES_MAX, RevisionReader};
-use super::sync::Shared;
-use crate::format::Lease;
 use crate::ports::ClusterError;
+use crate::revisions::{Item, REVISION_BYTES_MAX, RevisionReader};
+use crate::sync::Shared;
 
 /// The time between two linearizable reads. It is the precision of the lower bounds of commit
 /// times, and of the lag.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
-/// Beyond this many, leases are forgotten, and looked up again when they next appear.
-const KNOWN_LEASES_MAX: usize = 200_000;
-/// Beyond this many waiting lookups, a lease gets none, and a restore makes up its TTL.
-const LOOKUPS_MAX: usize = 100_000;
 const CONCURRENT_LOOKUPS_MAX: usize = 32;
 
 /// Why a watch ended.
@@ -56,23 +51,15 @@ pub(super) async fn watch(
                 "revision {next} exceeds {REVISION_BYTES_MAX} bytes"
             ));
         }
-        session.update(|session| {
-            session.buffer.push(&transaction, cx.host().now());
-            if session.known_leases.len() >= KNOWN_LEASES_MAX {
-                session.known_leases.clear();
-            }
-            for lease in transaction.leases {
-                if session.lookups.len() < LOOKUPS_MAX && session.known_leases.insert(lease) {
-                    session.lookups.push_back(lease);
-                }
-            }
-        });
+        let now = cx.observe_clock(session);
+        session.update(|session| session.buffer.push(&transaction, now.time));
     }
 }
 
 /// Reads the cluster's revision periodically. A member that is cut off looks like an idle cluster
 /// to a watch, but fails these reads.
 pub(super) async fn confirm(cx: &Context, session: &Shared<Session>) -> Interruption {
+    let mut previous = None;
     loop {
         let log = session.read().buffer.header().clone();
         let step = async {
@@ -80,8 +67,16 @@ pub(super) async fn confirm(cx: &Context, session: &Shared<Session>) -> Interrup
             if position.cluster_id != log.cluster_id || position.revision < log.last_revision {
                 return Ok(false);
             }
-            session.update(|session| session.buffer.confirm(position.revision, position.time));
-            let compacted = cx.compacted(log.compacted, position.revision).await?;
+            cx.observe_clock(session);
+            session.update(|session| session.buffer.confirm(position.revision, position.now));
+            if std::mem::take(&mut cx.schedule.borrow_mut().is_segment_due) {
+                session.update(|session| session.buffer.force_segment());
+            }
+            // The watch has delivered all that the cluster had at the previous read.
+            if previous.replace(position.revision).is_some_and(|at| at <= log.last_revision) {
+                cx.stall_timeout.reset();
+            }
+            let compacted = cx.source().compacted(log.compacted, position.revision).await?;
             session.update(|session| session.buffer.set_compacted(compacted));
             Ok::<_, ClusterError>(true)
         };
@@ -102,27 +97,17 @@ pub(super) async fn confirm(cx: &Context, session: &Shared<Session>) -> Interrup
 /// no longer tells its TTL.
 pub(super) async fn look_up_leases(cx: &Context, session: &Shared<Session>) -> Infallible {
     loop {
-        session.wait(|session| !session.lookups.is_empty()).await;
-        let ids: Vec<i64> = session.update(|session| {
-            session.lookups.drain(..session.lookups.len().min(CONCURRENT_LOOKUPS_MAX)).collect()
-        });
-        let ttls = join_all(ids.iter().map(|id| cx.cluster.granted_ttl(*id))).await;
-        let mut failure = None;
-        for (id, ttl) in ids.into_iter().zip(ttls) {
+        session.wait(|session| session.buffer.lookups().next().is_some()).await;
+        let ids: Vec<i64> = session.read().buffer.lookups().take(CONCURRENT_LOOKUPS_MAX).collect();
+        for ttl in join_all(ids.into_iter().map(|id| cx.cluster.granted_ttl(id))).await {
             match ttl {
-                Ok(Some(ttl)) => {
-                    session.update(|session| session.buffer.add_lease(Lease { id, ttl }));
-                }
-                Ok(None) => {}
+                Ok(ttl) => session.update(|session| session.buffer.finish_lookup(ttl)),
                 Err(error) => {
-                    session.update(|session| session.lookups.push_back(id));
-                    failure = Some(error);
+                    cx.report("cannot read the TTL of a lease", &error.into());
+                    cx.host().sleep(CONFIRM_INTERVAL).await;
+                    break;
                 }
             }
-        }
-        if let Some(error) = failure {
-            cx.report("cannot read the TTL of a lease", &error.into());
-            cx.host().sleep(CONFIRM_INTERVAL).await;
         }
     }
 }

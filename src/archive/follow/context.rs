@@ -1,22 +1,23 @@
 //! The state that the parts of a follower share, and the requests that several of them make.
 
-use std::cell::RefCell;
-use std::collections::{BTreeSet, VecDeque};
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_proto::etcdserverpb as pb;
 
 use super::buffer::Buffer;
+use super::clock::{Clock, Reading, STEP_MS_MAX};
 use super::options::{FollowOptions, FollowerStatus};
-use super::sync::Backoff;
 use crate::archive::{Archive, Snapshot};
 use crate::catalog::Head;
-use crate::error::{Error, ObjectError};
-use crate::format::Name;
+use crate::error::Error;
+use crate::format::{Header, Manifest, Name, Predecessor};
 use crate::point::Timestamp;
 use crate::ports::{Cluster, ClusterError, Host, Level};
+use crate::revisions::StallTimeout;
+use crate::source::Source;
+use crate::sync::{Backoff, Shared};
 
 /// The longest pause between two attempts. It adds to the lag after an outage.
 pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(2);
@@ -28,6 +29,30 @@ pub(super) struct Context {
     pub writer_id: u64,
     pub status: RefCell<FollowerStatus>,
     pub schedule: RefCell<Schedule>,
+    pub clock: Clock,
+    pub conditions: Cell<Conditions>,
+    pub stall_timeout: StallTimeout,
+    /// Whether the store should be checked before the interval has passed.
+    pub is_check_due: Shared<bool>,
+}
+
+/// Whether the store refuses to create an object that exists.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Conditions {
+    #[default]
+    Unknown,
+    Honoured,
+    Ignored,
+}
+
+/// The log that this process writes, or stands by for.
+#[derive(Clone)]
+pub(super) struct Followed {
+    pub timeline: u32,
+    pub predecessors: Vec<Predecessor>,
+    pub last_segment: u64,
+    run_start: u64,
+    clock_period: u64,
 }
 
 /// The state of periodic work, which outlives sessions. Deadlines are on the monotonic clock.
@@ -37,11 +62,9 @@ pub(super) struct Schedule {
     pub snapshot: Option<Snapshot>,
     pub hash_due: Duration,
     pub auth_due: Duration,
-    pub retention_due: Duration,
-    /// Objects that retention found unusable.
-    pub unusable: Vec<ObjectError>,
-    /// Whether the store was tested for conditional writes.
-    pub is_store_probed: bool,
+    pub followed: Option<Followed>,
+    /// Whether a segment must be written, even without changes.
+    pub is_segment_due: bool,
 }
 
 /// The state of one watch, and of the log that it feeds.
@@ -51,9 +74,6 @@ pub(super) struct Session {
     pub durable: Option<Head>,
     /// The number of items that the watch has delivered.
     pub deliveries: u64,
-    /// Leases whose TTL is recorded, or is in `lookups`.
-    pub known_leases: BTreeSet<i64>,
-    pub lookups: VecDeque<i64>,
     /// Whether the watch has ended, so that the writer only drains the buffer.
     pub is_closed: bool,
 }
@@ -64,7 +84,14 @@ pub(super) struct Position {
     pub cluster_id: u64,
     pub revision: i64,
     /// The time before the read. No later revision had been committed then.
-    pub time: Timestamp,
+    pub now: Reading,
+}
+
+impl Followed {
+    /// Whether the log leads from a snapshot to its end without a gap.
+    fn continues(&self, snapshot: &Snapshot) -> bool {
+        snapshot.timeline == self.timeline && snapshot.id.anchor >= self.run_start
+    }
 }
 
 impl Context {
@@ -83,10 +110,89 @@ impl Context {
         self.host().log(Level::Warning, message, &[("error", &error.to_string())]);
     }
 
+    pub fn source(&self) -> Source<'_> {
+        Source { cluster: &*self.cluster, host: self.host(), stall_timeout: &self.stall_timeout }
+    }
+
+    pub fn now(&self) -> Reading {
+        self.clock.read(self.host())
+    }
+
+    /// The time of a segment on the steady clock, which begins where the wall clock was.
+    pub fn steady_time_of(&self, header: &Header) -> u64 {
+        match header.steady_ms {
+            0 => header.end_ms.min(self.host().now().0),
+            steady_ms => steady_ms,
+        }
+    }
+
+    pub fn status(&self) -> FollowerStatus {
+        let (mut status, schedule) = (self.status.borrow().clone(), self.schedule.borrow());
+        status.snapshot = schedule.snapshot.as_ref().map(|s| self.time_of(&s.manifest));
+        status.is_restorable &= schedule.followed.is_none() || schedule.snapshot.is_some();
+        status
+    }
+
+    /// The time of a snapshot, as the wall clock would show it now.
+    pub fn time_of(&self, manifest: &Manifest) -> Timestamp {
+        let (now, followed) = (self.host().now().0, &self.schedule.borrow().followed);
+        let age = self.clock.steady_ms(self.host()).saturating_sub(manifest.steady_time());
+        let at_most = now.saturating_sub(age);
+        let is_comparable =
+            followed.as_ref().is_none_or(|f| f.clock_period == manifest.clock_period);
+        let is_plausible = manifest.time_ms <= at_most.saturating_add(STEP_MS_MAX);
+        Timestamp(if is_comparable && is_plausible { manifest.time_ms } else { at_most })
+    }
+
+    /// Records the state of the log that follows `head`.
+    pub fn follow(&self, head: &Head, header: &Header) {
+        let followed = Followed {
+            timeline: head.timeline,
+            predecessors: header.predecessors.clone(),
+            last_segment: head.sequence,
+            run_start: header.run_start,
+            clock_period: header.clock.number,
+        };
+        let mut schedule = self.schedule.borrow_mut();
+        schedule.snapshot.take_if(|snapshot| !followed.continues(snapshot));
+        let run = |followed: &Followed| (followed.timeline, followed.run_start);
+        if schedule.followed.as_ref().map(run) != Some(run(&followed)) {
+            self.status.borrow_mut().is_restorable = false;
+            self.request_check();
+        }
+        schedule.followed = Some(followed);
+    }
+
+    pub fn request_check(&self) {
+        self.is_check_due.update(|is_due| *is_due = true);
+    }
+
     pub fn set_snapshot(&self, snapshot: Option<Snapshot>) {
-        self.status.borrow_mut().snapshot =
-            snapshot.as_ref().map(|s| Timestamp(s.manifest.time_ms));
         self.schedule.borrow_mut().snapshot = snapshot;
+    }
+
+    /// Relies on a snapshot that was found in the store, unless a gap has begun since.
+    pub fn adopt_snapshot(&self, snapshot: Snapshot) {
+        let mut schedule = self.schedule.borrow_mut();
+        if schedule.followed.as_ref().is_some_and(|followed| followed.continues(&snapshot)) {
+            schedule.snapshot = Some(snapshot);
+        }
+    }
+
+    /// Lets the buffer see the clock, and reports a jump.
+    pub fn observe_clock(&self, session: &Shared<Session>) -> Reading {
+        let now = self.now();
+        if session.read().buffer.jumps() < now.jumps {
+            session.update(|session| session.buffer.begin_period(now));
+            self.report_jump(now);
+        }
+        now
+    }
+
+    pub fn report_jump(&self, now: Reading) {
+        self.status.borrow_mut().clock_jumps += 1;
+        let message = "the clock has jumped: select the changes around now by revision";
+        self.host().log(Level::Warning, message, &[("now", &now.time.to_string())]);
     }
 
     /// Updates the status from a session.
@@ -97,40 +203,16 @@ impl Context {
         let buffered = session.buffer.header();
         let header = if buffered.last_revision == saved.last_revision { buffered } else { saved };
         (status.timeline, status.revision) = (*timeline, header.last_revision);
-        status.confirmed = Timestamp(header.confirmed_ms);
-    }
-
-    async fn read_at(&self, revision: i64) -> Result<pb::ResponseHeader, ClusterError> {
-        let key = Bytes::from_static(&[0]);
-        let request = pb::RangeRequest { key, revision, count_only: true, ..Default::default() };
-        Ok(self.cluster.range(request).await?.header.unwrap_or_default())
+        // After a jump of the clock, nothing is confirmed until the next read.
+        if header.confirmed_ms > 0 {
+            status.confirmed = Timestamp(header.confirmed_ms);
+        }
     }
 
     pub async fn position(&self) -> Result<Position, ClusterError> {
-        let time = self.host().now();
-        let pb::ResponseHeader { cluster_id, revision, .. } = self.read_at(0).await?;
-        Ok(Position { cluster_id, revision, time })
-    }
-
-    pub async fn is_compacted(&self, revision: i64) -> Result<bool, ClusterError> {
-        match self.read_at(revision.max(1)).await {
-            Err(ClusterError::Compacted) => Ok(true),
-            other => other.map(|_| false),
-        }
-    }
-
-    /// The compacted revision, which is between `known` and `current`. No RPC returns it cheaply,
-    /// so a change is located by a binary search.
-    pub async fn compacted(&self, known: i64, current: i64) -> Result<i64, ClusterError> {
-        if !self.is_compacted(known.min(current)).await? {
-            return Ok(known);
-        }
-        let (mut gone, mut readable) = (known.max(1), current);
-        while readable - gone > 1 {
-            let middle = gone + (readable - gone) / 2;
-            *(if self.is_compacted(middle).await? { &mut gone } else { &mut readable }) = middle;
-        }
-        Ok(readable)
+        let now = self.now();
+        let header = self.source().read_at(0).await?;
+        Ok(Position { cluster_id: header.cluster_id, revision: header.revision, now })
     }
 
     /// One attempt to create an object. `Some(false)`: another writer has created it. `None`: the

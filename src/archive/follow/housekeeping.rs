@@ -1,18 +1,17 @@
-//! The periodic pass over the store: it applies retention, and notices when the end of the log can
-//! no longer be restored.
+//! The periodic passes over the store: retention and merging. They do not wait for the writer,
+//! which on a full disk waits for them.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
-use super::context::{Context, Session};
-use super::sync::Shared;
-use crate::archive::Snapshot;
+use super::context::{Context, Followed};
 use crate::catalog::Catalog;
-use crate::error::Error;
+use crate::error::{Error, ObjectError};
+use crate::merge::Merger;
 use crate::ports::Level;
-use crate::retention::prune;
+use crate::retention::Retention;
 
-/// Bounds of the time between two passes. Each lists the store, which S3 charges for.
+/// Bounds of the time between two passes of retention. Each lists the store, which S3 charges for.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(3600);
 /// The first pass comes early, so that a follower that is often restarted still deletes.
@@ -20,57 +19,88 @@ const FIRST_DELAY_MAX: Duration = Duration::from_secs(60);
 /// Maximum number of unusable objects that are remembered.
 const UNUSABLE_MAX: usize = 1000;
 
-fn interval(cx: &Context) -> Duration {
-    (cx.options.retention / 4).clamp(INTERVAL_MIN, INTERVAL_MAX)
+#[derive(Default)]
+struct Housekeeper {
+    /// The timeline that `merger` is for.
+    timeline: u32,
+    merger: Merger,
+    /// Objects that a pass found unusable.
+    unusable: Vec<ObjectError>,
 }
 
-pub(super) fn first_delay(cx: &Context) -> Duration {
-    interval(cx).min(FIRST_DELAY_MAX)
-}
-
-pub(super) async fn run(cx: &Context, session: &Shared<Session>) -> Infallible {
-    let host = cx.host();
-    session.wait(|session| session.durable.is_some()).await;
+pub(super) async fn run(cx: &Context) -> Infallible {
+    let (host, mut housekeeper) = (cx.host(), Housekeeper::default());
+    let interval = (cx.options.retention / 4).clamp(INTERVAL_MIN, INTERVAL_MAX);
+    let first_passes = || {
+        let now = host.monotonic();
+        (now + interval.min(FIRST_DELAY_MAX), now + cx.options.check_interval)
+    };
+    let (mut retention_due, mut merge_due) = first_passes();
     loop {
-        let due = cx.schedule.borrow().retention_due;
-        host.sleep(due.saturating_sub(host.monotonic())).await;
-        cx.schedule.borrow_mut().retention_due = host.monotonic() + interval(cx);
-        if let Err(error) = pass(cx, session).await {
-            fail(cx, error);
+        let due = retention_due.min(merge_due);
+        host.sleep(due.saturating_sub(host.monotonic()).max(INTERVAL_MIN)).await;
+        let followed = cx.schedule.borrow().followed.clone();
+        let Some(followed) = followed else { continue };
+        if cx.status.borrow().is_standby {
+            // Overdue passes would compete with a takeover.
+            (retention_due, merge_due) = first_passes();
+            continue;
+        }
+        if housekeeper.timeline != followed.timeline {
+            (housekeeper.timeline, housekeeper.merger) = (followed.timeline, Merger::default());
+        }
+        if host.monotonic() >= retention_due {
+            retention_due = host.monotonic() + interval;
+            if let Err(error) = housekeeper.prune(cx, &followed).await {
+                cx.status.borrow_mut().retention_failures += 1;
+                housekeeper.fail(cx, "cannot delete expired objects", error);
+            }
+        }
+        if host.monotonic() >= merge_due {
+            if housekeeper.merger.has_work(followed.last_segment)
+                && let Err(error) = housekeeper.merge(cx).await
+            {
+                housekeeper.fail(cx, "cannot merge segments", error);
+            }
+            merge_due = host.monotonic() + cx.options.check_interval;
         }
     }
 }
 
-async fn pass(cx: &Context, session: &Shared<Session>) -> Result<(), Error> {
-    let head = session.read().durable.clone().expect("the run has a segment");
-    let snapshot = || cx.schedule.borrow().snapshot.as_ref().map(Snapshot::name);
-    let (relied_on, unusable) = (snapshot(), cx.schedule.borrow().unusable.clone());
-    let catalog = Catalog::load_without(&cx.archive, &unusable).await?;
-    let mut chains = catalog.chains().filter(|chain| chain.range.timeline == head.timeline);
-    let is_restorable = chains.any(|chain| chain.last_segment >= head.sequence);
-    if !is_restorable && relied_on.is_some() && relied_on == snapshot() {
-        let message = "objects were lost, and the end of the log needs a new snapshot";
-        cx.host().log(Level::Warning, message, &[]);
-        cx.set_snapshot(None);
+impl Housekeeper {
+    async fn prune(&self, cx: &Context, followed: &Followed) -> Result<(), Error> {
+        // This belongs to `followed`, whereas the follower may move on during the listing.
+        let steady_ms = cx.clock.steady_ms(cx.host());
+        let (archive, period) = (&cx.archive, cx.options.retention);
+        let catalog = &Catalog::load_without(archive, &self.unusable).await?;
+        let mut retention = Retention { archive, catalog, period, steady_ms, deleted: 0 };
+        let result = retention.run(followed.timeline, &followed.predecessors).await;
+        if retention.deleted > 0 {
+            cx.status.borrow_mut().deleted_objects += retention.deleted;
+            let count = retention.deleted.to_string();
+            cx.host().log(Level::Info, "deleted expired objects", &[("count", &count)]);
+        }
+        result
     }
-    // Another timeline may have its own follower, with a longer retention period.
-    let Some(timeline) = catalog.timelines.get(&head.timeline) else { return Ok(()) };
-    let deleted = prune(&cx.archive, timeline, cx.options.retention).await?;
-    if deleted > 0 {
-        cx.status.borrow_mut().deleted_objects += deleted;
-        cx.host().log(Level::Info, "deleted expired objects", &[("count", &deleted.to_string())]);
-    }
-    Ok(())
-}
 
-fn fail(cx: &Context, error: Error) {
-    cx.status.borrow_mut().retention_failures += 1;
-    cx.report("cannot delete expired objects", &error);
-    let unusable = &mut cx.schedule.borrow_mut().unusable;
-    if let Error::Object(error) = error
-        && unusable.len() < UNUSABLE_MAX
-        && !unusable.contains(&error)
-    {
-        unusable.push(error);
+    async fn merge(&mut self, cx: &Context) -> Result<(), Error> {
+        let catalog = Catalog::load_without(&cx.archive, &self.unusable).await?;
+        let Some(timeline) = catalog.timelines.get(&self.timeline) else { return Ok(()) };
+        // Each of the two goes on if the other fails: a disk may be full, or a bucket locked.
+        let deleted =
+            self.merger.delete_parts(&cx.archive, timeline, cx.options.check_interval).await;
+        let packs = self.merger.pack(&cx.archive, timeline).await?;
+        cx.status.borrow_mut().packs += packs;
+        deleted
+    }
+
+    fn fail(&mut self, cx: &Context, message: &str, error: Error) {
+        cx.report(message, &error);
+        if let Error::Object(error) = error
+            && self.unusable.len() < UNUSABLE_MAX
+            && !self.unusable.contains(&error)
+        {
+            self.unusable.push(error);
+        }
     }
 }

@@ -6,22 +6,23 @@
 //! ```text
 //!   capture ──> buffer ──> writer ──> segments
 //!   snapshots ──────────────────────> chunks, then a manifest
-//!   housekeeping ───────────────────> deletions
 //! ```
 //!
 //! When the watch ends, the writer drains the buffer, and the next session begins. When another
-//! instance has created the next segment, this one stands by.
+//! instance has created the next segment, this one stands by. Two tasks outlive all sessions:
+//! `housekeeping` deletes and merges, and `monitor` checks that the store can restore.
 
 mod buffer;
 mod capture;
+mod clock;
 mod context;
 mod housekeeping;
+mod lineage;
+mod monitor;
 mod options;
 mod resume;
-mod revisions;
 mod snapshots;
 mod standby;
-mod sync;
 mod writer;
 
 use std::pin::pin;
@@ -35,16 +36,17 @@ use self::buffer::Buffer;
 use self::capture::Interruption;
 use self::context::{BACKOFF_MAX, Context, Session, random_id};
 pub use self::options::{FollowOptions, FollowerStatus};
-use self::resume::Start;
-use self::sync::{Backoff, Shared, unless};
+use self::resume::{LogEnd, Start};
 use self::writer::Displaced;
 use crate::archive::Archive;
-use crate::catalog::Head;
 use crate::error::Error;
 use crate::ports::{Cluster, Level};
+use crate::sync::{Backoff, Shared, unless};
 
 /// A session that lasted this long resets the backoff.
 const STABLE_SESSION: Duration = Duration::from_secs(5);
+/// The follower retries without limit, and counts each failure, so one operation gives up early.
+const STORE_RETRY_TIME: Duration = Duration::from_secs(1);
 
 /// Continuously saves a cluster's history.
 pub struct Follower {
@@ -54,16 +56,28 @@ pub struct Follower {
 
 impl Follower {
     /// Creates a follower, which does nothing until it is run.
-    pub fn new(archive: Archive, cluster: Rc<dyn Cluster>, options: FollowOptions) -> Follower {
+    pub fn new(mut archive: Archive, cluster: Rc<dyn Cluster>, options: FollowOptions) -> Follower {
         let writer_id = random_id(&*archive.host);
-        let (status, schedule) = Default::default();
-        let cx = Context { archive, cluster, options, writer_id, status, schedule };
+        archive.retry_time = STORE_RETRY_TIME;
+        let (status, schedule, clock, conditions, stall_timeout, is_check_due) = Default::default();
+        let cx = Context {
+            archive,
+            cluster,
+            options,
+            writer_id,
+            status,
+            schedule,
+            clock,
+            conditions,
+            stall_timeout,
+            is_check_due,
+        };
         Follower { cx, is_stopping: Shared::new(false) }
     }
 
     /// The current state.
     pub fn status(&self) -> FollowerStatus {
-        self.cx.status.borrow().clone()
+        self.cx.status()
     }
 
     /// Makes [`Follower::run`] save the buffered changes and return.
@@ -77,16 +91,21 @@ impl Follower {
     /// # Errors
     /// The archive has another key, or a newer format.
     pub async fn run(&self) -> Result<(), Error> {
+        let (result, ..) = select_all([
+            self.run_sessions().boxed_local(),
+            housekeeping::run(&self.cx).map(|never| match never {}).boxed_local(),
+            monitor::run(&self.cx).map(|never| match never {}).boxed_local(),
+        ])
+        .await;
+        result
+    }
+
+    async fn run_sessions(&self) -> Result<(), Error> {
         let (cx, host) = (&self.cx, self.cx.host());
-        cx.schedule.borrow_mut().retention_due = host.monotonic() + housekeeping::first_delay(cx);
         let mut backoff = Backoff::up_to(BACKOFF_MAX);
-        // The segment that the last session ended with, and whether the next revision is skipped.
-        let mut known: Option<(Head, bool)> = None;
+        let mut known: Option<LogEnd> = None;
         while !*self.is_stopping.read() {
-            let start = match &known {
-                Some((head, skip)) => resume::from_head(cx, head, *skip).boxed_local(),
-                None => resume::from_store(cx).boxed_local(),
-            };
+            let start = resume::start(cx, known.as_ref()).boxed_local();
             match unless(self.stopped(), start).await {
                 None => break,
                 Some(Ok(start)) => {
@@ -112,52 +131,59 @@ impl Follower {
     }
 
     /// Runs a session, and stands by if it is displaced. Returns where to resume, if that is known.
-    async fn follow(&self, start: Start) -> Option<(Head, bool)> {
+    async fn follow(&self, start: Start) -> Option<LogEnd> {
         let (cx, host) = (&self.cx, self.cx.host());
-        let timeline = start.head.timeline;
+        let timeline = start.end.head.timeline;
         let (number, revision) = (timeline.to_string(), start.header.last_revision.to_string());
         host.log(Level::Info, "following", &[("timeline", &number), ("revision", &revision)]);
         match self.session(start).await {
-            Ok(resumption) => return Some(resumption),
+            Ok(end) => Some(end),
             Err(Displaced::HeadDeleted) => {
-                host.log(Level::Warning, "the last segment of the log was deleted", &[]);
+                host.log(
+                    Level::Warning,
+                    "the last segment of the log was deleted or replaced",
+                    &[],
+                );
+                cx.request_check();
+                None
             }
             Err(Displaced::Conflict(sequence)) => {
                 host.log(Level::Info, "another instance writes the log: standing by", &[]);
                 cx.status.borrow_mut().buffered_bytes = 0;
                 cx.status.borrow_mut().is_standby = true;
-                unless(self.stopped(), standby::stand_by(cx, timeline, sequence)).await;
+                let end = unless(self.stopped(), standby::stand_by(cx, timeline, sequence)).await;
                 cx.status.borrow_mut().is_standby = false;
+                end.flatten()
             }
         }
-        None
     }
 
-    async fn session(&self, start: Start) -> Result<(Head, bool), Displaced> {
+    async fn session(&self, start: Start) -> Result<LogEnd, Displaced> {
         let cx = &self.cx;
-        let Start { head, header, is_new_run, reader, position } = start;
-        let mut buffer = Buffer::new(header, is_new_run, cx.options.segment_bytes);
-        buffer.confirm(position.revision, position.time);
-        let session = &Shared::new(Session {
-            buffer,
-            durable: (!is_new_run).then(|| head.clone()),
-            deliveries: 0,
-            known_leases: Default::default(),
-            lookups: Default::default(),
-            is_closed: false,
-        });
+        let Start { end, header, is_new_run, mut reader, position } = start;
+        cx.follow(&end.head, &header);
+        cx.schedule.borrow_mut().is_segment_due = false;
+        let first_without_ttls = header.looked_up_revision() + 1;
+        let mut buffer = Buffer::new(header, is_new_run, cx.options.segment_bytes, end.jumps);
+        buffer.request_lookups(first_without_ttls, std::mem::take(&mut reader.leases).into_iter());
+        let now = cx.now();
+        if buffer.resume(now) {
+            cx.report_jump(now);
+        }
+        buffer.confirm(position.revision, position.now);
+        let durable = (!is_new_run).then(|| end.head.clone());
+        let session = &Shared::new(Session { buffer, durable, deliveries: 0, is_closed: false });
         let tasks = select_all([
             self.stopped().map(|()| None).boxed_local(),
             capture::watch(cx, session, reader).map(Some).boxed_local(),
             capture::confirm(cx, session).map(Some).boxed_local(),
             capture::look_up_leases(cx, session).map(|never| match never {}).boxed_local(),
             snapshots::run(cx, session).map(|never| match never {}).boxed_local(),
-            housekeeping::run(cx, session).map(|never| match never {}).boxed_local(),
         ]);
-        let mut writer = pin!(writer::write(cx, session, head));
+        let mut writer = pin!(writer::write(cx, session, end));
         let interruption = match select(tasks, writer.as_mut()).await {
             Either::Left(((interruption, ..), _)) => interruption,
-            Either::Right((displaced, _)) => return displaced.map(|head| (head, false)),
+            Either::Right((displaced, _)) => return displaced,
         };
         match &interruption {
             Some(Interruption::Failed(error)) => {
@@ -173,6 +199,7 @@ impl Follower {
             session.buffer.close();
             session.is_closed = true;
         });
-        Ok((writer.await?, matches!(interruption, Some(Interruption::Skip(_)))))
+        let is_blocked = matches!(interruption, Some(Interruption::Skip(_)));
+        Ok(LogEnd { is_blocked, ..writer.await? })
     }
 }

@@ -31,6 +31,9 @@ pub struct FollowOptions {
     pub replay_bytes_min: u64,
     /// Whether a snapshot is taken even if the store has a recent one, which may be corrupt.
     pub starts_with_snapshot: bool,
+    /// The time between two checks of the store, and between two passes of merging. A merged
+    /// segment is kept this long, so all instances with one target need the same value.
+    pub check_interval: Duration,
 }
 
 impl Default for FollowOptions {
@@ -46,6 +49,7 @@ impl Default for FollowOptions {
             chunk_bytes: 4 << 20,
             replay_bytes_min: 256 << 20,
             starts_with_snapshot: false,
+            check_interval: Duration::from_secs(60),
         }
     }
 }
@@ -82,4 +86,13 @@ pub struct FollowerStatus {
     pub store_failures: u64,
     /// Retention passes that failed.
     pub retention_failures: u64,
+    /// Whether the last [check](crate::Archive::check) of the store succeeded, and no gap has begun
+    /// since.
+    pub is_restorable: bool,
+    /// The reason why the last check failed.
+    pub problem: Option<String>,
+    /// Jumps of the wall clock, also across a restart.
+    pub clock_jumps: u64,
+    /// Packs of segments written.
+    pub packs: u64,
 }

@@ -1,26 +1,41 @@
-//! Decides how the cluster's history relates to the log: it continues it, follows it after a gap,
-//! or is another history.
-//!
-//! No RPC tells that. A cluster that was restored with its old flags has the old IDs, and accepts a
-//! watch from any revision. So the last saved revisions are fetched again, and compared.
+//! Decides where the cluster's history is saved: at the end of a log, after a gap in it, or in a
+//! new timeline. A log is continued only with proof that the cluster has its history.
 
 use std::cmp::Reverse;
 
+use super::clock::Reading;
 use super::context::{Context, Position, random_id};
-use super::revisions::RevisionReader;
-use crate::catalog::{Catalog, Head};
+use super::lineage;
+use crate::catalog::{Catalog, Head, Timeline};
 use crate::error::Error;
-use crate::format::{Header, RecordedHash};
+use crate::format::{ClockPeriod, Header};
+use crate::identity::{Continuity, compare_log};
 use crate::ports::{ClusterError, Level};
+use crate::revisions::RevisionReader;
 
-/// An increase of `revision_offset` above this means `--bump-revision`. A smaller one may come from
-/// a member that lags.
-const OFFSET_TOLERANCE: i64 = 1_000_000;
+/// The end of a log, as this process knows it without a listing.
+pub(super) struct LogEnd {
+    pub head: Head,
+    /// When that segment was last seen in the store.
+    pub seen: Reading,
+    /// The number of this process's clock jumps that the log accounts for.
+    pub jumps: u64,
+    /// Whether the next revision cannot be saved.
+    pub is_blocked: bool,
+}
+
+impl LogEnd {
+    /// A segment that has just been read.
+    pub fn found(cx: &Context, head: Head) -> LogEnd {
+        let seen = cx.now();
+        LogEnd { head, seen, jumps: seen.jumps, is_blocked: false }
+    }
+}
 
 /// The beginning of a session.
 pub(super) struct Start {
     /// The segment to append to. Its sequence number is 0 in a new timeline.
-    pub head: Head,
+    pub end: LogEnd,
     /// The state of the log. It differs from the head's if a new run begins.
     pub header: Header,
     pub is_new_run: bool,
@@ -29,28 +44,28 @@ pub(super) struct Start {
     pub position: Position,
 }
 
-enum Continuity {
-    Unbroken(RevisionReader),
-    /// The history may be the same, but that cannot be checked.
-    Gap,
-    Diverged,
+/// Resumes after a known segment, or else finds out where.
+pub(super) async fn start(cx: &Context, known: Option<&LogEnd>) -> Result<Start, Error> {
+    // This comes first, so that the store is not listed again and again while the cluster is down.
+    let position = cx.position().await?;
+    if let Some(known) = known
+        && let Continuity::Unbroken(reader) = compare(cx, &known.head, position).await?
+    {
+        let end = LogEnd { head: known.head.clone(), ..*known };
+        return match end.is_blocked {
+            true => Ok(note_gap(cx, &known.head, new_run(cx, end).await?)),
+            false => Ok(unbroken(end, reader, position)),
+        };
+    }
+    from_store(cx).await
 }
 
-/// Resumes after the segment that the last session wrote. `skip` forces a gap.
-pub(super) async fn from_head(cx: &Context, head: &Head, skip: bool) -> Result<Start, Error> {
-    let position = cx.position().await?;
-    let offset = revision_offset(cx).await?;
-    match compare(cx, &head.header, position, offset).await? {
-        Continuity::Unbroken(reader) if !skip => Ok(unbroken(head, reader, position)),
-        Continuity::Unbroken(_) | Continuity::Gap => after_gap(cx, head, offset).await,
-        Continuity::Diverged => from_store(cx).await,
-    }
+async fn compare(cx: &Context, head: &Head, now: Position) -> Result<Continuity, ClusterError> {
+    compare_log(cx.source(), &head.header, now.cluster_id, now.revision).await
 }
 
 /// Finds the timeline that the cluster continues, or begins a new one.
-pub(super) async fn from_store(cx: &Context) -> Result<Start, Error> {
-    // This comes first, so that the store is not listed again and again while the cluster is down.
-    let offset = revision_offset(cx).await?;
+async fn from_store(cx: &Context) -> Result<Start, Error> {
     let catalog = Catalog::load(&cx.archive).await?;
     // One foreign object with another key must not stop the backup.
     let is_readable = catalog.timelines.values().any(|t| t.head.is_some() || !t.chains.is_empty());
@@ -62,37 +77,109 @@ pub(super) async fn from_store(cx: &Context) -> Result<Start, Error> {
     }
     // This comes after the listing, or another writer's last segment could be ahead of it.
     let position = cx.position().await?;
-    let heads = catalog.timelines.values().rev().filter_map(|t| Some((t, t.head.as_ref()?)));
-    let heads = heads.filter(|(_, head)| head.header.cluster_id == position.cluster_id);
+    let is_candidate = |timeline: &&Timeline| match (&timeline.head, timeline.chains.last()) {
+        (Some(head), _) => head.header.cluster_id == position.cluster_id,
+        (None, chain) => chain.is_some_and(|chain| chain.range.cluster_id == position.cluster_id),
+    };
+    let mut timelines: Vec<&Timeline> =
+        catalog.timelines.values().rev().filter(is_candidate).collect();
+    // Only the newest timeline may be continued after a gap.
+    let mut unproven = timelines.first().copied();
     // The timeline of a trial restore may be a prefix of the real one, so the longest comes first.
-    let mut heads: Vec<_> = heads.enumerate().collect();
-    heads.sort_by_key(|(_, (_, head))| Reverse(head.header.last_revision));
-    let mut before_gap = None;
-    for (age, (timeline, head)) in heads {
-        let mut continuity = compare(cx, &head.header, position, offset).await?;
-        if let (Continuity::Unbroken(_), Some(hash)) = (&continuity, head.header.hash)
-            && has_other_hash(cx, hash).await?
-        {
-            continuity = mismatch(cx, hash.revision).await?;
-        }
-        match continuity {
+    timelines.sort_by_key(|t| Reverse(t.head.as_ref().map(|head| head.header.last_revision)));
+    for (timeline, head) in timelines.iter().filter_map(|t| Some((t, t.head.as_ref()?))) {
+        match compare(cx, head, position).await? {
             Continuity::Unbroken(reader) => {
                 let chain = timeline.chains.iter().rfind(|c| c.last_segment == head.sequence);
+                cx.clock.set_steady(cx.host(), steady_ms(cx, timeline));
                 cx.set_snapshot(chain.and_then(|chain| chain.snapshots.last().cloned()));
-                return Ok(unbroken(head, reader, position));
+                return Ok(unbroken(LogEnd::found(cx, head.clone()), reader, position));
             }
-            Continuity::Gap if age == 0 => before_gap = Some(head),
-            Continuity::Gap | Continuity::Diverged => {}
+            Continuity::Diverged => drop(unproven.take_if(|t| t.log.timeline == head.timeline)),
+            Continuity::Unproven => {}
         }
     }
-    if let Some(head) = before_gap {
-        return after_gap(cx, head, offset).await;
+    let mut relative = None;
+    if let Some(timeline) = unproven {
+        match compare_keys(cx, timeline, position).await? {
+            Relation::Continues(start) => return Ok(*start),
+            Relation::Follows { is_proven } => relative = Some((timeline.log.timeline, is_proven)),
+            Relation::Other => {}
+        }
     }
+    let before_gap = relative.and(unproven).and_then(|timeline| timeline.head.as_ref());
+    if relative.is_none() {
+        relative = lineage::find_origin(cx, &catalog).await?.map(|origin| (origin, true));
+    }
+    let start = new_timeline(cx, &catalog, relative, position).await?;
+    Ok(match before_gap {
+        Some(head) => note_gap(cx, head, start),
+        None => start,
+    })
+}
+
+/// How a cluster relates to a timeline whose end it can no longer show.
+enum Relation {
+    /// The keys prove that it is the same cluster. A new run begins.
+    Continues(Box<Start>),
+    /// Nothing contradicts that it is the same cluster, but it needs a new timeline.
+    Follows {
+        is_proven: bool,
+    },
+    Other,
+}
+
+async fn compare_keys(cx: &Context, timeline: &Timeline, now: Position) -> Result<Relation, Error> {
+    let sample = match timeline.chains.last().map(|chain| chain.range.last.revision) {
+        Some(revision) if revision > now.revision => return Ok(Relation::Other),
+        Some(revision) => lineage::sample(cx, timeline.log.timeline, revision).await?,
+        None => None,
+    };
+    // The watch comes first. If the cluster is replaced during the comparison, the watch ends.
+    let start = match &timeline.head {
+        Some(head) => Some(new_run(cx, LogEnd::found(cx, head.clone())).await?),
+        None => None,
+    };
+    let is_proven = match sample {
+        Some(sample) => match sample.compare(&*cx.cluster, 0).await? {
+            agreement if agreement.contradicting > 0 => return Ok(Relation::Other),
+            agreement => agreement.is_same_cluster(),
+        },
+        None => false,
+    };
+    // A timeline without any snapshot has nothing that another cluster could displace.
+    Ok(match start.filter(|_| is_proven || timeline.manifests.is_empty()) {
+        Some(start) => {
+            cx.clock.set_steady(cx.host(), steady_ms(cx, timeline));
+            Relation::Continues(Box::new(note_gap(cx, &start.end.head.clone(), start)))
+        }
+        None => Relation::Follows { is_proven },
+    })
+}
+
+async fn new_timeline(
+    cx: &Context,
+    catalog: &Catalog,
+    relative: Option<(u32, bool)>,
+    position: Position,
+) -> Result<Start, Error> {
     let timeline = catalog.timelines.keys().next_back().map_or(1, |last| last + 1);
-    let timeline_id = random_id(cx.host());
-    let header = Header { timeline_id, cluster_id: position.cluster_id, ..Header::default() };
-    let start =
-        new_run(cx, &Head { timeline, sequence: 0, digest: [0; 32], header }, offset).await?;
+    let predecessors = lineage::predecessors(catalog, relative);
+    // Predecessors expire by this timeline's steady clock, so it continues theirs.
+    let proven = predecessors.iter().filter(|entry| entry.is_proven);
+    let steady = proven.map(|entry| steady_ms(cx, &catalog.timelines[&entry.timeline])).max();
+    let header = Header {
+        timeline_id: random_id(cx.host()),
+        cluster_id: position.cluster_id,
+        predecessors,
+        ..Header::default()
+    };
+    let head = Head { timeline, sequence: 0, digest: [0; 32], header };
+    let mut start = new_run(cx, LogEnd::found(cx, head)).await?;
+    let now = start.position.now;
+    start.header.clock = ClockPeriod { start_ms: now.time.0, ..ClockPeriod::default() };
+    (start.header.end_ms, start.end.jumps) = (now.time.0, now.jumps);
+    cx.clock.set_steady(cx.host(), steady.unwrap_or(now.time.0));
     if timeline > 1 {
         let message = "the cluster continues no timeline of the backup: beginning a new one";
         cx.host().log(Level::Warning, message, &[("timeline", &timeline.to_string())]);
@@ -100,28 +187,35 @@ pub(super) async fn from_store(cx: &Context) -> Result<Start, Error> {
     Ok(start)
 }
 
-fn unbroken(head: &Head, reader: RevisionReader, position: Position) -> Start {
-    Start { head: head.clone(), header: head.header.clone(), is_new_run: false, reader, position }
+/// The latest time on a timeline's steady clock.
+fn steady_ms(cx: &Context, timeline: &Timeline) -> u64 {
+    let snapshots = timeline.chains.iter().flat_map(|chain| &chain.snapshots);
+    let head = timeline.head.as_ref().map(|head| cx.steady_time_of(&head.header));
+    snapshots.map(|snapshot| snapshot.manifest.steady_ms).chain(head).max().unwrap_or(0)
 }
 
-async fn after_gap(cx: &Context, head: &Head, offset: i64) -> Result<Start, Error> {
-    let start = new_run(cx, head, offset).await?;
+fn unbroken(end: LogEnd, reader: RevisionReader, position: Position) -> Start {
+    Start { header: end.head.header.clone(), end, is_new_run: false, reader, position }
+}
+
+fn note_gap(cx: &Context, head: &Head, start: Start) -> Start {
     cx.status.borrow_mut().gaps += 1;
     let message = "the log cannot be continued: the backup has a gap until the next snapshot";
     let (last, next) = (head.header.last_revision.to_string(), start.position.revision.to_string());
     cx.host().log(Level::Warning, message, &[("last-revision", &last), ("next-revision", &next)]);
-    Ok(start)
+    start
 }
 
 /// Starts a run at the cluster's current revision.
-async fn new_run(cx: &Context, head: &Head, revision_offset: i64) -> Result<Start, Error> {
+async fn new_run(cx: &Context, end: LogEnd) -> Result<Start, Error> {
+    let (head, revision_offset) = (&end.head, cx.source().revision_offset().await?);
     let position = cx.position().await?;
     if position.cluster_id != head.header.cluster_id
         || position.revision < head.header.last_revision.max(1)
     {
         return Err(ClusterError::Unavailable("the cluster was replaced".to_owned()).into());
     }
-    let mut reader = RevisionReader::new(cx.cluster.watch(position.revision));
+    let mut reader = cx.source().watch(position.revision);
     let checksum = reader.checksum(cx.host(), position.revision).await?;
     let header = Header {
         run_start: head.sequence + 1,
@@ -132,56 +226,5 @@ async fn new_run(cx: &Context, head: &Head, revision_offset: i64) -> Result<Star
         revision_offset,
         ..head.header.clone()
     };
-    cx.set_snapshot(None);
-    Ok(Start { head: head.clone(), header, is_new_run: true, reader, position })
-}
-
-async fn revision_offset(cx: &Context) -> Result<i64, ClusterError> {
-    let status = cx.cluster.status().await?;
-    let revision = status.header.map_or(0, |header| header.revision);
-    Ok(revision.saturating_sub_unsigned(status.raft_index))
-}
-
-async fn compare(
-    cx: &Context,
-    log: &Header,
-    position: Position,
-    offset: i64,
-) -> Result<Continuity, ClusterError> {
-    let last = log.last_revision;
-    if position.cluster_id != log.cluster_id || position.revision < last {
-        return Ok(Continuity::Diverged);
-    }
-    let compacted = cx.compacted(0, position.revision).await?;
-    if compacted > last {
-        let is_bumped = offset.saturating_sub(log.revision_offset) > OFFSET_TOLERANCE;
-        return Ok(if is_bumped { Continuity::Diverged } else { Continuity::Gap });
-    }
-    // A compaction may remove changes of its own revision, so that one is only a last resort.
-    let tail_start = last + 1 - log.tail.len() as i64;
-    let first = tail_start.max(last.min(compacted + 1));
-    let mut reader = RevisionReader::new(cx.cluster.watch(first));
-    for (revision, saved) in (tail_start..).zip(&log.tail).filter(|(at, _)| *at >= first) {
-        if reader.checksum(cx.host(), revision).await? != *saved {
-            return mismatch(cx, revision).await;
-        }
-    }
-    Ok(Continuity::Unbroken(reader))
-}
-
-/// The meaning of a difference at `revision`. A compaction at that revision may explain it.
-async fn mismatch(cx: &Context, revision: i64) -> Result<Continuity, ClusterError> {
-    Ok(if cx.is_compacted(revision - 1).await? { Continuity::Gap } else { Continuity::Diverged })
-}
-
-/// Whether the cluster's HashKV is comparable with a recorded one, and differs. Unlike the last
-/// revisions, it covers the whole history.
-async fn has_other_hash(cx: &Context, recorded: RecordedHash) -> Result<bool, ClusterError> {
-    match cx.cluster.hash_kv(recorded.revision).await {
-        Ok(now) => {
-            Ok(now.compact_revision == recorded.compact_revision && now.hash != recorded.hash)
-        }
-        Err(ClusterError::Compacted | ClusterError::Rejected(_)) => Ok(false),
-        Err(error) => Err(error),
-    }
+    Ok(Start { end, header, is_new_run: true, reader, position })
 }

@@ -9,7 +9,6 @@ use futures_util::{StreamExt as _, stream};
 use prost::Message as _;
 
 use super::context::{Context, Session};
-use super::sync::{Backoff, Shared};
 use crate::archive::Snapshot;
 use crate::catalog::Head;
 use crate::error::Error;
@@ -17,6 +16,7 @@ use crate::format::{Digest, Manifest, Name, RecordedHash, SnapshotId, digest_of}
 use crate::point::Timestamp;
 use crate::ports::{ClusterError, Level};
 use crate::snapshot_file::{ChecksumVerifier, Database, Spool};
+use crate::sync::{Backoff, Shared};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest pause after a failed snapshot or hash. Each attempt is expensive for a member.
@@ -29,12 +29,12 @@ pub(super) async fn run(cx: &Context, session: &Shared<Session>) -> Infallible {
     let mut backoff = Backoff::up_to(RETRY_MAX);
     session.wait(|session| session.durable.is_some()).await;
     loop {
+        // Ages are not comparable until the log has recorded a jump of the clock.
+        cx.observe_clock(session);
+        wait_for_period(session, clock_period(session)).await;
         if let Some(reason) = reason_for_snapshot(cx, &durable(session)).await {
             match take_snapshot(cx, session, reason).await {
-                Ok(revision) => {
-                    backoff.reset();
-                    record_hash(cx, session, revision).await;
-                }
+                Ok(()) => backoff.reset(),
                 Err(error) => {
                     cx.report("a snapshot failed, and is retried", &error);
                     backoff.wait(host).await;
@@ -45,7 +45,11 @@ pub(super) async fn run(cx: &Context, session: &Shared<Session>) -> Infallible {
         let log = durable(session).header;
         let hashed = session.read().buffer.header().hash.map(|hash| hash.revision);
         if host.monotonic() >= cx.schedule.borrow().hash_due && hashed != Some(log.last_revision) {
-            record_hash(cx, session, log.last_revision).await;
+            if let Some(hash) = read_hash(cx, log.last_revision).await {
+                let deliveries = session.read().deliveries;
+                wait_for_log(session, deliveries, hash.revision).await;
+                record_hash(cx, session, hash);
+            }
         }
         host.sleep(CHECK_INTERVAL).await;
     }
@@ -53,6 +57,15 @@ pub(super) async fn run(cx: &Context, session: &Shared<Session>) -> Infallible {
 
 fn durable(session: &Shared<Session>) -> Head {
     session.read().durable.clone().expect("the run has a segment")
+}
+
+fn clock_period(session: &Shared<Session>) -> u64 {
+    session.read().buffer.header().clock.number
+}
+
+async fn wait_for_period(session: &Shared<Session>, period: u64) {
+    let has_period = |head: &Head| head.header.clock.number >= period;
+    session.wait(|session| session.durable.as_ref().is_some_and(has_period)).await;
 }
 
 async fn reason_for_snapshot(cx: &Context, head: &Head) -> Option<&'static str> {
@@ -63,7 +76,7 @@ async fn reason_for_snapshot(cx: &Context, head: &Head) -> Option<&'static str> 
     if options.starts_with_snapshot && cx.status.borrow().snapshots == 0 {
         return Some("it was requested");
     }
-    if host.now().since(Timestamp(last.time_ms)) >= options.snapshot_interval {
+    if host.now().since(cx.time_of(&last)) >= options.snapshot_interval {
         return Some("the snapshot interval has passed");
     }
     let replayed = head.header.log_bytes.saturating_sub(last.log_bytes);
@@ -87,20 +100,18 @@ async fn reason_for_snapshot(cx: &Context, head: &Head) -> Option<&'static str> 
     None
 }
 
-/// Returns the snapshot's revision.
-async fn take_snapshot(
-    cx: &Context,
-    session: &Shared<Session>,
-    reason: &str,
-) -> Result<i64, Error> {
+async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) -> Result<(), Error> {
     let host = cx.host();
     host.log(Level::Info, "taking a snapshot", &[("reason", reason)]);
     let anchor = durable(session);
-    let id = SnapshotId { anchor: anchor.sequence, requested_ms: host.now().0 };
+    // Snapshots with one anchor are ordered by their names, whatever the clock does.
+    let previous = cx.schedule.borrow().snapshot.as_ref().map(|snapshot| snapshot.id);
+    let previous = previous.filter(|id| id.anchor == anchor.sequence);
+    let requested_ms = host.now().0.max(previous.map_or(0, |id| id.requested_ms.saturating_add(1)));
+    let id = SnapshotId { anchor: anchor.sequence, requested_ms };
     // A linearizable read makes the member catch up with the anchor.
     cx.position().await?;
-    let (spool, time) = download(cx).await?;
-    let deliveries = session.read().deliveries;
+    let (spool, times) = download(cx, session).await?;
     // The stream names no revision, and the member may have been behind or ahead.
     let database = Database::open(&spool)?;
     let (revision, (auth_enabled, auth_revision)) = (database.revision()?, database.auth_status()?);
@@ -108,12 +119,18 @@ async fn take_snapshot(
         cx.cluster.switch_member();
         return Err(Error::Snapshot(format!("its revision {revision} is behind the log")));
     }
+    // A compaction may make this impossible after a long upload.
+    let hash = read_hash(cx, revision).await;
+    let deliveries = session.read().deliveries;
     let chunk_digests = upload(cx, anchor.timeline, id, &spool).await?;
     let manifest = Manifest {
         timeline_id: anchor.header.timeline_id,
         cluster_id: anchor.header.cluster_id,
         revision,
-        time_ms: time.0,
+        time_ms: times.wall.0,
+        clock_period: times.period,
+        steady_ms: times.steady_ms,
+        hash,
         anchor_digest: anchor.digest.to_vec().into(),
         log_bytes: anchor.header.log_bytes,
         bytes: spool.len(),
@@ -122,16 +139,21 @@ async fn take_snapshot(
         auth_revision,
     };
     wait_for_log(session, deliveries, revision).await;
+    wait_for_period(session, times.period).await;
+    if let Some(hash) = hash {
+        record_hash(cx, session, hash);
+    }
     let snapshot = Snapshot { timeline: anchor.timeline, id, manifest };
     create(cx, snapshot.name(), &snapshot.manifest.encode_to_vec()).await?;
     cx.set_snapshot(Some(snapshot));
+    cx.request_check();
     cx.status.borrow_mut().snapshots += 1;
     cx.schedule.borrow_mut().auth_due = host.monotonic().saturating_add(cx.options.auth_interval);
     // A lease ID may be used again with another TTL.
-    session.update(|session| session.known_leases.clear());
+    session.update(|session| session.buffer.forget_leases());
     let (revision_text, size) = (revision.to_string(), norn_go::format_size(spool.len()));
     host.log(Level::Info, "saved a snapshot", &[("revision", &revision_text), ("size", &size)]);
-    Ok(revision)
+    Ok(())
 }
 
 /// Waits until the log has `revision`, and the watch has delivered more than `deliveries`. A watch
@@ -143,14 +165,25 @@ async fn wait_for_log(session: &Shared<Session>, deliveries: u64, revision: i64)
         .await;
 }
 
-/// Downloads to a file, so that a slow store does not keep the member's snapshot open. Also returns
-/// a time at which the snapshot's revision had been committed.
-async fn download(cx: &Context) -> Result<(Spool, Timestamp), Error> {
+/// An instant at which a snapshot's revision had been committed.
+#[derive(Default)]
+struct Times {
+    wall: Timestamp,
+    period: u64,
+    steady_ms: u64,
+}
+
+/// Downloads to a file, so that a slow store does not keep the member's snapshot open.
+async fn download(cx: &Context, session: &Shared<Session>) -> Result<(Spool, Times), Error> {
     let (mut spool, mut checksum) = (Spool::new(cx.host())?, ChecksumVerifier::new());
     let mut stream = cx.cluster.snapshot().await?;
     let mut time = None;
     while let Some(bytes) = stream.next().await? {
-        time.get_or_insert_with(|| cx.host().now().rounded_up());
+        time.get_or_insert_with(|| Times {
+            wall: cx.observe_clock(session).time.rounded_up(),
+            period: clock_period(session),
+            steady_ms: cx.clock.steady_ms(cx.host()),
+        });
         checksum.update(&bytes);
         spool.append(&bytes)?;
     }
@@ -187,25 +220,27 @@ async fn create(cx: &Context, name: Name, payload: &[u8]) -> Result<Digest, Erro
     }
 }
 
-async fn record_hash(cx: &Context, session: &Shared<Session>, revision: i64) {
-    let interval = cx.options.hash_interval;
-    // If the session ends first, the next one records a hash.
+/// `None`: the request failed, and is due again soon.
+async fn read_hash(cx: &Context, revision: i64) -> Option<RecordedHash> {
+    // If the session ends before the hash is recorded, the next one records one.
     cx.schedule.borrow_mut().hash_due = Duration::ZERO;
-    let pause = match cx.cluster.hash_kv(revision).await {
-        Ok(response) => {
-            let deliveries = session.read().deliveries;
-            wait_for_log(session, deliveries, revision).await;
-            let (compact_revision, hash) = (response.compact_revision, response.hash);
-            let hash = RecordedHash { revision, compact_revision, hash };
-            session.update(|session| session.buffer.set_hash(hash));
-            interval
+    match cx.cluster.hash_kv(revision).await {
+        Ok(now) => {
+            Some(RecordedHash { revision, compact_revision: now.compact_revision, hash: now.hash })
         }
         Err(error) => {
             if error != ClusterError::Compacted {
                 cx.report("cannot read the cluster's hash", &error.into());
             }
-            interval.min(RETRY_MAX)
+            let pause = cx.options.hash_interval.min(RETRY_MAX);
+            cx.schedule.borrow_mut().hash_due = cx.host().monotonic().saturating_add(pause);
+            None
         }
-    };
-    cx.schedule.borrow_mut().hash_due = cx.host().monotonic().saturating_add(pause);
+    }
+}
+
+fn record_hash(cx: &Context, session: &Shared<Session>, hash: RecordedHash) {
+    session.update(|session| session.buffer.set_hash(hash));
+    let due = cx.host().monotonic().saturating_add(cx.options.hash_interval);
+    cx.schedule.borrow_mut().hash_due = due;
 }

@@ -4,6 +4,8 @@
 use std::time::Duration;
 
 use super::context::{Context, Position};
+use super::resume::LogEnd;
+use crate::catalog::Head;
 use crate::error::{Error, ObjectError};
 use crate::format::Defect;
 
@@ -18,32 +20,42 @@ const LAG_MAX: Duration = Duration::from_secs(60);
 /// on.
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
-/// Reads the log from the segment `next` on. Returns when this instance should try to write.
-pub(super) async fn stand_by(cx: &Context, timeline: u32, mut next: u64) {
+/// Reads the log from the segment `next` on. Returns when this instance should try to write:
+/// with the end of the log, unless only a listing can tell it.
+pub(super) async fn stand_by(cx: &Context, timeline: u32, mut next: u64) -> Option<LogEnd> {
     let host = cx.host();
     let stall_max = STALL_MAX.saturating_add(cx.options.interval);
-    let (mut log, mut grown) = (None, host.monotonic());
+    let (mut end, mut grown) = (None, host.monotonic());
+    let mut hash = None;
     // A revision that the log lacked, and since when.
     let mut awaited: Option<(Position, Duration)> = None;
     while host.monotonic() - grown < IDLE_MAX.max(stall_max) {
         match cx.archive.read_segment(timeline, next).await {
-            Ok((segment, _)) => {
-                (log, next, grown) = (Some(segment.header), next + 1, host.monotonic());
+            Ok((segment, digest)) => {
+                let head = Head { timeline, sequence: next, digest, header: segment.header };
+                cx.clock.set_steady(host, cx.steady_time_of(&head.header));
+                cx.follow(&head, &head.header);
+                // The writer may have saved the snapshot that this instance lacks.
+                if cx.schedule.borrow().snapshot.is_none() && head.header.hash != hash {
+                    cx.request_check();
+                }
+                hash = head.header.hash;
+                (end, next, grown) = (Some(LogEnd::found(cx, head)), next + 1, host.monotonic());
                 continue;
             }
             Err(Error::Object(ObjectError { defect: Defect::Missing, .. })) => {}
-            Err(Error::Object(_)) => return,
+            Err(Error::Object(_)) => return None,
             Err(error) => {
                 cx.report("cannot read the log", &error);
                 host.sleep(POLL_INTERVAL).await;
                 continue;
             }
         }
-        let Some(log) = &log else { return };
+        let log = &end.as_ref()?.head.header;
         match cx.position().await {
             Ok(position) => {
                 if position.cluster_id != log.cluster_id || position.revision < log.last_revision {
-                    return;
+                    return None;
                 }
                 let is_saved = |position: &Position| position.revision <= log.last_revision;
                 let reached = awaited.take_if(|(position, _)| is_saved(position));
@@ -54,16 +66,20 @@ pub(super) async fn stand_by(cx: &Context, timeline: u32, mut next: u64) {
                 (status.timeline, status.revision) = (timeline, log.last_revision);
                 let saved =
                     Some(position).filter(is_saved).or(reached.map(|(position, _)| position));
-                status.confirmed = saved.map_or(status.confirmed, |position| position.time);
+                status.confirmed = saved.map_or(status.confirmed, |position| position.now.time);
             }
             Err(error) => cx.report("cannot read the cluster's revision", &error.into()),
         }
         if let Some((_, since)) = awaited {
             let now = host.monotonic();
-            if now - since.max(grown) > stall_max || now - since > LAG_MAX.max(stall_max) {
-                return;
+            if now - since.max(grown) > stall_max {
+                break;
+            }
+            if now - since > LAG_MAX.max(stall_max) {
+                return None;
             }
         }
         host.sleep(POLL_INTERVAL).await;
     }
+    end
 }

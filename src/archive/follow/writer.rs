@@ -5,101 +5,148 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::context::{BACKOFF_MAX, Context, Session};
-use super::sync::{Backoff, Shared, unless};
+use super::context::{BACKOFF_MAX, Conditions, Context, Session};
+use super::resume::LogEnd;
 use crate::catalog::Head;
+use crate::error::Error;
 use crate::format::{Name, digest_of};
-use crate::point::Timestamp;
+use crate::log::Extent;
 use crate::ports::Level;
-
-/// After a pause of this length, or of half the retention period, a writer checks that its last
-/// segment still exists. Another writer may have continued the log, and deleted that part of it.
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+use crate::sync::{Backoff, Shared, unless};
 
 /// Why a writer may not continue.
 pub(super) enum Displaced {
     /// Another writer has created the segment with this sequence number.
     Conflict(u64),
-    /// The last segment is gone.
+    /// The last segment is gone, or is no longer the one that this writer knows.
     HeadDeleted,
 }
 
-/// Writes until the session is closed and its buffer is empty. Returns the last segment.
+/// Writes until the session is closed and its buffer is empty. Returns the end of the log.
 pub(super) async fn write(
     cx: &Context,
     session: &Shared<Session>,
-    mut head: Head,
-) -> Result<Head, Displaced> {
+    mut end: LogEnd,
+) -> Result<LogEnd, Displaced> {
     let host = cx.host();
-    let mut due = Duration::ZERO;
-    let mut head_seen = Timestamp(0);
+    let (mut due, mut is_first) = (Duration::ZERO, true);
     loop {
         session.wait(|session| session.is_closed || session.buffer.has_segment()).await;
         let is_urgent = |session: &Session| session.is_closed || session.buffer.has_full_segment();
         unless(host.sleep(due.saturating_sub(host.monotonic())), session.wait(is_urgent)).await;
         let Some(mut segment) = session.update(|session| session.buffer.take()) else {
-            return Ok(head);
+            return Ok(LogEnd { jumps: session.read().buffer.jumps(), ..end });
         };
         due = host.monotonic().saturating_add(cx.options.interval);
-        segment.header.writer_id = cx.writer_id;
-        segment.header.previous_digest =
-            if head.sequence == 0 { Vec::new() } else { head.digest.to_vec() };
-        let sequence = head.sequence + 1;
+        let (header, head, sequence) = (&mut segment.header, &end.head, end.head.sequence + 1);
+        header.writer_id = cx.writer_id;
+        header.steady_ms = cx.clock.steady_ms(host);
+        header.previous_digest = if sequence == 1 { Vec::new() } else { head.digest.to_vec() };
+        let is_same_period = header.clock.number == head.header.clock.number;
+        header.clock.first_segment =
+            if is_same_period { head.header.clock.first_segment } else { sequence };
         let name = Name::Segment(head.timeline, sequence);
         let object = cx.archive.seal(name, &segment.encode_to_vec());
-        append(cx, &head, &mut head_seen, &object).await?;
-        head =
-            Head { sequence, digest: digest_of(&object), header: segment.header.clone(), ..head };
+        append(cx, &mut end, &object, std::mem::take(&mut is_first)).await?;
+        let (digest, header) = (digest_of(&object), segment.header.clone());
+        end.head = Head { sequence, digest, header, ..end.head };
         cx.status.borrow_mut().segments += 1;
+        cx.follow(&end.head, &end.head.header);
         session.update(|session| {
             session.buffer.release(&segment);
-            session.durable = Some(head.clone());
+            session.durable = Some(end.head.clone());
         });
         cx.publish(&session.read());
         probe_store(cx, name, object).await;
     }
 }
 
-/// Creates the segment after `head`. `head_seen` is when the log was last known to have its end
-/// there. It uses the wall clock, because the monotonic one stops while a machine is suspended.
+/// Creates the next segment.
+///
+/// Creating a name proves little after a pause: another writer may have continued the log, and then
+/// merged or deleted that part of it. That takes longer than `pause_max`.
 async fn append(
     cx: &Context,
-    head: &Head,
-    head_seen: &mut Timestamp,
+    end: &mut LogEnd,
     object: &Bytes,
+    is_first: bool,
 ) -> Result<(), Displaced> {
+    let (head, next) = (&end.head, end.head.sequence + 1);
+    let name = Name::Segment(head.timeline, next);
+    let pause_max = cx.options.check_interval.min(cx.options.retention) / 2;
+    let was_paused = || cx.now().at_most_since(end.seen) > pause_max;
+    let attempt = async || {
+        let (began, conditions) = (cx.now(), cx.conditions.get());
+        if (was_paused() || conditions == Conditions::Ignored) && !is_stored(cx, head).await? {
+            return Ok(Some(Err(Displaced::HeadDeleted)));
+        }
+        // Without conditions, a read narrows the race between two writers to one request.
+        let existing = match conditions {
+            Conditions::Honoured => None,
+            Conditions::Unknown | Conditions::Ignored => cx.archive.read_sealed(name).await?,
+        };
+        let is_ours = match existing {
+            Some(existing) => Some(existing == *object),
+            None => cx.try_create(name, object).await,
+        };
+        Ok(is_ours.map(|is_ours| is_ours.then_some(began).ok_or(Displaced::Conflict(next))))
+    };
+    let began = persist(cx, attempt).await?;
+    if is_first || was_paused() {
+        let is_end = async || Ok(Some(is_stored(cx, head).await? && !begins_pack(cx, name).await?));
+        if !persist(cx, is_end).await {
+            return Err(Displaced::HeadDeleted);
+        }
+    }
+    end.seen = began;
+    Ok(())
+}
+
+/// Repeats an attempt until it has a result.
+async fn persist<T>(cx: &Context, attempt: impl AsyncFn() -> Result<Option<T>, Error>) -> T {
     let mut backoff = Backoff::up_to(BACKOFF_MAX);
-    let name = |sequence| Name::Segment(head.timeline, sequence);
     loop {
-        let now = cx.host().now();
-        if head.sequence > 0 && now.since(*head_seen) > PAUSE_MAX.min(cx.options.retention / 2) {
-            match cx.archive.read_sealed(name(head.sequence)).await {
-                Ok(Some(_)) => *head_seen = now,
-                Ok(None) => return Err(Displaced::HeadDeleted),
-                Err(error) => {
-                    cx.report("an upload failed, and is retried", &error);
-                    backoff.wait(cx.host()).await;
-                    continue;
-                }
-            }
+        match attempt().await {
+            Ok(Some(result)) => return result,
+            Ok(None) => {}
+            Err(error) => cx.report("an upload failed, and is retried", &error),
         }
-        match cx.try_create(name(head.sequence + 1), object).await {
-            Some(true) => {
-                *head_seen = now;
-                return Ok(());
-            }
-            Some(false) => return Err(Displaced::Conflict(head.sequence + 1)),
-            None => backoff.wait(cx.host()).await,
-        }
+        backoff.wait(cx.host()).await;
     }
 }
 
-/// Creates the first segment of this process again. Some S3 servers ignore `If-None-Match`.
+async fn is_stored(cx: &Context, head: &Head) -> Result<bool, Error> {
+    if head.sequence == 0 {
+        return Ok(true);
+    }
+    let stored = cx.archive.read_sealed(Name::Segment(head.timeline, head.sequence)).await?;
+    Ok(stored.is_some_and(|object| object.ends_with(&head.digest)))
+}
+
+/// Whether a pack begins with this segment. Parts are deleted oldest first, so only then can the
+/// previous segment outlive it.
+async fn begins_pack(cx: &Context, segment: Name) -> Result<bool, Error> {
+    let first = Extent::of(segment).expect("a segment has an extent").first;
+    for pack in Extent::all_around(first).rev().filter(|e| e.first == first && e.len() > 1) {
+        if cx.archive.read_sealed(pack.name(segment.timeline())).await?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Creates a segment again, until it is known whether the store enforces `If-None-Match`.
 async fn probe_store(cx: &Context, name: Name, object: Bytes) {
-    let is_probed = std::mem::replace(&mut cx.schedule.borrow_mut().is_store_probed, true);
-    if !is_probed && matches!(cx.archive.create(name, object).await, Ok(true)) {
-        let message =
-            "the store ignores conditional writes: a second instance would corrupt the log";
-        cx.host().log(Level::Warning, message, &[]);
+    if cx.conditions.get() != Conditions::Unknown {
+        return;
+    }
+    match cx.archive.create(name, object).await {
+        Ok(false) => cx.conditions.set(Conditions::Honoured),
+        Ok(true) => {
+            cx.conditions.set(Conditions::Ignored);
+            let message = "the store rejects or ignores conditional writes: run only one instance";
+            cx.host().log(Level::Warning, message, &[]);
+        }
+        Err(error) => cx.report("cannot test the store for conditional writes", &error),
     }
 }

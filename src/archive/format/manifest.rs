@@ -6,6 +6,7 @@ use prost::Message;
 
 use super::defect::Defect;
 use super::envelope::Digest;
+use super::segment::RecordedHash;
 
 /// The payload of a manifest.
 #[derive(Clone, PartialEq, Message)]
@@ -37,6 +38,15 @@ pub struct Manifest {
     pub(crate) auth_enabled: bool,
     #[prost(uint64, tag = "10")]
     pub(crate) auth_revision: u64,
+    /// The period of the clock to which `time_ms` belongs.
+    #[prost(uint64, tag = "11")]
+    pub(crate) clock_period: u64,
+    /// `time_ms` on the timeline's steady clock. 0: written by release 0.1.0.
+    #[prost(uint64, tag = "12")]
+    pub(crate) steady_ms: u64,
+    /// The cluster's HashKV at `revision`, unless it could not be read.
+    #[prost(message, optional, tag = "13")]
+    pub(crate) hash: Option<RecordedHash>,
 }
 
 impl Manifest {
@@ -53,6 +63,11 @@ impl Manifest {
         };
         let manifest = Manifest::decode(payload).ok().filter(is_valid);
         manifest.ok_or(Defect::Corrupt("it is not a valid manifest"))
+    }
+
+    /// The snapshot's time on the steady clock, which begins where the wall clock was.
+    pub(crate) fn steady_time(&self) -> u64 {
+        if self.steady_ms == 0 { self.time_ms } else { self.steady_ms }
     }
 
     /// The index and checksum of each chunk.

@@ -6,6 +6,7 @@ mod envelope;
 mod key;
 mod manifest;
 mod name;
+mod pack;
 mod segment;
 
 pub use defect::Defect;
@@ -14,5 +15,9 @@ pub use envelope::{Digest, NONCE_BYTES, OBJECT_BYTES_MAX, open, seal};
 pub use key::{InvalidKey, Key};
 pub use manifest::Manifest;
 pub use name::{Name, SnapshotId};
+pub(crate) use pack::PACK_LENGTHS;
+pub use pack::Pack;
 pub use segment::Segment;
-pub(crate) use segment::{Changes, Header, Lease, Mark, RecordedHash, put_change};
+pub(crate) use segment::{
+    Changes, ClockPeriod, Header, Lease, Mark, Predecessor, RecordedHash, put_change,
+};

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use super::pack::PACK_LENGTHS;
+
 /// Identifies a snapshot within its timeline. The order is that of the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotId {
@@ -21,6 +23,8 @@ pub enum Name {
     Manifest(u32, SnapshotId),
     /// A chunk of a snapshot: timeline, snapshot and index.
     Chunk(u32, SnapshotId, u32),
+    /// A pack of segments: timeline, and the first and last sequence number.
+    Pack(u32, u64, u64),
 }
 
 /// Segments in one directory: three hours of a busy cluster.
@@ -39,6 +43,11 @@ impl Name {
         let sequence = |text: &str| text.parse().ok().filter(|n| (1..=SEQUENCE_MAX).contains(n));
         let name = if kind == "log" {
             Name::Segment(timeline, sequence(file)?)
+        } else if kind == "packs" {
+            let (first, last) = file.split_once('-')?;
+            let (first, last): (u64, u64) = (sequence(first)?, sequence(last)?);
+            let is_aligned = |len: &u64| first + len - 1 == last && last.is_multiple_of(*len);
+            PACK_LENGTHS.iter().any(is_aligned).then_some(Name::Pack(timeline, first, last))?
         } else {
             let (anchor, time) = directory.split_once('-')?;
             let id = SnapshotId { anchor: sequence(anchor)?, requested_ms: time.parse().ok()? };
@@ -53,8 +62,10 @@ impl Name {
 
     /// The number of the object's timeline.
     pub fn timeline(self) -> u32 {
-        let (Name::Segment(timeline, _) | Name::Manifest(timeline, _) | Name::Chunk(timeline, ..)) =
-            self;
+        let (Name::Segment(timeline, _)
+        | Name::Manifest(timeline, _)
+        | Name::Chunk(timeline, ..)
+        | Name::Pack(timeline, ..)) = self;
         timeline
     }
 }
@@ -66,6 +77,9 @@ impl fmt::Display for Name {
         match self {
             Name::Segment(_, sequence) => {
                 write!(f, "log/{:08}/{sequence:012}", sequence / SEGMENTS_PER_DIRECTORY)
+            }
+            Name::Pack(_, first, last) => {
+                write!(f, "packs/{:08}/{first:012}-{last:012}", first / SEGMENTS_PER_DIRECTORY)
             }
             Name::Manifest(_, id) => write!(f, "{}/manifest", snapshot(id)),
             Name::Chunk(_, id, index) => write!(f, "{}/{index:06}", snapshot(id)),
@@ -82,6 +96,7 @@ mod tests {
         let id = SnapshotId { anchor: 7, requested_ms: 1234 };
         for (name, text) in [
             (Name::Segment(1, 20_003), "timeline-1/log/00000002/000000020003"),
+            (Name::Pack(1, 33, 64), "timeline-1/packs/00000000/000000000033-000000000064"),
             (Name::Manifest(2, id), "timeline-2/snapshots/000000000007-1234/manifest"),
             (Name::Chunk(2, id, 5), "timeline-2/snapshots/000000000007-1234/000005"),
         ] {
@@ -93,6 +108,8 @@ mod tests {
             "timeline-1/log/00000000/000000000000",
             "timeline-1/log/00000002/000000020003/more",
             "timeline-2/other/000000000007-1234/manifest",
+            "timeline-1/packs/00000000/000000000002-000000000033",
+            "timeline-1/packs/00000000/000000000001-000000000064",
             "notes.txt",
         ] {
             assert_eq!(Name::parse(text), None, "{text}");

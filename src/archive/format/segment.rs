@@ -54,7 +54,7 @@ pub(crate) struct Header {
     /// The log has every revision that was committed before this time.
     #[prost(uint64, tag = "7")]
     pub confirmed_ms: u64,
-    /// The latest time in the log. It never decreases.
+    /// The latest time in the log. It never decreases within a period of the clock.
     #[prost(uint64, tag = "8")]
     pub end_ms: u64,
     /// The CRC-32C of the changes of each of the last revisions, up to `last_revision`.
@@ -73,6 +73,60 @@ pub(crate) struct Header {
     /// restore increases this.
     #[prost(sint64, tag = "13")]
     pub revision_offset: i64,
+    /// The period to which all times in this segment belong.
+    #[prost(message, required, tag = "14")]
+    pub clock: ClockPeriod,
+    /// The timeline's steady clock. It advances with a follower's monotonic clock, and stops while
+    /// none runs, so it never overstates an age. 0: written by release 0.1.0.
+    #[prost(uint64, tag = "15")]
+    pub steady_ms: u64,
+    /// The log has the TTLs for all revisions up to this one. 0: written by release 0.1.0.
+    #[prost(int64, tag = "16")]
+    pub leases_revision: i64,
+    /// The timelines that this one has replaced.
+    #[prost(message, repeated, tag = "17")]
+    pub predecessors: Vec<Predecessor>,
+}
+
+impl Header {
+    /// The last revision whose leases need no lookup.
+    pub fn looked_up_revision(&self) -> i64 {
+        match self.leases_revision {
+            ..=0 => self.last_revision,
+            revision => revision.min(self.last_revision),
+        }
+    }
+}
+
+/// A part of the log during which no jump of the wall clock was detected.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct ClockPeriod {
+    /// The number of jumps before it.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// Its first segment. 0 in the first period.
+    #[prost(uint64, tag = "2")]
+    pub first_segment: u64,
+    #[prost(uint64, tag = "3")]
+    pub start_ms: u64,
+    /// The readings before and after the last long downtime, which may have been a jump. 0: none.
+    #[prost(uint64, tag = "4")]
+    pub paused_ms: u64,
+    #[prost(uint64, tag = "5")]
+    pub resumed_ms: u64,
+}
+
+/// A timeline that had ended when another one began.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct Predecessor {
+    #[prost(uint32, tag = "1")]
+    pub timeline: u32,
+    /// Its last segment then. A later one shows that its cluster still runs, and voids this entry.
+    #[prost(uint64, tag = "2")]
+    pub last_segment: u64,
+    /// Whether the content proved that the new timeline descends from it. Only then it expires.
+    #[prost(bool, tag = "3")]
+    pub is_proven: bool,
 }
 
 /// The revisions after the previous mark, up to `revision`, were committed between two times.

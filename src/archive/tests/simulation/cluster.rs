@@ -25,6 +25,14 @@ pub struct Members {
     pub stale_snapshot: RefCell<Option<Bytes>>,
     /// Whether leases expire before their TTL can be read.
     pub hides_leases: Cell<bool>,
+    /// The time that a lookup of a TTL takes.
+    pub lookup_ms: Cell<u64>,
+    pub refuses_snapshots: Cell<bool>,
+    pub refuses_hashes: Cell<bool>,
+    /// The longest time between two responses of a watch.
+    pub poll_ms_max: Cell<u64>,
+    /// The time for which each new watch is silent, as while a member prepares a large response.
+    pub silence_ms: Cell<u64>,
 }
 
 #[derive(Clone)]
@@ -48,6 +56,11 @@ impl SimCluster {
             stalled_before: Cell::new(0),
             stale_snapshot: RefCell::new(None),
             hides_leases: Cell::new(false),
+            lookup_ms: Cell::new(0),
+            refuses_snapshots: Cell::new(false),
+            refuses_hashes: Cell::new(false),
+            poll_ms_max: Cell::new(80),
+            silence_ms: Cell::new(0),
         }))
     }
 
@@ -70,12 +83,12 @@ impl SimCluster {
 
     fn call<'a, T: 'a>(
         &'a self,
-        serve: impl FnOnce(&Database) -> Result<T, ClusterError> + 'a,
+        serve: impl FnOnce(&mut Database) -> Result<T, ClusterError> + 'a,
     ) -> ClusterFuture<'a, T> {
         Box::pin(async move {
             self.sim.delay(1..10).await;
             self.check(self.connection.get())?;
-            let response = serve(&self.database.borrow());
+            let response = serve(&mut self.database.borrow_mut());
             self.sim.delay(1..10).await;
             response
         })
@@ -87,27 +100,68 @@ fn header(database: &Database) -> Option<pb::ResponseHeader> {
     Some(pb::ResponseHeader { cluster_id, revision, ..Default::default() })
 }
 
+fn read(database: &Database, request: &pb::RangeRequest) -> pb::RangeResponse {
+    let mut response = pb::RangeResponse { header: header(database), ..Default::default() };
+    if request.count_only {
+        return response;
+    }
+    let at = if request.revision == 0 { database.store.current() } else { request.revision };
+    let is_selected = |key: &Bytes| match &request.range_end[..] {
+        [] => *key == request.key,
+        [0] => !key.is_empty() && *key >= request.key,
+        _ => (&request.key..&request.range_end).contains(&key),
+    };
+    let kvs = database.kept.keys_at(at).into_values().filter(|kv| is_selected(&kv.key));
+    for KeyValue { key, create_revision, mod_revision, version, value, lease } in kvs {
+        let kv = mvccpb::KeyValue { key, create_revision, mod_revision, version, value, lease };
+        response.kvs.push(kv);
+    }
+    response.more = (1..response.kvs.len() as i64).contains(&request.limit);
+    response.kvs.truncate(if response.more { request.limit as usize } else { usize::MAX });
+    response
+}
+
+/// Applies one nested transaction of an undo, on a cluster without other writers.
+fn write(database: &mut Database, sim: &Sim, op: &pb::RequestOp) -> pb::ResponseOp {
+    use pb::request_op::Request;
+    let Some(Request::RequestTxn(txn)) = &op.request else { panic!("{op:?}") };
+    match txn.success[0].request.clone() {
+        Some(Request::RequestPut(put)) => {
+            database.apply(sim, put.key, Some((put.value, put.lease)))
+        }
+        Some(Request::RequestDeleteRange(delete)) => database.apply(sim, delete.key, None),
+        other => panic!("{other:?}"),
+    }
+    let response = pb::TxnResponse { succeeded: true, ..Default::default() };
+    pb::ResponseOp { response: Some(pb::response_op::Response::ResponseTxn(response)) }
+}
+
 fn future_revision() -> ClusterError {
     ClusterError::Rejected("required revision is a future revision".to_owned())
 }
 
 impl Cluster for SimCluster {
     fn range(&self, request: pb::RangeRequest) -> ClusterFuture<'_, pb::RangeResponse> {
-        assert!(request.count_only, "a follower reads no values");
         self.call(move |database| match request.revision {
             at if at > database.store.current() => Err(future_revision()),
             at if at > 0 && at < database.store.compacted() => Err(ClusterError::Compacted),
-            _ => Ok(pb::RangeResponse { header: header(database), ..Default::default() }),
+            _ => Ok(read(database, &request)),
         })
     }
 
     fn txn(&self, request: pb::TxnRequest) -> ClusterFuture<'_, pb::TxnResponse> {
-        panic!("a follower never writes to the cluster: {request:?}");
+        self.call(move |database| {
+            let responses = request.success.iter().map(|op| write(database, &self.sim, op));
+            Ok(pb::TxnResponse { responses: responses.collect(), ..Default::default() })
+        })
     }
 
     fn granted_ttl(&self, lease: i64) -> ClusterFuture<'_, Option<i64>> {
-        self.call(move |database| {
-            Ok(database.leases.get(&lease).copied().filter(|_| !self.hides_leases.get()))
+        Box::pin(async move {
+            self.sim.delay(self.lookup_ms.get()..self.lookup_ms.get() + 1).await;
+            let is_shown = !self.hides_leases.get();
+            self.call(|database| Ok(database.leases.get(&lease).copied().filter(|_| is_shown)))
+                .await
         })
     }
 
@@ -120,6 +174,7 @@ impl Cluster for SimCluster {
 
     fn hash_kv(&self, revision: i64) -> ClusterFuture<'_, pb::HashKvResponse> {
         self.call(move |database| match database.kept.hash(&database.store, revision) {
+            _ if self.refuses_hashes.get() => Err(ClusterError::Rejected("denied".to_owned())),
             Ok(hash) => {
                 let (hash, compact_revision) = (hash.hash, hash.compact_revision);
                 Ok(pb::HashKvResponse { hash, compact_revision, ..Default::default() })
@@ -140,6 +195,9 @@ impl Cluster for SimCluster {
 
     fn snapshot(&self) -> ClusterFuture<'_, Box<dyn SnapshotStream>> {
         self.call(|database| {
+            if self.refuses_snapshots.get() {
+                return Err(ClusterError::Rejected("denied".to_owned()));
+            }
             let rest = self.stale_snapshot.take().unwrap_or_else(|| database.snapshot());
             let (cluster, connection) = (self.clone(), self.connection.get());
             Ok(Box::new(Download { cluster, connection, rest }) as Box<dyn SnapshotStream>)
@@ -191,7 +249,8 @@ impl Watch {
     /// Queues the next revisions, in fragments that may end anywhere.
     fn fill(&mut self) {
         let (database, sim) = (self.cluster.database.borrow(), &self.cluster.sim);
-        let is_stalled = self.opened < self.cluster.stalled_before.get();
+        let is_stalled = self.opened < self.cluster.stalled_before.get()
+            || sim.now_ms() < self.opened + self.cluster.silence_ms.get();
         let response = pb::WatchResponse { header: header(&database), ..Default::default() };
         if is_stalled || self.next_revision > database.store.current() {
             let header =
@@ -241,7 +300,7 @@ impl WatchStream for Watch {
     fn next(&mut self) -> ClusterFuture<'_, pb::WatchResponse> {
         Box::pin(async {
             loop {
-                self.cluster.sim.delay(1..80).await;
+                self.cluster.sim.delay(1..self.cluster.poll_ms_max.get()).await;
                 self.cluster.check(self.connection)?;
                 if self.responses.is_empty() {
                     self.fill();

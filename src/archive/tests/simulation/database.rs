@@ -69,6 +69,8 @@ impl Values for Records {
 #[derive(Clone, Default)]
 pub struct Database {
     pub cluster_id: u64,
+    /// Equal for a cluster and all that were restored from it.
+    pub family: u64,
     pub raft_index: u64,
     pub store: Store,
     /// The records that compactions have left.
@@ -79,6 +81,7 @@ pub struct Database {
     /// The TTLs of the live leases.
     pub leases: BTreeMap<i64, i64>,
     pub auth_revision: u64,
+    pub has_alarm: bool,
 }
 
 impl Database {
@@ -100,7 +103,9 @@ impl Database {
                 }
             }
             (4, _) => drop(txn.delete_range(&KeyRange::new(key(), key()))),
-            (5, _) if sim.chance(20) => drop(txn.delete_range(&KeyRange::all())),
+            (5, _) if sim.chance(20) => {
+                txn.delete_range(&KeyRange::new("key/".into(), "key0".into()));
+            }
             _ => {
                 let keys: std::collections::BTreeSet<Bytes> =
                     (0..sim.draw(1..5)).map(|_| key()).collect();
@@ -110,7 +115,28 @@ impl Database {
                 }
             }
         }
-        for change in txn.finish() {
+        let changes = txn.finish();
+        self.commit(sim, changes);
+    }
+
+    /// Writes a value that no other write has.
+    pub fn put(&mut self, sim: &Sim, key: String) {
+        self.apply(sim, key.into(), Some((sim.id().to_string().into(), 0)));
+    }
+
+    /// Puts a value with its lease, or deletes the key.
+    pub fn apply(&mut self, sim: &Sim, key: Bytes, value: Option<(Bytes, i64)>) {
+        let mut txn = self.store.write();
+        match value {
+            Some((value, lease)) => drop(txn.put(key, value, lease)),
+            None => drop(txn.delete_range(&KeyRange::Key(key))),
+        }
+        let changes = txn.finish();
+        self.commit(sim, changes);
+    }
+
+    fn commit(&mut self, sim: &Sim, changes: impl IntoIterator<Item = norn_mvcc::Change>) {
+        for change in changes {
             self.times.insert(change.revision.main, sim.now());
             self.all.0.insert(change.revision, (change.tombstone, change.record.clone()));
             self.kept.0.insert(change.revision, (change.tombstone, change.record));
@@ -166,6 +192,10 @@ impl Database {
         }
         writer.bucket(b"auth").unwrap();
         writer.put(b"authRevision", &self.auth_revision.to_be_bytes()).unwrap();
+        writer.bucket(b"alarm").unwrap();
+        if self.has_alarm {
+            writer.put(b"\x08\x01\x10\x01", b"").unwrap();
+        }
         let (file, _) = writer.finish().unwrap();
         [&file, digest(&SHA256, &file).as_ref()].concat().into()
     }

@@ -160,6 +160,42 @@ impl Host for Sim {
     }
 }
 
+/// The machine of the followers, whose wall clock may be wrong.
+pub struct Machine {
+    pub sim: Rc<Sim>,
+    pub skew_ms: Cell<i64>,
+}
+
+impl Host for Machine {
+    fn now(&self) -> Timestamp {
+        Timestamp(self.sim.now().0.saturating_add_signed(self.skew_ms.get()))
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.sim.monotonic()
+    }
+
+    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'_, ()> {
+        self.sim.sleep(duration)
+    }
+
+    fn random(&self, bytes: &mut [u8]) {
+        self.sim.random(bytes);
+    }
+
+    fn temporary_file(&self) -> io::Result<Box<dyn RandomAccessFile>> {
+        self.sim.temporary_file()
+    }
+
+    fn log(&self, level: Level, message: &str, fields: &[(&str, &str)]) {
+        self.sim.log(level, message, fields);
+    }
+
+    fn progress(&self, operation: &'static str, done: u64, total: u64) {
+        self.sim.progress(operation, done, total);
+    }
+}
+
 #[derive(Default)]
 pub struct MemoryFile(pub RefCell<Vec<u8>>);
 

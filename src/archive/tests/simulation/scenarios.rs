@@ -13,7 +13,7 @@ use crate::database::ttl_of;
 use crate::world::{Process, Restored, World};
 
 /// A follower that has caught up with a few seconds of writes.
-fn followed(configure: impl FnOnce(&mut World)) -> (World, Process) {
+pub fn followed(configure: impl FnOnce(&mut World)) -> (World, Process) {
     let mut world = World::new(1);
     configure(&mut world);
     let process = world.follow();
@@ -22,19 +22,19 @@ fn followed(configure: impl FnOnce(&mut World)) -> (World, Process) {
     (world, process)
 }
 
-fn with_short_retention(world: &mut World) {
+pub fn with_short_retention(world: &mut World) {
     world.options.retention = Duration::from_secs(10);
     world.options.snapshot_interval = Duration::from_secs(10);
 }
 
 #[test]
-fn idle_cluster_causes_no_writes_and_one_listing_an_hour() {
+fn idle_cluster_causes_no_writes_and_one_listing_a_minute() {
     let (world, process) = followed(|_| {});
     world.sim.run(3_600_000);
     let counts = || (world.store.creates.get(), world.store.listings.get());
     let (creates, listings) = counts();
     world.sim.run(3_600_000);
-    assert_eq!(counts(), (creates, listings + 1));
+    assert!(counts().0 == creates && counts().1 <= listings + 61, "{:?}", counts());
     assert!(world.sim.now().since(process.follower.status().confirmed) < Duration::from_secs(2));
 
     // The idle time becomes restorable when the cluster fails, or with the next change.
@@ -74,7 +74,7 @@ fn restart_needs_no_new_snapshot_and_reports_unknown_times() {
 
 #[test]
 fn compaction_that_overtakes_the_watch_leaves_a_gap() {
-    let (world, process) = followed(|_| {});
+    let (world, process) = followed(World::add_stable_keys);
     world.store.down_until.set(world.sim.now_ms() + 70_000);
     world.write_for(60_000);
     world.compact(world.revision());
@@ -167,14 +167,6 @@ fn writer_that_slept_does_not_reuse_deleted_numbers() {
 }
 
 #[test]
-fn store_that_ignores_conditions_is_reported() {
-    for ignores in [false, true] {
-        let (world, _) = followed(|world| world.store.ignores_conditions.set(ignores));
-        assert_eq!(world.has_logged("ignores conditional writes"), ignores);
-    }
-}
-
-#[test]
 fn leases_keep_their_ttl_or_get_a_short_one() {
     for is_hidden in [false, true] {
         let (world, _) = followed(|world| world.cluster.hides_leases.set(is_hidden));
@@ -189,6 +181,52 @@ fn leases_keep_their_ttl_or_get_a_short_one() {
             if is_hidden { restored.leases.len() } else { 0 }
         );
     }
+}
+
+#[test]
+fn leases_keep_their_ttl_if_lookups_lag_or_are_interrupted() {
+    let (world, process) = followed(|_| {});
+    world.cluster.lookup_ms.set(8000);
+    let lease_new_key = |id: i64| {
+        let mut database = world.cluster.database.borrow_mut();
+        database.leases.insert(id, ttl_of(id));
+        database.apply(&world.sim, format!("session/{id}").into(), Some(("v".into(), id)));
+        database.store.current()
+    };
+    let write_for = |seconds| {
+        for _ in 0..seconds * 5 {
+            world.cluster.database.borrow_mut().put(&world.sim, "other".to_owned());
+            world.sim.run(200);
+        }
+    };
+    let late = lease_new_key(1);
+    write_for(10);
+    let interrupted = lease_new_key(2);
+    write_for(6);
+    world.sim.kill(process.task);
+    world.follow();
+    write_for(12);
+    for revision in [late, interrupted] {
+        let restored = world.restore(Target::Revision(revision), None).unwrap();
+        assert_eq!((restored.summary.unknown_ttls, restored.leases[&1]), (0, ttl_of(1)));
+    }
+}
+
+#[test]
+fn restore_drops_alarms_and_dates_the_users() {
+    let (world, _) = followed(|world| world.cluster.database.borrow_mut().has_alarm = true);
+    let summary = world.restore(Target::Latest, None).unwrap().summary;
+    assert_eq!((summary.dropped_alarms, summary.snapshot), (1, world.ranges()[0].first));
+}
+
+#[test]
+fn member_that_needs_long_for_a_response_is_waited_for() {
+    let (world, process) = followed(|_| {});
+    world.cluster.silence_ms.set(15_000);
+    world.cluster.fail(0);
+    world.write_for(45_000);
+    assert!(process.follower.status().cluster_failures > 1);
+    world.assert_caught_up(None);
 }
 
 #[test]

@@ -12,6 +12,15 @@ use crate::executor::Sim;
 
 pub type Objects = Rc<RefCell<BTreeMap<String, Bytes>>>;
 
+/// What a store does with `If-None-Match`.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum Conditions {
+    #[default]
+    Honoured,
+    Ignored,
+    Rejected,
+}
+
 #[derive(Default)]
 pub struct SimStore {
     /// `None`: operations complete at once, and never fail.
@@ -19,8 +28,16 @@ pub struct SimStore {
     pub objects: Objects,
     pub failure_percent: Cell<u64>,
     pub down_until: Cell<u64>,
-    /// Whether `create` overwrites, as some S3 servers do.
-    pub ignores_conditions: Cell<bool>,
+    pub conditions: Cell<Conditions>,
+    /// The bytes that fit into the store.
+    pub capacity: Cell<Option<usize>>,
+    /// The speed of the link that all requests share, and when it is free again.
+    pub bytes_per_ms: Cell<Option<u64>>,
+    busy_until: Cell<u64>,
+    /// An object whose downloads hang.
+    pub withheld: RefCell<Option<String>>,
+    /// Requests as S3 counts them: a listing takes one for each thousand names.
+    pub requests: Cell<u64>,
     pub refuses_deletes: Cell<bool>,
     pub creates: Cell<u64>,
     pub listings: Cell<u64>,
@@ -35,15 +52,49 @@ impl SimStore {
         SimStore { objects, ..SimStore::default() }
     }
 
+    pub fn used_bytes(&self) -> usize {
+        self.objects.borrow().values().map(Bytes::len).sum()
+    }
+
+    async fn transfer(&self, bytes: usize) {
+        if let Some((sim, speed)) = self.sim.as_ref().zip(self.bytes_per_ms.get()) {
+            let end = self.busy_until.get().max(sim.now_ms()) + bytes as u64 / speed;
+            self.busy_until.set(end);
+            sim.delay(end - sim.now_ms()..end + 1 - sim.now_ms()).await;
+        }
+    }
+
+    async fn put(&self, name: &str, content: Bytes, overwrites: bool) -> io::Result<bool> {
+        self.creates.set(self.creates.get() + 1);
+        self.transfer(content.len()).await;
+        if self.capacity.get().is_some_and(|capacity| self.used_bytes() + content.len() > capacity)
+        {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        let name = name.to_owned();
+        // A request that the HTTP client repeats finds its own object.
+        let is_duplicated =
+            self.sim.as_ref().is_some_and(|sim| sim.chance(self.failure_percent.get()));
+        self.request(move |objects| {
+            let is_free = overwrites || !objects.contains_key(&name);
+            if is_free {
+                objects.insert(name, content);
+            }
+            overwrites || (is_free && !is_duplicated)
+        })
+        .await
+    }
+
     async fn request<T>(
         &self,
         effect: impl FnOnce(&mut BTreeMap<String, Bytes>) -> T + 'static,
     ) -> io::Result<T> {
         let Some(sim) = &self.sim else { return Ok(effect(&mut self.objects.borrow_mut())) };
+        self.requests.set(self.requests.get() + 1);
         sim.delay(1..60).await;
         let fails = || sim.chance(self.failure_percent.get());
         if sim.now_ms() < self.down_until.get() || fails() {
-            return Err(io::Error::other("refused"));
+            return Err(io::ErrorKind::Interrupted.into());
         }
         if fails() {
             let (objects, clock) = (self.objects.clone(), sim.clone());
@@ -51,7 +102,7 @@ impl SimStore {
                 clock.delay(0..2000).await;
                 effect(&mut objects.borrow_mut());
             });
-            return Err(io::Error::other("timed out"));
+            return Err(io::ErrorKind::TimedOut.into());
         }
         let result = effect(&mut self.objects.borrow_mut());
         sim.delay(1..60).await;
@@ -61,28 +112,34 @@ impl SimStore {
 
 impl ObjectStore for SimStore {
     fn create<'a>(&'a self, name: &'a str, content: Bytes) -> StoreFuture<'a, bool> {
-        self.creates.set(self.creates.get() + 1);
-        let (name, overwrites) = (name.to_owned(), self.ignores_conditions.get());
-        // A request that the HTTP client repeats finds its own object.
-        let is_duplicated =
-            self.sim.as_ref().is_some_and(|sim| sim.chance(self.failure_percent.get()));
-        Box::pin(self.request(move |objects| {
-            let is_free = overwrites || !objects.contains_key(&name);
-            if is_free {
-                objects.insert(name, content);
-            }
-            is_free && !is_duplicated
-        }))
+        match self.conditions.get() {
+            Conditions::Rejected => Box::pin(async { Err(io::ErrorKind::Unsupported.into()) }),
+            other => Box::pin(self.put(name, content, other == Conditions::Ignored)),
+        }
+    }
+
+    fn overwrite<'a>(&'a self, name: &'a str, content: Bytes) -> StoreFuture<'a, ()> {
+        Box::pin(async { self.put(name, content, true).await.map(drop) })
     }
 
     fn read<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<Bytes>> {
-        let name = name.to_owned();
-        Box::pin(self.request(move |objects| objects.get(&name).cloned()))
+        Box::pin(async move {
+            while let Some(sim) = &self.sim
+                && self.withheld.borrow().as_deref() == Some(name)
+            {
+                sim.delay(100..101).await;
+            }
+            let name = name.to_owned();
+            let object = self.request(move |objects| objects.get(&name).cloned()).await?;
+            self.transfer(object.as_ref().map_or(0, Bytes::len)).await;
+            Ok(object)
+        })
     }
 
     /// A listing has two pages, between which objects come and go.
     fn list<'a>(&'a self, visit: &'a mut dyn FnMut(&str)) -> StoreFuture<'a, ()> {
         self.listings.set(self.listings.get() + 1);
+        self.requests.set(self.requests.get() + self.objects.borrow().len() as u64 / 1000);
         Box::pin(async move {
             for parity in [0, 1] {
                 let page =

@@ -1,14 +1,18 @@
 //! One run: a cluster, a store and followers, and the comparison of restores with the truth.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 use std::rc::Rc;
+use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use norn_archive::format::Key;
+use norn_archive::ports::Host;
 use norn_archive::{Archive, Catalog, Error, FollowOptions, Follower, History};
+use norn_archive::{ExpiredLeases, KeyFilter, UndoPlan};
 use norn_archive::{RestorableRange, RestoreSummary, Selection, Target, Timestamp, Verification};
 use norn_mvcc::Revision;
 use norn_proto::leasepb::Lease;
@@ -17,19 +21,22 @@ use prost::Message as _;
 
 use crate::cluster::SimCluster;
 use crate::database::{Database, Records, ttl_of};
-use crate::executor::{MemoryFile, Sim};
+use crate::executor::{Machine, MemoryFile, Sim};
 use crate::store::SimStore;
 
 pub struct World {
     pub seed: u64,
     pub sim: Rc<Sim>,
+    pub machine: Rc<Machine>,
     pub cluster: SimCluster,
     pub store: Rc<SimStore>,
     pub options: FollowOptions,
     /// The hex digit that the key consists of.
     pub key: Option<char>,
-    /// The clusters that restores have replaced.
+    /// The clusters that restores and twins have replaced.
     pub former: Vec<Database>,
+    /// Whether the followers' clock may jump in this run.
+    pub has_wrong_clock: bool,
 }
 
 pub struct Process {
@@ -61,22 +68,33 @@ impl World {
         let database = Database { cluster_id: 1, ..Database::default() };
         let (cluster, store) = (SimCluster::new(&sim, database), Rc::new(SimStore::new(&sim)));
         let key = sim.chance(30).then_some('7');
-        World { seed, sim, cluster, store, options, key, former: Vec::new() }
+        let machine = Rc::new(Machine { sim: sim.clone(), skew_ms: 0.into() });
+        World {
+            seed,
+            sim,
+            machine,
+            cluster,
+            store,
+            options,
+            key,
+            former: Vec::new(),
+            has_wrong_clock: false,
+        }
     }
 
-    fn archive_on(&self, store: Rc<SimStore>) -> Archive {
+    fn archive_on(&self, store: Rc<SimStore>, host: Rc<dyn Host>) -> Archive {
         let key =
             self.key.map(|digit| Key::parse(digit.to_string().repeat(64).as_bytes()).unwrap());
-        Archive::new(store, self.sim.clone(), key)
+        Archive::new(store, host, key)
     }
 
     /// A view of the backup without latency or faults.
     pub fn archive(&self) -> Archive {
-        self.archive_on(Rc::new(SimStore::instant(self.store.objects.clone())))
+        self.archive_on(Rc::new(SimStore::instant(self.store.objects.clone())), self.sim.clone())
     }
 
     pub fn slow_archive(&self) -> Archive {
-        self.archive_on(self.store.clone())
+        self.archive_on(self.store.clone(), self.sim.clone())
     }
 
     pub fn follow(&self) -> Process {
@@ -85,7 +103,8 @@ impl World {
 
     pub fn follow_cluster(&self, cluster: &SimCluster) -> Process {
         let cluster = Rc::new(cluster.clone());
-        let follower = Rc::new(Follower::new(self.slow_archive(), cluster, self.options.clone()));
+        let archive = self.archive_on(self.store.clone(), self.machine.clone());
+        let follower = Rc::new(Follower::new(archive, cluster, self.options.clone()));
         let running = follower.clone();
         Process { task: self.sim.spawn(async move { running.run().await.unwrap() }), follower }
     }
@@ -127,6 +146,89 @@ impl World {
         self.cluster.fail(self.sim.draw(0..3000));
     }
 
+    /// Adds keys that the load never changes, by which the cluster can be recognised after a gap.
+    pub fn add_stable_keys(&mut self) {
+        let mut database = self.cluster.database.borrow_mut();
+        (0..30).for_each(|n| database.put(&self.sim, format!("fixed/{n}")));
+    }
+
+    /// Replaces the cluster with an unrelated one that has the same ID.
+    pub fn replace_with_twin(&mut self, writes: u64, is_compacted: bool) {
+        let cluster_id = self.cluster.database.borrow().cluster_id;
+        let twin = Database { cluster_id, family: self.sim.id() + 1, ..Database::default() };
+        self.former.push(self.cluster.database.replace(twin));
+        if self.sim.chance(50) {
+            self.add_stable_keys();
+        }
+        (0..writes).for_each(|_| self.cluster.database.borrow_mut().write(&self.sim));
+        self.compact(if is_compacted { self.revision() } else { 0 });
+        self.cluster.fail(self.sim.draw(0..3000));
+    }
+
+    /// Runs the world until a future completes.
+    pub fn block_on<T: 'static>(&self, future: impl Future<Output = T> + 'static) -> T {
+        let result = Rc::new(RefCell::new(None));
+        let slot = result.clone();
+        self.sim.spawn(async move {
+            let output = future.await;
+            slot.replace(Some(output));
+        });
+        loop {
+            self.sim.run(100);
+            if let Some(output) = result.take() {
+                return output;
+            }
+        }
+    }
+
+    /// Puts keys back in a cluster without writers, and checks the result. Returns `false` if the
+    /// cluster is refused.
+    pub fn undo(&self, history: History, filter: KeyFilter) -> bool {
+        self.sim.run(self.cluster.down_until.get().saturating_sub(self.sim.now_ms()));
+        let keys = || self.cluster.database.borrow().all.keys_at(self.revision());
+        let (restored, before) = (Restored::from(&history), keys());
+        let (archive, cluster, sim) = (self.archive(), self.cluster.clone(), self.sim.clone());
+        let selected = filter.clone();
+        let is_applied = self.block_on(async move {
+            if !history.is_of(&archive, &cluster).await.unwrap() {
+                return false;
+            }
+            let wanted = history.keys_in(&selected).unwrap();
+            let plan = UndoPlan::for_keys(&cluster, &selected, wanted, None, ExpiredLeases::Detach);
+            plan.await.unwrap().apply(&cluster, &*sim).await.is_ok()
+        });
+        if is_applied {
+            let family = self.cluster.database.borrow().family;
+            let is_source =
+                |cluster: &Database| cluster.family == family && restored.matches(cluster);
+            assert!(self.any_cluster(is_source), "undo wrote into another cluster");
+            let wanted = restored.records.keys_at(restored.revision).into_iter();
+            let expected = (wanted.filter(|(key, _)| filter.contains(key)))
+                .chain(before.into_iter().filter(|(key, _)| !filter.contains(key)));
+            let expected: BTreeMap<_, _> = expected.map(|(key, kv)| (key, kv.value)).collect();
+            assert!(keys().into_iter().map(|(key, kv)| (key, kv.value)).eq(expected));
+        }
+        is_applied
+    }
+
+    /// Whether the present cluster or a former one meets a condition.
+    pub fn any_cluster(&self, condition: impl Fn(&Database) -> bool) -> bool {
+        condition(&self.cluster.database.borrow()) || self.former.iter().any(condition)
+    }
+
+    /// Checks that a history has no change from after `time`, and all but those just before it.
+    pub fn assert_state_at(&self, history: &History, time: Timestamp) {
+        let restored = Restored::from(history);
+        let had_it_then = |cluster: &Database| {
+            let committed = |revision| cluster.times.get(&revision);
+            restored.matches(cluster)
+                && committed(restored.revision).is_none_or(|committed| *committed <= time)
+                && committed(restored.revision + 1)
+                    .is_none_or(|next| time.since(*next) < Duration::from_secs(3))
+        };
+        assert!(self.any_cluster(had_it_then), "{time} is not revision {}", restored.revision);
+    }
+
     pub fn ranges(&self) -> Vec<RestorableRange> {
         instantly(Catalog::load(&self.archive())).unwrap().ranges()
     }
@@ -159,12 +261,11 @@ impl World {
         assert!(restored.matches(&self.cluster.database.borrow()), "the latest restore differs");
     }
 
-    /// Restores the ends of a range, and random revisions and times in it. All must be states of
-    /// one cluster, and none may be later than its time.
+    /// Restores the ends of a range, and a random revision in it. All must be states of one cluster.
+    /// A random time must be exact, unless the follower or its clock was disturbed.
     pub fn check_range(&self, range: RestorableRange) {
         let (first, last) = (range.first, range.last);
         let revision = self.sim.draw(first.revision as u64..last.revision as u64 + 1) as i64;
-        let time = Timestamp(self.sim.draw(first.time.0..last.time.0 + 1));
         let restore = |target| {
             self.restore(target, Some(range.timeline)).unwrap_or_else(|error| panic!("{error}"))
         };
@@ -173,21 +274,32 @@ impl World {
             assert_eq!(restored.revision, revision);
             restored
         });
-        let by_time = restore(Target::Time(time));
-        let current = self.cluster.database.borrow();
-        let clusters = || self.former.iter().chain([&*current]);
         let is_source =
             |cluster: &Database| restores.iter().all(|restored| restored.matches(cluster));
-        assert!(clusters().any(is_source), "no cluster had {range}, with revision {revision}");
-        let had_it_then = |cluster: &Database| {
-            let committed = cluster.times.get(&by_time.revision);
-            by_time.matches(cluster) && committed.is_none_or(|committed| *committed <= time)
-        };
-        assert!(
-            clusters().any(had_it_then),
-            "no cluster had revision {} by {time}",
-            by_time.revision
-        );
+        assert!(self.any_cluster(is_source), "no cluster had {range}, with revision {revision}");
+        let is_clock_right = !self.has_wrong_clock;
+        let time = Timestamp(match is_clock_right {
+            true => self.sim.draw(first.time.0..last.time.0 + 1),
+            false => self.sim.now().0 - self.sim.draw(0..self.sim.now_ms()),
+        });
+        match self.history(Target::Time(time), Some(range.timeline)) {
+            Ok(history) if history.precedes_clock_jump() => assert!(!is_clock_right),
+            Ok(history) if history.uncertain_since().is_none() => {
+                self.assert_state_at(&history, time)
+            }
+            Ok(history) => {
+                let restored = Restored::from(&history);
+                let is_earlier = |cluster: &Database| {
+                    let committed = cluster.times.get(&restored.revision);
+                    restored.matches(cluster) && committed.is_none_or(|at| *at <= time)
+                };
+                assert!(
+                    !is_clock_right || self.any_cluster(is_earlier),
+                    "{time} has later changes"
+                );
+            }
+            Err(error) => assert!(!is_clock_right, "{error}"),
+        }
     }
 }
 
@@ -222,6 +334,7 @@ impl From<&History> for Restored {
             (revision, (is_tombstone, record))
         });
         let leases = rows(b"lease").map(|(_, row)| Lease::decode(row).unwrap());
+        assert_eq!(rows(b"alarm").count(), 0);
         let mut compactions = rows(b"meta").map(|(_, value)| Revision::from_bytes(&value).unwrap());
         assert!(compactions.all(|(revision, _)| revision.main == summary.compacted));
         Restored {

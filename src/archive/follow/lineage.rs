@@ -1,0 +1,98 @@
+//! Relates a cluster to the timelines whose log it cannot continue.
+
+use std::collections::BTreeMap;
+
+use super::context::Context;
+use crate::catalog::{Catalog, Timeline};
+use crate::error::Error;
+use crate::format::Predecessor;
+use crate::history::History;
+use crate::identity::{Sample, first_keys};
+use crate::point::{Selection, Target};
+
+/// Timelines that are searched for the origin of a restored cluster. Each costs a download.
+const ORIGINS_MAX: usize = 4;
+/// Entries in a list of predecessors, which every segment repeats. Older ones no longer expire.
+const PREDECESSORS_MAX: usize = 16;
+
+/// Samples a timeline at `revision`, and with it the cluster's first keys. `None`: the timeline is
+/// damaged, or there is no space for it.
+pub(super) async fn sample(
+    cx: &Context,
+    timeline: u32,
+    revision: i64,
+) -> Result<Option<Sample>, Error> {
+    let selection = Selection::new(Target::Revision(revision), Some(timeline));
+    let sample = async {
+        let history = History::load(&cx.archive, selection).await?;
+        Sample::new(&history, &first_keys(&*cx.cluster).await?)
+    };
+    match sample.await {
+        Ok(sample) => Ok(Some(sample)),
+        Err(error @ (Error::Store { .. } | Error::Cluster(_))) => Err(error),
+        Err(error) => {
+            cx.report("cannot compare the cluster with the backup", &error);
+            Ok(None)
+        }
+    }
+}
+
+/// The timeline from which the cluster was restored.
+pub(super) async fn find_origin(cx: &Context, catalog: &Catalog) -> Result<Option<u32>, Error> {
+    // A cluster that was never restored has a Raft entry for each revision after the first.
+    if cx.source().revision_offset().await? <= 1 {
+        return Ok(None);
+    }
+    let keys = first_keys(&*cx.cluster).await?;
+    let usable = catalog.timelines.iter().rev().filter(|(_, timeline)| !timeline.chains.is_empty());
+    for (number, timeline) in usable.take(ORIGINS_MAX) {
+        let modified = keys.values().map(|version| version.modified);
+        let Some(revision) = modified.filter_map(|at| restorable_from(timeline, at)).max() else {
+            continue;
+        };
+        if let Some(sample) = sample(cx, *number, revision).await? {
+            let agreement = sample.compare(&*cx.cluster, 0).await?;
+            if agreement.identical > 0 && agreement.contradicting == 0 {
+                return Ok(Some(*number));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// The first restorable revision that is not before `revision`.
+fn restorable_from(timeline: &Timeline, revision: i64) -> Option<i64> {
+    let chain = timeline.chains.iter().find(|chain| revision <= chain.range.last.revision)?;
+    Some(revision.max(chain.range.first.revision))
+}
+
+/// The timelines that a new one replaces: its `relative`, those that replaced that one, and those
+/// that they replaced. The flag tells whether the relation is proven.
+pub(super) fn predecessors(catalog: &Catalog, relative: Option<(u32, bool)>) -> Vec<Predecessor> {
+    let recorded = |number: u32| {
+        let head = catalog.timelines.get(&number).and_then(|timeline| timeline.head.as_ref());
+        head.into_iter().flat_map(|head| &head.header.predecessors)
+    };
+    let mut family: BTreeMap<u32, bool> = relative.into_iter().collect();
+    for (number, timeline) in &catalog.timelines {
+        if let Some((relative, is_proven)) = relative
+            && let Some(link) = recorded(*number).find(|entry| entry.timeline == relative)
+        {
+            family.insert(*number, is_proven && link.is_proven);
+        } else if timeline.manifests.is_empty() && recorded(*number).next().is_none() {
+            // It has never had anything to restore.
+            family.entry(*number).or_insert(false);
+        }
+    }
+    for (member, is_proven) in family.clone() {
+        for link in catalog.predecessors(member) {
+            family.entry(link.timeline).or_insert(is_proven && link.is_proven);
+        }
+    }
+    let entry = |(timeline, is_proven): (u32, bool)| {
+        let last_segment = catalog.timelines[&timeline].log.last().unwrap_or(0);
+        Predecessor { timeline, last_segment, is_proven }
+    };
+    let skipped = family.len().saturating_sub(PREDECESSORS_MAX);
+    family.into_iter().skip(skipped).map(entry).collect()
+}

@@ -1,0 +1,96 @@
+//! Checks periodically whether the store can restore its latest revision, in the writer and in a
+//! standby alike. If it cannot, the writer takes a snapshot.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use super::context::{Conditions, Context, Followed};
+use crate::archive::Snapshot;
+use crate::catalog::Catalog;
+use crate::error::Error;
+use crate::health::{Checked, Checker};
+use crate::ports::Level;
+use crate::sync::{Backoff, unless};
+
+/// The number of checks after which the log is read again, to find objects that were replaced: an
+/// hour's worth. A store that ignores conditions lets a second instance do that.
+const CHECKS_PER_READ: u64 = 60;
+const CHECKS_PER_READ_WITHOUT_CONDITIONS: u64 = 5;
+
+pub(super) async fn run(cx: &Context) -> Infallible {
+    let (host, mut checker) = (cx.host(), Checker::default());
+    let (mut checks, interval) = (0, cx.options.check_interval);
+    let mut backoff = Backoff::up_to(interval);
+    let requested = || cx.is_check_due.wait(|is_due| *is_due);
+    // The first session asks for a check. Without a cluster, there may be none.
+    unless(host.sleep(interval / 10), requested()).await;
+    loop {
+        cx.is_check_due.update(|is_due| *is_due = false);
+        checks += 1;
+        let period = match cx.conditions.get() {
+            Conditions::Ignored => CHECKS_PER_READ_WITHOUT_CONDITIONS,
+            Conditions::Unknown | Conditions::Honoured => CHECKS_PER_READ,
+        };
+        if checks % period == 0 {
+            checker.forget_log();
+        }
+        let result = check(cx, &mut checker).await;
+        let problem = result.as_ref().err().map(Error::to_string);
+        let was_restorable = cx.status().is_restorable;
+        if let Some(problem) = problem.as_deref().filter(|_| was_restorable) {
+            let message = "the latest revision cannot be restored";
+            host.log(Level::Warning, message, &[("error", problem)]);
+        }
+        cx.status.borrow_mut().problem = problem;
+        cx.status.borrow_mut().is_restorable = result.is_ok();
+        match result {
+            // Only a failure of the store goes away without a write.
+            Err(Error::Store { .. }) => {
+                cx.status.borrow_mut().store_failures += 1;
+                backoff.wait(host).await;
+            }
+            _ => {
+                backoff.reset();
+                unless(host.sleep(interval), requested()).await;
+            }
+        }
+        // Requests that come in quick succession share one listing.
+        host.sleep(Duration::from_millis(100)).await;
+    }
+}
+
+async fn check(cx: &Context, checker: &mut Checker) -> Result<(), Error> {
+    let relied_on = || cx.schedule.borrow().snapshot.as_ref().map(Snapshot::name);
+    let (before, followed) = (relied_on(), cx.schedule.borrow().followed.clone());
+    match checker.run(&cx.archive, followed.as_ref().map(|followed| followed.timeline)).await {
+        Ok(Checked { snapshot, catalog, .. }) => {
+            let timeline = snapshot.timeline;
+            if before == relied_on() {
+                cx.adopt_snapshot(snapshot);
+            }
+            if let Some(followed) = followed {
+                contradict_successors(cx, &catalog, &followed);
+            }
+            match catalog.current_timelines() == [timeline] {
+                true => Ok(()),
+                false => Err(Error::AmbiguousTimeline(catalog.ranges())),
+            }
+        }
+        Err(error @ Error::Store { .. }) => Err(error),
+        Err(error) => {
+            if before.is_some() && before == relied_on() {
+                let message = "objects were lost, and the end of the log needs a new snapshot";
+                cx.host().log(Level::Warning, message, &[("error", &error.to_string())]);
+                cx.set_snapshot(None);
+            }
+            Err(error)
+        }
+    }
+}
+
+/// The timeline of a trial restore claims to have replaced an idle one. Any new segment shows that
+/// the cluster of that one still runs.
+fn contradict_successors(cx: &Context, catalog: &Catalog, followed: &Followed) {
+    let mut entries = catalog.timelines.keys().flat_map(|number| catalog.predecessors(*number));
+    cx.schedule.borrow_mut().is_segment_due = entries.any(|e| e.timeline == followed.timeline);
+}

@@ -1,0 +1,116 @@
+//! The one definition of a healthy backup: all objects that a restore of `latest` needs are in the
+//! store, intact, and linked to each other.
+
+use std::pin::pin;
+
+use futures_util::StreamExt as _;
+
+use crate::archive::{Archive, Snapshot};
+use crate::catalog::Catalog;
+use crate::error::{Error, ObjectError};
+use crate::format::{Defect, Name};
+use crate::log::LogReader;
+use crate::plan::{Cursor, PLANS_MAX, Plan};
+use crate::point::{Point, Selection, Target};
+
+/// Maximum number of unusable objects that are remembered between checks.
+const UNUSABLE_MAX: usize = 1000;
+
+/// A backup whose latest revision can be restored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Health {
+    /// The timeline of the latest revision.
+    pub timeline: u32,
+    /// The latest revision, and the time at which the log ends.
+    pub latest: Point,
+    /// The snapshot that a restore begins with.
+    pub snapshot: Point,
+    /// Unusable objects that this restore does not need.
+    pub problems: Vec<ObjectError>,
+}
+
+impl Archive {
+    /// Reads and checks everything that a restore of the latest revision reads, and stores nothing.
+    ///
+    /// # Errors
+    /// The reason why that restore would fail.
+    pub async fn check(&self, timeline: Option<u32>) -> Result<Health, Error> {
+        Ok(Checker::default().run(self, timeline).await?.health)
+    }
+}
+
+/// The result of a successful check.
+pub(crate) struct Checked {
+    pub health: Health,
+    pub snapshot: Snapshot,
+    pub catalog: Catalog,
+}
+
+/// Checks a backup repeatedly. It lists the store each time, but reads each object only once.
+#[derive(Default)]
+pub(crate) struct Checker {
+    unusable: Vec<ObjectError>,
+    /// The snapshot whose chunks were read.
+    snapshot: Option<Name>,
+    /// The last segment that was read after it.
+    cursor: Option<Cursor>,
+}
+
+impl Checker {
+    /// Makes the next check read the log again.
+    pub fn forget_log(&mut self) {
+        self.cursor = None;
+    }
+
+    pub async fn run(
+        &mut self,
+        archive: &Archive,
+        timeline: Option<u32>,
+    ) -> Result<Checked, Error> {
+        // The next listing shows whether these are still missing.
+        self.unusable.retain(|error| error.defect != Defect::Missing);
+        self.unusable.drain(..self.unusable.len().saturating_sub(UNUSABLE_MAX));
+        let mut plans = 1;
+        loop {
+            let catalog = Catalog::load_without(archive, &self.unusable).await?;
+            let plan = catalog.plan(archive, Selection::new(Target::Latest, timeline)).await?;
+            match self.read(archive, &plan).await {
+                Ok(()) => {
+                    let snapshot = plan.snapshot.clone();
+                    let health = Health {
+                        timeline: snapshot.timeline,
+                        latest: plan.chain.range.last,
+                        snapshot: snapshot.point(),
+                        problems: catalog.problems(),
+                    };
+                    return Ok(Checked { health, snapshot, catalog });
+                }
+                Err(Error::Object(error)) if plans < PLANS_MAX => self.unusable.push(error),
+                Err(error) => return Err(error),
+            }
+            (plans, self.cursor) = (plans + 1, None);
+        }
+    }
+
+    async fn read(&mut self, archive: &Archive, plan: &Plan<'_>) -> Result<(), Error> {
+        let (host, snapshot) = (&*archive.host, plan.snapshot);
+        if self.snapshot != Some(snapshot.name()) {
+            let (mut chunks, mut done) = (pin!(archive.read_chunks(snapshot)), 0);
+            while let Some(chunk) = chunks.next().await {
+                done += chunk?.len() as u64;
+                host.progress("checking the snapshot", done, snapshot.manifest.bytes);
+            }
+            (self.snapshot, self.cursor) = (Some(snapshot.name()), None);
+        }
+        let (anchor, last) = (snapshot.id.anchor, plan.chain.last_segment);
+        self.cursor.take_if(|cursor| cursor.sequence > last);
+        let cursor = self.cursor.get_or_insert_with(|| Cursor::after(snapshot));
+        let mut reader = LogReader::ahead(archive, plan.log, cursor.sequence + 1..=last);
+        while cursor.sequence < last {
+            cursor.advance(&mut reader, snapshot).await?;
+            host.progress("checking the changes", cursor.sequence - anchor, last - anchor);
+        }
+        Ok(())
+    }
+}

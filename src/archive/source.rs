@@ -1,0 +1,57 @@
+//! Queries of a cluster that take several requests, or that have no RPC of their own.
+
+use bytes::Bytes;
+use norn_proto::etcdserverpb as pb;
+
+use crate::ports::{Cluster, ClusterError, Host};
+use crate::revisions::{RevisionReader, StallTimeout};
+
+/// A cluster that is read.
+#[derive(Clone, Copy)]
+pub(crate) struct Source<'a> {
+    pub cluster: &'a dyn Cluster,
+    pub host: &'a dyn Host,
+    pub stall_timeout: &'a StallTimeout,
+}
+
+impl Source<'_> {
+    /// The header of a linearizable read at `revision`. 0: the current one.
+    pub async fn read_at(&self, revision: i64) -> Result<pb::ResponseHeader, ClusterError> {
+        let key = Bytes::from_static(&[0]);
+        let request = pb::RangeRequest { key, revision, count_only: true, ..Default::default() };
+        Ok(self.cluster.range(request).await?.header.unwrap_or_default())
+    }
+
+    pub async fn is_compacted(&self, revision: i64) -> Result<bool, ClusterError> {
+        match self.read_at(revision.max(1)).await {
+            Err(ClusterError::Compacted) => Ok(true),
+            other => other.map(|_| false),
+        }
+    }
+
+    /// The compacted revision, which is between `known` and `current`. No RPC returns it cheaply,
+    /// so a change is located by a binary search.
+    pub async fn compacted(&self, known: i64, current: i64) -> Result<i64, ClusterError> {
+        if !self.is_compacted(known.min(current)).await? {
+            return Ok(known);
+        }
+        let (mut gone, mut readable) = (known.max(1), current);
+        while readable - gone > 1 {
+            let middle = gone + (readable - gone) / 2;
+            *(if self.is_compacted(middle).await? { &mut gone } else { &mut readable }) = middle;
+        }
+        Ok(readable)
+    }
+
+    /// The revision minus the Raft index. An entry makes at most one revision, so only a restore
+    /// increases this.
+    pub async fn revision_offset(&self) -> Result<i64, ClusterError> {
+        let status = self.cluster.status().await?;
+        let revision = status.header.map_or(0, |header| header.revision);
+        Ok(revision.saturating_sub_unsigned(status.raft_index))
+    }
+
+    pub fn watch(&self, start_revision: i64) -> RevisionReader {
+        RevisionReader::new(self.cluster.watch(start_revision), self.stall_timeout.clone())
+    }
+}

@@ -1,0 +1,92 @@
+//! Wall clocks that jump, in a running follower and across its restarts.
+
+use std::time::Duration;
+
+use norn_archive::ports::Host as _;
+use norn_archive::{Error, Target, Timestamp};
+
+use crate::scenarios::followed;
+use crate::seeds::seeds;
+use crate::world::{Process, World};
+
+const MINUTE_MS: u64 = 60_000;
+const YEAR_MS: i64 = 365 * 24 * 3_600_000;
+
+fn set_clock(world: &World, process: &mut Process, skew_ms: i64, restarts: bool) {
+    if restarts {
+        world.sim.kill(process.task);
+        *process = world.follow();
+    }
+    world.machine.skew_ms.set(skew_ms);
+}
+
+#[test]
+fn time_after_a_clock_that_was_ahead_is_refused_with_candidates() {
+    let (world, mut process) = followed(|_| {});
+    for skew_ms in [3_600_000, 0] {
+        set_clock(&world, &mut process, skew_ms, true);
+        world.write_for(1000);
+    }
+    world.write_for(3000);
+    let (time, revision) = (world.sim.now(), world.revision());
+    world.write_for(3000);
+    let Err(Error::AmbiguousTime(refusal)) = world.restore(Target::Time(time), None) else {
+        panic!("the time was not refused")
+    };
+    assert!(refusal.candidates.contains(&(1, revision)), "{refusal}");
+    assert_eq!(process.follower.status().clock_jumps, 1);
+}
+
+#[test]
+fn times_schedules_and_metrics_recover_with_the_clock() {
+    for seed in seeds().step_by(5) {
+        let mut world = World::new(seed);
+        let sim = world.sim.clone();
+        world.options.snapshot_interval = Duration::from_secs(sim.draw(100..400));
+        world.options.retention = Duration::from_secs(3600);
+        world.cluster.poll_ms_max.set(400);
+        world.load(1000..8000);
+        let mut process = world.follow();
+        let start = sim.now();
+        sim.run(6 * MINUTE_MS);
+        let (oldest, restarts) = (world.ranges()[0].first, sim.chance(50));
+        let sizes = [5000, 90_000, 3_600_000, 20 * YEAR_MS];
+        // Across a restart, a small jump cannot be told from downtime.
+        let size = sizes[sim.draw(2 * u64::from(restarts)..4) as usize];
+        if sim.chance(50) {
+            // The clock jumps while a snapshot is taken.
+            let count = || sim.log.borrow().iter().filter(|l| l.contains("taking a")).count();
+            let before = count();
+            while count() == before {
+                sim.run(20);
+            }
+        }
+        let (wrong_from, skew_ms) = (sim.now(), if sim.chance(50) { size } else { -size });
+        set_clock(&world, &mut process, skew_ms, restarts);
+        sim.run(sim.draw(3000..20_000));
+        set_clock(&world, &mut process, 0, restarts && sim.chance(50));
+        let (right_from, snapshots) = (sim.now(), world.ranges()[0].snapshots);
+        sim.run(8 * MINUTE_MS);
+
+        let (status, now) = (process.follower.status(), sim.now());
+        let is_recent = |time: Timestamp, limit| time <= now && now.since(time) < limit;
+        assert!(is_recent(status.confirmed, Duration::from_secs(10)), "{status:?}");
+        let age_max = world.options.snapshot_interval + Duration::from_secs(30);
+        assert!(status.is_restorable && is_recent(status.snapshot.unwrap(), age_max), "{status:?}");
+        let [range] = world.ranges()[..] else { panic!("{:?}", world.ranges()) };
+        assert!(range.first == oldest && range.snapshots > snapshots, "{range}");
+
+        let end = now.0 - 20_000;
+        let near = (wrong_from.0 - 10_000..right_from.0 + 10_000).step_by(2500);
+        for time in near.chain((start.0 + 10_000..end).step_by(60_000)).map(Timestamp) {
+            let is_far = time.0 + 100_000 < wrong_from.0 || time.0 > right_from.0 + 100_000;
+            match world.history(Target::Time(time), None) {
+                Ok(history) if history.uncertain_since().is_some() => assert!(!is_far, "{time}"),
+                Ok(history) => world.assert_state_at(&history, time),
+                Err(error) => {
+                    assert!(!is_far && matches!(error, Error::AmbiguousTime(_)), "{error}")
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Clusters that have the same IDs: twins, and repeated restores.
+
+use std::time::Duration;
+
+use norn_archive::ports::Host as _;
+use norn_archive::{Error, KeyFilter, Target};
+
+use crate::cluster::SimCluster;
+use crate::scenarios::{followed, with_short_retention};
+use crate::world::World;
+
+const BUMP: i64 = 1_000_000_000;
+
+#[test]
+fn twin_cluster_gets_no_undo_and_displaces_nothing() {
+    for is_compacted in [false, true] {
+        let (mut world, process) = followed(with_short_retention);
+        world.sim.kill(process.task);
+        let (names, revision) = (world.names(), world.revision());
+        world.replace_with_twin(4 * revision as u64, is_compacted);
+        let history = world.history(Target::Latest, None).unwrap();
+        assert!(!world.undo(history, KeyFilter::default().prefix(b"")));
+        world.follow();
+        world.write_for(100_000);
+        world.assert_caught_up(Some(2));
+        assert!(names.iter().all(|name| world.names().contains(name)));
+        assert!(world.restore(Target::Latest, Some(1)).unwrap().matches(&world.former[0]));
+        assert!(matches!(world.restore(Target::Latest, None), Err(Error::AmbiguousTimeline(_))));
+    }
+}
+
+#[test]
+fn gap_without_unchanged_keys_begins_a_timeline_and_keeps_the_old_one() {
+    let mut world = World::new(1);
+    with_short_retention(&mut world);
+    let put = |world: &World| world.cluster.database.borrow_mut().put(&world.sim, "hot".into());
+    put(&world);
+    let process = world.follow();
+    world.sim.run(3000);
+    world.sim.kill(process.task);
+    (0..3).for_each(|_| put(&world));
+    world.compact(world.revision());
+    let process = world.follow();
+    world.sim.run(100_000);
+    assert!(process.follower.status().is_restorable && process.follower.status().gaps == 1);
+    let latest = world.history(Target::Latest, None).unwrap();
+    assert_eq!((latest.timeline(), latest.unproven_predecessor()), (2, Some(1)));
+    assert_eq!(world.restore(Target::Revision(2), None).unwrap().revision, 2);
+}
+
+#[test]
+fn second_restore_with_the_same_revision_is_not_mixed_in() {
+    let (mut world, _) = followed(World::add_stable_keys);
+    let (original, last) = (world.cluster.database.borrow().clone(), world.revision());
+    for (timeline, back) in [(2, 2), (3, 12)] {
+        world
+            .former
+            .push(world.cluster.database.replace(original.restored(last - back, BUMP + back)));
+        world.cluster.fail(500);
+        world.sim.run(10_000);
+        assert_eq!(world.history(Target::Latest, None).unwrap().timeline(), timeline);
+    }
+    world.write_for(3000);
+    world.assert_caught_up(None);
+    assert!(world.verify().is_ok());
+}
+
+#[test]
+fn restored_cluster_is_the_default_and_its_origin_expires() {
+    let (mut world, _) = followed(|world| {
+        world.add_stable_keys();
+        world.options.retention = Duration::from_secs(30);
+        world.options.snapshot_interval = Duration::from_secs(10);
+    });
+    let (before, revision) = (world.sim.now(), world.revision());
+    world.write_for(2000);
+    world.restore_cluster(revision, BUMP, true);
+    world.write_for(15_000);
+    let after = world.sim.now();
+    world.write_for(25_000);
+    world.assert_caught_up(None);
+    for (time, timeline) in [(before, 1), (after, 2)] {
+        let history = world.history(Target::Time(time), None).unwrap();
+        assert_eq!((history.timeline(), history.unproven_predecessor()), (timeline, None));
+        world.assert_state_at(&history, time);
+    }
+    world.write_for(60_000);
+    assert!(world.names().iter().all(|name| name.starts_with("timeline-2/")));
+    world.assert_caught_up(None);
+}
+
+#[test]
+fn trial_restore_does_not_replace_an_idle_cluster() {
+    let (world, real) = followed(|world| {
+        world.add_stable_keys();
+        with_short_retention(world);
+        world.options.check_interval = Duration::from_secs(3);
+    });
+    let trial = world.cluster.database.borrow().restored(world.revision() - 5, BUMP);
+    world.follow_cluster(&SimCluster::new(&world.sim, trial));
+    world.sim.run(100_000);
+    world.assert_caught_up(Some(1));
+    assert!(!world.has_logged("objects were lost"));
+    assert!(matches!(world.restore(Target::Latest, None), Err(Error::AmbiguousTimeline(_))));
+    assert!(!real.follower.status().is_restorable);
+}
+
+#[test]
+fn undo_recognises_its_cluster_with_and_without_the_end_of_the_log() {
+    for is_compacted in [false, true] {
+        let (world, process) = followed(World::add_stable_keys);
+        let history = world.history(Target::Revision(world.revision() - 10), None).unwrap();
+        world.sim.kill(process.task);
+        world.write_for(3000);
+        world.compact(if is_compacted { world.revision() } else { 0 });
+        let filter = KeyFilter::default().prefix(b"key/0").prefix(b"key/2").key(b"key/11");
+        assert!(world.undo(history, filter));
+    }
+}

@@ -1,0 +1,164 @@
+//! Stores that are slow, full or without conditional writes, their health, and their cost.
+
+use std::time::Duration;
+
+use norn_archive::{History, Selection, Target};
+
+use crate::scenarios::followed;
+use crate::store::Conditions;
+use crate::world::{Restored, World, instantly};
+
+#[test]
+fn store_without_conditions_is_reported_and_survives_an_overlap() {
+    for conditions in [Conditions::Honoured, Conditions::Ignored, Conditions::Rejected] {
+        let (mut world, old) = followed(|world| {
+            world.store.conditions.set(conditions);
+            world.options.interval = Duration::from_secs(2);
+        });
+        assert_eq!(world.has_logged("conditional writes"), conditions != Conditions::Honoured);
+        world.options.interval = Duration::from_secs(1);
+        world.follow();
+        world.write_for(4000);
+        old.follower.stop();
+        world.write_for(10_000);
+        world.assert_caught_up(None);
+    }
+}
+
+#[test]
+fn full_store_is_freed_by_retention() {
+    let (mut world, process) = followed(|world| {
+        world.add_stable_keys();
+        world.options.snapshot_interval = Duration::from_secs(2);
+    });
+    world.store.capacity.set(Some(world.store.used_bytes()));
+    world.write_for(3000);
+    world.sim.kill(process.task);
+    world.compact(world.revision());
+    world.options.retention = Duration::from_secs(2);
+    world.options.snapshot_interval = Duration::from_secs(1000);
+    let process = world.follow();
+    world.sim.run(25_000);
+    assert!(process.follower.status().deleted_objects > 0);
+    world.assert_caught_up(None);
+}
+
+#[test]
+fn standby_reports_that_the_writer_has_no_snapshot() {
+    let (world, first) = followed(World::add_stable_keys);
+    let processes = [first, world.follow()];
+    world.write_for(5000);
+    let statuses = || processes.iter().map(|process| process.follower.status());
+    assert!(statuses().all(|status| status.is_restorable) && statuses().any(|s| s.is_standby));
+    world.cluster.refuses_snapshots.set(true);
+    world.cluster.fail(5000);
+    (0..10).for_each(|_| world.cluster.database.borrow_mut().write(&world.sim));
+    world.compact(world.revision());
+    world.write_for(20_000);
+    assert!(instantly(world.archive().check(None)).is_err());
+    assert!(statuses().all(|status| !status.is_restorable && status.snapshot.is_none()));
+    world.cluster.refuses_snapshots.set(false);
+    world.write_for(70_000);
+    assert!(statuses().all(|status| status.is_restorable));
+}
+
+#[test]
+fn verify_fails_without_a_hash() {
+    let (world, _) = followed(|world| world.cluster.refuses_hashes.set(true));
+    world.assert_caught_up(None);
+    assert!(!world.verify().is_ok());
+}
+
+#[test]
+fn restore_outlasts_an_outage_and_the_merging_of_its_segments() {
+    let (world, _) = followed(|world| world.options.check_interval = Duration::from_secs(20));
+    world.write_for(25_000);
+    let (archive, revision, sim) = (world.slow_archive(), world.revision(), world.sim.clone());
+    world.load(200..400);
+    let (store, first) = (world.store.clone(), "timeline-1/log/00000000/000000000005");
+    // The listing has single segments, which are gone when the download of the snapshot ends.
+    store.withheld.replace(world.names().into_iter().find(|name| name.ends_with("/000000")));
+    sim.clone().spawn(async move {
+        while store.objects.borrow().contains_key(first) {
+            sim.delay(100..101).await;
+        }
+        store.withheld.take();
+        store.down_until.set(sim.now_ms() + 30_000);
+    });
+    let listings = world.store.listings.get();
+    let selection = Selection::new(Target::Revision(revision), None);
+    let history = world.block_on(async move { History::load(&archive, selection).await });
+    assert!(Restored::from(&history.unwrap()).matches(&world.cluster.database.borrow()));
+    assert!(listings < world.store.listings.get() && !world.names().contains(&first.to_owned()));
+}
+
+#[test]
+fn writer_that_slept_does_not_reuse_merged_numbers() {
+    let (world, sleeper) = followed(|world| world.options.check_interval = Duration::from_secs(4));
+    world.sim.pause(sleeper.task, 100_000);
+    let active = world.follow();
+    world.write_for(95_000);
+    world.sim.kill(active.task);
+    world.write_for(10_000);
+    assert!(world.has_logged("the last segment of the log was deleted"));
+    world.assert_caught_up(None);
+    assert!(world.verify().is_ok());
+}
+
+#[test]
+fn damaged_pack_is_named_and_the_end_becomes_restorable_again() {
+    let (world, process) = followed(|world| world.options.check_interval = Duration::from_secs(4));
+    world.write_for(80_000);
+    let pack = world.names().into_iter().find(|name| name.contains("/packs/")).unwrap();
+    world.store.objects.borrow_mut().insert(pack.clone(), "rot".into());
+    let error = instantly(world.archive().check(None)).unwrap_err().to_string();
+    assert!(error.contains(&format!("{pack} is corrupt")), "{error}");
+    world.sim.run(300_000);
+    assert!(process.follower.status().is_restorable);
+    world.assert_caught_up(None);
+    assert_eq!(world.verify().catalog.problems().len(), 1);
+}
+
+/// `NORN_BACKUP_HOURS=168` measures a week.
+#[test]
+fn one_write_a_second_needs_few_objects_and_requests() {
+    let hours: u64 = std::env::var("NORN_BACKUP_HOURS").map_or(1, |text| text.parse().unwrap());
+    let mut world = World::new(1);
+    world.options = Default::default();
+    world.cluster.poll_ms_max.set(400);
+    let (sim, cluster) = (world.sim.clone(), world.cluster.clone());
+    world.sim.spawn(async move {
+        loop {
+            sim.delay(1000..1001).await;
+            cluster.database.borrow_mut().put(&sim, format!("key/{}", sim.draw(0..100)));
+        }
+    });
+    let writer = world.follow();
+    // This ends shortly before a daily snapshot, when the replay is longest.
+    for _ in 1..hours * 12 {
+        world.sim.run(300_000);
+        world.compact(world.revision() - 300);
+    }
+    let processes = [writer, world.follow()];
+    world.sim.run(100_000);
+    let (standby, active): (Vec<_>, Vec<_>) =
+        processes.iter().partition(|process| process.follower.status().is_standby);
+    world.sim.kill(active[0].task);
+    world.sim.run(1500);
+    let (before, segments) = (world.store.requests.get(), standby[0].follower.status().segments);
+    while standby[0].follower.status().segments == segments {
+        world.sim.run(10);
+    }
+    let takeover = world.store.requests.get() - before;
+    world.sim.kill(standby[0].task);
+
+    let (archive, before) = (world.slow_archive(), world.store.requests.get());
+    let selection = Selection::new(Target::Latest, None);
+    let history = world.block_on(async move { History::load(&archive, selection).await }).unwrap();
+    let (objects, restore) = (world.names().len() as u64, world.store.requests.get() - before);
+    println!(
+        "{hours} h: {objects} objects; a restore took {restore} requests, a takeover {takeover}"
+    );
+    assert!(objects < 250 + 10 * hours && restore < 250 && takeover < 10);
+    assert!(Restored::from(&history).matches(&world.cluster.database.borrow()));
+}
