@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use jiff::tz::TimeZone;
 use norn_archive::format::Key;
-use norn_archive::{Archive, Selection};
+use norn_archive::{Archive, KeyFilter, Selection};
 use norn_command::exit::{self, CommandError, CommandResult};
 use norn_command::flags::CommandLine;
 use norn_ctl::connect::Config;
@@ -25,8 +25,13 @@ const KEY_FILE_BYTES_MAX: u64 = 4096;
 
 pub struct Arguments {
     pub line: CommandLine,
-    /// The value of `--prefix`, which may be any bytes.
-    pub prefix: Vec<u8>,
+}
+
+/// The keys that `--prefix`, `--exact-key` and `--namespace` select.
+pub struct SelectedKeys {
+    pub filter: KeyFilter,
+    /// The selection in words.
+    pub description: String,
 }
 
 /// The error of a command that failed.
@@ -36,14 +41,15 @@ pub fn failure(error: impl Display) -> CommandError {
 
 impl Arguments {
     pub fn new(line: &CommandLine) -> CommandResult<Arguments> {
-        let prefix = go::unescape_bytes(line.text("prefix"));
+        let takes_bytes =
+            |message: &str| message.starts_with("--prefix") || message.starts_with("--exact-key");
         let mut checked = line.clone();
         let line = match checked.require_utf8(false) {
             Ok(()) => checked,
-            Err(error) if error.message.starts_with("--prefix") => line.clone(),
+            Err(error) if takes_bytes(&error.message) => line.clone(),
             Err(error) => return Err(error),
         };
-        Ok(Arguments { line, prefix })
+        Ok(Arguments { line })
     }
 
     pub fn target(&self) -> CommandResult<&str> {
@@ -90,6 +96,35 @@ impl Arguments {
         Ok(Selection::new(target, self.positive("timeline")?))
     }
 
+    /// `None`: no flag selects keys.
+    pub fn selected_keys(&self) -> CommandResult<Option<SelectedKeys>> {
+        let values = |flag| self.line.occurrences(flag).into_iter().map(go::unescape_bytes);
+        let (mut filter, mut words) = (KeyFilter::default(), Vec::new());
+        for prefix in values("prefix") {
+            filter = filter.prefix(&prefix);
+            words.push(go::quote(&prefix));
+        }
+        for key in values("exact-key") {
+            if key.is_empty() {
+                return exit::bad_args("--exact-key is empty");
+            }
+            filter = filter.key(&key);
+            words.push(format!("the key {}", go::quote(&key)));
+        }
+        for name in values("namespace") {
+            let is_allowed = |byte: &u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
+            if name.is_empty() || !name.iter().all(is_allowed) {
+                let name = go::quote(&name);
+                return exit::bad_args(format!(
+                    "--namespace {name}: expected the name of one Kubernetes namespace"
+                ));
+            }
+            filter = filter.namespace(&name);
+            words.push(format!("the namespace {}", go::quote(&name)));
+        }
+        Ok((!words.is_empty()).then(|| SelectedKeys { filter, description: words.join(" and ") }))
+    }
+
     /// Opens the target, with temporary files in `TMPDIR`.
     pub fn archive(&self, access: Access) -> CommandResult<(Archive, Rc<RealHost>)> {
         self.archive_with(access, std::env::temp_dir())
@@ -120,13 +155,18 @@ impl Arguments {
         Key::parse(&content).map(Some).map_err(|error| self.invalid(FLAG, error))
     }
 
-    pub async fn cluster(&self) -> CommandResult<RealCluster> {
+    /// `response_bytes_max` is the default of `--max-recv-bytes`.
+    pub async fn cluster(&self, response_bytes_max: usize) -> CommandResult<RealCluster> {
         let failed = |error| CommandError::new(exit::BAD_CONNECTION, error);
-        let client = Config::from_line(&self.line)?.options().client().map_err(failed)?;
+        let mut config = Config::from_line(&self.line)?;
+        if !self.line.is_set("max-recv-bytes") {
+            config.receive_bytes_max = response_bytes_max;
+        }
+        let client = config.options().client().map_err(failed)?;
         // Wrong credentials are fatal. Later requests report, or outlast, an unreachable cluster.
         match client.authenticate().await {
             Err(error @ norn_client::Error::Refused(_)) => Err(failed(error)),
-            _ => Ok(RealCluster(client)),
+            _ => Ok(RealCluster::new(client)),
         }
     }
 }

@@ -1,5 +1,8 @@
 //! A real cluster, through `norn-client`.
 
+use std::cell::Cell;
+use std::rc::Rc;
+
 use bytes::Bytes;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue};
@@ -13,7 +16,18 @@ use prost::Message;
 /// Parts of the errors for `--max-request-bytes`, `--max-txn-ops` and gRPC's message size.
 const TOO_LARGE: [&str; 3] = ["request is too large", "too many operations", "larger than max"];
 
-pub struct RealCluster(pub Client);
+pub struct RealCluster {
+    client: Client,
+    /// Whether a response of the last watch was too large. Only then are fragments requested,
+    /// because etcd needs quadratic time to cut them: minutes for the deletion of 100,000 keys.
+    needs_fragments: Rc<Cell<bool>>,
+}
+
+impl RealCluster {
+    pub fn new(client: Client) -> RealCluster {
+        RealCluster { client, needs_fragments: Rc::default() }
+    }
+}
 
 fn convert(error: norn_client::Error) -> ClusterError {
     let text = error.to_string();
@@ -43,17 +57,17 @@ fn call<'a, Q: Message + 'a, R: Message + Default + 'a>(
 
 impl Cluster for RealCluster {
     fn range(&self, request: pb::RangeRequest) -> ClusterFuture<'_, pb::RangeResponse> {
-        call(self.0.clone(), method::RANGE, request)
+        call(self.client.clone(), method::RANGE, request)
     }
 
     fn txn(&self, request: pb::TxnRequest) -> ClusterFuture<'_, pb::TxnResponse> {
-        call(self.0.clone(), method::TXN, request)
+        call(self.client.clone(), method::TXN, request)
     }
 
     fn granted_ttl(&self, lease: i64) -> ClusterFuture<'_, Option<i64>> {
         let request = pb::LeaseTimeToLiveRequest { id: lease, keys: false };
         Box::pin(async move {
-            match call(self.0.clone(), method::LEASE_TIME_TO_LIVE, request).await {
+            match call(self.client.clone(), method::LEASE_TIME_TO_LIVE, request).await {
                 Ok(response) => Ok((response.ttl >= 0).then_some(response.granted_ttl)),
                 Err(ClusterError::LeaseNotFound) => Ok(None),
                 Err(error) => Err(error),
@@ -62,20 +76,24 @@ impl Cluster for RealCluster {
     }
 
     fn status(&self) -> ClusterFuture<'_, pb::StatusResponse> {
-        call(self.0.clone(), method::STATUS, pb::StatusRequest {})
+        call(self.client.clone(), method::STATUS, pb::StatusRequest {})
     }
 
     fn hash_kv(&self, revision: i64) -> ClusterFuture<'_, pb::HashKvResponse> {
-        call(self.0.without_response_timeout(), method::HASH_KV, pb::HashKvRequest { revision })
+        call(
+            self.client.without_response_timeout(),
+            method::HASH_KV,
+            pb::HashKvRequest { revision },
+        )
     }
 
     fn auth_status(&self) -> ClusterFuture<'_, pb::AuthStatusResponse> {
-        call(self.0.clone(), method::AUTH_STATUS, pb::AuthStatusRequest {})
+        call(self.client.clone(), method::AUTH_STATUS, pb::AuthStatusRequest {})
     }
 
     fn snapshot(&self) -> ClusterFuture<'_, Box<dyn SnapshotStream>> {
         Box::pin(async {
-            let snapshot = self.0.snapshot().await.map_err(convert)?;
+            let snapshot = self.client.snapshot().await.map_err(convert)?;
             Ok(Box::new(Download(snapshot)) as Box<dyn SnapshotStream>)
         })
     }
@@ -87,19 +105,20 @@ impl Cluster for RealCluster {
         // A relayed stream ends with its connection, whereas the client's own watches resume. A
         // timeout would become the deadline of the whole stream.
         let call = RelayedCall { path, headers, repeat: Idempotency::Read };
-        let mut watch = Watch(self.0.without_response_timeout().relay_stream(call));
+        let stream = self.client.without_response_timeout().relay_stream(call);
+        let mut watch = Watch { stream, needs_fragments: Rc::clone(&self.needs_fragments) };
         watch.send(RequestUnion::CreateRequest(pb::WatchCreateRequest {
             key: Bytes::from_static(&[0]),
             range_end: Bytes::from_static(&[0]),
             start_revision,
-            fragment: true,
+            fragment: self.needs_fragments.get(),
             ..Default::default()
         }));
         Box::new(watch)
     }
 
     fn switch_member(&self) {
-        self.0.switch_endpoint();
+        self.client.switch_endpoint();
     }
 }
 
@@ -111,21 +130,30 @@ impl SnapshotStream for Download {
     }
 }
 
-struct Watch(RelayedStream);
+struct Watch {
+    stream: RelayedStream,
+    needs_fragments: Rc<Cell<bool>>,
+}
 
 impl Watch {
     fn send(&mut self, request: RequestUnion) {
-        self.0.send(&pb::WatchRequest { request_union: Some(request) }.encode_to_vec(), false);
+        self.stream.send(&pb::WatchRequest { request_union: Some(request) }.encode_to_vec(), false);
     }
 }
 
 impl WatchStream for Watch {
     fn next(&mut self) -> ClusterFuture<'_, pb::WatchResponse> {
         Box::pin(async {
-            let message = self.0.next().await.map_err(convert)?;
+            let message = self.stream.next().await.map_err(convert).inspect_err(|error| {
+                self.needs_fragments.set(matches!(error, ClusterError::TooLarge(_)));
+            })?;
             let ended = || ClusterError::Unavailable("the member ended the watch".to_owned());
-            pb::WatchResponse::decode(message.ok_or_else(ended)?)
-                .map_err(|error| ClusterError::Rejected(format!("invalid response: {error}")))
+            let response = pb::WatchResponse::decode(message.ok_or_else(ended)?)
+                .map_err(|error| ClusterError::Rejected(format!("invalid response: {error}")))?;
+            if response.fragment {
+                self.needs_fragments.set(false);
+            }
+            Ok(response)
         })
     }
 

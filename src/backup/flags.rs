@@ -31,6 +31,12 @@ const KEY_FILE: Flag =
 const TIMELINE: Flag = flag("timeline", Int, "0", "timeline, if the backup has several");
 const POINT: &str = "revision, `latest`, RFC 3339, local `2026-12-25 14:05`, or `10m ago`";
 
+const PREFIX: Flag =
+    flag("prefix", Text, "", "select the keys with this prefix; '' for all. Repeatable");
+const EXACT_KEY: Flag = flag("exact-key", Text, "", "select this key. Repeatable");
+const NAMESPACE: Flag =
+    flag("namespace", Text, "", "select a Kubernetes namespace, with all its objects. Repeatable");
+
 static COMMANDS: &[CommandSpec] = &[
     command(
         "follow",
@@ -47,8 +53,13 @@ static COMMANDS: &[CommandSpec] = &[
                 "false",
                 "begin with a snapshot, as after a failed `verify`",
             ),
-            flag("listen-metrics", Text, "", "HOST:PORT that serves /metrics"),
+            flag("listen-metrics", Text, "", "HOST:PORT that serves /metrics and /readyz"),
         ],
+    ),
+    command(
+        "status",
+        "Checks that the latest revision can be restored now",
+        &[KEY_FILE, TIMELINE, with_short('w', flag("write-out", Text, "simple", "simple or json"))],
     ),
     command("list", "Shows the restorable ranges", &[KEY_FILE]),
     command(
@@ -71,20 +82,29 @@ static COMMANDS: &[CommandSpec] = &[
             TIMELINE,
             flag("from", Text, "", POINT),
             flag("to", Text, "latest", POINT),
-            flag("prefix", Text, "", "compare only the keys with this prefix"),
+            PREFIX,
+            EXACT_KEY,
+            NAMESPACE,
             flag("values", Bool, "false", "also show the values"),
         ],
     ),
     command(
         "undo",
-        "Puts the keys under a prefix back, in the running cluster",
+        "Puts the selected keys back, in the running cluster",
         &[
             KEY_FILE,
             TIMELINE,
             flag("to", Text, "", POINT),
-            flag("prefix", Text, "", "prefix of the keys; '' for all"),
+            PREFIX,
+            EXACT_KEY,
+            NAMESPACE,
             flag("detach-expired-leases", Bool, "false", "put keys back whose lease has expired"),
-            flag("other-cluster", Bool, "false", "allow a cluster whose ID is not the backup's"),
+            flag(
+                "other-cluster",
+                Bool,
+                "false",
+                "allow a cluster that is not proven to be the backup's",
+            ),
             flag("resume", Int, "0", "continue the plan that was made at this revision"),
             flag("dry-run", Bool, "false", "show the whole plan, and change nothing"),
             with_short('y', flag("yes", Bool, "false", "do not ask for confirmation")),

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use norn_archive::Timestamp;
 use norn_archive::ports::{Host, Level, LocalBoxFuture, RandomAccessFile};
+use norn_command::temporary::{Temporary, uninterrupted};
 use norn_ctl::progress::Progress;
 use rand::RngCore as _;
 
@@ -100,6 +101,14 @@ impl RandomAccessFile for LocalFile {
 /// The directory that holds `path`.
 pub fn parent_dir(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Renames a temporary file, unless `path` exists.
+pub fn install(temporary: &Temporary, path: &Path) -> io::Result<()> {
+    let mut source = tempfile::TempPath::try_from_path(temporary.path())?;
+    // `temporary` owns the file.
+    source.disable_cleanup(true);
+    uninterrupted(|| source.persist_noclobber(path)).map_err(|failure| failure.error)
 }
 
 /// Makes the entries of a directory durable.

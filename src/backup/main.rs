@@ -18,7 +18,7 @@ use norn_go as go;
 const PROGRAM: &str = "nornbackup";
 
 fn main() {
-    // Arguments are not checked for UTF-8 here, because a prefix may be any bytes.
+    // Arguments are not checked for UTF-8 here, because a key may be any bytes.
     norn_command::program::run_with(&go::escaped_arguments(), PROGRAM, PROGRAM, run);
 }
 

@@ -1,4 +1,4 @@
-//! Serves a follower's status in the Prometheus text format.
+//! Serves a follower's status: its metrics in the Prometheus text format, and `/readyz`.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -35,7 +35,8 @@ async fn respond(socket: TcpStream, follower: &Follower) {
     let service = service_fn(|request| async move {
         let (status, body) = match request.uri().path() {
             "/metrics" => (StatusCode::OK, render(&follower.status())),
-            _ => (StatusCode::NOT_FOUND, "only /metrics is served\n".to_owned()),
+            "/readyz" => readiness(follower.status()),
+            _ => (StatusCode::NOT_FOUND, "only /metrics and /readyz are served\n".to_owned()),
         };
         let response = Response::builder()
             .status(status)
@@ -49,9 +50,22 @@ async fn respond(socket: TcpStream, follower: &Follower) {
     let _ = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await;
 }
 
+fn readiness(status: FollowerStatus) -> (StatusCode, String) {
+    if status.is_restorable {
+        return (StatusCode::OK, "ok\n".to_owned());
+    }
+    let problem = status.problem.unwrap_or_else(|| "the backup is not checked yet".to_owned());
+    (StatusCode::SERVICE_UNAVAILABLE, problem + "\n")
+}
+
 fn render(status: &FollowerStatus) -> String {
     let seconds = |time: Timestamp| format!("{}.{:03}", time.0 / 1000, time.0 % 1000);
-    let metrics: [(&str, &dyn ToString, &str); 14] = [
+    let metrics: [(&str, &dyn ToString, &str); 17] = [
+        (
+            "restorable",
+            &u8::from(status.is_restorable),
+            "Whether the store can restore its latest revision.",
+        ),
         (
             "confirmed_timestamp_seconds",
             &seconds(status.confirmed),
@@ -70,6 +84,8 @@ fn render(status: &FollowerStatus) -> String {
         ("snapshots_total", &status.snapshots, "Snapshots written."),
         ("uploaded_bytes_total", &status.uploaded_bytes, "Bytes written, after compression."),
         ("gaps_total", &status.gaps, "Gaps in the log."),
+        ("packs_total", &status.packs, "Packs of merged segments written."),
+        ("clock_jumps_total", &status.clock_jumps, "Jumps of the wall clock."),
         ("deleted_objects_total", &status.deleted_objects, "Objects that retention deleted."),
         ("cluster_failures_total", &status.cluster_failures, "Failed requests and watches."),
         ("store_failures_total", &status.store_failures, "Failed store and file operations."),

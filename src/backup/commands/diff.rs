@@ -2,7 +2,7 @@
 
 use std::io::{BufWriter, Write as _};
 
-use norn_archive::History;
+use norn_archive::{History, KeyFilter};
 use norn_command::exit::CommandResult;
 
 use super::print;
@@ -11,6 +11,8 @@ use crate::store::Access;
 
 pub async fn run(args: &Arguments) -> CommandResult {
     let (from, to) = (args.selection("from")?, args.selection("to")?);
+    let selected = args.selected_keys()?.map(|selected| selected.filter);
+    let filter = selected.unwrap_or_else(|| KeyFilter::default().prefix(b""));
     let (archive, host) = args.archive(Access::Read)?;
     let mut sets = Vec::new();
     for (label, selection) in [("From", from), ("To", to)] {
@@ -18,7 +20,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
         let history = History::load(&archive, selection).await;
         let history =
             history.map_err(|error| failure(error.to_string().replace("point: --to", &flag)))?;
-        sets.push(history.keys(&args.prefix).map_err(failure)?);
+        sets.push(history.keys_in(&filter).map_err(failure)?);
         host.end_progress();
         eprintln!("{label} {}", print::chosen(&history, selection.target));
     }

@@ -5,6 +5,7 @@ mod follow;
 mod list;
 mod print;
 mod restore;
+mod status;
 mod undo;
 mod verify;
 
@@ -18,6 +19,7 @@ pub async fn run(spec: &CliSpec, line: &CommandLine) -> CommandResult {
     let args = &Arguments::new(line)?;
     match line.path[..] {
         ["follow"] => return follow::run(args).await,
+        ["status"] => return status::run(args).await,
         ["list"] => return list::run(args).await,
         ["restore"] => return restore::run(args).await,
         ["verify"] => return verify::run(args).await,

@@ -20,6 +20,16 @@ pub fn chosen(history: &History, target: Target) -> String {
              out, because their times are unknown; select them by number."
         );
     }
+    if history.precedes_clock_jump() {
+        text += "\nWarning: the clock of `follow` jumped later, and may have been wrong at this \
+                 time. Check the revision with `diff`.";
+    }
+    if let Some(other) = history.unproven_predecessor() {
+        text += &format!(
+            "\nWarning: timeline {timeline} may be of another cluster than timeline {other}, \
+             which --timeline selects."
+        );
+    }
     text
 }
 

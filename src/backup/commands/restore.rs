@@ -6,12 +6,17 @@ use std::path::Path;
 
 use norn_archive::History;
 use norn_command::exit::CommandResult;
+use norn_command::temporary::{self, Temporary};
 use norn_go as go;
 
 use super::print;
 use crate::arguments::{Arguments, failure};
-use crate::host::{self, LocalFile, parent_dir, sync_dir};
+use crate::host::{self, LocalFile, install, parent_dir, sync_dir};
 use crate::store::Access;
+
+/// The unfinished output is named after this. It is the same for all outputs, so that any restore
+/// into a directory removes what a killed one left there.
+const PARTIAL: &str = "nornbackup.part";
 
 pub async fn run(args: &Arguments) -> CommandResult {
     let selection = args.selection("to")?;
@@ -28,16 +33,18 @@ pub async fn run(args: &Arguments) -> CommandResult {
     if matches!(name, "" | "-") || name.ends_with('/') || !dir.is_dir() {
         return Err(args.invalid("output", "expected a new file in an existing directory"));
     }
+    temporary::remove_on_abnormal_exit();
+    temporary::remove_abandoned(&dir.join(PARTIAL));
     // The output's file system has space for a database, whereas TMPDIR may be in memory.
     let (archive, host) = args.archive_with(Access::Read, dir.to_owned())?;
     let history = History::load(&archive, selection).await.map_err(failure)?;
 
-    let partial = tempfile::Builder::new().prefix("nornbackup-").suffix(".part").tempfile_in(dir);
-    let (file, partial) = partial.map_err(invalid)?.into_parts();
+    let partial = Temporary::file_beside(&dir.join(PARTIAL)).map_err(invalid)?;
+    let file = partial.as_file().try_clone().map_err(invalid)?;
     let file = LocalFile { file, description: name.to_owned() };
     let summary = history.write_snapshot(&file, compact_revision).map_err(failure)?;
     file.file.sync_all().map_err(invalid)?;
-    partial.persist_noclobber(output).map_err(|failure| invalid(failure.error))?;
+    install(&partial, output).map_err(invalid)?;
     sync_dir(dir).map_err(invalid)?;
     host.end_progress();
 
@@ -48,6 +55,15 @@ pub async fn run(args: &Arguments) -> CommandResult {
     };
     let name = print::shell_word(name);
     println!("Wrote {name}: {}, {compaction}", go::format_size(summary.bytes));
+    println!(
+        "Users, roles and leases without keys are those of {}: authentication is {}. Repeat any \
+         later change to them.",
+        summary.snapshot,
+        if summary.is_auth_enabled { "on" } else { "off" },
+    );
+    if summary.dropped_alarms > 0 {
+        println!("Alarms that were raised then, and are left out: {}", summary.dropped_alarms);
+    }
     if summary.unknown_ttls > 0 {
         println!(
             "Leases that got a short TTL, because theirs is unknown: {}",

@@ -1,4 +1,4 @@
-//! `undo`: shows a plan that puts a prefix back, asks, and applies it.
+//! `undo`: shows a plan that puts keys back, asks, and applies it.
 
 use std::io::Write as _;
 
@@ -16,32 +16,36 @@ const SHOWN_MAX: usize = 50;
 
 pub async fn run(args: &Arguments) -> CommandResult {
     let (selection, resume) = (args.selection("to")?, args.positive("resume")?);
-    args.required("prefix")?;
+    let Some(keys) = args.selected_keys()? else {
+        return exit::bad_args("--prefix is required, or else --exact-key or --namespace");
+    };
     let expired_leases = match args.line.bool("detach-expired-leases") {
         true => ExpiredLeases::Detach,
         false => ExpiredLeases::Skip,
     };
     let (archive, host) = args.archive(Access::Read)?;
-    let cluster = args.cluster().await?;
+    let cluster = args.cluster(i32::MAX as usize).await?;
     let history = History::load(&archive, selection).await.map_err(failure)?;
-    let wanted = history.keys(&args.prefix).map_err(failure)?;
-    let plan = UndoPlan::new(&cluster, &args.prefix, wanted, resume, expired_leases).await;
+    let wanted = history.keys_in(&keys.filter).map_err(failure)?;
+    let plan = UndoPlan::for_keys(&cluster, &keys.filter, wanted, resume, expired_leases).await;
     let plan = plan.map_err(failure)?;
+    let is_same = plan.cluster_id == history.cluster_id()
+        && history.is_of(&archive, &cluster).await.map_err(failure)?;
     host.end_progress();
 
     let is_dry_run = args.line.bool("dry-run");
-    println!(
-        "Putting {} back to {}",
-        go::quote(&args.prefix),
-        print::chosen(&history, selection.target)
-    );
-    if plan.cluster_id != history.cluster_id() {
+    println!("Putting {} back to {}", keys.description, print::chosen(&history, selection.target));
+    if !is_same {
         let (backup, cluster) = (history.cluster_id(), plan.cluster_id);
-        let mismatch =
-            format!("the backup is of cluster {backup:x}, and this is cluster {cluster:x}");
+        let mismatch = match backup == cluster {
+            true => "this cluster has the backup's ID, but does not show its history".to_owned(),
+            false => {
+                format!("the backup is of cluster {backup:x}, and this is cluster {cluster:x}")
+            }
+        };
         if !is_dry_run && !args.line.bool("other-cluster") {
             return exit::failed(format!(
-                "{mismatch}: check --endpoints, or pass --other-cluster if it was restored"
+                "{mismatch}: check --endpoints, or pass --other-cluster if it is the right one"
             ));
         }
         println!("Warning: {mismatch}.");

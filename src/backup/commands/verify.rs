@@ -21,6 +21,14 @@ pub async fn run(args: &Arguments) -> CommandResult {
     );
     if found.is_ok() {
         Ok(())
+    } else if found.matching_hashes == 0
+        && found.wrong_hashes.is_empty()
+        && found.snapshots > 0
+        && found.catalog.problems().is_empty()
+    {
+        exit::failed(
+            "nothing was compared, because no recorded hash fits a snapshot. The log of `follow` says why it cannot read HashKV",
+        )
     } else {
         exit::failed(
             "the backup failed verification. If the newest changes are not restorable, restart `follow` with --new-snapshot",

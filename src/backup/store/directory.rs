@@ -10,13 +10,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use norn_archive::format::OBJECT_BYTES_MAX;
 use norn_archive::ports::{ObjectStore, StoreFuture};
+use norn_command::temporary::Temporary;
 use walkdir::WalkDir;
 
-use crate::host::{parent_dir, sync_dir};
+use crate::host::{install, parent_dir, sync_dir};
 
-/// An object is written under a name with this prefix in the root, and then renamed.
+/// An object is written under a name with this prefix in the root, and then renamed. The next
+/// upload removes those of killed processes.
 const UPLOAD_PREFIX: &str = ".nornbackup-upload-";
-/// An upload that is older than this was left by a killed process.
+/// An upload that is older than this is abandoned, even if no lock shows that.
 const UPLOAD_AGE_MAX: Duration = Duration::from_secs(3600);
 /// The depth of an object's name. Deeper files are not listed.
 const DEPTH_MAX: usize = 4;
@@ -50,7 +52,15 @@ impl Directory {
         let (root, path) = (self.root.clone(), self.root.join(name));
         Box::pin(async move {
             let run = move || {
-                let describe = |error| io::Error::other(format!("{}: {error}", root.display()));
+                let describe = |error: io::Error| {
+                    let kind = match error.kind() {
+                        ErrorKind::TimedOut | ErrorKind::StaleNetworkFileHandle => {
+                            ErrorKind::TimedOut
+                        }
+                        _ => ErrorKind::Other,
+                    };
+                    io::Error::new(kind, format!("{}: {error}", root.display()))
+                };
                 operation(&root, &path).map_err(describe)
             };
             tokio::task::spawn_blocking(run).await?
@@ -62,14 +72,14 @@ impl ObjectStore for Directory {
     fn create<'a>(&'a self, name: &'a str, content: Bytes) -> StoreFuture<'a, bool> {
         self.spawn(name, move |root, path| {
             // This comes first: if the root is gone, as after an unmount, it is not created again.
-            let mut upload = tempfile::Builder::new().prefix(UPLOAD_PREFIX).tempfile_in(root)?;
-            upload.write_all(&content)?;
+            let upload = Temporary::file_beside(&root.join(UPLOAD_PREFIX))?;
+            upload.as_file().write_all(&content)?;
             upload.as_file().sync_all()?;
             create_dir(parent_dir(path))?;
-            let is_created = match upload.persist_noclobber(path) {
-                Ok(_) => true,
-                Err(failure) if failure.error.kind() == ErrorKind::AlreadyExists => false,
-                Err(failure) => return Err(failure.error),
+            let is_created = match install(&upload, path) {
+                Ok(()) => true,
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => false,
+                Err(error) => return Err(error),
             };
             // An existing object may be from an attempt that failed before this sync.
             sync_dir(parent_dir(path))?;
@@ -117,6 +127,8 @@ fn list_files(root: &Path) -> io::Result<Vec<String>> {
                 continue;
             }
             Err(error) if error.loop_ancestor().is_some() => continue,
+            // Someone else's directory may be unreadable.
+            Err(error) if error.path().is_some_and(|path| is_foreign(root, path)) => continue,
             Err(error) => return Err(error.into()),
         };
         let name = entry.path().strip_prefix(root).unwrap_or(entry.path()).to_string_lossy();
@@ -125,6 +137,11 @@ fn list_files(root: &Path) -> io::Result<Vec<String>> {
         }
     }
     Ok(names)
+}
+
+fn is_foreign(root: &Path, path: &Path) -> bool {
+    let top = path.strip_prefix(root).ok().and_then(|path| path.iter().next());
+    top.is_some_and(|top| !top.to_string_lossy().starts_with("timeline-"))
 }
 
 /// Durably creates a directory and its parents, which only their owner may read.

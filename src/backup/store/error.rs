@@ -17,6 +17,12 @@ pub enum OpenError {
         "no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; profiles are not read"
     )]
     NoCredentials,
+    #[error("{0} has a character that is not allowed there")]
+    InvalidVariable(String),
+    #[error("AWS_TIMEOUT must be a duration, such as 5m")]
+    InvalidTimeout,
+    #[error("AWS_CA_BUNDLE: {0}")]
+    InvalidCaBundle(#[from] norn_trust::LoadError),
     /// The directory cannot be opened, or the S3 client cannot be created.
     #[error(transparent)]
     Io(#[from] io::Error),

@@ -2,7 +2,9 @@
 
 mod directory;
 mod error;
+mod listing;
 mod s3;
+mod transport;
 
 use std::path::PathBuf;
 use std::rc::Rc;

@@ -1,29 +1,31 @@
 //! A prefix of an S3 bucket as an object store. It is configured by the usual `AWS_` variables.
 
-use std::io;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use norn_archive::format::OBJECT_BYTES_MAX;
 use norn_archive::ports::{ObjectStore, StoreFuture};
+use norn_trust::TrustStore;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
+use object_store::client::{HttpError, HttpErrorKind};
 use object_store::path::Path;
-use object_store::{ClientConfigKey, Error, ObjectStore as _, ObjectStoreExt as _};
+use object_store::{Error, ObjectStore as _, ObjectStoreExt as _};
 use object_store::{PutMode, RetryConfig};
 
 use super::error::OpenError;
+use super::transport::Connector;
+use crate::times::parse_duration;
 
-/// Retries within one operation. They are few and short, because the follower retries by itself,
-/// and reports each failure.
+/// Retries within one request. They are few and short, because the archive retries whole
+/// operations, and reports their failures.
 const RETRIES_MAX: usize = 3;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout of a request. A full segment needs 1 Mbit/s to meet it.
-const REQUEST_TIMEOUT: &str = "60s";
-/// An upload that takes longer than this, plus a second for each `UPLOAD_BYTES_PER_SECOND_MIN`, is
-/// abandoned. One lost packet must not hold up the log for a minute.
-const UPLOAD_TIMEOUT_MIN: Duration = Duration::from_secs(5);
-const UPLOAD_BYTES_PER_SECOND_MIN: usize = 128 << 10;
+/// The S3 error codes with which servers reject `If-None-Match` as a bad request.
+const REJECTIONS: [&str; 4] =
+    ["NotImplemented", "NotSupported", "InvalidArgument", "InvalidRequest"];
 
 pub struct Bucket {
     client: AmazonS3,
@@ -44,15 +46,13 @@ impl Bucket {
             ..Default::default()
         };
         // Buckets with object locks demand a checksum.
-        let mut builder = AmazonS3Builder::from_env()
+        let mut builder = builder_from_env()?
             .with_bucket_name(bucket)
             .with_retry(retry)
             .with_checksum_algorithm(Checksum::SHA256)
             .with_disable_bulk_delete(true);
         check_credentials(&builder)?;
-        if std::env::var_os("AWS_TIMEOUT").is_none() {
-            builder = builder.with_config(Key::Client(ClientConfigKey::Timeout), REQUEST_TIMEOUT);
-        }
+        builder = builder.with_http_connector(connector()?);
         let endpoint = builder.get_config_value(&Key::S3Endpoint);
         if let Some(endpoint) = endpoint.or_else(|| builder.get_config_value(&Key::Endpoint)) {
             let url = endpoint.parse::<http::Uri>().ok().filter(|url| url.host().is_some());
@@ -71,6 +71,42 @@ impl Bucket {
     }
 }
 
+/// The value of a variable, without the line break that a secret made with `echo` ends with.
+fn variable(name: &str) -> Option<String> {
+    Some(std::env::var(name).ok()?.trim().to_owned()).filter(|value| !value.is_empty())
+}
+
+/// The library panics on values that do not fit into a header or a URL, so they are checked here.
+fn builder_from_env() -> Result<AmazonS3Builder, OpenError> {
+    let mut builder = AmazonS3Builder::new();
+    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    for name in names.filter(|name| name.starts_with("AWS_")) {
+        let (Ok(key), Some(value)) = (name.to_lowercase().parse(), variable(&name)) else {
+            continue;
+        };
+        let is_allowed = |c: char| match key {
+            Key::Region | Key::DefaultRegion => c.is_ascii_alphanumeric() || "-_.".contains(c),
+            Key::AccessKeyId | Key::Token => c.is_ascii_graphic(),
+            _ => !c.is_control(),
+        };
+        if !value.chars().all(is_allowed) {
+            return Err(OpenError::InvalidVariable(name));
+        }
+        builder = builder.with_config(key, value);
+    }
+    Ok(builder)
+}
+
+fn connector() -> Result<Connector, OpenError> {
+    let trust_store = match variable("AWS_CA_BUNDLE") {
+        Some(path) => TrustStore::load(&path)?,
+        None => TrustStore::from_system(),
+    };
+    let timeout = variable("AWS_TIMEOUT").map(|text| parse_duration(&text)).transpose();
+    let timeout = timeout.map_err(|_| OpenError::InvalidTimeout)?;
+    Ok(Connector { trust_store: Arc::new(trust_store), timeout })
+}
+
 /// Without other credentials, the library asks the instance metadata service, even if the variable
 /// that forbids it is set.
 fn check_credentials(builder: &AmazonS3Builder) -> Result<(), OpenError> {
@@ -80,8 +116,8 @@ fn check_credentials(builder: &AmazonS3Builder) -> Result<(), OpenError> {
         || (has(Key::WebIdentityTokenFile) && has(Key::RoleArn))
         || has(Key::ContainerCredentialsRelativeUri)
         || (has(Key::ContainerCredentialsFullUri) && has(Key::ContainerAuthorizationTokenFile));
-    let is_disabled = std::env::var("AWS_EC2_METADATA_DISABLED");
-    let is_disabled = is_disabled.is_ok_and(|value| value.eq_ignore_ascii_case("true"));
+    let is_disabled = variable("AWS_EC2_METADATA_DISABLED");
+    let is_disabled = is_disabled.is_some_and(|value| value.eq_ignore_ascii_case("true"));
     // The library does not read profiles, and the instance's role would be another identity.
     if !has_credentials && (is_disabled || std::env::var_os("AWS_PROFILE").is_some()) {
         return Err(OpenError::NoCredentials);
@@ -92,27 +128,52 @@ fn check_credentials(builder: &AmazonS3Builder) -> Result<(), OpenError> {
 /// The error with its root cause, such as a refused connection, which its own text omits.
 fn describe(error: &Error) -> io::Error {
     let causes =
-        std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
-    let (text, cause) = (error.to_string(), causes.last().map(ToString::to_string));
+        || std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
+    let (text, cause) = (error.to_string(), causes().last().map(ToString::to_string));
     let text = match cause.filter(|cause| !text.contains(cause)) {
         Some(cause) => format!("{text}: {cause}"),
         None => text,
     };
+    let transport = causes().find_map(|cause| cause.downcast_ref::<HttpError>());
+    let kind = match (transport.map(HttpError::kind), status_in(&text)) {
+        (Some(HttpErrorKind::Unknown), _) => ErrorKind::Other,
+        (Some(_), _) if text.contains("invalid peer certificate") => ErrorKind::Other,
+        (Some(_), _) => ErrorKind::Interrupted,
+        (None, Some(501)) => ErrorKind::Unsupported,
+        (None, Some(400)) if text.contains("RequestTimeout") => ErrorKind::Interrupted,
+        // Servers differ in the code for a header that they do not support.
+        (None, Some(400)) if REJECTIONS.iter().any(|code| text.contains(code)) => {
+            ErrorKind::Unsupported
+        }
+        (None, Some(408 | 429 | 500..)) => ErrorKind::Interrupted,
+        (None, _) if matches!(error, Error::NotImplemented { .. }) => ErrorKind::Unsupported,
+        (None, _) => ErrorKind::Other,
+    };
     // The text may quote a response.
-    io::Error::other(text.replace(char::is_control, " "))
+    io::Error::new(kind, text.replace(char::is_control, " "))
+}
+
+/// The HTTP status in an error's text. The library's type that has it is private.
+fn status_in(text: &str) -> Option<u16> {
+    text.split_once("status code: ")?.1.get(..3)?.parse().ok()
 }
 
 impl ObjectStore for Bucket {
     fn create<'a>(&'a self, name: &'a str, content: Bytes) -> StoreFuture<'a, bool> {
-        let transfer = Duration::from_secs((content.len() / UPLOAD_BYTES_PER_SECOND_MIN) as u64);
         Box::pin(async move {
             let path = self.path(name);
-            let put = self.client.put_opts(&path, content.into(), PutMode::Create.into());
-            match tokio::time::timeout(UPLOAD_TIMEOUT_MIN + transfer, put).await? {
+            match self.client.put_opts(&path, content.into(), PutMode::Create.into()).await {
                 Ok(_) => Ok(true),
                 Err(Error::AlreadyExists { .. }) => Ok(false),
                 Err(error) => Err(describe(&error)),
             }
+        })
+    }
+
+    fn overwrite<'a>(&'a self, name: &'a str, content: Bytes) -> StoreFuture<'a, ()> {
+        Box::pin(async move {
+            let put = self.client.put(&self.path(name), content.into()).await;
+            put.map(drop).map_err(|error| describe(&error))
         })
     }
 
