@@ -36,7 +36,12 @@ pub const COMPACTION_SECONDS: u64 = 15;
 /// Quota of the store. It can be filled within seconds.
 pub const QUOTA_BYTES: u64 = 128 << 20;
 
+/// The names of kubeadm's static pods.
+pub const COMPONENTS: [&str; 4] =
+    ["etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"];
+
 pub struct ControlPlane {
+    pub kubectl: PathBuf,
     pub store: StoreCluster,
     pub access: Arc<ApiserverAccess>,
     pub api: ApiClient,
@@ -74,7 +79,16 @@ impl ControlPlane {
         let access =
             ApiserverAccess::from_kubeconfig(&kubeadm.kubeconfig("super-admin.conf"), address);
         let access = access.unwrap_or_else(|e| panic!("kubeadm's files: {e}"));
-        ControlPlane { store, api: ApiClient::new(&access), access, apiserver, controllers, dir }
+        let kubectl = options.kubernetes.join("kubectl");
+        ControlPlane {
+            kubectl,
+            store,
+            api: ApiClient::new(&access),
+            access,
+            apiserver,
+            controllers,
+            dir,
+        }
     }
 
     /// The first member and the apiserver start together, as kubelet starts static pods.
@@ -127,6 +141,20 @@ impl ControlPlane {
         self.apiserver.restart_if_exited();
         for controller in &mut self.controllers {
             controller.restart_if_exited();
+        }
+    }
+
+    /// Starts the programs that have a manifest on their machine, and stops the others.
+    pub fn run_static_pods(&mut self, has_manifest: impl Fn(usize, &str) -> bool) {
+        let members = self.store.members.iter_mut().map(|member| (COMPONENTS[0], member));
+        let others = std::iter::once(&mut self.apiserver).chain(&mut self.controllers);
+        for (name, program) in members.chain(COMPONENTS[1..].iter().copied().zip(others)) {
+            match (has_manifest(program.machine, name), program.is_started()) {
+                (true, false) => program.start(),
+                // After SIGTERM, the apiserver would wait a minute for its open watches.
+                (false, true) => program.kill(),
+                _ => {}
+            }
         }
     }
 

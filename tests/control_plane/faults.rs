@@ -7,11 +7,11 @@ use serde_json::json;
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 
+use crate::Report;
 use crate::checker::{self, Summary};
-use crate::control_plane::{ControlPlane, QUOTA_BYTES, SETTLE_TIMEOUT};
-use crate::features::{create_deployment, require_success, scale};
+use crate::control_plane::{ControlPlane, QUOTA_BYTES};
+use crate::features::{require_success, scale};
 use crate::machines::COUNT;
-use crate::{Report, wait_for};
 
 /// How long a member is down: several election timeouts.
 const DOWNTIME: Duration = Duration::from_secs(6);
@@ -50,7 +50,6 @@ pub async fn run_all(cluster: &mut ControlPlane, report: &mut Report) {
     report
         .step(cluster, "the quota fills, and is cleared as documented", fill_and_clear_quota)
         .await;
-    report.step(cluster, "a backup is restored", restore_backup).await;
 }
 
 async fn pause(cluster: &ControlPlane, machine: usize) {
@@ -132,56 +131,4 @@ fn random_base64(seed: u64) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut rng = norn_tests::rng::Rng::new(seed);
     (0..LARGE_BYTES).map(|_| char::from(DIGITS[rng.below(64) as usize])).collect()
-}
-
-/// Everything that was written after the backup is gone afterwards, also from the apiserver's
-/// caches.
-async fn restore_backup(cluster: &mut ControlPlane) -> Result<(), String> {
-    create_deployment(cluster, "kept", 6).await?;
-    let backup = cluster.path("backup.db");
-    drop(std::fs::remove_file(&backup));
-    let first = crate::store::client_url(1);
-    let save = ["snapshot", "save", &backup.display().to_string()].map(str::to_owned);
-    block_in_place(|| cluster.store.ctl_at(&first, &save.each_ref().map(String::as_str))).ok();
-    create_deployment(cluster, "later", 4).await?;
-    let kept = "/apis/apps/v1/namespaces/default/deployments/kept";
-    require_success(cluster.api.delete(kept, &json!({})).await)?;
-    let old = require_success(cluster.api.get("/api/v1/namespaces/default/pods").await)?;
-    let old = old.body["metadata"]["resourceVersion"].as_str().unwrap_or("0").to_owned();
-    block_in_place(|| cluster.store.restore(&backup));
-
-    crate::features::wait_deployment(cluster, "kept", 6).await?;
-    for (what, path) in [("a list of the cache", "?resourceVersion=0"), ("a list of the store", "")]
-    {
-        wait_for(what, SETTLE_TIMEOUT, async || {
-            cluster.restart_exited();
-            let list = require_success(
-                cluster.api.get(&format!("/api/v1/namespaces/default/pods{path}")).await,
-            )?;
-            let pods = list.body["items"].as_array().cloned().unwrap_or_default();
-            let of = |app: &str| {
-                pods.iter().filter(|pod| pod["metadata"]["labels"]["app"] == app).count()
-            };
-            let (kept, later) = (of("kept"), of("later"));
-            if (kept, later) == (6, 0) {
-                Ok(())
-            } else {
-                Err(format!("{kept} kept, {later} later ones"))
-            }
-        })
-        .await?;
-    }
-    // A client that resumes its watch is told to relist.
-    let path = format!("/api/v1/namespaces/default/pods?watch=1&resourceVersion={old}");
-    let mut watch = crate::api::Watch::open(&cluster.access, &path).await;
-    let first = match &mut watch {
-        Ok(watch) => {
-            watch.next().await.map_or_else(String::new, |event| event["object"]["code"].to_string())
-        }
-        Err(refused) => refused.clone(),
-    };
-    if !first.contains("410") {
-        return Err(format!("a watch from before the backup began with {first}"));
-    }
-    scale(cluster, "web", 7).await
 }

@@ -78,12 +78,8 @@ pub fn require_success(response: Result<ApiResponse, String>) -> Result<ApiRespo
     }
 }
 
-pub async fn create_deployment(
-    cluster: &mut ControlPlane,
-    name: &str,
-    replicas: usize,
-) -> Result<(), String> {
-    let deployment = json!({
+pub fn deployment(name: &str, replicas: usize) -> Value {
+    json!({
         "metadata": {"name": name},
         "spec": {
             "replicas": replicas,
@@ -93,8 +89,15 @@ pub async fn create_deployment(
                 "spec": {"containers": [{"name": "c", "image": "x"}], "terminationGracePeriodSeconds": 1},
             },
         },
-    });
-    require_success(cluster.api.post(DEPLOYMENTS, &deployment).await)?;
+    })
+}
+
+pub async fn create_deployment(
+    cluster: &mut ControlPlane,
+    name: &str,
+    replicas: usize,
+) -> Result<(), String> {
+    require_success(cluster.api.post(DEPLOYMENTS, &deployment(name, replicas)).await)?;
     wait_deployment(cluster, name, replicas).await
 }
 

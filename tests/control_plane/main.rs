@@ -4,7 +4,7 @@
 //! ```text
 //! .ci/control-plane                                        # finds the programs, and makes a network for itself
 //! .ci/control-plane --nodes 600 --count 2000               # counts requests and CPU time
-//! .ci/control-plane --server target/etcd-tools/etcd --ctl target/etcd-tools/etcdctl --utl target/etcd-tools/etcdutl
+//! .ci/control-plane --server target/etcd-tools/etcd --ctl target/etcd-tools/etcdctl
 //! ```
 //!
 //! | module | has |
@@ -16,6 +16,7 @@
 //! | `nodes` | nodes that exist only as objects |
 //! | `features` | what users of a cluster do |
 //! | `faults` | what happens to its store |
+//! | `recovery` | the documented recovery from a continuous backup |
 //! | `checker` | clients that must lose nothing meanwhile |
 //! | `count` | the requests that the store gets |
 
@@ -29,19 +30,20 @@ mod kubeadm;
 mod machines;
 mod nodes;
 mod programs;
+mod recovery;
 mod store;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use norn_tests::command::{nornctl_path, nornutl_path};
+use norn_tests::command::nornctl_path;
 use norn_tests::program::{self, CommandLine, UsageError};
 use tokio::time::sleep;
 
 use control_plane::ControlPlane;
 
-const USAGE: &str = "usage: norn-control-plane --kubernetes DIR [--server PATH] [--ctl PATH] [--utl PATH] [--nodes N] [--rounds N] [--only TEXT] [--count PODS]";
+const USAGE: &str = "usage: norn-control-plane --kubernetes DIR [--server PATH] [--ctl PATH] [--nodes N] [--rounds N] [--only TEXT] [--count PODS]";
 /// Pause between two checks of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -72,18 +74,10 @@ fn parse_options(args: &mut CommandLine) -> Result<Options, UsageError> {
     let (nodes, rounds) = (args.number("--nodes", 20)?, args.number("--rounds", 1)?);
     let count = args.number("--count", 0)?;
     let only = args.value("--only")?.unwrap_or_default();
-    let (ctl, utl) = (args.value("--ctl")?, args.value("--utl")?);
+    let ctl = args.value("--ctl")?;
     let server = program::server(args)?;
     let ctl = ctl.unwrap_or_else(|| nornctl_path().to_owned());
-    let utl = utl.unwrap_or_else(|| nornutl_path().to_owned());
-    Ok(Options {
-        kubernetes,
-        store: store::Programs { server, ctl, utl },
-        nodes,
-        rounds,
-        only,
-        count,
-    })
+    Ok(Options { kubernetes, store: store::Programs { server, ctl }, nodes, rounds, only, count })
 }
 
 async fn run(options: Options) -> Vec<String> {
@@ -105,6 +99,9 @@ async fn run(options: Options) -> Vec<String> {
         features::run_all(&mut cluster, &mut report).await;
         for _ in 0..rounds {
             faults::run_all(&mut cluster, &mut report).await;
+        }
+        if rounds > 0 {
+            recovery::run_all(&mut cluster, &mut report).await;
         }
     }
     if !report.problems.is_empty() {

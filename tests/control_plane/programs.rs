@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::machines;
 
-/// Time allowed from SIGTERM to exit. kube-apiserver drains its requests first.
+/// Time allowed from SIGKILL to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Lines of a log that an error shows.
 const TAIL_LINES: usize = 12;
@@ -74,19 +74,11 @@ impl Program {
     }
 
     pub fn kill(&mut self) {
-        self.stop_with(Signal::KILL);
-    }
-
-    pub fn terminate(&mut self) {
-        self.stop_with(Signal::TERM);
-    }
-
-    fn stop_with(&mut self, signal: Signal) {
         self.earlier_cpu = self.cpu();
-        self.signal(signal);
+        self.signal(Signal::KILL);
         let child = self.child.as_mut().expect("the program runs");
         let ended = poll::exit_within(EXIT_TIMEOUT, child);
-        assert!(ended.is_some(), "{} still runs {EXIT_TIMEOUT:?} after {signal:?}", self.name);
+        assert!(ended.is_some(), "{} still runs {EXIT_TIMEOUT:?} after SIGKILL", self.name);
         self.child = None;
     }
 

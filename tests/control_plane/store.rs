@@ -21,13 +21,13 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Programs {
     pub server: PathBuf,
     pub ctl: PathBuf,
-    pub utl: PathBuf,
 }
 
 pub struct StoreCluster {
     programs: Programs,
     dir: PathBuf,
-    credentials: Vec<String>,
+    /// kubeadm's TLS flags for a client.
+    pub credentials: Vec<String>,
     /// Members in the order of their machines.
     pub members: Vec<Program>,
 }
@@ -38,12 +38,6 @@ pub fn client_url(machine: usize) -> String {
 
 fn peer_url(machine: usize) -> String {
     format!("https://{}:2380", address(machine))
-}
-
-/// The value of `--initial-cluster` for the first `count` machines.
-fn initial_cluster(count: usize) -> String {
-    let members: Vec<String> = (1..=count).map(|n| format!("cp{n}={}", peer_url(n))).collect();
-    members.join(",")
 }
 
 /// Addresses of all members, for clients.
@@ -167,30 +161,6 @@ impl StoreCluster {
         let mut command = Command::new(&self.programs.ctl);
         command.arg(format!("--endpoints={endpoints}")).args(&self.credentials).args(args);
         run(&mut command, CTL_TIMEOUT)
-    }
-
-    /// Stops all members and restarts them from a backup. The revision is bumped so that no client
-    /// mistakes a new revision for an old one.
-    pub fn restore(&mut self, backup: &Path) {
-        for member in &mut self.members {
-            member.terminate();
-        }
-        for machine in 1..=machines::COUNT {
-            let data = self.data_dir(machine);
-            std::fs::remove_dir_all(&data).expect("data of a member that ran");
-            let mut command = Command::new(&self.programs.utl);
-            command.args(["snapshot", "restore"]).arg(backup).arg("--data-dir").arg(&data).args([
-                format!("--name=cp{machine}"),
-                format!("--initial-cluster={}", initial_cluster(machines::COUNT)),
-                format!("--initial-advertise-peer-urls={}", peer_url(machine)),
-                "--bump-revision=1000000000".to_owned(),
-                "--mark-compacted".to_owned(),
-            ]);
-            run(&mut command, CTL_TIMEOUT).ok();
-        }
-        for member in &mut self.members {
-            member.start();
-        }
     }
 
     /// Total CPU time of all members so far.
