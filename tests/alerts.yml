@@ -31,13 +31,18 @@ tests:
           - {labels: '{alertname="NornCertificateExpiresSoon",flag="week"}', value: 1}
           - {labels: '{alertname="NornTlsReloadFails",flag="invalid"}', value: 1}
 
-  - name: backups are healthy, stuck, stopped and without a snapshot
+  - name: backups are healthy, stuck, stopped, unrestorable and without a snapshot
     interval: 1m
     input_series:
       - {series: 'norn_backup_confirmed_timestamp_seconds{job="healthy",instance="a"}', values: 0+60x1700}
       - {series: 'norn_backup_confirmed_timestamp_seconds{job="healthy",instance="b"}', values: 0x1700}
       - {series: 'norn_backup_confirmed_timestamp_seconds{job="stuck"}', values: 90000x1700}
       - {series: 'norn_backup_confirmed_timestamp_seconds{job="stopped"}', values: 0+60x1600 stale}
+      - {series: 'norn_backup_confirmed_timestamp_seconds{job="gone"}', values: 0+60x10 stale}
+      - {series: 'norn_backup_confirmed_timestamp_seconds{job="was-ahead"}', values: 9000000x1500 90000x200}
+      - {series: 'norn_backup_restorable{job="healthy",instance="a"}', values: 1x1700}
+      - {series: 'norn_backup_restorable{job="healthy",instance="b"}', values: 0x1700}
+      - {series: 'norn_backup_restorable{job="stuck"}', values: 0x1700}
       - {series: 'norn_backup_snapshot_timestamp_seconds{job="healthy"}', values: 0x1439 86400x260}
       - {series: 'norn_backup_snapshot_timestamp_seconds{job="stuck"}', values: 0x1700}
     promql_expr_test:
@@ -46,4 +51,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="NornBackupLags",job="stuck"}', value: 1}
           - {labels: '{alertname="NornBackupLags",job="stopped"}', value: 1}
+          - {labels: '{alertname="NornBackupLags",job="gone"}', value: 1}
+          - {labels: '{alertname="NornBackupLags",job="was-ahead"}', value: 1}
+          - {labels: '{alertname="NornBackupIsNotRestorable",job="stuck"}', value: 1}
           - {labels: '{alertname="NornBackupHasNoRecentSnapshot",job="stuck"}', value: 1}

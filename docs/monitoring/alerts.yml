@@ -200,9 +200,19 @@ groups:
   # These assume one scrape job for the instances of nornbackup that follow a cluster.
   - name: norn-backup
     rules:
+      - alert: NornBackupIsNotRestorable
+        # Every instance checks the target itself, so one that can read it is enough.
+        expr: max by (job) (norn_backup_restorable) == 0
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }}: the latest revision cannot be restored"
+          description: "`nornbackup status` and /readyz have the reason. If a snapshot takes longer to upload and read than this alert waits, raise that time."
+
       - alert: NornBackupLags
-        # It also fires for up to a day after the last instance has stopped.
-        expr: time() - max by (job) (max_over_time(norn_backup_confirmed_timestamp_seconds[1d])) > 120
+        # A time in the future is from a wrong clock, and must not hide a lag. The alert also fires for a week after the last instance has gone.
+        expr: min by (job) (abs(time() - last_over_time(norn_backup_confirmed_timestamp_seconds[7d]))) > 120
         for: 3m
         labels:
           severity: critical

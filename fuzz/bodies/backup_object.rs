@@ -1,9 +1,9 @@
-//! The parsers of a continuous backup: names, key files, envelopes, segments and manifests. The
-//! first byte selects one.
+//! The parsers of a continuous backup: names, key files, envelopes, segments, packs and
+//! manifests. The first byte selects one.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
-use norn_archive::format::{self, Key, Manifest, NONCE_BYTES, Name, Segment};
+use norn_archive::format::{self, Key, Manifest, NONCE_BYTES, Name, Pack, Segment};
 use norn_mvcc::KeyValue;
 
 use crate::memory::with_limit;
@@ -49,6 +49,10 @@ fn payload(input: &[u8]) {
     let input = Bytes::copy_from_slice(input);
     let parse = || (Manifest::parse(input.clone()), Segment::parse(input.clone()));
     let (_, segment) = with_limit(input.len(), PAYLOAD_MEMORY_FACTOR, FIXED_MEMORY_BYTES, parse);
+    let parse = || Pack::parse(input.clone());
+    if let Ok(pack) = with_limit(input.len(), PAYLOAD_MEMORY_FACTOR, FIXED_MEMORY_BYTES, parse) {
+        assert_eq!(pack.encode(), input);
+    }
     let mut previous = None;
     for (revision, is_tombstone, record) in segment.iter().flat_map(Segment::changes) {
         let is_next = match previous.replace((revision.main, revision.sub)) {

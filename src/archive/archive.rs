@@ -19,9 +19,13 @@ use crate::sync::Backoff;
 /// Concurrent downloads. They hide the latency of small segments, and hold about 150 MiB if all
 /// segments are full.
 pub(crate) const DOWNLOADS_MAX: usize = 16;
+/// Chunks are large, so a few fill a fast link. More would starve each other on a slow one.
+const CHUNK_DOWNLOADS_MAX: usize = 6;
 /// How long an operation is retried after its first failure. It outlasts throttling and the restart
 /// of a store, and still reports a wrong endpoint to an operator who waits.
 const RETRY_TIME: Duration = Duration::from_secs(60);
+/// An operation gets this many attempts anyway. On a slow link, a single one outlasts that time.
+const ATTEMPTS_MIN: u32 = 4;
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// A backup in an object store.
@@ -30,7 +34,8 @@ pub struct Archive {
     pub(crate) host: Rc<dyn Host>,
     key: Option<Key>,
     pub(crate) retry_time: Duration,
-    rejects_conditions: Cell<bool>,
+    /// Whether the store accepts a conditional write. `None`: no write has succeeded yet.
+    accepts_conditions: Cell<Option<bool>>,
 }
 
 /// A snapshot whose manifest has been read.
@@ -54,7 +59,7 @@ impl Snapshot {
 impl Archive {
     /// Creates a handle without accessing the store. With a key, all objects are encrypted.
     pub fn new(store: Rc<dyn ObjectStore>, host: Rc<dyn Host>, key: Option<Key>) -> Archive {
-        Archive { store, host, key, retry_time: RETRY_TIME, rejects_conditions: Cell::new(false) }
+        Archive { store, host, key, retry_time: RETRY_TIME, accepts_conditions: Cell::new(None) }
     }
 
     pub(crate) fn seal(&self, name: Name, payload: &[u8]) -> Bytes {
@@ -67,15 +72,21 @@ impl Archive {
     pub(crate) async fn create(&self, name: Name, object: Bytes) -> Result<bool, Error> {
         let text = name.to_string();
         let failed = |source| Error::Store { operation: format!("create {name}"), source };
-        if !self.rejects_conditions.get() {
+        let accepts = self.accepts_conditions.get();
+        if accepts != Some(false) {
             match self.store.create(&text, object.clone()).await {
-                Err(error) if error.kind() == ErrorKind::Unsupported => {}
-                other => return other.map_err(failed),
+                // One odd error must not turn off the protection against a second writer.
+                Err(error) if error.kind() == ErrorKind::Unsupported && accepts.is_none() => {}
+                other => {
+                    let is_created = other.map_err(failed)?;
+                    self.accepts_conditions.set(Some(true));
+                    return Ok(is_created);
+                }
             }
         }
         self.store.overwrite(&text, object).await.map_err(failed)?;
         // Only this success shows that the condition was the cause.
-        self.rejects_conditions.set(true);
+        self.accepts_conditions.set(Some(false));
         Ok(true)
     }
 
@@ -86,7 +97,9 @@ impl Archive {
         mut attempt: impl AsyncFnMut() -> io::Result<T>,
     ) -> Result<T, Error> {
         let (mut backoff, mut first_failure) = (Backoff::up_to(BACKOFF_MAX), None);
+        let mut attempts = 0;
         loop {
+            attempts += 1;
             let source = match attempt().await {
                 Ok(result) => return Ok(result),
                 Err(source) => source,
@@ -95,7 +108,8 @@ impl Archive {
                 matches!(source.kind(), ErrorKind::TimedOut | ErrorKind::Interrupted);
             let error = Error::Store { operation: format!("{verb} {object}"), source };
             let now = self.host.monotonic();
-            if !is_transient || now - first_failure.unwrap_or(now) >= self.retry_time {
+            let is_late = now - first_failure.unwrap_or(now) >= self.retry_time;
+            if !is_transient || (is_late && attempts >= ATTEMPTS_MIN) {
                 return Err(error);
             }
             if first_failure.is_none() {
@@ -178,6 +192,6 @@ impl Archive {
             }
             Ok(payload)
         };
-        stream::iter(snapshot.manifest.chunks()).map(read).buffered(DOWNLOADS_MAX)
+        stream::iter(snapshot.manifest.chunks()).map(read).buffered(CHUNK_DOWNLOADS_MAX)
     }
 }

@@ -135,6 +135,17 @@ impl Catalog {
         &self.unknown_names
     }
 
+    /// The timelines in whose restorable part the follower's clock jumped, each with the first
+    /// reading after the last jump.
+    pub fn clock_jumps(&self) -> Vec<(u32, Timestamp)> {
+        let jump = |(number, timeline): (&u32, &Timeline)| {
+            let period = timeline.head.as_ref()?.header.clock;
+            let oldest = &timeline.chains.first()?.snapshots[0].manifest;
+            (oldest.clock_period < period.number).then_some((*number, Timestamp(period.start_ms)))
+        };
+        self.timelines.iter().filter_map(jump).collect()
+    }
+
     pub(crate) fn chains(&self) -> impl Iterator<Item = &Chain> {
         self.timelines.values().flat_map(|timeline| &timeline.chains)
     }

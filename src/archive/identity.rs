@@ -231,10 +231,11 @@ impl History {
         if current.cluster_id != self.cluster_id() || current.revision < self.point().revision {
             return Ok(false);
         }
+        let mut has_log = false;
         // Every cluster begins with an empty revision 1.
         if let Some(head) = head.filter(|head| head.header.last_revision > 1) {
             match compare_log(source, &head.header, current.cluster_id, current.revision).await? {
-                Continuity::Unbroken(_) => return Ok(true),
+                Continuity::Unbroken(_) => has_log = true,
                 Continuity::Diverged => return Ok(false),
                 Continuity::Unproven => {}
             }
@@ -243,7 +244,8 @@ impl History {
         let agreement = match sample.compare(cluster, sample.revision).await {
             Err(ClusterError::Compacted) => sample.compare(cluster, 0).await,
             other => other,
-        };
-        Ok(agreement?.is_same_cluster())
+        }?;
+        // Two clusters may end with the same writes, and differ in older ones.
+        Ok(agreement.is_same_cluster() || (has_log && agreement.contradicting == 0))
     }
 }

@@ -8,12 +8,17 @@ use crate::error::Error;
 use crate::format::Predecessor;
 use crate::history::History;
 use crate::identity::{Sample, first_keys};
+use crate::plan::Plan;
 use crate::point::{Selection, Target};
 
 /// Timelines that are searched for the origin of a restored cluster. Each costs a download.
 const ORIGINS_MAX: usize = 4;
 /// Entries in a list of predecessors, which every segment repeats. Older ones no longer expire.
 const PREDECESSORS_MAX: usize = 16;
+/// A backup up to these sizes is compared key by key at every start. Reading a larger one would
+/// delay the start by more than a minute on a slow link.
+const SMALL_BACKUP_BYTES: u64 = 8 << 20;
+const SMALL_BACKUP_SEGMENTS: u64 = 1024;
 
 /// Samples a timeline at `revision`, and with it the cluster's first keys. `None`: the timeline is
 /// damaged, or there is no space for it.
@@ -23,10 +28,11 @@ pub(super) async fn sample(
     revision: i64,
 ) -> Result<Option<Sample>, Error> {
     let selection = Selection::new(Target::Revision(revision), Some(timeline));
-    let sample = async {
-        let history = History::load(&cx.archive, selection).await?;
-        Sample::new(&history, &first_keys(&*cx.cluster).await?)
-    };
+    sample_of(cx, History::load(&cx.archive, selection).await).await
+}
+
+async fn sample_of(cx: &Context, history: Result<History, Error>) -> Result<Option<Sample>, Error> {
+    let sample = async { Sample::new(&history?, &first_keys(&*cx.cluster).await?) };
     match sample.await {
         Ok(sample) => Ok(Some(sample)),
         Err(error @ (Error::Store { .. } | Error::Cluster(_))) => Err(error),
@@ -35,6 +41,27 @@ pub(super) async fn sample(
             Ok(None)
         }
     }
+}
+
+/// Whether a key contradicts a timeline whose last revisions the cluster has. Two clusters that
+/// were filled by one script may differ only in older writes, which no recorded hash covers.
+pub(super) async fn is_contradicted(cx: &Context, timeline: &Timeline) -> Result<bool, Error> {
+    let Some((chain, head)) = timeline.chains.last().zip(timeline.head.as_ref()) else {
+        return Ok(false);
+    };
+    let newest = chain.snapshots.last().expect("a chain has a snapshot");
+    let changes = head.header.log_bytes.saturating_sub(newest.manifest.log_bytes);
+    if newest.manifest.bytes.saturating_add(changes) > SMALL_BACKUP_BYTES
+        || chain.last_segment - newest.id.anchor > SMALL_BACKUP_SEGMENTS
+    {
+        return Ok(false);
+    }
+    let (log, revision) = (&timeline.log, chain.range.last.revision);
+    let plan = Plan { log, chain, snapshot: newest, revision, timing: None };
+    Ok(match sample_of(cx, History::download(&cx.archive, &plan).await).await? {
+        Some(sample) => sample.compare(&*cx.cluster, 0).await?.contradicting > 0,
+        None => false,
+    })
 }
 
 /// The timeline from which the cluster was restored.

@@ -88,7 +88,13 @@ async fn from_store(cx: &Context) -> Result<Start, Error> {
     // The timeline of a trial restore may be a prefix of the real one, so the longest comes first.
     timelines.sort_by_key(|t| Reverse(t.head.as_ref().map(|head| head.header.last_revision)));
     for (timeline, head) in timelines.iter().filter_map(|t| Some((t, t.head.as_ref()?))) {
-        match compare(cx, head, position).await? {
+        let mut continuity = compare(cx, head, position).await?;
+        if matches!(continuity, Continuity::Unbroken(_))
+            && lineage::is_contradicted(cx, timeline).await?
+        {
+            continuity = Continuity::Diverged;
+        }
+        match continuity {
             Continuity::Unbroken(reader) => {
                 let chain = timeline.chains.iter().rfind(|c| c.last_segment == head.sequence);
                 cx.clock.set_steady(cx.host(), steady_ms(cx, timeline));

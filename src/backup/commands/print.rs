@@ -57,7 +57,8 @@ pub fn ranges(catalog: &Catalog) -> String {
     table::render(&["TIMELINE", "CLUSTER", "FROM", "TO", "REVISIONS", "SNAPSHOTS"], &rows)
 }
 
-/// One line for each object that is unusable, incomplete or unknown.
+/// One line for each object that is unusable, incomplete or unknown, and for each clock that
+/// jumped.
 pub fn findings(catalog: &Catalog) -> String {
     let problems = catalog.problems().into_iter().map(|problem| format!("Unusable: {problem}\n"));
     let incomplete = catalog.missing_manifests().into_iter().map(|name| {
@@ -65,7 +66,10 @@ pub fn findings(catalog: &Catalog) -> String {
     });
     let unknown = (catalog.unknown_names().iter())
         .map(|name| format!("Note: {} is not part of the backup\n", go::quote(name.as_bytes())));
-    problems.chain(incomplete).chain(unknown).collect()
+    let jumps = catalog.clock_jumps().into_iter().map(|(timeline, time)| {
+        format!("Note: the clock of timeline {timeline} jumped, last to {time}: times near a jump are uncertain\n")
+    });
+    problems.chain(incomplete).chain(unknown).chain(jumps).collect()
 }
 
 /// A difference on one line: `+` for a new key, `-` for a deleted one, `~` for a changed one.

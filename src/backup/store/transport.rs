@@ -22,7 +22,7 @@ use crate::times::parse_duration;
 /// the log for a minute. It doubles with each timeout, for a store or a link that is merely slow.
 const STALL_MIN: Duration = Duration::from_secs(5);
 const STALL_MAX: Duration = Duration::from_secs(80);
-/// The same for the body of a response. It is longer, because a restore shares the link among 16
+/// The same for the body of a response. It is longer, because a restore shares the link among many
 /// downloads, and a retry begins an object again.
 const BODY_STALL: Duration = Duration::from_secs(30);
 /// An upload is handed to the connection in pieces of this size, each of which is progress.

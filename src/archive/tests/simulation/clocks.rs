@@ -35,6 +35,7 @@ fn time_after_a_clock_that_was_ahead_is_refused_with_candidates() {
     };
     assert!(refusal.candidates.contains(&(1, revision)), "{refusal}");
     assert_eq!(process.follower.status().clock_jumps, 1);
+    assert_eq!(world.verify().catalog.clock_jumps().len(), 1);
 }
 
 #[test]

@@ -6,6 +6,7 @@ use norn_archive::ports::Host as _;
 use norn_archive::{Error, KeyFilter, Target};
 
 use crate::cluster::SimCluster;
+use crate::database::Database;
 use crate::scenarios::{followed, with_short_retention};
 use crate::world::World;
 
@@ -116,4 +117,27 @@ fn undo_recognises_its_cluster_with_and_without_the_end_of_the_log() {
         let filter = KeyFilter::default().prefix(b"key/0").prefix(b"key/2").key(b"key/11");
         assert!(world.undo(history, filter));
     }
+}
+
+#[test]
+fn twin_that_differs_only_in_an_old_write_is_kept_apart() {
+    let mut world = World::new(1);
+    let fill = |world: &World, owner: &'static str| {
+        let mut database = world.cluster.database.borrow_mut();
+        database.apply(&world.sim, "owner".into(), Some((owner.into(), 0)));
+        (0..20).for_each(|_| database.apply(&world.sim, "beat".into(), Some(("1".into(), 0))));
+    };
+    let process = world.follow();
+    world.sim.run(3000);
+    fill(&world, "production");
+    world.sim.run(3000);
+    world.sim.kill(process.task);
+    let twin = Database { cluster_id: 1, family: 1, ..Database::default() };
+    world.former.push(world.cluster.database.replace(twin));
+    fill(&world, "staging");
+    let history = world.history(Target::Latest, None).unwrap();
+    assert!(!world.undo(history, KeyFilter::default().prefix(b"")));
+    world.follow();
+    world.sim.run(5000);
+    world.assert_caught_up(Some(2));
 }

@@ -184,8 +184,8 @@ fn run_with_faults(seed: u64) -> World {
     assert!(sim.now().since(status.confirmed) < Duration::from_secs(2), "{status:?}");
     world.assert_caught_up(Some(status.timeline));
     let found = world.verify();
-    // Without conditions, two instances can damage older parts of the log.
-    let is_intact = found.is_ok() || (!has_conditions && processes.len() > 1);
+    // Without conditions, instances that overlap can damage older parts of the log.
+    let is_intact = found.is_ok() || !has_conditions;
     assert!(is_intact && found.wrong_hashes.is_empty(), "{:?}", found.catalog.problems());
     assert_eq!(status.is_restorable, instantly(world.archive().check(None)).is_ok(), "{status:?}");
     assert!(

@@ -9,7 +9,7 @@ use crate::support::{Backup, Kv, start};
 const SEGMENT: &str = "timeline-1/log/00000000/000000000003";
 
 /// A copy of a fixture, with its key in `key`.
-fn fixture(name: &str) -> Backup {
+pub fn fixture(name: &str) -> Backup {
     let (backup, data) = (Backup::new(""), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/format-1"));
     let source = format!("{data}/{name}");
     for entry in walkdir::WalkDir::new(&source).into_iter().map(Result::unwrap) {
@@ -37,10 +37,51 @@ fn damaged_objects_are_named_with_what_remains() {
         let named = format!("{SEGMENT} {problem}");
         backup.assert_fails("verify", &[&named, "3 to 3"]);
         backup.assert_fails("restore --to=latest --output=x", &[&named, "earlier point: --to 3 "]);
+        backup.assert_fails("status", &["Unhealthy", &named]);
+        backup.assert_fails("status -w=json", &["\"healthy\":false", &named]);
         backup.restore("--to=3");
     }
     let files = fs::read_dir(backup.dir.path()).unwrap().count();
     assert_eq!(files, 3, "a failed restore leaves no file");
+}
+
+#[test]
+fn unfinished_files_of_killed_processes_are_removed() {
+    let server = start(server_path());
+    let backup = Backup::new(&server.client_address());
+    fs::create_dir(backup.path("backup")).unwrap();
+    let leftovers =
+        ["backup/.nornbackup-upload-.tmp.norn-abc123", "nornbackup.part.tmp.norn-abc123"];
+    leftovers.iter().for_each(|name| fs::write(backup.path(name), "left").unwrap());
+    let follower = backup.follow("");
+    follower.wait_saved(1);
+    let output = backup.run("restore --to=latest --output=x").ok();
+    assert!(leftovers.iter().all(|name| !backup.path(name).exists()));
+    assert!(
+        output.contains("Users, roles") && output.contains("authentication is off"),
+        "{output}"
+    );
+}
+
+#[test]
+fn readiness_and_status_follow_the_store() {
+    let server = start(server_path());
+    let backup = Backup::new(&server.client_address());
+    fs::create_dir(backup.path("backup")).unwrap();
+    backup.assert_fails("status", &["Nothing is restorable"]);
+    let follower = backup.follow("");
+    follower.wait_for("restorable", 1.0);
+    assert!(follower.is_ready());
+    let status: serde_json::Value = backup.run("status -w json").ok().parse().unwrap();
+    assert_eq!((&status["healthy"], &status["latest"]["revision"]), (&true.into(), &1.into()));
+    drop(follower);
+
+    // Without a cluster, no snapshot replaces the lost one.
+    drop(server);
+    fs::remove_dir_all(backup.path("backup/timeline-1/snapshots")).unwrap();
+    let follower = backup.follow("");
+    assert!(!follower.is_ready() && follower.metric("restorable") == 0.0);
+    backup.assert_fails("status", &["Unhealthy"]);
 }
 
 #[test]
@@ -79,6 +120,9 @@ fn invalid_arguments_are_named_and_nothing_is_overwritten() {
         ("restore --to=latest --output=-", "expected a new file"),
         ("diff --from=2001-01-01T00:00Z", "later point: --from 3"),
         ("undo --to=4", "--prefix is required"),
+        ("undo --to=4 --namespace=shop/", "expected the name of one Kubernetes namespace"),
+        ("diff --from=4 --exact-key=", "--exact-key is empty"),
+        ("status -w=table", "expected simple or json"),
         ("follow --retention=7", "--retention \"7\": expected a positive duration"),
     ] {
         backup.assert_fails(line, &[problem]);

@@ -4,11 +4,11 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use norn_client::method;
-use norn_tests::command::{nornctl_path, nornutl_path, run};
+use norn_tests::command::{find_tool, nornctl_path, nornutl_path, run};
 use norn_tests::{Cluster, Server, poll, req};
 use rustix::process::Signal;
 
-use crate::support::{Backup, Kv, TIMEOUT, restore_server};
+use crate::support::{Backup, Kv, TIMEOUT, restore_server, start};
 
 /// Writes pairs of keys until the server is gone. Returns each revision, with a time before its
 /// commit.
@@ -122,7 +122,7 @@ fn compaction_leaves_a_gap_and_a_restored_cluster_gets_a_timeline() {
     let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
     let follower = backup.follow("");
     follower.wait_saved(1);
-    follower.wait_saved(kv.put("a", "2"));
+    follower.wait_saved(kv.put("unchanged", "2"));
     follower.stop();
     kv.put("a", "3");
     kv.put("a", "4");
@@ -145,7 +145,7 @@ fn compaction_leaves_a_gap_and_a_restored_cluster_gets_a_timeline() {
     follower.signal(Signal::CONT);
     follower.wait_for("timeline", 2.0);
     follower.wait_saved(7);
-    backup.assert_fails("restore --to=latest --output=x", &["--timeline", "timeline 2: from"]);
+    assert_eq!(backup.hash("--to=6"), hash);
     assert_eq!(backup.hash("--to=latest --timeline=1"), hash);
     assert_eq!(backup.hash("--to=latest --timeline=2"), kv.hash(7));
 }
@@ -178,4 +178,34 @@ fn users_are_backed_up_and_retention_deletes() {
     restore_server(&mut server, nornutl_path(), &backup.restore("--to=latest"));
     assert!(!ctl("get a").status.success());
     assert_eq!(ctl("--user=root:secret get a").ok(), "a\n1\n");
+}
+
+/// etcd would need minutes to cut this revision into fragments.
+#[test]
+fn large_deletion_on_etcd_is_saved() {
+    let Some(etcd) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
+    let server = start(&etcd);
+    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    for batch in 0..400 {
+        let key = |n| format!("/registry/configmaps/default/some-config-{batch}-{n}");
+        let puts = (0..100).map(|n| req::op_put(req::put(&key(n), ""))).collect();
+        kv.wait(kv.client.call(&method::TXN, &req::txn(vec![], puts, vec![]))).unwrap();
+    }
+    let follower = backup.follow("");
+    follower.wait_saved(401);
+    follower.wait_saved(kv.delete_prefix("/registry/"));
+    assert_eq!(follower.metric("gaps_total"), 0.0);
+}
+
+#[test]
+fn response_above_the_limit_is_fetched_in_fragments() {
+    let server = Server::start();
+    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    let follower = backup.follow("--max-recv-bytes=3000000");
+    follower.wait_saved(1);
+    // A deletion has only keys, so these are long.
+    (0..150).for_each(|n| _ = kv.put(&format!("long/{n}{}", "x".repeat(30_000)), ""));
+    follower.wait_saved(kv.state().0);
+    follower.wait_saved(kv.delete_prefix("long/"));
+    assert!(follower.log().contains("larger than max") && follower.metric("gaps_total") == 0.0);
 }

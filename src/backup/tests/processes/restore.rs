@@ -1,13 +1,14 @@
 //! Restores have the cluster's HashKV, and both servers start on them.
 
 use std::path::Path;
+use std::process::Command;
 
 use norn_client::method;
 use norn_proto::etcdserverpb as pb;
-use norn_tests::command::{etcdutl, find_tool, nornutl_path, server_path};
+use norn_tests::command::{etcdutl, find_tool, nornutl_path, run, server_path};
 use norn_tests::req;
 
-use crate::support::{Backup, Kv, restore_server, start};
+use crate::support::{Backup, Kv, TIMEOUT, restore_server, start};
 
 /// Makes random changes. Returns some of the revisions, each with its HashKV.
 fn write(kv: &Kv, seed: u64) -> Vec<(i64, u32)> {
@@ -137,4 +138,32 @@ fn format_1_stays_readable() {
             "~ \"a\": \"1\" -> \"3\"\n- \"b\": \"2\"\n+ \"c\": \"4\" (lease 390de237dc755c3f)\n"
         );
     }
+}
+
+/// The fixture was written by release 0.1.0, from a member with the default name, token and peer
+/// URL, so that a restore with the defaults has its ID.
+#[test]
+fn archive_of_the_first_release_is_restored_verified_and_continued() {
+    let mut backup = crate::errors::fixture("continued");
+    backup.run("verify").ok();
+    backup.run("status").ok();
+    let mut server = start(server_path());
+    server.kill();
+    server.wipe();
+    let mut restore = Command::new(nornutl_path());
+    restore.args(["snapshot", "restore"]).arg(backup.restore("--to=latest"));
+    run(restore.arg("--data-dir").arg(server.data_dir()), TIMEOUT).ok();
+    server.launch();
+    server.wait_ready();
+    let kv = Kv::new(&server.client_address());
+    assert_eq!(kv.state(), (5, vec!["a=3@0".to_owned(), "c=4@0".to_owned()]));
+
+    backup.env = vec![("ETCDCTL_ENDPOINTS", server.client_address())];
+    let follower = backup.follow("");
+    follower.wait_saved(kv.put("d", "5"));
+    follower.wait_for("restorable", 1.0);
+    assert_eq!((follower.metric("timeline"), follower.metric("gaps_total")), (1.0, 0.0));
+    follower.stop();
+    assert!(backup.run("verify").ok().contains("3 to 6"));
+    assert_eq!(backup.hash("--to=latest"), kv.hash(6));
 }

@@ -1,11 +1,12 @@
 //! S3 targets: MinIO on loopback, behind a proxy that disturbs uploads. Every command has an empty
 //! environment except for a loopback endpoint and made-up keys.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
 use norn_tests::port::Port;
@@ -173,4 +174,87 @@ fn disabled_metadata_service_is_not_asked() {
         backup.assert_fails("list", &["no credentials: set AWS_ACCESS_KEY_ID"]);
     }
     assert_eq!(mock.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
+}
+
+/// A bucket in memory that rejects `If-None-Match`, and has a key that is not a path. It refuses the
+/// next `failures` reads.
+fn serve_odd_bucket(
+    stream: impl io::Read + io::Write,
+    objects: &Mutex<BTreeMap<String, Vec<u8>>>,
+    failures: &AtomicUsize,
+) -> io::Result<()> {
+    let (mut reader, mut head) = (BufReader::new(stream), String::new());
+    while reader.read_line(&mut head)? > 2 {}
+    let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+    let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
+    reader.read_exact(&mut body)?;
+    let path = head.split(' ').nth(1).unwrap_or_default().trim_start_matches("/bucket/");
+    let mut objects = objects.lock().unwrap();
+    let (status, body) = if head.contains("if-none-match") {
+        (501, Vec::new())
+    } else if head.starts_with("PUT") {
+        objects.insert(path.to_owned(), body);
+        (200, Vec::new())
+    } else if failures.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok() {
+        (503, Vec::new())
+    } else if path.contains("list-type") {
+        let rest = "<Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified>";
+        let keys = objects.keys().map(String::as_str).chain(["a//b"]);
+        let rows: String =
+            keys.map(|key| format!("<Contents><Key>{key}</Key>{rest}</Contents>")).collect();
+        (200, format!("<ListBucketResult>{rows}</ListBucketResult>").into_bytes())
+    } else {
+        objects.get(path).map_or((404, Vec::new()), |object| (200, object.clone()))
+    };
+    let headers = "etag: \"0\"\r\nconnection: close\r\n\r\n";
+    let head = format!("HTTP/1.1 {status} \r\ncontent-length: {}\r\n{headers}", body.len());
+    reader.get_mut().write_all(&[head.as_bytes(), &body].concat())?;
+    reader.get_mut().flush()
+}
+
+#[test]
+fn self_signed_store_without_conditions_takes_a_backup() {
+    let server = Server::start();
+    let (kv, mut backup) =
+        (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    // As `openssl req -x509` makes it, the server's certificate is a CA.
+    let key = rcgen::KeyPair::generate().unwrap();
+    let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    let certificate = params.self_signed(&key).unwrap();
+    std::fs::write(backup.path("store.crt"), certificate.pem()).unwrap();
+    let tls = rustls::ServerConfig::builder_with_provider(Arc::new(norn_trust::provider()))
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![certificate.der().clone()], key.serialize_der().try_into().unwrap());
+    let (tls, listener) = (Arc::new(tls.unwrap()), TcpListener::bind("127.0.0.1:0").unwrap());
+    backup.target = "s3://bucket".to_owned();
+    backup.env.extend([
+        ("AWS_ENDPOINT_URL", format!("https://{}", listener.local_addr().unwrap())),
+        ("AWS_ACCESS_KEY_ID", format!("{USER}\n")),
+        ("AWS_SECRET_ACCESS_KEY", format!("{PASSWORD}\n")),
+        ("AWS_REGION", "us-east-1\n".to_owned()),
+    ]);
+    let failures = Arc::new(AtomicUsize::new(0));
+    let (objects, left) = (Mutex::default(), failures.clone());
+    std::thread::spawn(move || {
+        for socket in listener.incoming().flatten() {
+            let connection = rustls::ServerConnection::new(tls.clone()).unwrap();
+            drop(serve_odd_bucket(rustls::StreamOwned::new(connection, socket), &objects, &left));
+        }
+    });
+    backup.assert_fails("list", &["certificate"]);
+
+    backup.env.push(("AWS_CA_BUNDLE", "store.crt".to_owned()));
+    let follower = backup.follow("");
+    follower.wait_saved(1);
+    follower.wait_saved(kv.put("key", "value"));
+    follower.stop();
+    backup.env.last_mut().unwrap().0 = "SSL_CERT_FILE";
+    // This is more than the S3 library retries.
+    failures.store(6, SeqCst);
+    assert_eq!(backup.hash("--to=latest"), kv.hash(0));
+    backup.env.push(("AWS_SESSION_TOKEN", "two\nlines".to_owned()));
+    backup.assert_fails("list", &["AWS_SESSION_TOKEN has a character"]);
 }

@@ -159,6 +159,10 @@ impl Follower {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
+    pub fn is_ready(&self) -> bool {
+        norn_tests::http::get(&self.port.address(), "/readyz").text() == "ok\n"
+    }
+
     pub fn metric(&self, name: &str) -> f64 {
         let page = norn_tests::http::get(&self.port.address(), "/metrics").text();
         let prefix = format!("norn_backup_{name} ");

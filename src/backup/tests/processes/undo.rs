@@ -137,3 +137,37 @@ fn undo_needs_a_flag_for_another_cluster_and_adapts_to_its_limits() {
     let named = "--max-request-bytes:\n  \"app/large\"\nKeys put back: 70 of 71.";
     backup.assert_fails(&format!("{line} --other-cluster"), &[named]);
 }
+
+#[test]
+fn undo_selects_several_prefixes_exact_keys_and_a_namespace() {
+    let server = start(server_path());
+    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    let selected =
+        ["/a,1/x", "/b/x", "/exact", "/registry/namespaces/shop", "/registry/pods/shop/p"];
+    let others = ["/exact2", "/registry/namespaces/shop-staging", "/registry/pods/default/shop"];
+    selected.iter().chain(&others).for_each(|key| _ = kv.put(key, "old"));
+    let (point, follower) = (kv.state().0, backup.follow(""));
+    follower.wait_saved(point);
+    follower.wait_saved(kv.delete_prefix("/"));
+    let flags = "--prefix=/a,1/ --prefix=/b/ --exact-key=/exact --namespace=shop";
+    let diff = backup.run(&format!("diff --from={point} {flags}")).ok();
+    assert_eq!(diff.lines().collect::<Vec<_>>(), selected.map(|key| format!("- \"{key}\"")));
+    backup.run(&format!("undo --to={point} --yes {flags}")).ok();
+    assert_eq!(kv.state().1, selected.map(|key| format!("{key}=old@0")));
+}
+
+#[test]
+fn undo_refuses_a_twin_with_the_same_id() {
+    let mut server = start(server_path());
+    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    backup.follow("").wait_saved(kv.put("owner", "production"));
+    server.kill();
+    server.wipe();
+    server.launch();
+    server.wait_ready();
+    let kv = Kv::new(&server.client_address());
+    (0..3).for_each(|_| _ = kv.put("owner", "staging"));
+    kv.compact(4);
+    backup.assert_fails("undo --prefix= --to=latest --yes", &["does not show its history"]);
+    assert_eq!(kv.state().0, 4);
+}
