@@ -13,6 +13,7 @@ use norn_proto::{etcdserverpb as pb, mvccpb};
 use crate::archive::Archive;
 use crate::catalog::Catalog;
 use crate::error::Error;
+use crate::filter::KeyFilter;
 use crate::format::{Header, RecordedHash};
 use crate::history::{History, decode_record};
 use crate::ports::{Cluster, ClusterError};
@@ -100,7 +101,7 @@ async fn has_hash(
 /// One write of a key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Version {
-    created: i64,
+    pub created: i64,
     pub modified: i64,
     value_checksum: u32,
 }
@@ -151,9 +152,10 @@ impl Agreement {
 }
 
 impl Sample {
-    /// Samples a history. The sample includes the keys of `cluster_keys`.
+    /// Samples the keys of a history that `filter` selects, and those of `cluster_keys`.
     pub fn new(
         history: &History,
+        filter: &KeyFilter,
         cluster_keys: &BTreeMap<Bytes, Version>,
     ) -> Result<Sample, Error> {
         let mut keys: BTreeMap<Bytes, Option<Version>> =
@@ -163,7 +165,7 @@ impl Sample {
         history.scan("sampling the keys", i64::MAX, &mut |revision, is_tombstone, record| {
             let kv = decode_record(revision, record)?;
             // `--bump-revision` leaves a record without a key.
-            if kv.key.is_empty() {
+            if kv.key.is_empty() || !filter.contains(&kv.key) {
                 return Ok(());
             }
             let key = Bytes::copy_from_slice(&kv.key);
@@ -188,6 +190,16 @@ impl Sample {
         })?;
         keys.extend(spread.into_iter().map(|((_, key), version)| (key, version)).chain(recent));
         Ok(Sample { revision: history.point().revision, keys })
+    }
+
+    /// Compares the sample with the cluster at its own revision, or else at the current one.
+    async fn compare_closest(&self, cluster: &dyn Cluster) -> Result<Agreement, ClusterError> {
+        match self.compare(cluster, self.revision).await {
+            Err(ClusterError::Compacted | ClusterError::Rejected(_)) => {
+                self.compare(cluster, 0).await
+            }
+            other => other,
+        }
     }
 
     /// Compares the sample with the cluster at `revision`. 0: the current one.
@@ -217,11 +229,27 @@ impl Sample {
 }
 
 impl History {
-    /// Whether the content of `cluster` proves that this history is its own.
+    /// Whether the content of `cluster` proves that this history is its own. If the user may not
+    /// read all keys, those that `readable` selects decide.
     ///
     /// # Errors
     /// The cluster, the store or a temporary file failed.
-    pub async fn is_of(&self, archive: &Archive, cluster: &dyn Cluster) -> Result<bool, Error> {
+    pub async fn is_of(
+        &self,
+        archive: &Archive,
+        cluster: &dyn Cluster,
+        readable: &KeyFilter,
+    ) -> Result<bool, Error> {
+        match self.is_whole_of(archive, cluster).await {
+            Err(Error::Cluster(ClusterError::Rejected(_))) => {
+                let sample = Sample::new(self, readable, &BTreeMap::new())?;
+                Ok(sample.compare_closest(cluster).await?.is_same_cluster())
+            }
+            other => other,
+        }
+    }
+
+    async fn is_whole_of(&self, archive: &Archive, cluster: &dyn Cluster) -> Result<bool, Error> {
         let stall_timeout = &StallTimeout::default();
         let source = Source { cluster, host: &*archive.host, stall_timeout };
         // The end of the log is least likely to be compacted.
@@ -240,11 +268,9 @@ impl History {
                 Continuity::Unproven => {}
             }
         }
-        let sample = Sample::new(self, &first_keys(cluster).await?)?;
-        let agreement = match sample.compare(cluster, sample.revision).await {
-            Err(ClusterError::Compacted) => sample.compare(cluster, 0).await,
-            other => other,
-        }?;
+        let sample =
+            Sample::new(self, &KeyFilter::default().prefix(b""), &first_keys(cluster).await?)?;
+        let agreement = sample.compare_closest(cluster).await?;
         // Two clusters may end with the same writes, and differ in older ones.
         Ok(agreement.is_same_cluster() || (has_log && agreement.contradicting == 0))
     }

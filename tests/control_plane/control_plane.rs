@@ -146,6 +146,10 @@ impl ControlPlane {
 
     /// Starts the programs that have a manifest on their machine, and stops the others.
     pub fn run_static_pods(&mut self, has_manifest: impl Fn(usize, &str) -> bool) {
+        for controller in &mut self.controllers {
+            // Each start would wait 15 s for the lease of the previous process.
+            controller.set_flag("leader-elect", "false");
+        }
         let members = self.store.members.iter_mut().map(|member| (COMPONENTS[0], member));
         let others = std::iter::once(&mut self.apiserver).chain(&mut self.controllers);
         for (name, program) in members.chain(COMPONENTS[1..].iter().copied().zip(others)) {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::context::Context;
 use crate::catalog::{Catalog, Timeline};
 use crate::error::Error;
+use crate::filter::KeyFilter;
 use crate::format::Predecessor;
 use crate::history::History;
 use crate::identity::{Sample, first_keys};
@@ -32,7 +33,8 @@ pub(super) async fn sample(
 }
 
 async fn sample_of(cx: &Context, history: Result<History, Error>) -> Result<Option<Sample>, Error> {
-    let sample = async { Sample::new(&history?, &first_keys(&*cx.cluster).await?) };
+    let all = KeyFilter::default().prefix(b"");
+    let sample = async { Sample::new(&history?, &all, &first_keys(&*cx.cluster).await?) };
     match sample.await {
         Ok(sample) => Ok(Some(sample)),
         Err(error @ (Error::Store { .. } | Error::Cluster(_))) => Err(error),
@@ -73,8 +75,9 @@ pub(super) async fn find_origin(cx: &Context, catalog: &Catalog) -> Result<Optio
     let keys = first_keys(&*cx.cluster).await?;
     let usable = catalog.timelines.iter().rev().filter(|(_, timeline)| !timeline.chains.is_empty());
     for (number, timeline) in usable.take(ORIGINS_MAX) {
-        let modified = keys.values().map(|version| version.modified);
-        let Some(revision) = modified.filter_map(|at| restorable_from(timeline, at)).max() else {
+        // The last of these that the timeline has is not after the restored revision.
+        let written = keys.values().flat_map(|version| [version.created, version.modified]);
+        let Some(revision) = written.filter_map(|at| restorable_from(timeline, at)).max() else {
             continue;
         };
         if let Some(sample) = sample(cx, *number, revision).await? {

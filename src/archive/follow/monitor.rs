@@ -16,11 +16,21 @@ use crate::sync::{Backoff, unless};
 /// hour's worth. A store that ignores conditions lets a second instance do that.
 const CHECKS_PER_READ: u64 = 60;
 const CHECKS_PER_READ_WITHOUT_CONDITIONS: u64 = 5;
+/// The longest pause between two snapshots that fail to make the log restorable, as in a store that
+/// loses every object.
+const REPAIR_PAUSE_MAX: Duration = Duration::from_secs(3600);
+
+/// When a failed check may next cause a snapshot, and the pause after that.
+#[derive(Default)]
+struct Repairs {
+    due: Duration,
+    pause: Duration,
+}
 
 pub(super) async fn run(cx: &Context) -> Infallible {
     let (host, mut checker) = (cx.host(), Checker::default());
     let (mut checks, interval) = (0, cx.options.check_interval);
-    let mut backoff = Backoff::up_to(interval);
+    let (mut backoff, mut repairs) = (Backoff::up_to(interval), Repairs::default());
     let requested = || cx.is_check_due.wait(|is_due| *is_due);
     // The first session asks for a check. Without a cluster, there may be none.
     unless(host.sleep(interval / 10), requested()).await;
@@ -34,7 +44,7 @@ pub(super) async fn run(cx: &Context) -> Infallible {
         if checks % period == 0 {
             checker.forget_log();
         }
-        let result = check(cx, &mut checker).await;
+        let result = check(cx, &mut checker, &mut repairs).await;
         let problem = result.as_ref().err().map(Error::to_string);
         let was_restorable = cx.status().is_restorable;
         if let Some(problem) = problem.as_deref().filter(|_| was_restorable) {
@@ -43,28 +53,27 @@ pub(super) async fn run(cx: &Context) -> Infallible {
         }
         cx.status.borrow_mut().problem = problem;
         cx.status.borrow_mut().is_restorable = result.is_ok();
-        match result {
-            // Only a failure of the store goes away without a write.
-            Err(Error::Store { .. }) => {
-                cx.status.borrow_mut().store_failures += 1;
-                backoff.wait(host).await;
-            }
-            _ => {
-                backoff.reset();
-                unless(host.sleep(interval), requested()).await;
-            }
+        if matches!(result, Err(Error::Store { .. })) {
+            cx.status.borrow_mut().store_failures += 1;
+        }
+        if result.is_ok() {
+            backoff.reset();
+            unless(host.sleep(interval), requested()).await;
+        } else {
+            unless(backoff.wait(host), requested()).await;
         }
         // Requests that come in quick succession share one listing.
         host.sleep(Duration::from_millis(100)).await;
     }
 }
 
-async fn check(cx: &Context, checker: &mut Checker) -> Result<(), Error> {
+async fn check(cx: &Context, checker: &mut Checker, repairs: &mut Repairs) -> Result<(), Error> {
     let relied_on = || cx.schedule.borrow().snapshot.as_ref().map(Snapshot::name);
     let (before, followed) = (relied_on(), cx.schedule.borrow().followed.clone());
     match checker.run(&cx.archive, followed.as_ref().map(|followed| followed.timeline)).await {
         Ok(Checked { snapshot, catalog, .. }) => {
             let timeline = snapshot.timeline;
+            *repairs = Repairs::default();
             if before == relied_on() {
                 cx.adopt_snapshot(snapshot);
             }
@@ -78,7 +87,11 @@ async fn check(cx: &Context, checker: &mut Checker) -> Result<(), Error> {
         }
         Err(error @ Error::Store { .. }) => Err(error),
         Err(error) => {
-            if before.is_some() && before == relied_on() {
+            let now = cx.host().monotonic();
+            if before.is_some() && before == relied_on() && now >= repairs.due {
+                repairs.pause =
+                    (2 * repairs.pause).max(cx.options.check_interval).min(REPAIR_PAUSE_MAX);
+                repairs.due = now + repairs.pause;
                 let message = "objects were lost, and the end of the log needs a new snapshot";
                 cx.host().log(Level::Warning, message, &[("error", &error.to_string())]);
                 cx.set_snapshot(None);

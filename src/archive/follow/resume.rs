@@ -107,7 +107,7 @@ async fn from_store(cx: &Context) -> Result<Start, Error> {
     }
     let mut relative = None;
     if let Some(timeline) = unproven {
-        match compare_keys(cx, timeline, position).await? {
+        match compare_keys(cx, &catalog, timeline, position).await? {
             Relation::Continues(start) => return Ok(*start),
             Relation::Follows { is_proven } => relative = Some((timeline.log.timeline, is_proven)),
             Relation::Other => {}
@@ -135,7 +135,12 @@ enum Relation {
     Other,
 }
 
-async fn compare_keys(cx: &Context, timeline: &Timeline, now: Position) -> Result<Relation, Error> {
+async fn compare_keys(
+    cx: &Context,
+    catalog: &Catalog,
+    timeline: &Timeline,
+    now: Position,
+) -> Result<Relation, Error> {
     let sample = match timeline.chains.last().map(|chain| chain.range.last.revision) {
         Some(revision) if revision > now.revision => return Ok(Relation::Other),
         Some(revision) => lineage::sample(cx, timeline.log.timeline, revision).await?,
@@ -153,8 +158,18 @@ async fn compare_keys(cx: &Context, timeline: &Timeline, now: Position) -> Resul
         },
         None => false,
     };
-    // A timeline without any snapshot has nothing that another cluster could displace.
-    Ok(match start.filter(|_| is_proven || timeline.manifests.is_empty()) {
+    // A timeline without any snapshot has nothing that another cluster could displace, except the
+    // predecessors that it will expire. The cluster must then descend from them, too.
+    let is_empty = timeline.manifests.is_empty();
+    let mut expiring = catalog.predecessors(timeline.log.timeline);
+    expiring.retain(|entry| entry.is_proven);
+    if is_empty && !expiring.is_empty() {
+        let origin = lineage::find_origin(cx, catalog).await?;
+        if expiring.iter().all(|entry| Some(entry.timeline) != origin) {
+            return Ok(Relation::Other);
+        }
+    }
+    Ok(match start.filter(|_| is_proven || is_empty) {
         Some(start) => {
             cx.clock.set_steady(cx.host(), steady_ms(cx, timeline));
             Relation::Continues(Box::new(note_gap(cx, &start.end.head.clone(), start)))

@@ -26,7 +26,6 @@ pub(super) async fn stand_by(cx: &Context, timeline: u32, mut next: u64) -> Opti
     let host = cx.host();
     let stall_max = STALL_MAX.saturating_add(cx.options.interval);
     let (mut end, mut grown) = (None, host.monotonic());
-    let mut hash = None;
     // A revision that the log lacked, and since when.
     let mut awaited: Option<(Position, Duration)> = None;
     while host.monotonic() - grown < IDLE_MAX.max(stall_max) {
@@ -35,11 +34,6 @@ pub(super) async fn stand_by(cx: &Context, timeline: u32, mut next: u64) -> Opti
                 let head = Head { timeline, sequence: next, digest, header: segment.header };
                 cx.clock.set_steady(host, cx.steady_time_of(&head.header));
                 cx.follow(&head, &head.header);
-                // The writer may have saved the snapshot that this instance lacks.
-                if cx.schedule.borrow().snapshot.is_none() && head.header.hash != hash {
-                    cx.request_check();
-                }
-                hash = head.header.hash;
                 (end, next, grown) = (Some(LogEnd::found(cx, head)), next + 1, host.monotonic());
                 continue;
             }

@@ -30,7 +30,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
     let plan = UndoPlan::for_keys(&cluster, &keys.filter, wanted, resume, expired_leases).await;
     let plan = plan.map_err(failure)?;
     let is_same = plan.cluster_id == history.cluster_id()
-        && history.is_of(&archive, &cluster).await.map_err(failure)?;
+        && history.is_of(&archive, &cluster, &keys.filter).await.map_err(failure)?;
     host.end_progress();
 
     let is_dry_run = args.line.bool("dry-run");

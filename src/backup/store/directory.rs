@@ -106,10 +106,11 @@ impl ObjectStore for Directory {
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> StoreFuture<'a, ()> {
-        self.spawn(name, |_, path| {
+        self.spawn(name, |root, path| {
             ignore_not_found(fs::remove_file(path))?;
-            // This fails unless the directory is empty.
-            let _ = fs::remove_dir(parent_dir(path));
+            // This fails at the first directory that is not empty.
+            let mut parents = path.ancestors().skip(1).take_while(|dir| *dir != root);
+            let _ = parents.try_for_each(fs::remove_dir);
             Ok(())
         })
     }

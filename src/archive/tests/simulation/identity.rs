@@ -141,3 +141,35 @@ fn twin_that_differs_only_in_an_old_write_is_kept_apart() {
     world.sim.run(5000);
     world.assert_caught_up(Some(2));
 }
+
+#[test]
+fn instances_that_reach_a_restored_cluster_one_by_one_share_a_timeline() {
+    for delay_ms in (0..3000).step_by(150) {
+        let (mut world, process) = followed(World::add_stable_keys);
+        world.sim.kill(process.task);
+        world.restore_cluster(world.revision() - 5, BUMP, true);
+        world.sim.run(3000);
+        for _ in 0..3 {
+            world.follow();
+            world.sim.run(delay_ms);
+        }
+        world.write_for(10_000);
+        world.assert_caught_up(None);
+    }
+}
+
+#[test]
+fn twin_does_not_inherit_the_right_to_expire_a_timeline() {
+    let (mut world, _) = followed(|world| {
+        world.add_stable_keys();
+        with_short_retention(world);
+    });
+    world.cluster.refuses_snapshots.set(true);
+    world.restore_cluster(world.revision() - 5, 0, false);
+    world.sim.run(8000);
+    assert!(world.has_logged("beginning a new one"));
+    world.replace_with_twin(500, true);
+    world.cluster.refuses_snapshots.set(false);
+    world.write_for(60_000);
+    assert!(world.restore(Target::Latest, Some(1)).unwrap().matches(&world.former[0]));
+}

@@ -162,3 +162,13 @@ fn one_write_a_second_needs_few_objects_and_requests() {
     assert!(objects < 250 + 10 * hours && restore < 250 && takeover < 10);
     assert!(Restored::from(&history).matches(&world.cluster.database.borrow()));
 }
+
+#[test]
+fn damage_that_no_snapshot_repairs_does_not_cause_many() {
+    let (world, process) = followed(|_| {});
+    let stray = "timeline-1/log/00000000/000000009999".to_owned();
+    world.store.objects.borrow_mut().insert(stray, "rot".into());
+    world.sim.run(600_000);
+    let status = process.follower.status();
+    assert!(!status.is_restorable && (2..=5).contains(&status.snapshots), "{status:?}");
+}

@@ -190,7 +190,7 @@ impl World {
         let (archive, cluster, sim) = (self.archive(), self.cluster.clone(), self.sim.clone());
         let selected = filter.clone();
         let is_applied = self.block_on(async move {
-            if !history.is_of(&archive, &cluster).await.unwrap() {
+            if !history.is_of(&archive, &cluster, &selected).await.unwrap() {
                 return false;
             }
             let wanted = history.keys_in(&selected).unwrap();

@@ -2,12 +2,12 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
-use norn_tests::command::{find_tool, server_path};
+use norn_tests::command::{find_tool, nornctl_path, run, server_path};
 use norn_tests::{Server, ServerSetup};
 
-use crate::support::{Backup, Kv, start};
+use crate::support::{Backup, Kv, TIMEOUT, start};
 
 /// Runs `undo`, and calls `meanwhile` between its plan and the confirmation. Returns whether it
 /// succeeded, and its output.
@@ -170,4 +170,27 @@ fn undo_refuses_a_twin_with_the_same_id() {
     kv.compact(4);
     backup.assert_fails("undo --prefix= --to=latest --yes", &["does not show its history"]);
     assert_eq!(kv.state().0, 4);
+}
+
+#[test]
+fn undo_works_for_a_user_who_may_read_only_its_prefix() {
+    let server = start(server_path());
+    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    backup.follow("").wait_saved(kv.put("app/key", "old"));
+    kv.delete_prefix("app/");
+    for line in [
+        "user add root:secret",
+        "user grant-role root root",
+        "role add app",
+        "role grant-permission app readwrite app/ --prefix",
+        "user add app:secret",
+        "user grant-role app app",
+        "auth enable",
+    ] {
+        let mut ctl = Command::new(nornctl_path());
+        run(ctl.args(["--endpoints", &server.client_address()]).args(line.split(' ')), TIMEOUT)
+            .ok();
+    }
+    let output = backup.run("undo --prefix=app/ --to=latest --yes --user=app:secret").ok();
+    assert!(output.contains("Keys put back: 1 of 1."), "{output}");
 }
