@@ -44,12 +44,14 @@ pub(super) async fn run(cx: &Context, session: &Shared<Session>) -> Infallible {
         }
         let log = durable(session).header;
         let hashed = session.read().buffer.header().hash.map(|hash| hash.revision);
-        if host.monotonic() >= cx.schedule.borrow().hash_due && hashed != Some(log.last_revision) {
-            if let Some(hash) = read_hash(cx, log.last_revision).await {
-                let deliveries = session.read().deliveries;
-                wait_for_log(session, deliveries, hash.revision).await;
-                record_hash(cx, session, hash);
-            }
+        let is_due = host.monotonic() >= cx.schedule.borrow().hash_due;
+        if is_due
+            && hashed != Some(log.last_revision)
+            && let Some(hash) = read_hash(cx, log.last_revision).await
+        {
+            let deliveries = session.read().deliveries;
+            wait_for_log(session, deliveries, hash.revision).await;
+            record_hash(cx, session, hash);
         }
         host.sleep(CHECK_INTERVAL).await;
     }

@@ -85,7 +85,7 @@ fn times_schedules_and_metrics_recover_with_the_clock() {
                 Ok(history) if history.uncertain_since().is_some() => assert!(!is_far, "{time}"),
                 Ok(history) => world.assert_state_at(&history, time),
                 Err(error) => {
-                    assert!(!is_far && matches!(error, Error::AmbiguousTime(_)), "{error}")
+                    assert!(!is_far && matches!(error, Error::AmbiguousTime(_)), "{error}");
                 }
             }
         }

@@ -127,7 +127,7 @@ fn write(database: &mut Database, sim: &Sim, op: &pb::RequestOp) -> pb::Response
     let Some(Request::RequestTxn(txn)) = &op.request else { panic!("{op:?}") };
     match txn.success[0].request.clone() {
         Some(Request::RequestPut(put)) => {
-            database.apply(sim, put.key, Some((put.value, put.lease)))
+            database.apply(sim, put.key, Some((put.value, put.lease)));
         }
         Some(Request::RequestDeleteRange(delete)) => database.apply(sim, delete.key, None),
         other => panic!("{other:?}"),

@@ -122,7 +122,8 @@ fn damaged_pack_is_named_and_the_end_becomes_restorable_again() {
 /// `NORN_BACKUP_HOURS=168` measures a week.
 #[test]
 fn one_write_a_second_needs_few_objects_and_requests() {
-    let hours: u64 = std::env::var("NORN_BACKUP_HOURS").map_or(1, |text| text.parse().unwrap());
+    let hours = std::env::var_os("NORN_BACKUP_HOURS");
+    let hours: u64 = hours.map_or(1, |text| text.to_str().unwrap().parse().unwrap());
     let mut world = World::new(1);
     world.options = Default::default();
     world.cluster.poll_ms_max.set(400);

@@ -285,7 +285,7 @@ impl World {
         match self.history(Target::Time(time), Some(range.timeline)) {
             Ok(history) if history.precedes_clock_jump() => assert!(!is_clock_right),
             Ok(history) if history.uncertain_since().is_none() => {
-                self.assert_state_at(&history, time)
+                self.assert_state_at(&history, time);
             }
             Ok(history) => {
                 let restored = Restored::from(&history);
