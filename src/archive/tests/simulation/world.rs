@@ -261,8 +261,8 @@ impl World {
         assert!(restored.matches(&self.cluster.database.borrow()), "the latest restore differs");
     }
 
-    /// Restores the ends of a range, and a random revision in it. All must be states of one cluster.
-    /// A random time must be exact, unless the follower or its clock was disturbed.
+    /// Restores the ends of a range, and a random revision in it. All must be states of one
+    /// cluster. A random time must be exact, unless the follower or its clock was disturbed.
     pub fn check_range(&self, range: RestorableRange) {
         let (first, last) = (range.first, range.last);
         let revision = self.sim.draw(first.revision as u64..last.revision as u64 + 1) as i64;

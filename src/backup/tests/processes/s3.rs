@@ -176,8 +176,8 @@ fn disabled_metadata_service_is_not_asked() {
     assert_eq!(mock.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
 }
 
-/// A bucket in memory that rejects `If-None-Match`, and has a key that is not a path. It refuses the
-/// next `failures` reads.
+/// A bucket in memory that rejects `If-None-Match`, and has a key that is not a path. It refuses
+/// the next `failures` reads.
 fn serve_odd_bucket(
     stream: impl io::Read + io::Write,
     objects: &Mutex<BTreeMap<String, Vec<u8>>>,
