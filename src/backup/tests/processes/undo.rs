@@ -2,12 +2,12 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
-use norn_tests::command::{find_tool, server_path};
+use norn_tests::command::{find_tool, nornctl_path, run, server_path};
 use norn_tests::{Server, ServerSetup};
 
-use crate::support::{Backup, Kv, start};
+use crate::support::{Backup, Kv, TIMEOUT, start};
 
 /// Runs `undo`, and calls `meanwhile` between its plan and the confirmation. Returns whether it
 /// succeeded, and its output.
@@ -136,4 +136,61 @@ fn undo_needs_a_flag_for_another_cluster_and_adapts_to_its_limits() {
     assert_eq!(Kv::new(&other.client_address()).state().0, 1);
     let named = "--max-request-bytes:\n  \"app/large\"\nKeys put back: 70 of 71.";
     backup.assert_fails(&format!("{line} --other-cluster"), &[named]);
+}
+
+#[test]
+fn undo_selects_several_prefixes_exact_keys_and_a_namespace() {
+    let server = start(server_path());
+    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    let selected =
+        ["/a,1/x", "/b/x", "/exact", "/registry/namespaces/shop", "/registry/pods/shop/p"];
+    let others = ["/exact2", "/registry/namespaces/shop-staging", "/registry/pods/default/shop"];
+    selected.iter().chain(&others).for_each(|key| _ = kv.put(key, "old"));
+    let (point, follower) = (kv.state().0, backup.follow(""));
+    follower.wait_saved(point);
+    follower.wait_saved(kv.delete_prefix("/"));
+    let flags = "--prefix=/a,1/ --prefix=/b/ --exact-key=/exact --namespace=shop";
+    let diff = backup.run(&format!("diff --from={point} {flags}")).ok();
+    assert_eq!(diff.lines().collect::<Vec<_>>(), selected.map(|key| format!("- \"{key}\"")));
+    backup.run(&format!("undo --to={point} --yes {flags}")).ok();
+    assert_eq!(kv.state().1, selected.map(|key| format!("{key}=old@0")));
+}
+
+#[test]
+fn undo_refuses_a_twin_with_the_same_id() {
+    let mut server = start(server_path());
+    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    backup.follow("").wait_saved(kv.put("owner", "production"));
+    server.kill();
+    server.wipe();
+    server.launch();
+    server.wait_ready();
+    let kv = Kv::new(&server.client_address());
+    (0..3).for_each(|_| _ = kv.put("owner", "staging"));
+    kv.compact(4);
+    backup.assert_fails("undo --prefix= --to=latest --yes", &["does not show its history"]);
+    assert_eq!(kv.state().0, 4);
+}
+
+#[test]
+fn undo_works_for_a_user_who_may_read_only_its_prefix() {
+    let server = start(server_path());
+    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    backup.follow("").wait_saved(kv.put("app/key", "old"));
+    kv.delete_prefix("app/");
+    for line in [
+        "user add root:secret",
+        "user grant-role root root",
+        "role add app",
+        "role grant-permission app readwrite app/ --prefix",
+        "user add app:secret",
+        "user grant-role app app",
+        "auth enable",
+    ] {
+        let mut ctl = Command::new(nornctl_path());
+        run(ctl.args(["--endpoints", &server.client_address()]).args(line.split(' ')), TIMEOUT)
+            .ok();
+    }
+    let output = backup.run("undo --prefix=app/ --to=latest --yes --user=app:secret").ok();
+    assert!(output.contains("Keys put back: 1 of 1."), "{output}");
 }
