@@ -6,12 +6,13 @@
 //!                │         │                                   │
 //!                └─────────┴─> account: reserve, or charge <───┘
 //!                                 │           │
-//!                               budget      stall: evicts a client that others wait for
+//!                               budget      eviction: of a stalled client that others wait for
 //! ```
 
 pub(crate) mod account;
 pub(crate) mod budget;
 pub mod connection_limiter;
+mod eviction;
 pub(crate) mod fair_queue;
 pub(crate) mod meter;
 pub(crate) mod stall;

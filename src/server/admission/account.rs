@@ -133,8 +133,8 @@ impl Account {
         PromisedResponse(charge)
     }
 
-    /// Reserves the memory for another chunk of a response that has begun. Its client may be reading
-    /// only this one, so it must not wait for the chunks of others that fill the share.
+    /// Reserves the memory for another chunk of a response that has begun. Its client may be
+    /// reading only this one, so it must not wait for the chunks of others that fill the share.
     pub(crate) async fn reserve_next_chunk(self: &Arc<Account>) -> (SemaphorePermit<'_>, Charge) {
         let (budget, bytes) = (&self.budget, READ_BYTES.get());
         let turn = self.next_chunk_queue.acquire().await.expect("it is never closed");
@@ -169,7 +169,8 @@ impl Account {
 
 impl Turn<'_> {
     /// Waits until the connection may take this memory, and charges it. Over its share it waits for
-    /// its own memory. Otherwise it joins the budget's queue, so connections are served round robin.
+    /// its own memory. Otherwise it joins the budget's queue, so connections are served round
+    /// robin.
     pub(crate) async fn reserve(&self, bytes: usize) -> Charge {
         let (account, what, budget) = (self.account, self.what, &self.account.budget);
         let is_light = || account.held.of(what) < SHARE_MIN.get();

@@ -138,6 +138,6 @@ impl Meter {
             *stall = StallDetector::default();
             return false;
         }
-        stall.check(account)
+        stall.check() && account.evicts_stalled()
     }
 }

@@ -59,7 +59,8 @@ impl Drop for Reservation {
 }
 
 impl Upload {
-    /// Resolves when the message's buffer has this much memory. Returns whether it has only just got it.
+    /// Resolves when the message's buffer has this much memory. Returns whether it has only just
+    /// got it.
     pub(crate) fn poll_reserve(
         &mut self,
         account: &Arc<Account>,
@@ -128,7 +129,7 @@ impl Upload {
             let timer = next_check.get_or_insert_with(|| Box::pin(time::sleep(CHECK_INTERVAL)));
             ready!(timer.as_mut().poll(cx));
             *next_check = None;
-            if stall.check(&charge.account) {
+            if stall.check() && charge.account.evicts_stalled() {
                 return Poll::Ready(());
             }
         }

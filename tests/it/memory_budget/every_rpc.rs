@@ -1,5 +1,5 @@
-//! Calls each RPC of the server's table many times at once, with its largest request and its largest
-//! response. An RPC that is added to the table fails this test until it is classified here.
+//! Calls each RPC of the server's table many times at once, with its largest request and its
+//! largest response. An RPC that is added to the table fails this test until it is classified here.
 
 use norn_proto::authpb::{Permission, UserAddOptions};
 use norn_proto::{v3electionpb as election, v3lockpb as lock};

@@ -28,7 +28,8 @@ const SLOW_EXPIRY_TIMEOUTS: u64 = 3;
 
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct DiskMonitor {
-    /// When a write last failed for lack of space, and when one did that no export was to blame for.
+    /// When a write last failed for lack of space, and when one did that no export was to blame
+    /// for.
     low_at: Option<Time>,
     no_space_at: Option<Time>,
     /// The WAL write that was in flight at the last tick, and for how many ticks it has been.
