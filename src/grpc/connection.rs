@@ -340,6 +340,8 @@ impl Connection {
             }
         }
         write_control_frame(&mut self.output, frame::SETTINGS, frame::ACK, &[]);
+        // gRPC's C core applies its larger windows only when they are acknowledged.
+        self.fill_output();
         Ok(())
     }
 

@@ -257,7 +257,6 @@ impl Connection {
         for id in all {
             self.adjust_send_window(id, more).map_err(Http2Error::Connection)?;
         }
-        self.fill_output();
         Ok(())
     }
 

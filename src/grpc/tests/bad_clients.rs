@@ -285,3 +285,15 @@ fn windows_grow_only_if_much_is_in_flight() {
     };
     assert_eq!([10, 128, 512].map(&mut window_after), [4, 8, 16]);
 }
+
+#[test]
+fn larger_window_is_acknowledged_before_it_is_used() {
+    let mut client = RawClient::new();
+    client.send(SETTINGS, 0, 0, &settings::write(&[(settings::INITIAL_WINDOW_SIZE, 0)]));
+    client.send(HEADERS, END_HEADERS | END_STREAM, 1, REQUEST);
+    client.connection.send_headers(1, 200, &[], false);
+    client.connection.send(1, Bytes::from_static(b"data"));
+    let before = client.frames().len();
+    client.send(SETTINGS, 0, 0, &settings::write(&[(settings::INITIAL_WINDOW_SIZE, 100)]));
+    assert!(client.frames()[before..].iter().map(|frame| frame.0).eq([SETTINGS, DATA]));
+}
