@@ -415,6 +415,10 @@ async fn slow_uploads_do_not_delay_a_smaller_one() {
 #[tokio::test]
 async fn streams_that_fill_the_share_can_be_read_one_after_the_other() {
     let (server, client) = start();
+    // Each stream begins with a small chunk.
+    for i in 0..10 {
+        client.put(put(&format!("k-{i}"), "")).await.unwrap();
+    }
     fill(&client, 6, 1_000_000).await;
     let connection = Connection::open_with_window(&server.client_address(), 1 << 30).await.unwrap();
     let (request, mut streams) = (RangeRequest { serializable: true, ..prefix("k") }, Vec::new());
@@ -444,6 +448,30 @@ async fn many_connections_can_read_a_large_leader_at_once() {
         );
     };
     join_all(["Leader", "Observe"].repeat(40).into_iter().map(read)).await;
+}
+
+#[tokio::test]
+async fn waiting_candidates_and_unread_observers_delay_no_call() {
+    use norn_proto::v3electionpb::{CampaignRequest, LeaderRequest};
+    let (server, client) = start();
+    let connection = Connection::open_with_window(&server.client_address(), 1 << 30).await.unwrap();
+    let mut calls = Vec::new();
+    for _ in 0..15 {
+        let campaign =
+            CampaignRequest { name: bytes("e"), lease: 0, value: vec![0; 1 << 20].into() };
+        calls.push(send_call(&connection, "/v3electionpb.Election/Campaign", &campaign).await);
+    }
+    let count = RangeRequest { count_only: true, ..prefix("e/") };
+    let are_queued =
+        async || (client.range(count.clone()).await.unwrap().count == 15).then_some(());
+    until_async("all candidates", TIMEOUT, are_queued).await;
+    let (request, waits) = (LeaderRequest { name: bytes("e") }, actions(&server, "wait"));
+    for _ in 0..30 {
+        calls.push(send_call(&connection, "/v3electionpb.Election/Observe", &request).await);
+    }
+    until_async("a wait", TIMEOUT, async || (actions(&server, "wait") > waits).then_some(())).await;
+    let large = put("k", &"v".repeat(1 << 20));
+    send_call(&connection, "/etcdserverpb.KV/Put", &large).await.next().await.unwrap();
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ use norn_knobs::Knob;
 
 use super::budget::{Action, MemoryBudget, SHARE_MIN, Totals, USES, Use, queues};
 use super::stall::StallDetector;
-use crate::platform::runtime::sync::{Notify, Semaphore, SemaphorePermit};
+use crate::platform::runtime::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use crate::platform::runtime::{self, time};
 
 /// What is reserved for one read of the store: the largest value of the default configuration.
@@ -40,6 +40,7 @@ pub(crate) struct Account {
     pub(super) waiting: AtomicUsize,
     queues: [Semaphore; USES.len()],
     next_chunk_queue: Semaphore,
+    oldest_response: Arc<Semaphore>,
     /// The part of its responses that is reserved for calls that have yet to run.
     promised: AtomicUsize,
     /// Number of requests that have their memory, and wait for the client's data.
@@ -68,6 +69,7 @@ impl Account {
             waiting: AtomicUsize::new(0),
             queues: queues(),
             next_chunk_queue: Semaphore::new(1),
+            oldest_response: Arc::new(Semaphore::new(1)),
             promised: AtomicUsize::new(0),
             uploads: AtomicUsize::new(0),
             blocked_compactions: AtomicUsize::new(0),
@@ -123,6 +125,9 @@ impl Account {
 
     /// Waits until the connection may take this memory, and charges it.
     pub(crate) async fn reserve(self: Arc<Account>, what: Use, bytes: usize) -> Charge {
+        if self.held.of(what).saturating_add(bytes) <= SHARE_MIN.get() {
+            return self.charge(what, bytes);
+        }
         self.turn(what).await.reserve(bytes).await
     }
 
@@ -133,14 +138,27 @@ impl Account {
         PromisedResponse(charge)
     }
 
-    /// Reserves the memory for another chunk of a response that has begun. Its client may be
-    /// reading only this one, so it must not wait for the chunks of others that fill the share.
+    /// Resolves when the caller's long response is the connection's oldest, which it is until the
+    /// permit is dropped.
+    pub(crate) async fn become_oldest_response(self: Arc<Account>) -> OwnedSemaphorePermit {
+        Arc::clone(&self.oldest_response).acquire_owned().await.expect("it is never closed")
+    }
+
+    /// Reserves a chunk of the oldest response, beyond the share. A client may read its streams one
+    /// after the other, while the chunks of the later ones fill that.
+    pub(crate) async fn reserve_for_oldest(self: &Arc<Account>) -> Charge {
+        let _waiting = Counted::new(&self.waiting);
+        wait_until(&self.released, || self.budget.free() > self.budget.limit / 4).await;
+        self.charge(Use::Streaming, READ_BYTES.get())
+    }
+
+    /// Reserves another chunk of a response that has begun. It must not queue behind those that
+    /// wait for it to end, and it has a larger reserve than they have.
     pub(crate) async fn reserve_next_chunk(self: &Arc<Account>) -> (SemaphorePermit<'_>, Charge) {
         let (budget, bytes) = (&self.budget, READ_BYTES.get());
         let turn = self.next_chunk_queue.acquire().await.expect("it is never closed");
         let may_take = || {
-            let held = self.held.of(Use::Streaming);
-            budget.free() > (2 * (held + bytes)).min(budget.limit / 4)
+            self.held.of(Use::Streaming) + bytes <= budget.free() / 2
                 || budget.used.of(Use::Streaming) < budget.limit / RESERVE_DIVISOR * 2
         };
         if !may_take() {
@@ -179,8 +197,7 @@ impl Turn<'_> {
             total <= budget.share().min(budget.free() / 2)
                 || (is_light() && budget.used.of(what) < budget.limit / RESERVE_DIVISOR)
         };
-        let is_small = account.held.of(what).saturating_add(bytes) <= SHARE_MIN.get();
-        if is_small || (budget.queued.of(what) == 0 && may_take()) {
+        if budget.queued.of(what) == 0 && may_take() {
             return account.charge(what, bytes);
         }
         account.report(Action::Wait, what);

@@ -25,8 +25,10 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// unread can still make calls, and a request never waits for its own response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Use {
-    /// Open streams, with their headers and receive buffers.
+    /// Open streams, with their headers.
     Streams,
+    /// Data that flow control has let in, and that no handler has read.
+    Unread,
     /// Request messages that are arriving, for as long as their clients take.
     Uploads,
     /// Complete request messages until their calls complete.
@@ -37,12 +39,21 @@ pub(crate) enum Use {
     Streaming,
     Sorts,
     Watchers,
-    /// Watch responses, which the node limits.
+    /// Responses of watches, which the node limits, and of observers of an election.
     Events,
 }
 
-pub(super) const USES: [&str; 8] =
-    ["streams", "uploads", "requests", "responses", "streaming", "sorts", "watchers", "events"];
+pub(super) const USES: [&str; 9] = [
+    "streams",
+    "unread",
+    "uploads",
+    "requests",
+    "responses",
+    "streaming",
+    "sorts",
+    "watchers",
+    "events",
+];
 
 /// What the budget does to a connection, from the mildest to the harshest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

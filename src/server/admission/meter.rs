@@ -39,18 +39,20 @@ impl Account {
         u32::try_from(bytes / STREAM_BYTES).unwrap_or(u32::MAX)
     }
 
-    /// Whether waiting has failed to bound the connection's streams. That takes a budget that is
-    /// exceeded by a quarter, and the more it is, the less a connection may hold.
-    fn must_refuse_streams(&self) -> bool {
-        let (limit, used) = (self.budget.limit, self.budget.used.sum());
-        let allowed = limit.saturating_add(limit / 2).saturating_sub(used) / 4;
-        used >= limit.saturating_add(limit / 4)
-            && self.held.of(Use::Streams) > allowed.max(SHARE_MIN.production())
+    /// Whether the limits have failed to bound a connection. Many connections can use theirs at
+    /// once, until streams alone take the budget. Or its client ignores the throttle.
+    fn must_refuse_streams(&self, limits: &Limits) -> bool {
+        let (limit, used) = (self.budget.limit, self.budget.used.of(Use::Streams));
+        let allowed = limit.saturating_add(limit / 4).saturating_sub(used) / 4;
+        let unread_max = limit.saturating_add(2 * limits.connection_window as usize);
+        (used >= limit && self.held.of(Use::Streams) > allowed.max(SHARE_MIN.production()))
+            || self.held.of(Use::Unread) > unread_max
     }
 }
 
 pub(crate) struct Meter {
     streams: Charge,
+    unread: Charge,
     unsent: Charge,
     /// [`Connection::data_bytes`] at the last check.
     data_bytes: u64,
@@ -62,6 +64,7 @@ impl Meter {
     pub(crate) fn new(account: &Arc<Account>, connection: &Connection) -> Meter {
         Meter {
             streams: account.charge(Use::Streams, 0),
+            unread: account.charge(Use::Unread, 0),
             unsent: account.charge(Use::Responses, 0),
             data_bytes: connection.data_bytes(),
             is_at_stream_limit: false,
@@ -75,16 +78,18 @@ impl Meter {
     /// Returns whether there may be new frames to write.
     pub(crate) fn update(&mut self, connection: &mut Connection) -> bool {
         let (usage, output_before) = (connection.memory_usage(), connection.output().len());
-        self.streams.resize(usage.streams / GRANULARITY.get() * GRANULARITY.get());
-        self.unsent.resize(usage.unsent / GRANULARITY.get() * GRANULARITY.get());
+        let rounded = |bytes: usize| bytes / GRANULARITY.get() * GRANULARITY.get();
+        self.streams.resize(rounded(usage.streams - usage.unread));
+        self.unread.resize(rounded(usage.unread));
+        self.unsent.resize(rounded(usage.unsent));
         let account = &self.streams.account;
         let (before, share) = (connection.backpressure(), account.budget.share());
-        let inbound = [Use::Streams, Use::Uploads, Use::Requests].map(|what| account.held.of(what));
-        let inbound: usize = inbound.into_iter().sum();
+        let inbound = [Use::Streams, Use::Unread, Use::Uploads, Use::Requests];
+        let inbound: usize = inbound.into_iter().map(|what| account.held.of(what)).sum();
         // The threshold for ending a throttle is lower, so that it is stable.
         let level = match inbound > if before == Backpressure::Off { share } else { share / 3 * 2 }
         {
-            true if account.must_refuse_streams() => Backpressure::Refuse,
+            true if account.must_refuse_streams(connection.limits()) => Backpressure::Refuse,
             true => Backpressure::Throttle,
             false => Backpressure::Off,
         };

@@ -307,9 +307,11 @@ async fn dispatch(mut stream_request: RequestStream, needs_leader: bool) -> Resu
     let _span = stream_request.span.as_ref().map(|span| span.operation(&message));
     let RequestStream { caller, remote, route: at, .. } = &stream_request;
     let (began, request_bytes) = (Instant::now(), message.len());
-    let served = pin!(serve_message(&stream_request, route, message.clone()));
+    // A lock or a campaign may wait for long, and must not keep the memory of its request.
+    let kept = if matches!(route, Route::Recipe(_)) { Bytes::new() } else { message.clone() };
+    let served = pin!(serve_message(&stream_request, route, message));
     let result = caller.on_behalf_of(stream_request.origin(), served).await;
-    let result = result.map(|reply| stream_request.attribute_reply(message, reply));
+    let result = result.map(|reply| stream_request.attribute_reply(kept, reply));
     // The node's turn logs a plain request. A stream, like a contended lock, is expected to last.
     if ROUTES[*at].2 == "unary" && !matches!(route, Route::Unary(_) | Route::Recipe(_)) {
         let response_bytes = match &result {

@@ -67,6 +67,7 @@ impl RecipeClient<'_> {
     async fn lock(&self, request: lock::LockRequest) -> Result<lock::LockResponse, Status> {
         let lease = self.lease_or_grant(request.lease).await?;
         let prefix = queue_prefix(&request.name);
+        drop(request);
         let key = queue_key(&prefix, lease);
         let oldest = range_op(pb::RangeRequest { keys_only: true, ..oldest_key_request(&prefix) });
         let reply = self
@@ -129,16 +130,19 @@ impl RecipeClient<'_> {
         let mut guard = QueueGuard::new(self.0, &entry);
         let has_other_value = |kv: &mvccpb::KeyValue| kv.value != request.value;
         if !reply.succeeded && range_result_kvs(&reply, 0).first().is_some_and(has_other_value) {
-            self.put_as_leader(&entry, request.value).await?;
+            self.put_as_leader(&entry, request.value.clone()).await?;
         }
+        // The wait may be long, and any slice of the request would keep its memory.
+        let (name, header) = (Bytes::copy_from_slice(&request.name), reply.header);
+        drop((request, reply));
         self.wait_for_older(&prefix, entry.revision).await?;
         guard.cleanup = None;
         Ok(election::CampaignResponse {
             // This is the header of the first transaction, not of the moment of winning, as in
             // etcd.
-            header: reply.header,
+            header,
             leader: Some(election::LeaderKey {
-                name: request.name,
+                name,
                 key: entry.key,
                 rev: entry.revision,
                 lease: entry.lease,

@@ -65,7 +65,7 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
             json_bytes_max,
             upload: Upload::default(),
             // As a request, it could keep the transport from admitting its own remainder.
-            admitted: is_admitted.then(|| client.account.charge(Use::Streams, 0)),
+            admitted: is_admitted.then(|| client.account.charge(Use::Unread, 0)),
             client,
         }
     }

@@ -214,7 +214,7 @@ async fn relay_messages<S>(
                     let stream = socket.get_mut();
                     stream.on_message();
                     let line = with_newline(&message.into_data());
-                    received = Some(stream.client.account.charge_buffer(Use::Streams, line));
+                    received = Some(stream.client.account.charge_buffer(Use::Unread, line));
                 }
                 Some(Ok(Message::Close(_))) => {
                     // The library replies to the client's close frame while we keep reading.

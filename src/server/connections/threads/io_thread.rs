@@ -261,7 +261,7 @@ impl HostedConnection {
         | ConnectionEvent::Data { data, .. } = &mut events
             && let Some(account) = &self.account
         {
-            *data = account.charge_buffer(Use::Streams, std::mem::take(data));
+            *data = account.charge_buffer(Use::Unread, std::mem::take(data));
         }
         self.sender.send((self.id, events));
     }

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::{BoxFuture, FutureExt as _, MaybeDone, maybe_done, poll_immediate};
 use norn_knobs::Knob;
 use norn_node::Node;
 
@@ -14,12 +15,12 @@ use crate::admission::account::{Account, Charge, READ_BYTES, hold_with};
 use crate::admission::budget::Use;
 use crate::admission::stall::CHECK_INTERVAL;
 use crate::platform::runtime::disk::Reader;
-use crate::platform::runtime::sync::Notify;
+use crate::platform::runtime::sync::{Notify, OwnedSemaphorePermit};
 use crate::platform::runtime::{self, task, time};
 
 /// Number of unsent chunks of a response: the next is read while one is sent.
 const UNSENT_CHUNKS_MAX: usize = 2;
-/// What a response holds from its first chunk on. That limits how many can read beyond the share.
+/// What a response holds from its first chunk on. That limits how many have begun.
 const BEGUN_BYTES: Knob<usize> = Knob::new(128 << 10, 20..=200);
 /// Number of retries at the end of the next turn, before the backoff begins. On an idle member that
 /// is the turn that the completed prefetch causes.
@@ -87,11 +88,13 @@ pub(crate) struct ResponseReader {
     /// The memory of the chunk that is being read.
     reserved: Option<Charge>,
     begun: Option<Charge>,
+    oldest: MaybeDone<BoxFuture<'static, OwnedSemaphorePermit>>,
 }
 
 impl ResponseReader {
     pub(crate) fn new(node: Arc<SharedNode>, account: Arc<Account>) -> ResponseReader {
         let (unsent, backoff) = Default::default();
+        let oldest = maybe_done(Arc::clone(&account).become_oldest_response().boxed());
         ResponseReader {
             unsent,
             node,
@@ -100,6 +103,7 @@ impl ResponseReader {
             would_block: false,
             reserved: None,
             begun: None,
+            oldest,
         }
     }
 
@@ -130,14 +134,28 @@ impl ResponseReader {
             while !self.may_read() {
                 let _ = time::timeout(CHECK_INTERVAL, self.unsent.sent.notified()).await;
             }
-            self.reserved = Some(if self.begun.is_some() {
-                let (turn, charge) = self.account.reserve_next_chunk().await;
-                _turns.0 = Some(turn);
-                charge
-            } else {
-                let turn = _turns.1.insert(self.account.turn(Use::Streaming).await);
-                turn.reserve(READ_BYTES.get()).await
-            });
+            let (account, oldest, begun) = (&self.account, &mut self.oldest, &self.begun);
+            // The first poll takes the response's place in the order.
+            let _ = poll_immediate(&mut *oldest).await;
+            let in_turn = async {
+                if begun.is_some() {
+                    let (turn, charge) = account.reserve_next_chunk().await;
+                    return (charge, (Some(turn), None));
+                }
+                let turn = account.turn(Use::Streaming).await;
+                (turn.reserve(READ_BYTES.get()).await, (None, Some(turn)))
+            };
+            let as_oldest = async {
+                oldest.await;
+                (account.reserve_for_oldest().await, (None, None))
+            };
+            let charge;
+            (charge, _turns) = runtime::select! {
+                biased;
+                reserved = in_turn => reserved,
+                reserved = as_oldest => reserved,
+            };
+            self.reserved = Some(charge);
         }
         task::yield_now().await;
         let result;

@@ -69,7 +69,7 @@ impl<'a> InternalWatcher<'a> {
         if len <= self.frames.len().min(LARGE_BYTES.get()) {
             return Ok(self.frames.split_to(len));
         }
-        let reserved = Arc::clone(&self.account).reserve(Use::Responses, len).await;
+        let reserved = Arc::clone(&self.account).reserve(Use::Events, len).await;
         let mut frame = Vec::with_capacity(len);
         frame.extend_from_slice(&self.frames.split_to(len.min(self.frames.len())));
         while frame.len() < len {

@@ -9,7 +9,7 @@ use prost::Message as _;
 
 use super::internal_watcher::{InternalWatcher, watch_request};
 use super::{RecipeClient, oldest_key_request, prefix_end, queue_prefix, unknown_status};
-use crate::admission::account::Account;
+use crate::admission::account::{Account, READ_BYTES};
 use crate::admission::budget::Use;
 use crate::client_api::auth::Caller;
 use crate::client_api::grpc::streams;
@@ -73,8 +73,11 @@ impl Observer {
 
     /// The oldest key of the election, or else the first that is put.
     async fn next_leader(&self) -> Result<(pb::ResponseHeader, mvccpb::KeyValue), Status> {
+        // The read has its own memory, but nothing else would limit the responses that are unsent.
+        let reserved = Arc::clone(&self.account).reserve(Use::Events, READ_BYTES.get()).await;
         let client = RecipeClient(&self.caller, self.account.remote);
         let mut reply = client.range(oldest_key_request(&self.prefix)).await?;
+        drop(reserved);
         let header = reply.header.unwrap_or_default();
         if let Some(kv) = reply.kvs.pop() {
             return Ok((header, kv));
@@ -96,7 +99,7 @@ impl Observer {
         let frame = framed(
             &election::LeaderResponse { header: Some(header), kv: Some(kv) }.encode_to_vec(),
         );
-        let part = BodyPart::Message(self.account.charge_buffer(Use::Responses, frame));
+        let part = BodyPart::Message(self.account.charge_buffer(Use::Events, frame));
         self.sender.send(part).await.map_err(|_| unknown_status("the observer has gone"))
     }
 }
