@@ -22,12 +22,14 @@ use crate::source::Source;
 
 /// An increase of `revision_offset` above this means `--bump-revision`. A smaller one may come from
 /// a member that lags.
-const OFFSET_TOLERANCE: i64 = 1_000_000;
+pub(crate) const OFFSET_TOLERANCE: i64 = 1_000_000;
 /// The sizes of a sample: keys from all over the backup, its last changes, and the cluster's first
 /// keys. Each key costs one read.
 const SPREAD_KEYS: usize = 128;
 const RECENT_CHANGES: usize = 64;
 const FIRST_KEYS: i64 = 32;
+/// Keys in one page of a search through the whole cluster.
+const PAGE_KEYS: i64 = 2000;
 
 /// How a cluster's history relates to a log.
 pub(crate) enum Continuity {
@@ -125,6 +127,34 @@ pub(crate) async fn first_keys(
     let request = pb::RangeRequest { key, range_end, limit: FIRST_KEYS, ..Default::default() };
     let kvs = cluster.range(request).await?.kvs;
     Ok(kvs.iter().map(|kv| (Bytes::copy_from_slice(&kv.key), Version::of(kv))).collect())
+}
+
+/// The live key with the latest write that is not after `revision`. Its value is not read.
+pub(crate) async fn last_written_key(
+    cluster: &dyn Cluster,
+    revision: i64,
+) -> Result<Option<(Bytes, Version)>, ClusterError> {
+    let all = Bytes::from_static(&[0]);
+    let (mut next, mut latest, mut found) = (Some(all.clone()), 0, None);
+    while let Some(key) = next {
+        let request = pb::RangeRequest {
+            key,
+            range_end: all.clone(),
+            limit: PAGE_KEYS,
+            keys_only: true,
+            ..Default::default()
+        };
+        let page = cluster.range(request).await?;
+        for kv in &page.kvs {
+            for written in [kv.create_revision, kv.mod_revision] {
+                if latest < written && written <= revision {
+                    (latest, found) = (written, Some((kv.key.clone(), Version::of(kv))));
+                }
+            }
+        }
+        next = page.kvs.last().filter(|_| page.more).map(|kv| [&kv.key[..], &[0]].concat().into());
+    }
+    Ok(found)
 }
 
 /// The state of some keys at one revision of a backup. `None`: the key did not exist.

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+
 use super::context::Context;
 use crate::catalog::{Catalog, Timeline};
 use crate::error::Error;
 use crate::filter::KeyFilter;
 use crate::format::Predecessor;
 use crate::history::History;
-use crate::identity::{Sample, first_keys};
+use crate::identity::{OFFSET_TOLERANCE, Sample, Version, first_keys, last_written_key};
 use crate::plan::Plan;
 use crate::point::{Selection, Target};
 
@@ -28,14 +30,20 @@ pub(super) async fn sample(
     timeline: u32,
     revision: i64,
 ) -> Result<Option<Sample>, Error> {
-    let selection = Selection::new(Target::Revision(revision), Some(timeline));
-    sample_of(cx, History::load(&cx.archive, selection).await).await
+    sample_of(cx, load(cx, timeline, revision).await, &first_keys(&*cx.cluster).await?)
 }
 
-async fn sample_of(cx: &Context, history: Result<History, Error>) -> Result<Option<Sample>, Error> {
+async fn load(cx: &Context, timeline: u32, revision: i64) -> Result<History, Error> {
+    History::load(&cx.archive, Selection::new(Target::Revision(revision), Some(timeline))).await
+}
+
+fn sample_of(
+    cx: &Context,
+    history: Result<History, Error>,
+    keys: &BTreeMap<Bytes, Version>,
+) -> Result<Option<Sample>, Error> {
     let all = KeyFilter::default().prefix(b"");
-    let sample = async { Sample::new(&history?, &all, &first_keys(&*cx.cluster).await?) };
-    match sample.await {
+    match history.and_then(|history| Sample::new(&history, &all, keys)) {
         Ok(sample) => Ok(Some(sample)),
         Err(error @ (Error::Store { .. } | Error::Cluster(_))) => Err(error),
         Err(error) => {
@@ -60,7 +68,8 @@ pub(super) async fn is_contradicted(cx: &Context, timeline: &Timeline) -> Result
     }
     let (log, revision) = (&timeline.log, chain.range.last.revision);
     let plan = Plan { log, chain, snapshot: newest, revision, timing: None };
-    Ok(match sample_of(cx, History::download(&cx.archive, &plan).await).await? {
+    let history = History::download(&cx.archive, &plan).await;
+    Ok(match sample_of(cx, history, &first_keys(&*cx.cluster).await?)? {
         Some(sample) => sample.compare(&*cx.cluster, 0).await?.contradicting > 0,
         None => false,
     })
@@ -72,15 +81,22 @@ pub(super) async fn find_origin(cx: &Context, catalog: &Catalog) -> Result<Optio
     if cx.source().revision_offset().await? <= 1 {
         return Ok(None);
     }
-    let keys = first_keys(&*cx.cluster).await?;
+    let current = cx.position().await?.revision;
     let usable = catalog.timelines.iter().rev().filter(|(_, timeline)| !timeline.chains.is_empty());
     for (number, timeline) in usable.take(ORIGINS_MAX) {
+        let mut keys = first_keys(&*cx.cluster).await?;
+        // Another installation may have the same first keys. After `--bump-revision`, every write
+        // that is not later than the timeline must be one of its own.
+        let last = timeline.chains.iter().map(|chain| chain.range.last.revision).fold(0, i64::max);
+        if current - last > OFFSET_TOLERANCE {
+            keys.extend(last_written_key(&*cx.cluster, last).await?);
+        }
         // The last of these that the timeline has is not after the restored revision.
         let written = keys.values().flat_map(|version| [version.created, version.modified]);
         let Some(revision) = written.filter_map(|at| restorable_from(timeline, at)).max() else {
             continue;
         };
-        if let Some(sample) = sample(cx, *number, revision).await? {
+        if let Some(sample) = sample_of(cx, load(cx, *number, revision).await, &keys)? {
             let agreement = sample.compare(&*cx.cluster, 0).await?;
             if agreement.identical > 0 && agreement.contradicting == 0 {
                 return Ok(Some(*number));
