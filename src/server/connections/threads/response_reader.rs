@@ -151,7 +151,6 @@ impl ResponseReader {
             };
             let charge;
             (charge, _turns) = runtime::select! {
-                biased;
                 reserved = in_turn => reserved,
                 reserved = as_oldest => reserved,
             };
