@@ -39,7 +39,11 @@ pub(super) fn node_config(config: &MemberConfig, started: Instant) -> Config {
         limits: Limits {
             log_bytes: defaults.limits.log_bytes.min(budget / 4),
             unwritten_bytes: defaults.limits.unwritten_bytes.min(budget / 4),
-            unapplied_bytes: defaults.limits.unapplied_bytes.min(budget as u64 / 4),
+            // Writes are rejected at this limit, so it is above what the budget admits.
+            unapplied_bytes: defaults
+                .limits
+                .unapplied_bytes
+                .min(budget.max(config.request_bytes_max.saturating_mul(4)) as u64),
             ..defaults.limits
         },
         watch_limits: WatchLimits {
