@@ -153,12 +153,12 @@ impl Account {
     }
 
     /// Reserves another chunk of a response that has begun. It must not queue behind those that
-    /// wait for it to end, and it has a larger reserve than they have.
+    /// wait for it to end, and it may exceed the share while half of the budget is free.
     pub(crate) async fn reserve_next_chunk(self: &Arc<Account>) -> (SemaphorePermit<'_>, Charge) {
         let (budget, bytes) = (&self.budget, READ_BYTES.get());
         let turn = self.next_chunk_queue.acquire().await.expect("it is never closed");
         let may_take = || {
-            self.held.of(Use::Streaming) + bytes <= budget.free() / 2
+            budget.free() > (2 * (self.held.of(Use::Streaming) + bytes)).min(budget.limit / 2)
                 || budget.used.of(Use::Streaming) < budget.limit / RESERVE_DIVISOR * 2
         };
         if !may_take() {
