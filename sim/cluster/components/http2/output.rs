@@ -225,7 +225,7 @@ impl Episode<'_> {
 
     /// The server returns a stream's capacity only for data that it no longer holds, and the
     /// connection's at once, unless the client has yet to acknowledge a throttle.
-    fn check_receive_windows(&mut self) -> Check {
+    fn check_receive_windows(&self) -> Check {
         let size = i64::from(self.limits.stream_window);
         let announced = self.unacknowledged.back().copied().unwrap_or(self.acknowledged_window);
         for stream in self.streams.values().filter(|stream| !stream.is_request_complete) {
