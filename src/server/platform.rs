@@ -5,6 +5,7 @@ pub mod disk;
 #[allow(dead_code, reason = "the simulated runtime has its own")]
 mod memory;
 pub mod open_files;
+pub(crate) mod received_file;
 pub mod runtime;
 #[allow(dead_code, reason = "the simulated runtime has no use for it: there a panic ends the run")]
 pub(crate) mod supervisor;

@@ -14,7 +14,7 @@ use super::UnaryResponder;
 use super::long_ranges::UnreadResponse;
 use super::pending_calls::{PendingCalls, Waiter};
 use super::watch_sender::{self, WatchSender};
-use crate::platform::runtime::time::Instant;
+use crate::platform::runtime::{self, time::Instant};
 use crate::telemetry::metrics::RequestInfo;
 use crate::telemetry::slow_log::ResponseStats;
 
@@ -113,6 +113,9 @@ impl Ports for TurnOutputs {
     }
 
     fn observe(&mut self, event: HostEvent<'_>) {
+        if let HostEvent::Output(output) = &event {
+            runtime::observe_output(output);
+        }
         if let Some(recorder) = &mut self.flight {
             recorder.on_event(event);
         }

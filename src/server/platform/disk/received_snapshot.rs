@@ -1,17 +1,16 @@
-//! A database that another member sends. It is written to a temporary file, synced, and then
-//! renamed. The temporary file is removed if the transfer ends in any other way.
+//! A database that another member sends, on a real disk.
 
-use std::fs::File;
-use std::io::Write;
+use std::fs::{self, File};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use norn_files::entries;
 use norn_storage::FileName;
-use tempfile::TempPath;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::writer::{free_unlinked, start_writeback};
+use crate::platform::received_file::{ReceivedFile, TEMPORARY_PREFIX, TemporaryFile};
 
 /// Bytes per sync. During a sync as many more are accepted, and then the sender waits. This bounds
 /// dirty data, so WAL syncs never wait long. Smaller steps would cost more, since each sync has a
@@ -21,42 +20,56 @@ const SYNC_BYTES: u64 = 4 << 20;
 const WRITEBACK_BYTES: u64 = 64 << 10;
 
 #[derive(Debug)]
-pub struct SnapshotReceiver {
+pub struct SnapshotReceiver(ReceivedFile<RealFile>);
+
+impl SnapshotReceiver {
+    /// Creates the temporary file. `name` is relative to the data directory.
+    pub fn create(data_dir: &Path, name: &FileName) -> io::Result<SnapshotReceiver> {
+        // The name is random, because a retry may begin before the failed transfer has ended.
+        let (file, temporary) = tempfile::Builder::new()
+            .prefix(&format!("{TEMPORARY_PREFIX}{}-", name.base()))
+            .tempfile_in(data_dir.join(name.parent().as_str()))?
+            .keep()?;
+        let (file, target) = (Arc::new(file), data_dir.join(name.as_str()));
+        let file =
+            RealFile { file, written: 0, begun: 0, synced: 0, sync: None, temporary, target };
+        Ok(SnapshotReceiver(ReceivedFile::new(file)))
+    }
+
+    /// Appends data. It may wait for an earlier sync.
+    pub async fn write(&mut self, data: &[u8]) -> io::Result<()> {
+        self.0.write(data).await
+    }
+
+    /// Syncs the rest, and gives the file its final name.
+    pub async fn finish(self) -> Result<(), Box<dyn std::error::Error>> {
+        Ok(self.0.finish().await?)
+    }
+}
+
+#[derive(Debug)]
+struct RealFile {
     file: Arc<File>,
     /// Bytes written so far, bytes whose writeback was started, and bytes whose sync was started.
     written: u64,
     begun: u64,
     synced: u64,
-    sync: Option<JoinHandle<std::io::Result<()>>>,
-    /// `None` once the file is being renamed.
-    temporary: Option<TempPath>,
+    sync: Option<JoinHandle<io::Result<()>>>,
+    temporary: PathBuf,
     target: PathBuf,
 }
 
-impl SnapshotReceiver {
-    /// Creates the temporary file. `name` is relative to the data directory.
-    pub fn create(data_dir: &Path, name: &FileName) -> std::io::Result<SnapshotReceiver> {
-        let target = data_dir.join(name.as_str());
-        // Files with this prefix are removed at the next start. The rest of the name is random,
-        // because a retry may begin before the failed transfer has ended.
-        let (file, temporary) = tempfile::Builder::new()
-            .prefix(&format!("tmp-received-{}-", name.base()))
-            .tempfile_in(data_dir.join(name.parent().as_str()))?
-            .into_parts();
-        let (file, temporary) = (Arc::new(file), Some(temporary));
-        Ok(SnapshotReceiver {
-            file,
-            written: 0,
-            begun: 0,
-            synced: 0,
-            sync: None,
-            temporary,
-            target,
-        })
+impl RealFile {
+    async fn wait_for_sync(&mut self) -> io::Result<()> {
+        match self.sync.take() {
+            Some(sync) => sync.await?,
+            None => Ok(()),
+        }
     }
+}
 
-    /// Appends data. It may wait for an earlier sync.
-    pub async fn write(&mut self, data: &[u8]) -> std::io::Result<()> {
+impl TemporaryFile for RealFile {
+    async fn write(&mut self, data: &[u8]) -> io::Result<()> {
         (&*self.file).write_all(data)?;
         self.written += data.len() as u64;
         if self.written - self.begun >= WRITEBACK_BYTES {
@@ -67,38 +80,33 @@ impl SnapshotReceiver {
             self.synced = self.written;
             self.wait_for_sync().await?;
             let file = Arc::clone(&self.file);
-            self.sync = Some(tokio::task::spawn_blocking(move || file.sync_data()));
+            self.sync = Some(spawn_blocking(move || file.sync_data()));
         }
         Ok(())
     }
 
-    /// Waits for the pending sync.
-    async fn wait_for_sync(&mut self) -> std::io::Result<()> {
-        match self.sync.take() {
-            Some(sync) => sync.await?,
-            None => Ok(()),
-        }
-    }
-
-    /// Syncs the rest, and gives the file its final name.
-    pub async fn finish(mut self) -> Result<(), Box<dyn std::error::Error>> {
+    async fn sync(&mut self) -> io::Result<()> {
         self.wait_for_sync().await?;
-        tokio::task::spawn_blocking(move || {
-            self.file.sync_all()?;
-            self.temporary.take().expect("only this function takes it").persist(&self.target)?;
-            entries::sync_dir(self.target.parent().unwrap_or(Path::new(".")))
-        })
-        .await??;
-        Ok(())
+        let file = Arc::clone(&self.file);
+        spawn_blocking(move || file.sync_all()).await?
     }
-}
 
-impl Drop for SnapshotReceiver {
-    fn drop(&mut self) {
-        let Some(temporary) = self.temporary.take() else { return };
-        // Unlinking an open file is fast. Freeing gigabytes is not, and would block the node.
-        drop(temporary);
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+    async fn rename(&mut self) -> io::Result<()> {
+        let (from, to) = (self.temporary.clone(), self.target.clone());
+        spawn_blocking(move || fs::rename(from, to)).await?
+    }
+
+    async fn sync_dir(&mut self) -> io::Result<()> {
+        let dir = self.target.parent().unwrap_or(Path::new(".")).to_owned();
+        spawn_blocking(move || entries::sync_dir(&dir)).await?
+    }
+
+    fn remove(&mut self) {
+        // Unlinking an open file is fast. Freeing gigabytes is not, and would block the node. The
+        // name is gone if a cancelled rename has completed.
+        if fs::remove_file(&self.temporary).is_ok()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
             let file = Arc::clone(&self.file);
             runtime.spawn_blocking(move || free_unlinked(&file));
         }

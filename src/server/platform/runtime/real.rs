@@ -4,7 +4,7 @@ use std::future::{Future, poll_fn};
 use std::sync::{Arc, OnceLock};
 use std::thread::available_parallelism;
 
-use norn_node::{Config, Node, NodeInput};
+use norn_node::{Config, Node, NodeInput, NodeOutput};
 use norn_raft::Message;
 use tokio::runtime::{Builder, Runtime};
 pub use tokio::select;
@@ -220,10 +220,13 @@ pub fn adjust_config(config: Config) -> Config {
     config
 }
 
-/// Hooks through which the simulator observes the node: its inputs, its messages, and its state
+/// Hooks through which the simulator observes the node: its inputs, its outputs, and its state
 /// after each turn.
 #[inline(always)]
 pub fn observe_turn_inputs(_: &[NodeInput]) {}
+
+#[inline(always)]
+pub(crate) fn observe_output(_: &NodeOutput) {}
 
 #[inline(always)]
 pub fn observe_messages(_: &[Message]) {}

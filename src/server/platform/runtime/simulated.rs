@@ -31,7 +31,7 @@ use std::time::Duration;
 pub use clock::Clock;
 pub use corruption::Corruption;
 use madsim::task::NodeId;
-use norn_node::{Config, Node, NodeInput};
+use norn_node::{Config, Node, NodeInput, NodeOutput};
 use norn_raft::Message;
 use norn_storage::MemDisk;
 
@@ -111,6 +111,8 @@ pub trait Environment {
     #[deprecated(note = "use `on_inputs`")]
     #[allow(deprecated)]
     fn takes(&mut self, _host: Host, _inputs: &[norn_node::Input]) {}
+    /// Observes an output of a node, during its turn.
+    fn on_output(&mut self, _host: Host, _output: &NodeOutput) {}
     /// Observes the messages that a node sends to other members.
     #[doc(alias = "on_messages")]
     fn sends(&mut self, host: Host, messages: &[Message]);
@@ -276,10 +278,15 @@ pub fn disk_of(host: Host) -> MemDisk {
 
 /// Replaces the disk of a machine by an empty one. The machine must have no process.
 pub fn replace_disk(host: Host) {
+    install_disk(host, MemDisk::new());
+}
+
+/// Gives a machine another disk. The machine must have no process.
+pub fn install_disk(host: Host, disk: MemDisk) {
     with_world(|world| {
         let machine = &mut world.machines[host];
         assert!(machine.process.is_none(), "a process of machine {host} uses its disk");
-        machine.disk = MemDisk::new();
+        machine.disk = disk;
     });
 }
 
@@ -319,6 +326,12 @@ pub fn heal_links() {
 /// it. `None` cancels that.
 pub fn corrupt_next(from: Host, to: Host, corruption: Option<Corruption>) {
     with_world(|world| world.net.corrupt_next(from, to, corruption));
+}
+
+/// Makes the present connections between two machines deliver nothing more, as when a firewall has
+/// lost its state. New ones work.
+pub fn silence_connections(a: Host, b: Host) {
+    with_world(|world| world.net.silence_between(a, b));
 }
 
 /// Breaks all connections between two machines.
@@ -407,6 +420,12 @@ pub fn adjust_config(config: Config) -> Config {
 pub fn observe_turn_inputs(inputs: &[NodeInput]) {
     if let Some(host) = current_host() {
         with_world(|world| world.fate.on_inputs(host, inputs));
+    }
+}
+
+pub(crate) fn observe_output(output: &NodeOutput) {
+    if let Some(host) = current_host() {
+        with_world(|world| world.fate.on_output(host, output));
     }
 }
 

@@ -32,6 +32,8 @@ pub(super) struct Direction {
     pub taken: u64,
     /// Index of the first corrupt segment, if any.
     pub first_corrupt: Option<u64>,
+    /// Whether new segments are held forever.
+    pub is_silent: bool,
 }
 
 /// One side of a connection.
@@ -116,11 +118,14 @@ impl Direction {
             sent: 0,
             taken: 0,
             first_corrupt: None,
+            is_silent: false,
         }
     }
 
     fn push(&mut self, is_cut: bool, env: &mut dyn Environment, segment: Segment) {
-        let is_held = is_cut || self.segments.back().is_some_and(|(arrival, _)| arrival.is_none());
+        let is_held = is_cut
+            || self.is_silent
+            || self.segments.back().is_some_and(|(arrival, _)| arrival.is_none());
         let arrival = (!is_held).then(|| now() + env.link_delay(self.from, self.to));
         let mut transmission = Duration::ZERO;
         if let Segment::Data(data) = &segment {

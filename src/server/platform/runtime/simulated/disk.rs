@@ -3,6 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use tokio::sync::oneshot;
 
 use super::{Host, current_host, with_world};
 use crate::platform::disk::DiskMetrics;
+use crate::platform::received_file::{ReceivedFile, TEMPORARY_PREFIX, TemporaryFile};
 
 #[doc(hidden)]
 pub use crate::platform::runtime::simulated::compat::in_machine_runtime_simulated_disk::*;
@@ -114,6 +116,16 @@ impl Disk {
         });
     }
 
+    /// Submits operations that are not the node's. They run even if the result is dropped.
+    fn submit_foreign(&self, ops: Vec<DiskOp>) -> impl Future<Output = io::Result<()>> + use<> {
+        let number = self.next_foreign.replace(self.next_foreign.get() + 1);
+        let (done, waiting) = oneshot::channel();
+        self.foreign.borrow_mut().insert(number, done);
+        let batch = DiskBatch { id: BatchId(number), queue: DiskQueue::Bulk, ops };
+        norn_storage::Disk::submit(&mut self.clone(), batch);
+        async { waiting.await.map_err(io::Error::other)?.map_err(io::Error::other) }
+    }
+
     fn complete_foreign(&self, done: Completion) {
         if !matches!(done.result, Ok(()) | Err(DiskError::NoSpace { .. })) {
             with_world(|world| world.fate.disk_stopped(self.host));
@@ -205,41 +217,71 @@ pub(crate) fn presence(_: &Disk) -> impl Future<Output = Presence> + use<> {
     std::future::ready(Presence::Intact)
 }
 
-/// A database that another member sends. It is written to a temporary file, synced, and then
-/// renamed.
-pub struct SnapshotReceiver {
-    name: FileName,
-    data: Vec<u8>,
-}
+/// A database that another member sends.
+pub struct SnapshotReceiver(ReceivedFile<SimulatedFile>);
 
 impl SnapshotReceiver {
-    pub fn create(_: &Path, name: &FileName) -> std::io::Result<SnapshotReceiver> {
-        Ok(SnapshotReceiver { name: name.clone(), data: Vec::new() })
+    pub fn create(_: &Path, name: &FileName) -> io::Result<SnapshotReceiver> {
+        let disk =
+            current_host().and_then(|host| OPEN.with_borrow(|open| open.get(&host).cloned()));
+        let disk = disk.ok_or_else(|| io::Error::other("no disk is open"))?;
+        let number = disk.next_foreign.get();
+        let temporary =
+            name.parent().join(&format!("{TEMPORARY_PREFIX}{}-{number:x}", name.base()));
+        drop(disk.submit_foreign(vec![DiskOp::Create { file: temporary.clone() }]));
+        // A task removes the file: destructors also run when a process is killed, and tasks do not.
+        let (removal, is_wanted) = oneshot::channel();
+        let (remover, file) = (disk.clone(), temporary.clone());
+        madsim::task::spawn_local(async move {
+            if is_wanted.await.is_ok() {
+                drop(remover.submit_foreign(vec![DiskOp::Remove { file }]));
+            }
+        });
+        let (target, removal) = (name.clone(), Some(removal));
+        let file = SimulatedFile { disk, temporary, target, written: 0, removal };
+        Ok(SnapshotReceiver(ReceivedFile::new(file)))
     }
 
-    #[allow(clippy::unused_async)] // As the real one.
-    pub async fn write(&mut self, data: &[u8]) -> std::io::Result<()> {
-        self.data.extend_from_slice(data);
-        Ok(())
+    pub async fn write(&mut self, data: &[u8]) -> io::Result<()> {
+        self.0.write(data).await
     }
 
     pub async fn finish(self) -> Result<(), Box<dyn std::error::Error>> {
-        let host = current_host().ok_or("not on a machine")?;
-        let disk = OPEN.with_borrow(|open| open.get(&host).cloned()).ok_or("no disk is open")?;
-        let number = disk.next_foreign.replace(disk.next_foreign.get() + 1);
-        let (dir, base) = self.name.as_str().rsplit_once('/').unwrap_or(("", self.name.as_str()));
-        let aside = FileName::new(format!("{dir}/tmp-received-{base}-{number:x}"));
-        let ops = vec![
-            DiskOp::Create { file: aside.clone() },
-            DiskOp::Write { file: aside.clone(), offset: 0, data: self.data.into() },
-            DiskOp::Sync { file: aside.clone() },
-            DiskOp::Rename { from: aside, to: self.name.clone() },
-            DiskOp::SyncDir { dir: FileName::new(dir) },
-        ];
-        let (done, waiting) = oneshot::channel();
-        disk.foreign.borrow_mut().insert(number, done);
-        let batch = DiskBatch { id: BatchId(number), queue: DiskQueue::Bulk, ops };
-        norn_storage::Disk::submit(&mut disk.clone(), batch);
-        Ok(waiting.await??)
+        Ok(self.0.finish().await?)
+    }
+}
+
+struct SimulatedFile {
+    disk: Disk,
+    temporary: FileName,
+    target: FileName,
+    written: u64,
+    removal: Option<oneshot::Sender<()>>,
+}
+
+impl TemporaryFile for SimulatedFile {
+    async fn write(&mut self, data: &[u8]) -> io::Result<()> {
+        let (file, offset) = (self.temporary.clone(), self.written);
+        self.written += data.len() as u64;
+        let data = data.to_vec().into();
+        self.disk.submit_foreign(vec![DiskOp::Write { file, offset, data }]).await
+    }
+
+    async fn sync(&mut self) -> io::Result<()> {
+        self.disk.submit_foreign(vec![DiskOp::Sync { file: self.temporary.clone() }]).await
+    }
+
+    async fn rename(&mut self) -> io::Result<()> {
+        let (from, to) = (self.temporary.clone(), self.target.clone());
+        self.disk.submit_foreign(vec![DiskOp::Rename { from, to }]).await
+    }
+
+    async fn sync_dir(&mut self) -> io::Result<()> {
+        self.disk.submit_foreign(vec![DiskOp::SyncDir { dir: self.target.parent() }]).await
+    }
+
+    fn remove(&mut self) {
+        // An error means that the process has ended.
+        let _ = self.removal.take().map(|removal| removal.send(()));
     }
 }

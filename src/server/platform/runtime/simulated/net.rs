@@ -80,7 +80,8 @@ impl Net {
         self.cut.clear();
         for connection in self.connections.values_mut() {
             for direction in &mut connection.directions {
-                if direction.segments.iter().all(|(arrival, _)| arrival.is_some()) {
+                let is_held = direction.segments.iter().any(|(arrival, _)| arrival.is_none());
+                if !is_held || direction.is_silent {
                     continue;
                 }
                 let delay = env.resend_delay() + env.link_delay(direction.from, direction.to);
@@ -102,12 +103,16 @@ impl Net {
     }
 
     pub(super) fn reset_between(&mut self, a: Host, b: Host) {
-        for connection in self.connections.values_mut() {
-            let (from, to) = (connection.directions[0].from, connection.directions[0].to);
-            if (from, to) == (a, b) || (from, to) == (b, a) {
-                connection.directions.iter_mut().for_each(Direction::reset);
-            }
-        }
+        self.directions_between(a, b).for_each(Direction::reset);
+    }
+
+    pub(super) fn silence_between(&mut self, a: Host, b: Host) {
+        self.directions_between(a, b).for_each(|direction| direction.is_silent = true);
+    }
+
+    fn directions_between(&mut self, a: Host, b: Host) -> impl Iterator<Item = &mut Direction> {
+        let all = self.connections.values_mut().flat_map(|connection| &mut connection.directions);
+        all.filter(move |direction| [(a, b), (b, a)].contains(&(direction.from, direction.to)))
     }
 
     /// Handles the end of a machine's process. With `closes_sockets`, the machine closes the
