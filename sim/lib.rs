@@ -7,9 +7,9 @@
 //!              members: Host<Node, SimDisk>, own clocks ─┴─ network: delay, loss, cuts
 //! ```
 //!
-//! No fault exceeds what a cluster must survive: a crash keeps all synced writes, a majority of
-//! disks stays intact, and links heal. So every invariant violation is a bug, in the node or in the
-//! simulator.
+//! Except in the profile `ruin`, no fault exceeds what a cluster must survive: a crash keeps all
+//! synced writes, a majority of disks stays intact, and links heal. Every invariant violation is a
+//! bug, in the node or in the simulator.
 
 #[cfg(madsim)]
 pub mod application;

@@ -1,5 +1,6 @@
-//! Checkers: one file per invariant, and a reference model to compare responses with.
+//! Checkers: one file per invariant or monitor, and a reference model to compare responses with.
 
 pub mod invariants;
 pub mod model;
+pub(crate) mod monitors;
 pub mod verdict;

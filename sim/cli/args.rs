@@ -24,13 +24,13 @@ What to run:
   --tier core|cluster         nodes in one thread (default), or whole servers under madsim
   --profile NAME              swarm: a random subset of the fault kinds (default)
                               calm: no faults
-                              storm: every kind of fault
+                              storm: every kind of fault of the seed's focus
                               ruin: more faults than a cluster can survive
                               client: like storm, with requests made by norn-client
                               busy: no faults, and clients that never pause
   --bug NAME                  inject a bug into the harness, so that some seeds fail (core tier)
   --plant NAME                enable a mutant (docs/simulator/mutants.md), so that some seeds fail
-  --less WHAT                 what to omit, in the syntax of a shrunk case
+  --less WHAT                 what to omit, in the syntax of a shrunk case; off=cluster leaves the component runs
 How:
   --jobs N                    number of processes or threads (sweep, bugs)
   --shard I/N                 run only the seeds whose index is I-1 modulo N (sweep, bugs)

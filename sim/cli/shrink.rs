@@ -11,7 +11,7 @@ use crate::cli::runner::CaseResult;
 use crate::run_plan::case::Case;
 use crate::run_plan::options::Options;
 use crate::run_plan::reduction_syntax::RATES;
-use crate::run_plan::reductions::{KNOBS, Reductions};
+use crate::run_plan::reductions::{CLUSTER, COMPONENTS, KNOBS, Reductions};
 
 /// Limits for the number of runs and for the time.
 pub struct Budget {
@@ -131,6 +131,11 @@ impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
     /// # Errors
     /// A case cannot be run.
     pub fn shrink(&mut self) -> Result<Case, String> {
+        // A failure is either in the cluster, or in a component run, which cannot be shrunk.
+        if self.attempt(CLUSTER, |less| less.off.push(CLUSTER))? {
+            return Ok(self.best.clone());
+        }
+        self.attempt(COMPONENTS, |less| less.off.push(COMPONENTS))?;
         for _ in 0..ROUNDS {
             let before = self.best.clone();
             let drawn = self.best.options().unreduced();
@@ -269,7 +274,7 @@ mod tests {
             && has(&less.faults, 17)
             && has(&less.clients, 1)
             && ops >= 10
-            && case.options().nodes > 0;
+            && !less.off.contains(&CLUSTER);
         Ok(CaseResult {
             exit: if breaks { RunStatus::Safety } else { RunStatus::Pass },
             stats: Stats { ops: ops as u64, drawn: ops as u64, faults: 40, ..Stats::default() },

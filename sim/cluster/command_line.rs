@@ -7,6 +7,7 @@ use super::certificates::Certificates;
 use super::state::State;
 use super::{recordings, users};
 use crate::rng::Rng;
+use crate::run_plan::focus::Focus;
 use crate::run_plan::options::Options;
 
 /// Log entries that members retain in runs where one of them must need a snapshot.
@@ -20,12 +21,12 @@ pub const SMALL_BUDGET_BYTES: usize = 16_000_000;
 pub const KEEPALIVE_TIME: Duration = Duration::from_secs(4);
 
 pub fn has_small_budget(options: &Options) -> bool {
-    options.seed % 8 == 1
+    options.has_part("small budget", 8, &[Focus::Requests])
 }
 
 /// Never together with the small budget: pings would wake connections that must wake themselves.
 pub fn has_short_keepalive(options: &Options) -> bool {
-    options.seed % 8 == 5
+    options.has_part("short keepalive", 8, &[Focus::Requests]) && !has_small_budget(options)
 }
 
 /// The command line of a member.
@@ -55,6 +56,9 @@ pub fn for_member(state: &State, host: usize) -> Vec<String> {
         ("snapshot-catchup-entries", own.catch_up_entries.to_string()),
         ("watch-progress-notify-interval", format!("{}ms", own.watch_progress_ms)),
         ("strict-reconfig-check", own.strict_reconfig.to_string()),
+        ("max-learners", own.learners_max.to_string()),
+        ("max-wals", own.old_files_max.to_string()),
+        ("max-snapshots", own.old_files_max.to_string()),
         ("feature-gates", own.feature_gates(options.setting.compares_data)),
     ];
     let mut args: Vec<String> =
@@ -99,6 +103,8 @@ struct MemberFlags {
     watch_progress_ms: u64,
     strict_reconfig: bool,
     lease_checkpoint: bool,
+    learners_max: u64,
+    old_files_max: u64,
 }
 
 impl MemberFlags {
@@ -127,6 +133,8 @@ impl MemberFlags {
                 watch_progress_ms: options.watch_progress_ms,
                 strict_reconfig: options.strict_reconfig,
                 lease_checkpoint: options.lease_checkpoint,
+                learners_max: 1,
+                old_files_max: 5,
             };
         }
         // As in a rolling reconfiguration, every start gets its own flags.
@@ -139,6 +147,8 @@ impl MemberFlags {
             watch_progress_ms: *rng.pick(&[200, 2_000, options.watch_progress_ms]),
             strict_reconfig: rng.chance_permille(300),
             lease_checkpoint: rng.chance_permille(500),
+            learners_max: *rng.pick(&[1, 1, 3]),
+            old_files_max: *rng.pick(&[1, 5]),
         }
     }
 }

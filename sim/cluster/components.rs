@@ -35,6 +35,7 @@ mod http2;
 mod json;
 
 use crate::event_log::history::Failure;
+use crate::event_log::trace::Trace;
 use crate::rng::Rng;
 
 /// The error describes how the component differs from its model.
@@ -55,7 +56,7 @@ const COMPONENTS: [(&str, Episode, u64); 4] = [
 const REPORTED_STEPS: usize = 25;
 
 /// Runs the episodes of a seed. They do not depend on its cluster.
-pub(super) fn check(seed: u64) -> Result<(), Failure> {
+pub(super) fn check(seed: u64, trace: &mut Trace) -> Result<(), Failure> {
     let mut rng = Rng::new(seed);
     for (invariant, episode, count) in COMPONENTS {
         for number in 0..count {
@@ -64,6 +65,7 @@ pub(super) fn check(seed: u64) -> Result<(), Failure> {
                 let last = steps[steps.len().saturating_sub(REPORTED_STEPS)..].join("\n");
                 Failure::new(invariant, format!("{problem}\nin episode {number}, after:\n{last}"))
             })?;
+            steps.iter().for_each(|step| trace.fold_bytes(step.as_bytes()));
         }
     }
     Ok(())

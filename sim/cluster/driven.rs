@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use norn_node::Method;
 use norn_server::platform::runtime::simulated::{self as world, CrashKind};
+use norn_storage::{FileName, MemDisk};
 
 use super::events::{DrivenCluster, run_until};
 use super::relay_queue::Request;
@@ -54,6 +55,14 @@ impl Cluster for DrivenCluster<'_> {
         self.state.leader()
     }
 
+    fn disk(&self, node: usize) -> MemDisk {
+        world::disk_of(node)
+    }
+
+    fn received_files(&self, node: usize) -> Vec<FileName> {
+        self.state.monitors.borrow().received_files(node)
+    }
+
     fn with_model<T>(&self, read: impl FnOnce(&Model) -> T) -> T {
         read(&self.state.raft.borrow().model)
     }
@@ -93,6 +102,7 @@ impl Cluster for DrivenCluster<'_> {
             }
             Disruption::Pause => members::pause(state, node, for_us),
             Disruption::HangDisk => state.members.borrow_mut()[node].hung_until_us = until,
+            Disruption::FillDisk => members::limit_disk(node, 0, for_us),
             Disruption::Isolate(direction) => {
                 members::partition(state, direction.links(node, machines), for_us);
             }
@@ -120,6 +130,7 @@ impl Cluster for DrivenCluster<'_> {
                 state.members.borrow_mut()[node].still_until_us = 0;
                 world::resume(node);
             }
+            Disruption::FillDisk => world::disk_of(node).limit_bytes(None),
             // The write in flight has its delay already, so the operator power-cycles the machine.
             Disruption::HangDisk => {
                 state.members.borrow_mut()[node].hung_until_us = 0;

@@ -20,8 +20,9 @@ use crate::event_log::record::EventKind;
 use crate::rng::Rng;
 use crate::run_plan::fault::{Fault, TargetedFault};
 
-/// One in this many partitions rejects connections instead of only dropping packets.
-const PARTITIONS_PER_REJECTION: u64 = 3;
+/// Of this many partitions, two reject connections instead of dropping packets, and after one the
+/// old connections stay dead.
+const PARTITION_STYLES: u64 = 6;
 
 /// Runs `nornd` with a command line.
 pub async fn run_nornd(args: Vec<String>) -> Result<ProcessExit, String> {
@@ -50,6 +51,7 @@ pub fn start(state: &State, host: usize) {
     }
     drop(members);
     state.raft.borrow_mut().on_host_restart(host);
+    state.monitors.borrow_mut().on_start(host);
     state.record(EventKind::Start { node: host, life: incarnation });
     let args = command_line::for_member(state, host);
     world::start(host, &format!("n{}", host + 1), move || async move {
@@ -249,6 +251,14 @@ pub(super) fn pause(state: &Rc<State>, host: usize, for_us: u64) {
     });
 }
 
+pub(super) fn limit_disk(host: usize, bytes: u64, for_us: u64) {
+    world::disk_of(host).limit_bytes(Some(bytes));
+    spawn_local(async move {
+        madsim::time::sleep(Duration::from_micros(for_us)).await;
+        world::disk_of(host).limit_bytes(None);
+    });
+}
+
 fn terminate(state: &State, host: usize) {
     let member = &mut state.members.borrow_mut()[host];
     (member.may_end, member.asked_to_end) = (true, Some(member.incarnation));
@@ -286,8 +296,11 @@ fn inject_shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
             let links =
                 Network::draw_partition(&mut Rng::new(draw), state.options.machines(), leader);
             // A firewall that rejects gives members false evidence that their peers are down.
-            let rejects = crate::rng::mix(draw).is_multiple_of(PARTITIONS_PER_REJECTION);
-            world::reject(links.iter().copied().filter(|_| rejects));
+            match crate::rng::mix(draw) % PARTITION_STYLES {
+                0 | 1 => world::reject(links.iter().copied()),
+                2 => links.iter().for_each(|(a, b)| world::silence_connections(*a, *b)),
+                _ => {}
+            }
             partition(state, links, for_us);
         }
         Fault::Pause { node, for_us } => {
@@ -317,12 +330,8 @@ fn inject_shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
             }
         },
         Fault::Full { node, room_bytes, for_us } => {
-            let disk = world::disk_of(state.pick_member(node));
-            disk.limit_bytes(Some(disk.used_bytes() + room_bytes));
-            spawn_local(async move {
-                madsim::time::sleep(Duration::from_micros(for_us)).await;
-                disk.limit_bytes(None);
-            });
+            let node = state.pick_member(node);
+            limit_disk(node, world::disk_of(node).used_bytes() + room_bytes, for_us);
         }
         Fault::Rot { node, draw, down_us } => {
             let node = state.pick_member(node);

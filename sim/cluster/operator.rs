@@ -89,12 +89,15 @@ pub async fn change_at(host: usize, after_us: u64) {
 /// Disarms the alarms raised by full disks and quotas, after freeing space.
 pub async fn clear_alarms_loop() {
     let state = state();
-    let has_limits = state.options.full_every_us > 0 || state.options.quota_bytes > 0;
     let mut turn = 0;
-    while has_limits && !state.has_failed() && !state.is_unhurried.get() {
+    while !state.has_failed() && !state.is_unhurried.get() && !state.is_over.get() {
         madsim::time::sleep(ALARM_POLL_INTERVAL).await;
         turn += 1;
-        if let Ok(channel) = Channel::open(state.pick_member(turn), REQUEST_TIMEOUT).await {
+        // A request for the alarms is a proposal, and the cluster would never be idle.
+        let has_alarm = !state.raft.borrow().model.alarms.is_empty();
+        if (has_alarm || state.raft.borrow().lost_at.is_some())
+            && let Ok(channel) = Channel::open(state.pick_member(turn), REQUEST_TIMEOUT).await
+        {
             // It is retried in the next round.
             let _ = clear_alarms(&state, &channel).await;
         }

@@ -2,10 +2,11 @@
 
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
 use norn_server::log::Log;
 use norn_server::platform::runtime::net::address;
-use norn_server::platform::runtime::simulated as world;
+use norn_server::platform::runtime::simulated::{self as world, CrashKind};
 use norn_server::proxies::grpc_proxy;
 
 use super::addresses::url;
@@ -13,12 +14,28 @@ use super::certificates::Certificates;
 use super::channel::CLIENT_PORT;
 use super::state::{State, state};
 use crate::event_log::history::Failure;
+use crate::event_log::record::EventKind;
 
-/// Starts the proxy on its machine.
-pub fn start(state: &State, host: usize) {
+/// Runs the proxy on its machine, and restarts it now and then during the faults.
+pub async fn run(state: Rc<State>, host: usize) {
     state.proxy.set(Some(host));
-    // Initial members may be removed, so the proxy syncs its endpoints periodically.
-    start_with(state, host, 0..state.options.nodes, "--endpoints-auto-sync-interval=2s".to_owned());
+    let (options, mut rng) = (&state.options, state.options.rng_for("proxy restarts"));
+    loop {
+        // Initial members may be removed, so the proxy syncs its endpoints periodically.
+        let flag = "--endpoints-auto-sync-interval=2s".to_owned();
+        let hosts =
+            if state.counts.borrow().joins > 0 { options.machines() } else { options.nodes };
+        start_with(&state, host, 0..hosts, flag);
+        madsim::time::sleep(Duration::from_micros(rng.below(2 * options.unreduced().safety_us)))
+            .await;
+        if state.is_healed.get() || options.profile.is_fault_free() {
+            return;
+        }
+        state.record_with_detail(EventKind::Log { node: host }, || {
+            "rule: the proxy restarts".into()
+        });
+        world::kill(host, CrashKind::Process, 0);
+    }
 }
 
 /// Starts a proxy for these members, with one more flag.

@@ -7,9 +7,9 @@ use std::time::Duration;
 use madsim::task::spawn_local;
 use norn_server::platform::runtime::simulated::{self as world, Clock};
 
+use super::environment::SeededEnvironment;
 use super::events::{DrivenCluster, run_until};
 use super::fault::{self, ClusterFault};
-use super::randomness::SeededEnvironment;
 use super::state::{State, WALL_CLOCK_START, add_exact_machine};
 use super::{
     clients, components, library, members, prober, proxy, recordings, scenarios, watchers,
@@ -20,12 +20,13 @@ use crate::checkers::invariants::{lease, watch};
 use crate::checkers::verdict::{self, RunHistory};
 use crate::core_tier::panics;
 use crate::core_tier::run::LEASE_EXPIRY_TIMEOUT_US;
-use crate::driver::outage;
 use crate::driver::rules::ArmedRules;
+use crate::driver::{idle, outage};
 use crate::event_log::history::Failure;
 use crate::rng::Rng;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
+use crate::run_plan::reductions::{CLUSTER, COMPONENTS};
 use crate::run_plan::rules;
 
 /// How long a healed cluster may take until every member serves and all are equal.
@@ -51,11 +52,13 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
     let outcome = catch_unwind(AssertUnwindSafe(|| {
         panics::capture(|| {
             runtime.block_on(async {
-                simulate(&inner).await;
-                if !inner.has_failed()
-                    && let Err(failure) = components::check(seed)
-                {
-                    inner.fail(failure);
+                let off = &inner.options.less.off;
+                if !off.contains(&CLUSTER) {
+                    simulate(&inner).await;
+                }
+                if !inner.has_failed() && !off.contains(&COMPONENTS) {
+                    let result = components::check(seed, &mut inner.trace.borrow_mut());
+                    result.unwrap_or_else(|failure| inner.fail(failure));
                 }
                 State::now_us()
             })
@@ -141,7 +144,7 @@ async fn simulate(state: &Rc<State>) {
         library::start_lock_holder(host, rng.fork(8));
     }
     if options.setting.has_proxy {
-        proxy::start(state, add_exact_machine());
+        spawn_local(proxy::run(Rc::clone(state), add_exact_machine()));
     }
     run_fault_phase(state, &mut crashes, faults).await;
     if state.has_failed() || options.profile == Profile::Ruin {
@@ -197,10 +200,18 @@ async fn run_recovery_phase(state: &Rc<State>, rng: &mut Rng, client_host: usize
             return state.fail(failure);
         }
     }
-    if let Err(failure) = outage::run_all(&mut DrivenCluster { state, rng }, from).await {
+    let drills = async {
+        let mut cluster = DrivenCluster { state, rng };
+        let has_episodes = idle::run_episodes(&mut cluster).await?;
+        outage::run_all(&mut cluster, if has_episodes { State::now_us() } else { from }).await
+    };
+    if let Err(failure) = drills.await {
         return state.fail(failure);
     }
     scenarios::run_on_same_cluster(state, rng, client_host).await;
+    if let Err(failure) = idle::check_files(&mut DrivenCluster { state, rng }).await {
+        return state.fail(failure);
+    }
     if state.options.waits_for_expiry() {
         wait_for_leases_to_expire(state, rng).await;
     }

@@ -25,6 +25,7 @@ mod stalled_clients;
 mod survivor;
 mod top;
 mod unusual_requests;
+mod wrong_directory;
 
 use std::future::Future;
 use std::rc::Rc;
@@ -41,6 +42,7 @@ use super::state::{Event, Member, State, state};
 use super::versions;
 use crate::event_log::history::Failure;
 use crate::rng::Rng;
+use crate::run_plan::focus::Focus;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
 use crate::workload;
@@ -71,12 +73,20 @@ pub async fn run_on_same_cluster(state: &Rc<State>, rng: &mut Rng, client_host: 
     repair::corrupt_and_repair(state, rng, client_host).await;
 }
 
-/// Runs the scenarios that replace the cluster. Each ends its run.
+/// Runs at most one of the scenarios that end the checks of the cluster.
 pub async fn run_on_new_cluster(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
-    if !state.has_failed() {
-        replaced_in_place::replace_in_place(state, rng, client_host).await;
-        survivor::force_new_cluster(state, rng, client_host).await;
-        restored_backup::restore_backup(state, rng, client_host).await;
+    let first = rng.below(4);
+    for nth in first..first + 4 {
+        match nth % 4 {
+            _ if state.has_failed() || state.is_over.get() => return,
+            0 => replaced_in_place::replace_in_place(state, rng, client_host).await,
+            1 => survivor::force_new_cluster(state, rng, client_host).await,
+            2 => restored_backup::restore_backup(state, rng, client_host).await,
+            _ if state.is_healed.get() => {
+                wrong_directory::return_member(state, rng, client_host).await;
+            }
+            _ => {}
+        }
     }
 }
 
@@ -88,7 +98,7 @@ pub fn is_cluster_abandoned(state: &State) -> bool {
     // member can join during a downgrade.
     let can_end =
         options.profile != Profile::Client && options.quota_bytes == 0 && !options.goes_back;
-    (is_selected(options, 16, 11) || is_selected(options, 16, 12))
+    options.has_part("abandoned", 3, &[Focus::Membership, Focus::Storage])
         && can_end
         && !state.is_operator_busy()
 }
@@ -107,11 +117,6 @@ fn has_default_limits(options: &Options) -> bool {
     let default = norn_node::Limits::default();
     let limits = options.limits;
     limits.request_ms == default.request_ms && limits.unapplied_bytes == default.unapplied_bytes
-}
-
-/// Whether this seed is in the one-in-`one_in` share that runs a scenario.
-fn is_selected(options: &Options, one_in: u64, part: u64) -> bool {
-    options.seed % one_in == part
 }
 
 /// Runs a client to completion on its own machine.

@@ -21,6 +21,7 @@ use crate::checkers::invariants::hash::HashCheck;
 use crate::checkers::invariants::lease::ApplyTimes;
 use crate::checkers::invariants::raft::RaftCheck;
 use crate::checkers::model::Model;
+use crate::checkers::monitors::node::Monitors;
 use crate::core_tier::member::CrashPoint;
 use crate::driver::calls::{Abilities, CallGenerator};
 use crate::driver::rules::{ArmedRules, DueStep};
@@ -163,6 +164,7 @@ pub struct State {
     pub open: RefCell<Vec<Option<usize>>>,
     pub membership: RefCell<Membership>,
     pub raft: RefCell<RaftCheck>,
+    pub(super) monitors: RefCell<Monitors>,
     pub times: RefCell<ApplyTimes>,
     pub hashes: RefCell<HashCheck>,
     pub trace: RefCell<Trace>,
@@ -196,6 +198,8 @@ pub struct State {
     pub narrow_links: RefCell<BTreeMap<(usize, usize), (u64, u64)>>,
     /// The machine of a client that reads slowly, and the bytes that its sockets hold.
     pub slow_reader: Cell<Option<(usize, usize)>>,
+    /// Bytes per second of the links to it.
+    pub slow_reader_rate: Cell<Option<u64>>,
     /// Number of upcoming snapshot transfers to break.
     pub loses_databases: Cell<u32>,
     pub holders: RefCell<LockHolders>,
@@ -271,6 +275,7 @@ impl State {
             open: RefCell::new(vec![None; options.watchers]),
             membership: RefCell::default(),
             raft: RefCell::new(RaftCheck::new()),
+            monitors: RefCell::default(),
             times: RefCell::default(),
             hashes: RefCell::default(),
             trace: RefCell::new(Trace::new(keeps_records)),
@@ -294,6 +299,7 @@ impl State {
             turn_bell: Notify::new(),
             narrow_links: RefCell::default(),
             slow_reader: Cell::new(None),
+            slow_reader_rate: Cell::new(None),
             loses_databases: Cell::new(0),
             holders: RefCell::default(),
             session: Cell::default(),

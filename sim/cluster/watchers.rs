@@ -28,7 +28,8 @@ pub fn start(host: usize, number: usize, rng: Rng) {
 
 async fn run(number: usize, mut rng: Rng) {
     let state = state();
-    madsim::time::sleep(Duration::from_micros(rng.below(5_000_000))).await;
+    madsim::time::sleep(Duration::from_micros(rng.below(state.options.unreduced().safety_us / 2)))
+        .await;
     let mut last = None;
     while !state.has_failed() {
         let node = state.pick_member(rng.below(state.options.machines() as u64) as usize);

@@ -115,6 +115,7 @@ impl Survivor {
     ) -> Result<Survivor, Failure> {
         // The operator has also made space on the disk.
         config.quota_bytes = 0;
+        config.auto_compaction = norn_node::AutoCompaction::Off;
         let (reader, now) = (disk.clone(), norn_node::Time::from_ms(now_ms));
         let node = Node::open(&mut disk, reader, config, now);
         let node = node.map_err(|error| violation(place, &error.to_string()))?;

@@ -31,7 +31,7 @@ impl SimDisk {
     /// Writes a received snapshot as the server does: to a temporary file that is synced and
     /// renamed, followed by a directory sync.
     pub fn store_snapshot(&mut self, number: u64, file: &FileName, data: Bytes) {
-        let aside = FileName::new(format!("member/snap/receive-{number}.tmp"));
+        let aside = FileName::new(format!("member/snap/tmp-received-{number}"));
         let ops = vec![
             DiskOp::Create { file: aside.clone() },
             DiskOp::Write { file: aside.clone(), offset: 0, data },
@@ -39,6 +39,16 @@ impl SimDisk {
             DiskOp::Rename { from: aside, to: file.clone() },
             DiskOp::SyncDir { dir: FileName::new("member/snap") },
         ];
+        self.submit_own(number, ops);
+    }
+
+    /// Removes what is left of a snapshot that did not fit.
+    pub(crate) fn remove_partial_snapshot(&mut self, number: u64) {
+        let file = FileName::new(format!("member/snap/tmp-received-{number}"));
+        self.submit_own(number, vec![DiskOp::Remove { file }]);
+    }
+
+    fn submit_own(&mut self, number: u64, ops: Vec<DiskOp>) {
         self.sim_batches.lock().expect("the mutex is not poisoned").1 += 1;
         self.submit(DiskBatch {
             id: BatchId(SIM_BATCH_ID_BASE + number),

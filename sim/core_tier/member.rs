@@ -2,10 +2,12 @@
 
 use bytes::Bytes;
 use norn_node::{
-    CallId, ChunkedRange, Config, Error, Host, NodeEvent, NodeInput, Ports, StreamId, Time,
+    CallId, ChunkedRange, Config, Error, Host, HostEvent, NodeEvent, NodeInput, Ports, StreamId,
+    Time,
 };
 use norn_raft::Message;
 
+use crate::checkers::monitors::node::MemberMonitors;
 use crate::core_tier::disk::SimDisk;
 
 pub struct Member {
@@ -132,5 +134,40 @@ impl Ports for TurnOutputs {
 
     fn event(&mut self, event: NodeEvent) {
         self.events.push(event);
+    }
+}
+
+/// Collects the outputs of a turn, and shows them to the member's monitors.
+pub(crate) struct MonitoredOutputs<'a>(pub &'a mut TurnOutputs, pub &'a mut MemberMonitors);
+
+impl Ports for MonitoredOutputs<'_> {
+    fn send(&mut self, messages: Vec<Message>) {
+        self.0.send(messages);
+    }
+
+    fn reply(&mut self, token: CallId, result: Result<Bytes, Error>) {
+        self.0.reply(token, result);
+    }
+
+    fn range(&mut self, token: CallId, chunks: ChunkedRange) {
+        self.0.range(token, chunks);
+    }
+
+    fn watch(&mut self, stream: StreamId, response: Bytes) {
+        self.0.watch(stream, response);
+    }
+
+    fn watch_part(&mut self, stream: StreamId, part: norn_node::WatchPart) {
+        self.0.watch_part(stream, part);
+    }
+
+    fn event(&mut self, event: NodeEvent) {
+        self.0.event(event);
+    }
+
+    fn observe(&mut self, event: HostEvent<'_>) {
+        if let HostEvent::Output(output) = event {
+            self.1.on_output(output);
+        }
     }
 }

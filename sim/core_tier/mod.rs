@@ -7,6 +7,7 @@ pub mod disk;
 pub mod member;
 pub mod network;
 pub mod panics;
+pub(crate) mod raft_runs;
 #[cfg(not(target_family = "wasm"))]
 pub mod restored;
 pub mod run;

@@ -7,11 +7,13 @@ use prost::Message as _;
 use crate::checkers::invariants::linearizable::SearchStats;
 use crate::checkers::invariants::{convergence, lease};
 use crate::checkers::verdict::{self, RunHistory};
+use crate::core_tier::raft_runs;
 use crate::core_tier::world::{CallPurpose, Counts, World};
 use crate::event_log::history::{Failure, Outcome};
 use crate::event_log::tally::EventCounts;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
+use crate::run_plan::reductions::{CLUSTER, COMPONENTS};
 use crate::workload;
 
 /// Time in which a healed cluster must serve through every member and have equal data on all.
@@ -46,31 +48,15 @@ pub struct Report {
 pub fn run(options: Options, keeps_records: bool) -> Report {
     let _knobs = options.randomize_knobs();
     let mut world = World::new(options, keeps_records);
-    world.run_until(world.options.safety_us);
     let mut effort = SearchStats::default();
-    if world.failure.is_none()
-        && let Err(failure) = world.check_disaster_recovery()
-    {
-        world.fail(failure);
-    }
-    let recovers = world.options.profile != Profile::Ruin;
-    if world.failure.is_none() && recovers {
-        recover(&mut world);
-    }
-    if world.failure.is_none() {
-        let record = RunHistory {
-            ops: &world.ops,
-            spans: &world.spans,
-            visits: world.auth_attempts(),
-            open: &world.open_watches(),
-            raft: &world.raft,
-            times: &world.times,
-            drift_ppm: Some(world.options.drift_ppm),
-            quiet_revision: recovers.then_some(world.quiet_revision),
-        };
-        if let Err(failure) = verdict::check_history(&record, &mut effort) {
-            world.fail(failure);
+    if !world.options.less.off.contains(&COMPONENTS) {
+        match raft_runs::run_all(world.options.seed) {
+            Ok(hash) => world.trace.fold(hash),
+            Err(failure) => world.fail(failure),
         }
+    }
+    if !world.options.less.off.contains(&CLUSTER) {
+        run_cluster(&mut world, &mut effort);
     }
     let unknown = world.ops.iter().filter(|op| matches!(op.outcome, Outcome::Unknown)).count();
     Report {
@@ -89,6 +75,34 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
         counts: world.counts,
         failure: world.failure,
         options: world.options,
+    }
+}
+
+fn run_cluster(world: &mut World, effort: &mut SearchStats) {
+    world.run_until(world.options.safety_us);
+    if world.failure.is_none()
+        && let Err(failure) = world.check_disaster_recovery()
+    {
+        world.fail(failure);
+    }
+    let recovers = world.options.profile != Profile::Ruin;
+    if world.failure.is_none() && recovers {
+        recover(world);
+    }
+    if world.failure.is_none() {
+        let record = RunHistory {
+            ops: &world.ops,
+            spans: &world.spans,
+            visits: world.auth_attempts(),
+            open: &world.open_watches(),
+            raft: &world.raft,
+            times: &world.times,
+            drift_ppm: Some(world.options.drift_ppm),
+            quiet_revision: recovers.then_some(world.quiet_revision),
+        };
+        if let Err(failure) = verdict::check_history(&record, effort) {
+            world.fail(failure);
+        }
     }
 }
 
@@ -121,10 +135,7 @@ fn recover(world: &mut World) {
             return world.fail(failure);
         }
     }
-    world.run_outages(from);
-    if world.failure.is_none() {
-        world.run_drills();
-    }
+    world.run_drills();
     if world.failure.is_none() {
         world.check_space_is_reclaimed();
     }
@@ -135,11 +146,14 @@ fn recover(world: &mut World) {
         wait_for_leases_to_expire(world);
     }
     world.check_version_recovers();
+    world.check_leftover_files();
     world.quiet_revision = world.raft.model.revision;
     world.compare_members();
     let last_token = world.last_token();
     let from = world.now;
-    world.run_until(from + 3_000_000);
+    // A slow watcher needs up to a second for each response.
+    let is_slow = world.options.slow_watcher_permille > 0 && world.options.watchers > 0;
+    world.run_until(from + if is_slow { 3_000_000 } else { 1_000_000 });
     // Some members do background work in tiny steps with pauses, and need more time.
     while let Err(failure) = world.check_all_responded(last_token) {
         if world.now - from > RESPONSE_TIMEOUT_US {

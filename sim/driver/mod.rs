@@ -1,7 +1,8 @@
-//! Drives a cluster of either tier: rules and generated calls during the fault phase, and outages
-//! after it.
+//! Drives a cluster of either tier: rules and generated calls during the fault phase, and idle
+//! episodes and outages after it.
 
 pub(crate) mod calls;
+pub(crate) mod idle;
 pub(crate) mod outage;
 mod outage_clients;
 pub(crate) mod rules;
@@ -9,6 +10,7 @@ mod triggers;
 
 use bytes::Bytes;
 use norn_node::Method;
+use norn_storage::{FileName, MemDisk};
 
 use self::calls::CallGenerator;
 use crate::checkers::model::Model;
@@ -43,6 +45,9 @@ pub(crate) trait Cluster {
     fn has_failed(&self) -> bool;
     fn members(&self) -> Vec<MemberView>;
     fn leader(&self) -> Option<usize>;
+    fn disk(&self, node: usize) -> MemDisk;
+    /// The databases that leaders have sent to a member since its start.
+    fn received_files(&self, node: usize) -> Vec<FileName>;
     fn with_model<T>(&self, read: impl FnOnce(&Model) -> T) -> T;
     /// Whether the tier can inject this disruption.
     fn supports(&self, how: Disruption) -> bool;

@@ -3,6 +3,8 @@
 //!
 //! - it elects a leader from its own members, and keeps it;
 //! - from then on, every request to it succeeds or is rejected for a valid reason;
+//! - a request that was in flight meanwhile ends with the failover, not at its timeout;
+//! - it raises no alarm;
 //! - leases that are renewed through it stay alive.
 
 use bytes::Bytes;
@@ -26,6 +28,8 @@ const FOREVER_US: u64 = 1 << 40;
 const RECOVERY_TIMEOUT_US: u64 = 80_000_000;
 /// Time for a response from a healthy majority: a member's own request timeout, and a margin.
 const RESPONSE_TIMEOUT_US: u64 = 10_000_000;
+/// Twice the time after which a member repeats its request for a read index.
+const READ_RETRY_US: u64 = 1_000_000;
 /// Network and disk delays that an election and a write take at most, with one repeated pre-vote.
 const FAILOVER_DELAYS: u64 = 40;
 /// Requests of a client per election timeout.
@@ -202,12 +206,19 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
         let had_lease = self.has_lease();
         self.disrupted_us = self.cluster.now_us();
         let first_term = term;
-        if self.disrupt_minority() {
+        let hits_leader = self.disrupt_minority();
+        let read = OpRequest::Query(pb::RangeRequest { key: KEY.into(), ..Default::default() });
+        let in_flight =
+            [self.cluster.submit(*self.rng.pick(&self.healthy), read), self.submit_write()];
+        if hits_leader {
             term = self.check_failover(term).await?;
         }
         self.check_stable(term, STABLE_ELECTIONS * election_us).await?;
-        let unreachable = self.victims.iter().find(|(_, how)| how.is_unreachable());
-        if let Some(&(victim, _)) = unreachable.filter(|_| self.plan.moves_leader_to_victim) {
+        self.check_ended(in_flight).await?;
+        let cannot_lead =
+            |how: Disruption| how.is_unreachable() || matches!(how, Disruption::FillDisk);
+        let unfit = self.victims.iter().find(|(_, how)| cannot_lead(*how));
+        if let Some(&(victim, _)) = unfit.filter(|_| self.plan.moves_leader_to_victim) {
             rules::move_leader(self.cluster, victim);
             self.run_for(2 * election_us).await?;
             term = self
@@ -229,6 +240,24 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
             return violation("A session outlives the failure of a follower.", String::new());
         }
         if self.plan.moves_leader { self.check_transfer().await } else { Ok(()) }
+    }
+
+    /// Checks requests from before a failover, some time after later ones were served.
+    async fn check_ended(&mut self, ops: [usize; 2]) -> Checked {
+        let until_us = self.cluster.now_us() + READ_RETRY_US;
+        while let Some(op) = ops.into_iter().find(|op| self.cluster.outcome(*op).is_none()) {
+            if has_small_limits(self.cluster.options()) {
+                break;
+            }
+            if self.cluster.now_us() > until_us {
+                return violation(
+                    "A request in flight ends with the failover.",
+                    self.cluster.describe(op),
+                );
+            }
+            self.step().await?;
+        }
+        Ok(())
     }
 
     /// Checks that a transfer to a healthy member needs no election timeout.
@@ -421,7 +450,15 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
         let members = self.cluster.members();
         let is_intact =
             members.len() == self.members.len() && self.members.iter().zip(&members).all(is_same);
-        if is_intact && !self.cluster.has_failed() { Ok(ops) } else { Err(Abort::Disturbed) }
+        if !is_intact || self.cluster.has_failed() {
+            return Err(Abort::Disturbed);
+        }
+        match self.cluster.with_model(|model| model.alarms.first().copied()) {
+            Some(alarm) => {
+                violation("A minority of full disks raises no alarm.", format!("{alarm:x?}"))
+            }
+            None => Ok(ops),
+        }
     }
 
     fn submit_write(&mut self) -> usize {

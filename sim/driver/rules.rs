@@ -1,6 +1,7 @@
 //! Fires rules, and executes their steps.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 use norn_node::{Method, Node, Reader};
@@ -15,6 +16,11 @@ use crate::workload;
 
 /// Keys that rules write and read.
 const KEYS: u64 = 8;
+/// The ID of a lease is this plus the number of its step.
+const FIRST_LEASE: i64 = 10_000;
+/// Steps on the idle cluster are numbered after those of the fault phase.
+pub(super) const FIRST_IDLE_STEP: u64 = 10_000;
+pub(super) const IDLE_LEASES: Range<i64> = FIRST_LEASE + FIRST_IDLE_STEP as i64..100_000;
 
 /// A trigger's last level, and the incarnation that had it, by machine.
 type Levels = BTreeMap<usize, (u64, u64)>;
@@ -30,7 +36,8 @@ pub(crate) struct ArmedRules {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DueStep {
     pub step: Step,
-    trigger: Trigger,
+    /// `None` on the idle cluster.
+    trigger: Option<Trigger>,
     /// The machine that fired the trigger.
     node: usize,
     /// Unique in the run.
@@ -61,12 +68,21 @@ impl ArmedRules {
                 rule.times -= 1;
                 for step in &rule.steps {
                     self.fired += 1;
-                    due.push(DueStep { step: *step, trigger, node: machine, number: self.fired });
+                    due.push(DueStep {
+                        step: *step,
+                        trigger: Some(trigger),
+                        node: machine,
+                        number: self.fired,
+                    });
                 }
             }
         }
         due
     }
+}
+
+pub(super) fn execute_on_idle(cluster: &mut impl Cluster, step: Step, node: usize, number: u64) {
+    execute(cluster, DueStep { step, trigger: None, node, number });
 }
 
 pub(crate) fn execute(cluster: &mut impl Cluster, due: DueStep) {
@@ -80,8 +96,11 @@ pub(crate) fn execute(cluster: &mut impl Cluster, due: DueStep) {
         Target::AllOthers => others,
     };
     for node in targets {
-        cluster.note(node, || {
-            format!("rule: {:?} on n{}, so {:?}", due.trigger, due.node + 1, due.step.action)
+        cluster.note(node, || match due.trigger {
+            Some(trigger) => {
+                format!("rule: {trigger:?} on n{}, so {:?}", due.node + 1, due.step.action)
+            }
+            None => format!("episode: {:?}", due.step.action),
         });
         act(cluster, node, due);
     }
@@ -104,6 +123,10 @@ fn act(cluster: &mut impl Cluster, node: usize, DueStep { step, number, .. }: Du
             let range =
                 pb::RangeRequest { key: "r/".into(), range_end: "r0".into(), ..Default::default() };
             cluster.submit(node, OpRequest::Query(range));
+        }
+        Action::GrantLease => {
+            cluster
+                .submit(node, OpRequest::Grant { id: FIRST_LEASE + number.cast_signed(), ttl: 1 });
         }
         Action::RenewLease => {
             let lease = cluster.with_model(|model| {

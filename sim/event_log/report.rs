@@ -47,6 +47,9 @@ pub fn exit_status_for(failure: &Failure) -> RunStatus {
         | "A healthy majority serves every request."
         | "A lagging member catches up."
         | "A leader resumes serving after a failed leadership transfer."
+        | "A request in flight ends with the failover."
+        | "An idle leader has nothing overdue."
+        | "A member with an empty or older directory stops or catches up."
         | "Every run terminates."
         | "A watch eventually delivers every event." => RunStatus::Liveness,
         "A node never panics." | "A member never panics." => RunStatus::Panic,

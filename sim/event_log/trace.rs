@@ -1,5 +1,8 @@
 //! The trace of a run: a running hash and counts of all events, and optionally their records.
 
+use bytes::Bytes;
+use norn_node::Error;
+
 use crate::event_log::record::{EventKind, NodeStatus, TraceRecord};
 use crate::event_log::tally::EventCounts;
 use crate::rng::mix;
@@ -43,7 +46,24 @@ impl Trace {
         }
     }
 
-    fn fold(&mut self, word: u64) {
+    /// Adds a response, or any other bytes, to the hash.
+    pub(crate) fn fold_bytes(&mut self, bytes: &[u8]) {
+        let (words, rest) = bytes.as_chunks();
+        let words = words.iter().map(|word| u64::from_le_bytes(*word));
+        let words = words.chain(rest.iter().map(|byte| u64::from(*byte)));
+        self.fold(words.fold(0, |sum: u64, word| {
+            (sum ^ word).wrapping_mul(0x9fb2_1c65_1e98_df25).rotate_left(29)
+        }));
+    }
+
+    pub(crate) fn fold_response(&mut self, result: &Result<Bytes, Error>) {
+        match result {
+            Ok(body) => self.fold_bytes(body),
+            Err(error) => self.fold(error.code() as u64),
+        }
+    }
+
+    pub(crate) fn fold(&mut self, word: u64) {
         self.hash = mix(self.hash.wrapping_add(0x9e37_79b9_7f4a_7c15) ^ word);
     }
 

@@ -6,6 +6,9 @@ use crate::run_plan::options::{BUGS, HarnessMutant, Options};
 use crate::run_plan::profile::Profile;
 use crate::run_plan::reductions::Reductions;
 
+/// In the cluster tier, each watcher has a machine.
+const CLUSTER_WATCHERS_MAX: usize = 22;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Tier {
     #[default]
@@ -61,6 +64,9 @@ impl Case {
     pub fn options(&self) -> Options {
         let mut options = Options::draw(self.seed, self.profile, self.bug);
         self.less.apply(&mut options);
+        if self.tier == Tier::Cluster {
+            options.watchers = options.watchers.min(CLUSTER_WATCHERS_MAX);
+        }
         options
     }
 

@@ -42,6 +42,7 @@ impl Display for CaseDescription<'_> {
             |f: &mut Formatter<'_>, name: &str, text: &str| writeln!(f, "  {name:<11}{text}");
         let o = options;
         let election = o.tick_ms * 1_000 * u64::from(o.election_ticks);
+        line(f, "focus", &format!("{:?}", o.focus()).to_lowercase())?;
         line(
             f,
             "members",

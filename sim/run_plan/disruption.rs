@@ -9,6 +9,8 @@ pub(crate) enum Disruption {
     Pause,
     /// Disk writes neither complete nor fail.
     HangDisk,
+    /// No file can grow.
+    FillDisk,
     /// Packets between the member and all others are dropped.
     Isolate(Direction),
     /// A firewall rejects the member's peer connections, so that it seems to be down.
@@ -26,11 +28,12 @@ pub(crate) enum Disruption {
 impl Disruption {
     /// The disruptions that a majority must work around for as long as they last. A member that is
     /// merely slow may keep leading, and slow its followers down.
-    pub(crate) const MASKED: [Disruption; 10] = [
+    pub(crate) const MASKED: [Disruption; 11] = [
         Disruption::Kill,
         Disruption::PowerLoss,
         Disruption::Pause,
         Disruption::HangDisk,
+        Disruption::FillDisk,
         Disruption::Isolate(Direction::Both),
         Disruption::Isolate(Direction::In),
         Disruption::Isolate(Direction::Out),
@@ -46,6 +49,7 @@ impl Disruption {
         !matches!(
             self,
             Disruption::HangDisk
+                | Disruption::FillDisk
                 | Disruption::Isolate(Direction::Out)
                 | Disruption::LoseAppends
                 | Disruption::Lag

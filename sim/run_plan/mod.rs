@@ -7,6 +7,7 @@ pub mod description;
 pub(crate) mod disruption;
 pub mod fault;
 pub mod fault_rates;
+pub(crate) mod focus;
 pub mod options;
 pub(crate) mod outage;
 pub mod profile;

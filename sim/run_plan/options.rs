@@ -86,7 +86,7 @@ pub struct Options {
     /// Core tier: whether an inspector makes the calls that clients do not, and writes hundreds of
     /// keys at once.
     pub has_inspector: bool,
-    /// Core tier: whether drills inject single, timed faults after recovery.
+    /// Whether the run has rules, episodes on the idle cluster, and outages.
     pub has_drills: bool,
     /// Whether the inspector's keys have long values, so that watch responses are fragmented.
     pub has_long_values: bool,
@@ -348,13 +348,8 @@ impl Options {
         if profile == Profile::Busy {
             options.saturate();
         }
+        options.narrow_to_focus();
         options
-    }
-
-    /// Whether the run waits until all leases have expired. An idle cluster finds few bugs, and its
-    /// heartbeats take time to simulate.
-    pub(crate) fn waits_for_expiry(&self) -> bool {
-        self.last_pause_us > 0 || mix(self.seed ^ 0x4578_7069_7279).is_multiple_of(8)
     }
 
     /// How many of 256 knobs are tiny. With all of them, many paths for large batches would not
@@ -369,11 +364,6 @@ impl Options {
     /// Sets this thread's knobs for the run.
     pub(crate) fn randomize_knobs(&self) -> norn_knobs::Randomized {
         norn_knobs::randomize(mix(self.seed), self.tiny_knobs())
-    }
-
-    /// Whether a cluster-tier run ends with a member that must catch up from a snapshot.
-    pub fn has_snapshot_catch_up(&self) -> bool {
-        matches!(self.seed % 8, 0 | 6)
     }
 
     /// Options for the playground: no faults, default sizes, and slow enough for a person to

@@ -2,6 +2,7 @@
 
 use crate::rng::Rng;
 use crate::run_plan::disruption::Disruption;
+use crate::run_plan::focus::Focus;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
 
@@ -30,12 +31,18 @@ pub(crate) fn draw(options: &Options) -> Vec<Outage> {
         _ if !options.has_drills => 0,
         Profile::Ruin | Profile::Busy => 0,
         Profile::Calm | Profile::Client => 1,
-        Profile::Swarm | Profile::Storm => *rng.pick(&[0, 0, 1, 2]),
+        Profile::Swarm | Profile::Storm => match options.focus() {
+            Focus::Everything => *rng.pick(&[0, 0, 1, 2]),
+            Focus::Watches | Focus::Requests => 0,
+            _ => *rng.pick(&[0, 0, 1]),
+        },
     };
+    let of_disks = [Disruption::HangDisk, Disruption::FillDisk];
+    let kinds = if options.focus() == Focus::Storage { &of_disks[..] } else { &Disruption::MASKED };
     let outage = |_| {
         let victims = if options.profile == Profile::Calm { 0 } else { rng.between(1, 2) };
         Outage {
-            disruptions: (0..victims).map(|_| *rng.pick(&Disruption::MASKED)).collect(),
+            disruptions: (0..victims).map(|_| *rng.pick(kinds)).collect(),
             hits_leader: rng.chance_permille(600),
             is_long: rng.chance_permille(350) || options.profile == Profile::Client,
             moves_leader_to_victim: rng.chance_permille(250),

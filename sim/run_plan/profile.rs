@@ -8,7 +8,7 @@ pub enum Profile {
     Swarm,
     /// No faults at all.
     Calm,
-    /// Every kind of fault.
+    /// Every kind of fault that belongs to the seed's focus.
     Storm,
     /// Every kind of fault, beyond what a cluster survives: all disks may rot, members may stay
     /// down, and partitions may be permanent. The cluster need not recover, but all its responses

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::run_plan::options::Options;
-use crate::run_plan::reductions::{KNOBS, Reductions, keeps};
+use crate::run_plan::reductions::{PARTS, Reductions, keeps};
 
 type DisableRate = fn(&mut Options);
 
@@ -97,7 +97,7 @@ impl Reductions {
                 "watchers" => less.watchers = Some(list()?),
                 "off" => {
                     for word in value.split(',') {
-                        let mut names = RATES.into_iter().map(|(name, _)| name).chain([KNOBS]);
+                        let mut names = RATES.into_iter().map(|(name, _)| name).chain(PARTS);
                         less.off.push(names.find(|name| *name == word).ok_or_else(wrong)?);
                     }
                 }

@@ -3,6 +3,10 @@
 
 /// In [`Reductions::off`]: all knobs keep their production values.
 pub(crate) const KNOBS: &str = "knobs";
+/// The same for the component runs, and for everything but them.
+pub(crate) const COMPONENTS: &str = "components";
+pub(crate) const CLUSTER: &str = "cluster";
+pub(crate) const PARTS: [&str; 3] = [CLUSTER, COMPONENTS, KNOBS];
 
 /// What a run omits; by default nothing. Lists name the parts that are kept, by their index in draw
 /// order.

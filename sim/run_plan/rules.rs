@@ -6,6 +6,7 @@
 use crate::rng::Rng;
 use crate::run_plan::disruption::Disruption;
 use crate::run_plan::fault::Direction;
+use crate::run_plan::focus::Focus;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
 use crate::run_plan::reductions::keeps;
@@ -85,6 +86,8 @@ pub(crate) enum Action {
     },
     /// A linearizable read.
     Read,
+    /// A lease with the shortest TTL.
+    GrantLease,
     RenewLease,
     /// A compaction at the current revision.
     Compact,
@@ -133,46 +136,80 @@ pub(crate) fn draw(options: &Options, first_fault: usize) -> (Vec<Rule>, usize) 
     (kept.map(|(_, rule)| rule).collect(), count)
 }
 
+/// Draws the episodes that the recovered cluster has while it is idle. They have no trigger.
+pub(crate) fn draw_episodes(options: &Options) -> Vec<Vec<Step>> {
+    let (whole, mut rng) = (options.unreduced(), options.rng_for("episodes"));
+    let count = match options.focus() {
+        _ if !options.has_drills || options.profile.is_fault_free() => 0,
+        Focus::Watches | Focus::Requests => 0,
+        Focus::Leases => rng.between(1, 3),
+        _ => rng.below(3),
+    };
+    (0..count).map(|_| draw_steps(&whole, &mut rng)).collect()
+}
+
 fn draw_rule(options: &Options, rng: &mut Rng) -> Rule {
-    let mut steps = Vec::new();
-    let mut after_us = 0;
-    for _ in 0..rng.between(1, 3) {
+    use Trigger::*;
+    let triggers: &[Trigger] = match options.focus() {
+        Focus::Consensus => &TRIGGERS[..11],
+        Focus::Membership => &[MembershipChanging, MembershipChanged, Elected, InstallingSnapshot],
+        Focus::Storage => &[
+            CompactionStarted,
+            CompactionFinished,
+            ReplacingFile,
+            ReplacingFile,
+            Exporting,
+            InstallingSnapshot,
+            Started,
+        ],
+        Focus::Leases => &[LeaseAboutToExpire, LeaseEnded, Elected],
+        _ => &TRIGGERS,
+    };
+    Rule {
+        steps: draw_steps(options, rng),
+        from_us: rng.below(options.safety_us * 3 / 4),
+        trigger: *rng.pick(triggers),
+        times: *rng.pick(&[1, 1, 2, 5]),
+    }
+}
+
+fn draw_steps(options: &Options, rng: &mut Rng) -> Vec<Step> {
+    let (mut steps, mut after_us) = (Vec::new(), 0);
+    for _ in 0..rng.between(1, 4) {
         after_us += draw_delay_us(options, rng);
         let other = Target::Other(rng.below(8) as usize);
-        let target = *rng.pick(&[
-            Target::Same,
-            Target::Same,
-            Target::Same,
-            Target::Leader,
-            other,
-            Target::AllOthers,
-        ]);
-        let mut push = |action| steps.push(Step { after_us, target, action });
+        let targets =
+            [Target::Same, Target::Same, Target::Same, Target::Leader, other, Target::AllOthers];
+        let target = *rng.pick(&targets);
         let for_us = rng.between(options.election_us() / 4, 4 * options.election_us());
+        let disrupt = |how| Action::Disrupt { how, for_us };
         let write = Action::Write { count: rng.between(1, WRITES_MAX) };
-        match rng.below(16) {
-            0..6 => push(Action::Disrupt { how: *rng.pick(&Disruption::MASKED), for_us }),
-            6 | 7 => push(Action::Disrupt { how: *rng.pick(&Disruption::SLOWING), for_us }),
-            // On a leader, these two make a log that diverges from its successor's.
-            8 | 9 => {
-                let direction = *rng.pick(&[Direction::Both, Direction::Out]);
-                push(Action::Disrupt { how: Disruption::Isolate(direction), for_us });
-                push(write);
-            }
-            10 => push(write),
-            11 => push(Action::Read),
-            12 => push(Action::RenewLease),
-            13 => push(*rng.pick(&[Action::Compact, Action::Compact, Action::Defragment])),
-            14 => push(Action::MoveLeader),
-            _ => push(Action::ChangeMembership),
-        }
+        // Half of the steps are typical of the focus.
+        let actions: &[Action] = match (options.focus(), rng.below(32)) {
+            (Focus::Storage, 16..22) => &[disrupt(Disruption::HangBackgroundWrites), write],
+            (Focus::Storage, 22..25) => &[disrupt(Disruption::FillDisk), write],
+            (Focus::Storage, 25..) => &[Action::Compact, Action::Defragment],
+            (Focus::Membership, 16..) => &[Action::ChangeMembership, write],
+            (Focus::Leases, 16..22) => &[Action::GrantLease],
+            (Focus::Leases, 22..26) => &[Action::RenewLease],
+            (Focus::Leases, 26..) => &[disrupt(Disruption::Pause)],
+            (_, draw) => match draw % 16 {
+                0..6 => &[disrupt(*rng.pick(&Disruption::MASKED))],
+                6 | 7 => &[disrupt(*rng.pick(&Disruption::SLOWING))],
+                // On a leader, these two make a log that diverges from its successor's.
+                8 => &[disrupt(Disruption::Isolate(Direction::Both)), write],
+                9 => &[disrupt(Disruption::Isolate(Direction::Out)), write],
+                10 => &[write],
+                11 => &[Action::Read],
+                12 => &[*rng.pick(&[Action::GrantLease, Action::RenewLease])],
+                13 => &[*rng.pick(&[Action::Compact, Action::Compact, Action::Defragment])],
+                14 => &[Action::MoveLeader],
+                _ => &[Action::ChangeMembership],
+            },
+        };
+        steps.extend(actions.iter().map(|action| Step { after_us, target, action: *action }));
     }
-    Rule {
-        from_us: rng.below(options.safety_us * 3 / 4),
-        trigger: *rng.pick(&TRIGGERS),
-        times: *rng.pick(&[1, 1, 2, 5]),
-        steps,
-    }
+    steps
 }
 
 /// No delay, a few network and disk delays, or about an election.

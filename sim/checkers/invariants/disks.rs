@@ -81,14 +81,23 @@ impl DurableStateCheck {
     /// Checks a member. Call it after every turn. `is_elected`: it leads, and this term had no
     /// leader before.
     pub fn observe<R: Reader>(&mut self, node: &Node<R>, is_elected: bool) -> CheckResult {
-        let (id, raft) = (node.id(), node.raft());
+        self.observe_raft(node.raft(), node.applied(), is_elected)
+    }
+
+    pub(crate) fn observe_raft(
+        &mut self,
+        raft: &RawNode,
+        applied: u64,
+        is_elected: bool,
+    ) -> CheckResult {
+        let id = raft.id().0;
         let known = CommittedLog { terms: &self.committed, by_term: &self.by_term };
         if self.members.entry(id).or_default().update(id, raft, &known)? && raft.is_leader() {
             check_single_pending_conf_change(id, raft)?;
         }
         let commit = raft.committed().0;
-        if commit < node.applied() || commit > raft.last_index().0 {
-            let detail = format!("{id:x}: applied {}, {:?}", node.applied(), raft.status());
+        if commit < applied || commit > raft.last_index().0 {
+            let detail = format!("{id:x}: applied {applied}, {:?}", raft.status());
             return Err(Failure::new(
                 "The applied, commit and last indexes are in ascending order.",
                 detail,

@@ -10,10 +10,12 @@ mod sweep;
 mod tla;
 
 use crate::cli::args::{Args, Command};
-use crate::cli::runner::CaseResult;
+use crate::cli::runner::{CaseResult, Runner};
 use crate::cli::{mutants, regressions};
+use crate::event_log::record::{EventKind, TraceRecord};
 use crate::event_log::report::RunStatus;
 use crate::run_plan::case::Case;
+use crate::run_plan::fault::FaultKind;
 
 pub use one::print_result;
 
@@ -52,6 +54,27 @@ pub fn git_commit() -> String {
         .output();
     let text = output.ok().filter(|out| out.status.success()).map(|out| out.stdout);
     text.map_or("unknown".into(), |text| String::from_utf8_lossy(&text).trim().to_owned())
+}
+
+/// Runs one case for `run` or `replay`, and prints the faults that it injects.
+fn run_verbosely(args: &Args, runner: &Runner, case: &Case) -> Result<CaseResult, String> {
+    if args.is_quiet && args.trace.is_none() {
+        return runner.run(case);
+    }
+    let (ran, recording) = runner.record(case)?;
+    args.trace.iter().try_for_each(|file| recording.write_lines(file))?;
+    let is_injected = |record: &&TraceRecord| match record.what {
+        // There are hundreds of these.
+        EventKind::Fault { kind, .. } => kind != FaultKind::Garble,
+        EventKind::Log { .. } => {
+            ["rule: ", "episode: ", "outage: "].iter().any(|by| record.more.starts_with(by))
+        }
+        what => what == EventKind::Heal,
+    };
+    for record in recording.records.iter().filter(is_injected).filter(|_| !args.is_quiet) {
+        println!("{}", record.to_string().trim_end());
+    }
+    Ok(ran)
 }
 
 /// The output of a run. If it failed, its options and the command that reproduces it are added.

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use super::{format_result, git_commit};
+use super::{format_result, git_commit, run_verbosely};
 use crate::cli::args::Args;
 use crate::cli::failure_file::SavedFailure;
 use crate::cli::runner::Runner;
@@ -20,14 +20,7 @@ pub fn replay(args: &Args) -> Result<RunStatus, String> {
         saved.commit,
         git_commit()
     );
-    let ran = match &args.trace {
-        None => runner.run(&case)?,
-        Some(to) => {
-            let (ran, recording) = runner.record(&case)?;
-            recording.write_lines(to)?;
-            ran
-        }
-    };
+    let ran = run_verbosely(args, &runner, &case)?;
     print!("{}", format_result(&case, &ran));
     if ran.stats.hash == saved.hash && ran.promise == saved.promise {
         println!("the same run as the saved one: trace {:016x}", ran.stats.hash);

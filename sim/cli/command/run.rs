@@ -1,6 +1,6 @@
 //! `norn-sim run`: one seed, with all details.
 
-use super::{format_result, git_commit};
+use super::{format_result, git_commit, run_verbosely};
 use crate::cli::args::Args;
 use crate::cli::runner::Runner;
 use crate::event_log::report::RunStatus;
@@ -15,14 +15,7 @@ pub fn run(args: &Args) -> Result<RunStatus, String> {
         (false, false) => print!("{}", CaseDescription(case)),
         (false, true) => println!("{:#?}", case.options()),
     }
-    let ran = match &args.trace {
-        None => runner.run(case)?,
-        Some(file) => {
-            let (ran, recording) = runner.record(case)?;
-            recording.write_lines(file)?;
-            ran
-        }
-    };
+    let ran = run_verbosely(args, &runner, case)?;
     print!("{}", format_result(case, &ran));
     Ok(ran.exit)
 }

@@ -11,9 +11,11 @@ use crate::cli::args::{Args, Command};
 use crate::cli::failure_file::SavedFailure;
 use crate::cli::progress::Progress;
 use crate::cli::runner::{CaseResult, Runner};
+use crate::core_tier::raft_runs::RUNS_PER_SEED;
 use crate::event_log::report::{RunStatus, Stats};
 use crate::event_log::tally::EventCounts;
 use crate::run_plan::case::{Case, Tier};
+use crate::run_plan::reductions::COMPONENTS;
 
 /// One seed in this many is rerun in another process, to check determinism.
 const RERUN_ONE_IN: usize = 10;
@@ -156,6 +158,12 @@ impl SweepTotals {
             stats.simulated_us as f64 / 1e6 / cpu,
             stats.ops as f64 / cpu
         );
+        let has_raft_runs =
+            |case: &Case| case.tier == Tier::Core && !case.less.off.contains(&COMPONENTS);
+        if args.cases.iter().all(has_raft_runs) {
+            let (seeds, runs) = (self.ran as f64 / cpu, self.ran as u64 * RUNS_PER_SEED);
+            println!("{seeds:.1} seeds per second of CPU, with {runs} Raft-only runs in all");
+        }
         println!("run twice, in two processes, with the same trace: {}", self.twice);
         let is_cluster = args.cases.iter().any(|case| case.tier == Tier::Cluster);
         print!("{}", self.tally.summary(is_cluster));

@@ -11,11 +11,10 @@ use norn_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockRespo
 use norn_server::platform::runtime::time::timeout;
 use prost::Message;
 
-use super::{
-    REQUEST_TIMEOUT, fail_if_all_run, has_default_limits, is_selected, run_client, running_voters,
-};
+use super::{REQUEST_TIMEOUT, fail_if_all_run, has_default_limits, run_client, running_voters};
 use crate::cluster::channel::{CallError, Channel, Rpc};
 use crate::cluster::state::State;
+use crate::run_plan::focus::Focus;
 use crate::workload::lock::CLIENT_LOCK_PREFIX;
 
 /// The number of clients, the clients per lock, the acquisitions per client, and a lease TTL that
@@ -32,7 +31,9 @@ const TURN_US: u64 = 300;
 /// Turns are slowed down, so that much can happen between two steps that a member takes for one
 /// client.
 pub async fn contend_for_locks(state: &Rc<State>, client_host: usize) {
-    if !is_selected(&state.options, 4, 2) || !has_default_limits(&state.options) {
+    if !state.options.has_part("locks", 4, &[Focus::Requests, Focus::Leases])
+        || !has_default_limits(&state.options)
+    {
         return;
     }
     let members = running_voters(state);

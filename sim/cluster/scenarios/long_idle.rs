@@ -10,15 +10,14 @@ use norn_server::platform::runtime::simulated::{self as world, CrashKind};
 use norn_server::platform::runtime::time::timeout;
 use prost::Message;
 
-use super::{
-    REQUEST_TIMEOUT, fail_if_all_run, has_default_limits, is_selected, run_client, running_voters,
-};
+use super::{REQUEST_TIMEOUT, fail_if_all_run, has_default_limits, run_client, running_voters};
 use crate::cluster::channel::{CallError, Channel, WatchStream};
 use crate::cluster::events::run_until;
 use crate::cluster::members;
 use crate::cluster::state::{State, state};
 use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
+use crate::run_plan::focus::Focus;
 use crate::run_plan::setting::Deployment;
 use crate::workload;
 
@@ -39,7 +38,9 @@ const RECOVERY_TIMEOUT_US: u64 = 20_000_000;
 
 /// Checks that leases expire if and only if they are not renewed, and that watchers see it.
 pub async fn run_idle_period(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
-    if !is_selected(&state.options, 16, 7) || !has_default_limits(&state.options) {
+    let is_wanted = state.options.has_part("long idle", 4, &[Focus::Leases]);
+    // It takes as long as several whole runs.
+    if !is_wanted || rng.below(4) > 0 || !has_default_limits(&state.options) {
         return;
     }
     let members = running_voters(state);
@@ -89,7 +90,7 @@ async fn check_long_leases(first: usize, last: usize) -> Result<(), String> {
     let Deployment { compares_data, has_recorder, has_proxy, has_tls, compacts_after_s, .. } =
         state().options.setting;
     let is_idle = !(compares_data || has_recorder || has_proxy || has_tls) && compacts_after_s == 0;
-    let renewals = if is_idle && is_selected(&state().options, 128, 71) {
+    let renewals = if is_idle && state().options.rng_for("hours").below(16) == 0 {
         RENEWALS_FOR_HOURS
     } else {
         RENEWALS

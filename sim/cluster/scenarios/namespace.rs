@@ -10,12 +10,11 @@ use pb::request_op::Request;
 use pb::response_op::Response;
 use prost::Message;
 
-use super::{
-    REQUEST_TIMEOUT, Stop, check_part, has_default_limits, is_selected, run_client, running_voters,
-};
+use super::{REQUEST_TIMEOUT, Stop, check_part, has_default_limits, run_client, running_voters};
 use crate::cluster::channel::{Channel, Rpc};
 use crate::cluster::proxy;
 use crate::cluster::state::{State, add_exact_machine};
+use crate::run_plan::focus::Focus;
 use crate::workload::wire::{compare_mod_revision, put};
 
 const NAMESPACE: &str = "tenant/";
@@ -30,7 +29,9 @@ pub async fn use_namespace(state: &Rc<State>, client_host: usize) {
     let (options, members) = (&state.options, running_voters(state));
     // A proxy refuses certificates that name a user.
     let has_certificate = !options.setting.has_tls || options.setting.has_proxy;
-    let is_wanted = is_selected(options, 4, 1) && has_default_limits(options) && has_certificate;
+    let is_wanted = options.has_part("namespace", 4, &[Focus::Requests])
+        && has_default_limits(options)
+        && has_certificate;
     let Some(member) = members.first().copied().filter(|_| is_wanted && options.quota_bytes == 0)
     else {
         return;

@@ -6,9 +6,10 @@ use std::time::Duration;
 use madsim::task::spawn_local;
 use norn_server::platform::runtime::simulated as world;
 
-use super::{REQUEST_TIMEOUT, fail, has_default_limits, is_selected, put_probe, run_client};
+use super::{REQUEST_TIMEOUT, fail, has_default_limits, put_probe, run_client};
 use crate::cluster::channel::Channel;
 use crate::cluster::state::State;
+use crate::run_plan::focus::Focus;
 
 /// How long the member is paused: longer than the idle timeout of peer streams.
 const PAUSE_DURATION: Duration = Duration::from_secs(7);
@@ -17,7 +18,9 @@ const WRITE_LEAD_TIME: Duration = Duration::from_secs(1);
 
 /// Checks that a write sent to a paused member completes soon after it resumes.
 pub async fn write_to_paused_member(state: &Rc<State>, client_host: usize) {
-    if !is_selected(&state.options, 4, 0) || !has_default_limits(&state.options) {
+    if !state.options.has_part("paused member", 4, &[Focus::Consensus])
+        || !has_default_limits(&state.options)
+    {
         return;
     }
     let leader = state.leader();

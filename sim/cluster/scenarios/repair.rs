@@ -8,13 +8,14 @@ use norn_server::platform::runtime::simulated::{self as world, CrashKind};
 use norn_server::platform::runtime::time::timeout;
 use tokio::sync::oneshot;
 
-use super::{REQUEST_TIMEOUT, fail, has_default_limits, is_selected, run_client, running_voters};
+use super::{REQUEST_TIMEOUT, fail, has_default_limits, run_client, running_voters};
 use crate::cluster::channel::{Channel, Rpc};
 use crate::cluster::events::run_until;
 use crate::cluster::state::State;
 use crate::cluster::{members, rot};
 use crate::core_tier::damage;
 use crate::rng::Rng;
+use crate::run_plan::focus::Focus;
 
 /// Draws of a corruption, most of which are suitable.
 const DRAWS_MAX: usize = 20;
@@ -29,7 +30,11 @@ pub async fn corrupt_and_repair(state: &Rc<State>, rng: &mut Rng, client_host: u
         has_default_limits(options) && options.quota_bytes == 0 && !options.setting.has_recorder;
     let is_follower = |host: &usize| Some(*host) != state.leader() && rot::may_rot(state, *host);
     let follower = running_voters(state).into_iter().find(is_follower);
-    let Some(host) = follower.filter(|_| can_repair && is_selected(options, 4, 3)) else { return };
+    let Some(host) =
+        follower.filter(|_| can_repair && options.has_part("repair", 4, &[Focus::Storage]))
+    else {
+        return;
+    };
     let is_online = rng.chance_permille(600);
     if !is_online {
         members::crash(state, rng, host, CrashKind::Power, POLL_INTERVAL_US);

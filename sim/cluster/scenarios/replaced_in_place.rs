@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use norn_server::platform::runtime::simulated::{self as world, CrashKind};
 
-use super::is_selected;
 use super::new_cluster::{
     InitialCluster, NEW_INCARNATION, abandon_old_cluster, check_writable, start_member,
     unexpected_exit_failure,
@@ -13,6 +12,7 @@ use super::new_cluster::{
 use crate::cluster::state::{Event, State};
 use crate::event_log::history::{CheckResult, Failure};
 use crate::rng::Rng;
+use crate::run_plan::focus::Focus;
 
 /// Time in which the members of a new cluster compare their data a few times.
 const CORRUPTION_CHECK_PERIOD: Duration = Duration::from_secs(4);
@@ -21,7 +21,7 @@ const CORRUPTION_CHECK_PERIOD: Duration = Duration::from_secs(4);
 /// at their third member's address. Both clusters are fresh, because the earlier members have
 /// compacted what could be compared. Nothing is checked after this.
 pub async fn replace_in_place(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
-    if !is_selected(&state.options, 4, 1) || state.options.nodes != 3 {
+    if !state.options.has_part("replaced", 4, &[Focus::Membership]) || state.options.nodes != 3 {
         return;
     }
     abandon_old_cluster(state, rng, client_host);

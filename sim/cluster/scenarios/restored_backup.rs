@@ -6,17 +6,18 @@ use std::time::Duration;
 use norn_server::platform::runtime::simulated::CrashKind;
 use norn_server::platform::runtime::time::timeout;
 
+use super::REQUEST_TIMEOUT;
 use super::new_cluster::{
     InitialCluster, abandon_old_cluster, check_matches_old_cluster, read_all,
 };
 use super::rebuild_faults::{RebuildFaults, crash};
-use super::{REQUEST_TIMEOUT, is_selected};
 use crate::cluster::backups;
 use crate::cluster::channel::Channel;
 use crate::cluster::state::{Backup, State};
 use crate::event_log::history::{CheckResult, Failure};
 use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
+use crate::run_plan::focus::Focus;
 use crate::workload;
 
 /// The revision bump of every second restored cluster.
@@ -26,8 +27,8 @@ const REVISION_BUMP: i64 = 1_000_000;
 /// snapshot's data, accept writes, and serve no older revision. Nothing is checked after this.
 pub async fn restore_backup(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
     let backup = state.backup.borrow().clone();
-    let Some(backup) = backup.filter(|_| is_selected(&state.options, 4, 3) && !state.is_over.get())
-    else {
+    let is_wanted = state.options.has_part("restore", 2, &[Focus::Membership, Focus::Storage]);
+    let Some(backup) = backup.filter(|_| is_wanted) else {
         return;
     };
     let is_followed = state.raft.borrow().lost_at.is_none();
@@ -44,12 +45,15 @@ pub async fn restore_backup(state: &Rc<State>, rng: &mut Rng, client_host: usize
 async fn restore(state: &State, rng: &mut Rng, backup: &Backup) -> CheckResult {
     let (faults, saved) = (RebuildFaults::begin(rng), backup.revision);
     faults.interrupt_starts(rng.below(backups::MEMBERS as u64) as usize);
-    let bump = *rng.pick(&[0, REVISION_BUMP]);
+    let (bump, has_kubeadm_flags) = (*rng.pick(&[0, REVISION_BUMP]), rng.chance_permille(500));
     for host in 0..backups::MEMBERS {
         crash(host, CrashKind::Process, rng);
         backups::restore(state, backup, host, bump.unsigned_abs())
             .map_err(|error| Failure::new("A saved snapshot can be restored.", error))?;
-        faults.run(host, InitialCluster::three_members(backups::TOKEN).command_line(host));
+        let all = InitialCluster::three_members(backups::TOKEN);
+        // kubeadm lists only the members that have joined before.
+        let joined = InitialCluster { hosts: &all.hosts[..=host], is_joined: host > 0, ..all };
+        faults.run(host, if has_kubeadm_flags { joined } else { all }.command_line(host));
         madsim::time::sleep(Duration::from_millis(rng.below(2_000))).await;
     }
     for host in 0..backups::MEMBERS {

@@ -17,9 +17,10 @@ use prost::Message;
 
 use super::{
     DEFAULT_WATCH_RESPONSES, POLL_INTERVAL, REQUEST_TIMEOUT, fail, fail_if_all_run,
-    has_default_limits, is_selected, run_client, running_voters,
+    has_default_limits, run_client, running_voters,
 };
 use crate::cluster::channel::{CallError, Channel, WatchStream};
+use crate::run_plan::focus::Focus;
 
 use crate::cluster::state::{State, state};
 use crate::event_log::watch_history::WatchHistory;
@@ -63,7 +64,9 @@ impl From<CallError> for ScenarioError {
 
 /// Checks that each response matches its request, and that the connection never stalls.
 pub async fn share_one_connection(state: &Rc<State>, client_host: usize) {
-    if !is_selected(&state.options, 4, 1) || !has_default_limits(&state.options) {
+    if !state.options.has_part("shared connection", 4, &[Focus::Requests, Focus::Watches])
+        || !has_default_limits(&state.options)
+    {
         return;
     }
     let members = running_voters(state);

@@ -1,5 +1,5 @@
 //! A client reads large responses through a small socket buffer, so that the member's writes are
-//! short and block repeatedly.
+//! short and block repeatedly. Its link may be slow too, and a compaction may wait for it.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -12,13 +12,14 @@ use norn_server::platform::runtime::time::timeout;
 use prost::Message;
 
 use super::{
-    DEFAULT_WATCH_RESPONSES, REQUEST_TIMEOUT, fail_if_all_run, has_default_limits, is_selected,
+    DEFAULT_WATCH_RESPONSES, REQUEST_TIMEOUT, fail_if_all_run, has_default_limits, put_probe,
     run_client, running_voters,
 };
 use crate::cluster::channel::{CallError, Channel};
 use crate::cluster::state::{State, state};
 use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
+use crate::run_plan::focus::Focus;
 use crate::workload;
 
 /// Number of values. Each is longer by a step than the one before.
@@ -27,6 +28,8 @@ const STEP_BYTES: usize = 701;
 /// Factor for values and buffer in a few runs. Then all values are more than the megabyte that a
 /// member reads at once.
 const LARGE_FACTOR: usize = 20;
+/// Bandwidth of the slow link: somewhat more than the least that counts as progress.
+const SLOW_BYTES_PER_S: u64 = 5_000;
 /// Timeout of the scenario: a few thousand network trips.
 const SCENARIO_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -34,8 +37,9 @@ pub async fn read_slowly(state: &Rc<State>, client_host: usize) {
     let members = running_voters(state);
     let options = &state.options;
     // TLS has its own buffer, and the flight recorder must record when long responses end.
-    let is_wanted =
-        is_selected(options, 4, 2) || options.setting.has_tls || options.setting.has_recorder;
+    let is_wanted = options.has_part("slow reader", 4, &[Focus::Requests, Focus::Watches])
+        || options.setting.has_tls
+        || options.setting.has_recorder;
     if !is_wanted || !has_default_limits(options) || members.is_empty() {
         return;
     }
@@ -43,8 +47,11 @@ pub async fn read_slowly(state: &Rc<State>, client_host: usize) {
     let member = *rng.pick(&members);
     let holds_much =
         options.limits == Limits::default() && options.watch_responses >= DEFAULT_WATCH_RESPONSES;
-    let factor = if holds_much && is_selected(options, 8, 2) { LARGE_FACTOR } else { 1 };
+    let factor = if holds_much && rng.below(2) == 0 { LARGE_FACTOR } else { 1 };
     state.slow_reader.set(Some((client_host, rng.between(300, 1_500) as usize * factor)));
+    // The reads then take longer than a client may stall.
+    let rate = rng.pick(&[None, Some(SLOW_BYTES_PER_S * factor as u64)]).to_owned();
+    state.slow_reader_rate.set(rate);
     // A leader with a small uncommitted limit drops proposals, and forwarded ones silently.
     let may_drop = options.limits.uncommitted_bytes < Limits::default().uncommitted_bytes;
     run_client(client_host, move || async move {
@@ -70,6 +77,7 @@ pub async fn read_slowly(state: &Rc<State>, client_host: usize) {
     })
     .await;
     state.slow_reader.set(None);
+    state.slow_reader_rate.set(None);
 }
 
 /// Writes the values, and reads them as events and as ranges.
@@ -102,7 +110,7 @@ async fn write_and_read_back(member: usize, step_bytes: usize) -> Result<bool, C
     let all =
         pb::RangeRequest { key: key.clone(), range_end: range_end.clone(), ..Default::default() };
     let mut reads = Vec::new();
-    for limit in [3, 8, 1, usize::from(VALUES)] {
+    for limit in [3, 8, 1, usize::from(VALUES), usize::from(VALUES)] {
         let range = pb::RangeRequest { limit: limit as i64, ..all.clone() }.encode_to_vec().into();
         let channel = channel.clone();
         let read = async move { channel.call(Method::Range, range, SCENARIO_TIMEOUT, false).await };
@@ -110,6 +118,13 @@ async fn write_and_read_back(member: usize, step_bytes: usize) -> Result<bool, C
         // The next response is queued while this one is half written.
         madsim::time::sleep(Duration::from_micros(2 * state().options.latency_us)).await;
     }
+    let direct = Channel::open(member, REQUEST_TIMEOUT).await?;
+    put_probe(&direct, &format!("slow at {}", State::now_us())).await?;
+    let compact =
+        pb::CompactionRequest { revision: state().raft.borrow().model.revision, physical: false };
+    // It may be compacted already.
+    let _ =
+        direct.call(Method::Compact, compact.encode_to_vec().into(), REQUEST_TIMEOUT, false).await;
     for (limit, read) in reads {
         let read = read.await.map_err(|_| CallError::Silence)??;
         let kvs = pb::RangeResponse::decode(read).expect("a range").kvs;

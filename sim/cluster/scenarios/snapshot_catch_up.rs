@@ -45,7 +45,7 @@ pub async fn catch_up(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
     }
     if state.options.has_snapshot_catch_up() {
         world::kill(away, CrashKind::Process, 0);
-        if state.options.seed % 16 <= 6 {
+        if rng.below(2) == 0 {
             change_address(state, rng, client_host, away).await;
         }
         run_client(client_host, move || write_many(leader, MISSED_WRITES, 0)).await;
@@ -59,7 +59,7 @@ pub async fn catch_up(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
     }
     // A recorded member receives two snapshots in one incarnation, in different parts of its
     // recording.
-    let is_recorded = state.options.setting.has_recorder && state.options.seed.is_multiple_of(4);
+    let is_recorded = state.options.setting.has_recorder && rng.below(4) == 0;
     for _ in 0..if is_recorded { 2 } else { 0 } {
         run_until(state, rng, State::now_us() + LOG_KEPT_US).await;
         run_client(client_host, move || write_many(leader, PART_WRITES, PART_VALUE_BYTES)).await;

@@ -13,11 +13,12 @@ use super::new_cluster::{
     check_writable, read_all,
 };
 use super::rebuild_faults::{RebuildFaults, crash};
-use super::{is_selected, running_voters};
+use super::running_voters;
 use crate::cluster::addresses::peer_url;
 use crate::cluster::state::State;
 use crate::event_log::history::{CheckResult, Failure};
 use crate::rng::Rng;
+use crate::run_plan::focus::Focus;
 
 /// Time until the operator acts. Meanwhile everything that the survivor has applied becomes
 /// durable.
@@ -25,7 +26,10 @@ const OPERATOR_DELAY: Duration = Duration::from_secs(5);
 
 pub async fn force_new_cluster(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
     let is_followed = state.raft.borrow().lost_at.is_none();
-    if !is_selected(&state.options, 8, 4) || !is_followed || state.options.machines() < 3 {
+    if !state.options.has_part("survivor", 8, &[Focus::Membership])
+        || !is_followed
+        || state.options.machines() < 3
+    {
         return;
     }
     let with_revision = |host: usize| {

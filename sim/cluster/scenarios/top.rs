@@ -8,11 +8,10 @@ use norn_proto::etcdserverpb as pb;
 use norn_proto::nornpb::{TopRequest, TopResponse};
 use prost::Message as _;
 
-use super::{
-    REQUEST_TIMEOUT, Stop, check_part, has_default_limits, is_selected, run_client, running_voters,
-};
+use super::{REQUEST_TIMEOUT, Stop, check_part, has_default_limits, run_client, running_voters};
 use crate::cluster::channel::{Channel, Rpc};
 use crate::cluster::state::State;
+use crate::run_plan::focus::Focus;
 
 /// The reads begin a quarter into the measurement, and take much less than the rest.
 const DURATION: Duration = Duration::from_secs(2);
@@ -21,8 +20,9 @@ const PREFIX: &str = "top/";
 pub async fn measure_load(state: &Rc<State>, client_host: usize) {
     let (options, members) = (&state.options, running_voters(state));
     // A request whose token has expired is sent twice.
-    let is_wanted =
-        is_selected(options, 4, 2) && has_default_limits(options) && !options.setting.has_users;
+    let is_wanted = options.has_part("top", 4, &[Focus::Requests])
+        && has_default_limits(options)
+        && !options.setting.has_users;
     let Some(member) = members.last().copied().filter(|_| is_wanted) else { return };
     let invariant = "A load report counts each request once.";
     run_client(client_host, move || check_part(invariant, measure(member))).await;

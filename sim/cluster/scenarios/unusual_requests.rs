@@ -19,6 +19,7 @@ use super::{REQUEST_TIMEOUT, fail_if_all_run, has_default_limits, run_client, ru
 use crate::cluster::channel::connect_http2;
 use crate::cluster::state::State;
 use crate::rng::Rng;
+use crate::run_plan::focus::Focus;
 
 /// Concurrent requests per seed.
 const REQUESTS: usize = 24;
@@ -40,7 +41,8 @@ struct Response {
 
 pub async fn send_unusual_requests(state: &Rc<State>, client_host: usize) {
     let (options, members) = (&state.options, running_voters(state));
-    if !has_default_limits(options) || options.quota_bytes > 0 || members.is_empty() {
+    let is_wanted = options.has_part("unusual requests", 1, &[Focus::Requests, Focus::Watches]);
+    if !is_wanted || !has_default_limits(options) || options.quota_bytes > 0 || members.is_empty() {
         return;
     }
     let mut rng = Rng::new(options.seed);

@@ -139,6 +139,7 @@ impl World {
 
     pub(super) fn on_reply(&mut self, node: usize, token: CallId, result: Result<Bytes, Error>) {
         api_coverage::record_reply(&result);
+        self.trace.fold_response(&result);
         let Some((_, waiting)) = self.waiting.remove(&token.0) else { return };
         match waiting {
             PendingCall::Op { op } => {
@@ -220,11 +221,17 @@ impl World {
         if leases.is_empty() || self.members[node].host.is_none() {
             return;
         }
-        let ask = OpRequest::KeepAlive { id: *self.rng.pick(&leases) };
-        let (method, body) = workload::encode(&ask);
+        let id = *self.rng.pick(&leases);
+        self.submit_op(node, &OpRequest::KeepAlive { id });
+    }
+
+    /// Sends an operation that belongs to none of the clients.
+    pub(super) fn submit_op(&mut self, node: usize, request: &OpRequest) -> usize {
+        let (method, body) = workload::encode(request);
         let op = self.ops.len();
-        self.record_op(self.clients.len(), node, ask);
+        self.record_op(self.clients.len(), node, request.clone());
         self.call(node, CallPurpose::Aside(op), method, body);
+        op
     }
 
     /// Adds an operation that begins now. It takes an event number, because the order of events

@@ -5,11 +5,12 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use norn_node::Method;
+use norn_storage::{FileName, MemDisk};
 
 use super::{CallPurpose, ScheduledEvent, World};
 use crate::checkers::model::Model;
 use crate::driver::calls::CallGenerator;
-use crate::driver::{Cluster, MemberStatus, MemberView, outage};
+use crate::driver::{Cluster, MemberStatus, MemberView, idle, outage};
 use crate::event_log::history::{OpRequest, Outcome};
 use crate::event_log::record::EventKind;
 use crate::run_plan::disruption::Disruption;
@@ -17,7 +18,7 @@ use crate::run_plan::fault::Direction;
 use crate::run_plan::options::Options;
 
 /// Runs a future that awaits nothing but this tier, which advances its time synchronously.
-pub(super) fn complete<T>(future: impl Future<Output = T>) -> T {
+fn complete<T>(future: impl Future<Output = T>) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => output,
         Poll::Pending => unreachable!("the core tier never suspends"),
@@ -25,11 +26,17 @@ pub(super) fn complete<T>(future: impl Future<Output = T>) -> T {
 }
 
 impl World {
-    /// `healed_us`: when the fault phase ended.
-    pub(crate) fn run_outages(&mut self, healed_us: u64) {
-        if let Err(failure) = complete(outage::run_all(self, healed_us)) {
-            self.fail(failure);
-        }
+    /// Runs the episodes and the outages of a recovered cluster.
+    pub fn run_drills(&mut self) {
+        let result = complete(async {
+            idle::run_episodes(self).await?;
+            outage::run_all(self, self.now).await
+        });
+        result.unwrap_or_else(|failure| self.fail(failure));
+    }
+
+    pub(crate) fn check_leftover_files(&mut self) {
+        complete(idle::check_files(self)).unwrap_or_else(|failure| self.fail(failure));
     }
 
     fn reject(&mut self, links: Vec<(usize, usize)>, for_us: u64) {
@@ -71,6 +78,14 @@ impl Cluster for World {
         (0..self.members.len()).filter_map(term_if_leader).max().map(|(_, node)| node)
     }
 
+    fn disk(&self, node: usize) -> MemDisk {
+        self.members[node].disk.inner.clone()
+    }
+
+    fn received_files(&self, node: usize) -> Vec<FileName> {
+        self.monitors.received_files(node)
+    }
+
     fn with_model<T>(&self, read: impl FnOnce(&Model) -> T) -> T {
         read(&self.raft.model)
     }
@@ -110,6 +125,10 @@ impl Cluster for World {
             }
             Disruption::Pause => self.pause(node, for_us),
             Disruption::HangDisk => self.hang_disk(node, for_us),
+            Disruption::FillDisk => {
+                self.disk(node).limit_bytes(Some(0));
+                self.schedule(for_us, ScheduledEvent::FreeDiskSpace { node });
+            }
             Disruption::Isolate(direction) => {
                 self.partition(direction.links(node, machines), for_us);
             }
@@ -132,6 +151,7 @@ impl Cluster for World {
                 self.members[node].paused_until = self.now;
                 self.resume(node);
             }
+            Disruption::FillDisk => self.disk(node).limit_bytes(None),
             Disruption::HangDisk | Disruption::HangBackgroundWrites => {
                 self.hung.remove(&node);
                 (self.stalled, self.members[node].disk_armed) = (None, [false; 2]);

@@ -228,7 +228,6 @@ impl World {
     /// Raises the quota of all members, which requires a restart.
     fn raise_quotas(&mut self) {
         for node in 0..self.members.len() {
-            self.members[node].config.quota_bytes = -1;
             if self.members[node].host.is_some() {
                 self.crash(node, false, 1_000);
             }

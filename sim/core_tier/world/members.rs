@@ -2,7 +2,9 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use norn_node::{Config, Error, Host, Inspection, Method, Node, NodeEvent, NodeInput, Start};
+use norn_node::{
+    AutoCompaction, Config, Error, Host, Inspection, Method, NodeEvent, NodeInput, Start,
+};
 use norn_storage::{DiskRead, FileName};
 
 use super::long_ranges::LongRange;
@@ -10,7 +12,7 @@ use super::{PendingCall, QUEUES, ScheduledEvent, World};
 use crate::checkers::invariants::bounds;
 use crate::checkers::invariants::versions::NEWEST;
 use crate::core_tier::disk::SimDisk;
-use crate::core_tier::member::{Clock, CrashPoint, Member, TurnOutputs};
+use crate::core_tier::member::{Clock, CrashPoint, Member, MonitoredOutputs, TurnOutputs};
 use crate::core_tier::{damage, panics};
 use crate::event_log::api_coverage;
 use crate::event_log::history::{Failure, Outcome};
@@ -29,8 +31,6 @@ const LONG_REQUEST_BYTES: usize = 450_000;
 /// Time from the restart after a failed sync to a power loss. Enough for elections and a few
 /// hundred writes.
 const POWER_LOSS_DELAY_US: u64 = 1_000_000;
-/// Number of alternative power losses that are tried on copies of a disk.
-const ALTERNATIVE_POWER_LOSSES: u64 = 24;
 
 /// One in so many reads misses the page cache. Each start of a member draws one. 0: none.
 const PAGE_CACHE_MISSES: [u64; 4] = [0, 0, 1, 5];
@@ -53,6 +53,14 @@ impl World {
                 // its own.
                 None => return,
             }
+        }
+        member.config.seed = mix(member.config.seed);
+        if self.options.is_mixed {
+            draw_flags(&mut member.config, &self.options);
+        }
+        // Once the faults have ended, the operator lifts the quota.
+        if self.is_healed && self.options.quota_bytes > 0 {
+            member.config.quota_bytes = -1;
         }
         let boot_syncs = std::mem::take(&mut member.boot_syncs);
         if boot_syncs > 0 && !self.is_healed {
@@ -157,6 +165,7 @@ impl World {
             }
         }
         self.raft.on_restart(self.members[node].id);
+        self.monitors.on_start(node);
         let incarnation_number = self.members[node].incarnation;
         self.trace.record(self.now, EventKind::Start { node, life: incarnation_number });
         let mut inputs = vec![NodeInput::Wake];
@@ -251,8 +260,10 @@ impl World {
             |input: &NodeInput| matches!(input, NodeInput::Call { method: Method::Export, .. });
         let had_exports = host.node().export_count() > 0 || inputs.iter().any(is_export);
         let mut outputs = TurnOutputs::default();
+        let mut ports = MonitoredOutputs(&mut outputs, self.monitors.of(node));
+        ports.1.on_inputs(&inputs);
         let result = catch_unwind(AssertUnwindSafe(|| {
-            panics::capture(|| host.run_turn(now, inputs, &mut outputs))
+            panics::capture(|| host.run_turn(now, inputs, &mut ports))
         }));
         let Ok(deadline) = result else {
             return self.on_panic(node, "in a turn");
@@ -282,8 +293,10 @@ impl World {
             true => Ok(()),
             false => super::repair::scrub_new_files(host.node(), &member.disk.inner),
         };
-        if let Err(failure) =
-            waiting.and_then(|()| self.raft.observe(host.node())).and_then(|()| scrubbed())
+        if let Err(failure) = waiting
+            .and_then(|()| self.raft.observe(host.node()))
+            .and_then(|()| self.monitors.check(node, host.node()))
+            .and_then(|()| scrubbed())
         {
             self.fail(failure);
             return;
@@ -310,6 +323,12 @@ impl World {
         }
         for (number, result) in stored {
             self.schedule(0, ScheduledEvent::Stored { number, result });
+        }
+        if submitted > 0
+            && !has_failed
+            && let Err(failure) = self.check_power_losses(node)
+        {
+            return self.fail(failure);
         }
         let crash = self.crash_point(node, submitted);
         if crash.is_none_or(|point| point.sends) {
@@ -466,34 +485,11 @@ impl World {
     /// data from the page cache that never reached the disk, and the power fails soon after it has
     /// acted on that data.
     fn restart_after_failed_sync(&mut self, node: usize) {
-        if self.is_healed && self.members[node].disk.inner.is_frozen() {
-            self.check_alternative_power_losses(node);
-        }
         let power = mix(self.now).is_multiple_of(2);
         self.crash(node, power, 100_000);
         if !power {
             let fault = Fault::Upon { node, act: TargetedFault::Crash, for_us: 100_000 };
             self.schedule(POWER_LOSS_DELAY_US, ScheduledEvent::Fault { fault });
-        }
-    }
-
-    /// Opens copies of a disk that a drill has frozen, each after a different power loss. This
-    /// state is rare, and few of the ways to tear its writes are harmful.
-    fn check_alternative_power_losses(&mut self, node: usize) {
-        let member = &self.members[node];
-        if member.is_rotten {
-            return;
-        }
-        let error = (0..ALTERNATIVE_POWER_LOSSES).find_map(|number| {
-            let mut disk = member.disk.inner.snapshot_image();
-            disk.crash(mix(self.now + number));
-            let (config, now) = (member.config.clone(), member.clock.time_at(self.now));
-            let disk = SimDisk::wrapping(disk);
-            Node::open(&mut disk.clone(), disk, config, now).err()
-        });
-        if let Some(error) = error {
-            let detail = format!("a copy of n{}: {error}", node + 1);
-            self.fail(Failure::new("A member restarts after every crash.", detail));
         }
     }
 
@@ -509,8 +505,15 @@ impl World {
     }
 }
 
-/// Draws settings that may differ between the members of a cluster.
-fn randomize_member_config(config: &mut Config, rng: &mut Rng) {
+/// Draws the settings that may differ between the members of a cluster, and between their starts.
+fn draw_flags(config: &mut Config, options: &Options) {
+    let rng = &mut Rng::new(config.seed);
+    config.learners_max = *rng.pick(&[1, 1, 3]);
+    config.strict_reconfig_check = rng.chance_permille(200);
+    (config.wals_max, config.snapshots_max) = (*rng.pick(&[1, 5]), *rng.pick(&[1, 5]));
+    config.quota_bytes = *rng.pick(&[options.quota_bytes.cast_signed(), -1]);
+    let periodic = AutoCompaction::Periodic { retention_ms: 1_000 };
+    config.auto_compaction = *rng.pick(&[AutoCompaction::Off, AutoCompaction::Off, periodic]);
     config.pre_vote = rng.chance_permille(500);
     config.lease_checkpoint = rng.chance_permille(500);
     config.snapshot_count = *rng.pick(&[10, 25, 60, 200, 2000]);
@@ -579,12 +582,6 @@ pub(super) fn empty_machine(options: &Options, number: usize, rng: &mut Rng) -> 
         config.request_bytes_max = LONG_REQUEST_BYTES;
     }
     config.watch_progress_interval_ms = options.watch_progress_ms;
-    if options.is_mixed {
-        randomize_member_config(
-            &mut config,
-            &mut Rng::new(options.seed ^ (number as u64 + 1) << 32),
-        );
-    }
     let ppm = rng.below(2 * options.drift_ppm + 1).cast_signed() - options.drift_ppm.cast_signed();
     Member {
         id: 0,

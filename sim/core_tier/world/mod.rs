@@ -6,7 +6,6 @@ mod calls;
 mod clients;
 mod comparison;
 mod disk_corruption;
-mod drills;
 mod driven;
 mod faults;
 mod images;
@@ -14,6 +13,7 @@ mod long_ranges;
 mod members;
 mod message_corruption;
 mod operator;
+mod power_losses;
 mod repair;
 mod space;
 mod traffic;
@@ -34,9 +34,9 @@ use self::long_ranges::LongRange;
 use self::operator::Membership;
 use crate::checkers::invariants::hash::HashCheck;
 use crate::checkers::invariants::lease::ApplyTimes;
-use crate::checkers::invariants::messages::MessageCheck;
 use crate::checkers::invariants::raft::RaftCheck;
 use crate::checkers::invariants::versions::OLDER;
+use crate::checkers::monitors::node::Monitors;
 use crate::core_tier::disaster_recovery;
 use crate::core_tier::member::Member;
 use crate::core_tier::network::Network;
@@ -49,6 +49,7 @@ use crate::event_log::trace::Trace;
 use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
 use crate::run_plan::fault::{Fault, TargetedFault};
+use crate::run_plan::focus::Focus;
 use crate::run_plan::options::Options;
 use crate::run_plan::reductions::Reductions;
 use crate::run_plan::{fault, rules};
@@ -316,7 +317,10 @@ pub struct World {
     calls: CallGenerator,
     /// Generated watches that have no response yet.
     generated_watches: BTreeMap<StreamId, SentCall>,
-    messages: MessageCheck,
+    focus: Focus,
+    monitors: Monitors,
+    /// How often each kind of write was in flight, with and without space on the disk.
+    write_kinds: BTreeMap<(u64, bool), u64>,
     pub raft: RaftCheck,
     pub times: ApplyTimes,
     pub hashes: HashCheck,
@@ -382,7 +386,9 @@ impl World {
             corruption_rng: Rng::new(options.seed ^ 0x6761_7262_6c65),
             calls: calls::generator(&options),
             generated_watches: BTreeMap::new(),
-            messages: MessageCheck::default(),
+            focus: options.focus(),
+            monitors: Monitors::default(),
+            write_kinds: BTreeMap::new(),
             raft: RaftCheck::new(),
             times: ApplyTimes::default(),
             hashes: HashCheck::default(),
@@ -399,13 +405,13 @@ impl World {
             world.schedule(after, ScheduledEvent::Start { node });
         }
         for client in 0..world.options.clients {
-            let after = world.rng.below(2_000_000);
+            let after = world.rng.below(whole.safety_us / 6);
             if world.options.less.keeps_client(client) {
                 world.schedule(after, ScheduledEvent::Client { client });
             }
         }
         for watcher in 0..world.options.watchers {
-            let after = world.rng.below(5_000_000);
+            let after = world.rng.below(whole.safety_us / 2);
             if world.options.less.keeps_watcher(watcher) {
                 world.schedule(after, ScheduledEvent::Watch { watcher });
             }
@@ -422,9 +428,7 @@ impl World {
         world.schedule(0, ScheduledEvent::GenerateCall);
         world.schedule(COMPARE_INTERVAL_US, ScheduledEvent::Compare);
         world.schedule(repair::SCRUB_INTERVAL_US, ScheduledEvent::ScrubRandomMember);
-        if world.options.quota_bytes > 0 || world.options.full_every_us > 0 {
-            world.schedule(COMPARE_INTERVAL_US, ScheduledEvent::ClearAlarms);
-        }
+        world.schedule(COMPARE_INTERVAL_US, ScheduledEvent::ClearAlarms);
         if world.options.goes_back {
             world.schedule(COMPARE_INTERVAL_US, ScheduledEvent::Version);
         }

@@ -8,7 +8,7 @@ use prost::Message as _;
 
 use super::{CallPurpose, World};
 use crate::event_log::history::{CheckResult, Failure};
-use crate::rng::mix;
+use crate::run_plan::focus::Focus;
 
 /// Share of seeds with this check: one in this many.
 const SEEDS_ONE_IN: u64 = 3;
@@ -23,7 +23,7 @@ const STORE_OVERHEAD_BYTES: u64 = 30_000;
 impl World {
     /// Compacts all history and defragments every voter. Little more than the live keys may remain.
     pub(crate) fn check_space_is_reclaimed(&mut self) {
-        let is_selected = mix(self.options.seed ^ 0x0053_7061_6365).is_multiple_of(SEEDS_ONE_IN);
+        let is_selected = self.options.has_part("space", SEEDS_ONE_IN, &[Focus::Storage]);
         let Some(leader) = self.leader().filter(|_| is_selected && self.raft.lost_at.is_none())
         else {
             return;

@@ -11,13 +11,10 @@ use crate::event_log::history::Failure;
 use crate::event_log::record::EventKind;
 
 /// Delay of late messages: longer than the half second after which a ReadIndex request is retried.
-pub(super) const LAG_US: u64 = 700_000;
+const LAG_US: u64 = 700_000;
 
 impl World {
     pub(super) fn send(&mut self, from: usize, message: Message) {
-        if let Err(failure) = self.messages.observe(&message, &self.members[from].config) {
-            return self.fail(failure);
-        }
         let Some(&to) = self.by_id.get(&message.to.0) else { return };
         self.counts.messages += 1;
         let id = self.counts.messages;
@@ -132,6 +129,9 @@ impl World {
             // but the node may not write, and so not notice, for a long time.
             self.counts.failed_syncs += 1;
             self.crash(to, true, 100_000);
+        } else if let (false, Some(to)) = (ok, to) {
+            self.members[to].disk.remove_partial_snapshot(number);
+            self.schedule_disk_completions(to);
         }
     }
 

@@ -13,8 +13,11 @@ use crate::rng::mix;
 use crate::run_plan::options::{HarnessMutant, MANY_WATCHERS};
 use crate::workload;
 
-/// Share of watches that use the stream of another: one in this many.
+/// Share of watches that use the stream of another, or of many watchers that do not: one in this
+/// many.
 const SHARED_ONE_IN: u64 = 3;
+/// With more watchers, those of a member all share one stream.
+const STREAMS_MAX: usize = 100;
 /// Share of responses after which the watcher cancels its watch: one in this many.
 const CANCELLED_ONE_IN: u64 = 50;
 
@@ -74,7 +77,8 @@ impl World {
         // A range that ends before it starts would be rejected.
         end = if key.as_ref().is_some_and(|key| *key < end) { end } else { Bytes::new() };
         let incarnation = self.members[node].incarnation;
-        let shared = (bits >> 20).is_multiple_of(SHARED_ONE_IN);
+        let shared = (bits >> 20).is_multiple_of(SHARED_ONE_IN) != self.has_many_watchers()
+            || self.watchers.len() > STREAMS_MAX;
         let on = Some((node, incarnation));
         let host = self.watchers.iter().find(|other| shared && other.on == on);
         let shared = host.map(|other| other.stream);
@@ -111,6 +115,7 @@ impl World {
 
     /// Handles a response or a part of one.
     pub(super) fn on_watch_output(&mut self, node: usize, stream: StreamId, output: Bytes) {
+        self.trace.fold_bytes(&output);
         #[allow(deprecated)]
         let part = match WatchPart::decode(output) {
             Ok(part) => part,

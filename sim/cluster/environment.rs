@@ -1,11 +1,12 @@
-//! One seeded RNG per subsystem, so that an extra draw in one does not change the others.
+//! The environment of the simulated machines: it draws their delays, and observes their members.
+//! Each subsystem has its own RNG, so that an extra draw in one does not change the others.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_node::{Config, Node, NodeInput};
+use norn_node::{Config, Node, NodeInput, NodeOutput};
 use norn_raft::{Message, MessageKind};
 use norn_server::platform::runtime::disk::Reader;
 use norn_server::platform::runtime::simulated::{Environment, Host};
@@ -86,6 +87,9 @@ impl Environment for SeededEnvironment {
     }
 
     fn link_rate(&mut self, from: Host, to: Host) -> Option<u64> {
+        if self.state.slow_reader.get().is_some_and(|(host, _)| host == to) {
+            return self.state.slow_reader_rate.get();
+        }
         let (rate, until) = self.state.narrow_links.borrow().get(&(from, to)).copied()?;
         (State::now_us() < until && !self.state.is_healed.get()).then_some(rate)
     }
@@ -188,7 +192,7 @@ impl Environment for SeededEnvironment {
         let mut raft = state.raft.borrow_mut();
         raft.set_host(node.id(), host);
         let leaders = raft.leader_count();
-        let seen = raft.observe(node);
+        let seen = raft.observe(node).and_then(|()| state.monitors.borrow_mut().check(host, node));
         if raft.leader_count() > leaders && state.at_election.borrow().is_some() {
             state.push_event(Event::Elected { host });
         }
@@ -268,7 +272,18 @@ impl Environment for SeededEnvironment {
         }
     }
 
+    fn on_output(&mut self, host: Host, output: &NodeOutput) {
+        let mut trace = self.state.trace.borrow_mut();
+        output.replies.iter().for_each(|(_, result)| trace.fold_response(result));
+        if !self.state.is_over.get() {
+            self.state.monitors.borrow_mut().of(host).on_output(output);
+        }
+    }
+
     fn on_inputs(&mut self, host: Host, inputs: &[NodeInput]) {
+        if !self.state.is_over.get() {
+            self.state.monitors.borrow_mut().of(host).on_inputs(inputs);
+        }
         for input in inputs {
             let message = match input {
                 NodeInput::Message(message) => message,

@@ -1,0 +1,204 @@
+//! The monitors of whole nodes. A tier shows them each turn's inputs and outputs, and then the node.
+
+mod calls;
+mod deadlines;
+mod file_order;
+mod idle;
+mod membership;
+mod refusals;
+mod renewals;
+mod retention;
+mod stalls;
+mod watch_order;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use norn_node::{CallId, Error, Node, NodeEvent, NodeInput, NodeOutput, Reader, WatchOutput};
+use norn_raft::Index;
+use norn_storage::FileName;
+
+use self::calls::Call;
+use super::raft::{Moment, RaftMonitors};
+use crate::event_log::history::{CheckResult, Failure};
+
+struct Turn<'a, R> {
+    node: &'a Node<R>,
+    at: Moment,
+    /// See [`RaftMonitors::confirmed`].
+    confirmed: Moment,
+    has_applied: bool,
+    /// Whether it has submitted a disk batch.
+    has_written: bool,
+    /// The index of the newest snapshot that it has received, or else of the state at its start.
+    base: u64,
+    pending: &'a BTreeMap<CallId, Call>,
+    /// A response that is read between turns is empty here.
+    responses: &'a [(Call, Result<Bytes, Error>)],
+    log_lines: &'a [LogLine],
+}
+
+/// The text of a line, and its first field if that is a number.
+type LogLine = (&'static str, Option<u64>);
+
+impl<R> Turn<'_, R> {
+    fn logged(&self, text: &str) -> Option<u64> {
+        self.log_lines.iter().rfind(|(line, _)| *line == text)?.1
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Monitors {
+    members: BTreeMap<usize, MemberMonitors>,
+    committed: Index,
+    membership: membership::Monitor,
+    /// Whether any member has run with lease checkpoints.
+    has_lease_checkpoints: bool,
+}
+
+/// The monitors of one incarnation.
+#[derive(Default)]
+pub(crate) struct MemberMonitors {
+    raft: RaftMonitors,
+    applied: Option<u64>,
+    base: u64,
+    has_connected: bool,
+    has_written: bool,
+    /// The databases that leaders have sent.
+    received_files: Vec<FileName>,
+    arrived: Vec<Call>,
+    pending: BTreeMap<CallId, Call>,
+    replies: Vec<(CallId, Result<Bytes, Error>)>,
+    log_lines: Vec<LogLine>,
+    file_order: file_order::Monitor,
+    idle: idle::Monitor,
+    renewals: renewals::Monitor,
+    retention: retention::Monitor,
+    stalls: stalls::Monitor,
+    watch_order: watch_order::Monitor,
+}
+
+impl Monitors {
+    pub(crate) fn on_start(&mut self, machine: usize) {
+        self.members.remove(&machine);
+    }
+
+    pub(crate) fn received_files(&self, machine: usize) -> Vec<FileName> {
+        self.members.get(&machine).map(|member| member.received_files.clone()).unwrap_or_default()
+    }
+
+    pub(crate) fn of(&mut self, machine: usize) -> &mut MemberMonitors {
+        self.members.entry(machine).or_default()
+    }
+
+    /// Checks the turn whose inputs and outputs the member's monitors have seen.
+    pub(crate) fn check<R: Reader>(&mut self, machine: usize, node: &Node<R>) -> CheckResult {
+        // A failed node has stopped in the middle of a turn.
+        if node.has_failed() {
+            return Ok(());
+        }
+        self.has_lease_checkpoints |= node.config().lease_checkpoint;
+        let member = self.members.entry(machine).or_default();
+        let has_applied = member.applied != Some(node.applied());
+        let time = (node.now().ms, node.config().tick_ms);
+        (member.raft.check(node.raft(), time, &mut self.committed))
+            .and_then(|()| member.check(node, self.has_lease_checkpoints))
+            .and_then(|()| if has_applied { self.membership.check(node) } else { Ok(()) })
+            .map_err(|failure| Failure {
+                detail: format!("n{}: {}", machine + 1, failure.detail),
+                ..failure
+            })
+    }
+}
+
+impl MemberMonitors {
+    pub(crate) fn on_inputs(&mut self, inputs: &[NodeInput]) {
+        let traffic = &mut self.raft.traffic;
+        for input in inputs {
+            match input {
+                NodeInput::Message(message) => traffic.received.push(message.clone()),
+                NodeInput::SnapshotReceived { message, file } => {
+                    self.received_files.push(file.clone());
+                    let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index.0);
+                    self.base = self.base.max(index);
+                    traffic.received.push(message.clone());
+                }
+                NodeInput::PeerDown { .. } => traffic.may_campaign_early = true,
+                // The first connection shortens the first election timeout.
+                NodeInput::PeerActive { is_active: true, .. } => {
+                    traffic.may_campaign_early |= !std::mem::replace(&mut self.has_connected, true);
+                }
+                NodeInput::Call { id, method, body, credentials } => {
+                    self.arrived.push(Call::new(*id, *method, body, credentials));
+                }
+                NodeInput::Cancel { id } | NodeInput::DeadlineExceeded { id } => {
+                    self.arrived.retain(|call| call.id != *id);
+                    self.pending.remove(id);
+                }
+                NodeInput::WatchClose { stream } => self.watch_order.on_close(*stream),
+                _ => {}
+            }
+        }
+    }
+
+    pub(crate) fn on_output(&mut self, output: &NodeOutput) {
+        self.raft.traffic.sent.extend_from_slice(&output.messages);
+        self.replies.extend_from_slice(&output.replies);
+        self.replies.extend(output.ranges.iter().map(|(id, _)| (*id, Ok(Bytes::new()))));
+        self.has_written |= !output.disk.is_empty();
+        self.file_order.on_batches(&output.disk);
+        for (stream, output) in &output.watch {
+            if let WatchOutput::Response(response) = output {
+                self.watch_order.on_response(*stream, response);
+            }
+        }
+        for event in &output.events {
+            if let NodeEvent::Log { text, fields, .. } = event {
+                self.log_lines.push((text, fields.first().and_then(|(_, n)| n.parse().ok())));
+            }
+        }
+    }
+
+    fn check<R: Reader>(&mut self, node: &Node<R>, has_lease_checkpoints: bool) -> CheckResult {
+        let (at, before) = (self.raft.last_turn(), self.applied.replace(node.applied()));
+        let has_applied = before != Some(node.applied());
+        self.base = self.base.max(if before.is_none() { node.applied() } else { 0 });
+        for call in self.arrived.drain(..) {
+            // After an entry, the state is not the one that the call has met.
+            let due_refusal = refusals::due(node, &call).filter(|_| !has_applied);
+            self.pending.insert(call.id, Call { arrived: at, due_refusal, ..call });
+        }
+        let responses = self.replies.drain(..);
+        let responses =
+            responses.filter_map(|(id, result)| Some((self.pending.remove(&id)?, result)));
+        let (responses, log_lines) =
+            (Vec::from_iter(responses), std::mem::take(&mut self.log_lines));
+        let (confirmed, base, pending) = (self.raft.confirmed(), self.base, &self.pending);
+        let (responses, log_lines) = (&responses[..], &log_lines[..]);
+        let has_written = std::mem::take(&mut self.has_written);
+        let turn = Turn {
+            node,
+            at,
+            confirmed,
+            has_applied,
+            has_written,
+            base,
+            pending,
+            responses,
+            log_lines,
+        };
+        for (call, _) in responses.iter().filter(|(_, result)| result.is_ok()) {
+            if call.is_linearizable_read() {
+                self.raft.check_read(call.arrived, Index(node.applied()))?;
+            }
+        }
+        refusals::check(&turn)?;
+        deadlines::check(&turn)?;
+        self.renewals.check(&turn, has_lease_checkpoints)?;
+        self.stalls.check(&turn)?;
+        self.idle.check(&turn)?;
+        self.retention.check(&turn)?;
+        self.file_order.check()?;
+        self.watch_order.check()
+    }
+}

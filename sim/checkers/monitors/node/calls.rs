@@ -1,0 +1,51 @@
+//! A call, as the monitors remember it until its response.
+
+use bytes::Bytes;
+use norn_node::{CallId, Credentials, Method};
+use norn_proto::etcdserverpb as pb;
+use pb::request_op::Request;
+use prost::Message;
+
+use crate::checkers::monitors::raft::Moment;
+
+#[derive(Debug)]
+pub(super) struct Call {
+    pub id: CallId,
+    pub method: Method,
+    pub body: Bytes,
+    /// A call with a token that the member does not know yet is examined in a later turn.
+    pub has_token: bool,
+    pub arrived: Moment,
+    /// Why it must not succeed.
+    pub due_refusal: Option<&'static str>,
+}
+
+impl Call {
+    pub(super) fn new(id: CallId, method: Method, body: &Bytes, credentials: &Credentials) -> Call {
+        let (body, has_token) = (body.clone(), matches!(credentials, Credentials::Token(_)));
+        Call { id, method, body, has_token, arrived: Moment::default(), due_refusal: None }
+    }
+
+    /// `None` if the request is malformed.
+    pub(super) fn request<M: Message + Default>(&self) -> Option<M> {
+        M::decode(self.body.clone()).ok()
+    }
+
+    pub(super) fn is_linearizable_read(&self) -> bool {
+        match self.method {
+            Method::Range => self.request().is_some_and(|r: pb::RangeRequest| !r.serializable),
+            Method::MemberList => {
+                self.request().is_some_and(|r: pb::MemberListRequest| r.linearizable)
+            }
+            Method::Txn => self.request().is_some_and(|r: pb::TxnRequest| {
+                let ranges = r.success.iter().chain(&r.failure).map(|op| match &op.request {
+                    Some(Request::RequestRange(range)) => Some(range.serializable),
+                    _ => None,
+                });
+                ranges.collect::<Option<Vec<bool>>>().is_some_and(|ranges| ranges.contains(&false))
+            }),
+            Method::Barrier | Method::Password | Method::LeaseTimeToLive => true,
+            _ => false,
+        }
+    }
+}

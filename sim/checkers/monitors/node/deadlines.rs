@@ -1,0 +1,42 @@
+//! A write ends at the member's request timeout, and does not time out before. docs/guarantees.md,
+//! Availability.
+
+use norn_node::{Error, Method, Reader};
+
+use super::Turn;
+use crate::event_log::history::CheckResult;
+
+/// Time for what precedes a proposal: the wait for an unknown token, and for the page cache.
+const SLACK_MS: u64 = 2_000;
+/// Calls wait for seconds, so it is enough to look at them in one turn of this many.
+const TURNS_PER_CHECK: u64 = 16;
+
+pub(super) fn check<R: Reader>(turn: &Turn<'_, R>) -> CheckResult {
+    use Method::{Alarm, DeleteRange, LeaseGrant, LeaseRevoke, Put};
+    let timeout_ms = turn.node.config().request_timeout_ms();
+    let is_write = |method| matches!(method, Put | DeleteRange | LeaseGrant | LeaseRevoke | Alarm);
+    for (call, result) in turn.responses.iter().filter(|(call, _)| is_write(call.method)) {
+        let has_timed_out = matches!(
+            result,
+            Err(Error::Timeout | Error::TimeoutDueToConnectionLost | Error::DeadlineExceeded)
+        );
+        demand!(
+            !has_timed_out || turn.at.now_ms >= call.arrived.now_ms + timeout_ms,
+            "A write does not time out early.",
+            "{call:?}: {result:?} at {:?}",
+            turn.at
+        );
+    }
+    if !turn.at.turn.is_multiple_of(TURNS_PER_CHECK) {
+        return Ok(());
+    }
+    for call in turn.pending.values().filter(|call| is_write(call.method)) {
+        demand!(
+            turn.at.awake_ms <= call.arrived.awake_ms + timeout_ms + SLACK_MS,
+            "A write ends at the request timeout.",
+            "{call:?} at {:?}",
+            turn.at
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,50 @@
+//! A file gets its name only when its content is durable, and the same batch makes that name
+//! durable. docs/data-safety.md.
+
+use std::collections::BTreeSet;
+
+use norn_storage::{DiskBatch, DiskOp, FileName};
+
+use crate::event_log::history::CheckResult;
+
+#[derive(Default)]
+pub(super) struct Monitor {
+    /// Files with writes that no sync has followed.
+    unsynced: BTreeSet<FileName>,
+    violation: Option<String>,
+}
+
+impl Monitor {
+    pub(super) fn on_batches(&mut self, batches: &[DiskBatch]) {
+        for ops in batches.iter().map(|batch| &batch.ops) {
+            for (at, op) in ops.iter().enumerate() {
+                match op {
+                    DiskOp::Write { file, .. } | DiskOp::Zero { file, .. } => {
+                        self.unsynced.insert(file.clone());
+                    }
+                    DiskOp::Sync { file } | DiskOp::Remove { file } | DiskOp::Create { file } => {
+                        self.unsynced.remove(file);
+                    }
+                    DiskOp::Rename { from, to } => {
+                        let sync = DiskOp::SyncDir { dir: to.parent() };
+                        let is_durable = !self.unsynced.remove(from) && ops[at..].contains(&sync);
+                        if !is_durable && !to.base().contains("tmp") {
+                            self.violation = Some(format!("{op:?}"));
+                        }
+                    }
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    pub(super) fn check(&self) -> CheckResult {
+        demand!(
+            self.violation.is_none(),
+            "A file is synced before it is renamed, and its directory after.",
+            "{:?}",
+            self.violation
+        );
+        Ok(())
+    }
+}

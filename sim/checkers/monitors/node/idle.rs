@@ -1,0 +1,44 @@
+//! Nothing waits for unrelated traffic: a leader that has nothing in flight has nothing overdue.
+//! docs/guarantees.md, Availability.
+
+use norn_node::Reader;
+
+use super::Turn;
+use crate::checkers::monitors::raft::Moment;
+use crate::event_log::history::CheckResult;
+
+/// Three times the interval of lease scans, and of the retries of a read index.
+const IDLE_MS_MAX: u64 = 1_500;
+
+#[derive(Default)]
+pub(super) struct Monitor {
+    /// The last turn in which it was busy, or in which nothing was due.
+    excused: Moment,
+}
+
+impl Monitor {
+    pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
+        let (node, raft) = (turn.node, turn.node.raft());
+        let is_idle = raft.is_leader()
+            && !turn.has_applied
+            && node.applied() == raft.last_index().0
+            && raft.waiting_reads() == (0, 0)
+            && raft.leader_transferee().is_none();
+        let overdue = || match node.lessor().next_due() {
+            Some(due) if due < node.now() => Some("an expired lease"),
+            _ if !node.lessor().is_primary() => Some("the start of the lease timers"),
+            _ => (node.proposals_pending() > 0).then_some("a proposal"),
+        };
+        let Some(overdue) = is_idle.then(overdue).flatten() else {
+            self.excused = turn.at;
+            return Ok(());
+        };
+        demand!(
+            turn.at.awake_ms - self.excused.awake_ms <= IDLE_MS_MAX,
+            "An idle leader has nothing overdue.",
+            "{overdue} has waited since {:?}",
+            self.excused
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,64 @@
+//! A lease is renewed only by a leader that a quorum has confirmed within half an election timeout,
+//! and a new leader extends every lease by a whole one. docs/failover.md has the argument.
+
+use norn_node::{Method, Reader, Time};
+use norn_proto::etcdserverpb as pb;
+use prost::Message as _;
+
+use super::Turn;
+use crate::event_log::history::CheckResult;
+
+#[derive(Default)]
+pub(super) struct Monitor {
+    /// The leases of a new leader whose timers do not run yet.
+    inherited: Vec<i64>,
+}
+
+impl Monitor {
+    pub(super) fn check<R: Reader>(
+        &mut self,
+        turn: &Turn<'_, R>,
+        has_checkpoints: bool,
+    ) -> CheckResult {
+        let (lessor, election_ms) = (turn.node.lessor(), turn.node.config().election_ms());
+        let lasts = |id, until_ms: u64| !lessor.is_expired(id, Time::from_ms(until_ms - 1));
+        let is_renewal = |method| method == Method::LeaseKeepAlive;
+        let renewals = || turn.responses.iter().filter(|(call, _)| is_renewal(call.method));
+        for (call, result) in renewals() {
+            let Ok(Ok(r)) = result.clone().map(pb::LeaseKeepAliveResponse::decode) else {
+                continue;
+            };
+            // Only a confirmed leader knows that no successor has granted the lease.
+            let is_recent =
+                r.ttl > 0 && call.arrived.now_ms < turn.confirmed.now_ms + election_ms / 2;
+            demand!(
+                is_recent || turn.confirmed >= call.arrived || (r.ttl == 0 && turn.has_applied),
+                "A lease is renewed only by a leader that a quorum has recently confirmed.",
+                "{call:?}: {r:?}; confirmed: {:?}",
+                turn.confirmed
+            );
+            demand!(
+                r.ttl == 0 || lasts(r.id, call.arrived.now_ms + r.ttl.unsigned_abs() * 1_000),
+                "A renewal restarts the timer of its lease.",
+                "{call:?}: {r:?}"
+            );
+        }
+        if !lessor.is_primary() {
+            self.inherited = if turn.node.is_leader() { lessor.ids() } else { Vec::new() };
+            return Ok(());
+        }
+        for id in std::mem::take(&mut self.inherited) {
+            let Some(time) = lessor.time_left(id, turn.node.now()) else { continue };
+            // A checkpoint leaves at least a second.
+            let left_s = if has_checkpoints { 1 } else { time.granted.unsigned_abs() };
+            let is_renewed = renewals().next().is_some()
+                || turn.pending.values().any(|call| is_renewal(call.method));
+            demand!(
+                is_renewed || lasts(id, turn.at.now_ms + left_s * 1_000 + election_ms),
+                "A new leader extends every lease by an election timeout.",
+                "lease {id}: {time:?}"
+            );
+        }
+        Ok(())
+    }
+}

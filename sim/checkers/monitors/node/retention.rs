@@ -1,0 +1,92 @@
+//! A member keeps as much of its log and its history as its flags say. docs/flags.md.
+
+use std::collections::VecDeque;
+
+use norn_node::{AutoCompaction, Limits, Reader};
+
+use super::Turn;
+use crate::checkers::monitors::raft::Moment;
+use crate::event_log::history::CheckResult;
+
+/// A busy member may delay a checkpoint up to ten times `--snapshot-count`, plus that count.
+const CHECKPOINT_COUNTS_MAX: u64 = 11;
+/// Time for a checkpoint while no write is in flight, with the smallest steps.
+const CHECKPOINT_MS_MAX: u64 = 2_000;
+
+#[derive(Default)]
+pub(super) struct Monitor {
+    compacted: Option<u64>,
+    /// Whether it may be retaining its log for the receiver of a snapshot.
+    has_exported: bool,
+    checkpoint: u64,
+    /// The last turn in which no checkpoint was due, or the disk was busy.
+    excused: Moment,
+    /// Its revisions, with the times at which it reached them.
+    revisions: VecDeque<(u64, i64)>,
+}
+
+impl Monitor {
+    pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
+        self.check_log(turn)?;
+        self.check_checkpoints(turn)?;
+        self.check_history(turn)
+    }
+
+    fn check_log<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
+        let (node, config) = (turn.node, turn.node.config());
+        let compacted = node.raft().storage().first_index().0 - 1;
+        let is_trimmed = self.compacted.replace(compacted).is_some_and(|before| before < compacted);
+        let kept = node.applied().saturating_sub(compacted);
+        let has_room = config.limits.log_bytes == Limits::default().log_bytes;
+        self.has_exported |= node.export_count() > 0;
+        let may_retain = self.has_exported || node.is_installing_snapshot() || node.is_rewriting();
+        let most = config.catch_up_entries + config.memory_entries;
+        demand!(
+            (!is_trimmed || !has_room || compacted <= turn.base || kept >= config.catch_up_entries)
+                && (may_retain || kept <= most || node.applied() <= turn.base + most),
+            "A member keeps --snapshot-catchup-entries in memory, and few more.",
+            "{kept} entries; configured: {}",
+            config.catch_up_entries
+        );
+        Ok(())
+    }
+
+    fn check_checkpoints<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
+        let node = turn.node;
+        let saved = turn.logged("saved snapshot to disk").unwrap_or(turn.base);
+        self.checkpoint = self.checkpoint.max(saved);
+        let most = self.checkpoint + CHECKPOINT_COUNTS_MAX * node.config().snapshot_count;
+        let is_busy = || node.writes_in_flight().next().is_some() || !node.is_healthy();
+        if node.applied() <= most || is_busy() || node.store().is_compacting() {
+            self.excused = turn.at;
+        }
+        demand!(
+            turn.at.awake_ms - self.excused.awake_ms <= CHECKPOINT_MS_MAX,
+            "A checkpoint follows within eleven times --snapshot-count entries.",
+            "applied {}, checkpoint at {}",
+            node.applied(),
+            self.checkpoint
+        );
+        Ok(())
+    }
+
+    fn check_history<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
+        let AutoCompaction::Periodic { retention_ms } = turn.node.config().auto_compaction else {
+            return Ok(());
+        };
+        let (now_ms, current) = (turn.at.now_ms, turn.node.store().current());
+        if self.revisions.back().is_none_or(|(_, last)| *last != current) {
+            self.revisions.push_back((now_ms, current));
+        }
+        let Some(target) = turn.logged("starting auto compaction") else { return Ok(()) };
+        // As in etcd, the revision is sampled ten times per period.
+        let is_old = |(at_ms, _): &&(u64, i64)| at_ms + retention_ms * 9 / 10 <= now_ms;
+        let oldest_needed = self.revisions.iter().rfind(is_old).map_or(current, |(_, old)| *old);
+        demand!(
+            target.cast_signed() <= oldest_needed && turn.node.is_leader(),
+            "An automatic compaction keeps the revisions of --auto-compaction-retention.",
+            "at {target}; {oldest_needed} is needed"
+        );
+        Ok(())
+    }
+}

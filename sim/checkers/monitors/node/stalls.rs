@@ -1,0 +1,51 @@
+//! A member rejects its clients when it cannot apply, and only then. docs/failover.md.
+
+use norn_node::Reader;
+
+use super::Turn;
+use crate::checkers::monitors::raft::Moment;
+use crate::event_log::history::CheckResult;
+
+/// Election timeouts for which clients wait for a disk that is not full.
+const STALL_TIMEOUTS: u64 = 3;
+/// A member notices both ends of a stall at a tick, and one tick without progress means nothing.
+const SLACK_TICKS: u64 = 4;
+
+#[derive(Default)]
+pub(super) struct Monitor {
+    /// The last turns in which it was not stuck, and in which it was.
+    progressed: Moment,
+    stuck: Moment,
+}
+
+impl Monitor {
+    pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
+        let (node, config) = (turn.node, turn.node.config());
+        let is_stuck = !turn.has_applied && node.applied() < node.raft().committed().0;
+        if is_stuck {
+            self.stuck = turn.at;
+        }
+        // A queue has one batch in flight, so a new one is progress, unless it is a retry.
+        let is_writing = turn.has_written && !node.lacks_disk_space();
+        if !is_stuck || is_writing || node.is_installing_snapshot() {
+            self.progressed = turn.at;
+        }
+        let since = |then: Moment| turn.at.awake_ms - then.awake_ms;
+        let wait_ms =
+            if node.lacks_disk_space() { 0 } else { STALL_TIMEOUTS * config.election_ms() };
+        let slack_ms = SLACK_TICKS * config.tick_ms;
+        demand!(
+            match node.serves_clients() {
+                true => since(self.progressed) <= wait_ms + slack_ms,
+                false => since(self.stuck) <= slack_ms,
+            },
+            "A member rejects clients exactly while it cannot apply.",
+            "serves: {}, progress at {:?}, stuck at {:?}, now {:?}",
+            node.serves_clients(),
+            self.progressed,
+            self.stuck,
+            turn.at
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,55 @@
+//! A follower acknowledges and commits an index only if its log agrees with the leader's there, and
+//! acknowledges it only once it is durable. Thesis 3.5 and 3.8.
+
+use std::collections::BTreeMap;
+
+use norn_raft::MessageKind::{App, AppResp, Snap};
+use norn_raft::{Index, Term};
+
+use super::Turn;
+use crate::event_log::history::CheckResult;
+
+#[derive(Default)]
+pub(super) struct Monitor {
+    /// By index and a leader's term: the term of that leader's entry.
+    leader_logs: BTreeMap<(Index, Term), Term>,
+}
+
+impl Monitor {
+    pub(super) fn check(&mut self, turn: &Turn<'_>) -> CheckResult {
+        let (raft, log, received) = (turn.raft, turn.raft.storage(), &turn.traffic.received);
+        for append in turn.received(App) {
+            let last = append.entries.last().map(|entry| (entry.index, entry.term));
+            let (index, term) = last.unwrap_or((append.index, append.log_term));
+            self.leader_logs.insert((index, append.term), term);
+        }
+        let durable_term = log.hard_state().term;
+        for response in turn.sent(AppResp).filter(|m| !m.reject && m.index > Index::ZERO) {
+            let (index, term) = (response.index, response.term);
+            let agrees = match self.leader_logs.get(&(index, term)) {
+                Some(of_leader) if index >= log.first_index() => log.term(index) == Ok(*of_leader),
+                // Every leader has the committed entries.
+                _ => index <= raft.committed().min(log.last_index()),
+            };
+            // A later leader's entries may have replaced them in the same write.
+            demand!(
+                durable_term > term || (durable_term == term && agrees),
+                "A follower acknowledges an index only if its disk has the leader's entry there.",
+                "{response:?}; on disk: {:?} of {}",
+                log.term(index),
+                log.last_index()
+            );
+        }
+        let is_follower = !raft.is_leader() && turn.before.led_term().is_none();
+        if is_follower && raft.committed() > turn.before.status.hard_state.commit {
+            let snapshots = turn.received(Snap).filter_map(|m| Some(m.snapshot.as_ref()?.index));
+            let announced = received.iter().map(|message| message.commit).chain(snapshots).max();
+            demand!(
+                announced >= Some(raft.committed()),
+                "A follower commits only what it was told is committed.",
+                "{received:?}"
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,355 @@
+//! Raft-only runs: a group of `RawNode`s with their WALs, and nothing else.
+//!
+//! There is no time. Each step delivers a message, completes a write, ticks a node or injects a
+//! fault, so a few hundred steps reach diverged logs, snapshots and many elections.
+
+mod replica;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use bytes::Bytes;
+use norn_raft::{
+    ConfChangeKind, ConfChangeSingle, ConfChangeV2, Config, Index, Message, NodeId, RawNode, Term,
+};
+
+use self::replica::Replica;
+use crate::checkers::invariants::disks::DurableStateCheck;
+use crate::checkers::monitors::raft::{Moment, RaftMonitors};
+use crate::core_tier::network::Network;
+use crate::core_tier::panics;
+use crate::event_log::history::{CheckResult, Failure};
+use crate::rng::{Rng, mix};
+use crate::workload::weighted_index;
+
+/// Together they take about a tenth of a seed's CPU time.
+pub(crate) const RUNS_PER_SEED: u64 = 8;
+const STEPS: usize = 250;
+/// Ticks for a healed group to commit an entry: enough for dozens of split votes.
+const RECOVERY_TICKS: usize = 1_000;
+/// Steps for a healed group to fall silent between two ticks.
+const SETTLING_STEPS: usize = 10_000;
+/// Steps before a failure that its report shows.
+const REPORTED_STEPS: usize = 25;
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Deliver,
+    Reorder,
+    Lose,
+    Duplicate,
+    Write,
+    Apply,
+    Tick,
+    /// As many ticks as it takes to campaign.
+    TimeOut,
+    Propose,
+    Read,
+    Compact,
+    Crash,
+    Partition,
+    Heal,
+    Transfer,
+    ChangeMembership,
+    /// The transport reports a peer as unreachable or down, or the end of a snapshot.
+    Report,
+}
+
+/// Each step with its weight. A run leaves out or triples some of those after the first three.
+const WEIGHTS: [(Step, u64); 17] = [
+    (Step::Deliver, 90),
+    (Step::Write, 25),
+    (Step::Apply, 12),
+    (Step::Propose, 12),
+    (Step::TimeOut, 3),
+    (Step::Tick, 6),
+    (Step::Reorder, 15),
+    (Step::Lose, 3),
+    (Step::Duplicate, 3),
+    (Step::Read, 4),
+    (Step::Compact, 4),
+    (Step::Crash, 2),
+    (Step::Partition, 2),
+    (Step::Heal, 2),
+    (Step::Transfer, 1),
+    (Step::ChangeMembership, 3),
+    (Step::Report, 2),
+];
+
+/// Runs the groups of a seed. Returns a hash of what they did.
+pub(crate) fn run_all(seed: u64) -> Result<u64, Failure> {
+    let (mut rng, mut hash) = (Rng::new(seed ^ 0x5261_6674), 0);
+    for number in 0..RUNS_PER_SEED {
+        let mut group = Group::new(rng.fork(number));
+        let result = catch_unwind(AssertUnwindSafe(|| panics::capture(|| group.run())))
+            .unwrap_or_else(|_| Err(Failure::new("A node never panics.", panics::take_message())));
+        if let Err(failure) = result {
+            let last = &group.steps[group.steps.len().saturating_sub(REPORTED_STEPS)..];
+            let detail = format!("{}\nin Raft-only run {number}, after {last:?}", failure.detail);
+            return Err(Failure { detail, ..failure });
+        }
+        hash = mix(hash ^ group.hash);
+    }
+    Ok(hash)
+}
+
+struct Group {
+    rng: Rng,
+    replicas: Vec<(Replica, RaftMonitors)>,
+    /// Replicas that complete their writes and apply at once.
+    is_fast: Vec<bool>,
+    network: VecDeque<Message>,
+    cut: Vec<(usize, usize)>,
+    committed: Index,
+    leaders: BTreeMap<Term, NodeId>,
+    disks: DurableStateCheck,
+    /// The digest of the state machine after each index.
+    digests: BTreeMap<Index, u64>,
+    /// When each read arrived, and at which replica, until that restarts.
+    reads: BTreeMap<(usize, Bytes), Moment>,
+    /// With the number of the replica.
+    steps: Vec<(Step, usize)>,
+    hash: u64,
+}
+
+impl Group {
+    fn new(mut rng: Rng) -> Group {
+        let config = Config {
+            election_ticks: rng.between(5, 6) as u32,
+            check_quorum: rng.chance_permille(500),
+            pre_vote: rng.chance_permille(500),
+            step_down_on_removal: rng.chance_permille(500),
+            message_bytes_max: *rng.pick(&[0, 40, 1 << 20]),
+            inflight_messages_max: *rng.pick(&[1, 3, 512]),
+            async_storage_writes: true,
+            ..Config::new(NodeId(1), 0)
+        };
+        let (voters, count) = *rng.pick(&[(1, 3), (2, 3), (3, 3), (3, 3), (3, 4), (4, 5), (5, 5)]);
+        let replica = |id| {
+            let config = Config { id: NodeId(id), seed: rng.next(), ..config.clone() };
+            (Replica::new(config, voters), RaftMonitors::default())
+        };
+        Group {
+            replicas: (1..=count).map(replica).collect(),
+            is_fast: (0..count).map(|_| rng.chance_permille(600)).collect(),
+            rng,
+            network: VecDeque::new(),
+            cut: Vec::new(),
+            committed: Index::ZERO,
+            leaders: BTreeMap::new(),
+            disks: DurableStateCheck::default(),
+            digests: BTreeMap::new(),
+            reads: BTreeMap::new(),
+            steps: Vec::new(),
+            hash: 0,
+        }
+    }
+
+    fn run(&mut self) -> CheckResult {
+        let mut weights = WEIGHTS.map(|(_, weight)| weight);
+        weights[3..].iter_mut().for_each(|weight| *weight *= *self.rng.pick(&[0, 1, 1, 1, 3]));
+        (0..self.replicas.len()).try_for_each(|at| self.turn(at, |_| {}))?;
+        for _ in 0..STEPS {
+            let mut step = WEIGHTS[weighted_index(&mut self.rng, &weights)].0;
+            // A silent group waits for nothing but its timers.
+            if self.network.is_empty() && matches!(step, Step::Deliver) {
+                step = *self.rng.pick(&[Step::Write, Step::Write, Step::Propose, Step::Tick]);
+                step = if self.leader().is_none() && self.rng.below(3) == 0 {
+                    Step::TimeOut
+                } else {
+                    step
+                };
+            }
+            self.step(step)?;
+        }
+        self.recover()
+    }
+
+    fn raft(&self, at: usize) -> &RawNode {
+        &self.replicas[at].0.raft
+    }
+
+    fn leader(&self) -> Option<usize> {
+        let leaders = (0..self.replicas.len()).filter(|at| self.raft(*at).is_leader());
+        leaders.max_by_key(|at| self.raft(*at).term())
+    }
+
+    fn step(&mut self, step: Step) -> CheckResult {
+        let count = self.replicas.len();
+        let (any, peer) =
+            (self.rng.below(count as u64) as usize, self.rng.between(1, count as u64));
+        let has = |work: fn(&Replica) -> bool| {
+            (any..count).chain(0..any).find(|at| work(&self.replicas[*at].0))
+        };
+        let preferred = match step {
+            Step::Write => has(Replica::is_writing),
+            Step::Apply => has(Replica::can_apply),
+            Step::TimeOut | Step::Report => None,
+            _ => has(|replica| replica.raft.is_leader()).filter(|_| self.rng.chance_permille(600)),
+        };
+        let (at, peer, draw) = (preferred.unwrap_or(any), NodeId(peer), self.rng.next());
+        self.steps.push((step, at + 1));
+        let position = draw as usize % self.network.len().max(1);
+        let unique = Bytes::copy_from_slice(&draw.to_le_bytes());
+        match step {
+            Step::Deliver => return self.deliver(0),
+            Step::Reorder => return self.deliver(position),
+            Step::Lose => drop(self.network.remove(position)),
+            Step::Duplicate => self.network.extend(self.network.get(position).cloned()),
+            Step::Write => return self.turn(at, Replica::complete_write),
+            Step::Apply => return self.turn(at, Replica::apply),
+            Step::Tick => return self.turn(at, Replica::tick),
+            Step::TimeOut => {
+                let before = (self.raft(at).role(), self.raft(at).term());
+                for _ in 0..2 * self.raft(at).config().election_ticks {
+                    if before == (self.raft(at).role(), self.raft(at).term()) {
+                        self.turn(at, Replica::tick)?;
+                    }
+                }
+            }
+            Step::Propose => return self.turn(at, |replica| _ = replica.raft.propose(unique)),
+            Step::Read => {
+                // A turn of its own, so that earlier heartbeats are known to be earlier.
+                self.turn(at, |_| {})?;
+                self.reads.insert((at, unique.clone()), self.replicas[at].1.last_turn());
+                return self.turn(at, |replica| replica.raft.read_index(unique));
+            }
+            Step::Compact => return self.turn(at, |replica| replica.compact(draw % 3)),
+            Step::Crash => return self.crash(at, draw),
+            Step::Partition => self.cut = Network::draw_partition(&mut self.rng, count, Some(at)),
+            Step::Heal => self.cut.clear(),
+            Step::Transfer => return self.turn(at, |replica| replica.raft.transfer_leader(peer)),
+            Step::ChangeMembership => {
+                let change = self.draw_change();
+                return self.turn(at, |replica| _ = replica.raft.propose_conf_change(change));
+            }
+            Step::Report => {
+                self.replicas[at].1.traffic.may_campaign_early = draw % 4 == 0;
+                return self.turn(at, |replica| match draw % 4 {
+                    0 => replica.raft.forget_leader(),
+                    1 => replica.raft.report_unreachable(peer),
+                    ok => replica.raft.report_snapshot(peer, ok == 2),
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// One change, or two in a joint configuration that is left automatically.
+    fn draw_change(&mut self) -> ConfChangeV2 {
+        use ConfChangeKind::{AddLearnerNode, AddNode, RemoveNode};
+        let count = *self.rng.pick(&[1, 1, 1, 2]);
+        let change = |_| ConfChangeSingle {
+            kind: *self.rng.pick(&[AddNode, AddNode, AddLearnerNode, RemoveNode]),
+            node_id: NodeId(self.rng.between(1, self.replicas.len() as u64)),
+        };
+        ConfChangeV2 { changes: (0..count).map(change).collect(), ..ConfChangeV2::default() }
+    }
+
+    fn deliver(&mut self, position: usize) -> CheckResult {
+        let Some(message) = self.network.remove(position) else { return Ok(()) };
+        let at = message.to.0 as usize - 1;
+        self.replicas[at].1.traffic.received.push(message.clone());
+        let mut result = Ok(());
+        self.turn(at, |replica| result = replica.raft.step(message))?;
+        match result {
+            Err(error @ norn_raft::StepError::Broken(_)) => {
+                Err(Failure::new("A member never loses a committed entry.", error.to_string()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn crash(&mut self, at: usize, seed: u64) -> CheckResult {
+        let (replica, monitors) = &mut self.replicas[at];
+        (replica.crash(seed)).map_err(|error| {
+            Failure::new("A member restarts after every crash.", error.to_string())
+        })?;
+        *monitors = RaftMonitors::default();
+        self.disks.on_restart(replica.raft.id().0);
+        self.reads.retain(|(of, _), _| *of != at);
+        self.turn(at, |_| {})
+    }
+
+    /// Lets a replica act, and checks the result.
+    fn turn(&mut self, at: usize, act: impl FnOnce(&mut Replica)) -> CheckResult {
+        let (replica, monitors) = &mut self.replicas[at];
+        act(replica);
+        let output = replica.take_output();
+        let raft = &replica.raft;
+        for message in &output.sent {
+            self.hash = mix(self.hash
+                ^ message.index.0
+                ^ message.term.0 << 32
+                ^ (message.kind as u64) << 56);
+            if !self.cut.contains(&(at, message.to.0 as usize - 1)) {
+                self.network.push_back(message.clone());
+            }
+        }
+        monitors.traffic.sent = output.sent;
+        monitors.check(raft, (replica.ticks, 1), &mut self.committed)?;
+        for read in output.reads {
+            if let Some(arrived) = self.reads.get(&(at, read.context)) {
+                monitors.check_read(*arrived, read.index)?;
+            }
+        }
+        let is_elected = raft.is_leader() && !self.leaders.contains_key(&raft.term());
+        if raft.is_leader() && *self.leaders.entry(raft.term()).or_insert(raft.id()) != raft.id() {
+            return Err(Failure::new("A term has at most one leader.", raft.term().to_string()));
+        }
+        self.disks.observe_raft(raft, raft.applied().0, is_elected)?;
+        for (index, digest) in output.applied {
+            if *self.digests.entry(index).or_insert(digest) != digest {
+                let detail = format!("index {index} on {}", raft.id());
+                return Err(Failure::new("An applied entry is the same on every member.", detail));
+            }
+        }
+        match self.is_fast[at] {
+            true if replica.is_writing() => self.turn(at, Replica::complete_write),
+            true if replica.can_apply() => self.turn(at, Replica::apply),
+            _ => Ok(()),
+        }
+    }
+
+    /// Ends the faults. Every member must then apply a new entry.
+    fn recover(&mut self) -> CheckResult {
+        let (count, goal) = (self.replicas.len(), self.committed.next());
+        self.cut.clear();
+        self.is_fast.fill(true);
+        for _ in 0..RECOVERY_TICKS {
+            for at in 0..count {
+                // A server stops when it is removed. A leader would keep leading (thesis 4.2.2).
+                if self.raft(at).is_leader()
+                    && !self.raft(at).membership().voters.contains(self.raft(at).id())
+                {
+                    self.crash(at, 0)?;
+                }
+                self.turn(at, Replica::tick)?;
+            }
+            let leader = self.leader();
+            if let Some(leader) = leader {
+                self.turn(leader, |replica| {
+                    // A transport reports every lost snapshot in the end.
+                    (1..=count as u64)
+                        .for_each(|id| replica.raft.report_snapshot(NodeId(id), false));
+                    _ = replica.raft.propose(Bytes::from_static(b"healed"));
+                })?;
+            }
+            for _ in 0..SETTLING_STEPS {
+                if self.network.is_empty() {
+                    break;
+                }
+                self.deliver(0)?;
+            }
+            let has_applied = |(id, _): (NodeId, _)| self.raft(id.0 as usize - 1).applied() >= goal;
+            if leader.is_some_and(|at| {
+                self.raft(at).is_leader() && self.raft(at).progress().all(has_applied)
+            }) {
+                return Ok(());
+            }
+        }
+        let status = |at| format!("\n{:?} {}", self.raft(at).status(), self.raft(at).membership());
+        let detail: String = (0..count).map(status).collect();
+        Err(Failure::new("A healed cluster serves through every member and converges.", detail))
+    }
+}

@@ -1,0 +1,92 @@
+//! Checks what a power loss would leave now, on copies of a member's disk. A real one rarely meets
+//! the writes that are rare, and few of the ways to tear them are harmful.
+
+use std::mem::discriminant;
+
+use norn_node::{Node, Time};
+use norn_storage::{Disk as _, DiskBatch, DiskOp};
+
+use super::World;
+use crate::core_tier::disk::SimDisk;
+use crate::event_log::history::{CheckResult, Failure};
+use crate::rng::{Rng, mix};
+use crate::run_plan::focus::Focus;
+
+/// The share of first occurrences of a kind of write that are checked, in thousandths, and the
+/// number of copies.
+const CHECKED: (u64, u64) = (100, 1);
+const CHECKED_WITH_FOCUS: (u64, u64) = (1_000, 3);
+
+/// The kinds of operations in a batch, and the kinds of their files.
+fn shape(batch: &DiskBatch) -> u64 {
+    use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+    let mut kinds = 0;
+    for op in batch.ops.iter().filter(|op| !matches!(op, DiskOp::Write { .. })) {
+        let mut hasher = DefaultHasher::new();
+        let suffix = op.file().and_then(|file| file.base().rsplit_once('.')).map(|name| name.1);
+        (discriminant(op), suffix).hash(&mut hasher);
+        kinds |= 1 << (hasher.finish() % 64);
+    }
+    kinds
+}
+
+impl World {
+    /// Call it after a turn that has submitted a batch. The more often a kind of batch has
+    /// occurred, the less likely is a check.
+    pub(super) fn check_power_losses(&mut self, node: usize) -> CheckResult {
+        let member = &self.members[node];
+        let is_checked = member.is_member && !member.is_rotten && !member.may_fail;
+        let Some(running) = member.host.as_ref().map(|host| host.node()).filter(|_| is_checked)
+        else {
+            return Ok(());
+        };
+        let kind = running.writes_in_flight().fold(0, |kind, batch| kind | shape(batch));
+        let seen = self.write_kinds.entry((kind, running.lacks_disk_space())).or_default();
+        *seen += 1;
+        let (permille, copies) =
+            if self.focus == Focus::Storage { CHECKED_WITH_FOCUS } else { CHECKED };
+        let mut rng = Rng::new(self.options.seed ^ mix(self.counts.events));
+        if rng.below(1_000 * *seen * *seen) >= permille {
+            return Ok(());
+        }
+        for _ in 0..copies {
+            let mut disk = member.disk.inner.snapshot_image();
+            disk.defer(true);
+            running.writes_in_flight().for_each(|batch| disk.submit(batch.clone()));
+            disk.crash(rng.next());
+            disk.defer(false);
+            let disk = SimDisk::wrapping(disk);
+            let opened =
+                Node::open(&mut disk.clone(), disk, member.config.clone(), Time::from_ms(1));
+            let problem = match opened {
+                Ok(copy) => self.find_loss(running, &copy),
+                Err(error) => Some(error.to_string()),
+            };
+            if let Some(problem) = problem {
+                let detail = format!("a copy of n{}: {problem}", node + 1);
+                return Err(Failure::new(
+                    "A power loss at any time keeps all that is durable.",
+                    detail,
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn find_loss(&self, running: &Node<SimDisk>, copy: &Node<SimDisk>) -> Option<String> {
+        let (durable, found) = (running.raft().storage(), copy.raft().storage());
+        let (before, after) = (durable.hard_state(), found.hard_state());
+        let has_vote = after.term > before.term
+            || (after.term == before.term && (before.vote.is_none() || before.vote == after.vote));
+        let has_log = found.last_index() >= before.commit.min(durable.last_index())
+            && copy.raft().committed().0 >= running.durable_commit();
+        let revision = self.raft.model.at_index.get(&copy.applied()).map(|(revision, _)| *revision);
+        let has_store = revision.is_none_or(|revision| revision == copy.store().current());
+        (!(has_vote && has_log && has_store)).then(|| {
+            let (status, current) = (copy.raft().status(), copy.store().current());
+            format!(
+                "{before:?} was durable; it has {status:?}, revision {current} for {revision:?}"
+            )
+        })
+    }
+}

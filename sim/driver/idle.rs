@@ -1,0 +1,93 @@
+//! Episodes on an idle cluster: the steps of one rule, and nothing else. No later fault and no
+//! client's traffic masks what they leave behind.
+
+use norn_storage::{DiskRead as _, FileName, MemDisk};
+
+use super::outage::converge;
+use super::{Cluster, rules};
+use crate::event_log::history::{CheckResult, Failure};
+use crate::run_plan::rules::{Action, draw_episodes};
+
+/// Time for a lease of a rule to expire, and for a member to remove its files: the longest wait is
+/// that for a silent snapshot transfer.
+const CLEANUP_TIMEOUT_US: u64 = 30_000_000;
+const POLL_INTERVAL_US: u64 = 250_000;
+/// The highest `--max-snapshots` and `--max-wals` that a member has. It purges only after a
+/// checkpoint, so there may be another snapshot, and one that it has received.
+const OLD_FILES_MAX: usize = 5 + 2;
+
+/// Runs the episodes of a seed. Returns whether it has any.
+pub(crate) async fn run_episodes(cluster: &mut impl Cluster) -> Result<bool, Failure> {
+    let (episodes, mut number) = (draw_episodes(cluster.options()), rules::FIRST_IDLE_STEP);
+    for steps in &episodes {
+        let Some(leader) = converge(cluster).await? else { break };
+        let (from_us, mut until_us) = (cluster.now_us(), 0);
+        for step in steps {
+            cluster.run_for((from_us + step.after_us).saturating_sub(cluster.now_us())).await;
+            number += 1;
+            rules::execute_on_idle(cluster, *step, leader, number);
+            let for_us = if let Action::Disrupt { for_us, .. } = step.action { for_us } else { 0 };
+            until_us = until_us.max(cluster.now_us() + for_us + cluster.options().election_us());
+        }
+        cluster.run_for(until_us.saturating_sub(cluster.now_us())).await;
+        converge(cluster).await?;
+    }
+    wait_until_none(cluster, "A lease that is not renewed expires.", |cluster| {
+        let is_left = |id: &i64| rules::IDLE_LEASES.contains(id);
+        let lease = cluster.with_model(|model| model.leases.keys().copied().find(is_left));
+        lease.map(|id| format!("lease {id}"))
+    })
+    .await?;
+    Ok(!episodes.is_empty())
+}
+
+/// Checks that the members remove the files that they no longer need.
+pub(crate) async fn check_files(cluster: &mut impl Cluster) -> CheckResult {
+    wait_until_none(cluster, "An idle member leaves no files behind.", |cluster| {
+        cluster.members().into_iter().filter(|member| member.status.is_some()).find_map(|member| {
+            let disk = cluster.disk(member.node).snapshot_image();
+            let files = leftover_files(&disk, &cluster.received_files(member.node));
+            (!files.is_empty()).then(|| format!("n{}: {files:?}", member.node + 1))
+        })
+    })
+    .await
+}
+
+async fn wait_until_none<C: Cluster>(
+    cluster: &mut C,
+    invariant: &'static str,
+    find: impl Fn(&C) -> Option<String>,
+) -> CheckResult {
+    let until_us = cluster.now_us() + CLEANUP_TIMEOUT_US;
+    while let Some(found) = find(cluster).filter(|_| !cluster.has_failed()) {
+        if cluster.now_us() > until_us {
+            return Err(Failure::new(invariant, found));
+        }
+        cluster.run_for(POLL_INTERVAL_US).await;
+    }
+    Ok(())
+}
+
+/// A database that an earlier incarnation received may stay: a start keeps one that is newer than
+/// the store, because a corrupt WAL may have lost its record.
+fn leftover_files(disk: &MemDisk, received: &[FileName]) -> Vec<String> {
+    let [member, snap, wal, rev] = ["member", "member/snap", "member/wal", "member/rev"]
+        .map(|dir| disk.list(&FileName::new(dir)).unwrap_or_default());
+    // Both kinds of file are named `<number>-<index>`.
+    let indexes = |names: &[String], suffix: &str| -> Vec<u64> {
+        let index =
+            |name: &String| name.strip_suffix(suffix)?.split_once('-').map(|n| n.1.to_owned());
+        names.iter().filter_map(|name| u64::from_str_radix(&index(name)?, 16).ok()).collect()
+    };
+    let (snapshots, segments) = (indexes(&snap, ".snap"), indexes(&wal, ".wal"));
+    let checkpoint = snapshots.iter().max().copied().unwrap_or(0);
+    let released = segments.iter().filter(|first| **first < checkpoint).count();
+    let is_leftover = |name: &String| {
+        name.starts_with("tmp")
+            || name.starts_with("rev.")
+            || received.contains(&FileName::new(format!("member/snap/{name}")))
+            || (name.ends_with(".snap") && snapshots.len() > OLD_FILES_MAX)
+            || (name.ends_with(".wal") && released > OLD_FILES_MAX)
+    };
+    [member, snap, wal, rev].into_iter().flatten().filter(is_leftover).collect()
+}

@@ -1,0 +1,174 @@
+//! The focus of a seed. Most seeds leave out everything but one part of the system, which makes
+//! them short, and that part's rare states frequent.
+
+use crate::rng::{Rng, mix};
+use crate::run_plan::options::{MANY_WATCHERS, Options};
+use crate::run_plan::profile::Profile;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Focus {
+    Everything,
+    /// Elections, replication and reads, under faults of the network and of leaders.
+    Consensus,
+    /// Membership changes, and flags that change.
+    Membership,
+    /// Compactions, checkpoints and snapshots, under faults of disks.
+    Storage,
+    /// Leases on a cluster that is nearly idle.
+    Leases,
+    Watches,
+    /// The API and the server's connections, with few faults.
+    Requests,
+}
+
+use Focus::{Consensus, Everything, Leases, Membership, Requests, Storage, Watches};
+
+const FOCUSES: [Focus; 8] =
+    [Everything, Consensus, Consensus, Membership, Storage, Leases, Watches, Requests];
+/// Watchers in a few runs of the core tier. They share a few streams.
+const CROWD_OF_WATCHERS: usize = 2_000;
+
+impl Options {
+    pub(crate) fn focus(&self) -> Focus {
+        match self.profile {
+            Profile::Swarm | Profile::Storm => *self.rng_for("focus").pick(&FOCUSES),
+            _ => Everything,
+        }
+    }
+
+    /// An RNG for one purpose, which is independent of all others.
+    pub(crate) fn rng_for(&self, name: &str) -> Rng {
+        Rng::new(name.bytes().fold(self.seed, |seed, byte| mix(seed ^ u64::from(byte))))
+    }
+
+    /// Whether the run has a part that belongs to the `homes`. At least half of the runs with such
+    /// a focus do, and one in `one_in` of those without any.
+    pub(crate) fn has_part(&self, name: &str, one_in: u64, homes: &[Focus]) -> bool {
+        let one_in = match self.focus() {
+            Everything => one_in,
+            focus if homes.contains(&focus) => one_in.min(2),
+            _ => return false,
+        };
+        self.rng_for(name).below(one_in) == 0
+    }
+
+    /// Whether the run waits until all leases have expired, which takes many heartbeats.
+    pub(crate) fn waits_for_expiry(&self) -> bool {
+        self.last_pause_us > 0 || self.has_part("expiry", 8, &[Leases])
+    }
+
+    /// Whether a cluster-tier run ends with a member that must catch up from a snapshot.
+    pub fn has_snapshot_catch_up(&self) -> bool {
+        self.has_part("snapshot", 4, &[Storage])
+    }
+
+    /// Removes what is outside of the focus from what was drawn, and intensifies the rest.
+    pub(super) fn narrow_to_focus(&mut self) {
+        let (focus, r) = (self.focus(), &mut self.rng_for("narrowing"));
+        if focus == Everything {
+            return;
+        }
+        let is_any = |homes: &[Focus]| homes.contains(&focus);
+        // Most of the time of a run without clients goes into heartbeats.
+        self.tick_ms = *r.pick(&[30, 100, 100]);
+        let drawn_us = self.safety_us;
+        self.safety_us = (r.between(6, 16) * self.election_us()).clamp(1_500_000, 6_000_000);
+        (self.ops_max, self.clients) = (r.between(40, 200) as usize, self.clients.min(4));
+        self.keep_faults_of(focus, drawn_us);
+        self.keep_deployment_of(focus);
+        if !is_any(&[Requests, Storage, Watches]) {
+            (self.has_inspector, self.has_long_values) = (false, false);
+            (self.stories[1..5]).fill(0);
+            self.value_bytes = self.value_bytes.min(100);
+        }
+        if !is_any(&[Requests, Watches]) {
+            (self.guests, self.watchers) = (0, self.watchers.min(1));
+        }
+        let is_paused = self.last_pause_us > 0 && focus == Leases;
+        self.last_pause_us = if is_paused { r.between(3, 7) * self.election_us() } else { 0 };
+        self.goes_back &= is_any(&[Membership, Requests]);
+        let [_, _, deletes, _, _, leases, compactions, _] = &mut self.weights;
+        match focus {
+            Everything => {}
+            Consensus => self.nodes = self.nodes.max(3),
+            Membership => {
+                self.member_every_us = r.between(1, 8) * self.safety_us / 40;
+                (self.is_mixed, self.hardships.has_mixed_flags) = (true, true);
+            }
+            Storage => {
+                (*deletes, *compactions) = (r.between(2, 8), r.between(1, 5));
+                self.nodes = self.nodes.min(3);
+            }
+            Leases => {
+                *leases = 40;
+                (self.clients, self.think_us) = (2, *r.pick(&[60_000, 500_000]));
+                self.safety_us *= 2;
+            }
+            Watches => {
+                self.nodes = *r.pick(&[1, 1, 3]);
+                self.watchers = MANY_WATCHERS + r.between(1, 16) as usize;
+                self.slow_watcher_permille = *r.pick(&[0, 300, 800]);
+                if r.below(30) == 0 {
+                    (self.watchers, self.ops_max, self.has_inspector) =
+                        (CROWD_OF_WATCHERS, 10, false);
+                }
+            }
+            Requests => {
+                (self.nodes, self.has_inspector) = (*r.pick(&[1, 1, 3]), true);
+                self.guests = r.below(3) as usize;
+            }
+        }
+    }
+
+    /// The faults that are kept stay as many as in the `drawn_us` that the run would have lasted.
+    fn keep_faults_of(&mut self, focus: Focus, drawn_us: u64) {
+        let network = [Consensus, Membership, Leases];
+        let (all, safety_us) = ([Consensus, Membership, Storage, Watches], self.safety_us);
+        let intervals: [(&mut u64, &[Focus]); 19] = [
+            (&mut self.crash_every_us, &all),
+            (&mut self.blackout_every_us, &[Consensus, Membership, Storage]),
+            (&mut self.partition_every_us, &network),
+            (&mut self.pause_every_us, &[Consensus, Leases, Watches]),
+            (&mut self.transfer_every_us, &network),
+            (&mut self.election_fault_every_us, &[Consensus, Membership]),
+            (&mut self.leader_pause_every_us, &[Consensus, Leases]),
+            (&mut self.member_every_us, &[]),
+            (&mut self.sync_failure_every_us, &[Storage]),
+            (&mut self.full_every_us, &[Storage]),
+            (&mut self.rot_every_us, &[Storage]),
+            (&mut self.unreadable_every_us, &[Storage]),
+            (&mut self.stray_every_us, &[Storage]),
+            (&mut self.hardships.set_back_every_us, &[Membership, Leases]),
+            (&mut self.hardships.slow_turns_every_us, &[Watches, Requests]),
+            (&mut self.hardships.nonsense_every_us, &[Consensus]),
+            (&mut self.hardships.rolling_every_us, &[Membership, Requests]),
+            (&mut self.hardships.slow_links_every_us, &[Consensus]),
+            (&mut self.hardships.narrow_links_every_us, &[Consensus, Storage]),
+        ];
+        for (every_us, homes) in intervals {
+            *every_us = if homes.contains(&focus) { *every_us * safety_us / drawn_us } else { 0 };
+        }
+        if !network.contains(&focus) {
+            (self.loss_permille, self.duplicate_permille, self.tail_permille) = (0, 0, 0);
+            (self.late_reply_permille, self.garble_permille) = (0, 0);
+            self.hardships.long_pause_every_us = 0;
+        }
+        if focus != Storage {
+            self.quota_bytes = 0;
+        }
+    }
+
+    fn keep_deployment_of(&mut self, focus: Focus) {
+        let setting = &mut self.setting;
+        let features: [(&mut bool, &[Focus]); 7] = [
+            (&mut setting.has_tls, &[Requests, Membership]),
+            (&mut setting.has_users, &[Requests, Watches]),
+            (&mut setting.has_proxy, &[Requests, Watches, Leases]),
+            (&mut setting.compares_data, &[Storage, Membership]),
+            (&mut setting.has_backups, &[Storage, Membership]),
+            (&mut setting.has_recorder, &[Storage, Requests]),
+            (&mut setting.moves_members, &[Membership]),
+        ];
+        features.into_iter().for_each(|(is_on, homes)| *is_on &= homes.contains(&focus));
+    }
+}
