@@ -59,6 +59,8 @@ jobs:
         with:
           name: current-seeds
           path: sim/seeds.txt
+      - run: sim/ci/reverted
+        if: ${{ !cancelled() }}
       - run: fuzz/mutants
         if: ${{ !cancelled() }}
       - run: .ci/run flight

@@ -8,6 +8,7 @@
 mod catalogue;
 mod compat;
 
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 pub use catalogue::{Detector, Mutant};
@@ -46,8 +47,14 @@ pub fn only(mutant: Option<Mutant>) {
 pub fn enable_from_env(variable: &str) {
     let Ok(name) = std::env::var(variable) else { return };
     let mutant = Mutant::from_name(&name);
-    assert!(mutant.is_some(), "{variable}={name}: no such mutant in docs/simulator/mutants.md");
+    assert!(mutant.is_some(), "{variable}={name}: no such mutant in sim/planted/catalogue.rs");
     only(mutant);
+}
+
+/// Whether `NORN_REVERT` names this fix. Its patch is in `sim/mutants/reverted`.
+pub fn is_reverted(fix: &str) -> bool {
+    static REVERTED: LazyLock<Option<String>> = LazyLock::new(|| std::env::var("NORN_REVERT").ok());
+    REVERTED.as_deref() == Some(fix)
 }
 
 /// Whether a mutant is enabled; see [`mutant!`].
