@@ -11,6 +11,7 @@ pub mod gates;
 mod member_urls;
 mod memory_budget;
 pub mod removed_flags;
+mod size;
 pub mod start_line;
 mod tls_flags;
 pub mod tracing_flags;

@@ -71,6 +71,12 @@ fn invalid_config_file_exits_1_and_names_the_field() {
             "listen-peer-urls: localhost:1",
             "unexpected error setting up listen-peer-urls: URL scheme must be http, https, unix, or unixs: localhost:1".to_owned(),
         ),
+        ("quota-backend-bytes: 8GiB", "without a unit or quotes: write quota-backend-bytes: 8589934592".to_owned()),
+        ("max-request-bytes: large", "must be a number of bytes".to_owned()),
+        // The warning explains the error that follows it.
+        ("election-timeout: 50\nheartbeat-intervall: 5", "mean heartbeat-interval?".to_owned()),
+        // Copied from a web page.
+        ("name:\u{a0}a", "an ordinary space after each colon".to_owned()),
         ("election-timeout: 50", "should be at least as 5 times as".to_owned()),
         ("feature-gates: Foo=true", "unrecognized feature gate: Foo".to_owned()),
     ] {
@@ -89,4 +95,36 @@ fn invalid_config_file_exits_1_and_names_the_field() {
     let unknown = ["--config-file=/no/such/file", "--no-such-flag"];
     let unknown = run(Command::new(server_path()).args(unknown), TIMEOUT);
     assert_eq!(unknown.status.code(), Some(2));
+}
+
+#[test]
+fn ignored_keys_are_logged_with_advice() {
+    let mut server = Server::prepare(ServerSetup::single_member());
+    let path = server.dir().join("etcd.yml");
+    // As saved on Windows. `proxy` is in etcd's sample file.
+    let rest = "max-cluster-verison: 3.5\nETCD_SNAPSHOT_COUNT: 5\nproxy: 'off'\nallowed-cn: [a]\n\
+                Log-Level: info\nexperimental-initial-corrupt-check: false\nzzz:\n\
+                client-transport-securty: {}\n\
+                peer-transport-security:\n  peer-key-file: a\n  cert-fle: a\n  max-wals: 1\n";
+    let yaml = format!("\u{feff}{}{rest}", flags_to_yaml(&server.arguments()));
+    std::fs::write(&path, yaml.replace('\n', "\r\n")).unwrap();
+    server.setup.flags.push(format!("--config-file={}", path.display()));
+    server.launch();
+    server.wait_ready();
+    let expected = [
+        "allowed-cn: it belongs in a section, such as peer-transport-security",
+        "client-transport-securty: did you mean client-transport-security?",
+        "etcd_snapshot_count: did you mean snapshot-count?",
+        "max-cluster-verison: did you mean max-cluster-version?",
+        "peer-transport-security.cert-fle: did you mean cert-file?",
+        "peer-transport-security.max-wals: it belongs at the top level",
+        "peer-transport-security.peer-key-file: did you mean key-file?",
+        "proxy: etcd 3.6 removed --proxy",
+        "zzz\"",
+    ];
+    for reason in expected {
+        let line = format!("{}: unknown key {reason}", path.display());
+        assert_eq!(server.count_lines(&line), 1, "{reason}: {}", server.log_tail());
+    }
+    assert_eq!(server.count_lines("ignoring a key of the configuration file"), expected.len());
 }

@@ -1,13 +1,19 @@
 //! The configuration file: YAML with the names of the flags as keys, and a few sections. It
-//! replaces all flags and environment variables. Unknown keys are skipped, as in etcd. See
-//! operations.md 1.7.
+//! replaces all flags and environment variables. Unknown keys are skipped, as in etcd, but with a
+//! warning.
+
+mod ignored_keys;
+mod sections;
 
 use std::collections::BTreeMap;
 
 use norn_go::parse_duration_ns;
 use serde_json::{Map, Value};
 
+use self::ignored_keys::IgnoredKey;
+use self::sections::SECTIONS;
 use super::flags::{DeprecatedFlag, Flag, FlagKind, FlagValues, KnownFlag, find};
+use super::size;
 use norn_go::urls as url;
 
 #[doc(hidden)]
@@ -29,31 +35,6 @@ pub enum ConfigFileError {
     Line(String),
 }
 
-/// Section, key in that section, and name of the flag.
-#[rustfmt::skip]
-const SECTIONS: &[(&str, &str, &str)] = &[
-    ("socket-options", "reuse-port", "socket-reuse-port"),
-    ("socket-options", "reuse-address", "socket-reuse-address"),
-    ("client-transport-security", "cert-file", "cert-file"),
-    ("client-transport-security", "key-file", "key-file"),
-    ("client-transport-security", "client-cert-file", "client-cert-file"),
-    ("client-transport-security", "client-key-file", "client-key-file"),
-    ("client-transport-security", "client-cert-auth", "client-cert-auth"),
-    ("client-transport-security", "trusted-ca-file", "trusted-ca-file"),
-    ("client-transport-security", "auto-tls", "auto-tls"),
-    ("client-transport-security", "allowed-hostname", "client-cert-allowed-hostname"),
-    ("peer-transport-security", "cert-file", "peer-cert-file"),
-    ("peer-transport-security", "key-file", "peer-key-file"),
-    ("peer-transport-security", "client-cert-file", "peer-client-cert-file"),
-    ("peer-transport-security", "client-key-file", "peer-client-key-file"),
-    ("peer-transport-security", "client-cert-auth", "peer-client-cert-auth"),
-    ("peer-transport-security", "trusted-ca-file", "peer-trusted-ca-file"),
-    ("peer-transport-security", "auto-tls", "peer-auto-tls"),
-    ("peer-transport-security", "allowed-cn", "peer-cert-allowed-cn"),
-    ("peer-transport-security", "allowed-hostname", "peer-cert-allowed-hostname"),
-    ("peer-transport-security", "skip-client-san-verification", "peer-skip-client-san-verification"),
-];
-
 /// Flags that are lists in a file, not text with commas.
 const LISTS: &[&str] = &[
     "log-outputs",
@@ -69,7 +50,15 @@ const READ_AS_TEXT: &[&str] = &["cors", "host-whitelist", "feature-gates"];
 /// Flags that still apply when a file is used.
 const FLAGS_KEPT_WITH_FILE: &[&str] = &["raft-read-timeout", "raft-write-timeout"];
 
-/// Loads the file at `path`, and adds the few flags that still apply.
+/// Flags that are a number of bytes. Unlike `--memory-budget`, they take no unit.
+const BYTE_COUNTS: &[&str] =
+    &["quota-backend-bytes", "max-request-bytes", "flight-recorder-max-bytes"];
+
+/// Maximum number of warnings about ignored keys. A file with more is not a configuration file.
+const IGNORED_KEYS_MAX: usize = 100;
+
+/// Loads the file at `path`, and adds the few flags that still apply. Each ignored key becomes a
+/// warning in [`FlagValues::notes`].
 ///
 /// # Errors
 /// The file is missing or larger than [`FILE_BYTES_MAX`], or [`read`] refuses it.
@@ -82,7 +71,11 @@ pub fn load(path: &str, flags: &FlagValues) -> Result<FlagValues, ConfigFileErro
         let text = format!("open {path}: {len} bytes are more than {FILE_BYTES_MAX}");
         return Err(ConfigFileError::Verify(text));
     }
-    let mut values = read(&decode_text(std::fs::read(path).map_err(failed)?)?)?;
+    let (mut values, ignored) = parse(&decode_text(std::fs::read(path).map_err(failed)?)?)?;
+    for key in ignored.iter().take(IGNORED_KEYS_MAX) {
+        let text = "ignoring a key of the configuration file";
+        values.notes.push(("warn", text, "reason", format!("{path}: {key}")));
+    }
     for flag in FLAGS_KEPT_WITH_FILE.iter().filter_map(|name| find(name)) {
         if flags.is_set(flag.name) {
             values.set(flag, flags.text(flag.name).to_owned());
@@ -122,17 +115,26 @@ pub fn go_io_error(error: &std::io::Error) -> String {
 /// # Errors
 /// The text is not valid YAML, or a value has the wrong type. The message is etcd's where known.
 pub fn read(yaml: &str) -> Result<FlagValues, ConfigFileError> {
+    parse(yaml).map(|(values, _)| values)
+}
+
+fn parse(yaml: &str) -> Result<(FlagValues, Vec<IgnoredKey>), ConfigFileError> {
     let document = first_document(yaml).map_err(|error| {
         ConfigFileError::Verify(format!("error converting YAML to JSON: yaml: {error}"))
     })?;
     let mut values = FlagValues::for_file();
-    match document {
-        Value::Null => {}
+    let ignored = match document {
+        Value::Null => Vec::new(),
         Value::Object(fields) => read_fields(&mut values, fields)?,
+        Value::String(_) => {
+            let text = "the configuration file has no keys: write lines of `key: value`, with an \
+                        ordinary space after each colon";
+            return Err(ConfigFileError::Verify(text.to_owned()));
+        }
         other => return Err(type_mismatch(kind_of(&other), "value", "embed.configYAML")),
-    }
+    };
     values.apply_deprecated();
-    Ok(values)
+    Ok((values, ignored))
 }
 
 /// The first YAML document of a file. As in Go, documents after a `---` line are ignored.
@@ -167,13 +169,17 @@ fn first_document(yaml: &str) -> Result<Value, serde_saphyr::Error> {
     }
 }
 
-fn read_fields(values: &mut FlagValues, fields: Map<String, Value>) -> Result<(), ConfigFileError> {
+fn read_fields(
+    values: &mut FlagValues,
+    fields: Map<String, Value>,
+) -> Result<Vec<IgnoredKey>, ConfigFileError> {
+    let mut ignored = Vec::new();
     // Sorted, so that the first error is the same as etcd's.
     for (key, value) in fields.into_iter().collect::<BTreeMap<_, _>>() {
         // Go ignores the case of field names.
         let key = key.to_ascii_lowercase();
-        if SECTIONS.iter().any(|(section, _, _)| *section == key) {
-            read_section(values, &key, value)?;
+        if let Some((section, _, _)) = SECTIONS.iter().find(|(section, _, _)| *section == key) {
+            ignored.extend(read_section(values, section, value)?);
             continue;
         }
         let owner = match READ_AS_TEXT.contains(&key.as_str()) || key.ends_with("-urls") {
@@ -181,39 +187,43 @@ fn read_fields(values: &mut FlagValues, fields: Map<String, Value>) -> Result<()
             false => "configYAML.Config",
         };
         let known = KnownFlag::find(&key, DeprecatedFlag::find_with_successor);
-        if let Some(flag) = known.filter(|_| !matches!(&*key, "config-file" | "version")) {
-            set_flag(values, flag, &format!("{owner}.{key}"), &value)?;
+        match known.filter(|_| !matches!(&*key, "config-file" | "version")) {
+            Some(flag) => set_flag(values, flag, &format!("{owner}.{key}"), &value)?,
+            None => ignored.push(IgnoredKey { section: None, key }),
         }
     }
-    Ok(())
+    Ok(ignored)
 }
 
 fn read_section(
     values: &mut FlagValues,
-    section: &str,
+    section: &'static str,
     value: Value,
-) -> Result<(), ConfigFileError> {
+) -> Result<Vec<IgnoredKey>, ConfigFileError> {
     let (owner, package, of) = match section {
         "socket-options" => ("Config", "transport", "SocketOpts"),
         _ => ("configJSON", "embed", "securityConfig"),
     };
     let path = format!("{owner}.{section}");
     let fields = match value {
-        Value::Null => return Ok(()),
+        Value::Null => Map::new(),
         Value::Object(fields) => fields,
         other => {
             let place = format!("struct field configYAML.{path}");
             return Err(type_mismatch(kind_of(&other), &place, &format!("{package}.{of}")));
         }
     };
+    let mut ignored = Vec::new();
     for (key, value) in fields.into_iter().collect::<BTreeMap<_, _>>() {
         let key = key.to_ascii_lowercase();
         let known = SECTIONS.iter().find(|(s, k, _)| *s == section && *k == key);
         if let Some(flag) = known.and_then(|(_, _, flag)| find(flag)) {
             set_flag(values, KnownFlag::Current(flag), &format!("{of}.{path}.{key}"), &value)?;
+        } else {
+            ignored.push(IgnoredKey { section: Some(section), key });
         }
     }
-    Ok(())
+    Ok(ignored)
 }
 
 fn set_flag(
@@ -266,6 +276,9 @@ fn set_flag(
             Value::String(text),
             FlagKind::Text | FlagKind::Enum(_) | FlagKind::Urls | FlagKind::Origins,
         ) => text.clone(),
+        (Value::String(text), _) if BYTE_COUNTS.contains(&flag.name) => {
+            return Err(not_a_byte_count(flag, text));
+        }
         (other, _) => return wrong(kind_of(other).to_owned()),
     };
     check(flag, &text)?;
@@ -312,6 +325,18 @@ fn check(flag: &Flag, text: &str) -> Result<(), ConfigFileError> {
     checked.map_err(|error: String| {
         ConfigFileError::Line(format!("unexpected error setting up {}: {error}", flag.name))
     })
+}
+
+/// The error for a size such as `8GiB`. It is not accepted, because the file would then fail on
+/// etcd after a rollback.
+fn not_a_byte_count(flag: &Flag, text: &str) -> ConfigFileError {
+    let remedy = size::parse(text)
+        .map_or_else(String::new, |bytes| format!(": write {}: {}", flag.name, bytes as u64));
+    ConfigFileError::Verify(format!(
+        "{} in the configuration file is {text:?}, but must be a number of bytes without a unit or \
+         quotes{remedy}",
+        flag.name
+    ))
 }
 
 /// Go's error message for a value of the wrong type.

@@ -1,5 +1,6 @@
 //! `--memory-budget`.
 
+use super::size;
 use crate::platform::runtime;
 
 /// The least budget: a few of the largest requests, with their responses.
@@ -19,27 +20,15 @@ pub(super) enum BudgetError {
     TooSmall,
 }
 
-/// Parses a size in bytes, with an optional unit as in `512MB`, `1.5GiB` or Kubernetes' `512Mi`.
-/// `None` selects the default.
+/// Parses the budget in bytes. `None` selects the default.
 pub(super) fn parse(text: &str) -> Result<Option<u64>, BudgetError> {
     let text = text.trim();
     if text.is_empty() {
         return Ok(None);
     }
-    let (number, unit) =
-        text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
-    let unit = unit.trim_start().to_ascii_lowercase();
-    let unit = unit.strip_suffix('b').unwrap_or(&unit);
-    let (prefix, base) = match unit.strip_suffix('i') {
-        Some(prefix) if !prefix.is_empty() => (prefix, 1_024_f64),
-        _ => (unit, 1_000.0),
-    };
-    let exponent = ["", "k", "m", "g", "t"].iter().position(|known| *known == prefix);
-    let (Some(exponent), Ok(number)) = (exponent, number.parse::<f64>()) else {
-        return Err(BudgetError::NotASize);
-    };
-    match (number * base.powi(exponent as i32)) as u64 {
-        _ if number == 0.0 => Ok(None),
+    let size = size::parse(text).ok_or(BudgetError::NotASize)?;
+    match size as u64 {
+        _ if size == 0.0 => Ok(None),
         ..BYTES_MIN => Err(BudgetError::TooSmall),
         bytes => Ok(Some(bytes)),
     }

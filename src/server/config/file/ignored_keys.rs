@@ -1,0 +1,71 @@
+//! Keys of the configuration file that set nothing, and what their author may have meant.
+
+use std::fmt;
+
+use super::sections::SECTIONS;
+use crate::config::flags::{find, nearest, nearest_of};
+use crate::config::removed_flags::removed_flag_advice;
+
+/// Longer keys get no suggestion: no flag is nearly as long, and the search takes quadratic time.
+const SUGGESTED_BYTES_MAX: usize = 100;
+
+/// A key that sets nothing. It displays as the reason, with a remedy if one is known.
+pub(super) struct IgnoredKey {
+    /// `None`: the key is at the top level.
+    pub(super) section: Option<&'static str>,
+    /// In lower case.
+    pub(super) key: String,
+}
+
+impl IgnoredKey {
+    fn advice(&self) -> Option<String> {
+        if self.key.len() > SUGGESTED_BYTES_MAX {
+            return None;
+        }
+        // Keys are often copied from a command line or from environment variables.
+        let name = self.key.replace('_', "-");
+        let name = name.trim_start_matches('-').trim_start_matches("etcd-");
+        match self.section {
+            Some(section) => advice_in_section(section, name),
+            None => advice_at_top_level(name),
+        }
+    }
+}
+
+impl fmt::Display for IgnoredKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let section = self.section.map_or_else(String::new, |section| format!("{section}."));
+        write!(f, "unknown key {section}{}", self.key)?;
+        self.advice().map_or(Ok(()), |advice| write!(f, ": {advice}"))
+    }
+}
+
+fn advice_at_top_level(name: &str) -> Option<String> {
+    if matches!(name, "config-file" | "version") {
+        return Some("it is only a flag".to_owned());
+    }
+    if find(name).is_some() {
+        return Some(did_you_mean(name));
+    }
+    if let Some((section, _, _)) = SECTIONS.iter().find(|(_, key, _)| *key == name) {
+        return Some(format!("it belongs in a section, such as {section}"));
+    }
+    let sections = || SECTIONS.iter().map(|(section, _, _)| *section);
+    removed_flag_advice(name)
+        .or_else(|| nearest_of(name, sections()).or_else(|| nearest(name)).map(did_you_mean))
+}
+
+fn advice_in_section(section: &str, name: &str) -> Option<String> {
+    let rows = || SECTIONS.iter().filter(|(own, _, _)| *own == section);
+    if let Some((_, key, _)) = rows().find(|(_, key, flag)| *key == name || *flag == name) {
+        return Some(did_you_mean(key));
+    }
+    if find(name).is_some() || SECTIONS.iter().any(|(section, _, _)| *section == name) {
+        return Some("it belongs at the top level, so check its indentation".to_owned());
+    }
+    nearest_of(name, rows().map(|(_, key, _)| *key)).map(did_you_mean)
+}
+
+fn did_you_mean(key: &str) -> String {
+    format!("did you mean {key}?")
+}

@@ -1,0 +1,26 @@
+//! The sections of the configuration file, whose keys are not the names of their flags.
+
+/// Section, key in that section, and name of the flag.
+#[rustfmt::skip]
+pub(super) const SECTIONS: &[(&str, &str, &str)] = &[
+    ("socket-options", "reuse-port", "socket-reuse-port"),
+    ("socket-options", "reuse-address", "socket-reuse-address"),
+    ("client-transport-security", "cert-file", "cert-file"),
+    ("client-transport-security", "key-file", "key-file"),
+    ("client-transport-security", "client-cert-file", "client-cert-file"),
+    ("client-transport-security", "client-key-file", "client-key-file"),
+    ("client-transport-security", "client-cert-auth", "client-cert-auth"),
+    ("client-transport-security", "trusted-ca-file", "trusted-ca-file"),
+    ("client-transport-security", "auto-tls", "auto-tls"),
+    ("client-transport-security", "allowed-hostname", "client-cert-allowed-hostname"),
+    ("peer-transport-security", "cert-file", "peer-cert-file"),
+    ("peer-transport-security", "key-file", "peer-key-file"),
+    ("peer-transport-security", "client-cert-file", "peer-client-cert-file"),
+    ("peer-transport-security", "client-key-file", "peer-client-key-file"),
+    ("peer-transport-security", "client-cert-auth", "peer-client-cert-auth"),
+    ("peer-transport-security", "trusted-ca-file", "peer-trusted-ca-file"),
+    ("peer-transport-security", "auto-tls", "peer-auto-tls"),
+    ("peer-transport-security", "allowed-cn", "peer-cert-allowed-cn"),
+    ("peer-transport-security", "allowed-hostname", "peer-cert-allowed-hostname"),
+    ("peer-transport-security", "skip-client-san-verification", "peer-skip-client-san-verification"),
+];
