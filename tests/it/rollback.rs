@@ -10,6 +10,7 @@ use norn_tests::poll::until;
 use norn_tests::{Cluster, Server, ServerSetup, req};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+const WILL_RISE: &str = "the cluster version will rise";
 
 fn etcd(version: &str) -> Option<PathBuf> {
     match version {
@@ -83,7 +84,10 @@ async fn export_leads_back_to(version: &str) {
     let Some(etcd) = etcd(version) else { return };
     let mut cluster = start_etcd(&etcd, version, 3).await;
     cluster.servers.iter_mut().for_each(|server| switch_to_norn(server, &[]));
-    cluster.servers.iter().for_each(|server| wait_version(server, "3.7"));
+    for server in &mut cluster.servers {
+        assert!(server.wait_log(WILL_RISE).contains(&format!("--max-cluster-version={version}")));
+        wait_version(server, "3.7");
+    }
     write(&cluster, "norn").await;
     cluster.servers.iter_mut().for_each(Server::kill);
     for server in &mut cluster.servers {
@@ -138,8 +142,10 @@ async fn version_rises_only_when_the_flag_is_removed() {
     server.crash_and_restart();
     server.client().put(req::put("k", "v")).await.unwrap();
     assert_eq!(get(&server.client_address(), "/version").json()["etcdcluster"], "3.5.0");
+    assert_eq!(server.count_lines(WILL_RISE), 0);
     let flag = server.setup.flags.pop().unwrap();
     server.crash_and_restart();
+    assert!(server.wait_log(WILL_RISE).contains(r#""from":"3.5","to":"3.7""#));
     wait_version(&server, "3.7");
     server.setup.flags.push(flag);
     server.crash_and_restart();
