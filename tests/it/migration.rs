@@ -147,3 +147,30 @@ async fn single_member_cluster_migrates() {
     assert_eq!(client.member_list().await.unwrap().members.len(), 1);
     assert_eq!(client.range(req::get("k")).await.unwrap().kvs[0].value, b"v"[..]);
 }
+
+/// The plan that `migrate` prints for the first member, before it gives up for lack of a `yes`.
+fn plan(cluster: &Cluster) -> String {
+    let mut command = Command::new(nornctl_path());
+    command.arg(format!("--endpoints={}", cluster.servers[0].client_address()));
+    command.args(["migrate", &cluster.servers[0].setup.name, "new"]);
+    let output = run(command.arg("--peer-urls=http://127.0.0.1:1"), TIMEOUT);
+    assert!(output.stderr.contains("nothing was changed"), "{output:#?}");
+    output.stdout
+}
+
+#[tokio::test]
+async fn plan_warns_of_a_version_rise_and_a_skipped_comparison() {
+    let current = plan(&Cluster::start_with(1, &ServerSetup::single_member()));
+    assert!(current.contains("4. compare its data") && !current.contains("Warning"), "{current}");
+
+    let Some(etcd) = find_tool("NORN_TEST_ETCD_3_5", "etcd-3.5") else { return };
+    for (members, when) in [(1, "is the last member that runs"), (2, "Once no member does")] {
+        let setup = ServerSetup::with_binary(&etcd).with_short_timeouts();
+        let mut cluster = Cluster::start_with(members, &setup);
+        cluster.leader().await;
+        let old = plan(&cluster);
+        for text in ["4. NOT compare its data", when, "--max-cluster-version=3.5"] {
+            assert!(old.contains(text), "no {text:?} in {old}");
+        }
+    }
+}

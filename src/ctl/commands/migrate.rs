@@ -70,20 +70,28 @@ pub async fn migrate(c: &Context) -> CommandResult {
     let mut migration =
         Migration { c, client: c.client().await?, step_timeout: c.line.duration("wait") };
     let before = migration.fetch_statuses().await?;
-    let old = migration.check_preconditions(&before, old, name).await?;
+    let replaced = migration.check_preconditions(&before, old, name).await?;
+    let old = &replaced.member;
     println!("The cluster is healthy: {}.", format_members(&before));
     println!(
         "\nThis will\n  1. add {name} ({}) as a learner\n  2. wait until you have started it",
         urls.join(",")
     );
     println!("  3. wait until it has all data, and promote it");
-    println!("  4. compare its data with that of the others");
+    match has_comparable_hashes(&before) {
+        true => println!("  4. compare its data with that of the others, unless it runs etcd 3.5"),
+        false => println!("  4. NOT compare its data: members before 3.6 hash theirs differently"),
+    }
     let (old_name, old_id) = (&old.name, short_id(old.id));
     let last = match needs_old_member(before.len()) {
         true => format!("remove {old_name} ({old_id}), which then exits by itself"),
         false => format!("wait until you have stopped {old_name} ({old_id}), and remove it"),
     };
     println!("  5. {last}\n");
+    let rise = VersionRise::find(&before, replaced);
+    if let Some(rise) = &rise {
+        println!("{}\n", rise.warning(old_name, name));
+    }
     if !c.line.bool("yes") && !confirm()? {
         return failed("nothing was changed");
     }
@@ -112,7 +120,7 @@ pub async fn migrate(c: &Context) -> CommandResult {
     migration.compare_hashes().await.map_err(back)?;
     migration.exclude_member(old.id).await.map_err(back)?;
     migration.move_leader(old.id, new).await.map_err(back)?;
-    let is_stopped = !needs_old_member(before.len()) && migration.wait_for_stop(&old).await;
+    let is_stopped = !needs_old_member(before.len()) && migration.wait_for_stop(old).await;
     migration.remove(old.id).await.map_err(back)?;
     let switch_off = if is_stopped { "Leave it off" } else { "Switch it off" };
     println!("Removed {}. {switch_off}, and give clients the address of {name}.", old.name);
@@ -120,7 +128,47 @@ pub async fn migrate(c: &Context) -> CommandResult {
         "\nTo roll back, do the same in the other direction: nornctl migrate {name} {} ...",
         old.name
     );
+    if let Some(VersionRise { from, is_imminent: true }) = rise {
+        println!("etcd {from} can join only while the cluster version is {from}.");
+    }
     Ok(())
+}
+
+/// A rise of the cluster version to which a migration leads, unless a member holds the version.
+struct VersionRise {
+    /// Major and minor version of the member that is replaced.
+    from: String,
+    /// Whether no other member runs that version.
+    is_imminent: bool,
+}
+
+impl VersionRise {
+    fn find(all: &[MemberStatus], replaced: &MemberStatus) -> Option<VersionRise> {
+        let version = |peer: &MemberStatus| parse_major_minor(&peer.version);
+        let lowest = all.iter().filter_map(version).min()?;
+        let is_downgrading = all.iter().any(|peer| peer.downgrade.is_some());
+        let is_older = Some(lowest) < parse_major_minor(norn_command::VERSION);
+        (is_older && version(replaced) == Some(lowest) && !is_downgrading).then(|| VersionRise {
+            from: format!("{}.{}", lowest.0, lowest.1),
+            is_imminent: all.iter().filter(|peer| version(peer) == Some(lowest)).count() == 1,
+        })
+    }
+
+    fn warning(&self, old: &str, new: &str) -> String {
+        let from = &self.from;
+        let when = match self.is_imminent {
+            true => format!("{old} is the last member that runs etcd {from}. Without it"),
+            false => format!("{old} runs etcd {from}. Once no member does"),
+        };
+        format!(
+            "Warning: {when}, the cluster version rises, and etcd {from} cannot rejoin.\nTo keep a \
+             rolling rollback possible, start {new} with Norn's --max-cluster-version={from}."
+        )
+    }
+}
+
+fn has_comparable_hashes(all: &[MemberStatus]) -> bool {
+    all.iter().all(|peer| parse_major_minor(&peer.version) >= Some(SAME_HASH_SINCE))
 }
 
 /// Whether the cluster, with the new member added, would lose its quorum if one member stopped.
@@ -238,12 +286,12 @@ impl Migration<'_> {
     }
 
     /// Checks that the cluster may be changed now. Returns the member to remove.
-    async fn check_preconditions(
+    async fn check_preconditions<'s>(
         &self,
-        all: &[MemberStatus],
+        all: &'s [MemberStatus],
         old: &str,
         name: &str,
-    ) -> CommandResult<pb::Member> {
+    ) -> CommandResult<&'s MemberStatus> {
         let is_meant = |member: &pb::Member| member.name == old || short_id(member.id) == old;
         let Some(target) = all.iter().find(|peer| is_meant(&peer.member)) else {
             return failed(format!("there is no member {old}: there are {}", format_members(all)));
@@ -267,7 +315,7 @@ impl Migration<'_> {
         if !alarms.alarms.is_empty() {
             return failed("there are alarms (nornctl alarm list): clear them first");
         }
-        Ok(target.member.clone())
+        Ok(target)
     }
 
     /// Adds the new member as a learner. A cluster rejects that for a few seconds after its members
@@ -398,7 +446,7 @@ impl Migration<'_> {
 
     async fn compare_hashes_once(&self) -> CommandResult {
         let all = self.fetch_statuses().await?;
-        if all.iter().any(|peer| parse_major_minor(&peer.version) < Some(SAME_HASH_SINCE)) {
+        if !has_comparable_hashes(&all) {
             println!("Members before 3.6 hash their data differently: it was not compared.");
             return Ok(());
         }
