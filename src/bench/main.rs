@@ -239,12 +239,7 @@ static COMMANDS: &[CommandSpec] = &[
 ];
 
 fn main() {
-    norn_go::exit_on_print_failure();
-    let started = norn_go::utf8_arguments().map_err(|e| CommandError::new(exit::BAD_ARGS, e));
-    if let Err(e) = started.and_then(|args| run_command(&args[1..])) {
-        eprintln!("Error: {}\n{}", e.message, e.after);
-        std::process::exit(e.code);
-    }
+    norn_command::program::run("nornbench", "nornbench", |_, args| run_command(args));
 }
 
 fn parse_options(line: &CommandLine, kind: WorkloadKind) -> CommandResult<Options> {

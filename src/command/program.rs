@@ -5,9 +5,11 @@ use std::path::Path;
 use norn_go as go;
 
 use crate::exit::{BAD_ARGS, CommandResult};
+use crate::{API_VERSION, VERSION};
 
 /// Calls `start` with the program's name and arguments, then exits the process. If the program was
-/// invoked under the name of etcd's tool, for example through a symlink, it uses that name.
+/// invoked under the name of etcd's tool, for example through a symlink, it uses that name. A
+/// sole `--version` is handled here.
 pub fn run(
     name: &'static str,
     name_in_etcd: &'static str,
@@ -30,7 +32,12 @@ pub fn run_with(
     go::exit_on_print_failure();
     let (called, words) = words.split_first().map_or(("", &[][..]), |(name, rest)| (name, rest));
     let is_etcds = Path::new(called).file_name().is_some_and(|called| called == name_in_etcd);
-    let ended = start(if is_etcds { name_in_etcd } else { name }, words);
+    let program = if is_etcds { name_in_etcd } else { name };
+    if words == ["--version"] {
+        print_version(program, name != name_in_etcd);
+        std::process::exit(0);
+    }
+    let ended = start(program, words);
     if let Err(end) = &ended {
         if !end.message.is_empty() {
             eprintln!("Error: {}", end.message);
@@ -40,4 +47,15 @@ pub fn run_with(
         }
     }
     std::process::exit(ended.map_or_else(|end| end.code, |()| 0));
+}
+
+/// A replacement of one of etcd's tools begins with etcd's version, because scripts read it.
+fn print_version(program: &str, replaces_etcd_tool: bool) {
+    let own = env!("CARGO_PKG_VERSION");
+    match replaces_etcd_tool {
+        true => println!(
+            "{program} version: {VERSION}\nAPI version: {API_VERSION}\nNorn version: {own}"
+        ),
+        false => println!("{program} version: {own}"),
+    }
 }

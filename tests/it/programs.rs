@@ -1,5 +1,5 @@
-//! The programs as shells and service managers start them: help, closed pipes, systemd's journal
-//! and its readiness socket.
+//! The programs as shells and service managers start them: help, versions, closed pipes,
+//! systemd's journal and its readiness socket.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -8,7 +8,9 @@ use std::os::unix::net::UnixDatagram;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use norn_tests::command::{nornbench_path, nornctl_path, nornutl_path, run, server_path};
+use norn_tests::command::{
+    nornbackup_path, nornbench_path, nornctl_path, nornutl_path, run, server_path,
+};
 use norn_tests::poll::{exit_within, until};
 use norn_tests::{Server, ServerSetup};
 
@@ -24,6 +26,20 @@ fn the_help_names_the_program_and_all_its_commands() {
         assert!(usage.contains(line), "{usage}");
     }
     assert!(!usage.contains("  etcd "), "{usage}");
+}
+
+#[test]
+fn every_program_prints_its_version() {
+    let own = env!("CARGO_PKG_VERSION");
+    let version = |program, arg| run(Command::new(program).arg(arg), TIMEOUT).ok();
+    assert!(version(server_path(), "--version").contains(&format!("Norn {own}")));
+    for program in [nornctl_path(), nornutl_path()] {
+        let as_etcd = version(program, "version");
+        assert_eq!(version(program, "--version"), format!("{as_etcd}Norn version: {own}\n"));
+    }
+    for (program, name) in [(nornbackup_path(), "nornbackup"), (nornbench_path(), "nornbench")] {
+        assert_eq!(version(program, "--version"), format!("{name} version: {own}\n"));
+    }
 }
 
 #[test]
