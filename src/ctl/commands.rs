@@ -5,6 +5,7 @@ pub mod auth;
 pub mod check;
 mod du;
 pub mod endpoint;
+mod endpoint_version;
 pub mod kv;
 pub mod lease;
 pub mod lock;
@@ -53,6 +54,7 @@ pub async fn run(context: Context) -> CommandResult {
         ["endpoint", "health"] => endpoint::health(c).await,
         ["endpoint", "status"] => endpoint::status(c).await,
         ["endpoint", "hashkv"] => endpoint::hash_kv(c).await,
+        ["endpoint", "version"] => endpoint_version::version(c).await,
         ["alarm", "list"] => alarm::list(c).await,
         ["alarm", "disarm"] => alarm::disarm(c).await,
         ["defrag"] => maintenance::defrag(c).await,

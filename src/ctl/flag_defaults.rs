@@ -177,7 +177,7 @@ pub static COMMANDS: &[CommandSpec] = &[
         command_group(
             CLUSTER,
             "endpoint",
-            "Health, status and hash of endpoints",
+            "Health, status, hash and version of endpoints",
             &[
                 leaf_command(
                     "hashkv",
@@ -187,6 +187,12 @@ pub static COMMANDS: &[CommandSpec] = &[
                 ),
                 leaf_command("health", "", "Checks that endpoints can commit", &[ALL_MEMBERS]),
                 leaf_command("status", "", "Prints the status of endpoints", &[ALL_MEMBERS]),
+                leaf_command(
+                    "version",
+                    "",
+                    "Prints whether endpoints run Norn or etcd, and which build",
+                    &[ALL_MEMBERS],
+                ),
             ],
         ),
     ),

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use norn_tests::command::{
-    nornbackup_path, nornbench_path, nornctl_path, nornutl_path, run, server_path,
+    find_tool, nornbackup_path, nornbench_path, nornctl_path, nornutl_path, run, server_path,
 };
 use norn_tests::poll::{exit_within, until};
 use norn_tests::{Server, ServerSetup};
@@ -40,6 +40,32 @@ fn every_program_prints_its_version() {
     for (program, name) in [(nornbackup_path(), "nornbackup"), (nornbench_path(), "nornbench")] {
         assert_eq!(version(program, "--version"), format!("{name} version: {own}\n"));
     }
+}
+
+#[test]
+fn endpoint_version_tells_norn_from_etcd() {
+    let Some(etcd) = find_tool("NORN_TEST_ETCD_3_5", "etcd-3.5") else { return };
+    let norn = Server::start();
+    let mut etcd = Server::start_with(ServerSetup::with_binary(etcd).with_short_timeouts());
+    let [norn_url, etcd_url] = [&norn, &etcd].map(Server::client_url);
+    let version = |endpoints: &str, flag: &str| {
+        let args = ["endpoint", "version", "--endpoints", endpoints, flag];
+        run(Command::new(nornctl_path()).args(args), TIMEOUT)
+    };
+    let build = run(Command::new(server_path()).arg("--version"), TIMEOUT).ok();
+    let commit = build.split_once("Norn Commit: ").unwrap().1.trim();
+    let norn_line = format!("{norn_url}, Norn, {}, {commit}\n", env!("CARGO_PKG_VERSION"));
+    assert_eq!(version(&norn_url, "--cluster").ok(), norn_line);
+
+    let both = format!("{etcd_url},{norn_url}");
+    let json: serde_json::Value = serde_json::from_str(&version(&both, "-wjson").ok()).unwrap();
+    assert_eq!([&json[0]["server"], &json[1]["server"]], ["etcd", "Norn"]);
+    assert!(json[0]["version"].as_str().unwrap().starts_with("3.5."), "{json}");
+
+    etcd.kill();
+    let partial = version(&both, "-wsimple");
+    assert_eq!((partial.status.code(), &partial.stdout), (Some(1), &norn_line));
+    assert!(partial.stderr.contains(&etcd_url), "{partial:#?}");
 }
 
 #[test]

@@ -1,0 +1,88 @@
+//! `endpoint version`: which server and build each endpoint runs. `Status` and `/version` report
+//! the same for Norn and etcd, so this reads `/metrics`.
+
+use futures_util::future::join_all;
+use norn_command::exit::{CommandError, CommandResult, bad_args, failed};
+use norn_command::table;
+
+use super::endpoint::endpoints;
+use crate::connect::Client;
+use crate::context::Context;
+use crate::print::Format;
+
+/// Why the build of an endpoint is not known.
+#[derive(Debug, thiserror::Error)]
+enum BuildError {
+    #[error("{}", .0.message)]
+    Connect(CommandError),
+    #[error(
+        "cannot read its metrics ({0}); if the member has --listen-client-http-urls, pass that URL \
+         in --endpoints"
+    )]
+    Fetch(std::io::Error),
+    #[error("its metrics name no version; if it is a proxy, pass a member in --endpoints")]
+    NoVersion,
+}
+
+struct Build {
+    server: &'static str,
+    version: String,
+    /// Empty for etcd, whose metrics have none.
+    commit: String,
+}
+
+pub(super) async fn version(c: &Context) -> CommandResult {
+    if !matches!(c.printer.format, Format::Simple | Format::Table | Format::Json) {
+        return bad_args("endpoint version supports --write-out=simple, table and json");
+    }
+    let endpoints = endpoints(c).await?;
+    let builds = join_all(endpoints.iter().map(|endpoint| fetch_build(c, endpoint))).await;
+    let mut rows = Vec::new();
+    for (endpoint, build) in endpoints.iter().zip(builds) {
+        match build {
+            Ok(Build { server, version, commit }) => {
+                rows.push(vec![endpoint.clone(), server.to_owned(), version, commit]);
+            }
+            Err(error) => eprintln!("Failed to get the version of endpoint {endpoint}: {error}"),
+        }
+    }
+    print!("{}", render(c.printer.format, &rows));
+    if rows.len() < endpoints.len() { failed("") } else { Ok(()) }
+}
+
+async fn fetch_build(c: &Context, endpoint: &str) -> Result<Build, BuildError> {
+    let client = Client::with_endpoints(&c.config, vec![endpoint.to_owned()]).await;
+    let client = client.map_err(BuildError::Connect)?;
+    let page = client.http_get("/metrics").await.map_err(BuildError::Fetch)?;
+    if let Some(version) = label(&page, "norn_build_info", "version") {
+        let commit = label(&page, "norn_build_info", "commit").unwrap_or_default();
+        return Ok(Build { server: "Norn", version, commit });
+    }
+    let version = label(&page, "etcd_server_version", "server_version");
+    Ok(Build {
+        server: "etcd",
+        version: version.ok_or(BuildError::NoVersion)?,
+        commit: String::new(),
+    })
+}
+
+/// The value of a label in the first sample of a metric. Versions and commits have no commas.
+fn label(page: &str, metric: &str, name: &str) -> Option<String> {
+    let sample = page.lines().find_map(|line| line.strip_prefix(metric)?.strip_prefix('{'))?;
+    let mut pairs = sample.split_once('}')?.0.split(',').filter_map(|pair| pair.split_once('='));
+    pairs.find(|(key, _)| *key == name).map(|(_, value)| value.trim_matches('"').to_owned())
+}
+
+fn render(format: Format, rows: &[Vec<String>]) -> String {
+    const COLUMNS: [&str; 4] = ["endpoint", "server", "version", "commit"];
+    match format {
+        Format::Json => {
+            let object = |row: &Vec<String>| -> serde_json::Value {
+                COLUMNS.into_iter().zip(row.iter().cloned()).collect()
+            };
+            format!("{}\n", rows.iter().map(object).collect::<serde_json::Value>())
+        }
+        Format::Table => table::render(&["ENDPOINT", "SERVER", "VERSION", "COMMIT"], rows),
+        _ => rows.iter().map(|row| row.join(", ") + "\n").collect(),
+    }
+}
