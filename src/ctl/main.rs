@@ -1,5 +1,7 @@
 //! `nornctl`: etcdctl's commands, flags, environment, output and exit codes.
 
+mod moved_commands;
+
 use norn_command::completion;
 use norn_command::exit::{CommandError, CommandResult};
 use norn_command::flags::ParseOutcome;
@@ -36,7 +38,11 @@ fn run_command(program: &str, args: &[String]) -> CommandResult {
     }
     let env = go::utf8_env_vars("ETCDCTL_")
         .map_err(|e| CommandError::new(norn_command::exit::BAD_ARGS, e))?;
-    let mut line = match grammar.parse(args, &env)? {
+    let parsed = grammar.parse(args, &env);
+    if !matches!(parsed, Ok(ParseOutcome::Run(_))) {
+        moved_commands::reject(&grammar, args)?;
+    }
+    let mut line = match parsed? {
         ParseOutcome::Help(text) => {
             print!("{text}");
             return Ok(());

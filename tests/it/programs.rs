@@ -69,6 +69,23 @@ fn endpoint_version_tells_norn_from_etcd() {
 }
 
 #[test]
+fn snapshot_commands_of_etcdctl_3_5_fail_and_name_nornutl() {
+    let ctl = |line: &str| run(Command::new(nornctl_path()).args(line.split(' ')), TIMEOUT);
+    for (line, command) in [
+        ("snapshot status a.db", "status"),
+        ("--write-out=table snapshot -w json status a.db", "status"),
+        ("snapshot restore a.db", "restore"),
+        ("snapshot restore a.db --data-dir d --skip-hash-check", "restore"),
+    ] {
+        let output = ctl(line);
+        assert_eq!((output.status.code(), output.stdout.as_str()), (Some(1), ""), "{line}");
+        assert!(output.stderr.contains(&format!("nornutl snapshot {command}")), "{output:#?}");
+    }
+    assert!(ctl("snapshot").ok().contains("Available Commands"));
+    assert!(ctl("snapshot s").stderr.contains("snapshot save expects"));
+}
+
+#[test]
 fn closed_stdout_exits_silently_with_141() {
     for (program, args) in [
         (server_path(), &["--help"][..]),
