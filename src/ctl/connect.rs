@@ -147,6 +147,15 @@ impl CallFailure {
     pub fn exit(&self, code: i32) -> CommandError {
         CommandError::new(code, self)
     }
+
+    /// Like `to_string`, but a timeout keeps the error of the last attempt, such as a failed TLS
+    /// handshake. For calls that bypass [`Client::call`], which logs that error.
+    pub(crate) fn with_cause(&self) -> String {
+        match self.0.code {
+            Code::DeadlineExceeded => self.0.message.clone(),
+            _ => self.to_string(),
+        }
+    }
 }
 
 impl From<Error> for CallFailure {

@@ -500,3 +500,26 @@ peer-transport-security: {{cert-file: {cert}, key-file: {key}, trusted-ca-file: 
     server.wait_ready();
     assert!(can_get(&server, &ours.file, Some(&client)) && !can_get(&server, &ours.file, None));
 }
+
+#[test]
+fn commands_that_etcdctl_lacks_report_tls_errors() {
+    let dir = tempfile::tempdir().unwrap();
+    let [ca, other] = ["ca", "other"].map(|name| TestCa::new(dir.path(), name));
+    let server = start_with_client_certificates(&ca, "--log-level=info".to_owned());
+    let own = ca.issue("client");
+    let version = run_ctl(nornctl_path(), &server, &ca.file, Some(&own), &["endpoint", "version"]);
+    assert!(version.ok().contains(", Norn, "));
+    // Each retries until its timeout.
+    std::thread::scope(|scope| {
+        for command in [&["du"][..], &["scrub"], &["endpoint", "version"]] {
+            let (address, ca) = (server.client_address(), &other.file);
+            scope.spawn(move || {
+                let mut ctl = Command::new(nornctl_path());
+                ctl.arg(format!("--endpoints=https://{address}")).arg(format!("--cacert={ca}"));
+                let output = run(ctl.arg("--command-timeout=2s").args(command), TIMEOUT);
+                assert_eq!(output.status.code(), Some(1), "{output:#?}");
+                assert!(output.stderr.contains("unknown authority"), "{command:?}: {output:#?}");
+            });
+        }
+    });
+}

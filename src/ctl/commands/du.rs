@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 
 use bytes::Bytes;
 use norn_client::{Code, method};
-use norn_command::exit::{CommandResult, bad_args};
+use norn_command::exit::{CommandResult, bad_args, failed};
 use norn_command::table;
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
@@ -117,7 +117,9 @@ async fn scan(c: &Context, prefix: &[u8], summary: &mut Summary) -> CommandResul
             .map_err(CallFailure::from)
         {
             Ok(page) => page,
-            Err(failure) if failure.0.code != Code::ResourceExhausted => return Err(failure.into()),
+            Err(failure) if failure.0.code != Code::ResourceExhausted => {
+                return failed(failure.with_cause());
+            }
             Err(_) if limit > 1 => {
                 limit = 1;
                 continue;

@@ -25,9 +25,9 @@ enum ScrubError {
     Connect(CommandError),
     #[error("it runs etcd or an older Norn, or is a proxy")]
     Unsupported,
-    #[error("{0}")]
+    #[error("{}", .0.with_cause())]
     Call(CallFailure),
-    #[error("it has not come back from its restart: {0}")]
+    #[error("it has not come back from its restart: {}", .0.with_cause())]
     NotRestarted(CallFailure),
     #[error("{left} of {files} files are not repaired")]
     Unrepaired { left: usize, files: u64 },
