@@ -1,5 +1,4 @@
-//! Benchmarks servers one after the other. The rows are those of the project's performance budgets,
-//! with ratios and spread.
+//! Benchmarks servers one after the other, and reports their costs with ratios and spread.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,7 +10,7 @@ use crate::error::BenchError;
 use crate::options::{Options, WorkloadKind};
 use crate::process::{LocalCluster, rss_sum};
 use crate::run::{Report, block_on, run_workload};
-use crate::table::{Budget, Table};
+use crate::table::Table;
 use crate::{lease, whole_store};
 
 pub struct Plan {
@@ -49,28 +48,6 @@ const FAN_OUT: &str = "one key watched 1000 times on 10 streams, per event";
 const RESIDENT: &str = "RSS with all keys";
 const RESTART: &str = "restart with all keys, time to first read";
 const DEFRAGMENT: &str = "max put latency during defragmentation";
-
-/// The budget for a row: the cost of etcd 3.7.1, the limit for Norn, and the goal.
-pub fn budget(row: &str) -> Option<Budget> {
-    let (etcd, must, goal) = match row {
-        PUT => (48.0, 10.0, 3.0),
-        PUT_MANY => (45.0, 8.0, 2.0),
-        PUT_THREE => (117.0, 30.0, 10.0),
-        PUT_ONE => (232.0, 150.0, 110.0),
-        RANGE => (29.0, 7.0, 1.5),
-        RANGE_LOCAL => (24.0, 6.0, 1.5),
-        LIST => (2400.0, 250.0, 80.0),
-        LIST_BIG => (33_000.0, 300.0, 100.0),
-        TXN => (55.0, 12.0, 4.0),
-        KEEP_ALIVE => (5.25, 2.0, 0.5),
-        FAN_OUT => (0.85, 0.25, 0.1),
-        RESIDENT => (511.0, 300.0, 130.0),
-        RESTART => (4.4, 1.5, 0.3),
-        DEFRAGMENT => (6400.0, 50.0, 1.0),
-        _ => return None,
-    };
-    Some(Budget { etcd, must, goal })
-}
 
 pub fn run(plan: &Plan) -> Result<ComparisonResults, BenchError> {
     let names: Vec<String> = plan.binaries.iter().map(|(name, _)| name.clone()).collect();

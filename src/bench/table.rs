@@ -14,14 +14,6 @@ pub struct Table {
     pub rows: Vec<Row>,
 }
 
-/// A row's costs on the project's reference machine: that of etcd 3.7.1, the limit for Norn, and
-/// the goal.
-pub struct Budget {
-    pub etcd: f64,
-    pub must: f64,
-    pub goal: f64,
-}
-
 impl Table {
     pub fn new(servers: Vec<String>) -> Table {
         Table { servers, rows: Vec::new() }
@@ -37,15 +29,15 @@ impl Table {
     }
 
     /// Formats the table as Markdown. The last server is the baseline for the ratios.
-    pub fn markdown(&self, budget: impl Fn(&str) -> Option<Budget>) -> String {
+    pub fn markdown(&self) -> String {
         let others = self.servers.len() - 1;
         let mut out = String::from("| | unit |");
         self.servers.iter().for_each(|server| _ = write!(out, " {server} |"));
         self.servers[..others]
             .iter()
             .for_each(|server| _ = write!(out, " {server} / {} |", self.servers[others]));
-        out += " must | goal |\n|---|---|";
-        out += &"---|".repeat(self.servers.len() + others + 2);
+        out += "\n|---|---|";
+        out += &"---|".repeat(self.servers.len() + others);
         out.push('\n');
         for row in &self.rows {
             let _ = write!(out, "| {} | {} |", row.name, row.unit);
@@ -56,13 +48,7 @@ impl Table {
                     None => write!(out, " - |"),
                 };
             }
-            let _ = match budget(&row.name) {
-                Some(b) => {
-                    let (must, goal) = (b.etcd / b.must, b.etcd / b.goal);
-                    writeln!(out, " {} ({must:.1}) | {} ({goal:.1}) |", b.must, b.goal)
-                }
-                None => writeln!(out, " | |"),
-            };
+            out.push('\n');
         }
         out
     }
@@ -97,20 +83,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn row_shows_mean_spread_ratio_and_budget() {
+    fn row_shows_mean_spread_and_ratio() {
         let mut table = Table::new(vec!["etcd".to_owned(), "norn".to_owned()]);
         table.add(0, "put", "us", 48.0);
         table.add(1, "put", "us", 3.0);
         table.add(1, "put", "us", 5.0);
         table.add(1, "only ours", "s", 20.0);
-        let budget =
-            |name: &str| (name == "put").then_some(Budget { etcd: 48.0, must: 10.0, goal: 3.0 });
         assert_eq!(
-            table.markdown(budget),
-            "| | unit | etcd | norn | etcd / norn | must | goal |\n\
-             |---|---|---|---|---|---|---|\n\
-             | put | us | 48 | 4.00 ±1.00 | 12.0 | 10 (4.8) | 3 (16.0) |\n\
-             | only ours | s | - | 20 | - | | |\n"
+            table.markdown(),
+            "| | unit | etcd | norn | etcd / norn |\n\
+             |---|---|---|---|---|\n\
+             | put | us | 48 | 4.00 ±1.00 | 12.0 |\n\
+             | only ours | s | - | 20 | - |\n"
         );
     }
 }
