@@ -89,8 +89,10 @@ fn module_layering_matches_docs() {
         let position = |name: &String| rows.iter().position(|row| row == name);
         for (from, to) in modules.edges().remove(&ModulePath::new()).unwrap_or_default() {
             for to in to.iter().filter(|to| position(to) < position(&from)) {
-                problems
-                    .push(format!("{}/{from} imports {to}, which is listed above it", source.root));
+                problems.push(format!(
+                    "{}/{from} imports {to}, which is listed before it",
+                    source.root
+                ));
             }
         }
     }
@@ -119,17 +121,23 @@ fn module_path(path: &str) -> ModulePath {
     path.split('/').filter(|name| !name.is_empty()).map(str::to_string).collect()
 }
 
-/// Modules in the table of the section whose heading names `root`, from top to bottom.
+/// Modules in the section whose heading names `root`, in order. They are the first cells of a
+/// table, or a line that starts with `Modules:`.
 fn documented_modules(page: &str, root: &str) -> ModulePath {
     let heading = format!("(`{root}`)");
     let section = page
         .lines()
         .skip_while(|line| !(line.starts_with('#') && line.ends_with(&heading)))
-        .skip(1);
-    let rows = section
-        .take_while(|line| !line.starts_with('#'))
-        .filter_map(|line| line.strip_prefix("| `"));
-    rows.filter_map(|row| Some(row.split_once('`')?.0.trim_end_matches('/').to_string())).collect()
+        .skip(1)
+        .take_while(|line| !line.starts_with('#'));
+    let names = section.flat_map(|line| {
+        let count = match line {
+            _ if line.starts_with("Modules: ") => usize::MAX,
+            _ => usize::from(line.starts_with("| `")),
+        };
+        line.split('`').skip(1).step_by(2).take(count)
+    });
+    names.map(|name| name.trim_end_matches('/').to_string()).collect()
 }
 
 /// Files of a crate, by the path of their module.
