@@ -333,6 +333,7 @@ impl FileWriter {
 pub(crate) fn start_writeback(file: &File, at: u64, bytes: usize) {
     let len = NonZeroU64::new(bytes as u64);
     // The call is only advice. If the system ignores it, the next sync writes everything.
+    // `sync_file_range` would be more explicit, but needs `unsafe` code.
     let _ = rustix::fs::fadvise(file, at, len, rustix::fs::Advice::DontNeed);
 }
 
