@@ -148,8 +148,7 @@ pub fn server_is_etcd() -> bool {
 const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/etcd-tools");
 
 /// Path of one of etcd's tools: the value of the variable, or the one in `TOOLS`. If it does not
-/// exist, prints a `SKIPPED` line and returns `None`. The test then passes, and `cargo test` shows
-/// that line only with `--nocapture` or `--show-output`.
+/// exist, reports the test as skipped and returns `None`.
 pub fn find_tool(variable: &str, name: &str) -> Option<PathBuf> {
     let usual = || PathBuf::from(TOOLS).join(name);
     let path = std::env::var_os(variable).map_or_else(usual, PathBuf::from);

@@ -8,12 +8,13 @@
 //! | `cluster` | several of them |
 //! | `forwarder` | the process of a gateway or a proxy |
 //! | `client` | typed gRPC calls with deadlines, and a watch stream |
-//! | `bare` | one call without a client library |
+//! | `raw_grpc` | one call without a client library |
 //! | `req` | short forms of the requests |
 //! | `http` | one HTTP/1.1 exchange |
 //! | `websocket` | a WebSocket client that can send invalid frames |
 //! | `authority` | certificates |
 //! | `command` | a child process with a deadline; where the stock tools are |
+//! | `page` | runs the commands of a page of the manual |
 //! | `files` | sparse copies of data directories, and evidence that nothing was changed |
 //! | `port` | ports that no other program uses; the file is that of `norn-testing` |
 //! | `slow_link` | a TCP relay with latency and limited bandwidth |

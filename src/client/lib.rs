@@ -1,4 +1,4 @@
-//! A client for etcd (3.4 to 3.7) and Norn with automatic failover.
+//! A client for etcd and Norn with automatic failover. It is tested with etcd 3.5 and 3.7.
 //!
 //! ```
 //! # norn_testing::with_client(async |client| {

@@ -2,9 +2,9 @@
 //! operations and store faults.
 //!
 //! ```text
-//! .ci/control-plane                                        # finds the programs, and makes a
-//! network for itself .ci/control-plane --nodes 600 --count 2000               # counts requests
-//! and CPU time .ci/control-plane --server target/etcd-tools/etcd --ctl target/etcd-tools/etcdctl
+//! .ci/control-plane                            # finds the programs, and makes its own network
+//! .ci/control-plane --nodes 600 --count 2000   # counts requests and CPU time
+//! .ci/control-plane --server target/etcd-tools/etcd --ctl target/etcd-tools/etcdctl
 //! ```
 //!
 //! | module | has |

@@ -1,4 +1,4 @@
-//! TLS for clients and between members, by etcd's rules (operations.md 3.5).
+//! TLS for clients and between members, by etcd's rules.
 //!
 //! Certificates, keys and CAs are reloaded for every handshake, so a replaced file applies from the
 //! next connection on. Sessions are not resumed: a client that reconnects presents its certificate

@@ -1,6 +1,6 @@
 //! The lock and election services: the recipes of etcd's client library, run inside the server for
 //! clients that can only make RPCs. Both are a queue of keys under one prefix, ordered by create
-//! revision. Each client waits until no older key is left. See api.md 3.9 and 3.10.
+//! revision. Each client waits until no older key is left.
 
 mod internal_watcher;
 pub(super) mod observer;

@@ -1,5 +1,5 @@
 //! The JSON gateway: gRPC calls as JSON over HTTP. The body of a POST is the request. A unary
-//! response is the response body, and a stream has one response per line. See api.md 1.2.
+//! response is the response body, and a stream has one response per line.
 
 use std::pin::Pin;
 use std::rc::Rc;
