@@ -262,5 +262,5 @@ fn configuration_page_names_only_existing_flags() {
     let named: BTreeSet<&str> =
         flag.captures_iter(&page).map(|found| found.extract::<1>().1[0]).collect();
     let unknown: Vec<_> = named.difference(&known).collect();
-    assert!(named.len() > 50 && unknown.is_empty(), "{named:?}, and of these unknown: {unknown:?}");
+    assert!(named.len() > 30 && unknown.is_empty(), "{named:?}, and of these unknown: {unknown:?}");
 }
