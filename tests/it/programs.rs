@@ -1,5 +1,5 @@
-//! The programs as shells and service managers start them: help, closed pipes, systemd's journal
-//! and its readiness socket.
+//! The programs as shells and service managers start them: help, versions, closed pipes,
+//! systemd's journal and its readiness socket.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -8,7 +8,9 @@ use std::os::unix::net::UnixDatagram;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use norn_tests::command::{nornbench_path, nornctl_path, nornutl_path, run, server_path};
+use norn_tests::command::{
+    find_tool, nornbackup_path, nornbench_path, nornctl_path, nornutl_path, run, server_path,
+};
 use norn_tests::poll::{exit_within, until};
 use norn_tests::{Server, ServerSetup};
 
@@ -24,6 +26,63 @@ fn the_help_names_the_program_and_all_its_commands() {
         assert!(usage.contains(line), "{usage}");
     }
     assert!(!usage.contains("  etcd "), "{usage}");
+}
+
+#[test]
+fn every_program_prints_its_version() {
+    let own = env!("CARGO_PKG_VERSION");
+    let version = |program, arg| run(Command::new(program).arg(arg), TIMEOUT).ok();
+    assert!(version(server_path(), "--version").contains(&format!("Norn {own}")));
+    for program in [nornctl_path(), nornutl_path()] {
+        let as_etcd = version(program, "version");
+        assert_eq!(version(program, "--version"), format!("{as_etcd}Norn version: {own}\n"));
+    }
+    for (program, name) in [(nornbackup_path(), "nornbackup"), (nornbench_path(), "nornbench")] {
+        assert_eq!(version(program, "--version"), format!("{name} version: {own}\n"));
+    }
+}
+
+#[test]
+fn endpoint_version_tells_norn_from_etcd() {
+    let Some(etcd) = find_tool("NORN_TEST_ETCD_3_5", "etcd-3.5") else { return };
+    let norn = Server::start();
+    let mut etcd = Server::start_with(ServerSetup::with_binary(etcd).with_short_timeouts());
+    let [norn_url, etcd_url] = [&norn, &etcd].map(Server::client_url);
+    let version = |endpoints: &str, flag: &str| {
+        let args = ["endpoint", "version", "--endpoints", endpoints, flag];
+        run(Command::new(nornctl_path()).args(args), TIMEOUT)
+    };
+    let build = run(Command::new(server_path()).arg("--version"), TIMEOUT).ok();
+    let commit = build.split_once("Norn Commit: ").unwrap().1.trim();
+    let norn_line = format!("{norn_url}, Norn, {}, {commit}\n", env!("CARGO_PKG_VERSION"));
+    assert_eq!(version(&norn_url, "--cluster").ok(), norn_line);
+
+    let both = format!("{etcd_url},{norn_url}");
+    let json: serde_json::Value = serde_json::from_str(&version(&both, "-wjson").ok()).unwrap();
+    assert_eq!([&json[0]["server"], &json[1]["server"]], ["etcd", "Norn"]);
+    assert!(json[0]["version"].as_str().unwrap().starts_with("3.5."), "{json}");
+
+    etcd.kill();
+    let partial = version(&both, "-wsimple");
+    assert_eq!((partial.status.code(), &partial.stdout), (Some(1), &norn_line));
+    assert!(partial.stderr.contains(&etcd_url), "{partial:#?}");
+}
+
+#[test]
+fn snapshot_commands_of_etcdctl_3_5_fail_and_name_nornutl() {
+    let ctl = |line: &str| run(Command::new(nornctl_path()).args(line.split(' ')), TIMEOUT);
+    for (line, command) in [
+        ("snapshot status a.db", "status"),
+        ("--write-out=table snapshot -w json status a.db", "status"),
+        ("snapshot restore a.db", "restore"),
+        ("snapshot restore a.db --data-dir d --skip-hash-check", "restore"),
+    ] {
+        let output = ctl(line);
+        assert_eq!((output.status.code(), output.stdout.as_str()), (Some(1), ""), "{line}");
+        assert!(output.stderr.contains(&format!("nornutl snapshot {command}")), "{output:#?}");
+    }
+    assert!(ctl("snapshot").ok().contains("Available Commands"));
+    assert!(ctl("snapshot s").stderr.contains("snapshot save expects"));
 }
 
 #[test]
