@@ -12,7 +12,7 @@ use super::options::{FollowOptions, FollowerStatus};
 use crate::archive::{Archive, Snapshot};
 use crate::catalog::Head;
 use crate::error::Error;
-use crate::format::{Header, Manifest, Name, Predecessor};
+use crate::format::{Header, Manifest, Name};
 use crate::point::Timestamp;
 use crate::ports::{Cluster, ClusterError, Host, Level};
 use crate::revisions::StallTimeout;
@@ -49,7 +49,6 @@ pub(super) enum Conditions {
 #[derive(Clone)]
 pub(super) struct Followed {
     pub timeline: u32,
-    pub predecessors: Vec<Predecessor>,
     pub last_segment: u64,
     run_start: u64,
     clock_period: u64,
@@ -148,7 +147,6 @@ impl Context {
     pub fn follow(&self, head: &Head, header: &Header) {
         let followed = Followed {
             timeline: head.timeline,
-            predecessors: header.predecessors.clone(),
             last_segment: head.sequence,
             run_start: header.run_start,
             clock_period: header.clock.number,

@@ -72,9 +72,10 @@ impl Housekeeper {
         // This belongs to `followed`, whereas the follower may move on during the listing.
         let steady_ms = cx.clock.steady_ms(cx.host());
         let (archive, period) = (&cx.archive, cx.options.retention);
-        let catalog = &Catalog::load_without(archive, &self.unusable).await?;
-        let mut retention = Retention { archive, catalog, period, steady_ms, deleted: 0 };
-        let result = retention.run(followed.timeline, &followed.predecessors).await;
+        let catalog = Catalog::load_without(archive, &self.unusable).await?;
+        let Some(timeline) = catalog.timelines.get(&followed.timeline) else { return Ok(()) };
+        let mut retention = Retention { archive, timeline, period, steady_ms, deleted: 0 };
+        let result = retention.run().await;
         if retention.deleted > 0 {
             cx.status.borrow_mut().deleted_objects += retention.deleted;
             let count = retention.deleted.to_string();

@@ -16,7 +16,8 @@ use crate::point::{Selection, Target};
 
 /// Timelines that are searched for the origin of a restored cluster. Each costs a download.
 const ORIGINS_MAX: usize = 4;
-/// Entries in a list of predecessors, which every segment repeats. Older ones no longer expire.
+/// Entries in a list of predecessors, which every segment repeats. Older ones are in the lists of
+/// the predecessors themselves.
 const PREDECESSORS_MAX: usize = 16;
 /// A backup up to these sizes is compared key by key at every start. Reading a larger one would
 /// delay the start by more than a minute on a slow link.

@@ -107,7 +107,7 @@ async fn from_store(cx: &Context) -> Result<Start, Error> {
     }
     let mut relative = None;
     if let Some(timeline) = unproven {
-        match compare_keys(cx, &catalog, timeline, position).await? {
+        match compare_keys(cx, timeline, position).await? {
             Relation::Continues(start) => return Ok(*start),
             Relation::Follows { is_proven } => relative = Some((timeline.log.timeline, is_proven)),
             Relation::Other => {}
@@ -135,12 +135,7 @@ enum Relation {
     Other,
 }
 
-async fn compare_keys(
-    cx: &Context,
-    catalog: &Catalog,
-    timeline: &Timeline,
-    now: Position,
-) -> Result<Relation, Error> {
+async fn compare_keys(cx: &Context, timeline: &Timeline, now: Position) -> Result<Relation, Error> {
     let sample = match timeline.chains.last().map(|chain| chain.range.last.revision) {
         Some(revision) if revision > now.revision => return Ok(Relation::Other),
         Some(revision) => lineage::sample(cx, timeline.log.timeline, revision).await?,
@@ -158,19 +153,11 @@ async fn compare_keys(
         },
         None => false,
     };
-    // A timeline without any snapshot has nothing that another cluster could displace, except the
-    // predecessors that it will expire. The cluster must then descend from them, too.
-    let is_empty = timeline.manifests.is_empty();
-    let mut expiring = catalog.predecessors(timeline.log.timeline);
-    expiring.retain(|entry| entry.is_proven);
-    if is_empty && !expiring.is_empty() {
-        let origin = lineage::find_origin(cx, catalog).await?;
-        if expiring.iter().all(|entry| Some(entry.timeline) != origin) {
-            return Ok(Relation::Other);
-        }
-    }
-    Ok(match start.filter(|_| is_proven || is_empty) {
-        Some(start) => {
+    // A timeline without any snapshot has nothing that another cluster could displace.
+    Ok(match start.filter(|_| is_proven || timeline.manifests.is_empty()) {
+        Some(mut start) => {
+            // Only the same cluster is known to descend from the predecessors.
+            start.header.predecessors.iter_mut().for_each(|entry| entry.is_proven &= is_proven);
             cx.clock.set_steady(cx.host(), steady_ms(cx, timeline));
             Relation::Continues(Box::new(note_gap(cx, &start.end.head.clone(), start)))
         }
@@ -186,9 +173,6 @@ async fn new_timeline(
 ) -> Result<Start, Error> {
     let timeline = catalog.timelines.keys().next_back().map_or(1, |last| last + 1);
     let predecessors = lineage::predecessors(catalog, relative);
-    // Predecessors expire by this timeline's steady clock, so it continues theirs.
-    let proven = predecessors.iter().filter(|entry| entry.is_proven);
-    let steady = proven.map(|entry| steady_ms(cx, &catalog.timelines[&entry.timeline])).max();
     let header = Header {
         timeline_id: random_id(cx.host()),
         cluster_id: position.cluster_id,
@@ -200,7 +184,7 @@ async fn new_timeline(
     let now = start.position.now;
     start.header.clock = ClockPeriod { start_ms: now.time.0, ..ClockPeriod::default() };
     (start.header.end_ms, start.end.jumps) = (now.time.0, now.jumps);
-    cx.clock.set_steady(cx.host(), steady.unwrap_or(now.time.0));
+    cx.clock.set_steady(cx.host(), now.time.0);
     if timeline > 1 {
         let message = "the cluster continues no timeline of the backup: beginning a new one";
         cx.host().log(Level::Warning, message, &[("timeline", &timeline.to_string())]);

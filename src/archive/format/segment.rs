@@ -124,7 +124,7 @@ pub(crate) struct Predecessor {
     /// Its last segment then. A later one shows that its cluster still runs, and voids this entry.
     #[prost(uint64, tag = "2")]
     pub last_segment: u64,
-    /// Whether the content proved that the new timeline descends from it. Only then it expires.
+    /// Whether the content proved that the new timeline descends from it. If not, a restore warns.
     #[prost(bool, tag = "3")]
     pub is_proven: bool,
 }

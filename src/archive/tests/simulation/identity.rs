@@ -10,7 +10,7 @@ use crate::database::Database;
 use crate::scenarios::{followed, with_short_retention};
 use crate::world::World;
 
-const BUMP: i64 = 1_000_000_000;
+pub const BUMP: i64 = 1_000_000_000;
 
 #[test]
 fn twin_cluster_gets_no_undo_and_displaces_nothing() {
@@ -67,7 +67,7 @@ fn second_restore_with_the_same_revision_is_not_mixed_in() {
 }
 
 #[test]
-fn restored_cluster_is_the_default_and_its_origin_expires() {
+fn restored_cluster_is_the_default_and_its_origin_is_kept() {
     let (mut world, _) = followed(|world| {
         world.add_stable_keys();
         world.options.retention = Duration::from_secs(30);
@@ -86,7 +86,7 @@ fn restored_cluster_is_the_default_and_its_origin_expires() {
         world.assert_state_at(&history, time);
     }
     world.write_for(60_000);
-    assert!(world.names().iter().all(|name| name.starts_with("timeline-2/")));
+    world.assert_state_at(&world.history(Target::Time(before), None).unwrap(), before);
     world.assert_caught_up(None);
 }
 
@@ -159,7 +159,7 @@ fn instances_that_reach_a_restored_cluster_one_by_one_share_a_timeline() {
 }
 
 #[test]
-fn twin_does_not_inherit_the_right_to_expire_a_timeline() {
+fn twin_does_not_pass_for_the_restore_that_it_replaced() {
     let (mut world, _) = followed(|world| {
         world.add_stable_keys();
         with_short_retention(world);
@@ -172,6 +172,7 @@ fn twin_does_not_inherit_the_right_to_expire_a_timeline() {
     world.cluster.refuses_snapshots.set(false);
     world.write_for(60_000);
     assert!(world.restore(Target::Latest, Some(1)).unwrap().matches(&world.former[0]));
+    assert_eq!(world.history(Target::Latest, None).unwrap().unproven_predecessor(), Some(1));
 }
 
 #[test]

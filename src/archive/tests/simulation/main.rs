@@ -11,4 +11,5 @@ mod scenarios;
 mod seeds;
 mod store;
 mod stores;
+mod timelines;
 mod world;
