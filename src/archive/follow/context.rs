@@ -62,6 +62,9 @@ pub(super) struct Schedule {
     pub hash_due: Duration,
     pub auth_due: Duration,
     pub followed: Option<Followed>,
+    /// The random ID of the timeline that the cluster was last found to continue. The number of
+    /// `followed` may belong to another cluster: after a lost race, or after a deletion.
+    pub own_timeline_id: Option<u64>,
     /// Whether a segment must be written, even without changes.
     pub is_segment_due: bool,
 }

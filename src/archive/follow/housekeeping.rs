@@ -69,11 +69,12 @@ pub(super) async fn run(cx: &Context) -> Infallible {
 
 impl Housekeeper {
     async fn prune(&self, cx: &Context, followed: &Followed) -> Result<(), Error> {
-        // This belongs to `followed`, whereas the follower may move on during the listing.
-        let steady_ms = cx.clock.steady_ms(cx.host());
+        // These belong to `followed`, whereas the follower may move on during the listing.
+        let (steady_ms, id) = (cx.clock.steady_ms(cx.host()), cx.schedule.borrow().own_timeline_id);
         let (archive, period) = (&cx.archive, cx.options.retention);
         let catalog = Catalog::load_without(archive, &self.unusable).await?;
-        let Some(timeline) = catalog.timelines.get(&followed.timeline) else { return Ok(()) };
+        let own = catalog.timelines.get(&followed.timeline).filter(|found| Some(found.id) == id);
+        let Some(timeline) = own else { return Ok(()) };
         let mut retention = Retention { archive, timeline, period, steady_ms, deleted: 0 };
         let result = retention.run().await;
         if retention.deleted > 0 {

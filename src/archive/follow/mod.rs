@@ -162,6 +162,7 @@ impl Follower {
         let cx = &self.cx;
         let Start { end, header, is_new_run, mut reader, position } = start;
         cx.follow(&end.head, &header);
+        cx.schedule.borrow_mut().own_timeline_id = Some(header.timeline_id);
         cx.schedule.borrow_mut().is_segment_due = false;
         let first_without_ttls = header.looked_up_revision() + 1;
         let mut buffer = Buffer::new(header, is_new_run, cx.options.segment_bytes, end.jumps);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::cluster::SimCluster;
+use crate::database::Database;
 use crate::identity::BUMP;
 use crate::scenarios::{followed, with_short_retention};
 use crate::world::World;
@@ -30,4 +31,17 @@ fn trial_restore_deletes_nothing_of_a_cluster_that_is_not_followed() {
         assert_nothing_expires(&world);
         world.assert_caught_up(Some(1));
     }
+}
+
+#[test]
+fn timeline_that_reuses_the_number_of_the_followed_one_is_not_pruned() {
+    let (mut world, _) = followed(with_short_retention);
+    world.cluster.fail(1_000_000);
+    world.sim.run(3000);
+    world.store.objects.borrow_mut().clear();
+    world.options.retention = Duration::from_secs(3600);
+    let other = Database { cluster_id: 2, ..Database::default() };
+    world.follow_cluster(&SimCluster::new(&world.sim, other));
+    world.sim.run(3000);
+    assert_nothing_expires(&world);
 }
