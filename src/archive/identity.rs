@@ -18,10 +18,9 @@ use crate::format::{Header, RecordedHash};
 use crate::history::{History, decode_record};
 use crate::ports::{Cluster, ClusterError};
 use crate::revisions::{RevisionReader, StallTimeout};
-use crate::source::Source;
+use crate::source::{NEW_CLUSTER_OFFSET, Source};
 
-/// An increase of `revision_offset` above this means `--bump-revision`. A smaller one may come from
-/// a member that lags.
+/// A cluster that is this far ahead of a timeline was restored with `--bump-revision`.
 pub(crate) const OFFSET_TOLERANCE: i64 = 1_000_000;
 /// The sizes of a sample: keys from all over the backup, its last changes, and the cluster's first
 /// keys. Each key costs one read.
@@ -53,9 +52,9 @@ pub(crate) async fn compare_log(
     }
     let compacted = source.compacted(0, current).await?;
     if compacted > last {
-        let increase = source.revision_offset().await?.saturating_sub(log.revision_offset);
-        let is_bumped = increase > OFFSET_TOLERANCE;
-        return Ok(if is_bumped { Continuity::Diverged } else { Continuity::Unproven });
+        let was_restored =
+            source.revision_offset().await? > log.revision_offset.max(NEW_CLUSTER_OFFSET);
+        return Ok(if was_restored { Continuity::Diverged } else { Continuity::Unproven });
     }
     // A compaction may remove changes of its own revision, so that one is only a last resort.
     let tail_start = last + 1 - log.tail.len() as i64;

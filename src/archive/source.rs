@@ -6,6 +6,9 @@ use norn_proto::etcdserverpb as pb;
 use crate::ports::{Cluster, ClusterError, Host};
 use crate::revisions::{RevisionReader, StallTimeout};
 
+/// The highest revision offset of a cluster that was never restored: revision 1 needs no entry.
+pub(crate) const NEW_CLUSTER_OFFSET: i64 = 1;
+
 /// A cluster that is read.
 #[derive(Clone, Copy)]
 pub(crate) struct Source<'a> {
@@ -43,12 +46,19 @@ impl Source<'_> {
         Ok(readable)
     }
 
-    /// The revision minus the Raft index. An entry makes at most one revision, so only a restore
-    /// increases this.
+    /// A lower bound of the revision minus the Raft index. An entry makes at most one revision, so
+    /// only a restore increases that, and the revisions up to it precede the cluster's Raft log.
     pub async fn revision_offset(&self) -> Result<i64, ClusterError> {
         let status = self.cluster.status().await?;
         let revision = status.header.map_or(0, |header| header.revision);
         Ok(revision.saturating_sub_unsigned(status.raft_index))
+    }
+
+    /// An upper bound of the same, now and until the next restore. The read follows the status, and
+    /// so includes every entry that the member had committed.
+    pub async fn revision_offset_max(&self) -> Result<i64, ClusterError> {
+        let raft_index = self.cluster.status().await?.raft_index;
+        Ok(self.read_at(0).await?.revision.saturating_sub_unsigned(raft_index))
     }
 
     pub fn watch(&self, start_revision: i64) -> RevisionReader {

@@ -54,7 +54,7 @@ pub(super) async fn start(cx: &Context, known: Option<&LogEnd>) -> Result<Start,
         let end = LogEnd { head: known.head.clone(), ..*known };
         return match end.is_blocked {
             true => Ok(note_gap(cx, &known.head, new_run(cx, end).await?)),
-            false => Ok(unbroken(end, reader, position)),
+            false => unbroken(cx, end, reader, position).await,
         };
     }
     from_store(cx).await
@@ -96,10 +96,11 @@ async fn from_store(cx: &Context) -> Result<Start, Error> {
         }
         match continuity {
             Continuity::Unbroken(reader) => {
+                let start = unbroken(cx, LogEnd::found(cx, head.clone()), reader, position).await?;
                 let chain = timeline.chains.iter().rfind(|c| c.last_segment == head.sequence);
                 cx.clock.set_steady(cx.host(), steady_ms(cx, timeline));
                 cx.set_snapshot(chain.and_then(|chain| chain.snapshots.last().cloned()));
-                return Ok(unbroken(LogEnd::found(cx, head.clone()), reader, position));
+                return Ok(start);
             }
             Continuity::Diverged => drop(unproven.take_if(|t| t.log.timeline == head.timeline)),
             Continuity::Unproven => {}
@@ -199,8 +200,16 @@ fn steady_ms(cx: &Context, timeline: &Timeline) -> u64 {
     snapshots.map(|snapshot| snapshot.manifest.steady_ms).chain(head).max().unwrap_or(0)
 }
 
-fn unbroken(end: LogEnd, reader: RevisionReader, position: Position) -> Start {
-    Start { header: end.head.header.clone(), end, is_new_run: false, reader, position }
+async fn unbroken(
+    cx: &Context,
+    end: LogEnd,
+    reader: RevisionReader,
+    position: Position,
+) -> Result<Start, Error> {
+    // A restore of the last revision continues the log, with another offset.
+    let revision_offset = cx.source().revision_offset_max().await?;
+    let header = Header { revision_offset, ..end.head.header.clone() };
+    Ok(Start { end, header, is_new_run: false, reader, position })
 }
 
 fn note_gap(cx: &Context, head: &Head, start: Start) -> Start {
@@ -213,7 +222,7 @@ fn note_gap(cx: &Context, head: &Head, start: Start) -> Start {
 
 /// Starts a run at the cluster's current revision.
 async fn new_run(cx: &Context, end: LogEnd) -> Result<Start, Error> {
-    let (head, revision_offset) = (&end.head, cx.source().revision_offset().await?);
+    let (head, revision_offset) = (&end.head, cx.source().revision_offset_max().await?);
     let position = cx.position().await?;
     if position.cluster_id != head.header.cluster_id
         || position.revision < head.header.last_revision.max(1)

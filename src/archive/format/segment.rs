@@ -69,8 +69,8 @@ pub(crate) struct Header {
     /// The total length of the changes in the timeline.
     #[prost(uint64, tag = "12")]
     pub log_bytes: u64,
-    /// The cluster's revision minus its Raft index. An entry makes at most one revision, so only a
-    /// restore increases this.
+    /// An upper bound of the cluster's revision minus its Raft index. An entry makes at most one
+    /// revision, so only a restore increases that.
     #[prost(sint64, tag = "13")]
     pub revision_offset: i64,
     /// The period to which all times in this segment belong.

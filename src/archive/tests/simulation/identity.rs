@@ -18,7 +18,10 @@ fn twin_cluster_gets_no_undo_and_displaces_nothing() {
         let (mut world, process) = followed(with_short_retention);
         world.sim.kill(process.task);
         let (names, revision) = (world.names(), world.revision());
-        world.replace_with_twin(4 * revision as u64, is_compacted);
+        world.replace_with_twin(0, false);
+        world.add_stable_keys();
+        (0..4 * revision).for_each(|_| world.cluster.database.borrow_mut().write(&world.sim));
+        world.compact(if is_compacted { world.revision() } else { 0 });
         let history = world.history(Target::Latest, None).unwrap();
         assert!(!world.undo(history, KeyFilter::default().prefix(b"")));
         world.follow();

@@ -171,6 +171,11 @@ fn leases_keep_their_ttl_or_get_a_short_one() {
     for is_hidden in [false, true] {
         let (world, _) = followed(|world| world.cluster.hides_leases.set(is_hidden));
         world.write_for(10_000);
+        let mut database = world.cluster.database.borrow_mut();
+        database.leases.insert(1, ttl_of(1));
+        database.apply(&world.sim, "session".into(), Some(("v".into(), 1)));
+        drop(database);
+        world.sim.run(3000);
         let restored = world.restore(Target::Latest, None).unwrap();
         let ttl = |id: i64| if is_hidden { 60 } else { ttl_of(id) };
         assert!(
