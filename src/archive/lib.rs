@@ -25,6 +25,7 @@
 
 #![warn(missing_docs)]
 
+mod agreement;
 mod archive;
 mod catalog;
 mod diff;

@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-
 use super::context::Context;
+use crate::agreement::{Agreement, last_write};
 use crate::catalog::{Catalog, Timeline};
 use crate::error::Error;
 use crate::filter::KeyFilter;
 use crate::format::Predecessor;
 use crate::history::History;
-use crate::identity::{OFFSET_TOLERANCE, Sample, Version, first_keys, last_written_key};
 use crate::plan::Plan;
 use crate::point::{Selection, Target};
+use crate::source::NEW_CLUSTER_OFFSET;
 
 /// Timelines that are searched for the origin of a restored cluster. Each costs a download.
 const ORIGINS_MAX: usize = 4;
@@ -24,28 +23,19 @@ const PREDECESSORS_MAX: usize = 16;
 const SMALL_BACKUP_BYTES: u64 = 8 << 20;
 const SMALL_BACKUP_SEGMENTS: u64 = 1024;
 
-/// Samples a timeline at `revision`, and with it the cluster's first keys. `None`: the timeline is
-/// damaged, or there is no space for it.
-pub(super) async fn sample(
-    cx: &Context,
-    timeline: u32,
-    revision: i64,
-) -> Result<Option<Sample>, Error> {
-    sample_of(cx, load(cx, timeline, revision).await, &first_keys(&*cx.cluster).await?)
-}
-
-async fn load(cx: &Context, timeline: u32, revision: i64) -> Result<History, Error> {
+pub(super) async fn load(cx: &Context, timeline: u32, revision: i64) -> Result<History, Error> {
     History::load(&cx.archive, Selection::new(Target::Revision(revision), Some(timeline))).await
 }
 
-fn sample_of(
+/// Compares all keys of the cluster with a history. `None`: the history is damaged, or there is no
+/// space for it.
+pub(super) async fn compare(
     cx: &Context,
     history: Result<History, Error>,
-    keys: &BTreeMap<Bytes, Version>,
-) -> Result<Option<Sample>, Error> {
+) -> Result<Option<Agreement>, Error> {
     let all = KeyFilter::default().prefix(b"");
-    match history.and_then(|history| Sample::new(&history, &all, keys)) {
-        Ok(sample) => Ok(Some(sample)),
+    match async { history?.compare(&*cx.cluster, &all, 0).await }.await {
+        Ok(agreement) => Ok(Some(agreement)),
         Err(error @ (Error::Store { .. } | Error::Cluster(_))) => Err(error),
         Err(error) => {
             cx.report("cannot compare the cluster with the backup", &error);
@@ -70,41 +60,41 @@ pub(super) async fn is_contradicted(cx: &Context, timeline: &Timeline) -> Result
     let (log, revision) = (&timeline.log, chain.range.last.revision);
     let plan = Plan { log, chain, snapshot: newest, revision, timing: None };
     let history = History::download(&cx.archive, &plan).await;
-    Ok(match sample_of(cx, history, &first_keys(&*cx.cluster).await?)? {
-        Some(sample) => sample.compare(&*cx.cluster, 0).await?.contradicting > 0,
-        None => false,
-    })
+    Ok(compare(cx, history).await?.is_some_and(|agreement| agreement.contradicting > 0))
 }
 
-/// The timeline from which the cluster was restored.
-pub(super) async fn find_origin(cx: &Context, catalog: &Catalog) -> Result<Option<u32>, Error> {
-    // A cluster that was never restored has a Raft entry for each revision after the first.
-    if cx.source().revision_offset().await? <= 1 {
+/// The timeline from which the cluster was restored, and whether that is proven.
+pub(super) async fn find_origin(
+    cx: &Context,
+    catalog: &Catalog,
+) -> Result<Option<(u32, bool)>, Error> {
+    let offset = cx.source().revision_offset().await?;
+    if offset <= NEW_CLUSTER_OFFSET {
         return Ok(None);
     }
-    let current = cx.position().await?.revision;
     let usable = catalog.timelines.iter().rev().filter(|(_, timeline)| !timeline.chains.is_empty());
     for (number, timeline) in usable.take(ORIGINS_MAX) {
-        let mut keys = first_keys(&*cx.cluster).await?;
-        // Another installation may have the same first keys. After `--bump-revision`, every write
-        // that is not later than the timeline must be one of its own.
         let last = timeline.chains.iter().map(|chain| chain.range.last.revision).fold(0, i64::max);
-        if current - last > OFFSET_TOLERANCE {
-            keys.extend(last_written_key(&*cx.cluster, last).await?);
+        if has_writes_of(cx, timeline, last).await? {
+            return Ok(Some((*number, true)));
         }
-        // The last of these that the timeline has is not after the restored revision.
-        let written = keys.values().flat_map(|version| [version.created, version.modified]);
-        let Some(revision) = written.filter_map(|at| restorable_from(timeline, at)).max() else {
-            continue;
-        };
-        if let Some(sample) = sample_of(cx, load(cx, *number, revision).await, &keys)? {
-            let agreement = sample.compare(&*cx.cluster, 0).await?;
-            if agreement.identical > 0 && agreement.contradicting == 0 {
-                return Ok(Some(*number));
-            }
+        // Without a bump, the cluster has used some of the timeline's revisions again. Only those
+        // up to the offset are known to precede the restore, and a twin may differ in later ones.
+        if offset < last && has_writes_of(cx, timeline, offset).await? {
+            return Ok(Some((*number, false)));
         }
     }
     Ok(None)
+}
+
+/// Whether the cluster has writes up to `revision`, and all of them are those of a timeline.
+async fn has_writes_of(cx: &Context, timeline: &Timeline, revision: i64) -> Result<bool, Error> {
+    let written = last_write(&*cx.cluster, revision).await?;
+    let Some(revision) = restorable_from(timeline, written).filter(|_| written > 0) else {
+        return Ok(false);
+    };
+    let agreement = compare(cx, load(cx, timeline.log.timeline, revision).await).await?;
+    Ok(agreement.is_some_and(|agreement| agreement.identical > 0 && agreement.contradicting == 0))
 }
 
 /// The first restorable revision that is not before `revision`.

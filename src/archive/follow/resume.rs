@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use super::clock::Reading;
 use super::context::{Context, Position, random_id};
 use super::lineage;
+use crate::agreement::Agreement;
 use crate::catalog::{Catalog, Head, Timeline};
 use crate::error::Error;
 use crate::format::{ClockPeriod, Header};
@@ -116,7 +117,7 @@ async fn from_store(cx: &Context) -> Result<Start, Error> {
     }
     let before_gap = relative.and(unproven).and_then(|timeline| timeline.head.as_ref());
     if relative.is_none() {
-        relative = lineage::find_origin(cx, &catalog).await?.map(|origin| (origin, true));
+        relative = lineage::find_origin(cx, &catalog).await?;
     }
     let start = new_timeline(cx, &catalog, relative, position).await?;
     Ok(match before_gap {
@@ -137,9 +138,9 @@ enum Relation {
 }
 
 async fn compare_keys(cx: &Context, timeline: &Timeline, now: Position) -> Result<Relation, Error> {
-    let sample = match timeline.chains.last().map(|chain| chain.range.last.revision) {
+    let history = match timeline.chains.last().map(|chain| chain.range.last.revision) {
         Some(revision) if revision > now.revision => return Ok(Relation::Other),
-        Some(revision) => lineage::sample(cx, timeline.log.timeline, revision).await?,
+        Some(revision) => Some(lineage::load(cx, timeline.log.timeline, revision).await),
         None => None,
     };
     // The watch comes first. If the cluster is replaced during the comparison, the watch ends.
@@ -147,10 +148,10 @@ async fn compare_keys(cx: &Context, timeline: &Timeline, now: Position) -> Resul
         Some(head) => Some(new_run(cx, LogEnd::found(cx, head.clone())).await?),
         None => None,
     };
-    let is_proven = match sample {
-        Some(sample) => match sample.compare(&*cx.cluster, 0).await? {
-            agreement if agreement.contradicting > 0 => return Ok(Relation::Other),
-            agreement => agreement.is_same_cluster(),
+    let is_proven = match history {
+        Some(history) => match lineage::compare(cx, history).await? {
+            Some(agreement) if agreement.contradicting > 0 => return Ok(Relation::Other),
+            agreement => agreement.is_some_and(Agreement::is_same_cluster),
         },
         None => false,
     };

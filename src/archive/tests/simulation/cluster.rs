@@ -29,6 +29,8 @@ pub struct Members {
     pub lookup_ms: Cell<u64>,
     pub refuses_snapshots: Cell<bool>,
     pub refuses_hashes: Cell<bool>,
+    /// A read of more keys fails, as one of large values does.
+    pub response_keys_max: Cell<usize>,
     /// The longest time between two responses of a watch.
     pub poll_ms_max: Cell<u64>,
     /// The time for which each new watch is silent, as while a member prepares a large response.
@@ -59,6 +61,7 @@ impl SimCluster {
             lookup_ms: Cell::new(0),
             refuses_snapshots: Cell::new(false),
             refuses_hashes: Cell::new(false),
+            response_keys_max: Cell::new(usize::MAX),
             poll_ms_max: Cell::new(80),
             silence_ms: Cell::new(0),
         }))
@@ -145,7 +148,9 @@ impl Cluster for SimCluster {
         self.call(move |database| match request.revision {
             at if at > database.store.current() => Err(future_revision()),
             at if at > 0 && at < database.store.compacted() => Err(ClusterError::Compacted),
-            _ => Ok(read(database, &request)),
+            _ => Some(read(database, &request))
+                .filter(|response| response.kvs.len() <= self.response_keys_max.get())
+                .ok_or(ClusterError::TooLarge("message larger than max".to_owned())),
         })
     }
 

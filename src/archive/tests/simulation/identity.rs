@@ -179,28 +179,13 @@ fn twin_does_not_pass_for_the_restore_that_it_replaced() {
 }
 
 #[test]
-fn restored_twin_with_the_same_first_keys_expires_nothing() {
-    let mut world = World::new(1);
-    with_short_retention(&mut world);
-    let install = |world: &World, owner: &'static str| {
-        let mut database = world.cluster.database.borrow_mut();
-        for index in 0..40 {
-            let key = format!("config/{index:02}");
-            database.apply(&world.sim, key.into(), Some(("default".into(), 0)));
-        }
-        database.apply(&world.sim, format!("owner/{owner}").into(), Some(("1".into(), 0)));
-    };
-    let process = world.follow();
-    world.sim.run(3000);
-    install(&world, "production");
-    world.sim.run(3000);
+fn cluster_whose_pages_are_too_large_is_recognised_after_a_gap() {
+    let (world, process) = followed(World::add_stable_keys);
     world.sim.kill(process.task);
-    let twin = Database { cluster_id: 1, family: 1, ..Database::default() };
-    world.former.push(world.cluster.database.replace(twin));
-    install(&world, "staging");
-    world.restore_cluster(world.revision(), BUMP, true);
+    world.write_for(1000);
+    world.compact(world.revision());
+    world.cluster.response_keys_max.set(3);
     world.follow();
-    world.sim.run(100_000);
-    assert!(world.restore(Target::Latest, Some(1)).unwrap().matches(&world.former[0]));
-    assert!(matches!(world.restore(Target::Latest, None), Err(Error::AmbiguousTimeline(_))));
+    world.sim.run(10_000);
+    world.assert_caught_up(Some(1));
 }

@@ -1,6 +1,9 @@
 //! Several timelines in one target: which is the default, and that none deletes another.
 
+use std::ops::Range;
 use std::time::Duration;
+
+use norn_archive::{Error, KeyFilter, Target};
 
 use crate::cluster::SimCluster;
 use crate::database::Database;
@@ -44,4 +47,56 @@ fn timeline_that_reuses_the_number_of_the_followed_one_is_not_pruned() {
     world.follow_cluster(&SimCluster::new(&world.sim, other));
     world.sim.run(3000);
     assert_nothing_expires(&world);
+}
+
+/// Two clusters with one ID that one script has filled. Of `keys` keys, those in `own` have other
+/// values. The first is backed up, and the second has replaced it.
+fn twins(keys: usize, own: Range<usize>) -> World {
+    let mut world = World::new(1);
+    with_short_retention(&mut world);
+    let install = |world: &World, owner: &'static str| {
+        for index in 0..keys {
+            let value = if own.contains(&index) { owner } else { "default" };
+            let (key, value) = (format!("config/{index:04}").into(), Some((value.into(), 0)));
+            world.cluster.database.borrow_mut().apply(&world.sim, key, value);
+        }
+    };
+    let process = world.follow();
+    world.sim.run(3000);
+    install(&world, "production");
+    world.sim.run(10_000);
+    world.sim.kill(process.task);
+    let twin = Database { cluster_id: 1, family: 1, ..Database::default() };
+    world.former.push(world.cluster.database.replace(twin));
+    install(&world, "staging");
+    world
+}
+
+#[test]
+fn twin_that_differs_in_one_of_many_keys_is_kept_apart_after_a_compaction() {
+    let world = twins(1500, 1200..1201);
+    world.cluster.database.borrow_mut().put(&world.sim, "later".to_owned());
+    world.compact(world.revision());
+    let history = world.history(Target::Latest, None).unwrap();
+    assert!(!world.undo(history, KeyFilter::default().prefix(b"")));
+    world.follow();
+    assert_nothing_expires(&world);
+    world.assert_caught_up(Some(2));
+}
+
+#[test]
+fn restored_twin_is_not_the_default_without_a_warning() {
+    for (bump, own_keys) in [0, 1000, 1_000_000, BUMP].into_iter().flat_map(|b| [(b, 1), (b, 40)]) {
+        let mut world = twins(40 + own_keys, 40..80);
+        world.restore_cluster(world.revision(), bump, true);
+        world.follow();
+        assert_nothing_expires(&world);
+        match world.history(Target::Latest, None) {
+            // Without a bump, the twin's last write may as well have followed a real restore.
+            Ok(latest) => {
+                assert_eq!((bump, own_keys, latest.unproven_predecessor()), (0, 1, Some(1)));
+            }
+            Err(error) => assert!(matches!(error, Error::AmbiguousTimeline(_)), "{error}"),
+        }
+    }
 }
