@@ -32,8 +32,17 @@ pub(crate) struct Timeline {
     pub id: u64,
     /// The last segment. `None`: there is none, or it is unusable.
     pub head: Option<Head>,
+    /// The header of the newest usable segment that was read. Every segment repeats the timeline's
+    /// predecessors, so the loss of the last one does not change them.
+    pub newest_header: Option<Header>,
     /// Oldest first.
     pub chains: Vec<Chain>,
+}
+
+impl Timeline {
+    pub fn recorded_predecessors(&self) -> &[Predecessor] {
+        self.newest_header.as_ref().map_or(&[], |header| &header.predecessors)
+    }
 }
 
 /// A segment without its changes.
@@ -152,12 +161,12 @@ impl Catalog {
 
     /// The entries of a timeline's predecessors that have not continued since.
     pub(crate) fn predecessors(&self, timeline: u32) -> Vec<Predecessor> {
-        let head = self.timelines.get(&timeline).and_then(|timeline| timeline.head.as_ref());
-        let recorded = head.iter().flat_map(|head| &head.header.predecessors);
+        let recorded =
+            self.timelines.get(&timeline).into_iter().flat_map(Timeline::recorded_predecessors);
         recorded.filter(|entry| self.has_ended(entry)).copied().collect()
     }
 
-    pub(crate) fn has_ended(&self, entry: &Predecessor) -> bool {
+    fn has_ended(&self, entry: &Predecessor) -> bool {
         let timeline = self.timelines.get(&entry.timeline);
         timeline.is_some_and(|timeline| timeline.log.last().unwrap_or(0) <= entry.last_segment)
     }
@@ -166,8 +175,9 @@ impl Catalog {
     pub(crate) fn current_timelines(&self) -> Vec<u32> {
         let entries = self.timelines.keys().flat_map(|number| self.predecessors(*number));
         let replaced: BTreeSet<u32> = entries.map(|entry| entry.timeline).collect();
-        let is_real =
-            |timeline: &Timeline| timeline.head.is_some() || !timeline.manifests.is_empty();
+        let is_real = |timeline: &Timeline| {
+            timeline.newest_header.is_some() || !timeline.manifests.is_empty()
+        };
         let real = self.timelines.iter().filter(|(_, timeline)| is_real(timeline));
         real.map(|(number, _)| *number).filter(|number| !replaced.contains(number)).collect()
     }
@@ -206,6 +216,9 @@ impl Survey<'_> {
                 self.add_to_chain(snapshot, end);
             }
         }
+        let mut headers = self.heads.into_values().map(|head| head.header);
+        self.timeline.newest_header =
+            headers.rfind(|header| header.timeline_id == self.timeline.id);
         Ok(())
     }
 

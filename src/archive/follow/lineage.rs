@@ -106,18 +106,15 @@ fn restorable_from(timeline: &Timeline, revision: i64) -> Option<i64> {
 /// The timelines that a new one replaces: its `relative`, those that replaced that one, and those
 /// that they replaced. The flag tells whether the relation is proven.
 pub(super) fn predecessors(catalog: &Catalog, relative: Option<(u32, bool)>) -> Vec<Predecessor> {
-    let recorded = |number: u32| {
-        let head = catalog.timelines.get(&number).and_then(|timeline| timeline.head.as_ref());
-        head.into_iter().flat_map(|head| &head.header.predecessors)
-    };
     let mut family: BTreeMap<u32, bool> = relative.into_iter().collect();
     for (number, timeline) in &catalog.timelines {
         if let Some((relative, is_proven)) = relative
-            && let Some(link) = recorded(*number).find(|entry| entry.timeline == relative)
+            && let Some(link) =
+                timeline.recorded_predecessors().iter().find(|entry| entry.timeline == relative)
         {
             family.insert(*number, is_proven && link.is_proven);
-        } else if timeline.manifests.is_empty() && recorded(*number).next().is_none() {
-            // It has never had anything to restore.
+        } else if timeline.chains.is_empty() && catalog.predecessors(*number).is_empty() {
+            // Nothing can be restored from it, so it is no alternative for `latest`.
             family.entry(*number).or_insert(false);
         }
     }

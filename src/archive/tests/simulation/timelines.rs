@@ -100,3 +100,39 @@ fn restored_twin_is_not_the_default_without_a_warning() {
         }
     }
 }
+
+/// A backup whose second timeline is of a restore of the first. Nothing follows the cluster.
+fn two_timelines(key: Option<char>) -> World {
+    let (mut world, process) = followed(|world| {
+        world.key = key;
+        world.add_stable_keys();
+    });
+    world.restore_cluster(world.revision() - 5, BUMP, true);
+    world.write_for(8000);
+    world.sim.kill(process.task);
+    world.assert_caught_up(None);
+    world
+}
+
+#[test]
+fn damaged_last_segment_does_not_bring_back_a_replaced_timeline() {
+    let world = two_timelines(None);
+    let last = world.names().into_iter().rfind(|name| name.contains("/log/")).unwrap();
+    world.store.objects.borrow_mut().insert(last.clone(), "rot".into());
+    let error = world.restore(Target::Latest, None).err().unwrap().to_string();
+    assert!(error.contains(&format!("{last} is corrupt")), "{error}");
+    let process = world.follow();
+    world.write_for(8000);
+    world.assert_caught_up(None);
+    assert!(process.follower.status().is_restorable);
+}
+
+#[test]
+fn timeline_without_anything_restorable_does_not_make_latest_ambiguous() {
+    let (world, process) = followed(|_| {});
+    world.sim.kill(process.task);
+    world.store.objects.borrow_mut().values_mut().for_each(|object| *object = "rot".into());
+    world.follow();
+    world.write_for(5000);
+    world.assert_caught_up(None);
+}
