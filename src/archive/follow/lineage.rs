@@ -7,7 +7,7 @@ use crate::agreement::{Agreement, last_write};
 use crate::catalog::{Catalog, Timeline};
 use crate::error::Error;
 use crate::filter::KeyFilter;
-use crate::format::Predecessor;
+use crate::format::{Header, Predecessor};
 use crate::history::History;
 use crate::plan::Plan;
 use crate::point::{Selection, Target};
@@ -118,15 +118,33 @@ pub(super) fn predecessors(catalog: &Catalog, relative: Option<(u32, bool)>) -> 
             family.entry(*number).or_insert(false);
         }
     }
+    for link in relative.iter().flat_map(|(relative, _)| unrecorded(catalog, *relative)) {
+        family.entry(link.timeline).or_insert(false);
+    }
     for (member, is_proven) in family.clone() {
         for link in catalog.predecessors(member) {
             family.entry(link.timeline).or_insert(is_proven && link.is_proven);
         }
     }
+    entries(catalog, family)
+}
+
+/// The predecessors of a timeline of release 0.1.0, which recorded none: all its other timelines.
+/// Those that are still followed void their entries.
+pub(super) fn unrecorded(catalog: &Catalog, number: u32) -> Vec<Predecessor> {
+    let is_old = |timeline: &Timeline| {
+        timeline.newest_header.as_ref().is_some_and(Header::is_of_first_release)
+    };
+    let old = catalog.timelines.iter().filter(|(_, timeline)| is_old(timeline));
+    let mut others: BTreeMap<u32, bool> = old.map(|(number, _)| (*number, false)).collect();
+    others.remove(&number).map_or_else(Vec::new, |_| entries(catalog, others))
+}
+
+fn entries(catalog: &Catalog, timelines: BTreeMap<u32, bool>) -> Vec<Predecessor> {
     let entry = |(timeline, is_proven): (u32, bool)| {
         let last_segment = catalog.timelines[&timeline].log.last().unwrap_or(0);
         Predecessor { timeline, last_segment, is_proven }
     };
-    let skipped = family.len().saturating_sub(PREDECESSORS_MAX);
-    family.into_iter().skip(skipped).map(entry).collect()
+    let skipped = timelines.len().saturating_sub(PREDECESSORS_MAX);
+    timelines.into_iter().skip(skipped).map(entry).collect()
 }

@@ -165,7 +165,8 @@ impl Follower {
         cx.schedule.borrow_mut().own_timeline_id = Some(header.timeline_id);
         cx.schedule.borrow_mut().is_segment_due = false;
         let first_without_ttls = header.looked_up_revision() + 1;
-        let mut buffer = Buffer::new(header, is_new_run, cx.options.segment_bytes, end.jumps);
+        let is_header_new = is_new_run || header.predecessors != end.head.header.predecessors;
+        let mut buffer = Buffer::new(header, is_header_new, cx.options.segment_bytes, end.jumps);
         buffer.request_lookups(first_without_ttls, std::mem::take(&mut reader.leases).into_iter());
         let now = cx.now();
         if buffer.resume(now) {

@@ -49,7 +49,8 @@ pub(super) struct Start {
 pub(super) async fn start(cx: &Context, known: Option<&LogEnd>) -> Result<Start, Error> {
     // This comes first, so that the store is not listed again and again while the cluster is down.
     let position = cx.position().await?;
-    if let Some(known) = known
+    // Only a listing shows the predecessors that release 0.1.0 did not record.
+    if let Some(known) = known.filter(|known| !known.head.header.is_of_first_release())
         && let Continuity::Unbroken(reader) = compare(cx, &known.head, position).await?
     {
         let end = LogEnd { head: known.head.clone(), ..*known };
@@ -58,7 +59,10 @@ pub(super) async fn start(cx: &Context, known: Option<&LogEnd>) -> Result<Start,
             false => unbroken(cx, end, reader, position).await,
         };
     }
-    from_store(cx).await
+    let catalog = Catalog::load(&cx.archive).await?;
+    let mut start = from_store(cx, &catalog).await?;
+    start.header.predecessors.extend(lineage::unrecorded(&catalog, start.end.head.timeline));
+    Ok(start)
 }
 
 async fn compare(cx: &Context, head: &Head, now: Position) -> Result<Continuity, ClusterError> {
@@ -66,8 +70,7 @@ async fn compare(cx: &Context, head: &Head, now: Position) -> Result<Continuity,
 }
 
 /// Finds the timeline that the cluster continues, or begins a new one.
-async fn from_store(cx: &Context) -> Result<Start, Error> {
-    let catalog = Catalog::load(&cx.archive).await?;
+async fn from_store(cx: &Context, catalog: &Catalog) -> Result<Start, Error> {
     // One foreign object with another key must not stop the backup.
     let is_readable = catalog.timelines.values().any(|t| t.head.is_some() || !t.chains.is_empty());
     for problem in catalog.problems() {
@@ -117,9 +120,9 @@ async fn from_store(cx: &Context) -> Result<Start, Error> {
     }
     let before_gap = relative.and(unproven).and_then(|timeline| timeline.head.as_ref());
     if relative.is_none() {
-        relative = lineage::find_origin(cx, &catalog).await?;
+        relative = lineage::find_origin(cx, catalog).await?;
     }
-    let start = new_timeline(cx, &catalog, relative, position).await?;
+    let start = new_timeline(cx, catalog, relative, position).await?;
     Ok(match before_gap {
         Some(head) => note_gap(cx, head, start),
         None => start,
@@ -173,7 +176,10 @@ async fn new_timeline(
     relative: Option<(u32, bool)>,
     position: Position,
 ) -> Result<Start, Error> {
-    let timeline = catalog.timelines.keys().next_back().map_or(1, |last| last + 1);
+    // An entry for a timeline that was deleted must not apply to this one.
+    let recorded = catalog.timelines.values().flat_map(Timeline::recorded_predecessors);
+    let used = recorded.map(|entry| entry.timeline).chain(catalog.timelines.keys().copied());
+    let timeline = used.max().map_or(1, |last| last.saturating_add(1));
     let predecessors = lineage::predecessors(catalog, relative);
     let header = Header {
         timeline_id: random_id(cx.host()),

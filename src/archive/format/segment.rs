@@ -89,6 +89,11 @@ pub(crate) struct Header {
 }
 
 impl Header {
+    /// Whether release 0.1.0 has written it, which recorded no predecessors.
+    pub fn is_of_first_release(&self) -> bool {
+        self.steady_ms == 0
+    }
+
     /// The last revision whose leases need no lookup.
     pub fn looked_up_revision(&self) -> i64 {
         match self.leases_revision {

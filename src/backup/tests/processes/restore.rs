@@ -6,7 +6,7 @@ use std::process::Command;
 use norn_client::method;
 use norn_proto::etcdserverpb as pb;
 use norn_tests::command::{etcdutl, find_tool, nornutl_path, run, server_path};
-use norn_tests::req;
+use norn_tests::{Server, req};
 
 use crate::support::{Backup, Kv, TIMEOUT, restore_server, start};
 
@@ -140,25 +140,30 @@ fn format_1_stays_readable() {
     }
 }
 
-/// The fixture was written by release 0.1.0, from a member with the default name, token and peer
-/// URL, so that a restore with the defaults has its ID.
+/// Starts the cluster of a fixture again. Release 0.1.0 has written it from a member with the
+/// default name, token and peer URL, so a restore with the defaults has its ID.
+fn revive(backup: &mut Backup, point: &str) -> Server {
+    let mut server = start(server_path());
+    server.kill();
+    server.wipe();
+    let mut restore = Command::new(nornutl_path());
+    restore.args(["snapshot", "restore"]).arg(backup.restore(point));
+    run(restore.arg("--data-dir").arg(server.data_dir()), TIMEOUT).ok();
+    server.launch();
+    server.wait_ready();
+    backup.env = vec![("ETCDCTL_ENDPOINTS", server.client_address())];
+    server
+}
+
 #[test]
 fn archive_of_the_first_release_is_restored_verified_and_continued() {
     let mut backup = crate::errors::fixture("continued");
     backup.run("verify").ok();
     backup.run("status").ok();
-    let mut server = start(server_path());
-    server.kill();
-    server.wipe();
-    let mut restore = Command::new(nornutl_path());
-    restore.args(["snapshot", "restore"]).arg(backup.restore("--to=latest"));
-    run(restore.arg("--data-dir").arg(server.data_dir()), TIMEOUT).ok();
-    server.launch();
-    server.wait_ready();
+    let server = revive(&mut backup, "--to=latest");
     let kv = Kv::new(&server.client_address());
     assert_eq!(kv.state(), (5, vec!["a=3@0".to_owned(), "c=4@0".to_owned()]));
 
-    backup.env = vec![("ETCDCTL_ENDPOINTS", server.client_address())];
     let follower = backup.follow("");
     follower.wait_saved(kv.put("d", "5"));
     follower.wait_for("restorable", 1.0);
@@ -166,4 +171,35 @@ fn archive_of_the_first_release_is_restored_verified_and_continued() {
     follower.stop();
     assert!(backup.run("verify").ok().contains("3 to 6"));
     assert_eq!(backup.hash("--to=latest"), kv.hash(6));
+}
+
+/// Either may be the real one: the second is of a restore, which may have been a trial.
+#[test]
+fn followed_timeline_of_the_first_release_becomes_the_default() {
+    for (followed, other) in [(1, 2), (2, 1)] {
+        let mut backup = crate::errors::fixture("two-timelines");
+        backup.assert_fails("status", &["choose one with --timeline"]);
+        let _server = revive(&mut backup, &format!("--to=latest --timeline={followed}"));
+        backup.follow("").wait_for("restorable", 1.0);
+        assert!(backup.run("status").ok().contains(&format!("of timeline {followed} ")));
+        let output = backup.run("restore --to=latest --output=x").ok();
+        assert!(output.contains(&format!("another cluster than timeline {other}")), "{output}");
+        backup.restore(&format!("--to=latest --timeline={other}"));
+        backup.run("verify").ok();
+    }
+}
+
+/// The first timeline names the second as its predecessor, which must not apply to another cluster.
+#[test]
+fn number_of_a_removed_predecessor_is_not_used_again() {
+    let mut backup = crate::errors::fixture("two-timelines");
+    let _server = revive(&mut backup, "--to=latest --timeline=1");
+    backup.follow("").wait_for("restorable", 1.0);
+    std::fs::remove_dir_all(backup.path("backup/timeline-2")).unwrap();
+    let other = start(server_path());
+    backup.env = vec![("ETCDCTL_ENDPOINTS", other.client_address())];
+    let follower = backup.follow("");
+    follower.wait_saved(1);
+    assert_eq!(follower.metric("timeline"), 3.0);
+    backup.assert_fails("status", &["choose one with --timeline"]);
 }
