@@ -178,20 +178,28 @@ impl Archive {
         self.read(Name::Segment(timeline, sequence), Segment::parse).await
     }
 
+    /// Reads a chunk, given its index and the checksum that the manifest has for it.
+    pub(crate) async fn read_chunk(
+        &self,
+        snapshot: &Snapshot,
+        (index, expected): (u32, &[u8]),
+    ) -> Result<Bytes, Error> {
+        let name = Name::Chunk(snapshot.timeline, snapshot.id, index);
+        let (payload, digest) = self.read(name, Ok).await?;
+        if digest != expected {
+            let defect = Defect::Foreign("the snapshot's manifest lists another chunk");
+            return Err(ObjectError::new(name, defect).into());
+        }
+        Ok(payload)
+    }
+
     /// Reads the chunks of a snapshot in order, with read-ahead.
     pub(crate) fn read_chunks<'a>(
         &'a self,
         snapshot: &'a Snapshot,
     ) -> impl Stream<Item = Result<Bytes, Error>> + 'a {
-        let read = move |(index, expected): (u32, &'a [u8])| async move {
-            let name = Name::Chunk(snapshot.timeline, snapshot.id, index);
-            let (payload, digest) = self.read(name, Ok).await?;
-            if digest != expected {
-                let defect = Defect::Foreign("the snapshot's manifest lists another chunk");
-                return Err(ObjectError::new(name, defect).into());
-            }
-            Ok(payload)
-        };
-        stream::iter(snapshot.manifest.chunks()).map(read).buffered(CHUNK_DOWNLOADS_MAX)
+        let reads =
+            stream::iter(snapshot.manifest.chunks()).map(|chunk| self.read_chunk(snapshot, chunk));
+        reads.buffered(CHUNK_DOWNLOADS_MAX)
     }
 }

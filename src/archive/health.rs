@@ -47,20 +47,24 @@ pub(crate) struct Checked {
     pub catalog: Catalog,
 }
 
-/// Checks a backup repeatedly. It lists the store each time, but reads each object only once.
+/// Checks a backup repeatedly. It lists the store each time, and reads the new objects and one
+/// chunk, so that damage is found without downloading the whole snapshot each time.
 #[derive(Default)]
 pub(crate) struct Checker {
     unusable: Vec<ObjectError>,
     /// The snapshot whose chunks were read.
     snapshot: Option<Name>,
+    /// The number of chunks that were read again, in rotation.
+    rereads: usize,
     /// The last segment that was read after it.
     cursor: Option<Cursor>,
 }
 
 impl Checker {
-    /// Makes the next check read the log again.
-    pub fn forget_log(&mut self) {
+    /// Makes the next check read the log again, and the unusable objects, which may be repaired.
+    pub fn forget(&mut self) {
         self.cursor = None;
+        self.unusable.clear();
     }
 
     pub async fn run(
@@ -95,7 +99,15 @@ impl Checker {
 
     async fn read(&mut self, archive: &Archive, plan: &Plan<'_>) -> Result<(), Error> {
         let (host, snapshot) = (&*archive.host, plan.snapshot);
-        if self.snapshot != Some(snapshot.name()) {
+        if self.snapshot == Some(snapshot.name()) {
+            let index = self.rereads % snapshot.manifest.chunks().count();
+            let chunk = snapshot.manifest.chunks().nth(index).expect("the index is in range");
+            // After a failure, the snapshot counts only when it has been read completely again.
+            archive.read_chunk(snapshot, chunk).await.inspect_err(|error| {
+                self.snapshot.take_if(|_| matches!(error, Error::Object(_)));
+            })?;
+            self.rereads += 1;
+        } else {
             let (mut chunks, mut done) = (pin!(archive.read_chunks(snapshot)), 0);
             while let Some(chunk) = chunks.next().await {
                 done += chunk?.len() as u64;

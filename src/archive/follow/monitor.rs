@@ -42,7 +42,7 @@ pub(super) async fn run(cx: &Context) -> Infallible {
             Conditions::Unknown | Conditions::Honoured => CHECKS_PER_READ,
         };
         if checks % period == 0 {
-            checker.forget_log();
+            checker.forget();
         }
         let result = check(cx, &mut checker, &mut repairs).await;
         let problem = result.as_ref().err().map(Error::to_string);

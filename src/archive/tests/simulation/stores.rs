@@ -173,3 +173,25 @@ fn damage_that_no_snapshot_repairs_does_not_cause_many() {
     let status = process.follower.status();
     assert!(!status.is_restorable && (2..=5).contains(&status.snapshots), "{status:?}");
 }
+
+#[test]
+fn chunk_that_is_damaged_after_its_first_check_is_found() {
+    let (world, process) = followed(|world| {
+        world.add_stable_keys();
+        world.options.chunk_bytes = 3000;
+    });
+    let mut chunks = world.names();
+    chunks.retain(|name| name.contains("/snapshots/") && !name.ends_with("manifest"));
+    assert!(chunks.len() > 1 && process.follower.status().is_restorable);
+    world.cluster.refuses_snapshots.set(true);
+    let last = chunks.last().unwrap();
+    let intact = world.store.objects.borrow_mut().insert(last.clone(), "rot".into()).unwrap();
+    world.sim.run(61_000 * chunks.len() as u64);
+    let status = process.follower.status();
+    assert!(!status.is_restorable && status.problem.unwrap().contains(last));
+
+    // The operator puts the object back from a copy of the target.
+    world.store.objects.borrow_mut().insert(last.clone(), intact);
+    world.sim.run(3_700_000);
+    assert!(process.follower.status().is_restorable);
+}
