@@ -72,6 +72,10 @@ impl Catalog {
         if let Some(unknown) = timeline.filter(|timeline| !self.timelines.contains_key(timeline)) {
             return Err(Error::UnknownTimeline(unknown, self.ranges()));
         }
+        // No choice of a timeline would help, as with a wrong key.
+        if self.chains().next().is_none() {
+            return Err(self.unrestorable(target, &[]));
+        }
         if timeline.is_none() && target == Target::Latest {
             timeline = match self.current_timelines()[..] {
                 [] => None,

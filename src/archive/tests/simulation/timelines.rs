@@ -136,3 +136,13 @@ fn timeline_without_anything_restorable_does_not_make_latest_ambiguous() {
     world.write_for(5000);
     world.assert_caught_up(None);
 }
+
+#[test]
+fn wrong_key_is_named_although_there_are_several_timelines() {
+    let mut world = two_timelines(Some('7'));
+    for key in [None, Some('8')] {
+        world.key = key;
+        let error = world.restore(Target::Latest, None).err().unwrap().to_string();
+        assert!(error.contains("--encryption-key-file"), "{error}");
+    }
+}
