@@ -170,6 +170,25 @@ impl<'a> LogReader<'a> {
     }
 }
 
+/// Whether an object of a timeline ends with this segment: the segment itself, or a pack.
+pub(crate) async fn ends_an_object(
+    archive: &Archive,
+    timeline: u32,
+    sequence: u64,
+    digest: &Digest,
+) -> Result<bool, Error> {
+    for extent in Extent::all_around(sequence).rev().filter(|extent| extent.last == sequence) {
+        match download(archive, timeline, extent).await.1 {
+            Ok(segments) if segments.last().is_some_and(|last| last.ends_with(digest)) => {
+                return Ok(true);
+            }
+            Ok(_) | Err(Error::Object(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(false)
+}
+
 fn is_missing((_, result): &Download) -> bool {
     matches!(result, Err(Error::Object(ObjectError { defect: Defect::Missing, .. })))
 }

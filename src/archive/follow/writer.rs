@@ -10,7 +10,7 @@ use super::resume::LogEnd;
 use crate::catalog::Head;
 use crate::error::Error;
 use crate::format::{Name, digest_of};
-use crate::log::Extent;
+use crate::log::{Extent, ends_an_object};
 use crate::ports::Level;
 use crate::sync::{Backoff, Shared, unless};
 
@@ -93,7 +93,8 @@ async fn append(
     };
     let began = persist(cx, attempt).await?;
     if is_first || was_paused() {
-        let is_end = async || Ok(Some(is_stored(cx, head).await? && !begins_pack(cx, name).await?));
+        // The order is the reverse of that in which merging deletes.
+        let is_end = async || Ok(Some(!begins_pack(cx, name).await? && is_stored(cx, head).await?));
         if !persist(cx, is_end).await {
             return Err(Displaced::HeadDeleted);
         }
@@ -115,12 +116,10 @@ async fn persist<T>(cx: &Context, attempt: impl AsyncFn() -> Result<Option<T>, E
     }
 }
 
+/// Whether the log can end with `head`. It ends with a pack if the later segments are lost.
 async fn is_stored(cx: &Context, head: &Head) -> Result<bool, Error> {
-    if head.sequence == 0 {
-        return Ok(true);
-    }
-    let stored = cx.archive.read_sealed(Name::Segment(head.timeline, head.sequence)).await?;
-    Ok(stored.is_some_and(|object| object.ends_with(&head.digest)))
+    Ok(head.sequence == 0
+        || ends_an_object(&cx.archive, head.timeline, head.sequence, &head.digest).await?)
 }
 
 /// Whether a pack begins with this segment. Parts are deleted oldest first, so only then can the

@@ -195,3 +195,20 @@ fn chunk_that_is_damaged_after_its_first_check_is_found() {
     world.sim.run(3_700_000);
     assert!(process.follower.status().is_restorable);
 }
+
+#[test]
+fn log_that_ends_with_a_pack_is_continued() {
+    for conditions in [Conditions::Ignored, Conditions::Honoured] {
+        let (world, _) = followed(|world| {
+            world.store.conditions.set(conditions);
+            world.options.check_interval = Duration::from_secs(4);
+        });
+        world.write_for(45_000);
+        world.store.objects.borrow_mut().retain(|name, _| !name.contains("/log/"));
+        assert!(world.names().iter().any(|name| name.contains("/packs/")));
+        world.write_for(20_000);
+        world.assert_caught_up(None);
+        let restarts = world.sim.log.borrow().iter().filter(|l| l.contains("or replaced")).count();
+        assert!(restarts <= 1, "{restarts}");
+    }
+}
