@@ -87,8 +87,9 @@ async fn from_store(cx: &Context, catalog: &Catalog) -> Result<Start, Error> {
     };
     let mut timelines: Vec<&Timeline> =
         catalog.timelines.values().rev().filter(is_candidate).collect();
-    // Only the newest timeline may be continued after a gap.
-    let mut unproven = timelines.first().copied();
+    // After a gap, only a timeline that no other has replaced may be continued.
+    let (current, mut unproven) = (catalog.current_timelines(), timelines.clone());
+    unproven.retain(|timeline| current.contains(&timeline.log.timeline));
     // The timeline of a trial restore may be a prefix of the real one, so the longest comes first.
     timelines.sort_by_key(|t| Reverse(t.head.as_ref().map(|head| head.header.last_revision)));
     for (timeline, head) in timelines.iter().filter_map(|t| Some((t, t.head.as_ref()?))) {
@@ -106,11 +107,11 @@ async fn from_store(cx: &Context, catalog: &Catalog) -> Result<Start, Error> {
                 cx.set_snapshot(chain.and_then(|chain| chain.snapshots.last().cloned()));
                 return Ok(start);
             }
-            Continuity::Diverged => drop(unproven.take_if(|t| t.log.timeline == head.timeline)),
+            Continuity::Diverged => unproven.retain(|t| t.log.timeline != head.timeline),
             Continuity::Unproven => {}
         }
     }
-    let mut relative = None;
+    let (unproven, mut relative) = (unproven.first().copied(), None);
     if let Some(timeline) = unproven {
         match compare_keys(cx, timeline, position).await? {
             Relation::Continues(start) => return Ok(*start),

@@ -146,3 +146,17 @@ fn wrong_key_is_named_although_there_are_several_timelines() {
         assert!(error.contains("--encryption-key-file"), "{error}");
     }
 }
+
+#[test]
+fn abandoned_trial_does_not_keep_the_original_from_continuing_after_a_gap() {
+    let (world, process) = followed(World::add_stable_keys);
+    let trial = world.cluster.database.borrow().restored(world.revision(), BUMP);
+    let trial = world.follow_cluster(&SimCluster::new(&world.sim, trial));
+    world.write_for(5000);
+    [trial, process].iter().for_each(|process| world.sim.kill(process.task));
+    world.write_for(1000);
+    world.compact(world.revision());
+    world.follow();
+    world.sim.run(5000);
+    world.assert_caught_up(Some(1));
+}
