@@ -90,7 +90,7 @@ impl Kubeadm {
             "apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
 localAPIEndpoint: {{advertiseAddress: {address}, bindPort: 6443}}
-nodeRegistration: {{name: cp{machine}}}
+nodeRegistration: {{name: cp{machine}, criSocket: \"unix://{dir}/cri.sock\"}}
 ---
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration

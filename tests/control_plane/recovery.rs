@@ -21,11 +21,12 @@ const SHOP: &str = "/api/v1/namespaces/shop";
 const WEB: &str = "/apis/apps/v1/namespaces/shop/deployments/web";
 
 pub async fn run_all(cluster: &mut ControlPlane, report: &mut Report) {
-    let name = "a deleted namespace and the whole cluster are restored as documented";
+    let name = "a deleted namespace, the whole cluster and a lost node are restored as documented";
     let restore = async |cluster: &mut ControlPlane| {
         let mut operator = block_in_place(|| Operator::new(cluster));
         undo_namespace(cluster, &mut operator).await?;
-        restore_cluster(cluster, &mut operator).await
+        restore_cluster(cluster, &mut operator).await?;
+        replace_first_node(cluster, &mut operator).await
     };
     report.step(cluster, name, restore).await;
 }
@@ -41,6 +42,7 @@ impl Operator {
         let mut page = Page::open("kubernetes-recovery.md");
         page.install("nornbackup", nornbackup_path());
         page.install("kubectl", &cluster.kubectl);
+        page.install("kubeadm", &cluster.kubectl.with_file_name("kubeadm"));
         let path = |file| cluster.path(file).display().to_string();
         page.replace("/etc/kubernetes/pki", &path("pki"));
         page.replace("/etc/kubernetes/admin.conf", &path("conf/super-admin.conf"));
@@ -233,4 +235,43 @@ async fn restore_cluster(
         return Err(format!("a watch from before the restore began with {first}"));
     }
     scale(cluster, "web", 7).await
+}
+
+/// Only the member of the first machine is lost, because the one apiserver runs there too.
+async fn replace_first_node(
+    cluster: &mut ControlPlane,
+    operator: &mut Operator,
+) -> Result<(), String> {
+    let node = json!({"metadata": {"name": "cp1"}});
+    require_success(cluster.api.post("/api/v1/nodes", &node).await)?;
+    block_in_place(|| cluster.store.lose(1));
+
+    let on_cp2 = operator.page.take("nornctl member list").replace("127.0.0.1", &address(2));
+    let (list, remove) = on_cp2.split_at(on_cp2.find("nornctl member remove").ok_or("no removal")?);
+    // The lost member may have been the leader.
+    let members = wait_for("a leader", SETTLE_TIMEOUT, async || operator.try_run(list)).await?;
+    let lost = members.lines().find(|line| line.contains(", cp1, ")).ok_or(members.clone())?;
+    let id = lost.split(',').next().unwrap_or_default();
+    operator.try_run(&remove.replace(" ID ", &format!(" {id} ")))?;
+    // kubeadm's defaults are the files under /etc/kubernetes, and a version that it downloads.
+    let config = cluster.path("kubeadm-2.yaml");
+    let flags = format!("--config {} --kubeconfig $KUBECONFIG", config.display());
+    let prepare = operator.page.take("kubeadm init phase");
+    let printed =
+        operator.try_run(&format!("kubeadm() {{ command kubeadm \"$@\" {flags}; }}\n{prepare}"))?;
+    if !printed.contains("Using certificate key:") || !printed.contains("kubeadm join ") {
+        return Err(format!("kubeadm printed no key or no command: {printed}"));
+    }
+    block_in_place(|| cluster.store.join(1));
+    operator.page.finish();
+
+    // A member can be promoted before it has published its name.
+    wait_for("three started members", SETTLE_TIMEOUT, async || {
+        let members = operator.try_run(list)?;
+        let is_replaced = members.matches(", started, ").count() == COUNT && !members.contains(id);
+        is_replaced.then_some(()).ok_or(members)
+    })
+    .await?;
+    wait_until_gone(cluster, "/api/v1/nodes/cp1").await?;
+    operator.wait_saved(cluster).await.map(drop)
 }

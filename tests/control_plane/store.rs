@@ -125,10 +125,15 @@ impl StoreCluster {
         Some(line.split(',').next()?.to_owned())
     }
 
-    /// Replaces a machine that lost its disk: removes its member, and adds a new one.
-    pub fn replace(&mut self, machine: usize) {
+    /// Kills a member, and deletes its data.
+    pub fn lose(&mut self, machine: usize) {
         self.member(machine).kill();
         std::fs::remove_dir_all(self.data_dir(machine)).expect("data of a member that ran");
+    }
+
+    /// Replaces a machine that lost its disk: removes its member, and adds a new one.
+    pub fn replace(&mut self, machine: usize) {
+        self.lose(machine);
         let other = client_url(machine % machines::COUNT + 1);
         let id = self.id(&other, machine).expect("a member");
         self.ctl_at(&other, &["member", "remove", &id]).ok();
