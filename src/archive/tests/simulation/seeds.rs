@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use norn_archive::ports::Host as _;
-use norn_archive::{KeyFilter, Target, Timestamp};
+use norn_archive::{KeyFilter, RestorableRange, Target, Timestamp};
 
 use crate::database::Database;
 use crate::store::Conditions;
@@ -112,7 +112,7 @@ fn inject(world: &mut World, processes: &mut [Process]) {
 fn restorable_families(world: &World) -> BTreeSet<u64> {
     let current = world.cluster.database.borrow();
     let ends = world.ranges().into_iter().filter(|range| range.last.revision > 1);
-    let family = |range: norn_archive::RestorableRange| {
+    let family = |range: RestorableRange| {
         let target = Target::Revision(range.last.revision);
         let restored = world.restore(target, Some(range.timeline)).ok()?;
         let has_data =
@@ -192,7 +192,16 @@ fn run_with_faults(seed: u64) -> World {
         !has_conditions || families.is_subset(&restorable_families(&world)),
         "a twin deleted data"
     );
-    let ranges = found.catalog.ranges();
+    let (mut ranges, listed) = (found.catalog.ranges(), world.ranges());
+    // A segment that has overwritten the beginning of a later run is reached only by `verify`,
+    // which leaves that run out. A restore refuses its revisions.
+    ranges.retain(|range| {
+        let has_end = |other: &RestorableRange| {
+            other.timeline == range.timeline
+                && (other.first.revision..=other.last.revision).contains(&range.last.revision)
+        };
+        found.catalog.problems().is_empty() || listed.iter().any(has_end)
+    });
     ranges.iter().for_each(|range| world.check_range(*range));
 
     processes.iter().for_each(|process| sim.kill(process.task));
