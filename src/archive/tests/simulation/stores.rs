@@ -157,10 +157,18 @@ fn one_write_a_second_needs_few_objects_and_requests() {
     let selection = Selection::new(Target::Latest, None);
     let history = world.block_on(async move { History::load(&archive, selection).await }).unwrap();
     let (objects, restore) = (world.names().len() as u64, world.store.requests.get() - before);
+    world.sim.log.take();
+    let before = world.store.requests.get();
+    world.follow();
+    while !world.has_logged("following") {
+        world.sim.run(10);
+    }
+    let start = world.store.requests.get() - before;
     println!(
-        "{hours} h: {objects} objects; a restore took {restore} requests, a takeover {takeover}"
+        "{hours} h: {objects} objects; a restore took {restore} requests, a takeover {takeover}, \
+         a start {start}"
     );
-    assert!(objects < 250 + 10 * hours && restore < 250 && takeover < 10);
+    assert!(objects < 250 + 10 * hours && restore < 250 && takeover < 10 && start < 250);
     assert!(Restored::from(&history).matches(&world.cluster.database.borrow()));
 }
 
