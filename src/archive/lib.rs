@@ -25,7 +25,6 @@
 
 #![warn(missing_docs)]
 
-mod agreement;
 mod archive;
 mod catalog;
 mod diff;

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::context::Context;
-use crate::agreement::{Agreement, last_write};
 use crate::catalog::{Catalog, Timeline};
 use crate::error::Error;
 use crate::filter::KeyFilter;
 use crate::format::{Header, Predecessor};
 use crate::history::History;
+use crate::identity::{Agreement, last_write};
 use crate::plan::Plan;
 use crate::point::{Selection, Target};
 use crate::source::NEW_CLUSTER_OFFSET;

@@ -6,11 +6,10 @@ use std::cmp::Reverse;
 use super::clock::Reading;
 use super::context::{Context, Position, random_id};
 use super::lineage;
-use crate::agreement::Agreement;
 use crate::catalog::{Catalog, Head, Timeline};
 use crate::error::Error;
 use crate::format::{ClockPeriod, Header};
-use crate::identity::{Continuity, compare_log};
+use crate::identity::{Agreement, Continuity, compare_log};
 use crate::ports::{ClusterError, Level};
 use crate::revisions::RevisionReader;
 

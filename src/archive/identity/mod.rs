@@ -5,7 +5,9 @@
 //! cluster again, and a recorded hash is compared. If a compaction has removed both, only the keys
 //! that have not changed since are left to compare.
 
-use crate::agreement::Agreement;
+mod agreement;
+
+pub(crate) use self::agreement::{Agreement, last_write};
 use crate::archive::Archive;
 use crate::catalog::Catalog;
 use crate::error::Error;
