@@ -2,49 +2,40 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-
 use super::context::Context;
 use crate::catalog::{Catalog, Timeline};
 use crate::error::Error;
 use crate::filter::KeyFilter;
-use crate::format::Predecessor;
+use crate::format::{Header, Predecessor};
 use crate::history::History;
-use crate::identity::{OFFSET_TOLERANCE, Sample, Version, first_keys, last_written_key};
+use crate::identity::{Agreement, last_write};
 use crate::plan::Plan;
 use crate::point::{Selection, Target};
+use crate::source::NEW_CLUSTER_OFFSET;
 
 /// Timelines that are searched for the origin of a restored cluster. Each costs a download.
 const ORIGINS_MAX: usize = 4;
-/// Entries in a list of predecessors, which every segment repeats. Older ones no longer expire.
+/// Entries in a list of predecessors, which every segment repeats. Older ones are in the lists of
+/// the predecessors themselves.
 const PREDECESSORS_MAX: usize = 16;
 /// A backup up to these sizes is compared key by key at every start. Reading a larger one would
 /// delay the start by more than a minute on a slow link.
 const SMALL_BACKUP_BYTES: u64 = 8 << 20;
 const SMALL_BACKUP_SEGMENTS: u64 = 1024;
 
-/// Samples a timeline at `revision`, and with it the cluster's first keys. `None`: the timeline is
-/// damaged, or there is no space for it.
-pub(super) async fn sample(
-    cx: &Context,
-    timeline: u32,
-    revision: i64,
-) -> Result<Option<Sample>, Error> {
-    sample_of(cx, load(cx, timeline, revision).await, &first_keys(&*cx.cluster).await?)
-}
-
-async fn load(cx: &Context, timeline: u32, revision: i64) -> Result<History, Error> {
+pub(super) async fn load(cx: &Context, timeline: u32, revision: i64) -> Result<History, Error> {
     History::load(&cx.archive, Selection::new(Target::Revision(revision), Some(timeline))).await
 }
 
-fn sample_of(
+/// Compares all keys of the cluster with a history. `None`: the history is damaged, or there is no
+/// space for it.
+pub(super) async fn compare(
     cx: &Context,
     history: Result<History, Error>,
-    keys: &BTreeMap<Bytes, Version>,
-) -> Result<Option<Sample>, Error> {
+) -> Result<Option<Agreement>, Error> {
     let all = KeyFilter::default().prefix(b"");
-    match history.and_then(|history| Sample::new(&history, &all, keys)) {
-        Ok(sample) => Ok(Some(sample)),
+    match async { history?.compare(&*cx.cluster, &all, 0).await }.await {
+        Ok(agreement) => Ok(Some(agreement)),
         Err(error @ (Error::Store { .. } | Error::Cluster(_))) => Err(error),
         Err(error) => {
             cx.report("cannot compare the cluster with the backup", &error);
@@ -69,41 +60,41 @@ pub(super) async fn is_contradicted(cx: &Context, timeline: &Timeline) -> Result
     let (log, revision) = (&timeline.log, chain.range.last.revision);
     let plan = Plan { log, chain, snapshot: newest, revision, timing: None };
     let history = History::download(&cx.archive, &plan).await;
-    Ok(match sample_of(cx, history, &first_keys(&*cx.cluster).await?)? {
-        Some(sample) => sample.compare(&*cx.cluster, 0).await?.contradicting > 0,
-        None => false,
-    })
+    Ok(compare(cx, history).await?.is_some_and(|agreement| agreement.contradicting > 0))
 }
 
-/// The timeline from which the cluster was restored.
-pub(super) async fn find_origin(cx: &Context, catalog: &Catalog) -> Result<Option<u32>, Error> {
-    // A cluster that was never restored has a Raft entry for each revision after the first.
-    if cx.source().revision_offset().await? <= 1 {
+/// The timeline from which the cluster was restored, and whether that is proven.
+pub(super) async fn find_origin(
+    cx: &Context,
+    catalog: &Catalog,
+) -> Result<Option<(u32, bool)>, Error> {
+    let offset = cx.source().revision_offset().await?;
+    if offset <= NEW_CLUSTER_OFFSET {
         return Ok(None);
     }
-    let current = cx.position().await?.revision;
     let usable = catalog.timelines.iter().rev().filter(|(_, timeline)| !timeline.chains.is_empty());
     for (number, timeline) in usable.take(ORIGINS_MAX) {
-        let mut keys = first_keys(&*cx.cluster).await?;
-        // Another installation may have the same first keys. After `--bump-revision`, every write
-        // that is not later than the timeline must be one of its own.
         let last = timeline.chains.iter().map(|chain| chain.range.last.revision).fold(0, i64::max);
-        if current - last > OFFSET_TOLERANCE {
-            keys.extend(last_written_key(&*cx.cluster, last).await?);
+        if has_writes_of(cx, timeline, last).await? {
+            return Ok(Some((*number, true)));
         }
-        // The last of these that the timeline has is not after the restored revision.
-        let written = keys.values().flat_map(|version| [version.created, version.modified]);
-        let Some(revision) = written.filter_map(|at| restorable_from(timeline, at)).max() else {
-            continue;
-        };
-        if let Some(sample) = sample_of(cx, load(cx, *number, revision).await, &keys)? {
-            let agreement = sample.compare(&*cx.cluster, 0).await?;
-            if agreement.identical > 0 && agreement.contradicting == 0 {
-                return Ok(Some(*number));
-            }
+        // Without a bump, the cluster has used some of the timeline's revisions again. Only those
+        // up to the offset are known to precede the restore, and a twin may differ in later ones.
+        if offset < last && has_writes_of(cx, timeline, offset).await? {
+            return Ok(Some((*number, false)));
         }
     }
     Ok(None)
+}
+
+/// Whether the cluster has writes up to `revision`, and all of them are those of a timeline.
+async fn has_writes_of(cx: &Context, timeline: &Timeline, revision: i64) -> Result<bool, Error> {
+    let written = last_write(&*cx.cluster, revision).await?;
+    let Some(revision) = restorable_from(timeline, written).filter(|_| written > 0) else {
+        return Ok(false);
+    };
+    let agreement = compare(cx, load(cx, timeline.log.timeline, revision).await).await?;
+    Ok(agreement.is_some_and(|agreement| agreement.identical > 0 && agreement.contradicting == 0))
 }
 
 /// The first restorable revision that is not before `revision`.
@@ -115,30 +106,45 @@ fn restorable_from(timeline: &Timeline, revision: i64) -> Option<i64> {
 /// The timelines that a new one replaces: its `relative`, those that replaced that one, and those
 /// that they replaced. The flag tells whether the relation is proven.
 pub(super) fn predecessors(catalog: &Catalog, relative: Option<(u32, bool)>) -> Vec<Predecessor> {
-    let recorded = |number: u32| {
-        let head = catalog.timelines.get(&number).and_then(|timeline| timeline.head.as_ref());
-        head.into_iter().flat_map(|head| &head.header.predecessors)
-    };
     let mut family: BTreeMap<u32, bool> = relative.into_iter().collect();
     for (number, timeline) in &catalog.timelines {
         if let Some((relative, is_proven)) = relative
-            && let Some(link) = recorded(*number).find(|entry| entry.timeline == relative)
+            && let Some(link) =
+                timeline.recorded_predecessors().iter().find(|entry| entry.timeline == relative)
         {
             family.insert(*number, is_proven && link.is_proven);
-        } else if timeline.manifests.is_empty() && recorded(*number).next().is_none() {
-            // It has never had anything to restore.
+        } else if timeline.chains.is_empty() && catalog.predecessors(*number).is_empty() {
+            // Nothing can be restored from it, so it is no alternative for `latest`.
             family.entry(*number).or_insert(false);
         }
+    }
+    for link in relative.iter().flat_map(|(relative, _)| unrecorded(catalog, *relative)) {
+        family.entry(link.timeline).or_insert(false);
     }
     for (member, is_proven) in family.clone() {
         for link in catalog.predecessors(member) {
             family.entry(link.timeline).or_insert(is_proven && link.is_proven);
         }
     }
+    entries(catalog, family)
+}
+
+/// The predecessors of a timeline of release 0.1.0, which recorded none: all its other timelines.
+/// Those that are still followed void their entries.
+pub(super) fn unrecorded(catalog: &Catalog, number: u32) -> Vec<Predecessor> {
+    let is_old = |timeline: &Timeline| {
+        timeline.newest_header.as_ref().is_some_and(Header::is_of_first_release)
+    };
+    let old = catalog.timelines.iter().filter(|(_, timeline)| is_old(timeline));
+    let mut others: BTreeMap<u32, bool> = old.map(|(number, _)| (*number, false)).collect();
+    others.remove(&number).map_or_else(Vec::new, |_| entries(catalog, others))
+}
+
+fn entries(catalog: &Catalog, timelines: BTreeMap<u32, bool>) -> Vec<Predecessor> {
     let entry = |(timeline, is_proven): (u32, bool)| {
         let last_segment = catalog.timelines[&timeline].log.last().unwrap_or(0);
         Predecessor { timeline, last_segment, is_proven }
     };
-    let skipped = family.len().saturating_sub(PREDECESSORS_MAX);
-    family.into_iter().skip(skipped).map(entry).collect()
+    let skipped = timelines.len().saturating_sub(PREDECESSORS_MAX);
+    timelines.into_iter().skip(skipped).map(entry).collect()
 }

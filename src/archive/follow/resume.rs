@@ -9,7 +9,7 @@ use super::lineage;
 use crate::catalog::{Catalog, Head, Timeline};
 use crate::error::Error;
 use crate::format::{ClockPeriod, Header};
-use crate::identity::{Continuity, compare_log};
+use crate::identity::{Agreement, Continuity, compare_log};
 use crate::ports::{ClusterError, Level};
 use crate::revisions::RevisionReader;
 
@@ -48,16 +48,20 @@ pub(super) struct Start {
 pub(super) async fn start(cx: &Context, known: Option<&LogEnd>) -> Result<Start, Error> {
     // This comes first, so that the store is not listed again and again while the cluster is down.
     let position = cx.position().await?;
-    if let Some(known) = known
+    // Only a listing shows the predecessors that release 0.1.0 did not record.
+    if let Some(known) = known.filter(|known| !known.head.header.is_of_first_release())
         && let Continuity::Unbroken(reader) = compare(cx, &known.head, position).await?
     {
         let end = LogEnd { head: known.head.clone(), ..*known };
         return match end.is_blocked {
             true => Ok(note_gap(cx, &known.head, new_run(cx, end).await?)),
-            false => Ok(unbroken(end, reader, position)),
+            false => unbroken(cx, end, reader, position).await,
         };
     }
-    from_store(cx).await
+    let catalog = Catalog::load(&cx.archive).await?;
+    let mut start = from_store(cx, &catalog).await?;
+    start.header.predecessors.extend(lineage::unrecorded(&catalog, start.end.head.timeline));
+    Ok(start)
 }
 
 async fn compare(cx: &Context, head: &Head, now: Position) -> Result<Continuity, ClusterError> {
@@ -65,8 +69,7 @@ async fn compare(cx: &Context, head: &Head, now: Position) -> Result<Continuity,
 }
 
 /// Finds the timeline that the cluster continues, or begins a new one.
-async fn from_store(cx: &Context) -> Result<Start, Error> {
-    let catalog = Catalog::load(&cx.archive).await?;
+async fn from_store(cx: &Context, catalog: &Catalog) -> Result<Start, Error> {
     // One foreign object with another key must not stop the backup.
     let is_readable = catalog.timelines.values().any(|t| t.head.is_some() || !t.chains.is_empty());
     for problem in catalog.problems() {
@@ -83,8 +86,9 @@ async fn from_store(cx: &Context) -> Result<Start, Error> {
     };
     let mut timelines: Vec<&Timeline> =
         catalog.timelines.values().rev().filter(is_candidate).collect();
-    // Only the newest timeline may be continued after a gap.
-    let mut unproven = timelines.first().copied();
+    // After a gap, only a timeline that no other has replaced may be continued.
+    let (current, mut unproven) = (catalog.current_timelines(), timelines.clone());
+    unproven.retain(|timeline| current.contains(&timeline.log.timeline));
     // The timeline of a trial restore may be a prefix of the real one, so the longest comes first.
     timelines.sort_by_key(|t| Reverse(t.head.as_ref().map(|head| head.header.last_revision)));
     for (timeline, head) in timelines.iter().filter_map(|t| Some((t, t.head.as_ref()?))) {
@@ -96,18 +100,19 @@ async fn from_store(cx: &Context) -> Result<Start, Error> {
         }
         match continuity {
             Continuity::Unbroken(reader) => {
+                let start = unbroken(cx, LogEnd::found(cx, head.clone()), reader, position).await?;
                 let chain = timeline.chains.iter().rfind(|c| c.last_segment == head.sequence);
                 cx.clock.set_steady(cx.host(), steady_ms(cx, timeline));
                 cx.set_snapshot(chain.and_then(|chain| chain.snapshots.last().cloned()));
-                return Ok(unbroken(LogEnd::found(cx, head.clone()), reader, position));
+                return Ok(start);
             }
-            Continuity::Diverged => drop(unproven.take_if(|t| t.log.timeline == head.timeline)),
+            Continuity::Diverged => unproven.retain(|t| t.log.timeline != head.timeline),
             Continuity::Unproven => {}
         }
     }
-    let mut relative = None;
+    let (unproven, mut relative) = (unproven.first().copied(), None);
     if let Some(timeline) = unproven {
-        match compare_keys(cx, &catalog, timeline, position).await? {
+        match compare_keys(cx, timeline, position).await? {
             Relation::Continues(start) => return Ok(*start),
             Relation::Follows { is_proven } => relative = Some((timeline.log.timeline, is_proven)),
             Relation::Other => {}
@@ -115,9 +120,9 @@ async fn from_store(cx: &Context) -> Result<Start, Error> {
     }
     let before_gap = relative.and(unproven).and_then(|timeline| timeline.head.as_ref());
     if relative.is_none() {
-        relative = lineage::find_origin(cx, &catalog).await?.map(|origin| (origin, true));
+        relative = lineage::find_origin(cx, catalog).await?;
     }
-    let start = new_timeline(cx, &catalog, relative, position).await?;
+    let start = new_timeline(cx, catalog, relative, position).await?;
     Ok(match before_gap {
         Some(head) => note_gap(cx, head, start),
         None => start,
@@ -135,15 +140,10 @@ enum Relation {
     Other,
 }
 
-async fn compare_keys(
-    cx: &Context,
-    catalog: &Catalog,
-    timeline: &Timeline,
-    now: Position,
-) -> Result<Relation, Error> {
-    let sample = match timeline.chains.last().map(|chain| chain.range.last.revision) {
+async fn compare_keys(cx: &Context, timeline: &Timeline, now: Position) -> Result<Relation, Error> {
+    let history = match timeline.chains.last().map(|chain| chain.range.last.revision) {
         Some(revision) if revision > now.revision => return Ok(Relation::Other),
-        Some(revision) => lineage::sample(cx, timeline.log.timeline, revision).await?,
+        Some(revision) => Some(lineage::load(cx, timeline.log.timeline, revision).await),
         None => None,
     };
     // The watch comes first. If the cluster is replaced during the comparison, the watch ends.
@@ -151,26 +151,18 @@ async fn compare_keys(
         Some(head) => Some(new_run(cx, LogEnd::found(cx, head.clone())).await?),
         None => None,
     };
-    let is_proven = match sample {
-        Some(sample) => match sample.compare(&*cx.cluster, 0).await? {
-            agreement if agreement.contradicting > 0 => return Ok(Relation::Other),
-            agreement => agreement.is_same_cluster(),
+    let is_proven = match history {
+        Some(history) => match lineage::compare(cx, history).await? {
+            Some(agreement) if agreement.contradicting > 0 => return Ok(Relation::Other),
+            agreement => agreement.is_some_and(Agreement::is_same_cluster),
         },
         None => false,
     };
-    // A timeline without any snapshot has nothing that another cluster could displace, except the
-    // predecessors that it will expire. The cluster must then descend from them, too.
-    let is_empty = timeline.manifests.is_empty();
-    let mut expiring = catalog.predecessors(timeline.log.timeline);
-    expiring.retain(|entry| entry.is_proven);
-    if is_empty && !expiring.is_empty() {
-        let origin = lineage::find_origin(cx, catalog).await?;
-        if expiring.iter().all(|entry| Some(entry.timeline) != origin) {
-            return Ok(Relation::Other);
-        }
-    }
-    Ok(match start.filter(|_| is_proven || is_empty) {
-        Some(start) => {
+    // A timeline without any snapshot has nothing that another cluster could displace.
+    Ok(match start.filter(|_| is_proven || timeline.manifests.is_empty()) {
+        Some(mut start) => {
+            // Only the same cluster is known to descend from the predecessors.
+            start.header.predecessors.iter_mut().for_each(|entry| entry.is_proven &= is_proven);
             cx.clock.set_steady(cx.host(), steady_ms(cx, timeline));
             Relation::Continues(Box::new(note_gap(cx, &start.end.head.clone(), start)))
         }
@@ -184,11 +176,11 @@ async fn new_timeline(
     relative: Option<(u32, bool)>,
     position: Position,
 ) -> Result<Start, Error> {
-    let timeline = catalog.timelines.keys().next_back().map_or(1, |last| last + 1);
+    // An entry for a timeline that was deleted must not apply to this one.
+    let recorded = catalog.timelines.values().flat_map(Timeline::recorded_predecessors);
+    let used = recorded.map(|entry| entry.timeline).chain(catalog.timelines.keys().copied());
+    let timeline = used.max().map_or(1, |last| last.saturating_add(1));
     let predecessors = lineage::predecessors(catalog, relative);
-    // Predecessors expire by this timeline's steady clock, so it continues theirs.
-    let proven = predecessors.iter().filter(|entry| entry.is_proven);
-    let steady = proven.map(|entry| steady_ms(cx, &catalog.timelines[&entry.timeline])).max();
     let header = Header {
         timeline_id: random_id(cx.host()),
         cluster_id: position.cluster_id,
@@ -200,7 +192,7 @@ async fn new_timeline(
     let now = start.position.now;
     start.header.clock = ClockPeriod { start_ms: now.time.0, ..ClockPeriod::default() };
     (start.header.end_ms, start.end.jumps) = (now.time.0, now.jumps);
-    cx.clock.set_steady(cx.host(), steady.unwrap_or(now.time.0));
+    cx.clock.set_steady(cx.host(), now.time.0);
     if timeline > 1 {
         let message = "the cluster continues no timeline of the backup: beginning a new one";
         cx.host().log(Level::Warning, message, &[("timeline", &timeline.to_string())]);
@@ -215,8 +207,16 @@ fn steady_ms(cx: &Context, timeline: &Timeline) -> u64 {
     snapshots.map(|snapshot| snapshot.manifest.steady_ms).chain(head).max().unwrap_or(0)
 }
 
-fn unbroken(end: LogEnd, reader: RevisionReader, position: Position) -> Start {
-    Start { header: end.head.header.clone(), end, is_new_run: false, reader, position }
+async fn unbroken(
+    cx: &Context,
+    end: LogEnd,
+    reader: RevisionReader,
+    position: Position,
+) -> Result<Start, Error> {
+    // A restore of the last revision continues the log, with another offset.
+    let revision_offset = cx.source().revision_offset_max().await?;
+    let header = Header { revision_offset, ..end.head.header.clone() };
+    Ok(Start { end, header, is_new_run: false, reader, position })
 }
 
 fn note_gap(cx: &Context, head: &Head, start: Start) -> Start {
@@ -229,7 +229,7 @@ fn note_gap(cx: &Context, head: &Head, start: Start) -> Start {
 
 /// Starts a run at the cluster's current revision.
 async fn new_run(cx: &Context, end: LogEnd) -> Result<Start, Error> {
-    let (head, revision_offset) = (&end.head, cx.source().revision_offset().await?);
+    let (head, revision_offset) = (&end.head, cx.source().revision_offset_max().await?);
     let position = cx.position().await?;
     if position.cluster_id != head.header.cluster_id
         || position.revision < head.header.last_revision.max(1)

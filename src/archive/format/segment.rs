@@ -69,8 +69,8 @@ pub(crate) struct Header {
     /// The total length of the changes in the timeline.
     #[prost(uint64, tag = "12")]
     pub log_bytes: u64,
-    /// The cluster's revision minus its Raft index. An entry makes at most one revision, so only a
-    /// restore increases this.
+    /// An upper bound of the cluster's revision minus its Raft index. An entry makes at most one
+    /// revision, so only a restore increases that.
     #[prost(sint64, tag = "13")]
     pub revision_offset: i64,
     /// The period to which all times in this segment belong.
@@ -89,6 +89,11 @@ pub(crate) struct Header {
 }
 
 impl Header {
+    /// Whether release 0.1.0 has written it, which recorded no predecessors.
+    pub fn is_of_first_release(&self) -> bool {
+        self.steady_ms == 0
+    }
+
     /// The last revision whose leases need no lookup.
     pub fn looked_up_revision(&self) -> i64 {
         match self.leases_revision {
@@ -124,7 +129,7 @@ pub(crate) struct Predecessor {
     /// Its last segment then. A later one shows that its cluster still runs, and voids this entry.
     #[prost(uint64, tag = "2")]
     pub last_segment: u64,
-    /// Whether the content proved that the new timeline descends from it. Only then it expires.
+    /// Whether the content proved that the new timeline descends from it. If not, a restore warns.
     #[prost(bool, tag = "3")]
     pub is_proven: bool,
 }

@@ -10,7 +10,7 @@ use crate::database::Database;
 use crate::scenarios::{followed, with_short_retention};
 use crate::world::World;
 
-const BUMP: i64 = 1_000_000_000;
+pub const BUMP: i64 = 1_000_000_000;
 
 #[test]
 fn twin_cluster_gets_no_undo_and_displaces_nothing() {
@@ -18,7 +18,10 @@ fn twin_cluster_gets_no_undo_and_displaces_nothing() {
         let (mut world, process) = followed(with_short_retention);
         world.sim.kill(process.task);
         let (names, revision) = (world.names(), world.revision());
-        world.replace_with_twin(4 * revision as u64, is_compacted);
+        world.replace_with_twin(0, false);
+        world.add_stable_keys();
+        (0..4 * revision).for_each(|_| world.cluster.database.borrow_mut().write(&world.sim));
+        world.compact(if is_compacted { world.revision() } else { 0 });
         let history = world.history(Target::Latest, None).unwrap();
         assert!(!world.undo(history, KeyFilter::default().prefix(b"")));
         world.follow();
@@ -67,7 +70,7 @@ fn second_restore_with_the_same_revision_is_not_mixed_in() {
 }
 
 #[test]
-fn restored_cluster_is_the_default_and_its_origin_expires() {
+fn restored_cluster_is_the_default_and_its_origin_is_kept() {
     let (mut world, _) = followed(|world| {
         world.add_stable_keys();
         world.options.retention = Duration::from_secs(30);
@@ -86,7 +89,7 @@ fn restored_cluster_is_the_default_and_its_origin_expires() {
         world.assert_state_at(&history, time);
     }
     world.write_for(60_000);
-    assert!(world.names().iter().all(|name| name.starts_with("timeline-2/")));
+    world.assert_state_at(&world.history(Target::Time(before), None).unwrap(), before);
     world.assert_caught_up(None);
 }
 
@@ -159,7 +162,7 @@ fn instances_that_reach_a_restored_cluster_one_by_one_share_a_timeline() {
 }
 
 #[test]
-fn twin_does_not_inherit_the_right_to_expire_a_timeline() {
+fn twin_does_not_pass_for_the_restore_that_it_replaced() {
     let (mut world, _) = followed(|world| {
         world.add_stable_keys();
         with_short_retention(world);
@@ -172,31 +175,17 @@ fn twin_does_not_inherit_the_right_to_expire_a_timeline() {
     world.cluster.refuses_snapshots.set(false);
     world.write_for(60_000);
     assert!(world.restore(Target::Latest, Some(1)).unwrap().matches(&world.former[0]));
+    assert_eq!(world.history(Target::Latest, None).unwrap().unproven_predecessor(), Some(1));
 }
 
 #[test]
-fn restored_twin_with_the_same_first_keys_expires_nothing() {
-    let mut world = World::new(1);
-    with_short_retention(&mut world);
-    let install = |world: &World, owner: &'static str| {
-        let mut database = world.cluster.database.borrow_mut();
-        for index in 0..40 {
-            let key = format!("config/{index:02}");
-            database.apply(&world.sim, key.into(), Some(("default".into(), 0)));
-        }
-        database.apply(&world.sim, format!("owner/{owner}").into(), Some(("1".into(), 0)));
-    };
-    let process = world.follow();
-    world.sim.run(3000);
-    install(&world, "production");
-    world.sim.run(3000);
+fn cluster_whose_pages_are_too_large_is_recognised_after_a_gap() {
+    let (world, process) = followed(World::add_stable_keys);
     world.sim.kill(process.task);
-    let twin = Database { cluster_id: 1, family: 1, ..Database::default() };
-    world.former.push(world.cluster.database.replace(twin));
-    install(&world, "staging");
-    world.restore_cluster(world.revision(), BUMP, true);
+    world.write_for(1000);
+    world.compact(world.revision());
+    world.cluster.response_keys_max.set(3);
     world.follow();
-    world.sim.run(100_000);
-    assert!(world.restore(Target::Latest, Some(1)).unwrap().matches(&world.former[0]));
-    assert!(matches!(world.restore(Target::Latest, None), Err(Error::AmbiguousTimeline(_))));
+    world.sim.run(10_000);
+    world.assert_caught_up(Some(1));
 }

@@ -157,10 +157,18 @@ fn one_write_a_second_needs_few_objects_and_requests() {
     let selection = Selection::new(Target::Latest, None);
     let history = world.block_on(async move { History::load(&archive, selection).await }).unwrap();
     let (objects, restore) = (world.names().len() as u64, world.store.requests.get() - before);
+    world.sim.log.take();
+    let before = world.store.requests.get();
+    world.follow();
+    while !world.has_logged("following") {
+        world.sim.run(10);
+    }
+    let start = world.store.requests.get() - before;
     println!(
-        "{hours} h: {objects} objects; a restore took {restore} requests, a takeover {takeover}"
+        "{hours} h: {objects} objects; a restore took {restore} requests, a takeover {takeover}, \
+         a start {start}"
     );
-    assert!(objects < 250 + 10 * hours && restore < 250 && takeover < 10);
+    assert!(objects < 250 + 10 * hours && restore < 250 && takeover < 10 && start < 250);
     assert!(Restored::from(&history).matches(&world.cluster.database.borrow()));
 }
 
@@ -172,4 +180,43 @@ fn damage_that_no_snapshot_repairs_does_not_cause_many() {
     world.sim.run(600_000);
     let status = process.follower.status();
     assert!(!status.is_restorable && (2..=5).contains(&status.snapshots), "{status:?}");
+}
+
+#[test]
+fn chunk_that_is_damaged_after_its_first_check_is_found() {
+    let (world, process) = followed(|world| {
+        world.add_stable_keys();
+        world.options.chunk_bytes = 3000;
+    });
+    let mut chunks = world.names();
+    chunks.retain(|name| name.contains("/snapshots/") && !name.ends_with("manifest"));
+    assert!(chunks.len() > 1 && process.follower.status().is_restorable);
+    world.cluster.refuses_snapshots.set(true);
+    let last = chunks.last().unwrap();
+    let intact = world.store.objects.borrow_mut().insert(last.clone(), "rot".into()).unwrap();
+    world.sim.run(61_000 * chunks.len() as u64);
+    let status = process.follower.status();
+    assert!(!status.is_restorable && status.problem.unwrap().contains(last));
+
+    // The operator puts the object back from a copy of the target.
+    world.store.objects.borrow_mut().insert(last.clone(), intact);
+    world.sim.run(3_700_000);
+    assert!(process.follower.status().is_restorable);
+}
+
+#[test]
+fn log_that_ends_with_a_pack_is_continued() {
+    for conditions in [Conditions::Ignored, Conditions::Honoured] {
+        let (world, _) = followed(|world| {
+            world.store.conditions.set(conditions);
+            world.options.check_interval = Duration::from_secs(4);
+        });
+        world.write_for(45_000);
+        world.store.objects.borrow_mut().retain(|name, _| !name.contains("/log/"));
+        assert!(world.names().iter().any(|name| name.contains("/packs/")));
+        world.write_for(20_000);
+        world.assert_caught_up(None);
+        let restarts = world.sim.log.borrow().iter().filter(|l| l.contains("or replaced")).count();
+        assert!(restarts <= 1, "{restarts}");
+    }
 }
