@@ -1,4 +1,4 @@
-//! Authentication: users, roles, and their permissions (api.md 3.12).
+//! Authentication: users, roles, and their permissions.
 //!
 //! Everything but the tokens is replicated: only applied entries change it, identically on every
 //! member, and it is stored in three small tables. The header of an entry carries the requesting
