@@ -5,13 +5,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use norn_node::Method;
 use norn_server::platform::runtime::simulated::{self as world, CrashKind};
-use norn_storage::{FileName, MemDisk};
+use norn_storage::MemDisk;
 
 use super::events::{DrivenCluster, run_until};
 use super::relay_queue::Request;
 use super::state::State;
 use super::{calls, members};
 use crate::checkers::model::Model;
+use crate::checkers::monitors::node::FileHistory;
 use crate::driver::calls::CallGenerator;
 use crate::driver::{Cluster, MemberView};
 use crate::run_plan::disruption::Disruption;
@@ -59,8 +60,8 @@ impl Cluster for DrivenCluster<'_> {
         world::disk_of(node)
     }
 
-    fn received_files(&self, node: usize) -> Vec<FileName> {
-        self.state.monitors.borrow().received_files(node)
+    fn file_history(&self, node: usize) -> FileHistory {
+        self.state.monitors.borrow().file_history(node)
     }
 
     fn with_model<T>(&self, read: impl FnOnce(&Model) -> T) -> T {

@@ -5,6 +5,7 @@ use norn_storage::{DiskRead as _, FileName, MemDisk};
 
 use super::outage::converge;
 use super::{Cluster, rules};
+use crate::checkers::monitors::node::FileHistory;
 use crate::event_log::history::{CheckResult, Failure};
 use crate::run_plan::rules::{Action, draw_episodes};
 
@@ -12,8 +13,8 @@ use crate::run_plan::rules::{Action, draw_episodes};
 /// that for a silent snapshot transfer.
 const CLEANUP_TIMEOUT_US: u64 = 30_000_000;
 const POLL_INTERVAL_US: u64 = 250_000;
-/// The highest `--max-snapshots` and `--max-wals` that a member has. It purges only after a
-/// checkpoint, so there may be another snapshot, and one that it has received.
+/// The highest `--max-snapshots` and `--max-wals` that a member has, and a WAL segment that the
+/// checkpoint begins in.
 const OLD_FILES_MAX: usize = 5 + 2;
 
 /// Runs the episodes of a seed. Returns whether it has any.
@@ -31,13 +32,13 @@ pub(crate) async fn run_episodes(cluster: &mut impl Cluster) -> Result<bool, Fai
         }
         cluster.run_for(until_us.saturating_sub(cluster.now_us())).await;
         converge(cluster).await?;
+        wait_until_none(cluster, "A lease that is not renewed expires.", |cluster| {
+            let is_left = |id: &i64| rules::IDLE_LEASES.contains(id);
+            let lease = cluster.with_model(|model| model.leases.keys().copied().find(is_left));
+            lease.map(|id| format!("lease {id}"))
+        })
+        .await?;
     }
-    wait_until_none(cluster, "A lease that is not renewed expires.", |cluster| {
-        let is_left = |id: &i64| rules::IDLE_LEASES.contains(id);
-        let lease = cluster.with_model(|model| model.leases.keys().copied().find(is_left));
-        lease.map(|id| format!("lease {id}"))
-    })
-    .await?;
     Ok(!episodes.is_empty())
 }
 
@@ -46,7 +47,7 @@ pub(crate) async fn check_files(cluster: &mut impl Cluster) -> CheckResult {
     wait_until_none(cluster, "An idle member leaves no files behind.", |cluster| {
         cluster.members().into_iter().filter(|member| member.status.is_some()).find_map(|member| {
             let disk = cluster.disk(member.node).snapshot_image();
-            let files = leftover_files(&disk, &cluster.received_files(member.node));
+            let files = leftover_files(&disk, &cluster.file_history(member.node));
             (!files.is_empty()).then(|| format!("n{}: {files:?}", member.node + 1))
         })
     })
@@ -70,7 +71,7 @@ async fn wait_until_none<C: Cluster>(
 
 /// A database that an earlier incarnation received may stay: a start keeps one that is newer than
 /// the store, because a corrupt WAL may have lost its record.
-fn leftover_files(disk: &MemDisk, received: &[FileName]) -> Vec<String> {
+fn leftover_files(disk: &MemDisk, history: &FileHistory) -> Vec<String> {
     let [member, snap, wal, rev] = ["member", "member/snap", "member/wal", "member/rev"]
         .map(|dir| disk.list(&FileName::new(dir)).unwrap_or_default());
     // Both kinds of file are named `<number>-<index>`.
@@ -79,15 +80,16 @@ fn leftover_files(disk: &MemDisk, received: &[FileName]) -> Vec<String> {
             |name: &String| name.strip_suffix(suffix)?.split_once('-').map(|n| n.1.to_owned());
         names.iter().filter_map(|name| u64::from_str_radix(&index(name)?, 16).ok()).collect()
     };
-    let (snapshots, segments) = (indexes(&snap, ".snap"), indexes(&wal, ".wal"));
-    let checkpoint = snapshots.iter().max().copied().unwrap_or(0);
-    let released = segments.iter().filter(|first| **first < checkpoint).count();
+    let count_old = |names: &[String], suffix: &str| {
+        indexes(names, suffix).into_iter().filter(|index| *index < history.checkpoint).count()
+    };
+    let (snapshots, segments) = (count_old(&snap, ".snap"), count_old(&wal, ".wal"));
     let is_leftover = |name: &String| {
         name.starts_with("tmp")
             || name.starts_with("rev.")
-            || received.contains(&FileName::new(format!("member/snap/{name}")))
-            || (name.ends_with(".snap") && snapshots.len() > OLD_FILES_MAX)
-            || (name.ends_with(".wal") && released > OLD_FILES_MAX)
+            || history.received.contains(&FileName::new(format!("member/snap/{name}")))
+            || (name.ends_with(".snap") && snapshots > OLD_FILES_MAX)
+            || (name.ends_with(".wal") && segments > OLD_FILES_MAX)
     };
     [member, snap, wal, rev].into_iter().flatten().filter(is_leftover).collect()
 }

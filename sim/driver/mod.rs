@@ -10,10 +10,11 @@ mod triggers;
 
 use bytes::Bytes;
 use norn_node::Method;
-use norn_storage::{FileName, MemDisk};
+use norn_storage::MemDisk;
 
 use self::calls::CallGenerator;
 use crate::checkers::model::Model;
+use crate::checkers::monitors::node::FileHistory;
 use crate::event_log::history::{OpRequest, Outcome};
 use crate::run_plan::disruption::Disruption;
 use crate::run_plan::options::Options;
@@ -46,8 +47,7 @@ pub(crate) trait Cluster {
     fn members(&self) -> Vec<MemberView>;
     fn leader(&self) -> Option<usize>;
     fn disk(&self, node: usize) -> MemDisk;
-    /// The databases that leaders have sent to a member since its start.
-    fn received_files(&self, node: usize) -> Vec<FileName>;
+    fn file_history(&self, node: usize) -> FileHistory;
     fn with_model<T>(&self, read: impl FnOnce(&Model) -> T) -> T;
     /// Whether the tier can inject this disruption.
     fn supports(&self, how: Disruption) -> bool;

@@ -145,7 +145,9 @@ pub(crate) fn draw_episodes(options: &Options) -> Vec<Vec<Step>> {
         Focus::Leases => rng.between(1, 3),
         _ => rng.below(3),
     };
-    (0..count).map(|_| draw_steps(&whole, &mut rng)).collect()
+    // The lease is work that the cluster must finish on its own, whatever the steps do.
+    let grant = Step { after_us: 0, target: Target::Same, action: Action::GrantLease };
+    (0..count).map(|_| [vec![grant], draw_steps(&whole, &mut rng)].concat()).collect()
 }
 
 fn draw_rule(options: &Options, rng: &mut Rng) -> Rule {
@@ -181,7 +183,9 @@ fn draw_steps(options: &Options, rng: &mut Rng) -> Vec<Step> {
         let targets =
             [Target::Same, Target::Same, Target::Same, Target::Leader, other, Target::AllOthers];
         let target = *rng.pick(&targets);
-        let for_us = rng.between(options.election_us() / 4, 4 * options.election_us());
+        // A leader that survives a disruption takes other paths than one that is replaced.
+        let longest_us = *rng.pick(&[1, 4, 4]) * options.election_us();
+        let for_us = rng.between(options.election_us() / 4, longest_us);
         let disrupt = |how| Action::Disrupt { how, for_us };
         let write = Action::Write { count: rng.between(1, WRITES_MAX) };
         // Half of the steps are typical of the focus.

@@ -56,6 +56,15 @@ pub(crate) struct Monitors {
     has_lease_checkpoints: bool,
 }
 
+/// What has made files of one incarnation obsolete.
+#[derive(Clone, Default)]
+pub(crate) struct FileHistory {
+    /// The databases that leaders have sent.
+    pub received: Vec<FileName>,
+    /// The index of its last checkpoint, after which it purges older files.
+    pub checkpoint: u64,
+}
+
 /// The monitors of one incarnation.
 #[derive(Default)]
 pub(crate) struct MemberMonitors {
@@ -64,8 +73,7 @@ pub(crate) struct MemberMonitors {
     base: u64,
     has_connected: bool,
     has_written: bool,
-    /// The databases that leaders have sent.
-    received_files: Vec<FileName>,
+    files: FileHistory,
     arrived: Vec<Call>,
     pending: BTreeMap<CallId, Call>,
     replies: Vec<(CallId, Result<Bytes, Error>)>,
@@ -83,8 +91,8 @@ impl Monitors {
         self.members.remove(&machine);
     }
 
-    pub(crate) fn received_files(&self, machine: usize) -> Vec<FileName> {
-        self.members.get(&machine).map(|member| member.received_files.clone()).unwrap_or_default()
+    pub(crate) fn file_history(&self, machine: usize) -> FileHistory {
+        self.members.get(&machine).map(|member| member.files.clone()).unwrap_or_default()
     }
 
     pub(crate) fn of(&mut self, machine: usize) -> &mut MemberMonitors {
@@ -118,7 +126,7 @@ impl MemberMonitors {
             match input {
                 NodeInput::Message(message) => traffic.received.push(message.clone()),
                 NodeInput::SnapshotReceived { message, file } => {
-                    self.received_files.push(file.clone());
+                    self.files.received.push(file.clone());
                     let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index.0);
                     self.base = self.base.max(index);
                     traffic.received.push(message.clone());
@@ -192,6 +200,8 @@ impl MemberMonitors {
                 self.raft.check_read(call.arrived, Index(node.applied()))?;
             }
         }
+        self.files.checkpoint =
+            turn.logged("saved snapshot to disk").unwrap_or(self.files.checkpoint);
         refusals::check(&turn)?;
         deadlines::check(&turn)?;
         self.renewals.check(&turn, has_lease_checkpoints)?;

@@ -5,10 +5,11 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use norn_node::Method;
-use norn_storage::{FileName, MemDisk};
+use norn_storage::MemDisk;
 
 use super::{CallPurpose, ScheduledEvent, World};
 use crate::checkers::model::Model;
+use crate::checkers::monitors::node::FileHistory;
 use crate::driver::calls::CallGenerator;
 use crate::driver::{Cluster, MemberStatus, MemberView, idle, outage};
 use crate::event_log::history::{OpRequest, Outcome};
@@ -82,8 +83,8 @@ impl Cluster for World {
         self.members[node].disk.inner.clone()
     }
 
-    fn received_files(&self, node: usize) -> Vec<FileName> {
-        self.monitors.received_files(node)
+    fn file_history(&self, node: usize) -> FileHistory {
+        self.monitors.file_history(node)
     }
 
     fn with_model<T>(&self, read: impl FnOnce(&Model) -> T) -> T {

@@ -9,6 +9,7 @@ use prost::Message as _;
 use super::{CallPurpose, ScheduledEvent, World, members};
 use crate::event_log::record::EventKind;
 use crate::rng::Rng;
+use crate::workload::weighted_index;
 
 /// Largest number of members.
 const MEMBERS_MAX: usize = 6;
@@ -75,17 +76,21 @@ impl World {
         let membership = &mut self.membership;
         let size = membership.members.len();
         let learner = membership.members.iter().find(|m| m.is_learner).map(|m| m.id);
-        let (method, body) = match (membership.rng.below(10), learner) {
-            (0..4, _) if size < MEMBERS_MAX && membership.added < ADDED_MAX => {
-                let is_learner = membership.rng.chance_permille(600);
+        // Each seed has its own mix, so that some pile up learners and others shrink to one member.
+        let mix = &mut self.options.rng_for("operator");
+        let weights = [*mix.pick(&[1, 4, 12]), *mix.pick(&[0, 3, 6]), *mix.pick(&[1, 3, 12])];
+        let learner_permille = *mix.pick(&[300, 600, 1000]);
+        let (method, body) = match (weighted_index(&mut membership.rng, &weights), learner) {
+            (0, _) if size < MEMBERS_MAX && membership.added < ADDED_MAX => {
+                let is_learner = membership.rng.chance_permille(learner_permille);
                 (Method::MemberAdd, self.new_machine(is_learner).encode_to_vec())
             }
-            (4..7, Some(id)) => {
+            (1, Some(id)) => {
                 // A real server forwards this request to the leader.
                 node = self.leader().unwrap_or(node);
                 (Method::MemberPromote, pb::MemberPromoteRequest { id }.encode_to_vec())
             }
-            (7.., _) if size > 1 => {
+            (2, _) if size > 1 => {
                 let at = membership.rng.below(size as u64) as usize;
                 let id = membership.members[at].id;
                 let voters = membership.members.iter().filter(|m| !m.is_learner).count();

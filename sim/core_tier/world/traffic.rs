@@ -70,7 +70,11 @@ impl World {
     }
 
     pub(super) fn send_snapshot(&mut self, from: usize, message: Message, file: FileName) {
-        let Some(&to) = self.by_id.get(&message.to.0) else { return };
+        let Some(&to) = self.by_id.get(&message.to.0) else {
+            self.deliver_input_later(from, NodeInput::ExportDone { file });
+            let input = NodeInput::SnapshotSent { peer: message.to.0, is_ok: false };
+            return self.deliver_input_later(from, input);
+        };
         self.next_token += 1;
         let number = self.next_token;
         let delay = self.network.delay() * 2;
