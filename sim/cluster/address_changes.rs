@@ -24,11 +24,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Microseconds from the end of the member to its next start.
 const DOWN_US: u64 = 100_000;
 
-/// Moves a member every few seconds, as long as there are faults.
+/// Moves a member several times, as long as there are faults.
 pub async fn run(mut rng: Rng) {
     let state = state();
     while state.options.setting.moves_members && !state.has_failed() {
-        madsim::time::sleep(Duration::from_micros(rng.between(1_000_000, 8_000_000))).await;
+        state.sleep_part_of_run(&mut rng).await;
         if state.is_healed.get() {
             return;
         }

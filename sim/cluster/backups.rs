@@ -27,11 +27,11 @@ pub const MEMBERS: usize = 3;
 /// Bytes of a restored WAL's preallocated space that are copied, at least.
 const KEPT_ZEROS: usize = 4_096;
 
-/// Saves a snapshot of some member every few seconds, as long as there are faults.
+/// Saves a snapshot of some member several times, as long as there are faults.
 pub async fn save(mut rng: Rng) {
     let state = state();
     while state.options.setting.has_backups && !state.is_healed.get() && !state.has_failed() {
-        madsim::time::sleep(Duration::from_micros(rng.between(500_000, 6_000_000))).await;
+        state.sleep_part_of_run(&mut rng).await;
         let node = state.pick_member(rng.below(1 << 32) as usize);
         let Ok(channel) = Channel::open(node, SNAPSHOT_TIMEOUT).await else { continue };
         // A member that exits meanwhile breaks the stream, and the next attempt picks another.

@@ -14,7 +14,7 @@ const STARTUP_US: u64 = 1_000_000;
 pub async fn run(mut rng: Rng) {
     let state = state();
     while state.options.setting.has_tls && !state.has_failed() {
-        madsim::time::sleep(Duration::from_micros(rng.between(1_000_000, 8_000_000))).await;
+        state.sleep_part_of_run(&mut rng).await;
         if state.is_healed.get() {
             return;
         }

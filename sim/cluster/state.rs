@@ -396,6 +396,12 @@ impl State {
         (op.outcome, op.returned) = (outcome, Some(self.timestamp()));
     }
 
+    /// Waits so long that a periodic task runs several times, however short the fault phase is.
+    pub(super) async fn sleep_part_of_run(&self, rng: &mut Rng) {
+        let run_us = self.options.safety_us;
+        madsim::time::sleep(Duration::from_micros(rng.between(run_us / 10, run_us / 2))).await;
+    }
+
     pub fn has_failed(&self) -> bool {
         self.failure.borrow().is_some()
     }

@@ -97,7 +97,7 @@ impl Options {
             }
             Storage => {
                 (*deletes, *compactions) = (r.between(2, 8), r.between(1, 5));
-                self.nodes = self.nodes.min(3);
+                (self.nodes, self.setting.has_backups) = (self.nodes.min(3), true);
             }
             Leases => {
                 *leases = 40;

@@ -37,7 +37,7 @@ pub async fn read_slowly(state: &Rc<State>, client_host: usize) {
     let members = running_voters(state);
     let options = &state.options;
     // TLS has its own buffer, and the flight recorder must record when long responses end.
-    let is_wanted = options.has_part("slow reader", 4, &[Focus::Requests, Focus::Watches])
+    let is_wanted = options.has_part("slow reader", 1, &[Focus::Requests, Focus::Watches])
         || options.setting.has_tls
         || options.setting.has_recorder;
     if !is_wanted || !has_default_limits(options) || members.is_empty() {
@@ -47,10 +47,10 @@ pub async fn read_slowly(state: &Rc<State>, client_host: usize) {
     let member = *rng.pick(&members);
     let holds_much =
         options.limits == Limits::default() && options.watch_responses >= DEFAULT_WATCH_RESPONSES;
-    let factor = if holds_much && rng.below(2) == 0 { LARGE_FACTOR } else { 1 };
+    let factor = if holds_much && rng.below(4) > 0 { LARGE_FACTOR } else { 1 };
     state.slow_reader.set(Some((client_host, rng.between(300, 1_500) as usize * factor)));
     // The reads then take longer than a client may stall.
-    let rate = rng.pick(&[None, Some(SLOW_BYTES_PER_S * factor as u64)]).to_owned();
+    let rate = rng.chance_permille(700).then_some(SLOW_BYTES_PER_S * factor as u64);
     state.slow_reader_rate.set(rate);
     // A leader with a small uncommitted limit drops proposals, and forwarded ones silently.
     let may_drop = options.limits.uncommitted_bytes < Limits::default().uncommitted_bytes;
