@@ -94,8 +94,11 @@ impl Options {
             Membership => {
                 self.member_every_us = r.between(1, 8) * self.safety_us / 40;
                 (self.is_mixed, self.hardships.has_mixed_flags) = (true, true);
+                self.quota_bytes = *r.pick(&[0, 0, 1, 10_000]);
             }
             Storage => {
+                // A short run writes little.
+                self.quota_bytes /= 8;
                 (*deletes, *compactions) = (r.between(2, 8), r.between(1, 5));
                 (self.nodes, self.setting.has_backups) = (self.nodes.min(3), true);
             }

@@ -16,6 +16,8 @@ use crate::run_plan::focus::Focus;
 /// number of copies.
 const CHECKED: (u64, u64) = (100, 1);
 const CHECKED_WITH_FOCUS: (u64, u64) = (1_000, 3);
+/// A retry meets what the failed write has left, so there are many more ways to tear it.
+const CHECKED_RETRIES: (u64, u64) = (1_000, 16);
 
 /// The kinds of operations in a batch, and the kinds of their files.
 fn shape(batch: &DiskBatch) -> u64 {
@@ -43,8 +45,11 @@ impl World {
         let kind = running.writes_in_flight().fold(0, |kind, batch| kind | shape(batch));
         let seen = self.write_kinds.entry((kind, running.lacks_disk_space())).or_default();
         *seen += 1;
-        let (permille, copies) =
-            if self.focus == Focus::Storage { CHECKED_WITH_FOCUS } else { CHECKED };
+        let (permille, copies) = match self.focus {
+            _ if running.lacks_disk_space() => CHECKED_RETRIES,
+            Focus::Storage => CHECKED_WITH_FOCUS,
+            _ => CHECKED,
+        };
         let mut rng = Rng::new(self.options.seed ^ mix(self.counts.events));
         if rng.below(1_000 * *seen * *seen) >= permille {
             return Ok(());
