@@ -43,6 +43,12 @@ impl RaftCheck {
         }
     }
 
+    /// A check for the core tier. A server stops reading the requests of a full watch stream, but
+    /// here each watcher may add the responses to its creation and cancellation.
+    pub(crate) fn for_watchers(count: usize) -> RaftCheck {
+        RaftCheck { response_slack: bounds::RESPONSE_SLACK.max(2 * count), ..RaftCheck::new() }
+    }
+
     /// A check for real members. Some of them may not be observed, or not from the beginning.
     pub fn for_real_members() -> RaftCheck {
         let mut check = RaftCheck {

@@ -389,7 +389,7 @@ impl World {
             focus: options.focus(),
             monitors: Monitors::default(),
             write_kinds: BTreeMap::new(),
-            raft: RaftCheck::new(),
+            raft: RaftCheck::for_watchers(options.watchers),
             times: ApplyTimes::default(),
             hashes: HashCheck::default(),
             served: vec![false; options.nodes],
