@@ -1,4 +1,4 @@
-//! The monitors of whole nodes. A tier shows them each turn's inputs and outputs, and then the node.
+//! The monitors of whole nodes. A tier shows them each turn's inputs and outputs, then the node.
 
 mod calls;
 mod deadlines;
