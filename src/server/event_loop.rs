@@ -111,6 +111,7 @@ pub struct Core {
     pub(crate) repairs: Repairs,
     /// The value of `--max-cluster-version`, as (major, minor).
     pub(crate) max_cluster_version: Option<(u64, u64)>,
+    pub(crate) has_warned_of_version_rise: Cell<bool>,
     pub(crate) tls_monitor: TlsMonitor,
     tls_errors: LogThrottle,
     diagnostics: attribution::Diagnostics,
@@ -156,6 +157,7 @@ impl Core {
             threads: OnceCell::new(),
             repairs: Repairs::default(),
             max_cluster_version: config.max_cluster_version,
+            has_warned_of_version_rise: Cell::new(false),
             tls_monitor: TlsMonitor::default(),
             tls_errors: LogThrottle::default(),
             diagnostics: attribution::Diagnostics::default(),

@@ -7,6 +7,7 @@ use norn_node::{NodeEvent, Severity};
 
 use super::{Core, Phase};
 use crate::log::{Level, Value};
+use crate::peer_api::version_limit;
 use crate::platform::runtime;
 
 impl Core {
@@ -39,6 +40,7 @@ impl Core {
                 let members: Vec<_> = self.with_node(|n| n.members().iter().cloned().collect());
                 let removed = self.with_node(|n| n.members().removed().collect());
                 self.transport.set_members(self, members, removed);
+                version_limit::warn_of_rise(self);
             }
             NodeEvent::Serving => {
                 self.phase.send_if_modified(|phase| {

@@ -29,14 +29,18 @@ pub(crate) fn advertised_version(core: &Core) -> Option<(u64, u64)> {
     )
 }
 
-/// Warns if this member lets the cluster version rise above the one in its data.
-fn warn_of_rise(core: &Core) {
+/// Warns once if this member lets the cluster version rise. The version may be in its data at the
+/// start, or become known later: when the WAL is replayed, or when the member joins.
+pub(crate) fn warn_of_rise(core: &Core) {
     let (current, is_downgrading) = core.with_node(|node| {
         (node.cluster_version().and_then(parse_version), node.downgrade_target().is_some())
     });
     let own = core.max_cluster_version.or_else(|| parse_version(CLUSTER_VERSION));
     let (Some(current), Some(own)) = (current, own) else { return };
     if is_downgrading || !(OLDEST_ROLLBACK..own).contains(&current) {
+        return;
+    }
+    if core.has_warned_of_version_rise.replace(true) {
         return;
     }
     let [from, to] = [current, own].map(|(major, minor)| format!("{major}.{minor}"));
