@@ -37,13 +37,15 @@ impl Monitor {
         let compacted = node.raft().storage().first_index().0 - 1;
         let is_trimmed = self.compacted.replace(compacted).is_some_and(|before| before < compacted);
         let kept = node.applied().saturating_sub(compacted);
-        let has_room = config.limits.log_bytes == Limits::default().log_bytes;
+        // A small limit on the bytes replaces both bounds on the count.
+        let is_limited = config.limits.log_bytes < Limits::default().log_bytes;
         self.has_exported |= node.export_count() > 0;
         let may_retain = self.has_exported || node.is_installing_snapshot() || node.is_rewriting();
         let most = config.catch_up_entries + config.memory_entries;
+        let has_enough = !is_trimmed || compacted <= turn.base || kept >= config.catch_up_entries;
+        let has_few_more = may_retain || kept <= most || node.applied() <= turn.base + most;
         demand!(
-            (!is_trimmed || !has_room || compacted <= turn.base || kept >= config.catch_up_entries)
-                && (may_retain || kept <= most || node.applied() <= turn.base + most),
+            is_limited || (has_enough && has_few_more),
             "A member keeps --snapshot-catchup-entries in memory, and few more.",
             "{kept} entries; configured: {}",
             config.catch_up_entries
