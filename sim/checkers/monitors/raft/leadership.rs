@@ -8,12 +8,19 @@ use norn_raft::NodeId;
 use super::{Moment, Turn};
 use crate::event_log::history::CheckResult;
 
+/// A single interval is known only to within a tick, so the rate is checked over this many.
+const RATE_INTERVALS: u64 = 16;
+/// Heartbeats in that time. A stalled member does not make up for the ticks that it has missed.
+const RATE_HEARTBEATS_MIN: u64 = 10;
+
 #[derive(Default)]
 pub(super) struct Monitor {
     /// When its count of silent members began.
     since: Moment,
     responded: BTreeMap<NodeId, Moment>,
     heartbeats: BTreeMap<NodeId, Moment>,
+    /// When the count began, and the turns with heartbeats since.
+    rate: (Moment, u64),
 }
 
 impl Monitor {
@@ -23,7 +30,7 @@ impl Monitor {
             return Ok(());
         }
         if turn.before.led_term() != Some(raft.term()) || turn.before.voters != turn.after.voters {
-            *self = Monitor { since: at, ..Monitor::default() };
+            *self = Monitor { since: at, rate: (at, 0), ..Monitor::default() };
         }
         // A transfer has a timeout of its own.
         if !raft.leader_transferee().is_none() {
@@ -48,6 +55,22 @@ impl Monitor {
                 "to {id}: {last:?}, now {at:?}"
             );
         }
+        self.check_rate(turn)
+    }
+
+    fn check_rate(&mut self, turn: &Turn<'_>) -> CheckResult {
+        self.rate.1 += u64::from(turn.sent(Heartbeat).next().is_some());
+        let interval = u64::from(turn.raft.config().heartbeat_ticks);
+        if turn.ticks_since(self.rate.0) < RATE_INTERVALS * interval {
+            return Ok(());
+        }
+        let (since, count) = std::mem::replace(&mut self.rate, (turn.at, 0));
+        demand!(
+            count >= RATE_HEARTBEATS_MIN || turn.after.voters.incoming.len() < 2,
+            "A leader sends a heartbeat in every interval.",
+            "{count} from {since:?} to {:?}",
+            turn.at
+        );
         Ok(())
     }
 }
