@@ -1,21 +1,37 @@
-//! A refusal that is due is demanded. docs/flags.md, and etcd's rules for learners.
+//! A refusal that is due is demanded, and a safe membership change is not refused. docs/flags.md,
+//! and etcd's rules for learners.
 
-use norn_node::{Member, Method, Node, Reader};
+use norn_node::{Error, Method, Node, Reader};
 use norn_proto::etcdserverpb as pb;
 
 use super::Turn;
 use super::calls::Call;
 use crate::event_log::history::CheckResult;
 
+/// Whether `--strict-reconfig-check` forbids the call: no quorum of the new voters has started.
+fn is_unsafe_change<R: Reader>(node: &Node<R>, call: &Call) -> Option<bool> {
+    let members = node.members();
+    let mut started: Vec<bool> = members.voters().map(|member| member.is_started()).collect();
+    match call.method {
+        // A sole member could never grow otherwise.
+        Method::MemberAdd if started == [true] => return Some(false),
+        Method::MemberAdd if !call.request::<pb::MemberAddRequest>()?.is_learner => {
+            started.push(false);
+        }
+        Method::MemberPromote => started.push(true),
+        Method::MemberRemove => {
+            let id = call.request::<pb::MemberRemoveRequest>()?.id;
+            started.remove(members.voters().position(|member| member.id == id)?);
+        }
+        _ => return None,
+    }
+    let is_minority = 2 * started.iter().filter(|is| **is).count() <= started.len();
+    Some(node.config().strict_reconfig_check && is_minority)
+}
+
 /// Why a call that has just arrived must not succeed.
 pub(super) fn due<R: Reader>(node: &Node<R>, call: &Call) -> Option<&'static str> {
-    let (config, members) = (node.config(), node.members());
-    let is_minority = |started: usize, voters: usize| 2 * started <= voters;
-    let count = |without: u64| {
-        let voters = || members.voters().filter(move |member| member.id != without);
-        (voters().filter(|member| member.is_started()).count(), voters().count())
-    };
-    let unsafe_change = "a quorum of the new voters has not started, with --strict-reconfig-check";
+    let config = node.config();
     match call.method {
         _ if call.has_token => None,
         Method::Put | Method::DeleteRange | Method::Txn | Method::LeaseGrant | Method::Compact
@@ -29,15 +45,8 @@ pub(super) fn due<R: Reader>(node: &Node<R>, call: &Call) -> Option<&'static str
             let is_full = config.quota().is_some_and(|quota| node.db_bytes().0 >= quota + slack);
             is_full.then_some("it is over --quota-backend-bytes")
         }
-        Method::MemberAdd if config.strict_reconfig_check => {
-            let (started, voters) = count(0);
-            let is_voter = !call.request::<pb::MemberAddRequest>()?.is_learner;
-            (is_voter && voters > 1 && is_minority(started, voters + 1)).then_some(unsafe_change)
-        }
-        Method::MemberRemove if config.strict_reconfig_check => {
-            let member: &Member = members.member(call.request::<pb::MemberRemoveRequest>()?.id)?;
-            let (started, voters) = count(member.id);
-            (!member.is_learner && is_minority(started, voters)).then_some(unsafe_change)
+        _ if is_unsafe_change(node, call) == Some(true) => {
+            Some("a quorum of the new voters has not started, with --strict-reconfig-check")
         }
         Method::MemberPromote => {
             let id = call.request::<pb::MemberPromoteRequest>()?.id;
@@ -51,6 +60,13 @@ pub(super) fn due<R: Reader>(node: &Node<R>, call: &Call) -> Option<&'static str
 
 pub(super) fn check<R: Reader>(turn: &Turn<'_, R>) -> CheckResult {
     for (call, result) in turn.responses {
+        if matches!(result, Err(Error::MemberNotEnoughStarted)) && !turn.has_applied {
+            demand!(
+                is_unsafe_change(turn.node, call) == Some(true),
+                "A safe membership change is not refused as unsafe.",
+                "{call:?}"
+            );
+        }
         let Ok(body) = result else { continue };
         let exceeds_learners = || {
             let added: pb::MemberAddResponse = prost::Message::decode(body.clone()).ok()?;
