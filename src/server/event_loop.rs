@@ -29,6 +29,7 @@ mod responder;
 mod streamed_calls;
 mod turn;
 mod unavailable;
+mod version_rise;
 mod watch_sender;
 mod watches;
 
@@ -111,7 +112,7 @@ pub struct Core {
     pub(crate) repairs: Repairs,
     /// The value of `--max-cluster-version`, as (major, minor).
     pub(crate) max_cluster_version: Option<(u64, u64)>,
-    pub(crate) has_warned_of_version_rise: Cell<bool>,
+    has_warned_of_version_rise: Cell<bool>,
     pub(crate) tls_monitor: TlsMonitor,
     tls_errors: LogThrottle,
     diagnostics: attribution::Diagnostics,

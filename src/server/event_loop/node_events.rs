@@ -7,7 +7,6 @@ use norn_node::{NodeEvent, Severity};
 
 use super::{Core, Phase};
 use crate::log::{Level, Value};
-use crate::peer_api::version_limit;
 use crate::platform::runtime;
 
 impl Core {
@@ -40,7 +39,7 @@ impl Core {
                 let members: Vec<_> = self.with_node(|n| n.members().iter().cloned().collect());
                 let removed = self.with_node(|n| n.members().removed().collect());
                 self.transport.set_members(self, members, removed);
-                version_limit::warn_of_rise(self);
+                self.warn_of_version_rise();
             }
             NodeEvent::Serving => {
                 self.phase.send_if_modified(|phase| {

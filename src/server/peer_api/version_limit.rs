@@ -5,16 +5,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_node::{CLUSTER_VERSION, NodeInput, parse_version};
+use norn_node::{NodeInput, parse_version};
 
 use crate::event_loop::Core;
 use crate::platform::runtime::{task, time};
 
 /// Interval at which the node learns the advertised version, which follows a downgrade.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The oldest etcd to which a cluster can be rolled back.
-const OLDEST_ROLLBACK: (u64, u64) = (3, 5);
 
 /// The version that this member advertises instead of its own, as (major, minor).
 ///
@@ -29,33 +26,10 @@ pub(crate) fn advertised_version(core: &Core) -> Option<(u64, u64)> {
     )
 }
 
-/// Warns once if this member lets the cluster version rise. The version may be in its data at the
-/// start, or become known later: when the WAL is replayed, or when the member joins.
-pub(crate) fn warn_of_rise(core: &Core) {
-    let (current, is_downgrading) = core.with_node(|node| {
-        (node.cluster_version().and_then(parse_version), node.downgrade_target().is_some())
-    });
-    let own = core.max_cluster_version.or_else(|| parse_version(CLUSTER_VERSION));
-    let (Some(current), Some(own)) = (current, own) else { return };
-    if is_downgrading || !(OLDEST_ROLLBACK..own).contains(&current) {
-        return;
-    }
-    if core.has_warned_of_version_rise.replace(true) {
-        return;
-    }
-    let [from, to] = [current, own].map(|(major, minor)| format!("{major}.{minor}"));
-    let remedy = format!("to keep a rolling rollback possible, set --max-cluster-version={from}");
-    core.log.warn(
-        "the cluster version will rise as soon as no member holds it; the older etcd then cannot \
-         rejoin, and --max-cluster-version does not lower it again",
-        &[("from", (&from).into()), ("to", (&to).into()), ("remedy", (&remedy).into())],
-    );
-}
-
 /// Starts reporting the advertised version to the node. Must be called before the first turn, in
 /// which a sole member may already raise the cluster version.
 pub(crate) fn start(core: &Rc<Core>) {
-    warn_of_rise(core);
+    core.warn_of_version_rise();
     let Some(limit) = core.max_cluster_version else { return };
     let (core, mut has_warned) = (Rc::clone(core), false);
     let mut report = move || {
