@@ -377,6 +377,14 @@ async fn verdicts(program: &Path, uses_jwt: bool, is_norn: bool) -> Vec<Cell> {
             let mut token = log_in();
             for via in [Transport::Grpc, Transport::Gateway, Transport::Proxy, Transport::WebSocket]
             {
+                // etcd drops a membership change without a response if another is pending. A call
+                // over WebSocket may begin at any later time, and logging in waits for the log.
+                if user == User::Root && row.0.starts_with("etcdserverpb.Cluster.") {
+                    if via == Transport::WebSocket {
+                        continue;
+                    }
+                    token = log_in();
+                }
                 let Some(verdict) = side.verdict(row, via, token.as_deref()).await else {
                     continue;
                 };
