@@ -192,6 +192,9 @@ fn migrating_from_etcd() {
     let _n2 = page.spawn(start).ready();
     let promote = promote.replace("NEW_ID", added.split_whitespace().nth(1).expect("an ID"));
     until("the learner to catch up", TIMEOUT, || (!fails(&page, &promote)).then_some(()));
+    // As in etcd, the response does not wait for the learner to apply its promotion.
+    let read = "ETCDCTL_ENDPOINTS=10.0.0.2:2379 nornctl get k";
+    until("n2 to serve reads", TIMEOUT, || (!fails(&page, read)).then_some(()));
     assert_eq!(get(&mut page, 2), "from-norn\n");
     page.finish();
 }
