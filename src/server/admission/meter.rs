@@ -54,7 +54,7 @@ pub(crate) struct Meter {
     streams: Charge,
     unread: Charge,
     unsent: Charge,
-    /// [`Connection::data_bytes`] at the last check.
+    /// [`Connection::data_bytes`] at the last check, without the output that was not written yet.
     data_bytes: u64,
     is_at_stream_limit: bool,
 }
@@ -137,7 +137,10 @@ impl Meter {
     pub(crate) fn check(&mut self, connection: &Connection) -> bool {
         let account = &self.streams.account;
         let mut stall = account.stall.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = std::mem::replace(&mut self.data_bytes, connection.data_bytes());
+        // Output is encoded in batches, which a slow client takes longer to read than it may stall.
+        let moved = connection.data_bytes().saturating_sub(connection.output().len() as u64);
+        let before = self.data_bytes;
+        self.data_bytes = before.max(moved);
         stall.on_transfer((self.data_bytes - before) as usize);
         if connection.memory_usage().unsent == 0 && account.uploads.load(Relaxed) == 0 {
             *stall = StallDetector::default();
