@@ -90,11 +90,13 @@ fn run_cluster(world: &mut World, effort: &mut SearchStats) {
         recover(world);
     }
     if world.failure.is_none() {
+        let mut open = world.open_watches();
+        open.retain(|span| *span < world.quiet_spans);
         let record = RunHistory {
             ops: &world.ops,
             spans: &world.spans,
             visits: world.auth_attempts(),
-            open: &world.open_watches(),
+            open: &open,
             raft: &world.raft,
             times: &world.times,
             drift_ppm: Some(world.options.drift_ppm),
@@ -148,6 +150,7 @@ fn recover(world: &mut World) {
     world.check_version_recovers();
     world.check_leftover_files();
     world.quiet_revision = world.raft.model.revision;
+    world.quiet_spans = world.spans.len();
     world.compare_members();
     let last_token = world.last_token();
     let from = world.now;

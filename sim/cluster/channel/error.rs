@@ -92,7 +92,7 @@ impl CallError {
     }
 
     /// Whether the request was rejected because of its token, and so had no effect.
-    pub(super) fn needs_new_token(&self) -> bool {
+    pub(crate) fn needs_new_token(&self) -> bool {
         [Error::InvalidAuthToken, Error::UserEmpty, Error::AuthOldRevision].contains(&self.error())
     }
 

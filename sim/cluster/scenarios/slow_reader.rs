@@ -61,6 +61,8 @@ pub async fn read_slowly(state: &Rc<State>, client_host: usize) {
                 Ok(Ok(true)) => return,
                 // Some members have small limits.
                 Ok(Err(broken)) if broken.error() == Error::TooManyRequests => return,
+                // A new token may expire while it waits behind the responses.
+                Ok(Err(broken)) if rate.is_some() && broken.needs_new_token() => return,
                 Ok(Err(broken))
                     if may_drop
                         && (broken.is_timeout() || broken.error() == Error::ProposalDropped) =>

@@ -329,6 +329,8 @@ pub struct World {
     pub counts: Counts,
     /// Revision at which the cluster had converged.
     pub quiet_revision: i64,
+    /// Number of watches that had begun by then. A later one may have no time to catch up.
+    pub(super) quiet_spans: usize,
     pub trace: Trace,
     pub failure: Option<Failure>,
 }
@@ -396,6 +398,7 @@ impl World {
             is_healed: false,
             counts: Counts::default(),
             quiet_revision: 0,
+            quiet_spans: 0,
             trace: Trace::new(keeps_records),
             failure: None,
             options,
