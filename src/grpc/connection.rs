@@ -113,6 +113,7 @@ pub struct Connection {
     /// Number of our SETTINGS frames that the client has not acknowledged.
     unacknowledged_settings: u32,
     data_bytes: u64,
+    transferred_bytes: u64,
 
     encoder: Encoder,
     send_window: SendWindow,
@@ -188,6 +189,7 @@ impl Connection {
             backpressure: Backpressure::Off,
             unacknowledged_settings: 1,
             data_bytes: 0,
+            transferred_bytes: 0,
             encoder: Encoder::default(),
             send_window: SendWindow::new(window::INITIAL_BYTES),
             client_window: window::INITIAL_BYTES,
@@ -458,6 +460,7 @@ impl Connection {
     /// data.
     pub fn advance_output(&mut self, count: usize) {
         self.output.advance(count);
+        self.transferred_bytes += count as u64;
         self.fill_output();
     }
 

@@ -69,6 +69,12 @@ impl Connection {
         self.data_bytes
     }
 
+    /// Bytes of requests that were received, and of output that was written. Unlike
+    /// [`data_bytes`](Self::data_bytes), it does not count responses that only wait in the output.
+    pub fn transferred_bytes(&self) -> u64 {
+        self.transferred_bytes
+    }
+
     /// The current limits. They only grow.
     pub fn limits(&self) -> &super::Limits {
         &self.limits

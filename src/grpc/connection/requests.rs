@@ -121,6 +121,7 @@ impl Connection {
         let exceeds_throttle = !data.is_empty() && stream.inbound.len() > allowed;
         self.unread_bytes += data.len();
         self.data_bytes += data.len() as u64;
+        self.transferred_bytes += data.len() as u64;
         self.release_unread();
         self.sample_data(head.len as u32);
         if exceeds_throttle && self.has_small_windows() && self.backpressure == Backpressure::Refuse

@@ -54,8 +54,8 @@ pub(crate) struct Meter {
     streams: Charge,
     unread: Charge,
     unsent: Charge,
-    /// [`Connection::data_bytes`] at the last check, without the output that was not written yet.
-    data_bytes: u64,
+    /// [`Connection::transferred_bytes`] at the last check.
+    transferred: u64,
     is_at_stream_limit: bool,
 }
 
@@ -66,7 +66,7 @@ impl Meter {
             streams: account.charge(Use::Streams, 0),
             unread: account.charge(Use::Unread, 0),
             unsent: account.charge(Use::Responses, 0),
-            data_bytes: connection.data_bytes(),
+            transferred: connection.transferred_bytes(),
             is_at_stream_limit: false,
         }
     }
@@ -125,7 +125,7 @@ impl Meter {
     /// Whether [`check`](Self::check) should run after an interval.
     pub(crate) fn needs_check(&self, connection: &Connection) -> bool {
         let account = &self.streams.account;
-        connection.data_bytes() != self.data_bytes
+        connection.transferred_bytes() != self.transferred
             || connection.backpressure() != Backpressure::Off
             || connection.memory_usage().unsent > 0
             // Nothing wakes the connection when an upload is admitted.
@@ -137,11 +137,8 @@ impl Meter {
     pub(crate) fn check(&mut self, connection: &Connection) -> bool {
         let account = &self.streams.account;
         let mut stall = account.stall.lock().unwrap_or_else(PoisonError::into_inner);
-        // Output is encoded in batches, which a slow client takes longer to read than it may stall.
-        let moved = connection.data_bytes().saturating_sub(connection.output().len() as u64);
-        let before = self.data_bytes;
-        self.data_bytes = before.max(moved);
-        stall.on_transfer((self.data_bytes - before) as usize);
+        let before = std::mem::replace(&mut self.transferred, connection.transferred_bytes());
+        stall.on_transfer((self.transferred - before) as usize);
         if connection.memory_usage().unsent == 0 && account.uploads.load(Relaxed) == 0 {
             *stall = StallDetector::default();
             return false;
