@@ -6,7 +6,10 @@
 
 mod sim;
 
-use norn_raft::{ConfChange, ConfChangeKind, Config, NodeId};
+use norn_raft::{
+    ConfChange, ConfChangeKind, ConfChangeSingle, ConfChangeTransition, ConfChangeV2, Config,
+    NodeId, Role,
+};
 use proptest::prelude::*;
 use sim::{Sim, base_config};
 
@@ -59,6 +62,37 @@ fn run(settings: Config, steps: Vec<(Step, Vec<u64>)>) {
     }
     sim.assert_makes_progress();
     sim.check_log_matching();
+}
+
+#[test]
+fn candidate_that_learns_of_its_demotion_ends_its_campaign() {
+    for pre_vote in [false, true] {
+        let mut sim = Sim::with_voters(4, Config { pre_vote, ..base_config() });
+        assert!(sim.elect(1, &[1, 2, 3, 4]));
+        let demote =
+            |n| ConfChangeSingle { kind: ConfChangeKind::AddLearnerNode, node_id: NodeId(n) };
+        let enter = ConfChangeV2 {
+            transition: ConfChangeTransition::JointExplicit,
+            changes: vec![demote(2), demote(3)],
+            ..Default::default()
+        };
+        sim.raw(1).propose_conf_change(enter).unwrap();
+        sim.settle(&[1, 2, 3, 4]);
+        // Host 2 gets the entry that leaves the joint configuration, but not its commit index.
+        sim.raw(1).propose_conf_change(ConfChangeV2::default()).unwrap();
+        sim.process_ready(1);
+        sim.deliver(sim.network.iter().position(|message| message.to == NodeId(2)).unwrap());
+        sim.settle(&[1, 3, 4]);
+        assert!(sim.propose(1, "only on hosts 1 and 3"));
+        sim.settle(&[1, 3]);
+        sim.settle(&[2]);
+        assert!(sim.raw(2).membership().voters.contains(NodeId(2)));
+
+        sim.raw(2).campaign();
+        sim.settle(&[2, 3]);
+        assert!(!sim.raw(2).membership().voters.contains(NodeId(2)));
+        assert_eq!(sim.raw(2).role(), Role::Follower);
+    }
 }
 
 proptest! {

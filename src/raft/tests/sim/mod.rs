@@ -310,6 +310,10 @@ impl Sim {
         for host in &self.hosts {
             let raw = &host.raw;
             assert!(raw.applied() <= raw.committed() && raw.committed() <= raw.last_index());
+            if matches!(raw.role(), Role::PreCandidate | Role::Candidate) {
+                let is_voter = raw.membership().voters.contains(raw.id());
+                assert!(is_voter, "{} campaigns, but is no voter", raw.id());
+            }
             if raw.role() != Role::Leader {
                 continue;
             }
