@@ -439,7 +439,9 @@ impl Net {
             Side::Open => {
                 let (small, unread) =
                     (env.link_buffer(own, there), connection.directions[side].bytes);
-                if unread >= small.unwrap_or(WINDOW_BYTES) {
+                // As in Linux, a writer waits until a third of its buffer is free. Otherwise writes
+                // get ever shorter, until TLS records are mostly overhead.
+                if unread >= small.map_or(WINDOW_BYTES, |bytes| bytes - bytes / 3) {
                     return Ok(None);
                 }
                 let data = small.map_or(data, |bytes| &data[..data.len().min(bytes - unread)]);
