@@ -135,6 +135,15 @@ where
     world::kill(client_host, CrashKind::Process, 0);
 }
 
+/// Connects once the member serves. One that has just started lets requests wait, and then handles
+/// them in any order. One whose disk has just recovered rejects them until its next tick.
+async fn open_when_serving(member: usize) -> Result<Channel, CallError> {
+    madsim::time::sleep(Duration::from_millis(2 * state().options.tick_ms)).await;
+    let channel = Channel::open(member, REQUEST_TIMEOUT).await?;
+    channel.call(Method::Status, Bytes::new(), REQUEST_TIMEOUT, false).await?;
+    Ok(channel)
+}
+
 /// Writes the probe key. `value` must be unique in the run.
 async fn put_probe(channel: &Channel, value: &str) -> Result<(), CallError> {
     let (key, value) = (Bytes::from_static(b"probe"), Bytes::from(value.to_owned()));

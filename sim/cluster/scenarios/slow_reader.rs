@@ -12,8 +12,8 @@ use norn_server::platform::runtime::time::timeout;
 use prost::Message;
 
 use super::{
-    DEFAULT_WATCH_RESPONSES, REQUEST_TIMEOUT, fail_if_all_run, has_default_limits, put_probe,
-    run_client, running_voters,
+    DEFAULT_WATCH_RESPONSES, REQUEST_TIMEOUT, fail_if_all_run, has_default_limits,
+    open_when_serving, put_probe, run_client, running_voters,
 };
 use crate::cluster::channel::{CallError, Channel};
 use crate::cluster::state::{State, state};
@@ -85,7 +85,7 @@ pub async fn read_slowly(state: &Rc<State>, client_host: usize) {
 /// Writes the values, and reads them as events and as ranges.
 async fn write_and_read_back(member: usize, step_bytes: usize) -> Result<bool, CallError> {
     let (key, range_end) = (Bytes::from("slow/"), Bytes::from("slow0"));
-    let channel = Channel::open(member, REQUEST_TIMEOUT).await?;
+    let channel = open_when_serving(member).await?;
     // The watch has its own connection, so that other responses do not flush its events.
     let mut stream = Channel::open(member, REQUEST_TIMEOUT).await?.watch();
     let span =

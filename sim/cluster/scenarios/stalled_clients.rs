@@ -15,7 +15,7 @@ use norn_server::platform::runtime::time::timeout;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::metrics::Metrics;
-use super::{REQUEST_TIMEOUT, fail_if_all_run, run_client, running_voters};
+use super::{REQUEST_TIMEOUT, fail_if_all_run, open_when_serving, run_client, running_voters};
 use crate::cluster::channel::{self, CallError, connect_http2};
 use crate::cluster::command_line::{
     KEEPALIVE_TIME, SMALL_BUDGET_BYTES, has_short_keepalive, has_small_budget,
@@ -76,6 +76,7 @@ async fn begin_upload(
 }
 
 async fn stall_uploads(member: usize) -> Result<(), String> {
+    open_when_serving(member).await.map_err(|error| format!("{error:?}"))?;
     let begin =
         async |bytes| begin_upload(member, bytes).await.map_err(|error| format!("{error:?}"));
     let (mut slow, mut stalled) = (begin(SLOW_UPLOAD_BYTES).await?.0, Vec::new());

@@ -8,8 +8,8 @@ use norn_proto::etcdserverpb as pb;
 use norn_proto::nornpb::{TopRequest, TopResponse};
 use prost::Message as _;
 
-use super::{REQUEST_TIMEOUT, Stop, check_part, has_default_limits, run_client, running_voters};
-use crate::cluster::channel::{Channel, Rpc};
+use super::{Stop, check_part, has_default_limits, open_when_serving, run_client, running_voters};
+use crate::cluster::channel::Rpc;
 use crate::cluster::state::State;
 use crate::run_plan::focus::Focus;
 
@@ -29,7 +29,7 @@ pub async fn measure_load(state: &Rc<State>, client_host: usize) {
 }
 
 async fn measure(member: usize) -> Result<(), Stop> {
-    let channel = Channel::open(member, REQUEST_TIMEOUT).await?;
+    let channel = open_when_serving(member).await?;
     let duration_ms = DURATION.as_millis() as u32;
     let request = TopRequest { duration_ms, depth: 1, limit: 100, order: 0 };
     let reads = async {

@@ -14,6 +14,7 @@ use super::rebuild_faults::crash;
 use super::{POLL_INTERVAL, running_voters};
 use crate::cluster::channel::Channel;
 use crate::cluster::command_line;
+use crate::cluster::membership::PEER_PORT;
 use crate::cluster::state::{Event, State};
 use crate::event_log::history::{CheckResult, Failure};
 use crate::rng::Rng;
@@ -32,7 +33,9 @@ pub async fn return_member(state: &Rc<State>, rng: &mut Rng, client_host: usize)
     let is_stable = voters.iter().all(|host| !state.members.borrow()[*host].may_end);
     let is_wanted =
         state.options.has_part("wrong directory", 8, &[Focus::Membership, Focus::Storage]);
-    if !is_wanted || !is_stable || voters.len() < 3 {
+    // With another peer URL an empty member derives other IDs. As in etcd, it is then only ignored.
+    let has_moved = state.members.borrow().iter().any(|member| member.peer_port != PEER_PORT);
+    if !is_wanted || !is_stable || has_moved || voters.len() < 3 {
         return;
     }
     abandon_old_cluster(state, rng, client_host);

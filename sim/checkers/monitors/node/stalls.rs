@@ -16,6 +16,8 @@ pub(super) struct Monitor {
     /// The last turns in which it was not stuck, and in which it was.
     progressed: Moment,
     stuck: Moment,
+    /// The last turn in which it did not know that its disk is full.
+    had_space: Moment,
 }
 
 impl Monitor {
@@ -30,10 +32,13 @@ impl Monitor {
         if !is_stuck || is_writing || node.is_installing_snapshot() {
             self.progressed = turn.at;
         }
-        let since = |then: Moment| turn.at.awake_ms - then.awake_ms;
-        let wait_ms =
-            if node.lacks_disk_space() { 0 } else { STALL_TIMEOUTS * config.election_ms() };
         let slack_ms = SLACK_TICKS * config.tick_ms;
+        let since = |then: Moment| turn.at.awake_ms - then.awake_ms;
+        if !node.lacks_disk_space() {
+            self.had_space = turn.at;
+        }
+        let is_full = since(self.had_space) > slack_ms;
+        let wait_ms = if is_full { 0 } else { STALL_TIMEOUTS * config.election_ms() };
         demand!(
             match node.serves_clients() {
                 true => since(self.progressed) <= wait_ms + slack_ms,
