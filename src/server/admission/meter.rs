@@ -54,7 +54,7 @@ pub(crate) struct Meter {
     streams: Charge,
     unread: Charge,
     unsent: Charge,
-    /// [`Connection::transferred_bytes`] at the last check.
+    /// [`Connection::transferred_bytes`] at the last check, without the unflushed ones.
     transferred: u64,
     is_at_stream_limit: bool,
 }
@@ -133,11 +133,14 @@ impl Meter {
             || account.held.sum() >= SHARE_MIN.get()
     }
 
-    /// Returns whether the connection must be closed.
-    pub(crate) fn check(&mut self, connection: &Connection) -> bool {
+    /// Returns whether the connection must be closed. `unflushed`: bytes of its output that are in
+    /// a buffer before the socket. They count when they leave it, which a slow link spreads out.
+    pub(crate) fn check(&mut self, connection: &Connection, unflushed: usize) -> bool {
         let account = &self.streams.account;
         let mut stall = account.stall.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = std::mem::replace(&mut self.transferred, connection.transferred_bytes());
+        let before = self.transferred;
+        self.transferred =
+            connection.transferred_bytes().saturating_sub(unflushed as u64).max(before);
         stall.on_transfer((self.transferred - before) as usize);
         if connection.memory_usage().unsent == 0 && account.uploads.load(Relaxed) == 0 {
             *stall = StallDetector::default();

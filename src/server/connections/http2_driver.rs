@@ -92,7 +92,7 @@ pub(crate) async fn drive_metered(
             && check.as_mut().poll(cx).is_ready()
         {
             is_check_due = false;
-            if owner.with(|connection| meter.check(connection)) {
+            if owner.with(|connection| meter.check(connection, wire.unflushed_bytes())) {
                 return Poll::Ready(DriveOutcome::Closed);
             }
         }

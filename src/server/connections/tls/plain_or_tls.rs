@@ -37,6 +37,17 @@ impl MaybeTlsStream {
         }
     }
 
+    /// Bytes that were written, but that TLS has not yet passed to the socket.
+    pub(crate) fn unflushed_bytes(&mut self) -> usize {
+        let Either::Other(stream) = self else { return 0 };
+        // rustls reports this only here. Every read has already processed its records.
+        let state = match &mut **stream {
+            TlsStream::Client(stream) => stream.get_mut().1.process_new_packets(),
+            TlsStream::Server(stream) => stream.get_mut().1.process_new_packets(),
+        };
+        state.map_or(0, |state| state.tls_bytes_to_write())
+    }
+
     /// The CommonName of the other side's certificate, which is parsed for this.
     pub(crate) fn peer_common_name(&self) -> Option<Arc<str>> {
         let Either::Other(stream) = self else { return None };
