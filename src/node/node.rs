@@ -20,7 +20,7 @@ use norn_raft::{Index, Message, MessageKind, NodeId, Ready as RaftReady, Role};
 use norn_storage::Completion;
 
 use crate::background::BackgroundTasks;
-use crate::calls::quota::raise_no_space;
+use crate::calls::quota::{disarm_no_space, fits_quota, raise_no_space};
 use crate::calls::{Calls, bind_to_term, watches};
 use crate::input::{NodeEvent, NodeInput, NodeOutput};
 use crate::leases::calls::Leases;
@@ -240,6 +240,9 @@ impl<R: Reader> Node<R> {
         let Node { turn, log, state, liveness, health, .. } = self;
         if let Some(member) = health.assess(turn, log, state, liveness) {
             raise_no_space(turn, state, &mut self.calls.proposals, member);
+        }
+        if health.must_disarm(turn, state, || fits_quota(turn, state, 0)) {
+            disarm_no_space(turn, state, &mut self.calls.proposals);
         }
         if let Some(fault) = health.resign_if_unfit(turn, &mut log.raft, liveness) {
             self.failover.on_resigning(turn, fault);

@@ -1,6 +1,7 @@
-//! The database size quota.
+//! The database size quota, and the NOSPACE alarm.
 
 use norn_proto::etcdserverpb as pb;
+use norn_proto::etcdserverpb::alarm_request::AlarmAction;
 use norn_raft::NodeId;
 
 use crate::calls::Proposals;
@@ -33,15 +34,15 @@ pub(crate) fn check_quota<R: Reader>(
     proposals: &mut Proposals,
     cost: u64,
 ) -> Result<(), Error> {
-    let fits = match turn.config.quota() {
-        Some(quota) if cost > 0 => state.db_bytes().0 + cost < quota,
-        _ => true,
-    };
-    if fits {
+    if cost == 0 || fits_quota(turn, state, cost) {
         return Ok(());
     }
     raise_no_space(turn, state, proposals, state.id);
     Err(Error::NoSpace)
+}
+
+pub(crate) fn fits_quota<R: Reader>(turn: &Turn, state: &State<R>, cost: u64) -> bool {
+    turn.config.quota().is_none_or(|quota| state.db_bytes().0 + cost < quota)
 }
 
 /// Raises the NOSPACE alarm for a member.
@@ -51,17 +52,42 @@ pub(crate) fn raise_no_space<R: Reader>(
     proposals: &mut Proposals,
     member: NodeId,
 ) {
-    let alarm = (member.0, i32::from(pb::AlarmType::Nospace));
-    let is_proposed = state.alarms.proposed.is_some_and(|id| proposals.contains(id));
-    if is_proposed || state.alarms.raised.contains(&alarm) {
+    if is_alarm_proposed(state, proposals) || state.alarms.has_no_space_of(member) {
         return;
     }
     turn.warn(
         "database space exceeded; raising alarm",
         vec![("local-member-id", state.id.to_string()), ("member-id", member.to_string())],
     );
+    propose_alarm(turn, state, proposals, member, AlarmAction::Activate);
+}
+
+/// Disarms this member's NOSPACE alarm.
+pub(crate) fn disarm_no_space<R: Reader>(
+    turn: &mut Turn,
+    state: &mut State<R>,
+    proposals: &mut Proposals,
+) {
+    if !is_alarm_proposed(state, proposals) {
+        let fields = vec![("local-member-id", state.id.to_string())];
+        turn.info("the disk has space again; disarming alarm", fields);
+        propose_alarm(turn, state, proposals, state.id, AlarmAction::Deactivate);
+    }
+}
+
+fn is_alarm_proposed<R: Reader>(state: &State<R>, proposals: &Proposals) -> bool {
+    state.alarms.proposed.is_some_and(|id| proposals.contains(id))
+}
+
+fn propose_alarm<R: Reader>(
+    turn: &mut Turn,
+    state: &mut State<R>,
+    proposals: &mut Proposals,
+    member: NodeId,
+    action: AlarmAction,
+) {
     let request = pb::AlarmRequest {
-        action: pb::alarm_request::AlarmAction::Activate.into(),
+        action: action.into(),
         member_id: member.0,
         alarm: pb::AlarmType::Nospace.into(),
     };

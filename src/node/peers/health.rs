@@ -51,6 +51,8 @@ pub(crate) struct Health {
     /// Whether NOSPACE was active at the last check, and when it may be raised again.
     has_alarm: bool,
     next_alarm: Time,
+    /// Whether this member's disk may be the reason for its NOSPACE alarm.
+    has_lacked_space: bool,
     /// Until when this member resigns because a snapshot for a follower does not fit on its disk.
     cannot_export_until: Option<Time>,
 }
@@ -126,6 +128,22 @@ impl Health {
             return None;
         }
         policy::no_space(&self.leader(turn, &log.raft), &self.followers.voters(&log.raft, liveness))
+    }
+
+    /// Whether this member's NOSPACE alarm has outlived the full disk that caused it. etcd exits
+    /// on a full disk, and accepts writes again once there is space. The quota's alarm stays.
+    pub(crate) fn must_disarm<R: Reader>(
+        &mut self,
+        turn: &Turn,
+        state: &State<R>,
+        fits_quota: impl FnOnce() -> bool,
+    ) -> bool {
+        self.has_lacked_space |= self.disk.lacks_space(turn);
+        if !self.has_lacked_space || self.condition == Condition::Full {
+            return false;
+        }
+        self.has_lacked_space = state.alarms.has_no_space_of(state.id) && fits_quota();
+        self.has_lacked_space
     }
 
     /// Gives up the leadership if the policy says so. Returns the reason.

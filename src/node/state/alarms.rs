@@ -1,4 +1,4 @@
-//! Alarms: a member raises one for the whole cluster, and only an operator disarms it.
+//! Alarms: a member raises one for the whole cluster, and it lasts until it is disarmed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,6 +41,10 @@ impl Alarms {
             self.counts.retain(|_, count| *count != 0);
         }
         *self.counts.entry(alarm).or_default() += change;
+    }
+
+    pub(crate) fn has_no_space_of(&self, member: norn_raft::NodeId) -> bool {
+        self.raised.contains(&(member.0, pb::AlarmType::Nospace.into()))
     }
 
     pub(crate) fn has_no_space(&self) -> bool {
