@@ -14,6 +14,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 
 use crate::admission::connection_limiter::{self, ConnectionLimiter, Permit, RateLimiter};
+use crate::admission::stall::KERNEL_UNSENT_BYTES;
 use crate::client_api::http::abortable_body::AbortableBody;
 use crate::client_api::http::{routes, websocket};
 use crate::client_api::http2;
@@ -165,6 +166,9 @@ pub async fn accept_connections(
             Ok(stream) => {
                 // Otherwise every reply waits for the client's delayed acknowledgement.
                 let _ = stream.set_nodelay(true);
+                if is_client_listener {
+                    let _ = stream.limit_unsent(KERNEL_UNSENT_BYTES);
+                }
                 let (core, config) = (Rc::clone(&core), Rc::clone(&config));
                 let context = Rc::clone(&context);
                 task::spawn_local(serve_connection(

@@ -12,9 +12,11 @@ use norn_tests::raw_grpc::{Connection, OpenCall, frame_message};
 use norn_tests::req::*;
 use norn_tests::{Client, Server, ServerSetup, http};
 use prost::Message as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 const BUDGET_MB: u64 = 32;
 const TIMEOUT: Duration = Duration::from_secs(60);
+const LONGER_THAN_A_STALL: Duration = Duration::from_secs(12);
 const RANGE: &str = "/etcdserverpb.KV/Range";
 
 fn start() -> (Server, Client) {
@@ -294,23 +296,34 @@ async fn sorted_ranges_of_a_transaction_take_turns_and_delay_no_upload() {
     peak.assert_within_budget(0);
 }
 
-/// Begins to read all keys, deletes them, and compacts. Returns the call and its connection.
-async fn compact_under_a_reader(server: &Server, client: &Client) -> (OpenCall, Connection) {
+/// Begins to read all keys, pauses, deletes them, and compacts. Returns the call and its
+/// connection.
+async fn compact_under_a_reader(
+    server: &Server,
+    client: &Client,
+    pause: Duration,
+) -> (OpenCall, Connection) {
     let connection = Connection::open(&server.client_address()).await.unwrap();
     let unread = send_call(&connection, RANGE, &prefix("k")).await;
     let streaming = "norn_memory_budget_used_bytes{use=\"streaming\"}";
     until_async("a chunk", TIMEOUT, async || (metric(server, streaming) > 0.0).then_some(())).await;
+    tokio::time::sleep(pause).await;
+    delete_and_compact(client).await;
+    (unread, connection)
+}
+
+async fn delete_and_compact(client: &Client) {
     let revision = client.delete(del_prefix("k")).await.unwrap().header.unwrap().revision;
     client.compact_with(CompactionRequest { revision, physical: true }).await.unwrap();
     client.defragment().await.unwrap();
-    (unread, connection)
 }
 
 #[tokio::test]
 async fn response_that_a_compaction_waits_for_is_read_into_free_memory() {
     let (server, client) = start();
     fill(&client, 40, 100_000).await;
-    let (mut unread, _connection) = compact_under_a_reader(&server, &client).await;
+    let (mut unread, _connection) =
+        compact_under_a_reader(&server, &client, LONGER_THAN_A_STALL).await;
     let is_freed = async || (client.status().await.unwrap().db_size < 1_000_000).then_some(());
     until_async("free space", TIMEOUT, is_freed).await;
     assert_eq!(RangeResponse::decode(unread.next().await.unwrap()).unwrap().kvs.len(), 40);
@@ -320,7 +333,7 @@ async fn response_that_a_compaction_waits_for_is_read_into_free_memory() {
 async fn operator_does_not_wait_for_a_response_that_does_not_fit() {
     let (server, client) = start();
     fill(&client, 300, 100_000).await;
-    let (mut unread, _connection) = compact_under_a_reader(&server, &client).await;
+    let (mut unread, _connection) = compact_under_a_reader(&server, &client, Duration::ZERO).await;
     assert_eq!(RangeResponse::decode(unread.next().await.unwrap()).unwrap().kvs.len(), 300);
     let is_freed = async || (client.status().await.unwrap().db_size < 1_000_000).then_some(());
     until_async("free space", TIMEOUT, is_freed).await;
@@ -330,11 +343,42 @@ async fn operator_does_not_wait_for_a_response_that_does_not_fit() {
 async fn stalled_connection_is_closed_when_a_compaction_waits_for_it() {
     let (mut server, client) = start();
     fill(&client, 300, 100_000).await;
-    let (mut unread, _connection) = compact_under_a_reader(&server, &client).await;
+    let (mut unread, _connection) = compact_under_a_reader(&server, &client, Duration::ZERO).await;
     let is_freed = async || (client.status().await.unwrap().db_size < 1_000_000).then_some(());
     until_async("free space", TIMEOUT, is_freed).await;
     server.wait_log("closed a stalled connection because a compaction waits for it");
     assert_eq!(unread.next().await.unwrap_err().code, 1, "a status within a message is ignored");
+}
+
+#[tokio::test]
+async fn kernel_send_buffer_does_not_hide_the_progress_of_a_slow_reader() {
+    let (server, client) = start();
+    fill(&client, 300, 100_000).await;
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_recv_buffer_size(16 << 10).unwrap();
+    let mut stream = socket.connect(server.client_address().parse().unwrap()).await.unwrap();
+    let body = r#"{"key":"aw==","range_end":"bA=="}"#;
+    let head = format!("POST /v3/kv/range HTTP/1.1\r\nHost: a\r\nContent-Length: {}", body.len());
+    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
+    stream.read_u8().await.unwrap();
+    // 50 kB/s.
+    let mut pace = tokio::time::interval(Duration::from_millis(100));
+    let read = async {
+        loop {
+            pace.tick().await;
+            stream.read_exact(&mut [0; 5_000]).await.unwrap();
+        }
+    };
+    let compact = async {
+        delete_and_compact(&client).await;
+        tokio::time::sleep(LONGER_THAN_A_STALL).await;
+    };
+    tokio::select! {
+        () = read => {}
+        () = compact => {}
+    }
+    assert!(client.status().await.unwrap().db_size > 1_000_000, "the compaction still waits");
+    assert_eq!(actions(&server, "close"), 0.0);
 }
 
 #[tokio::test]

@@ -47,6 +47,8 @@ pub(crate) struct Account {
     pub(super) uploads: AtomicUsize,
     /// Number of its responses that a compaction waits for.
     pub(crate) blocked_compactions: AtomicUsize,
+    /// Number of those that could not be read into memory, so that only the client can end them.
+    pub(crate) overdue_responses: AtomicUsize,
     /// Its HTTP/2 connection's, which outlives a migration to another thread.
     pub(super) stall: Mutex<StallDetector>,
     pub(super) is_evicted: AtomicBool,
@@ -73,6 +75,7 @@ impl Account {
             promised: AtomicUsize::new(0),
             uploads: AtomicUsize::new(0),
             blocked_compactions: AtomicUsize::new(0),
+            overdue_responses: AtomicUsize::new(0),
             stall: Mutex::default(),
             is_evicted: AtomicBool::new(false),
         })

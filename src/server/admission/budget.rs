@@ -129,9 +129,11 @@ impl MemoryBudget {
         (self.free() / 2).min(SHARE_MAX.get()).max(SHARE_MIN.get())
     }
 
-    /// Whether memory must be taken from clients that make no progress.
-    pub(super) fn is_exhausted(&self) -> bool {
-        self.queued.sum() > 0 || self.free() < self.limit / 8
+    /// Whether others need what a client holds: little is free, or they wait for the same use.
+    pub(super) fn needs(&self, held: &Totals) -> bool {
+        let mut uses = self.queued.0.iter().zip(&held.0);
+        self.free() < self.limit / 8
+            || uses.any(|(queued, held)| queued.load(Relaxed) > 0 && held.load(Relaxed) > 0)
     }
 
     /// Whether so much streamed data is unsent that streams must buffer less. Those that are read

@@ -11,12 +11,12 @@ use crate::platform::runtime::time;
 impl Account {
     /// Whether a client that has stalled must go.
     pub(super) fn evicts_stalled(&self) -> bool {
-        if self.held.sum() >= SHARE_MIN.get() && self.budget.is_exhausted() {
+        if self.held.sum() >= SHARE_MIN.get() && self.budget.needs(&self.held) {
             let is_upload = self.uploads.load(Relaxed) > 0;
             self.report(Action::Close, if is_upload { Use::Uploads } else { Use::Responses });
             return true;
         }
-        let blocks_compaction = self.blocked_compactions.load(Relaxed) > 0;
+        let blocks_compaction = self.overdue_responses.load(Relaxed) > 0;
         if blocks_compaction {
             self.evict("closed a stalled connection because a compaction waits for it");
         }

@@ -5,6 +5,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use norn_node::{CallId, ChunkedRange, Code, Error, Method, NodeInput, RangeStep};
@@ -29,6 +30,9 @@ const QUEUED_CHUNKS_MAX: usize = 1 << 24;
 /// Estimated memory of a response that waits, and of the tasks and the channel of a long one.
 const WAITING_BYTES: usize = 2 << 10;
 const RUNNING_BYTES: usize = 5 << 10;
+/// Time in which the rest of a response is read into memory for a compaction. Its client may have
+/// stalled long before, and is not evicted meanwhile.
+const READ_AHEAD_TIME: Duration = Duration::from_secs(5);
 
 pub(super) struct LongRanges {
     running: Cell<usize>,
@@ -92,6 +96,8 @@ async fn watch_for_compaction(core: &Core, account: &Account, revision: i64) {
         time::sleep(CHECK_INTERVAL).await;
     }
     let _blocked = Counted::new(&account.blocked_compactions);
+    time::sleep(READ_AHEAD_TIME).await;
+    let _overdue = Counted::new(&account.overdue_responses);
     std::future::pending::<()>().await;
 }
 

@@ -56,9 +56,21 @@ fn request_larger_than_the_share_proceeds_alone() {
         let first = try_reserve(&accounts[0], Use::Requests, 12 * MIB).unwrap();
         let mut second = Box::pin(Arc::clone(&accounts[0]).reserve(Use::Requests, 12 * MIB));
         assert!(second.as_mut().now_or_never().is_none());
-        assert!(!accounts[0].budget.is_exhausted(), "it waits only for itself");
+        assert!(!accounts[0].budget.needs(&accounts[0].held), "it waits only for itself");
         drop(first);
         assert!(second.now_or_never().is_some());
+    });
+}
+
+#[test]
+fn waiter_needs_only_the_memory_of_its_own_use() {
+    with_accounts(64 * MIB, 3, |accounts| {
+        let _sorted = try_reserve(&accounts[0], Use::Sorts, 28 * MIB).unwrap();
+        let _events = accounts[1].charge(Use::Events, MIB);
+        let mut waiter = Box::pin(Arc::clone(&accounts[2]).reserve(Use::Sorts, 28 * MIB));
+        assert!(waiter.as_mut().now_or_never().is_none());
+        let needs = |account: &Account| account.budget.needs(&account.held);
+        assert!(needs(&accounts[0]) && !needs(&accounts[1]));
     });
 }
 

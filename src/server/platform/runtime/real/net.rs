@@ -195,6 +195,15 @@ impl Stream {
             Either::Other(_) => Ok(()),
         }
     }
+
+    /// Limits the bytes that the kernel buffers beyond those in flight (`TCP_NOTSENT_LOWAT`).
+    pub(crate) fn limit_unsent(&self, bytes: u32) -> io::Result<()> {
+        match self {
+            Either::One(stream) => socket2::SockRef::from(stream).set_tcp_notsent_lowat(bytes),
+            // The buffer of a Unix socket does not grow.
+            Either::Other(_) => Ok(()),
+        }
+    }
 }
 
 /// The host name of an address. `None`: it has none.

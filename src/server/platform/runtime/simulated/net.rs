@@ -361,6 +361,11 @@ impl Stream {
     pub fn set_nodelay(&self, _: bool) -> io::Result<()> {
         Ok(())
     }
+
+    /// A simulated buffer does not grow.
+    pub(crate) fn limit_unsent(&self, _: u32) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 impl Drop for Stream {
