@@ -7,7 +7,7 @@
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -49,8 +49,10 @@ pub(crate) struct Account {
     pub(crate) blocked_compactions: AtomicUsize,
     /// Number of those that could not be read into memory, so that only the client can end them.
     pub(crate) overdue_responses: AtomicUsize,
-    /// Its HTTP/2 connection's, which outlives a migration to another thread.
+    /// Its HTTP/2 connection's progress, and the bytes that it has counted. They outlive a
+    /// migration to another thread.
     pub(super) stall: Mutex<StallDetector>,
+    pub(super) transferred: AtomicU64,
     pub(super) is_evicted: AtomicBool,
 }
 
@@ -77,6 +79,7 @@ impl Account {
             blocked_compactions: AtomicUsize::new(0),
             overdue_responses: AtomicUsize::new(0),
             stall: Mutex::default(),
+            transferred: AtomicU64::new(0),
             is_evicted: AtomicBool::new(false),
         })
     }

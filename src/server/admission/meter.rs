@@ -54,19 +54,19 @@ pub(crate) struct Meter {
     streams: Charge,
     unread: Charge,
     unsent: Charge,
-    /// [`Connection::transferred_bytes`] at the last check, without the unflushed ones.
-    transferred: u64,
+    /// [`Connection::transferred_bytes`] at the last check.
+    checked: u64,
     is_at_stream_limit: bool,
 }
 
 impl Meter {
-    /// A connection gets a new meter when it migrates, which must not count as progress.
+    /// A connection gets a new meter when it migrates, so its progress is kept in the account.
     pub(crate) fn new(account: &Arc<Account>, connection: &Connection) -> Meter {
         Meter {
             streams: account.charge(Use::Streams, 0),
             unread: account.charge(Use::Unread, 0),
             unsent: account.charge(Use::Responses, 0),
-            transferred: connection.transferred_bytes(),
+            checked: connection.transferred_bytes(),
             is_at_stream_limit: false,
         }
     }
@@ -125,7 +125,7 @@ impl Meter {
     /// Whether [`check`](Self::check) should run after an interval.
     pub(crate) fn needs_check(&self, connection: &Connection) -> bool {
         let account = &self.streams.account;
-        connection.transferred_bytes() != self.transferred
+        connection.transferred_bytes() != self.checked
             || connection.backpressure() != Backpressure::Off
             || connection.memory_usage().unsent > 0
             // Nothing wakes the connection when an upload is admitted.
@@ -138,10 +138,10 @@ impl Meter {
     pub(crate) fn check(&mut self, connection: &Connection, unflushed: usize) -> bool {
         let account = &self.streams.account;
         let mut stall = account.stall.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = self.transferred;
-        self.transferred =
-            connection.transferred_bytes().saturating_sub(unflushed as u64).max(before);
-        stall.on_transfer((self.transferred - before) as usize);
+        self.checked = connection.transferred_bytes();
+        let transferred = self.checked.saturating_sub(unflushed as u64);
+        let before = account.transferred.fetch_max(transferred, Relaxed);
+        stall.on_transfer(transferred.saturating_sub(before) as usize);
         if connection.memory_usage().unsent == 0 && account.uploads.load(Relaxed) == 0 {
             *stall = StallDetector::default();
             return false;
