@@ -241,7 +241,7 @@ impl<R: Reader> Node<R> {
         if let Some(member) = health.assess(turn, log, state, liveness) {
             raise_no_space(turn, state, &mut self.calls.proposals, member);
         }
-        if health.must_disarm(turn, state, || fits_quota(turn, state, 0)) {
+        if health.must_disarm(&log.raft, state, liveness, || fits_quota(turn, state, 0)) {
             disarm_no_space(turn, state, &mut self.calls.proposals);
         }
         if let Some(fault) = health.resign_if_unfit(turn, &mut log.raft, liveness) {

@@ -52,7 +52,7 @@ pub(crate) fn raise_no_space<R: Reader>(
     proposals: &mut Proposals,
     member: NodeId,
 ) {
-    if is_alarm_proposed(state, proposals) || state.alarms.has_no_space_of(member) {
+    if is_alarm_proposed(state, proposals) || state.alarms.out_of_space().any(|id| id == member) {
         return;
     }
     turn.warn(
@@ -62,16 +62,17 @@ pub(crate) fn raise_no_space<R: Reader>(
     propose_alarm(turn, state, proposals, member, AlarmAction::Activate);
 }
 
-/// Disarms this member's NOSPACE alarm.
+/// Disarms one NOSPACE alarm.
 pub(crate) fn disarm_no_space<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
     proposals: &mut Proposals,
 ) {
-    if !is_alarm_proposed(state, proposals) {
-        let fields = vec![("local-member-id", state.id.to_string())];
-        turn.info("the disk has space again; disarming alarm", fields);
-        propose_alarm(turn, state, proposals, state.id, AlarmAction::Deactivate);
+    let member = state.alarms.out_of_space().next();
+    if let Some(member) = member.filter(|_| !is_alarm_proposed(state, proposals)) {
+        let fields = vec![("member-id", member.to_string())];
+        turn.info("a quorum has disk space again; disarming alarm", fields);
+        propose_alarm(turn, state, proposals, member, AlarmAction::Deactivate);
     }
 }
 

@@ -51,8 +51,8 @@ pub(crate) struct Health {
     /// Whether NOSPACE was active at the last check, and when it may be raised again.
     has_alarm: bool,
     next_alarm: Time,
-    /// Whether this member's disk may be the reason for its NOSPACE alarm.
-    has_lacked_space: bool,
+    /// The last index when every quorum last had a full disk, while that may explain NOSPACE.
+    full_until: Option<Index>,
     /// Until when this member resigns because a snapshot for a follower does not fit on its disk.
     cannot_export_until: Option<Time>,
 }
@@ -130,20 +130,28 @@ impl Health {
         policy::no_space(&self.leader(turn, &log.raft), &self.followers.voters(&log.raft, liveness))
     }
 
-    /// Whether this member's NOSPACE alarm has outlived the full disk that caused it. etcd exits
-    /// on a full disk, and accepts writes again once there is space. The quota's alarm stays.
+    /// Whether NOSPACE has outlived the full disks that this leader has seen. etcd exits on a full
+    /// disk, and accepts writes again once a quorum has space. The quota's alarm stays.
     pub(crate) fn must_disarm<R: Reader>(
         &mut self,
-        turn: &Turn,
+        raft: &RawNode,
         state: &State<R>,
+        liveness: &PeerLiveness,
         fits_quota: impl FnOnce() -> bool,
     ) -> bool {
-        self.has_lacked_space |= self.disk.lacks_space(turn);
-        if !self.has_lacked_space || self.condition == Condition::Full {
+        if !raft.is_leader() {
             return false;
         }
-        self.has_lacked_space = state.alarms.has_no_space_of(state.id) && fits_quota();
-        self.has_lacked_space
+        match policy::quorum_has_space(self.condition, &self.followers.voters(raft, liveness)) {
+            Some(false) => self.full_until = Some(raft.last_index()),
+            // The alarm may still be in the log.
+            Some(true) if self.full_until.is_some_and(|index| state.applied >= index) => {
+                self.full_until.take_if(|_| !self.has_alarm || !fits_quota());
+                return self.full_until.is_some();
+            }
+            _ => {}
+        }
+        false
     }
 
     /// Gives up the leadership if the policy says so. Returns the reason.

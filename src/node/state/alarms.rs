@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
+use norn_raft::NodeId;
 use norn_storage::revlog::Table;
 use prost::Message;
 
@@ -26,7 +27,7 @@ pub(crate) struct Alarms {
     /// Activations minus deactivations of each alarm since startup. As in etcd, raising an active
     /// alarm counts again.
     pub(crate) counts: BTreeMap<Alarm, i64>,
-    /// Request id of the pending proposal for this member's NOSPACE alarm. The proposal may be
+    /// Request id of the pending proposal to raise or disarm NOSPACE. The proposal may be
     /// lost.
     pub(crate) proposed: Option<u64>,
 }
@@ -43,8 +44,10 @@ impl Alarms {
         *self.counts.entry(alarm).or_default() += change;
     }
 
-    pub(crate) fn has_no_space_of(&self, member: norn_raft::NodeId) -> bool {
-        self.raised.contains(&(member.0, pb::AlarmType::Nospace.into()))
+    /// The members that NOSPACE is raised for.
+    pub(crate) fn out_of_space(&self) -> impl Iterator<Item = NodeId> {
+        let raised = self.raised.iter().filter(|(_, kind)| *kind == pb::AlarmType::Nospace as i32);
+        raised.map(|(member, _)| NodeId(*member))
     }
 
     pub(crate) fn has_no_space(&self) -> bool {

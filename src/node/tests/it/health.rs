@@ -67,14 +67,15 @@ fn alarm_is_raised_if_every_quorum_has_a_full_disk_and_stays_disarmed() {
 }
 
 #[test]
-fn alarm_of_a_full_disk_ends_when_the_disk_has_space() {
+fn alarm_of_full_disks_ends_when_a_quorum_has_space() {
     for count in [1, 3] {
         let (mut world, leader, followers) = cluster(count, small_files);
         let full = if count == 1 { vec![leader] } else { followers };
         full.iter().for_each(|id| fill_disk(&world, *id));
         world.put(leader, "k", "v");
         world.run(30 * ELECTION_MS);
-        full.iter().for_each(|id| world.disks[id].limit_bytes(None));
+        // Of three members, the one that the alarm names stays full.
+        world.disks[full.last().unwrap()].limit_bytes(None);
         world.run(2 * ELECTION_MS);
         assert_eq!(alarms(&world, leader), [full[0]]);
         world.run(15 * ELECTION_MS);

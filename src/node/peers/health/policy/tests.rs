@@ -91,6 +91,21 @@ fn no_space_is_raised_only_if_every_quorum_has_a_full_disk() {
 }
 
 #[test]
+fn no_space_ends_only_if_a_quorum_is_known_to_have_space() {
+    for (leader, others, expected) in [
+        (Condition::Healthy, "", Some(true)),
+        (Condition::Full, "", Some(false)),
+        (Condition::Healthy, "hf", Some(true)),
+        (Condition::Healthy, "h-", Some(true)),
+        (Condition::Healthy, "f-", None),
+        (Condition::Healthy, "ff", Some(false)),
+        (Condition::Full, "hf", Some(false)),
+    ] {
+        assert_eq!(quorum_has_space(leader, &voters(others)), expected, "{leader:?}, {others}");
+    }
+}
+
+#[test]
 fn stopping_leader_picks_the_best_connected_member() {
     for (others, expected) in [
         ("hh", Some(2)),
