@@ -114,7 +114,15 @@ impl Catalog {
             (Target::Revision(revision), _) | (_, Some(Candidate { revision, .. })) => revision,
             _ => chain.range.last.revision,
         };
-        let snapshot = chain.snapshots.iter().rfind(|s| s.manifest.revision <= revision);
+        // Users and roles change without a revision, so a snapshot of this one may be too late.
+        let is_late = |snapshot: &Snapshot| match target {
+            Target::Time(time) if snapshot.manifest.revision == revision => {
+                snapshot.manifest.time_ms > time.0
+            }
+            _ => false,
+        };
+        let mut usable = chain.snapshots.iter().filter(|s| s.manifest.revision <= revision);
+        let snapshot = usable.clone().rfind(|s| !is_late(s)).or(usable.next());
         let snapshot = snapshot.expect("a range begins with its first snapshot");
         Ok(Plan { log: &self.timelines[&snapshot.timeline].log, chain, snapshot, revision, timing })
     }

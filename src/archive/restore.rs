@@ -141,15 +141,18 @@ impl History {
         Ok(attached.into_values().collect())
     }
 
-    /// The rows for the `attached` leases that the snapshot lacks, and how many have no known TTL.
+    /// The rows for the `attached` leases, and how many have no known TTL. One that was read after
+    /// the snapshot replaces the snapshot's, because a lease ID may be granted again.
     fn new_leases(
         &self,
         database: &Database<'_>,
         mut attached: BTreeSet<i64>,
     ) -> Result<(Rows, usize), Error> {
         database.scan(LEASE_BUCKET, &mut |key, _| {
-            if let Ok(id) = key[..].try_into() {
-                attached.remove(&i64::from_be_bytes(id));
+            if let Ok(id) = key[..].try_into().map(i64::from_be_bytes)
+                && !self.leases.contains_key(&id)
+            {
+                attached.remove(&id);
             }
             Ok(())
         })?;

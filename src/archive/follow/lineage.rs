@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::context::Context;
-use crate::catalog::{Catalog, Timeline};
+use crate::archive::Snapshot;
+use crate::catalog::{Catalog, Head, Timeline};
 use crate::error::Error;
 use crate::filter::KeyFilter;
 use crate::format::{Header, Predecessor};
@@ -18,8 +19,8 @@ const ORIGINS_MAX: usize = 4;
 /// Entries in a list of predecessors, which every segment repeats. Older ones are in the lists of
 /// the predecessors themselves.
 const PREDECESSORS_MAX: usize = 16;
-/// A backup up to these sizes is compared key by key at every start. Reading a larger one would
-/// delay the start by more than a minute on a slow link.
+/// A backup up to these sizes is compared key by key at every start and reconnect. Reading a
+/// larger one would delay that by more than a minute on a slow link.
 const SMALL_BACKUP_BYTES: u64 = 8 << 20;
 const SMALL_BACKUP_SEGMENTS: u64 = 1024;
 
@@ -51,16 +52,32 @@ pub(super) async fn is_contradicted(cx: &Context, timeline: &Timeline) -> Result
         return Ok(false);
     };
     let newest = chain.snapshots.last().expect("a chain has a snapshot");
-    let changes = head.header.log_bytes.saturating_sub(newest.manifest.log_bytes);
-    if newest.manifest.bytes.saturating_add(changes) > SMALL_BACKUP_BYTES
-        || chain.last_segment - newest.id.anchor > SMALL_BACKUP_SEGMENTS
-    {
+    if !is_small(newest, head) {
         return Ok(false);
     }
     let (log, revision) = (&timeline.log, chain.range.last.revision);
     let plan = Plan { log, chain, snapshot: newest, revision, timing: None };
     let history = History::download(&cx.archive, &plan).await;
     Ok(compare(cx, history).await?.is_some_and(|agreement| agreement.contradicting > 0))
+}
+
+/// Like [`is_contradicted`], after this process has lost its connection: another cluster may have
+/// taken the address. The store is listed only if the backup is small.
+pub(super) async fn is_own_log_contradicted(cx: &Context, head: &Head) -> Result<bool, Error> {
+    let snapshot = cx.schedule.borrow().snapshot.clone();
+    if head.header.writer_id != cx.writer_id || !snapshot.is_some_and(|s| is_small(&s, head)) {
+        return Ok(false);
+    }
+    match Catalog::load(&cx.archive).await?.timelines.get(&head.timeline) {
+        Some(timeline) => is_contradicted(cx, timeline).await,
+        None => Ok(false),
+    }
+}
+
+fn is_small(snapshot: &Snapshot, head: &Head) -> bool {
+    let changes = head.header.log_bytes.saturating_sub(snapshot.manifest.log_bytes);
+    snapshot.manifest.bytes.saturating_add(changes) <= SMALL_BACKUP_BYTES
+        && head.sequence.saturating_sub(snapshot.id.anchor) <= SMALL_BACKUP_SEGMENTS
 }
 
 /// The timeline from which the cluster was restored, and whether that is proven.

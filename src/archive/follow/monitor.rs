@@ -7,7 +7,8 @@ use std::time::Duration;
 use super::context::{Conditions, Context, Followed};
 use crate::archive::Snapshot;
 use crate::catalog::Catalog;
-use crate::error::Error;
+use crate::error::{Error, ObjectError};
+use crate::format::{Defect, Name};
 use crate::health::{Checked, Checker};
 use crate::ports::Level;
 use crate::sync::{Backoff, unless};
@@ -78,6 +79,7 @@ async fn check(cx: &Context, checker: &mut Checker, repairs: &mut Repairs) -> Re
                 cx.adopt_snapshot(snapshot);
             }
             if let Some(followed) = followed {
+                require_last_segment(cx, &catalog, &followed)?;
                 contradict_successors(cx, &catalog, &followed);
             }
             match catalog.current_timelines() == [timeline] {
@@ -99,6 +101,18 @@ async fn check(cx: &Context, checker: &mut Checker, repairs: &mut Repairs) -> Re
             Err(error)
         }
     }
+}
+
+/// A log that has lost its end looks complete, and only its follower knows better. The writer
+/// repairs that with its next segment, which an idle cluster would not cause.
+fn require_last_segment(cx: &Context, catalog: &Catalog, followed: &Followed) -> Result<(), Error> {
+    let stored = catalog.timelines.get(&followed.timeline).and_then(|found| found.log.last());
+    if stored.unwrap_or(0) >= followed.last_segment {
+        return Ok(());
+    }
+    cx.schedule.borrow_mut().is_segment_due = true;
+    let name = Name::Segment(followed.timeline, followed.last_segment);
+    Err(ObjectError::new(name, Defect::Missing).into())
 }
 
 /// The timeline of a trial restore claims to have replaced an idle one. Any new segment shows that

@@ -51,6 +51,7 @@ pub(super) async fn start(cx: &Context, known: Option<&LogEnd>) -> Result<Start,
     // Only a listing shows the predecessors that release 0.1.0 did not record.
     if let Some(known) = known.filter(|known| !known.head.header.is_of_first_release())
         && let Continuity::Unbroken(reader) = compare(cx, &known.head, position).await?
+        && !lineage::is_own_log_contradicted(cx, &known.head).await?
     {
         let end = LogEnd { head: known.head.clone(), ..*known };
         return match end.is_blocked {

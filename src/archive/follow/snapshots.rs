@@ -10,7 +10,7 @@ use prost::Message as _;
 
 use super::context::{Context, Session};
 use crate::archive::Snapshot;
-use crate::catalog::Head;
+use crate::catalog::{Catalog, Head};
 use crate::error::Error;
 use crate::format::{Digest, Manifest, Name, RecordedHash, SnapshotId, digest_of};
 use crate::point::Timestamp;
@@ -124,6 +124,7 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
     // A compaction may make this impossible after a long upload.
     let hash = read_hash(cx, revision).await;
     let deliveries = session.read().deliveries;
+    delete_abandoned_chunks(cx, anchor.timeline).await;
     let chunk_digests = upload(cx, anchor.timeline, id, &spool).await?;
     let manifest = Manifest {
         timeline_id: anchor.header.timeline_id,
@@ -191,6 +192,24 @@ async fn download(cx: &Context, session: &Shared<Session>) -> Result<(Spool, Tim
     }
     checksum.finish()?;
     Ok((spool, time.unwrap_or_default()))
+}
+
+/// Deletes the chunks of interrupted snapshots, which could leave no space for a complete one. No
+/// restore can use them. If another instance is still uploading them, its check finds the loss.
+async fn delete_abandoned_chunks(cx: &Context, number: u32) {
+    let delete = async {
+        let catalog = Catalog::load(&cx.archive).await?;
+        let Some(timeline) = catalog.timelines.get(&number) else { return Ok(()) };
+        for (id, indexes) in &timeline.chunks {
+            for index in indexes.iter().filter(|_| !timeline.manifests.contains(id)) {
+                cx.archive.delete(Name::Chunk(number, *id, *index)).await?;
+            }
+        }
+        Ok::<(), Error>(())
+    };
+    if let Err(error) = delete.await {
+        cx.report("cannot delete an interrupted snapshot", &error);
+    }
 }
 
 async fn upload(

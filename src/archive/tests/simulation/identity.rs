@@ -124,6 +124,10 @@ fn undo_recognises_its_cluster_with_and_without_the_end_of_the_log() {
 
 #[test]
 fn twin_that_differs_only_in_an_old_write_is_kept_apart() {
+    [true, false].into_iter().for_each(replace_with_similar_twin);
+}
+
+fn replace_with_similar_twin(is_restarted: bool) {
     let mut world = World::new(1);
     let fill = |world: &World, owner: &'static str| {
         let mut database = world.cluster.database.borrow_mut();
@@ -134,14 +138,20 @@ fn twin_that_differs_only_in_an_old_write_is_kept_apart() {
     world.sim.run(3000);
     fill(&world, "production");
     world.sim.run(3000);
-    world.sim.kill(process.task);
+    if is_restarted {
+        world.sim.kill(process.task);
+    }
     let twin = Database { cluster_id: 1, family: 1, ..Database::default() };
     world.former.push(world.cluster.database.replace(twin));
     fill(&world, "staging");
     let history = world.history(Target::Latest, None).unwrap();
     assert!(!world.undo(history, KeyFilter::default().prefix(b"")));
-    world.follow();
-    world.sim.run(5000);
+    if is_restarted {
+        world.follow();
+    } else {
+        world.cluster.fail(500);
+    }
+    world.sim.run(10_000);
     world.assert_caught_up(Some(2));
 }
 

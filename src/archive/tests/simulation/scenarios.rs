@@ -218,6 +218,61 @@ fn leases_keep_their_ttl_if_lookups_lag_or_are_interrupted() {
 }
 
 #[test]
+fn lease_id_that_is_granted_again_has_its_new_ttl() {
+    let mut world = World::new(1);
+    world.cluster.database.borrow_mut().leases.insert(1, 5);
+    world.add_stable_keys();
+    world.follow();
+    world.sim.run(3000);
+    let mut database = world.cluster.database.borrow_mut();
+    database.leases.insert(1, ttl_of(1));
+    database.apply(&world.sim, "session".into(), Some(("v".into(), 1)));
+    drop(database);
+    world.sim.run(3000);
+    assert_eq!(world.restore(Target::Latest, None).unwrap().leases[&1], ttl_of(1));
+}
+
+#[test]
+fn users_are_not_taken_from_a_snapshot_after_the_time() {
+    let (world, process) = followed(|world| world.options.auth_interval = Duration::from_secs(5));
+    world.sim.run(2000);
+    let time = world.sim.now();
+    world.sim.run(2000);
+    world.cluster.database.borrow_mut().auth_revision += 1;
+    let snapshots = process.follower.status().snapshots;
+    world.sim.run(20_000);
+    assert!(process.follower.status().snapshots > snapshots);
+    world.write_for(2000);
+    assert!(world.restore(Target::Time(time), None).unwrap().summary.snapshot.time <= time);
+}
+
+#[test]
+fn lost_end_of_the_log_is_saved_again_although_the_cluster_is_idle() {
+    let (world, _) = followed(|_| {});
+    world.sim.run(2000);
+    let earlier = world.store.objects.borrow().clone();
+    world.write_for(5000);
+    world.sim.run(2000);
+    world.store.objects.replace(earlier);
+    world.sim.run(180_000);
+    world.assert_caught_up(None);
+}
+
+#[test]
+fn snapshot_deletes_the_chunks_of_an_interrupted_one() {
+    let (mut world, process) = followed(World::add_stable_keys);
+    world.sim.kill(process.task);
+    let mut abandoned = world.names();
+    abandoned.retain(|name| name.contains("/snapshots/"));
+    world.store.objects.borrow_mut().retain(|name, _| !name.ends_with("/manifest"));
+    world.options.starts_with_snapshot = true;
+    world.follow();
+    world.sim.run(20_000);
+    world.assert_caught_up(None);
+    assert!(!abandoned.is_empty() && !world.names().iter().any(|name| abandoned.contains(name)));
+}
+
+#[test]
 fn restore_drops_alarms_and_dates_the_users() {
     let (world, _) = followed(|world| world.cluster.database.borrow_mut().has_alarm = true);
     let summary = world.restore(Target::Latest, None).unwrap().summary;
