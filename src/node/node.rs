@@ -20,7 +20,7 @@ use norn_raft::{Index, Message, MessageKind, NodeId, Ready as RaftReady, Role};
 use norn_storage::Completion;
 
 use crate::background::BackgroundTasks;
-use crate::calls::quota::{disarm_no_space, fits_quota, raise_no_space};
+use crate::calls::quota::{disarm_no_space, raise_no_space};
 use crate::calls::{Calls, bind_to_term, watches};
 use crate::input::{NodeEvent, NodeInput, NodeOutput};
 use crate::leases::calls::Leases;
@@ -37,6 +37,7 @@ use crate::reads::long::LongRanges;
 use crate::reconfiguration::Membership;
 use crate::snapshot::{Snapshots, export};
 use crate::state::State;
+use crate::state::alarms::AlarmCause;
 use crate::turn::Turn;
 use crate::turn::dropped::DropReason;
 use crate::watch::watchers::Watchers;
@@ -239,10 +240,11 @@ impl<R: Reader> Node<R> {
     fn act_on_health(&mut self) {
         let Node { turn, log, state, liveness, health, .. } = self;
         if let Some(member) = health.assess(turn, log, state, liveness) {
-            raise_no_space(turn, state, &mut self.calls.proposals, member);
+            let cause = AlarmCause { is_disk_full: true };
+            raise_no_space(turn, state, &mut self.calls.proposals, member, cause);
         }
-        if health.must_disarm(&log.raft, state, liveness, || fits_quota(turn, state, 0)) {
-            disarm_no_space(turn, state, &mut self.calls.proposals);
+        if let Some(member) = health.alarm_to_disarm(&log.raft, state, liveness) {
+            disarm_no_space(turn, state, &mut self.calls.proposals, member);
         }
         if let Some(fault) = health.resign_if_unfit(turn, &mut log.raft, liveness) {
             self.failover.on_resigning(turn, fault);
@@ -429,11 +431,11 @@ impl<R: Reader> Node<R> {
         let Node { turn, log, snapshots: Snapshots { exports, .. }, health, tasks, .. } = self;
         let (lacked_space, is_exporting) = (health.disk.lacks_space(turn), exports.is_writing());
         if lacked_space || !is_exporting {
-            health.disk.on_no_space(turn.now);
+            health.disk.on_no_space(turn);
         }
         if !lacked_space && exports.retry_for_member() {
             // It may be needed for a quorum, so it gets the space of the spare WAL segment.
-            health.disk.on_no_space_for_export(turn.now);
+            health.disk.on_no_space_for_export(turn);
         } else if lacked_space || is_exporting {
             for member in exports.on_no_space(turn, &mut log.work) {
                 tasks.log_memory.snapshot_sent(turn.now, false, 0);

@@ -178,14 +178,25 @@ impl Proposals {
         auth: &AuthStore,
         command: &Command,
     ) -> u64 {
+        self.propose_extended(turn, auth, command, &[])
+    }
+
+    /// Like [`Self::propose_internal`], with encoded fields that follow the command in its entry.
+    pub(crate) fn propose_extended(
+        &mut self,
+        turn: &mut Turn,
+        auth: &AuthStore,
+        command: &Command,
+        fields: &[u8],
+    ) -> u64 {
         let id = turn.ids.next();
         let caller = match auth.is_enabled() {
             true => Caller::root(auth.revision()),
             false => Caller::default(),
         };
-        let data = command.encode(&CommandHeader::new(id, caller));
+        let data = [&command.encode(&CommandHeader::new(id, caller)), fields].concat();
         let proposal = Proposal::new(None, turn.now, false);
-        self.enqueue(turn, id, data, proposal);
+        self.enqueue(turn, id, data.into(), proposal);
         id
     }
 

@@ -3,10 +3,12 @@
 use norn_proto::etcdserverpb as pb;
 use norn_proto::etcdserverpb::alarm_request::AlarmAction;
 use norn_raft::NodeId;
+use prost::Message;
 
 use crate::calls::Proposals;
 use crate::command::Command;
 use crate::state::State;
+use crate::state::alarms::AlarmCause;
 use crate::turn::Turn;
 use crate::{Error, Reader};
 
@@ -34,15 +36,11 @@ pub(crate) fn check_quota<R: Reader>(
     proposals: &mut Proposals,
     cost: u64,
 ) -> Result<(), Error> {
-    if cost == 0 || fits_quota(turn, state, cost) {
+    if cost == 0 || turn.config.quota().is_none_or(|quota| state.db_bytes().0 + cost < quota) {
         return Ok(());
     }
-    raise_no_space(turn, state, proposals, state.id);
+    raise_no_space(turn, state, proposals, state.id, AlarmCause { is_disk_full: false });
     Err(Error::NoSpace)
-}
-
-pub(crate) fn fits_quota<R: Reader>(turn: &Turn, state: &State<R>, cost: u64) -> bool {
-    turn.config.quota().is_none_or(|quota| state.db_bytes().0 + cost < quota)
 }
 
 /// Raises the NOSPACE alarm for a member.
@@ -51,6 +49,7 @@ pub(crate) fn raise_no_space<R: Reader>(
     state: &mut State<R>,
     proposals: &mut Proposals,
     member: NodeId,
+    cause: AlarmCause,
 ) {
     if is_alarm_proposed(state, proposals) || state.alarms.out_of_space().any(|id| id == member) {
         return;
@@ -59,20 +58,27 @@ pub(crate) fn raise_no_space<R: Reader>(
         "database space exceeded; raising alarm",
         vec![("local-member-id", state.id.to_string()), ("member-id", member.to_string())],
     );
-    propose_alarm(turn, state, proposals, member, AlarmAction::Activate);
+    propose_alarm(turn, state, proposals, member, AlarmAction::Activate, cause);
 }
 
-/// Disarms one NOSPACE alarm.
+/// Disarms the NOSPACE alarm of a member.
 pub(crate) fn disarm_no_space<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
     proposals: &mut Proposals,
+    member: NodeId,
 ) {
-    let member = state.alarms.out_of_space().next();
-    if let Some(member) = member.filter(|_| !is_alarm_proposed(state, proposals)) {
+    if !is_alarm_proposed(state, proposals) {
         let fields = vec![("member-id", member.to_string())];
         turn.info("a quorum has disk space again; disarming alarm", fields);
-        propose_alarm(turn, state, proposals, member, AlarmAction::Deactivate);
+        propose_alarm(
+            turn,
+            state,
+            proposals,
+            member,
+            AlarmAction::Deactivate,
+            AlarmCause::default(),
+        );
     }
 }
 
@@ -86,12 +92,18 @@ fn propose_alarm<R: Reader>(
     proposals: &mut Proposals,
     member: NodeId,
     action: AlarmAction,
+    cause: AlarmCause,
 ) {
     let request = pb::AlarmRequest {
         action: action.into(),
         member_id: member.0,
         alarm: pb::AlarmType::Nospace.into(),
     };
-    let id = proposals.propose_internal(turn, &state.auth, &Command::Alarm(request));
+    let id = proposals.propose_extended(
+        turn,
+        &state.auth,
+        &Command::Alarm(request),
+        &cause.encode_to_vec(),
+    );
     state.alarms.proposed = Some(id);
 }

@@ -122,7 +122,8 @@ fn hash_tables<R: Reader>(backend: &Backend<R>, tables: &[Table]) -> (u32, usize
         for (key, value) in backend.log.table(*table).iter() {
             if *table != Table::Meta || !SKIPPED_META_KEYS.contains(&&key[..]) {
                 add(&key);
-                add(&value);
+                // Only Norn stores the cause of an alarm.
+                add(if *table == Table::Alarm { &[] } else { &value });
             }
         }
         // A member that received a database has this row from the start, which must not affect the

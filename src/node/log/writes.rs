@@ -525,7 +525,7 @@ impl Log {
             }
             Err(DiskError::NoSpace { file }) => {
                 turn.warn(
-                    "no space for the revision log; waiting for free space",
+                    "no space for a background write; waiting for free space",
                     vec![("file", file.to_string())],
                 );
                 write.batch.ops.drain(..ran);

@@ -84,7 +84,7 @@ impl<R: Reader> Node<R> {
         match entry.kind {
             EntryKind::Normal if entry.data.is_empty() => self.apply_empty_entry(was_first_of_term),
             EntryKind::Normal => match request {
-                Some(request) => self.apply_request(request),
+                Some(request) => self.apply_request(request, &entry.data),
                 None => self
                     .apply_v2_request(V2Request::read(&entry.data).expect("it is no v3 request")),
             },
@@ -134,7 +134,7 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    fn apply_request(&mut self, request: DecodedRequest) {
+    fn apply_request(&mut self, request: DecodedRequest, entry: &[u8]) {
         let (header, command) = match request {
             Ok(decoded) => decoded,
             Err(error) => {
@@ -151,7 +151,9 @@ impl<R: Reader> Node<R> {
         let is_local = proposal.as_ref().is_some_and(|proposal| proposal.token.is_some());
         let result = match self.apply_kv_command(&caller, &command, is_local) {
             Some(result) => result,
-            None => self.apply_command(&caller, command, proposal.is_some()).map(Response::Encoded),
+            None => self
+                .apply_command(&caller, command, entry, proposal.is_some())
+                .map(Response::Encoded),
         };
         let Node { turn, state, long_ranges, tasks, .. } = self;
         let (current, compacted) = (state.store.current(), state.store.compacted());
@@ -215,6 +217,7 @@ impl<R: Reader> Node<R> {
         &mut self,
         caller: &Caller,
         command: Command,
+        entry: &[u8],
         is_local: bool,
     ) -> Result<Bytes, Error> {
         let Node { turn, state, watchers, membership, .. } = self;
@@ -234,7 +237,7 @@ impl<R: Reader> Node<R> {
             Command::LeaseCheckpoint(r) => Ok(self.leases.checkpoint(turn, state, &r)),
             Command::Alarm(r) => {
                 let header = state.header();
-                Ok(state.alarms.apply(&mut state.backend, &header, &r))
+                Ok(state.alarms.apply(&mut state.backend, &header, &r, entry))
             }
             Command::Auth(r) => {
                 let mut w = Writer::default();

@@ -51,8 +51,6 @@ pub(crate) struct Health {
     /// Whether NOSPACE was active at the last check, and when it may be raised again.
     has_alarm: bool,
     next_alarm: Time,
-    /// The last index when every quorum last had a full disk, while that may explain NOSPACE.
-    full_until: Option<Index>,
     /// Until when this member resigns because a snapshot for a follower does not fit on its disk.
     cannot_export_until: Option<Time>,
 }
@@ -130,28 +128,19 @@ impl Health {
         policy::no_space(&self.leader(turn, &log.raft), &self.followers.voters(&log.raft, liveness))
     }
 
-    /// Whether NOSPACE has outlived the full disks that this leader has seen. etcd exits on a full
-    /// disk, and accepts writes again once a quorum has space. The quota's alarm stays.
-    pub(crate) fn must_disarm<R: Reader>(
-        &mut self,
+    /// The member whose NOSPACE alarm has outlived the full disks that caused it. etcd exits on a
+    /// full disk, and accepts writes again once a quorum has space.
+    pub(crate) fn alarm_to_disarm<R: Reader>(
+        &self,
         raft: &RawNode,
         state: &State<R>,
         liveness: &PeerLiveness,
-        fits_quota: impl FnOnce() -> bool,
-    ) -> bool {
-        if !raft.is_leader() {
-            return false;
-        }
-        match policy::quorum_has_space(self.condition, &self.followers.voters(raft, liveness)) {
-            Some(false) => self.full_until = Some(raft.last_index()),
-            // The alarm may still be in the log.
-            Some(true) if self.full_until.is_some_and(|index| state.applied >= index) => {
-                self.full_until.take_if(|_| !self.has_alarm || !fits_quota());
-                return self.full_until.is_some();
-            }
-            _ => {}
-        }
-        false
+    ) -> Option<NodeId> {
+        let member = state.alarms.of_full_disks(&state.backend)?;
+        // A new leader may not have applied the last change of the alarm yet.
+        let is_current = raft.is_leader() && state.applied_term == raft.term();
+        let voters = self.followers.voters(raft, liveness);
+        (is_current && policy::quorum_has_space(self.condition, &voters)).then_some(member)
     }
 
     /// Gives up the leadership if the policy says so. Returns the reason.

@@ -21,6 +21,16 @@ const ALARM_COUNTS_MAX: usize = 1_000;
 /// An alarm: the member id and the `pb::AlarmType`.
 pub(crate) type Alarm = (u64, i32);
 
+/// The stored value of a NOSPACE alarm that full disks caused. etcd stores none, and reads none.
+const DISK_FULL: &[u8] = b"disk-full";
+
+/// What Norn appends to the entry that raises an alarm. etcd ignores the field.
+#[derive(Message)]
+pub(crate) struct AlarmCause {
+    #[prost(bool, tag = "20000")]
+    pub(crate) is_disk_full: bool,
+}
+
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct Alarms {
     pub(crate) raised: BTreeSet<Alarm>,
@@ -48,6 +58,15 @@ impl Alarms {
     pub(crate) fn out_of_space(&self) -> impl Iterator<Item = NodeId> {
         let raised = self.raised.iter().filter(|(_, kind)| *kind == pb::AlarmType::Nospace as i32);
         raised.map(|(member, _)| NodeId(*member))
+    }
+
+    /// A member for which only full disks have raised NOSPACE, not the quota or an operator.
+    pub(crate) fn of_full_disks<R: Reader>(&self, backend: &Backend<R>) -> Option<NodeId> {
+        let kind = pb::AlarmType::Nospace.into();
+        self.out_of_space().find(|member| {
+            let cause = backend.log.table(Table::Alarm).get(&alarm_key((member.0, kind)));
+            cause.is_some_and(|cause| cause == DISK_FULL)
+        })
     }
 
     pub(crate) fn has_no_space(&self) -> bool {
@@ -85,12 +104,13 @@ impl Alarms {
         Ok(())
     }
 
-    /// Applies an alarm request and returns the encoded response with `header`.
+    /// Applies the alarm request of `entry`, and returns the encoded response with `header`.
     pub(crate) fn apply<R: Reader>(
         &mut self,
         backend: &mut Backend<R>,
         header: &Header,
         r: &pb::AlarmRequest,
+        entry: &[u8],
     ) -> Bytes {
         use pb::alarm_request::AlarmAction;
         let none = i32::from(pb::AlarmType::None);
@@ -105,9 +125,14 @@ impl Alarms {
                 if r.member_id == header.member_id {
                     self.proposed = None;
                 }
-                self.raised.insert(alarm);
+                let is_new = self.raised.insert(alarm);
                 self.count(alarm, 1);
-                backend.set(Table::Alarm, alarm_key(alarm), Bytes::new());
+                // Any other cause needs an operator, whichever came first.
+                if !AlarmCause::decode(entry).is_ok_and(|cause| cause.is_disk_full) {
+                    backend.set(Table::Alarm, alarm_key(alarm), Bytes::new());
+                } else if is_new {
+                    backend.set(Table::Alarm, alarm_key(alarm), Bytes::from_static(DISK_FULL));
+                }
                 shown.push(alarm);
             }
             Ok(AlarmAction::Deactivate) if self.raised.remove(&alarm) => {

@@ -12,8 +12,11 @@ use crate::log::{Log, writes};
 use crate::turn::Turn;
 
 /// Time after which the spare WAL segment is preallocated again, which shows whether the disk is
-/// still full. Each attempt takes the remaining space for a moment.
-const SPACE_RETRY_MS: u64 = 10_000;
+/// still full. Each attempt takes the remaining space for a moment, so the time grows with that for
+/// which the disk has been full.
+const SPACE_RETRY_MS_MIN: u64 = 2 * writes::RETRY_MS;
+const SPACE_RETRY_MS_MAX: u64 = 10_000;
+const SPACE_RETRY_DIVISOR: u64 = 4;
 /// Election timeouts between two log lines about one stall.
 const LOG_EVERY_TIMEOUTS: u32 = 10;
 /// A write is slow if it takes this many times as long as the other members need to commit the
@@ -28,9 +31,9 @@ const SLOW_EXPIRY_TIMEOUTS: u64 = 3;
 
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct DiskMonitor {
-    /// When a write last failed for lack of space, and when one did that no export was to blame
-    /// for.
-    low_at: Option<Time>,
+    /// Since when the disk is full, and when the spare WAL segment is preallocated again.
+    full: Option<(Time, Time)>,
+    /// When a write last failed for lack of space that no export was to blame for.
     no_space_at: Option<Time>,
     /// The WAL write that was in flight at the last tick, and for how many ticks it has been.
     write: Option<BatchId>,
@@ -46,28 +49,35 @@ pub(crate) struct DiskMonitor {
 }
 
 impl DiskMonitor {
-    pub(crate) fn on_no_space(&mut self, now: Time) {
-        (self.low_at, self.no_space_at) = (Some(now), Some(now));
+    pub(crate) fn on_no_space(&mut self, turn: &Turn) {
+        self.defer_spare(turn, SPACE_RETRY_MS_MIN);
+        self.no_space_at = Some(turn.now);
     }
 
     /// An export has taken the remaining space. It gives that back, so other writes lack none.
-    pub(crate) fn on_no_space_for_export(&mut self, now: Time) {
-        self.low_at = Some(now);
+    pub(crate) fn on_no_space_for_export(&mut self, turn: &Turn) {
+        self.defer_spare(turn, SPACE_RETRY_MS_MAX);
+    }
+
+    fn defer_spare(&mut self, turn: &Turn, ms_min: u64) {
+        let now = turn.now;
+        let (since, retry_at) = self.full.filter(|_| self.is_full(turn)).unwrap_or((now, now));
+        let backoff_ms = (now.since(since) / SPACE_RETRY_DIVISOR).clamp(ms_min, SPACE_RETRY_MS_MAX);
+        self.full = Some((since, retry_at.max(now + backoff_ms)));
     }
 
     pub(crate) fn on_space_freed(&mut self) {
-        (self.low_at, self.no_space_at) = (None, None);
+        (self.full, self.no_space_at) = (None, None);
     }
 
     /// Whether no optional file may be created.
     pub(crate) fn is_low_on_space(&self, turn: &Turn) -> bool {
-        self.low_at.is_some_and(|at| turn.now.since(at) < SPACE_RETRY_MS)
+        self.full.is_some_and(|(_, retry_at)| turn.now < retry_at)
     }
 
     /// It stays true until the next attempt to preallocate has had time to fail.
     pub(super) fn is_full(&self, turn: &Turn) -> bool {
-        let ms = SPACE_RETRY_MS + turn.config.election_ms();
-        self.low_at.is_some_and(|at| turn.now.since(at) < ms)
+        self.full.is_some_and(|(_, retry_at)| turn.now < retry_at + turn.config.election_ms())
     }
 
     /// It stays true while a write is retried for lack of space.

@@ -57,15 +57,10 @@ pub(super) fn no_space(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
     full.first().copied().filter(|_| count - full.len() < quorum(count))
 }
 
-/// Whether some quorum has no full disk. `None`: that depends on members that do not respond.
-pub(super) fn quorum_has_space(leader: Condition, voters: &[Voter]) -> Option<bool> {
-    let conditions = || voters.iter().filter_map(|voter| voter.condition).chain([leader]);
-    let full = conditions().filter(|condition| *condition == Condition::Full).count();
-    let count = voters.len() + 1;
-    if conditions().count() - full >= quorum(count) {
-        return Some(true);
-    }
-    (count - full < quorum(count)).then_some(false)
+/// Whether some quorum responds, and has no full disk.
+pub(super) fn quorum_has_space(leader: Condition, voters: &[Voter]) -> bool {
+    let conditions = voters.iter().filter_map(|voter| voter.condition).chain([leader]);
+    conditions.filter(|condition| *condition != Condition::Full).count() >= quorum(voters.len() + 1)
 }
 
 /// Why the leader resigns, and for whom. It does so only for a member in a better condition that

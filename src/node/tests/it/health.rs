@@ -76,12 +76,60 @@ fn alarm_of_full_disks_ends_when_a_quorum_has_space() {
         world.run(30 * ELECTION_MS);
         // Of three members, the one that the alarm names stays full.
         world.disks[full.last().unwrap()].limit_bytes(None);
-        world.run(2 * ELECTION_MS);
         assert_eq!(alarms(&world, leader), [full[0]]);
-        world.run(15 * ELECTION_MS);
+        world.run(11 * ELECTION_MS);
         assert!(alarms(&world, leader).is_empty());
         write_for(&mut world, leader, ELECTION_MS);
     }
+}
+
+/// A cluster whose disks have all been full for two election timeouts.
+fn full_cluster(count: u64) -> (TestCluster, u64) {
+    let (mut world, leader, _) = cluster(count, small_files);
+    world.nodes.keys().for_each(|id| fill_disk(&world, *id));
+    world.put(leader, "k", "v");
+    world.run(2 * ELECTION_MS);
+    assert_eq!(alarms(&world, leader).len(), 1);
+    (world, leader)
+}
+
+#[test]
+fn alarm_of_a_briefly_full_disk_ends_soon() {
+    let (mut world, only) = full_cluster(1);
+    world.disks[&only].limit_bytes(None);
+    world.run(3 * ELECTION_MS);
+    assert!(alarms(&world, only).is_empty());
+}
+
+#[test]
+fn alarm_of_full_disks_ends_if_space_is_freed_while_the_members_are_down() {
+    for count in [1, 3] {
+        let (mut world, _) = full_cluster(count);
+        let ids: Vec<u64> = world.nodes.keys().copied().collect();
+        for &id in &ids {
+            world.crash(id, id);
+            world.disks[&id].limit_bytes(None);
+        }
+        ids.into_iter().for_each(|id| world.start(id));
+        let leader = world.run_until_serving();
+        world.run(ELECTION_MS);
+        assert!(alarms(&world, leader).is_empty());
+        write_for(&mut world, leader, ELECTION_MS);
+    }
+}
+
+#[test]
+fn alarm_that_an_operator_has_also_raised_outlasts_the_full_disk() {
+    let (mut world, only) = full_cluster(1);
+    let raise = pb::AlarmRequest {
+        action: pb::alarm_request::AlarmAction::Activate.into(),
+        member_id: only,
+        alarm: pb::AlarmType::Nospace.into(),
+    };
+    let _: pb::AlarmResponse = world.call(only, Method::Alarm, &raise).unwrap();
+    world.disks[&only].limit_bytes(None);
+    world.run(15 * ELECTION_MS);
+    assert_eq!(alarms(&world, only), [only]);
 }
 
 #[test]

@@ -93,13 +93,13 @@ fn no_space_is_raised_only_if_every_quorum_has_a_full_disk() {
 #[test]
 fn no_space_ends_only_if_a_quorum_is_known_to_have_space() {
     for (leader, others, expected) in [
-        (Condition::Healthy, "", Some(true)),
-        (Condition::Full, "", Some(false)),
-        (Condition::Healthy, "hf", Some(true)),
-        (Condition::Healthy, "h-", Some(true)),
-        (Condition::Healthy, "f-", None),
-        (Condition::Healthy, "ff", Some(false)),
-        (Condition::Full, "hf", Some(false)),
+        (Condition::Healthy, "", true),
+        (Condition::Full, "", false),
+        (Condition::Healthy, "hf", true),
+        (Condition::Healthy, "h-", true),
+        (Condition::Healthy, "f-", false),
+        (Condition::Healthy, "ff", false),
+        (Condition::Full, "hf", false),
     ] {
         assert_eq!(quorum_has_space(leader, &voters(others)), expected, "{leader:?}, {others}");
     }
