@@ -330,20 +330,23 @@ async fn response_that_a_compaction_waits_for_is_read_into_free_memory() {
 }
 
 #[tokio::test]
-async fn operator_does_not_wait_for_a_response_that_does_not_fit() {
+async fn paused_response_that_does_not_fit_survives_and_no_operator_waits_for_it() {
     let (server, client) = start();
     fill(&client, 300, 100_000).await;
     let (mut unread, _connection) = compact_under_a_reader(&server, &client, Duration::ZERO).await;
+    tokio::time::sleep(LONGER_THAN_A_STALL).await;
     assert_eq!(RangeResponse::decode(unread.next().await.unwrap()).unwrap().kvs.len(), 300);
     let is_freed = async || (client.status().await.unwrap().db_size < 1_000_000).then_some(());
     until_async("free space", TIMEOUT, is_freed).await;
 }
 
 #[tokio::test]
-async fn stalled_connection_is_closed_when_a_compaction_waits_for_it() {
+async fn stalled_connection_is_closed_when_the_space_of_its_revisions_is_needed() {
     let (mut server, client) = start();
     fill(&client, 300, 100_000).await;
     let (mut unread, _connection) = compact_under_a_reader(&server, &client, Duration::ZERO).await;
+    let (action, alarm) = (alarm_request::AlarmAction::Activate.into(), AlarmType::Nospace.into());
+    client.alarm(AlarmRequest { action, member_id: 1, alarm }).await.unwrap();
     let is_freed = async || (client.status().await.unwrap().db_size < 1_000_000).then_some(());
     until_async("free space", TIMEOUT, is_freed).await;
     server.wait_log("closed a stalled connection because a compaction waits for it");

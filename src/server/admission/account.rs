@@ -47,7 +47,7 @@ pub(crate) struct Account {
     pub(super) uploads: AtomicUsize,
     /// Number of its responses that a compaction waits for.
     pub(crate) blocked_compactions: AtomicUsize,
-    /// Number of those that could not be read into memory, so that only the client can end them.
+    /// Number of those that did not fit into memory, and hold space that NOSPACE waits for.
     pub(crate) overdue_responses: AtomicUsize,
     /// Its HTTP/2 connection's progress, and the bytes that it has counted. They outlive a
     /// migration to another thread.

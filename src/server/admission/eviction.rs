@@ -1,5 +1,5 @@
 //! Evicts a client that makes no progress while others wait for what it holds: memory, or the
-//! revisions that a compaction is to remove.
+//! space of compacted revisions while the cluster has none.
 
 use std::sync::atomic::Ordering::Relaxed;
 

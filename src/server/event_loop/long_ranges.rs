@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use norn_node::{CallId, ChunkedRange, Code, Error, Method, NodeInput, RangeStep};
+use norn_proto::etcdserverpb::AlarmType;
 
 use super::pending_calls::Waiter;
 use super::streamed_calls::StreamedCalls;
@@ -97,6 +98,11 @@ async fn watch_for_compaction(core: &Core, account: &Account, revision: i64) {
     }
     let _blocked = Counted::new(&account.blocked_compactions);
     time::sleep(READ_AHEAD_TIME).await;
+    // Until the space is needed, a client may pause for as long as the compaction waits.
+    let no_space = i32::from(AlarmType::Nospace);
+    while !core.with_node(|node| node.alarms().any(|(_, kind)| kind == no_space)) {
+        time::sleep(CHECK_INTERVAL).await;
+    }
     let _overdue = Counted::new(&account.overdue_responses);
     std::future::pending::<()>().await;
 }
