@@ -1,6 +1,8 @@
 //! `endpoint version`: which server and build each endpoint runs. `Status` and `/version` report
 //! the same for Norn and etcd, so this reads `/metrics`.
 
+use std::io::ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable};
+
 use futures_util::future::join_all;
 use norn_command::exit::{CommandError, CommandResult, bad_args, failed};
 use norn_command::table;
@@ -15,6 +17,8 @@ use crate::print::Format;
 enum BuildError {
     #[error("{}", .0.message)]
     Connect(CommandError),
+    #[error("cannot connect ({0}); check that the member runs")]
+    Unreachable(std::io::Error),
     #[error(
         "cannot read its metrics ({0}); if the member has --listen-client-http-urls, pass that URL \
          in --endpoints"
@@ -53,7 +57,10 @@ pub(super) async fn version(c: &Context) -> CommandResult {
 async fn fetch_build(c: &Context, endpoint: &str) -> Result<Build, BuildError> {
     let client = Client::with_endpoints(&c.config, vec![endpoint.to_owned()]).await;
     let client = client.map_err(BuildError::Connect)?;
-    let page = client.http_get("/metrics").await.map_err(BuildError::Fetch)?;
+    let page = client.http_get("/metrics").await.map_err(|error| match error.kind() {
+        ConnectionRefused | HostUnreachable | NetworkUnreachable => BuildError::Unreachable(error),
+        _ => BuildError::Fetch(error),
+    })?;
     if let Some(version) = label(&page, "norn_build_info", "version") {
         let commit = label(&page, "norn_build_info", "commit").unwrap_or_default();
         return Ok(Build { server: "Norn", version, commit });
