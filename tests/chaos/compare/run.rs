@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use norn_tests::Client;
+use norn_tests::req::get;
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::leases::Leases;
@@ -131,7 +132,14 @@ impl Run {
     /// there. The next step begins at once, so that no election and no outage is missed.
     pub async fn end_step(&mut self, name: &str, impact: Impact) -> Result<&mut Step, Problem> {
         let before = self.leadership;
-        self.leadership = self.members.settle(&[&self.down[..], &self.impaired].concat()).await?;
+        let faulty = [&self.down[..], &self.impaired].concat();
+        self.leadership = self.members.settle(&faulty).await?;
+        if self.leadership.leader != before.leader && self.leadership.term == before.term {
+            // A status has the term of the last applied entry. A read waits for one of this term.
+            let client = self.healthy_client();
+            eventually("a read", async || client.range(get("any")).await).await?;
+            self.leadership = self.members.settle(&faulty).await?;
+        }
         let settled = Instant::now();
         if self.load != Load::Idle {
             eventually("service", async || self.probe.served_after(settled)).await?;
