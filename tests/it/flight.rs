@@ -89,9 +89,14 @@ async fn full_recording_drops_oldest_parts_and_still_replays() {
             client.put(put(&format!("k{}", n % 50), &format!("{value}{n}"))).await.unwrap();
         }
     }
-    drop(server);
+    // The size of a recording depends on how the inputs were batched.
     let member = std::fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap().path();
-    assert!(!member.join("000001").exists(), "the first part is deleted");
+    let (client, mut attempts) = (server.client(), 0..10_000);
+    while member.join("000001").exists() {
+        assert!(attempts.next().is_some(), "the first part is not deleted");
+        client.put(put("k0", &value)).await.unwrap();
+    }
+    drop(server);
     let output = replay(dir.path(), &[]).ok();
     assert!(
         output.contains(AS_RECORDED) && output.contains("no invariant was violated"),
