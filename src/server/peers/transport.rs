@@ -2,9 +2,10 @@
 //! other one, and reads raft messages from them. A message without a stream goes as a single POST.
 //! A snapshot goes as a POST together with its database.
 
+mod stream_reader;
+
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,15 +16,16 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use norn_knobs::Knob;
 use norn_node::{Member, NodeInput, SERVER_VERSION, parse_version};
-use norn_raft::{Message, MessageKind, NodeId, codec};
+use norn_raft::{Message, MessageKind, codec};
 use norn_storage::{DiskRead, FileName};
 
-use super::codec::{ChunkedBuffer, Decoder, Encoder, StreamKind};
+use self::stream_reader::StreamReader;
+use super::codec::{ChunkedBuffer, Encoder, StreamKind};
 use super::pool::ConnectionPool;
 use crate::connections::dialer::{self, Dialer};
 use crate::connections::reply::{Body, BodyPart};
 use crate::log::throttle::LogThrottle;
-use crate::log::{Level, Log, Value};
+use crate::log::{Log, Value};
 use crate::platform::runtime::disk::Reader;
 use crate::platform::runtime::sync::mpsc;
 use crate::platform::runtime::task::JoinHandle;
@@ -94,8 +96,6 @@ pub(crate) const STREAM_ESTABLISHED: &str = "established TCP streaming connectio
 /// Header of a stream whose sender renews leases only with a recent confirmation of its leadership.
 /// Only such a leader may be replaced before the election timeout.
 pub(crate) const FAST_FAILOVER: &str = "X-Norn-Fast-Failover";
-/// Minimum time between two reports that part of an append has arrived: half a default heartbeat.
-const PARTIAL_APPEND_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What the transport needs from the local member.
 pub trait LocalMember {
@@ -650,198 +650,6 @@ pub fn snapshot_index(message: &Message) -> u64 {
 pub fn server_version(body: &[u8]) -> Option<(u64, u64)> {
     let json: serde_json::Value = serde_json::from_slice(body).ok()?;
     parse_version(json.get("etcdserver")?.as_str()?)
-}
-
-/// Opens one kind of stream to one member, and opens it again whenever it breaks.
-struct StreamReader<L> {
-    transport: Rc<Transport>,
-    local: Rc<L>,
-    peer: u64,
-    urls: Vec<String>,
-    kind: StreamKind,
-    live_streams: Rc<Cell<usize>>,
-}
-
-impl<L: LocalMember> StreamReader<L> {
-    async fn run(self) {
-        let mut attempt = 0;
-        // After a stream broke: the number of URLs that must still fail for the peer to count as
-        // down. `None` once that is reported, or if it must not be.
-        let mut urls_left = None;
-        loop {
-            // The delay counts from the start of the attempt, so a stream that breaks later is
-            // reopened immediately. It may have been closed because this member was removed, which
-            // it only learns from a new attempt while its clients are waiting.
-            let mut pause = pin!(time::sleep(REDIAL_INTERVAL));
-            let url = self.urls.get(attempt % self.urls.len().max(1));
-            attempt += 1;
-            if let Some(url) = url {
-                match self.open(url).await {
-                    Ok(response) => {
-                        let may_fail_over = response.headers().contains_key(FAST_FAILOVER);
-                        urls_left = may_fail_over.then_some(self.urls.len());
-                        self.log_stream(Level::Info, STREAM_ESTABLISHED, None);
-                        let error = self.read(response.into_body()).await.err();
-                        let error =
-                            error.map_or_else(|| "EOF".to_owned(), |error| error_chain(&*error));
-                        let text = "lost TCP streaming connection with remote peer";
-                        self.log_stream(Level::Warn, text, Some(&error));
-                    }
-                    Err(error) => {
-                        self.log_dial_error(url, &error_chain(&*error));
-                        urls_left = urls_left.map(|left| left.saturating_sub(1));
-                        match urls_left {
-                            Some(1..) => continue,
-                            // While the other stream is open, its reader will report.
-                            Some(0) if self.live_streams.get() == 0 => runtime::select! {
-                                () = self.transport.wait_for_writers_closed(self.peer) => {
-                                    self.local.enqueue(NodeInput::PeerDown { peer: self.peer });
-                                    urls_left = None;
-                                }
-                                () = &mut pause => continue,
-                            },
-                            _ => {}
-                        }
-                    }
-                }
-            }
-            pause.await;
-        }
-    }
-
-    fn log_stream(&self, level: Level, text: &str, error: Option<&str>) {
-        let (local, remote) = (format!("{:x}", self.transport.id()), format!("{:x}", self.peer));
-        let mut fields = vec![
-            ("stream-reader-type", self.kind.log_name().into()),
-            ("local-member-id", (&local).into()),
-            ("remote-peer-id", (&remote).into()),
-        ];
-        fields.extend(error.map(|error| ("error", error.into())));
-        self.local.log().line(level, None, text, &fields);
-    }
-
-    /// Logs each cause once. Repeats are counted.
-    fn log_dial_error(&self, url: &str, error: &str) {
-        let id = format!("{:x}", self.peer);
-        let Some(suppressed) = self.transport.dial_errors.count(&id, &format!("{url} {error}"))
-        else {
-            return;
-        };
-        let suppressed = i64::try_from(suppressed).unwrap_or(i64::MAX);
-        let fields = [
-            ("remote-peer-id", (&id).into()),
-            ("url", url.into()),
-            ("error", error.into()),
-            ("repeated", suppressed.into()),
-        ];
-        self.local.log().warn("cannot connect to a member", &fields);
-    }
-
-    async fn open(&self, url: &str) -> Result<http::Response<Incoming>, dialer::DialError> {
-        let mut sender = self.transport.dialer.connect::<Full<Bytes>>(url).await?;
-        let path = format!("/raft/stream/{}/{:x}", self.kind.path(), self.transport.id());
-        let request = self
-            .transport
-            .add_peer_headers(dialer::request("GET", url, &path))
-            .header("X-Raft-To", format!("{:x}", self.peer))
-            .body(Full::default())?;
-        let result = time::timeout(READ_TIMEOUT, sender.send_request(request)).await?;
-        let response = result?;
-        match response.status().as_u16() {
-            200 => {}
-            410 => {
-                self.local.removed();
-                return Err("removed member".into());
-            }
-            // The body is the whole error, as in etcd's log: "cluster ID mismatch", for example.
-            412 => return Err(error_text(response.into_body()).await.into()),
-            status => return Err(format!("status {status}").into()),
-        }
-        let version = response.headers().get("X-Server-Version").and_then(|v| v.to_str().ok());
-        if version.and_then(parse_version).is_none() {
-            return Err("no version".into());
-        }
-        Ok(response)
-    }
-
-    async fn read(&self, mut body: Incoming) -> Result<(), dialer::DialError> {
-        let live = ActiveStreamGuard::new(self);
-        let mut decoder = Decoder::new(self.kind, self.peer, self.transport.id());
-        let keep_alive_len = self.kind.keep_alive().len();
-        let mut last_report = Instant::now();
-        loop {
-            let frame = time::timeout(READ_TIMEOUT, body.frame()).await?;
-            let Some(frame) = frame else { return Ok(()) };
-            let Ok(data) = frame?.into_data() else { continue };
-            decoder.push(&data);
-            self.transport.metrics.received(self.peer, data.len());
-            let mut is_partial = self.kind == StreamKind::MsgApp && data.len() > keep_alive_len;
-            while let Some(message) = decoder.next_message().map_err(|bad| {
-                self.transport.metrics.receive_failed(self.peer);
-                bad.0
-            })? {
-                is_partial = false;
-                // Messages must come from the stream's peer. Only forwarded requests may have
-                // another sender.
-                let is_forwarded =
-                    matches!(message.kind, MessageKind::Prop | MessageKind::ReadIndex);
-                if (message.from == NodeId(self.peer) || is_forwarded) && !message.kind.is_local() {
-                    live.reader.local.enqueue(NodeInput::Message(message));
-                } else {
-                    let reason = "its sender or type is not possible on this stream";
-                    self.transport.log_drop(self.local.log(), self.peer, reason);
-                }
-            }
-            if is_partial && last_report.elapsed() >= PARTIAL_APPEND_INTERVAL {
-                last_report = Instant::now();
-                self.local.enqueue(NodeInput::PartialAppend { peer: self.peer });
-            }
-        }
-    }
-}
-
-/// Counts a stream as active until dropped.
-struct ActiveStreamGuard<'a, L: LocalMember> {
-    reader: &'a StreamReader<L>,
-}
-
-impl<'a, L: LocalMember> ActiveStreamGuard<'a, L> {
-    fn new(reader: &'a StreamReader<L>) -> ActiveStreamGuard<'a, L> {
-        let count = reader.live_streams.get();
-        reader.live_streams.set(count + 1);
-        if count == 0 {
-            let id = reader.peer;
-            reader.transport.metrics.set_active(id, true);
-            reader.local.enqueue(NodeInput::PeerActive { peer: id, is_active: true });
-            let text = format!("{id:x}");
-            let mut fields = vec![("peer-id", Value::Text(&text))];
-            if let Some(suppressed @ 1..) = reader.transport.dial_errors.clear(&text) {
-                fields.push((
-                    "repeated-failures",
-                    i64::try_from(suppressed).unwrap_or(i64::MAX).into(),
-                ));
-            }
-            reader.local.log().info("peer became active", &fields);
-        }
-        ActiveStreamGuard { reader }
-    }
-}
-
-impl<L: LocalMember> Drop for ActiveStreamGuard<'_, L> {
-    fn drop(&mut self) {
-        let count = self.reader.live_streams.get() - 1;
-        self.reader.live_streams.set(count);
-        if count == 0 {
-            let id = self.reader.peer;
-            self.reader.transport.metrics.set_active(id, false);
-            self.reader.local.enqueue(NodeInput::PeerActive { peer: id, is_active: false });
-            let text = format!("{id:x}");
-            self.reader.local.log().warn(
-                "peer became inactive (message send to peer failed)",
-                &[("peer-id", Value::Text(&text))],
-            );
-        }
-    }
 }
 
 /// Formats an error followed by its causes.

@@ -1,0 +1,101 @@
+//! The in-memory state of the open log, as an image from which another can resume.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use norn_words::{Codec, DecodeError, Image};
+
+use super::RevisionLog;
+use crate::disk::DiskRead;
+
+impl<R: DiskRead> RevisionLog<R> {
+    /// Serializes the log's in-memory state, so that another log can resume from it with a copy of
+    /// the same files.
+    pub fn save_state(&self, image: &mut Image) {
+        let RevisionLog {
+            reader: _,
+            dir,
+            opts,
+            salt,
+            segments,
+            tables,
+            applied_index,
+            term,
+            last,
+            dead_count: deaths,
+            next_uid,
+            tail,
+            tail_bytes,
+            appends,
+            appended_bytes,
+            buffer: _,
+            dirty,
+            cache: _,
+            durable_index,
+            durable_segment,
+            checkpoint_bytes,
+            pending,
+            live_file_write: saving,
+            images,
+            gc_run: collecting,
+            garbage,
+            tickets,
+            should_roll: is_cut,
+            is_gc_aggressive: collects_all,
+            damage: _,
+            has_missed: _,
+        } = self;
+        image.push(dir);
+        image.push(opts);
+        image.push(salt);
+        image.push(segments);
+        for segment in segments {
+            image.push_deferred(Arc::clone(&segment.slots));
+        }
+        for rows in tables {
+            image.push_deferred(rows.clone());
+        }
+        image.push(&(*applied_index, *term, *last));
+        image.push(&(*deaths, *next_uid));
+        image.push(tail);
+        image.push(&(*tail_bytes, *appends, *appended_bytes));
+        image.push(dirty);
+        image.push(&(*durable_index, *durable_segment, *checkpoint_bytes));
+        image.push(pending);
+        image.push(saving);
+        image.push(images);
+        image.push(collecting);
+        image.push(garbage);
+        image.push(&(*tickets, *is_cut, *collects_all));
+    }
+
+    /// Restores a log from the state that [`RevisionLog::save_state`] wrote.
+    ///
+    /// # Errors
+    /// If the bytes are malformed.
+    pub fn resume(reader: R, from: &mut Bytes) -> Result<RevisionLog<R>, DecodeError> {
+        let (dir, opts) = Codec::take(from)?;
+        let mut log = RevisionLog::empty(reader, dir, opts);
+        log.salt = Codec::take(from)?;
+        log.segments = Codec::take(from)?;
+        for segment in &mut log.segments {
+            segment.slots = Codec::take(from)?;
+        }
+        for rows in &mut log.tables {
+            *rows = Codec::take(from)?;
+        }
+        (log.applied_index, log.term, log.last) = Codec::take(from)?;
+        (log.dead_count, log.next_uid) = Codec::take(from)?;
+        log.tail = Codec::take(from)?;
+        (log.tail_bytes, log.appends, log.appended_bytes) = Codec::take(from)?;
+        log.dirty = Codec::take(from)?;
+        (log.durable_index, log.durable_segment, log.checkpoint_bytes) = Codec::take(from)?;
+        log.pending = Codec::take(from)?;
+        log.live_file_write = Codec::take(from)?;
+        log.images = Codec::take(from)?;
+        log.gc_run = Codec::take(from)?;
+        log.garbage = Codec::take(from)?;
+        (log.tickets, log.should_roll, log.is_gc_aggressive) = Codec::take(from)?;
+        Ok(log)
+    }
+}
