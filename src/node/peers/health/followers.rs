@@ -66,6 +66,7 @@ impl Followers {
                 id,
                 is_connected,
                 condition: report.map(|report| report.condition.unwrap_or_default()),
+                reports: known.report.condition.is_some(),
                 lacks_space: report.is_some_and(|report| report.lacks_space),
                 matched: progress.matched,
                 is_caught_up: progress.matched >= self.committed.1,

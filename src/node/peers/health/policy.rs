@@ -31,6 +31,8 @@ pub(super) struct Voter {
     pub(super) is_connected: bool,
     /// `None` if it does not respond. One that responds without a report counts as healthy.
     pub(super) condition: Option<Condition>,
+    /// Whether it has reported a condition in this term, which etcd does not.
+    pub(super) reports: bool,
     pub(super) lacks_space: bool,
     pub(super) matched: Index,
     pub(super) is_caught_up: bool,
@@ -50,6 +52,10 @@ pub(super) fn serves_clients(lacks_space: bool, blocked_ticks: u32, election_tic
 /// The member for which NOSPACE is raised. The alarm stops all writes, so that deletions can use
 /// the remaining space. That only helps if every quorum has a member that lacks space now.
 pub(super) fn no_space(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
+    // Such a member may lead next, and would not disarm the alarm.
+    if voters.iter().any(|voter| !voter.reports) {
+        return None;
+    }
     let others = voters.iter().filter(|voter| voter.lacks_space);
     let own = leader.lacks_space.then_some(leader.id);
     let full: Vec<NodeId> = own.into_iter().chain(others.map(|voter| voter.id)).collect();

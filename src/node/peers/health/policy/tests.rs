@@ -2,20 +2,21 @@ use super::Reason::{AppendsLost, DiskFull, DiskSlow, DiskStalled};
 use super::*;
 
 /// The leader has ID 1, and the voters follow. Each is a letter: healthy, slow, full, full a while
-/// ago (`w`), repairing, stalled (`x`), silent (`?`), disconnected (`-`), lagging (`l`), or
-/// starved (`v`).
+/// ago (`w`), repairing, stalled (`x`), silent (`?`), disconnected (`-`), lagging (`l`), starved
+/// (`v`), or etcd (`e`).
 fn voters(letters: &str) -> Vec<Voter> {
     let voter = |(letter, id)| Voter {
         id: NodeId(id),
         is_connected: letter != '-',
         condition: match letter {
-            'h' | 'l' | 'v' => Some(Condition::Healthy),
+            'h' | 'l' | 'v' | 'e' => Some(Condition::Healthy),
             's' => Some(Condition::Slow),
             'f' | 'w' => Some(Condition::Full),
             'r' => Some(Condition::Repairing),
             'x' => Some(Condition::Stalled),
             _ => None,
         },
+        reports: letter != 'e',
         lacks_space: letter == 'f',
         matched: Index(if letter == 'l' { 5 } else { 9 }),
         is_caught_up: !matches!(letter, 'l' | 'v'),
@@ -82,6 +83,7 @@ fn no_space_is_raised_only_if_every_quorum_has_a_full_disk() {
         (true, "ww", None),
         (true, "hf", Some(1)),
         (false, "ff", Some(2)),
+        (true, "fe", None),
         (true, "fh--", None),
         (false, "hfff", Some(3)),
     ] {
