@@ -19,6 +19,7 @@ use crate::background::index_images::IndexImages;
 use crate::background::log_memory::LogRetention;
 use crate::background::reclaim::SpaceReclaimer;
 use crate::calls::HashQueue;
+use crate::calls::quota::is_quota_used_up;
 use crate::config::Config;
 use crate::log::Log;
 use crate::log::writes::{BulkPart, WriteQueues};
@@ -200,13 +201,24 @@ impl BackgroundTasks {
         self.collector.due(turn, state, self.are_other_tasks_idle(exports)).filter(|_| can_run)
     }
 
-    /// An operator does not wait for a slow client.
-    pub(crate) fn release_operators<R: Reader>(
+    /// Neither an operator nor the space that the member needs waits for a slow client.
+    pub(crate) fn limit_wait_for_readers<R: Reader>(
         &mut self,
         turn: &mut Turn,
         state: &State<R>,
-        (long_ranges, watchers): (&LongRanges, &Watchers),
+        disk: &DiskMonitor,
+        (long_ranges, watchers): (&mut LongRanges, &Watchers),
     ) {
+        if let Some(at) = state.store.next_compaction()
+            && self.compaction.is_held_too_long(turn)
+            && (state.alarms.has_no_space()
+                || disk.is_low_on_space(turn)
+                || is_quota_used_up(turn, state, 0))
+            && let count @ 1.. = long_ranges.abandon_below(at)
+        {
+            let text = "aborting unread responses, because the space of their revisions is needed";
+            turn.warn(text, vec![("count", count.to_string())]);
+        }
         let is_held = state.store.next_compaction().is_some_and(|at| {
             long_ranges.reads_below(at, turn.now) || watchers.reads_below(at, turn.now)
         });

@@ -525,8 +525,8 @@ impl<R: Reader> Node<R> {
 
     /// Removes compacted revisions.
     fn compact(&mut self) {
-        let readers = (&self.long_ranges, &self.watchers);
-        self.tasks.release_operators(&mut self.turn, &self.state, readers);
+        let (readers, disk) = ((&mut self.long_ranges, &self.watchers), &self.health.disk);
+        self.tasks.limit_wait_for_readers(&mut self.turn, &self.state, disk, readers);
         if self.next_compaction_step_at().is_some_and(|due| due <= self.turn.now) {
             let Node { turn, log, state, tasks, .. } = self;
             tasks.compaction.step(turn, &mut log.work, state);

@@ -341,7 +341,7 @@ async fn paused_response_that_does_not_fit_survives_and_no_operator_waits_for_it
 }
 
 #[tokio::test]
-async fn stalled_connection_is_closed_when_the_space_of_its_revisions_is_needed() {
+async fn unread_response_is_aborted_when_the_space_of_its_revisions_is_needed() {
     let (mut server, client) = start();
     fill(&client, 300, 100_000).await;
     let (mut unread, _connection) = compact_under_a_reader(&server, &client, Duration::ZERO).await;
@@ -349,7 +349,7 @@ async fn stalled_connection_is_closed_when_the_space_of_its_revisions_is_needed(
     client.alarm(AlarmRequest { action, member_id: 1, alarm }).await.unwrap();
     let is_freed = async || (client.status().await.unwrap().db_size < 1_000_000).then_some(());
     until_async("free space", TIMEOUT, is_freed).await;
-    server.wait_log("closed a stalled connection because a compaction waits for it");
+    server.wait_log("aborting unread responses");
     assert_eq!(unread.next().await.unwrap_err().code, 1, "a status within a message is ignored");
 }
 

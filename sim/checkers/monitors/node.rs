@@ -72,6 +72,7 @@ pub(crate) struct MemberMonitors {
     applied: Option<u64>,
     base: u64,
     has_connected: bool,
+    is_compacting: bool,
     has_written: bool,
     files: FileHistory,
     arrived: Vec<Call>,
@@ -171,9 +172,11 @@ impl MemberMonitors {
         let (at, before) = (self.raft.last_turn(), self.applied.replace(node.applied()));
         let has_applied = before != Some(node.applied());
         self.base = self.base.max(if before.is_none() { node.applied() } else { 0 });
+        let was_compacting =
+            std::mem::replace(&mut self.is_compacting, node.store().is_compacting());
         for call in self.arrived.drain(..) {
             // After an entry, the state is not the one that the call has met.
-            let due_refusal = refusals::due(node, &call).filter(|_| !has_applied);
+            let due_refusal = refusals::due(node, &call, was_compacting).filter(|_| !has_applied);
             self.pending.insert(call.id, Call { arrived: at, due_refusal, ..call });
         }
         let responses = self.replies.drain(..);

@@ -18,8 +18,9 @@ use crate::{Error, Reader, Time};
 /// million keys take longer than that.
 const SPEED_UP_AFTER_MS: Knob<u64> = Knob::new(120_000, 50..=1_000);
 const PAUSE_DIVISOR: u64 = 5;
-/// Time for which an operator's call waits while a client's response holds a compaction back. It is
-/// below etcdctl's timeout, and a host that has the memory reads the response sooner.
+/// Time for which a client's response may hold back a compaction that an operator waits for, or
+/// whose space is needed. It is below etcdctl's timeout, and a host that has the memory reads the
+/// response sooner.
 const HELD_MS_MAX: u64 = 3_000;
 
 pub(super) const POSTPONED: &str =
@@ -55,12 +56,16 @@ impl CompactionTask {
     /// long. Returns whether it has.
     pub(super) fn release_callers(&mut self, turn: &mut Turn, is_held: bool) -> bool {
         self.held_since = self.held_since.or(Some(turn.now)).filter(|_| is_held);
-        let is_late = self.held_since.is_some_and(|since| turn.now.since(since) >= HELD_MS_MAX);
+        let is_late = self.is_held_too_long(turn);
         for (_, token, reply) in self.waiting.extract_if(.., |_| is_late) {
             turn.warn(POSTPONED, Vec::new());
             turn.reply(token, reply);
         }
         is_late
+    }
+
+    pub(super) fn is_held_too_long(&self, turn: &Turn) -> bool {
+        self.held_since.is_some_and(|since| turn.now.since(since) >= HELD_MS_MAX)
     }
 
     /// When the next step may run.

@@ -12,6 +12,12 @@ use crate::state::alarms::AlarmCause;
 use crate::turn::Turn;
 use crate::{Error, Reader};
 
+/// Bytes on disk that count against the quota although they are not in use. The rest of them will
+/// be reclaimed, as etcd would reuse its free pages.
+const UNUSED_BYTES_MAX: u64 = 1 << 20;
+/// The files may grow to this many times the quota while space is being reclaimed.
+const OVERSHOOT_FACTOR: u64 = 2;
+
 /// Like [`check_quota`], for the entry that is being applied. The request is executed in any case,
 /// and only its caller gets the error: members differ in size, but must not differ in content.
 ///
@@ -36,11 +42,27 @@ pub(crate) fn check_quota<R: Reader>(
     proposals: &mut Proposals,
     cost: u64,
 ) -> Result<(), Error> {
-    if cost == 0 || turn.config.quota().is_none_or(|quota| state.db_bytes().0 + cost < quota) {
+    if cost == 0 || fits_quota(turn, state, cost) {
         return Ok(());
     }
     raise_no_space(turn, state, proposals, state.id, AlarmCause { is_disk_full: false });
     Err(Error::NoSpace)
+}
+
+/// Whether the store has reached its quota, unless a compaction removes something.
+pub(crate) fn is_quota_used_up<R: Reader>(turn: &Turn, state: &State<R>, cost: u64) -> bool {
+    let (all, used) = state.db_bytes();
+    turn.config.quota().is_some_and(|quota| all.min(used + UNUSED_BYTES_MAX) + cost >= quota)
+}
+
+/// A compaction may have waited for a reader, where etcd's would have ended. So no alarm is raised
+/// before its result is known.
+fn fits_quota<R: Reader>(turn: &Turn, state: &State<R>, cost: u64) -> bool {
+    let Some(quota) = turn.config.quota() else { return true };
+    let on_disk = state.backend.log.size_on_disk() + cost;
+    on_disk < quota
+        || (on_disk < quota.saturating_mul(OVERSHOOT_FACTOR)
+            && (state.store.is_compacting() || !is_quota_used_up(turn, state, cost)))
 }
 
 /// Raises the NOSPACE alarm for a member.

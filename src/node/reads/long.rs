@@ -80,6 +80,17 @@ impl LongRanges {
         })
     }
 
+    /// Lets compactions pass the readers that this one waits for. They get an error if they go on.
+    /// Returns their number.
+    pub(crate) fn abandon_below(&mut self, compaction: i64) -> usize {
+        let mut count = 0;
+        for held in self.active.iter_mut().filter(|held| held.revision < compaction) {
+            held.revision = i64::MAX;
+            count += 1;
+        }
+        count
+    }
+
     /// The active readers: call, revision and start time.
     pub(crate) fn readers(&self) -> Vec<(CallId, i64, Time)> {
         self.active.iter().map(|held| (held.call, held.revision, held.since)).collect()

@@ -47,8 +47,6 @@ pub(crate) struct Account {
     pub(super) uploads: AtomicUsize,
     /// Number of its responses that a compaction waits for.
     pub(crate) blocked_compactions: AtomicUsize,
-    /// Number of those that did not fit into memory, and hold space that NOSPACE waits for.
-    pub(crate) overdue_responses: AtomicUsize,
     /// Its HTTP/2 connection's progress, and the bytes that it has counted. They outlive a
     /// migration to another thread.
     pub(super) stall: Mutex<StallDetector>,
@@ -77,7 +75,6 @@ impl Account {
             promised: AtomicUsize::new(0),
             uploads: AtomicUsize::new(0),
             blocked_compactions: AtomicUsize::new(0),
-            overdue_responses: AtomicUsize::new(0),
             stall: Mutex::default(),
             transferred: AtomicU64::new(0),
             is_evicted: AtomicBool::new(false),

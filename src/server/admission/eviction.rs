@@ -1,5 +1,4 @@
-//! Evicts a client that makes no progress while others wait for what it holds: memory, or the
-//! space of compacted revisions while the cluster has none.
+//! Evicts a client that makes no progress while others wait for the memory that it holds.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -11,16 +10,12 @@ use crate::platform::runtime::time;
 impl Account {
     /// Whether a client that has stalled must go.
     pub(super) fn evicts_stalled(&self) -> bool {
-        if self.held.sum() >= SHARE_MIN.get() && self.budget.needs(&self.held) {
+        let is_needed = self.held.sum() >= SHARE_MIN.get() && self.budget.needs(&self.held);
+        if is_needed {
             let is_upload = self.uploads.load(Relaxed) > 0;
             self.report(Action::Close, if is_upload { Use::Uploads } else { Use::Responses });
-            return true;
         }
-        let blocks_compaction = self.overdue_responses.load(Relaxed) > 0;
-        if blocks_compaction {
-            self.evict("closed a stalled connection because a compaction waits for it");
-        }
-        blocks_compaction
+        is_needed
     }
 
     /// Closes the client's HTTP/2 connection.

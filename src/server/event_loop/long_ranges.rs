@@ -5,11 +5,9 @@
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use norn_node::{CallId, ChunkedRange, Code, Error, Method, NodeInput, RangeStep};
-use norn_proto::etcdserverpb::AlarmType;
 
 use super::pending_calls::Waiter;
 use super::streamed_calls::StreamedCalls;
@@ -31,9 +29,6 @@ const QUEUED_CHUNKS_MAX: usize = 1 << 24;
 /// Estimated memory of a response that waits, and of the tasks and the channel of a long one.
 const WAITING_BYTES: usize = 2 << 10;
 const RUNNING_BYTES: usize = 5 << 10;
-/// Time in which the rest of a response is read into memory for a compaction. Its client may have
-/// stalled long before, and is not evicted meanwhile.
-const READ_AHEAD_TIME: Duration = Duration::from_secs(5);
 
 pub(super) struct LongRanges {
     running: Cell<usize>,
@@ -97,13 +92,6 @@ async fn watch_for_compaction(core: &Core, account: &Account, revision: i64) {
         time::sleep(CHECK_INTERVAL).await;
     }
     let _blocked = Counted::new(&account.blocked_compactions);
-    time::sleep(READ_AHEAD_TIME).await;
-    // Until the space is needed, a client may pause for as long as the compaction waits.
-    let no_space = i32::from(AlarmType::Nospace);
-    while !core.with_node(|node| node.alarms().any(|(_, kind)| kind == no_space)) {
-        time::sleep(CHECK_INTERVAL).await;
-    }
-    let _overdue = Counted::new(&account.overdue_responses);
     std::future::pending::<()>().await;
 }
 

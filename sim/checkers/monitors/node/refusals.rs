@@ -30,7 +30,11 @@ fn is_unsafe_change<R: Reader>(node: &Node<R>, call: &Call) -> Option<bool> {
 }
 
 /// Why a call that has just arrived must not succeed.
-pub(super) fn due<R: Reader>(node: &Node<R>, call: &Call) -> Option<&'static str> {
+pub(super) fn due<R: Reader>(
+    node: &Node<R>,
+    call: &Call,
+    was_compacting: bool,
+) -> Option<&'static str> {
     let config = node.config();
     match call.method {
         _ if call.has_token => None,
@@ -42,7 +46,11 @@ pub(super) fn due<R: Reader>(node: &Node<R>, call: &Call) -> Option<&'static str
         Method::Put | Method::LeaseGrant => {
             // A turn's background work may add this much after the call was examined.
             let slack = config.image_step_bytes as u64 + config.revlog_segment_bytes;
-            let is_full = config.quota().is_some_and(|quota| node.db_bytes().0 >= quota + slack);
+            let ((all, used), is_exempt) =
+                (node.db_bytes(), was_compacting || node.store().is_compacting());
+            let is_full = config.quota().is_some_and(|quota| {
+                all >= 2 * quota + slack || (used >= quota + slack && !is_exempt)
+            });
             is_full.then_some("it is over --quota-backend-bytes")
         }
         _ if is_unsafe_change(node, call) == Some(true) => {

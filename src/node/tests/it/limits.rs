@@ -192,6 +192,42 @@ fn a_lease_costs_64_bytes_of_the_quota() {
     assert!(granted > 10, "{granted}");
 }
 
+/// Overwrites keys of 50 kB under a quota of 8 MiB, and compacts after each megabyte. Meanwhile
+/// `read` is left unread.
+fn churn(keys: usize, read: &pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
+    let mut world = TestCluster::new(1, |config| config.quota_bytes = 8 << 20);
+    let id = world.run_until_serving();
+    let write = |world: &mut TestCluster, n: usize| {
+        world.put(id, &format!("k{}", n * 7 % keys), &"v".repeat(50_000))
+    };
+    for n in 0..keys {
+        write(&mut world, n);
+    }
+    let unread = world.start_call(id, Method::Range, read);
+    for n in 1..=400 {
+        let revision = write(&mut world, n);
+        if n % 20 == 0 {
+            let compaction = pb::CompactionRequest { revision, physical: false };
+            let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
+            world.run(2_000);
+        }
+    }
+    assert_eq!(world.node(id).alarms().count(), 0);
+    world.wait_for_response(id, unread)
+}
+
+#[test]
+fn space_that_is_being_reclaimed_does_not_count_against_the_quota() {
+    let one_key = pb::RangeRequest { key: bytes("k0"), ..Default::default() };
+    assert_eq!(churn(120, &one_key).unwrap().count, 1);
+}
+
+#[test]
+fn unread_response_is_aborted_before_it_raises_the_alarm() {
+    let all = pb::RangeRequest { key: bytes("k"), range_end: bytes("l"), ..Default::default() };
+    assert_eq!(churn(60, &all).unwrap_err(), Error::Compacted);
+}
+
 /// Both requests were admitted while there was space for one.
 #[test]
 fn write_over_quota_at_apply_is_applied_but_returns_no_space() {
