@@ -330,6 +330,25 @@ async fn response_that_a_compaction_waits_for_is_read_into_free_memory() {
 }
 
 #[tokio::test]
+async fn reading_ahead_for_a_compaction_leaves_half_of_the_budget() {
+    let (server, client) = start();
+    fill(&client, 50, 100_000).await;
+    let mut readers = Vec::new();
+    for _ in 0..16 {
+        let connection = Connection::open(&server.client_address()).await.unwrap();
+        readers.push((send_call(&connection, RANGE, &prefix("k")).await, connection));
+    }
+    let have_run = async || (metric(&server, "etcd_mvcc_range_total") >= 16.0).then_some(());
+    until_async("all ranges", TIMEOUT, have_run).await;
+    delete_and_compact(&client).await;
+    let held = metric(&server, "norn_memory_budget_used_bytes");
+    assert!(held < (BUDGET_MB * 700_000) as f64, "{held} bytes are held");
+    for (unread, _) in &mut readers {
+        assert_eq!(RangeResponse::decode(unread.next().await.unwrap()).unwrap().kvs.len(), 50);
+    }
+}
+
+#[tokio::test]
 async fn paused_response_that_does_not_fit_survives_and_no_operator_waits_for_it() {
     let (server, client) = start();
     fill(&client, 300, 100_000).await;

@@ -151,7 +151,7 @@ impl Account {
     /// after the other, while the chunks of the later ones fill that.
     pub(crate) async fn reserve_for_oldest(self: &Arc<Account>) -> Charge {
         let _waiting = Counted::new(&self.waiting);
-        wait_until(&self.released, || self.budget.free() > self.budget.limit / 4).await;
+        wait_until(&self.released, || !self.budget.is_low()).await;
         self.charge(Use::Streaming, READ_BYTES.get())
     }
 

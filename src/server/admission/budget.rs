@@ -129,10 +129,20 @@ impl MemoryBudget {
         (self.free() / 2).min(SHARE_MAX.get()).max(SHARE_MIN.get())
     }
 
+    /// Whether so little is free that even a connection's oldest response waits.
+    pub(super) fn is_low(&self) -> bool {
+        self.free() <= self.limit / 4
+    }
+
+    /// Whether memory can be spent on work that no client waits for.
+    pub(crate) fn is_mostly_free(&self) -> bool {
+        self.free() > self.limit / 2
+    }
+
     /// Whether others need what a client holds: little is free, or they wait for the same use.
     pub(super) fn needs(&self, held: &Totals) -> bool {
         let mut uses = self.queued.0.iter().zip(&held.0);
-        self.free() < self.limit / 8
+        self.is_low()
             || uses.any(|(queued, held)| queued.load(Relaxed) > 0 && held.load(Relaxed) > 0)
     }
 

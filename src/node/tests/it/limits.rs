@@ -209,8 +209,8 @@ fn churn(keys: usize, read: &pb::RangeRequest) -> Result<pb::RangeResponse, Erro
         if n % 20 == 0 {
             let compaction = pb::CompactionRequest { revision, physical: false };
             let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
-            world.run(2_000);
         }
+        world.run(30);
     }
     assert_eq!(world.node(id).alarms().count(), 0);
     world.wait_for_response(id, unread)

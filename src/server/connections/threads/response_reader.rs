@@ -111,6 +111,7 @@ impl ResponseReader {
     /// need not: the rest of the response then takes memory, as all of it does in etcd.
     fn may_read(&self) -> bool {
         let is_urgent = self.account.blocked_compactions.load(Relaxed) > 0;
+        let is_urgent = is_urgent && self.account.budget().is_mostly_free();
         match self.unsent.count.load(Relaxed) {
             0 => true,
             count => (count < UNSENT_CHUNKS_MAX || is_urgent) && self.account.may_read_ahead(),
