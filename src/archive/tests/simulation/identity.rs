@@ -70,7 +70,7 @@ fn second_restore_with_the_same_revision_is_not_mixed_in() {
 }
 
 #[test]
-fn restored_cluster_is_the_default_and_its_origin_is_kept() {
+fn restored_cluster_is_the_default_and_its_origin_is_kept_for_the_period() {
     let (mut world, _) = followed(|world| {
         world.add_stable_keys();
         world.options.retention = Duration::from_secs(30);
@@ -89,7 +89,7 @@ fn restored_cluster_is_the_default_and_its_origin_is_kept() {
         world.assert_state_at(&history, time);
     }
     world.write_for(60_000);
-    world.assert_state_at(&world.history(Target::Time(before), None).unwrap(), before);
+    assert!(matches!(world.history(Target::Time(before), None), Err(Error::Unrestorable(_))));
     world.assert_caught_up(None);
 }
 
