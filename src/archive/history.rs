@@ -12,7 +12,7 @@ use norn_mvcc::{KeyIndex, KeyValue, Revision};
 use crate::archive::Archive;
 use crate::catalog::Catalog;
 use crate::error::{Error, ObjectError};
-use crate::format::{Changes, Defect, Segment};
+use crate::format::{Changes, Defect, Lease, Segment};
 use crate::log::LogReader;
 use crate::plan::{Cursor, PLANS_MAX, Plan};
 use crate::point::{Point, Selection, Timestamp};
@@ -169,9 +169,7 @@ impl History {
                     Err(Error::Object(_)) => break,
                     Err(error) => return Err(error),
                 };
-            for lease in leases {
-                self.leases.entry(lease.id).or_insert(lease.ttl);
-            }
+            self.add_leases(&leases, plan.revision);
             self.compactions.extend((distance == 1).then_some(header.compacted));
             let is_blind = header.leases_revision == 0 && distance >= BLIND_LOOKAHEAD_SEGMENTS_MAX;
             if is_blind || header.leases_revision >= plan.revision {
@@ -181,9 +179,20 @@ impl History {
         Ok(())
     }
 
+    /// Adds the TTLs that apply at the revision `last`.
+    fn add_leases(&mut self, leases: &[Lease], last: i64) {
+        // Without its revision, a TTL that follows the target may be that of a later grant.
+        let is_past = self.point.revision >= last;
+        for lease in leases.iter().filter(|lease| lease.revision <= last) {
+            if !(is_past && lease.revision == 0 && self.leases.contains_key(&lease.id)) {
+                self.leases.insert(lease.id, lease.ttl);
+            }
+        }
+    }
+
     /// Adds the changes of a segment up to the revision `last`.
     fn append(&mut self, segment: &Segment, last: i64) -> Result<(), Error> {
-        self.leases.extend(segment.leases.iter().map(|lease| (lease.id, lease.ttl)));
+        self.add_leases(&segment.leases, last);
         self.compactions.insert(segment.header.compacted);
         let revision = segment.header.last_revision.min(last);
         let mark = segment.marks.iter().find(|mark| mark.revision >= revision);

@@ -50,8 +50,17 @@ pub(crate) struct Transaction {
     pub is_too_large: bool,
     /// The CRC-32C of the complete `changes`.
     pub checksum: u32,
-    /// The leases that the puts attach.
-    pub leases: Vec<i64>,
+    /// One for each change.
+    pub attachments: Vec<Attachment>,
+}
+
+/// The lease that a key has after a change.
+#[derive(Clone, Copy)]
+pub(crate) struct Attachment {
+    /// The CRC-32C of the key.
+    pub key: u32,
+    /// 0: none, or the key is deleted.
+    pub lease: i64,
 }
 
 pub(crate) enum Item {
@@ -123,7 +132,8 @@ impl RevisionReader {
                 && next.revision > self.leases_after
                 && self.leases.len() < LOOKUPS_MAX
             {
-                self.leases.extend(&next.leases);
+                let leases = next.attachments.iter().map(|attachment| attachment.lease);
+                self.leases.extend(leases.filter(|lease| *lease != 0));
             }
             match item {
                 Item::Transaction(next) if next.revision == revision => return Ok(next.checksum),
@@ -186,9 +196,11 @@ impl RevisionReader {
         put_change(&mut transaction.changes, is_first, is_tombstone, &record.encode());
         transaction.checksum =
             crc32c::crc32c_append(transaction.checksum, &transaction.changes[start..]);
-        transaction.leases.extend((record.lease != 0).then_some(record.lease));
+        transaction
+            .attachments
+            .push(Attachment { key: crc32c::crc32c(&record.key), lease: record.lease });
         if transaction.changes.len() > REVISION_BYTES_MAX {
-            (transaction.changes, transaction.leases) = Default::default();
+            (transaction.changes, transaction.attachments) = Default::default();
             transaction.is_too_large = true;
         }
     }

@@ -1,11 +1,11 @@
 //! The changes that are not in the store yet, cut into segments between revisions.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::clock::{Reading, STEP_MS_MAX};
 use crate::format::{ClockPeriod, Header, Lease, Mark, RecordedHash, Segment};
 use crate::point::Timestamp;
-use crate::revisions::{LOOKUPS_MAX, Transaction};
+use crate::revisions::{Attachment, LOOKUPS_MAX, Transaction};
 
 /// Number of revisions that are compared with the cluster's before a follower resumes.
 const TAIL_REVISIONS: usize = 16;
@@ -41,6 +41,8 @@ pub(super) struct Buffer {
     jumps: u64,
     /// Leases whose TTL is recorded, or is in `lookups`.
     known_leases: BTreeSet<i64>,
+    /// One key of each of those. While it has the lease, the ID cannot have been granted again.
+    holders: BTreeMap<u32, i64>,
     /// Leases whose TTL is still needed, each after the revision of its first change.
     lookups: VecDeque<(i64, i64)>,
 }
@@ -61,6 +63,7 @@ impl Buffer {
             cut_bytes: 0,
             jumps,
             known_leases: BTreeSet::new(),
+            holders: BTreeMap::new(),
             lookups: VecDeque::new(),
         }
     }
@@ -134,7 +137,7 @@ impl Buffer {
             self.confirmations.pop_front();
             self.confirm_at(revision, time);
         }
-        self.request_lookups(revision, transaction.leases.iter().copied());
+        transaction.attachments.iter().for_each(|attachment| self.attach(revision, *attachment));
         if size(&self.changes, &self.marks) >= self.segment_bytes {
             self.cut();
         }
@@ -161,20 +164,30 @@ impl Buffer {
         self.header.compacted = revision;
     }
 
-    /// Queues the lookups of those leases of a revision that are not known yet.
-    pub fn request_lookups(&mut self, revision: i64, leases: impl Iterator<Item = i64>) {
+    /// Queues the lookup of a change's lease, unless its present grant is known.
+    fn attach(&mut self, revision: i64, Attachment { key, lease }: Attachment) {
+        if self.holders.get(&key) == Some(&lease) {
+            return;
+        }
+        // Two keys with one checksum only cause a needless lookup.
+        if let Some(released) = self.holders.remove(&key) {
+            self.known_leases.remove(&released);
+        }
+        if lease == 0 || self.known_leases.contains(&lease) || !self.look_up(revision, lease) {
+            return;
+        }
         if self.known_leases.len() >= KNOWN_LEASES_MAX {
-            self.forget_leases();
+            (self.known_leases, self.holders) = Default::default();
         }
-        for lease in leases {
-            if self.lookups.len() < LOOKUPS_MAX && self.known_leases.insert(lease) {
-                self.lookups.push_back((revision, lease));
-            }
-        }
+        self.known_leases.insert(lease);
+        self.holders.insert(key, lease);
     }
 
-    pub fn forget_leases(&mut self) {
-        self.known_leases.clear();
+    /// Queues the lookup of a lease that `revision` uses. Returns `false` if the queue is full.
+    pub fn look_up(&mut self, revision: i64, lease: i64) -> bool {
+        let has_room = self.lookups.len() < LOOKUPS_MAX;
+        self.lookups.extend(has_room.then_some((revision, lease)));
+        has_room
     }
 
     /// The leases that wait for a lookup, oldest first.
@@ -184,8 +197,8 @@ impl Buffer {
 
     /// Records the result of the oldest lookup. `None`: the lease has expired.
     pub fn finish_lookup(&mut self, ttl: Option<i64>) {
-        if let Some(((_, id), ttl)) = self.lookups.pop_front().zip(ttl) {
-            self.leases.push(Lease { id, ttl });
+        if let Some(((revision, id), ttl)) = self.lookups.pop_front().zip(ttl) {
+            self.leases.push(Lease { id, ttl, revision });
             self.is_header_new = true;
         }
     }

@@ -167,7 +167,9 @@ impl Follower {
         let first_without_ttls = header.looked_up_revision() + 1;
         let is_header_new = is_new_run || header.predecessors != end.head.header.predecessors;
         let mut buffer = Buffer::new(header, is_header_new, cx.options.segment_bytes, end.jumps);
-        buffer.request_lookups(first_without_ttls, std::mem::take(&mut reader.leases).into_iter());
+        for lease in std::mem::take(&mut reader.leases) {
+            buffer.look_up(first_without_ttls, lease);
+        }
         let now = cx.now();
         if buffer.resume(now) {
             cx.report_jump(now);

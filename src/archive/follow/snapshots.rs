@@ -152,8 +152,6 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
     cx.request_check();
     cx.status.borrow_mut().snapshots += 1;
     cx.schedule.borrow_mut().auth_due = host.monotonic().saturating_add(cx.options.auth_interval);
-    // A lease ID may be used again with another TTL.
-    session.update(|session| session.buffer.forget_leases());
     let (revision_text, size) = (revision.to_string(), norn_go::format_size(spool.len()));
     host.log(Level::Info, "saved a snapshot", &[("revision", &revision_text), ("size", &size)]);
     Ok(())

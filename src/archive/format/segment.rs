@@ -156,6 +156,9 @@ pub(crate) struct Lease {
     pub id: i64,
     #[prost(int64, tag = "2")]
     pub ttl: i64,
+    /// The TTL applies from this revision on, because an ID may be granted again. 0: not recorded.
+    #[prost(int64, tag = "3")]
+    pub revision: i64,
 }
 
 /// A response to HashKV. The hash depends on both revisions.

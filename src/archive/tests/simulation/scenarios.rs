@@ -233,6 +233,30 @@ fn lease_id_that_is_granted_again_has_its_new_ttl() {
 }
 
 #[test]
+fn lease_id_that_is_used_repeatedly_has_the_ttl_of_each_revision() {
+    for (lookup_ms, pause_ms) in [(0, 3000), (0, 300), (1500, 3000)] {
+        let (world, _) = followed(|_| {});
+        world.cluster.lookup_ms.set(lookup_ms);
+        let grants = [(5, true), (3600, false), (700, true)].map(|(ttl, is_deleted)| {
+            let change = |value: Option<i64>| {
+                let value = value.map(|lease| ("v".into(), lease));
+                world.cluster.database.borrow_mut().apply(&world.sim, "session".into(), value);
+            };
+            world.cluster.database.borrow_mut().leases.insert(1, ttl);
+            change(Some(1));
+            let revision = world.revision();
+            world.sim.run(pause_ms);
+            change((!is_deleted).then_some(0));
+            (revision, ttl)
+        });
+        world.sim.run(3000);
+        for (revision, ttl) in grants {
+            assert_eq!(world.restore(Target::Revision(revision), None).unwrap().leases[&1], ttl);
+        }
+    }
+}
+
+#[test]
 fn users_are_not_taken_from_a_snapshot_after_the_time() {
     let (world, process) = followed(|world| world.options.auth_interval = Duration::from_secs(5));
     world.sim.run(2000);
