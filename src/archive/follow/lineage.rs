@@ -28,14 +28,15 @@ pub(super) async fn load(cx: &Context, timeline: u32, revision: i64) -> Result<H
     History::load(&cx.archive, Selection::new(Target::Revision(revision), Some(timeline))).await
 }
 
-/// Compares all keys of the cluster with a history. `None`: the history is damaged, or there is no
-/// space for it.
+/// Compares all keys that the cluster has at `revision` with a history. 0: the current one.
+/// `None`: the history is damaged, or there is no space for it.
 pub(super) async fn compare(
     cx: &Context,
     history: Result<History, Error>,
+    revision: i64,
 ) -> Result<Option<Agreement>, Error> {
     let all = KeyFilter::default().prefix(b"");
-    match async { history?.compare(&*cx.cluster, &all, 0).await }.await {
+    match async { history?.compare(&*cx.cluster, &all, revision).await }.await {
         Ok(agreement) => Ok(Some(agreement)),
         Err(error @ (Error::Store { .. } | Error::Cluster(_))) => Err(error),
         Err(error) => {
@@ -43,6 +44,13 @@ pub(super) async fn compare(
             Ok(None)
         }
     }
+}
+
+/// Whether the cluster had exactly the keys of a log at its last revision.
+pub(super) async fn has_same_keys(cx: &Context, head: &Head) -> Result<bool, Error> {
+    let last = head.header.last_revision;
+    let agreement = compare(cx, load(cx, head.timeline, last).await, last).await?;
+    Ok(agreement.is_some_and(|agreement| agreement.is_same_cluster() && agreement.changed == 0))
 }
 
 /// Whether a key contradicts a timeline whose last revisions the cluster has. Two clusters that
@@ -58,7 +66,7 @@ pub(super) async fn is_contradicted(cx: &Context, timeline: &Timeline) -> Result
     let (log, revision) = (&timeline.log, chain.range.last.revision);
     let plan = Plan { log, chain, snapshot: newest, revision, timing: None };
     let history = History::download(&cx.archive, &plan).await;
-    Ok(compare(cx, history).await?.is_some_and(|agreement| agreement.contradicting > 0))
+    Ok(compare(cx, history, 0).await?.is_some_and(|agreement| agreement.contradicting > 0))
 }
 
 /// Like [`is_contradicted`], after this process has lost its connection: another cluster may have
@@ -110,7 +118,7 @@ async fn has_writes_of(cx: &Context, timeline: &Timeline, revision: i64) -> Resu
     let Some(revision) = restorable_from(timeline, written).filter(|_| written > 0) else {
         return Ok(false);
     };
-    let agreement = compare(cx, load(cx, timeline.log.timeline, revision).await).await?;
+    let agreement = compare(cx, load(cx, timeline.log.timeline, revision).await, 0).await?;
     Ok(agreement.is_some_and(|agreement| agreement.identical > 0 && agreement.contradicting == 0))
 }
 

@@ -93,12 +93,15 @@ async fn from_store(cx: &Context, catalog: &Catalog) -> Result<Start, Error> {
     // The timeline of a trial restore may be a prefix of the real one, so the longest comes first.
     timelines.sort_by_key(|t| Reverse(t.head.as_ref().map(|head| head.header.last_revision)));
     for (timeline, head) in timelines.iter().filter_map(|t| Some((t, t.head.as_ref()?))) {
-        let mut continuity = compare(cx, head, position).await?;
-        if matches!(continuity, Continuity::Unbroken(_))
-            && lineage::is_contradicted(cx, timeline).await?
-        {
-            continuity = Continuity::Diverged;
-        }
+        let continuity = match compare(cx, head, position).await? {
+            Continuity::Unbroken(_) if lineage::is_contradicted(cx, timeline).await? => {
+                Continuity::Diverged
+            }
+            Continuity::Matching(reader) if lineage::has_same_keys(cx, head).await? => {
+                Continuity::Unbroken(reader)
+            }
+            other => other,
+        };
         match continuity {
             Continuity::Unbroken(reader) => {
                 let start = unbroken(cx, LogEnd::found(cx, head.clone()), reader, position).await?;
@@ -108,7 +111,7 @@ async fn from_store(cx: &Context, catalog: &Catalog) -> Result<Start, Error> {
                 return Ok(start);
             }
             Continuity::Diverged => unproven.retain(|t| t.log.timeline != head.timeline),
-            Continuity::Unproven => {}
+            Continuity::Matching(_) | Continuity::Unproven => {}
         }
     }
     let (unproven, mut relative) = (unproven.first().copied(), None);
@@ -153,7 +156,7 @@ async fn compare_keys(cx: &Context, timeline: &Timeline, now: Position) -> Resul
         None => None,
     };
     let is_proven = match history {
-        Some(history) => match lineage::compare(cx, history).await? {
+        Some(history) => match lineage::compare(cx, history, 0).await? {
             Some(agreement) if agreement.contradicting > 0 => return Ok(Relation::Other),
             agreement => agreement.is_some_and(Agreement::is_same_cluster),
         },

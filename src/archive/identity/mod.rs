@@ -22,6 +22,8 @@ use crate::source::{NEW_CLUSTER_OFFSET, Source};
 pub(crate) enum Continuity {
     /// The cluster has the log's history. The next revision of the watch follows the log.
     Unbroken(RevisionReader),
+    /// Like `Unbroken`, but only if the cluster had exactly the log's keys at its last revision.
+    Matching(RevisionReader),
     /// The history may be the same, but the cluster no longer has the evidence.
     Unproven,
     Diverged,
@@ -67,7 +69,7 @@ pub(crate) async fn compare_log(
     let is_conclusive = tail().all(|(revision, checksum)| revision == 1 || checksum != 0);
     Ok(match has_same_hash {
         Some(false) => Continuity::Diverged,
-        None if !is_conclusive => Continuity::Unproven,
+        None if !is_conclusive => Continuity::Matching(reader),
         Some(true) | None => Continuity::Unbroken(reader),
     })
 }
@@ -123,7 +125,7 @@ impl History {
             match compare_log(source, &head.header, current.cluster_id, current.revision).await? {
                 Continuity::Unbroken(_) => has_log = true,
                 Continuity::Diverged => return Ok(false),
-                Continuity::Unproven => {}
+                Continuity::Matching(_) | Continuity::Unproven => {}
             }
         }
         let agreement = self.compare_closest(cluster, &KeyFilter::default().prefix(b"")).await?;

@@ -69,6 +69,55 @@ fn second_restore_with_the_same_revision_is_not_mixed_in() {
     assert!(world.verify().is_ok());
 }
 
+/// Writes twice and compacts, so that the hash after a restore can no longer be compared.
+fn outdate_hash(world: &World) {
+    for value in ["1", "2"] {
+        let value = Some((value.into(), 0));
+        world.cluster.database.borrow_mut().apply(&world.sim, "new".into(), value);
+    }
+    world.compact(world.revision() - 1);
+}
+
+#[test]
+fn outage_soon_after_a_bumped_restore_leaves_no_gap() {
+    for is_restarted in [false, true] {
+        let (mut world, mut process) = followed(World::add_stable_keys);
+        world.restore_cluster(world.revision() - 5, BUMP, true);
+        world.sim.run(8000);
+        let first = world.revision();
+        outdate_hash(&world);
+        world.sim.run(2000);
+        world.cluster.fail(1000);
+        if is_restarted {
+            world.sim.kill(process.task);
+            process = world.follow();
+        }
+        world.write_for(5000);
+        let range = *world.ranges().last().unwrap();
+        assert_eq!((range.first.revision, range.last.revision), (first, world.revision()));
+        assert_eq!((range.timeline, process.follower.status().gaps), (2, 0));
+        world.check_range(range);
+    }
+}
+
+#[test]
+fn second_restore_that_only_lacks_a_key_is_not_mixed_in() {
+    let (world, _) = followed(World::add_stable_keys);
+    world.cluster.database.borrow_mut().put(&world.sim, "last".into());
+    world.sim.run(2000);
+    let (original, last) = (world.cluster.database.borrow().clone(), world.revision());
+    world.cluster.database.replace(original.restored(last, BUMP));
+    world.cluster.fail(500);
+    world.sim.run(8000);
+    outdate_hash(&world);
+    world.sim.run(2000);
+    world.cluster.database.replace(original.restored(last - 1, BUMP + 1));
+    outdate_hash(&world);
+    world.cluster.fail(500);
+    world.write_for(8000);
+    world.assert_caught_up(None);
+}
+
 #[test]
 fn restored_cluster_is_the_default_and_its_origin_is_kept_for_the_period() {
     let (mut world, _) = followed(|world| {
