@@ -11,8 +11,9 @@ use prost::Message as _;
 use super::context::{Context, Session};
 use crate::archive::Snapshot;
 use crate::catalog::{Catalog, Head};
-use crate::error::Error;
-use crate::format::{Digest, Manifest, Name, RecordedHash, SnapshotId, digest_of};
+use crate::error::{Error, ObjectError};
+use crate::format::{Defect, Digest, Manifest, Name, RecordedHash, SnapshotId, digest_of};
+use crate::log::ends_an_object;
 use crate::point::Timestamp;
 use crate::ports::{ClusterError, Level};
 use crate::snapshot_file::{ChecksumVerifier, Database, Spool};
@@ -106,6 +107,12 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
     let host = cx.host();
     host.log(Level::Info, "taking a snapshot", &[("reason", reason)]);
     let anchor = durable(session);
+    // No log could follow a snapshot whose anchor is lost. The next segment repairs the log.
+    if !ends_an_object(&cx.archive, anchor.timeline, anchor.sequence, &anchor.digest).await? {
+        session.update(|session| session.buffer.force_segment());
+        let name = Name::Segment(anchor.timeline, anchor.sequence);
+        return Err(ObjectError::new(name, Defect::Missing).into());
+    }
     // Snapshots with one anchor are ordered by their names, whatever the clock does.
     let previous = cx.schedule.borrow().snapshot.as_ref().map(|snapshot| snapshot.id);
     let previous = previous.filter(|id| id.anchor == anchor.sequence);

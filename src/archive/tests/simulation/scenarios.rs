@@ -10,6 +10,7 @@ use norn_archive::{Error, Follower, History, Selection, Target, Timestamp};
 
 use crate::cluster::SimCluster;
 use crate::database::ttl_of;
+use crate::store::Conditions;
 use crate::world::{Process, Restored, World};
 
 /// A follower that has caught up with a few seconds of writes.
@@ -253,6 +254,26 @@ fn lease_id_that_is_used_repeatedly_has_the_ttl_of_each_revision() {
         for (revision, ttl) in grants {
             assert_eq!(world.restore(Target::Revision(revision), None).unwrap().leases[&1], ttl);
         }
+    }
+}
+
+#[test]
+fn emptied_target_is_filled_again_and_verified() {
+    for (is_busy, conditions) in [false, true]
+        .into_iter()
+        .flat_map(|is_busy| [(is_busy, Conditions::Honoured), (is_busy, Conditions::Ignored)])
+    {
+        let (world, process) = followed(|world| world.store.conditions.set(conditions));
+        world.store.objects.borrow_mut().clear();
+        world.write_for(if is_busy { 3000 } else { 0 });
+        world.sim.run(180_000);
+        world.assert_caught_up(None);
+        let found = world.verify();
+        assert!(
+            found.is_ok() && process.follower.status().is_restorable,
+            "{:?}",
+            found.catalog.problems()
+        );
     }
 }
 
