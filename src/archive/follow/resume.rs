@@ -9,7 +9,7 @@ use super::lineage;
 use crate::catalog::{Catalog, Head, Timeline};
 use crate::error::Error;
 use crate::format::{ClockPeriod, Header};
-use crate::identity::{Agreement, Continuity, compare_log};
+use crate::identity::{Agreement, Continuity, compare_log, was_restored_since};
 use crate::ports::{ClusterError, Level};
 use crate::revisions::RevisionReader;
 
@@ -66,6 +66,12 @@ pub(super) async fn start(cx: &Context, known: Option<&LogEnd>) -> Result<Start,
 }
 
 async fn compare(cx: &Context, head: &Head, now: Position) -> Result<Continuity, ClusterError> {
+    // A restore of the last revision has the log's history, but may be a trial. It must neither
+    // write into the original's timeline, nor delete from it. The offset that release 0.1.0
+    // recorded is no upper bound.
+    if !head.header.is_of_first_release() && was_restored_since(cx.source(), &head.header).await? {
+        return Ok(Continuity::Diverged);
+    }
     compare_log(cx.source(), &head.header, now.cluster_id, now.revision).await
 }
 
@@ -218,7 +224,7 @@ async fn unbroken(
     reader: RevisionReader,
     position: Position,
 ) -> Result<Start, Error> {
-    // A restore of the last revision continues the log, with another offset.
+    // The lower the bound, the more restores it reveals.
     let revision_offset = cx.source().revision_offset_max().await?;
     let header = Header { revision_offset, ..end.head.header.clone() };
     Ok(Start { end, header, is_new_run: false, reader, position })

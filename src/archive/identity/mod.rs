@@ -42,8 +42,7 @@ pub(crate) async fn compare_log(
     }
     let compacted = source.compacted(0, current).await?;
     if compacted > last {
-        let was_restored =
-            source.revision_offset().await? > log.revision_offset.max(NEW_CLUSTER_OFFSET);
+        let was_restored = was_restored_since(source, log).await?;
         return Ok(if was_restored { Continuity::Diverged } else { Continuity::Unproven });
     }
     // A compaction may remove changes of its own revision, so that one is only a last resort.
@@ -72,6 +71,14 @@ pub(crate) async fn compare_log(
         None if !is_conclusive => Continuity::Matching(reader),
         Some(true) | None => Continuity::Unbroken(reader),
     })
+}
+
+/// Whether the cluster is known to have been restored after the end of a log was written.
+pub(crate) async fn was_restored_since(
+    source: Source<'_>,
+    log: &Header,
+) -> Result<bool, ClusterError> {
+    Ok(source.revision_offset().await? > log.revision_offset.max(NEW_CLUSTER_OFFSET))
 }
 
 /// Whether the cluster's HashKV is the recorded one. Unlike the last revisions, it covers the whole

@@ -22,7 +22,7 @@ fn assert_nothing_expires(world: &World) {
 
 #[test]
 fn trial_restore_deletes_nothing_of_a_cluster_that_is_not_followed() {
-    for bump in [1000, BUMP] {
+    for bump in [0, 1000, BUMP] {
         let (mut world, process) = followed(|world| {
             world.add_stable_keys();
             world.options.snapshot_interval = Duration::from_secs(3);
