@@ -1,16 +1,18 @@
 //! Takes snapshots and records hashes, while the watch goes on.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::future::join;
 use futures_util::{StreamExt as _, stream};
 use prost::Message as _;
 
-use super::context::{Context, Session};
+use super::context::{BACKOFF_MAX, Context, Session};
 use crate::archive::Snapshot;
-use crate::catalog::{Catalog, Head};
+use crate::catalog::{Catalog, Head, Timeline};
 use crate::error::{Error, ObjectError};
 use crate::format::{Defect, Digest, Manifest, Name, RecordedHash, SnapshotId, digest_of};
 use crate::log::ends_an_object;
@@ -24,6 +26,12 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 /// Concurrent uploads of chunks. More would compete with the segments for bandwidth.
 const UPLOADS_MAX: usize = 2;
+/// A snapshot without a manifest is abandoned if it does not grow for this long. Another instance
+/// that is about to finish one needs only a few requests.
+const ABANDONED_AFTER: Duration = Duration::from_secs(5);
+
+/// The indexes of the chunks that have no manifest, by timeline and snapshot.
+type Unfinished = BTreeMap<(u32, SnapshotId), BTreeSet<u32>>;
 
 pub(super) async fn run(cx: &Context, session: &Shared<Session>) -> Infallible {
     let host = cx.host();
@@ -34,7 +42,9 @@ pub(super) async fn run(cx: &Context, session: &Shared<Session>) -> Infallible {
         cx.observe_clock(session);
         wait_for_period(session, clock_period(session)).await;
         if let Some(reason) = reason_for_snapshot(cx, &durable(session)).await {
-            match take_snapshot(cx, session, reason).await {
+            let unfinished = unfinished_snapshots(cx, durable(session).timeline).await;
+            let snapshot = take_snapshot(cx, session, reason);
+            match join(snapshot, delete_abandoned(cx, unfinished)).await.0 {
                 Ok(()) => backoff.reset(),
                 Err(error) => {
                     cx.report("a snapshot failed, and is retried", &error);
@@ -131,7 +141,6 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
     // A compaction may make this impossible after a long upload.
     let hash = read_hash(cx, revision).await;
     let deliveries = session.read().deliveries;
-    delete_abandoned_chunks(cx, anchor.timeline).await;
     let chunk_digests = upload(cx, anchor.timeline, id, &spool).await?;
     let manifest = Manifest {
         timeline_id: anchor.header.timeline_id,
@@ -154,7 +163,7 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
         record_hash(cx, session, hash);
     }
     let snapshot = Snapshot { timeline: anchor.timeline, id, manifest };
-    create(cx, snapshot.name(), &snapshot.manifest.encode_to_vec()).await?;
+    create_manifest(cx, &snapshot).await?;
     cx.set_snapshot(Some(snapshot));
     cx.request_check();
     cx.status.borrow_mut().snapshots += 1;
@@ -199,22 +208,65 @@ async fn download(cx: &Context, session: &Shared<Session>) -> Result<(Spool, Tim
     Ok((spool, time.unwrap_or_default()))
 }
 
+async fn unfinished_snapshots(cx: &Context, number: u32) -> Unfinished {
+    let catalog = Catalog::load(&cx.archive).await;
+    let catalog = catalog.inspect_err(|error| cx.report("cannot list the snapshots", error));
+    let timeline = catalog.ok().and_then(|mut catalog| catalog.timelines.remove(&number));
+    let Some(Timeline { chunks, manifests, .. }) = timeline else { return Unfinished::new() };
+    let unfinished = chunks.into_iter().filter(|(id, _)| !manifests.contains(id));
+    unfinished.map(|(id, indexes)| ((number, id), indexes)).collect()
+}
+
 /// Deletes the chunks of interrupted snapshots, which could leave no space for a complete one. No
-/// restore can use them. If another instance is still uploading them, its check finds the loss.
-async fn delete_abandoned_chunks(cx: &Context, number: u32) {
-    let delete = async {
-        let catalog = Catalog::load(&cx.archive).await?;
-        let Some(timeline) = catalog.timelines.get(&number) else { return Ok(()) };
-        for (id, indexes) in &timeline.chunks {
-            for index in indexes.iter().filter(|_| !timeline.manifests.contains(id)) {
-                cx.archive.delete(Name::Chunk(number, *id, *index)).await?;
+/// restore can use them. If their instance was only slow, [`create_manifest`] finds the loss.
+async fn delete_abandoned(cx: &Context, before: Unfinished) {
+    let Some(&(number, _)) = before.keys().next() else { return };
+    cx.host().sleep(ABANDONED_AFTER).await;
+    let mut abandoned = unfinished_snapshots(cx, number).await;
+    abandoned.retain(|snapshot, indexes| before.get(snapshot) == Some(indexes));
+    for ((_, id), indexes) in abandoned {
+        for index in indexes {
+            if let Err(error) = cx.archive.delete(Name::Chunk(number, id, index)).await {
+                return cx.report("cannot delete an interrupted snapshot", &error);
             }
         }
-        Ok::<(), Error>(())
-    };
-    if let Err(error) = delete.await {
-        cx.report("cannot delete an interrupted snapshot", &error);
     }
+}
+
+/// Completes a snapshot, unless another instance has deleted a chunk. Every attempt checks that,
+/// because a full store can delay the manifest for long.
+async fn create_manifest(cx: &Context, snapshot: &Snapshot) -> Result<(), Error> {
+    let name = snapshot.name();
+    let object = cx.archive.seal(name, &snapshot.manifest.encode_to_vec());
+    let mut backoff = Backoff::up_to(BACKOFF_MAX);
+    loop {
+        match require_chunks(cx, snapshot).await {
+            Ok(()) => match cx.try_create(name, &object).await {
+                Some(true) => return Ok(()),
+                Some(false) => return Err(name_is_taken(name)),
+                None => {}
+            },
+            Err(error @ Error::Store { .. }) => cx.report("cannot list the snapshots", &error),
+            Err(error) => return Err(error),
+        }
+        backoff.wait(cx.host()).await;
+    }
+}
+
+async fn require_chunks(cx: &Context, snapshot: &Snapshot) -> Result<(), Error> {
+    let name = |(index, _)| Name::Chunk(snapshot.timeline, snapshot.id, index);
+    let mut unlisted: BTreeSet<Name> = snapshot.manifest.chunks().map(name).collect();
+    let mut visit = |text: &str| {
+        if let Some(name) = Name::parse(text) {
+            unlisted.remove(&name);
+        }
+    };
+    cx.archive.list(&mut visit).await?;
+    // A listing may miss a new object.
+    for name in unlisted {
+        cx.archive.read_existing(name).await?;
+    }
+    Ok(())
 }
 
 async fn upload(
@@ -239,10 +291,14 @@ async fn create(cx: &Context, name: Name, payload: &[u8]) -> Result<Digest, Erro
     let object = cx.archive.seal(name, payload);
     match cx.create(name, &object).await {
         true => Ok(digest_of(&object)),
-        false => Err(Error::Store {
-            operation: format!("create {name}"),
-            source: io::ErrorKind::AlreadyExists.into(),
-        }),
+        false => Err(name_is_taken(name)),
+    }
+}
+
+fn name_is_taken(name: Name) -> Error {
+    Error::Store {
+        operation: format!("create {name}"),
+        source: io::ErrorKind::AlreadyExists.into(),
     }
 }
 

@@ -318,6 +318,24 @@ fn snapshot_deletes_the_chunks_of_an_interrupted_one() {
 }
 
 #[test]
+fn snapshot_whose_chunks_another_instance_deletes_leaves_no_damage() {
+    for pause_ms in (500..8000).step_by(250) {
+        let mut world = World::new(1);
+        world.options.chunk_bytes = 3000;
+        world.add_stable_keys();
+        let first = world.follow();
+        while !world.names().iter().any(|name| name.contains("/snapshots/")) {
+            world.sim.run(5);
+        }
+        world.sim.pause(first.task, pause_ms);
+        world.follow();
+        world.sim.run(20_000);
+        world.assert_caught_up(None);
+        assert_eq!(world.verify().catalog.problems(), [], "{pause_ms} ms");
+    }
+}
+
+#[test]
 fn restore_drops_alarms_and_dates_the_users() {
     let (world, _) = followed(|world| world.cluster.database.borrow_mut().has_alarm = true);
     let summary = world.restore(Target::Latest, None).unwrap().summary;
