@@ -131,7 +131,7 @@ impl MemoryBudget {
 
     /// Whether so little is free that even a connection's oldest response waits.
     pub(super) fn is_low(&self) -> bool {
-        self.free() <= self.limit / 4
+        self.free() < self.limit / 4
     }
 
     /// Whether memory can be spent on work that no client waits for.
