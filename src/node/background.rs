@@ -110,8 +110,8 @@ impl BackgroundTasks {
             log.work.is_preparing_spare = true;
             log.work.next_bulk.end_part(BulkPart::Prepared);
         }
-        let is_saving = self.checkpoints.is_writing;
-        if self.reclaim.step(turn, &mut log.work, state, is_saving, is_short) {
+        let in_progress = (self.checkpoints.is_writing, self.compaction.has_begun(state));
+        if self.reclaim.step(turn, &mut log.work, state, in_progress, is_short) {
             self.collector.has_more = true;
         }
         self.step_checkpoint(turn, log, state);
@@ -179,14 +179,17 @@ impl BackgroundTasks {
         state: &mut State<R>,
         exports: &Exports,
     ) -> bool {
-        let is_exclusive = self.are_other_tasks_idle(exports);
+        let is_exclusive = self.are_other_tasks_idle(state, exports);
         let is_idle = self.collector.step(turn, work, state, is_exclusive);
         is_idle && self.reclaim.on_collector_idle(turn, state)
     }
 
     /// Whether no other task is running that reads history or relies on the set of dead records.
-    fn are_other_tasks_idle(&self, exports: &Exports) -> bool {
-        !exports.is_busy() && !self.images.is_busy() && !self.checkpoints.is_saving
+    fn are_other_tasks_idle<R: Reader>(&self, state: &State<R>, exports: &Exports) -> bool {
+        !exports.is_busy()
+            && !self.images.is_busy()
+            && !self.checkpoints.is_saving
+            && !self.compaction.has_begun(state)
     }
 
     /// When the garbage collector may run next. `None` if it has nothing to do or is blocked.
@@ -198,7 +201,7 @@ impl BackgroundTasks {
         exports: &Exports,
     ) -> Option<Time> {
         let can_run = work.can_run_background_tasks(turn);
-        self.collector.due(turn, state, self.are_other_tasks_idle(exports)).filter(|_| can_run)
+        self.collector.due(turn, self.are_other_tasks_idle(state, exports)).filter(|_| can_run)
     }
 
     /// Neither an operator nor the space that the member needs waits for a slow client.
@@ -209,18 +212,19 @@ impl BackgroundTasks {
         disk: &DiskMonitor,
         (long_ranges, watchers): (&mut LongRanges, &Watchers),
     ) {
-        if let Some(at) = state.store.next_compaction()
-            && self.compaction.is_held_too_long(turn)
+        if self.compaction.is_held_too_long(turn)
+            && self.compaction.urgent_until < state.store.compacted()
             && (state.alarms.has_no_space()
                 || disk.is_low_on_space(turn)
                 || is_quota_used_up(turn, state, 0))
-            && let count @ 1.. = long_ranges.abandon_below(at)
         {
+            self.compaction.urgent_until = state.store.compacted();
+            long_ranges.abandon_below(state.store.compacted());
             let text = "aborting unread responses, because the space of their revisions is needed";
-            turn.warn(text, vec![("count", count.to_string())]);
+            turn.warn(text, vec![("compact-revision", state.store.compacted().to_string())]);
         }
         let is_held = state.store.next_compaction().is_some_and(|at| {
-            long_ranges.reads_below(at, turn.now) || watchers.reads_below(at, turn.now)
+            long_ranges.reads_below(at, turn.now) || self.waits_for_watchers(turn, watchers, at)
         });
         if self.compaction.release_callers(turn, is_held) {
             self.reclaim.postpone(turn);
@@ -246,8 +250,13 @@ impl BackgroundTasks {
             !exports.is_busy() && !self.images.is_busy() && !self.checkpoints.is_saving;
         let is_read = hashes.reads_below(revision)
             || long_ranges.reads_below(revision, turn.now)
-            || watchers.reads_below(revision, turn.now);
-        let can_run = !turn.is_failed && are_others_idle && !is_read;
-        can_run.then(|| self.compaction.due(turn))
+            || self.waits_for_watchers(turn, watchers, revision);
+        let must_yield = !self.compaction.has_begun(state) && self.reclaim.is_overdue(turn, state);
+        let can_run = !turn.is_failed && are_others_idle && !is_read && !must_yield;
+        can_run.then(|| self.compaction.due(turn, revision < state.store.compacted()))
+    }
+
+    fn waits_for_watchers(&self, turn: &Turn, watchers: &Watchers, compaction: i64) -> bool {
+        compaction > self.compaction.urgent_until && watchers.reads_below(compaction, turn.now)
     }
 }

@@ -25,14 +25,9 @@ pub(crate) struct GarbageCollector {
 
 impl GarbageCollector {
     /// When the collector may run next. `None` if it has nothing to do or is blocked.
-    /// `is_exclusive` is true if no other task reads history.
-    pub(super) fn due<R: Reader>(
-        &self,
-        turn: &Turn,
-        state: &State<R>,
-        is_exclusive: bool,
-    ) -> Option<Time> {
-        (self.has_more && self.can_step(state, is_exclusive))
+    /// `is_exclusive` is true if no other task reads or removes history.
+    pub(super) fn due(&self, turn: &Turn, is_exclusive: bool) -> Option<Time> {
+        (self.has_more && !self.is_writing && is_exclusive)
             .then(|| self.pace.due(turn, turn.config.work_pause_ms))
     }
 
@@ -40,10 +35,6 @@ impl GarbageCollector {
     pub(crate) fn on_step_written(&mut self) {
         assert!(self.is_writing, "a step of the collector completed but was not in flight");
         self.is_writing = false;
-    }
-
-    fn can_step<R: Reader>(&self, state: &State<R>, is_exclusive: bool) -> bool {
-        !self.is_writing && is_exclusive && !state.store.is_compacting()
     }
 
     /// Runs one step if it is due. Returns whether there was nothing to collect.
@@ -55,7 +46,7 @@ impl GarbageCollector {
         is_exclusive: bool,
     ) -> bool {
         let due = self.pace.due(turn, turn.config.work_pause_ms);
-        if !self.can_step(state, is_exclusive) || due > turn.now {
+        if self.is_writing || !is_exclusive || due > turn.now {
             return false;
         }
         let progress = state.backend.log.collect_garbage(COLLECT_BYTES.get(), work.next_bulk.ops());

@@ -33,6 +33,8 @@ pub(crate) struct CompactionTask {
     started: Option<(Time, u64)>,
     /// Since when a client's response has held the compaction back.
     held_since: Option<Time>,
+    /// Compactions up to this revision wait for no watcher, because their space is needed.
+    pub(super) urgent_until: i64,
     /// Calls waiting for a physical compaction: revision, call id and reply.
     #[codec(skip)]
     waiting: Vec<(i64, CallId, Result<Bytes, Error>)>,
@@ -68,10 +70,17 @@ impl CompactionTask {
         self.held_since.is_some_and(|since| turn.now.since(since) >= HELD_MS_MAX)
     }
 
-    /// When the next step may run.
-    pub(super) fn due(&self, turn: &Turn) -> Time {
-        let is_late =
-            self.started.is_some_and(|(since, _)| turn.now.since(since) >= SPEED_UP_AFTER_MS.get());
+    /// Whether a compaction has removed some of its revisions. One that waits has not begun.
+    pub(super) fn has_begun<R: Reader>(&self, state: &State<R>) -> bool {
+        self.started.is_some() && state.store.is_compacting()
+    }
+
+    /// When the next step may run. `is_behind` is true if another compaction is queued.
+    pub(super) fn due(&self, turn: &Turn, is_behind: bool) -> Time {
+        let is_late = is_behind
+            || self
+                .started
+                .is_some_and(|(since, _)| turn.now.since(since) >= SPEED_UP_AFTER_MS.get());
         self.pace.due(
             turn,
             turn.config.compact_pause_ms.div_ceil(if is_late { PAUSE_DIVISOR } else { 1 }),

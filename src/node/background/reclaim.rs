@@ -23,6 +23,9 @@ use crate::turn::Turn;
 
 /// Dead bytes that trigger a round without a Defragment call.
 const DEAD_BYTES_MIN: Knob<u64> = Knob::new(1 << 20, 100..=10_000);
+/// A round runs before the next compaction if this fraction of the quota is dead. Otherwise a queue
+/// of compactions that is never empty would let the files grow without bound.
+const OVERDUE_QUOTA_DIVISOR: u64 = 4;
 
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct SpaceReclaimer {
@@ -91,19 +94,25 @@ impl SpaceReclaimer {
     }
 
     /// Starts a round or advances it. Returns whether the collector should run. `is_saving` is true
-    /// while a checkpoint is in flight, `is_short` if the disk was full recently.
+    /// while a checkpoint is in flight, `is_removing` within a compaction, and `is_short`
+    /// if the disk was full recently.
     pub(super) fn step<R: Reader>(
         &mut self,
         turn: &Turn,
         work: &mut WriteQueues,
         state: &mut State<R>,
-        is_saving: bool,
+        (is_saving, is_removing): (bool, bool),
         is_short: bool,
     ) -> bool {
         match self.stage {
-            ReclaimStage::Idle if !is_saving && self.should_reclaim(turn, state, is_short) => {
+            ReclaimStage::Idle
+                if !is_saving && !is_removing && self.should_reclaim(turn, state, is_short) =>
+            {
                 self.dead_record_count = Some(state.backend.log.dead_record_count());
-                (self.served, self.is_postponed) = (self.callers.len(), false);
+                // Defragment also covers the compactions that are queued.
+                if !state.store.is_compacting() {
+                    (self.served, self.is_postponed) = (self.callers.len(), false);
+                }
                 self.stage = ReclaimStage::Saving { is_taken: false };
                 // An empty batch begins the new segment, so that the one before it can be
                 // collected.
@@ -144,10 +153,22 @@ impl SpaceReclaimer {
         true
     }
 
+    /// Whether so much is dead that a round precedes the next compaction.
+    pub(super) fn is_overdue<R: Reader>(&self, turn: &Turn, state: &State<R>) -> bool {
+        let log = &state.backend.log;
+        let quota = turn.config.quota();
+        let dead_max = quota.map_or(log.size_in_use(), |quota| quota / OVERDUE_QUOTA_DIVISOR);
+        let has_work = self.stage != ReclaimStage::Idle
+            || self.dead_record_count != Some(log.dead_record_count());
+        has_work && log.dead_bytes() > dead_max.max(DEAD_BYTES_MIN.get())
+    }
+
     fn should_reclaim<R: Reader>(&self, turn: &Turn, state: &State<R>, is_short: bool) -> bool {
-        // Dead records are known only when a compaction has ended.
-        if state.applied == Index::ZERO || state.store.is_compacting() {
+        if state.applied == Index::ZERO {
             return false;
+        }
+        if state.store.is_compacting() {
+            return self.is_overdue(turn, state);
         }
         if !self.callers.is_empty()
             || self.is_postponed

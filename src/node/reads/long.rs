@@ -81,14 +81,10 @@ impl LongRanges {
     }
 
     /// Lets compactions pass the readers that this one waits for. They get an error if they go on.
-    /// Returns their number.
-    pub(crate) fn abandon_below(&mut self, compaction: i64) -> usize {
-        let mut count = 0;
+    pub(crate) fn abandon_below(&mut self, compaction: i64) {
         for held in self.active.iter_mut().filter(|held| held.revision < compaction) {
             held.revision = i64::MAX;
-            count += 1;
         }
-        count
     }
 
     /// The active readers: call, revision and start time.

@@ -210,6 +210,28 @@ fn compaction_waits_for_a_streamed_response_only_while_it_makes_progress() {
     assert_eq!(world.node(id).watchers().stream_count(), 1);
 }
 
+#[test]
+fn compaction_whose_space_is_needed_does_not_wait_for_a_watcher() {
+    let (mut world, id) =
+        filled(200, 10_000, |config| config.watch_limits.bytes_in_flight = 20_000);
+    open_watch(&mut world, id, 1, 0);
+    world
+        .call::<pb::DeleteRangeResponse>(id, Method::DeleteRange, &delete("k", "l", false))
+        .unwrap();
+    let compaction = pb::CompactionRequest { revision: world.put(id, "a", ""), physical: false };
+    let raise = pb::AlarmRequest {
+        action: pb::alarm_request::AlarmAction::Activate.into(),
+        member_id: id,
+        alarm: pb::AlarmType::Nospace.into(),
+    };
+    world.call::<pb::AlarmResponse>(id, Method::Alarm, &raise).unwrap();
+    world.call::<pb::CompactionResponse>(id, Method::Compact, &compaction).unwrap();
+    world.run(2_000);
+    assert!(world.node(id).store().is_compacting());
+    world.run(2_000);
+    assert!(!world.node(id).store().is_compacting());
+}
+
 /// The index of watchers would yield a pair for each watcher and event.
 #[test]
 fn revision_with_many_events_reaches_many_watchers() {

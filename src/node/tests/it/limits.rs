@@ -228,6 +228,27 @@ fn unread_response_is_aborted_before_it_raises_the_alarm() {
     assert_eq!(churn(60, &all).unwrap_err(), Error::Compacted);
 }
 
+/// Each response is read only when the next compaction is already queued.
+#[test]
+fn space_is_reclaimed_although_a_compaction_is_always_waiting() {
+    let mut world = TestCluster::new(1, |config| config.quota_bytes = 8 << 20);
+    let id = world.run_until_serving();
+    let all = pb::RangeRequest { key: bytes("k"), range_end: bytes("l"), ..Default::default() };
+    let mut unread = std::collections::VecDeque::new();
+    for _ in 0..25 {
+        let writes = (0..20).map(|n| world.put(id, &format!("k{n}"), &"v".repeat(50_000)));
+        let compaction = pb::CompactionRequest { revision: writes.max().unwrap(), physical: false };
+        unread.push_back(world.start_call(id, Method::Range, &all));
+        let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
+        if unread.len() > 2 {
+            let oldest = unread.pop_front().unwrap();
+            assert_eq!(world.wait_for_response::<pb::RangeResponse>(id, oldest).unwrap().count, 20);
+        }
+        world.run(500);
+    }
+    assert!(world.node(id).db_bytes().0 < 8 << 20);
+}
+
 /// Both requests were admitted while there was space for one.
 #[test]
 fn write_over_quota_at_apply_is_applied_but_returns_no_space() {
