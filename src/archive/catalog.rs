@@ -35,6 +35,8 @@ pub(crate) struct Timeline {
     /// The header of the newest usable segment that was read. Every segment repeats the timeline's
     /// predecessors, so the loss of the last one does not change them.
     pub newest_header: Option<Header>,
+    /// The highest sequence number, without the stray segments of another backup at the end.
+    own_last: u64,
     /// Oldest first.
     pub chains: Vec<Chain>,
 }
@@ -168,7 +170,7 @@ impl Catalog {
 
     fn has_ended(&self, entry: &Predecessor) -> bool {
         let timeline = self.timelines.get(&entry.timeline);
-        timeline.is_some_and(|timeline| timeline.log.last().unwrap_or(0) <= entry.last_segment)
+        timeline.is_some_and(|timeline| timeline.own_last <= entry.last_segment)
     }
 
     /// The timelines that no other one has replaced. A stray object is not a timeline.
@@ -204,7 +206,7 @@ impl Survey<'_> {
     async fn run(mut self) -> Result<(), Error> {
         self.complete_listing().await?;
         let snapshots = self.read_manifests().await?;
-        self.timeline.id = self.majority_id(&snapshots).await?;
+        self.timeline.id = self.own_id(&snapshots).await?;
         if let Some(last) = self.timeline.log.last() {
             self.timeline.head = self.own_head(last).await?;
         }
@@ -216,9 +218,12 @@ impl Survey<'_> {
                 self.add_to_chain(snapshot, end);
             }
         }
-        let mut headers = self.heads.into_values().map(|head| head.header);
-        self.timeline.newest_header =
-            headers.rfind(|header| header.timeline_id == self.timeline.id);
+        let last = self.timeline.log.last().unwrap_or(0);
+        let is_own = |head: &Head| head.header.timeline_id == self.timeline.id;
+        let is_stray = self.heads.get(&last).is_some_and(|head| !is_own(head));
+        let newest = self.heads.into_values().rfind(is_own);
+        self.timeline.own_last = newest.as_ref().filter(|_| is_stray).map_or(last, |h| h.sequence);
+        self.timeline.newest_header = newest.map(|head| head.header);
         Ok(())
     }
 
@@ -282,9 +287,10 @@ impl Survey<'_> {
         Ok(snapshots)
     }
 
-    /// The ID that most of a sample of objects have, so that one foreign object cannot make the
-    /// others look foreign.
-    async fn majority_id(&mut self, snapshots: &[Snapshot]) -> Result<u64, Error> {
+    /// The ID of the timeline. If its objects disagree, it is that of the oldest snapshot that fits
+    /// into the log, so that no number of later, stray objects makes the history look foreign.
+    /// Without such a snapshot, it is the one that most of a sample have.
+    async fn own_id(&mut self, snapshots: &[Snapshot]) -> Result<u64, Error> {
         let mut ids: Vec<u64> = snapshots.iter().map(|s| s.manifest.timeline_id).collect();
         let log = &self.timeline.log;
         let newest = log.objects.iter().rev().take(2);
@@ -293,6 +299,17 @@ impl Survey<'_> {
         let sample: BTreeSet<u64> = newest.chain(oldest).map(|extent| extent.last).collect();
         for sequence in sample {
             ids.extend(self.head(sequence).await?.map(|head| head.header.timeline_id));
+        }
+        if ids.iter().any(|id| *id != ids[0]) {
+            let mut by_age: Vec<&Snapshot> = snapshots.iter().collect();
+            // Two logs have no common order but the clock.
+            by_age.sort_by_key(|snapshot| snapshot.manifest.time_ms);
+            for Snapshot { id, manifest, .. } in by_age {
+                let anchor = self.head(id.anchor).await?;
+                if anchor.is_some_and(|anchor| manifest.anchor_digest == anchor.digest[..]) {
+                    return Ok(manifest.timeline_id);
+                }
+            }
         }
         let votes = |id: &&u64| ids.iter().filter(|other| other == id).count();
         Ok(ids.iter().rev().max_by_key(votes).copied().unwrap_or_default())

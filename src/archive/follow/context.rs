@@ -12,7 +12,7 @@ use super::options::{FollowOptions, FollowerStatus};
 use crate::archive::{Archive, Snapshot};
 use crate::catalog::Head;
 use crate::error::Error;
-use crate::format::{Header, Manifest, Name};
+use crate::format::{Digest, Header, Manifest, Name};
 use crate::point::Timestamp;
 use crate::ports::{Cluster, ClusterError, Host, Level};
 use crate::revisions::StallTimeout;
@@ -34,6 +34,8 @@ pub(super) struct Context {
     pub stall_timeout: StallTimeout,
     /// Whether the store should be checked before the interval has passed.
     pub is_check_due: Shared<bool>,
+    /// Whether a check has found another log in place of the followed one.
+    pub is_log_replaced: Shared<bool>,
 }
 
 /// Whether the store refuses to create an object that exists.
@@ -49,7 +51,9 @@ pub(super) enum Conditions {
 #[derive(Clone)]
 pub(super) struct Followed {
     pub timeline: u32,
+    pub timeline_id: u64,
     pub last_segment: u64,
+    pub digest: Digest,
     run_start: u64,
     clock_period: u64,
 }
@@ -92,7 +96,8 @@ pub(super) struct Position {
 impl Followed {
     /// Whether the log leads from a snapshot to its end without a gap.
     fn continues(&self, snapshot: &Snapshot) -> bool {
-        snapshot.timeline == self.timeline && snapshot.id.anchor >= self.run_start
+        (snapshot.timeline, snapshot.manifest.timeline_id) == (self.timeline, self.timeline_id)
+            && snapshot.id.anchor >= self.run_start
     }
 }
 
@@ -150,13 +155,15 @@ impl Context {
     pub fn follow(&self, head: &Head, header: &Header) {
         let followed = Followed {
             timeline: head.timeline,
+            timeline_id: header.timeline_id,
             last_segment: head.sequence,
+            digest: head.digest,
             run_start: header.run_start,
             clock_period: header.clock.number,
         };
         let mut schedule = self.schedule.borrow_mut();
         schedule.snapshot.take_if(|snapshot| !followed.continues(snapshot));
-        let run = |followed: &Followed| (followed.timeline, followed.run_start);
+        let run = |followed: &Followed| (followed.timeline_id, followed.run_start);
         if schedule.followed.as_ref().map(run) != Some(run(&followed)) {
             self.status.borrow_mut().is_restorable = false;
             self.request_check();

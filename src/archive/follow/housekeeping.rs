@@ -21,8 +21,8 @@ const UNUSABLE_MAX: usize = 1000;
 
 #[derive(Default)]
 struct Housekeeper {
-    /// The timeline that `merger` is for.
-    timeline: u32,
+    /// The random ID of the timeline that the other fields are for. Its number may be reused.
+    timeline_id: u64,
     merger: Merger,
     /// Objects that a pass found unusable.
     unusable: Vec<ObjectError>,
@@ -46,8 +46,8 @@ pub(super) async fn run(cx: &Context) -> Infallible {
             (retention_due, merge_due) = first_passes();
             continue;
         }
-        if housekeeper.timeline != followed.timeline {
-            (housekeeper.timeline, housekeeper.merger) = (followed.timeline, Merger::default());
+        if housekeeper.timeline_id != followed.timeline_id {
+            housekeeper = Housekeeper { timeline_id: followed.timeline_id, ..Default::default() };
         }
         if host.monotonic() >= retention_due {
             retention_due = host.monotonic() + interval;
@@ -58,7 +58,7 @@ pub(super) async fn run(cx: &Context) -> Infallible {
         }
         if host.monotonic() >= merge_due {
             if housekeeper.merger.has_work(followed.last_segment)
-                && let Err(error) = housekeeper.merge(cx).await
+                && let Err(error) = housekeeper.merge(cx, &followed).await
             {
                 housekeeper.fail(cx, "cannot merge segments", error);
             }
@@ -85,9 +85,9 @@ impl Housekeeper {
         result
     }
 
-    async fn merge(&mut self, cx: &Context) -> Result<(), Error> {
+    async fn merge(&mut self, cx: &Context, followed: &Followed) -> Result<(), Error> {
         let catalog = Catalog::load_without(&cx.archive, &self.unusable).await?;
-        let Some(timeline) = catalog.timelines.get(&self.timeline) else { return Ok(()) };
+        let Some(timeline) = catalog.timelines.get(&followed.timeline) else { return Ok(()) };
         // Each of the two goes on if the other fails: a disk may be full, or a bucket locked.
         let deleted =
             self.merger.delete_parts(&cx.archive, timeline, cx.options.check_interval).await;

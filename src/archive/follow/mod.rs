@@ -71,6 +71,7 @@ impl Follower {
             conditions,
             stall_timeout,
             is_check_due,
+            is_log_replaced: Shared::new(false),
         };
         Follower { cx, is_stopping: Shared::new(false) }
     }
@@ -110,7 +111,10 @@ impl Follower {
                 None => break,
                 Some(Ok(start)) => {
                     let began = host.monotonic();
-                    known = self.follow(start).await;
+                    cx.is_log_replaced.update(|is_replaced| *is_replaced = false);
+                    let replaced = cx.is_log_replaced.wait(|is_replaced| *is_replaced);
+                    known = unless(replaced, self.follow(start).boxed_local()).await.flatten();
+                    cx.status.borrow_mut().is_standby = false;
                     if host.monotonic() - began >= STABLE_SESSION {
                         backoff.reset();
                     }
@@ -151,9 +155,7 @@ impl Follower {
                 host.log(Level::Info, "another instance writes the log: standing by", &[]);
                 cx.status.borrow_mut().buffered_bytes = 0;
                 cx.status.borrow_mut().is_standby = true;
-                let end = unless(self.stopped(), standby::stand_by(cx, timeline, sequence)).await;
-                cx.status.borrow_mut().is_standby = false;
-                end.flatten()
+                unless(self.stopped(), standby::stand_by(cx, timeline, sequence)).await.flatten()
             }
         }
     }

@@ -10,6 +10,7 @@ use crate::catalog::Catalog;
 use crate::error::{Error, ObjectError};
 use crate::format::{Defect, Name};
 use crate::health::{Checked, Checker};
+use crate::log::LogReader;
 use crate::ports::Level;
 use crate::sync::{Backoff, unless};
 
@@ -71,7 +72,22 @@ pub(super) async fn run(cx: &Context) -> Infallible {
 async fn check(cx: &Context, checker: &mut Checker, repairs: &mut Repairs) -> Result<(), Error> {
     let relied_on = || cx.schedule.borrow().snapshot.as_ref().map(Snapshot::name);
     let (before, followed) = (relied_on(), cx.schedule.borrow().followed.clone());
-    match checker.run(&cx.archive, followed.as_ref().map(|followed| followed.timeline)).await {
+    let result =
+        checker.run(&cx.archive, followed.as_ref().map(|followed| followed.timeline)).await;
+    if let Some(followed) = &followed {
+        let is_replaced = match &result {
+            Ok(checked) => is_replaced(cx, &checked.catalog, followed).await?,
+            Err(Error::Store { .. }) => false,
+            // A snapshot would not repair another log, but add stray objects to it.
+            Err(_) => is_replaced(cx, &Catalog::load(&cx.archive).await?, followed).await?,
+        };
+        if is_replaced {
+            // What it knows about names applies to other objects.
+            *checker = Checker::default();
+            return Err(leave(cx, followed));
+        }
+    }
+    match result {
         Ok(Checked { snapshot, catalog, .. }) => {
             let timeline = snapshot.timeline;
             *repairs = Repairs::default();
@@ -101,6 +117,37 @@ async fn check(cx: &Context, checker: &mut Checker, repairs: &mut Repairs) -> Re
             Err(error)
         }
     }
+}
+
+/// Whether the store has another log under the number of the followed one, as after a late mount.
+/// A write does not show that, because merging and retention free the names of segments.
+async fn is_replaced(cx: &Context, catalog: &Catalog, followed: &Followed) -> Result<bool, Error> {
+    let sequence = followed.last_segment;
+    let Some(timeline) = catalog.timelines.get(&followed.timeline).filter(|_| sequence > 0) else {
+        return Ok(false);
+    };
+    if timeline.id != 0 && timeline.id != followed.timeline_id {
+        return Ok(true);
+    }
+    if let Some(head) = timeline.head.as_ref().filter(|head| head.sequence == sequence) {
+        return Ok(head.digest != followed.digest);
+    }
+    match LogReader::new(&cx.archive, &timeline.log).read(sequence).await {
+        Ok((_, digest)) => Ok(digest != followed.digest),
+        // A loss or damage is repaired within the log.
+        Err(Error::Object(_)) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Makes the follower resume from the store, unless it has moved on since. Returns the reason.
+fn leave(cx: &Context, followed: &Followed) -> Error {
+    let current = cx.schedule.borrow().followed.as_ref().map(|current| current.timeline_id);
+    if current == Some(followed.timeline_id) {
+        cx.is_log_replaced.update(|is_replaced| *is_replaced = true);
+    }
+    let defect = Defect::Foreign("the target has another log now, from which `follow` resumes");
+    ObjectError::new(Name::Segment(followed.timeline, followed.last_segment), defect).into()
 }
 
 /// A log that has lost its end looks complete, and only its follower knows better. The writer

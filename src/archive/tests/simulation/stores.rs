@@ -1,12 +1,15 @@
 //! Stores that are slow, full or without conditional writes, their health, and their cost.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use norn_archive::{History, Selection, Target};
 
+use crate::identity::BUMP;
 use crate::scenarios::followed;
 use crate::store::Conditions;
-use crate::world::{Restored, World, instantly};
+use crate::world::{Process, Restored, World, instantly};
 
 #[test]
 fn store_without_conditions_is_reported_and_survives_an_overlap() {
@@ -219,4 +222,66 @@ fn log_that_ends_with_a_pack_is_continued() {
         let restarts = world.sim.log.borrow().iter().filter(|l| l.contains("or replaced")).count();
         assert!(restarts <= 1, "{restarts}");
     }
+}
+
+/// A follower has begun its own first timeline in an empty target. Returns the objects that were
+/// there before, and a revision in them.
+fn begun_again(old_ms: u64, new_ms: u64) -> (World, Process, BTreeMap<String, Bytes>, i64) {
+    let (mut world, process) = followed(|world| {
+        world.add_stable_keys();
+        world.options.check_interval = Duration::from_secs(4);
+    });
+    world.write_for(old_ms);
+    world.sim.kill(process.task);
+    let (old, revision) = (world.store.objects.take(), world.revision());
+    world.options.snapshot_interval = Duration::from_secs(3);
+    let process = world.follow();
+    world.write_for(new_ms);
+    (world, process, old, revision)
+}
+
+#[test]
+fn follower_leaves_a_log_that_appears_in_place_of_its_own() {
+    // The numbers of the new log are merged away in the old one, are in use, or are beyond its end.
+    for (old_ms, new_ms) in [(80_000, 3000), (15_000, 3000), (0, 20_000)] {
+        for is_mounted in [true, false] {
+            let (world, process, old, revision) = begun_again(old_ms, new_ms);
+            let load = world.load(20..200);
+            world.sim.run(2000);
+            world.store.objects.borrow_mut().retain(|_, _| !is_mounted);
+            world.store.objects.borrow_mut().extend(old);
+            world.sim.run(15_000);
+            world.sim.kill(load);
+            world.sim.run(8000);
+            world.assert_caught_up(None);
+            assert!(process.follower.status().is_restorable);
+            let restored = world.restore(Target::Revision(revision), Some(1)).unwrap();
+            assert!(restored.matches(&world.cluster.database.borrow()));
+        }
+    }
+}
+
+#[test]
+fn follower_is_unhealthy_while_the_stored_log_is_not_its_own() {
+    let (world, process, old, _) = begun_again(15_000, 3000);
+    world.cluster.fail(1_000_000);
+    world.sim.run(3000);
+    world.store.objects.replace(old);
+    world.sim.run(6000);
+    let status = process.follower.status();
+    assert!(!status.is_restorable && status.problem.unwrap().contains("is foreign"));
+}
+
+#[test]
+fn stray_segments_do_not_bring_back_a_replaced_timeline() {
+    let (mut world, process) = followed(World::add_stable_keys);
+    world.restore_cluster(world.revision() - 5, BUMP, true);
+    world.write_for(8000);
+    world.sim.kill(process.task);
+    let old = world.store.objects.take();
+    world.follow();
+    world.write_for(20_000);
+    world.store.objects.replace(old);
+    world.write_for(70_000);
+    world.assert_caught_up(None);
 }
