@@ -18,8 +18,7 @@
 //! - A segment holds whole revisions, so a restore never has half a transaction.
 //! - The next segment has only one possible name. Of two writers, one fails to create it.
 //! - A snapshot's manifest is written last, and deleted first.
-//! - Retention deletes a snapshot only after it has read a newer one completely: of the same
-//!   timeline, or of the one that a follower has seen replace it.
+//! - Retention deletes a snapshot only after it has read a newer one of its timeline completely.
 //! - Revisions and sequence numbers order everything. The wall clock only labels them.
 //! - A timeline is continued only by a cluster whose content shows that it has the same history.
 

@@ -1,8 +1,7 @@
 //! Deletes the objects that no restore within the retention period needs.
 //!
-//! Another timeline expires only if a follower has seen its cluster be replaced. Content alone
-//! cannot show that: a trial restore looks like a real one, and a twin like a restore from before
-//! their first difference.
+//! Other timelines never expire. A failover to a trial restore looks like a real restore, so each
+//! may be the only history of a cluster that still runs.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -10,11 +9,10 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 
 use crate::archive::{Archive, Snapshot};
-use crate::catalog::{Catalog, Chain, Timeline};
+use crate::catalog::Timeline;
 use crate::error::{Error, ObjectError};
-use crate::format::{Defect, Name, Predecessor, SnapshotId};
+use crate::format::{Defect, Name, SnapshotId};
 use crate::log::LogReader;
-use crate::plan::Cursor;
 use crate::point::Timestamp;
 
 /// Objects outlive the retention period by this much, or by the period if that is shorter, so that
@@ -33,21 +31,13 @@ pub(crate) struct Retention<'a> {
 }
 
 impl<'a> Retention<'a> {
-    /// Deletes all that precedes the newest snapshot from before the retention period, including
-    /// the timelines that this one has replaced.
+    /// Deletes all that precedes the newest snapshot from before the retention period.
     ///
     /// # Errors
     /// The store failed. Or an object that must stand in for the expired ones is unusable.
-    pub async fn run(&mut self, catalog: &Catalog) -> Result<(), Error> {
+    pub async fn run(&mut self) -> Result<(), Error> {
         let Some(base) = self.base() else { return Ok(()) };
-        let mut names: Vec<Name> = objects_before(self.timeline, Some(base.id)).collect();
-        let replaced = catalog.predecessors(base.timeline);
-        let replaced: Vec<&Timeline> =
-            replaced.iter().filter_map(|entry| witnessed(catalog, entry)).collect();
-        if let Some(chain) = self.whole_period(base).filter(|_| !replaced.is_empty()) {
-            check_changes(self.archive, self.timeline, base, chain.last_segment).await?;
-            names.extend(replaced.into_iter().flat_map(|old| objects_before(old, None)));
-        }
+        let names: Vec<Name> = objects_before(self.timeline, base.id).collect();
         if !names.is_empty() {
             check(self.archive, self.timeline, base).await?;
         }
@@ -56,18 +46,6 @@ impl<'a> Retention<'a> {
             self.deleted += 1;
         }
         Ok(())
-    }
-
-    /// The chain that leads from `base` to the end of the log, if it spans the retention period.
-    /// Only recorded times count, because the steady clock also runs while the cluster is down.
-    fn whole_period(&self, base: &Snapshot) -> Option<&'a Chain> {
-        let (chain, head) = self.timeline.chains.last().zip(self.timeline.head.as_ref())?;
-        let times = chain.snapshots.iter().map(|snapshot| snapshot.manifest.steady_ms);
-        let end = Timestamp(times.fold(head.header.steady_ms, u64::max));
-        let is_whole = chain.last_segment == head.sequence
-            && chain.snapshots.iter().any(|snapshot| snapshot.id == base.id)
-            && end.since(Timestamp(base.manifest.steady_time())) >= self.period;
-        is_whole.then_some(chain)
     }
 
     /// The newest snapshot from before the retention period. It stays, and with it the newest
@@ -91,44 +69,23 @@ impl<'a> Retention<'a> {
     }
 }
 
-/// The timeline of an entry, if its cluster was seen to be replaced by a restore of its own data.
-fn witnessed<'a>(catalog: &'a Catalog, entry: &Predecessor) -> Option<&'a Timeline> {
-    let is_it = |timeline: &&Timeline| entry.witnessed_id != 0 && timeline.id == entry.witnessed_id;
-    catalog.timelines.get(&entry.timeline).filter(is_it).filter(|_| entry.is_proven)
-}
-
-/// The objects that precede a snapshot, or else all, in the order of their deletion.
+/// The objects that precede a snapshot, in the order of their deletion.
 ///
 /// Manifests go first, so that no snapshot looks complete while it is being deleted. Segments go
 /// oldest first: a writer relies on that when it checks that its last segment still exists.
-fn objects_before(timeline: &Timeline, base: Option<SnapshotId>) -> impl Iterator<Item = Name> {
+fn objects_before(timeline: &Timeline, base: SnapshotId) -> impl Iterator<Item = Name> {
     let number = timeline.log.timeline;
-    let is_older = move |id: &SnapshotId| base.is_none_or(|base| *id < base);
+    let is_older = move |id: &SnapshotId| *id < base;
     let manifests = timeline.manifests.iter().copied().filter(is_older);
     let chunks = timeline.chunks.iter().filter(move |(id, _)| is_older(id));
     let chunks = chunks.flat_map(move |(id, indexes)| {
         indexes.iter().map(move |index| Name::Chunk(number, *id, *index))
     });
     let log = timeline.log.objects.iter();
-    let log = log.filter(move |extent| base.is_none_or(|base| extent.last < base.anchor));
+    let log = log.filter(move |extent| extent.last < base.anchor);
     (manifests.map(move |id| Name::Manifest(number, id)))
         .chain(chunks)
         .chain(log.map(move |extent| extent.name(number)))
-}
-
-/// Checks that the log is intact from a snapshot to the segment `last`.
-async fn check_changes(
-    archive: &Archive,
-    timeline: &Timeline,
-    snapshot: &Snapshot,
-    last: u64,
-) -> Result<(), Error> {
-    let mut cursor = Cursor::after(snapshot);
-    let mut reader = LogReader::ahead(archive, &timeline.log, cursor.sequence + 1..=last);
-    while cursor.sequence < last {
-        cursor.advance(&mut reader, snapshot).await?;
-    }
-    Ok(())
 }
 
 /// Checks that a snapshot is intact and belongs to the log.

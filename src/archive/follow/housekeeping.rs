@@ -76,7 +76,7 @@ impl Housekeeper {
         let own = catalog.timelines.get(&followed.timeline).filter(|found| Some(found.id) == id);
         let Some(timeline) = own else { return Ok(()) };
         let mut retention = Retention { archive, timeline, period, steady_ms, deleted: 0 };
-        let result = retention.run(&catalog).await;
+        let result = retention.run().await;
         if retention.deleted > 0 {
             cx.status.borrow_mut().deleted_objects += retention.deleted;
             let count = retention.deleted.to_string();

@@ -154,23 +154,6 @@ pub(super) fn predecessors(catalog: &Catalog, relative: Option<(u32, bool)>) -> 
     entries(catalog, family)
 }
 
-/// Marks the `entries` whose cluster the new one has replaced at this process's endpoints: the
-/// timeline that the process has followed so far, and those that were marked in that one.
-pub(super) fn witness(cx: &Context, catalog: &Catalog, entries: &mut [Predecessor]) {
-    let own = cx.schedule.borrow().own_timeline_id;
-    let Some((number, last)) = catalog.timelines.iter().find(|(_, t)| Some(t.id) == own) else {
-        return;
-    };
-    let earlier = catalog.predecessors(*number);
-    for entry in entries {
-        let inherited = earlier.iter().find(|earlier| earlier.timeline == entry.timeline);
-        entry.witnessed_id = match entry.timeline == *number {
-            true => last.id,
-            false => inherited.map_or(0, |earlier| earlier.witnessed_id),
-        };
-    }
-}
-
 /// The predecessors of a timeline of release 0.1.0, which recorded none: all its other timelines.
 /// Those that are still followed void their entries.
 pub(super) fn unrecorded(catalog: &Catalog, number: u32) -> Vec<Predecessor> {
@@ -185,7 +168,7 @@ pub(super) fn unrecorded(catalog: &Catalog, number: u32) -> Vec<Predecessor> {
 fn entries(catalog: &Catalog, timelines: BTreeMap<u32, bool>) -> Vec<Predecessor> {
     let entry = |(timeline, is_proven): (u32, bool)| {
         let last_segment = catalog.timelines[&timeline].log.last().unwrap_or(0);
-        Predecessor { timeline, last_segment, is_proven, witnessed_id: 0 }
+        Predecessor { timeline, last_segment, is_proven }
     };
     let skipped = timelines.len().saturating_sub(PREDECESSORS_MAX);
     timelines.into_iter().skip(skipped).map(entry).collect()

@@ -190,8 +190,7 @@ async fn new_timeline(
     let recorded = catalog.timelines.values().flat_map(Timeline::recorded_predecessors);
     let used = recorded.map(|entry| entry.timeline).chain(catalog.timelines.keys().copied());
     let timeline = used.max().map_or(1, |last| last.saturating_add(1));
-    let mut predecessors = lineage::predecessors(catalog, relative);
-    lineage::witness(cx, catalog, &mut predecessors);
+    let predecessors = lineage::predecessors(catalog, relative);
     let header = Header {
         timeline_id: random_id(cx.host()),
         cluster_id: position.cluster_id,

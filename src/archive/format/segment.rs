@@ -132,10 +132,6 @@ pub(crate) struct Predecessor {
     /// Whether the content proved that the new timeline descends from it. If not, a restore warns.
     #[prost(bool, tag = "3")]
     pub is_proven: bool,
-    /// Its random ID, if one process has followed first its cluster and then the new one, at the
-    /// same endpoints. That tells a real restore from a trial. 0: no process has.
-    #[prost(fixed64, tag = "4")]
-    pub witnessed_id: u64,
 }
 
 /// The revisions after the previous mark, up to `revision`, were committed between two times.

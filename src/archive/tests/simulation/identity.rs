@@ -119,7 +119,7 @@ fn second_restore_that_only_lacks_a_key_is_not_mixed_in() {
 }
 
 #[test]
-fn restored_cluster_is_the_default_and_its_origin_is_kept_for_the_period() {
+fn restored_cluster_is_the_default_and_its_origin_is_kept() {
     let (mut world, _) = followed(|world| {
         world.add_stable_keys();
         world.options.retention = Duration::from_secs(30);
@@ -138,7 +138,7 @@ fn restored_cluster_is_the_default_and_its_origin_is_kept_for_the_period() {
         world.assert_state_at(&history, time);
     }
     world.write_for(60_000);
-    assert!(matches!(world.history(Target::Time(before), None), Err(Error::Unrestorable(_))));
+    world.assert_state_at(&world.history(Target::Time(before), None).unwrap(), before);
     world.assert_caught_up(None);
 }
 

@@ -6,7 +6,6 @@ mod cluster;
 mod damage;
 mod database;
 mod executor;
-mod expiry;
 mod identity;
 mod scenarios;
 mod seeds;

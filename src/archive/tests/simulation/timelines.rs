@@ -160,3 +160,16 @@ fn abandoned_trial_does_not_keep_the_original_from_continuing_after_a_gap() {
     world.sim.run(5000);
     world.assert_caught_up(Some(1));
 }
+
+#[test]
+fn failover_to_a_trial_restore_deletes_nothing_of_the_original() {
+    let (mut world, _) = followed(|world| {
+        world.add_stable_keys();
+        with_short_retention(world);
+    });
+    // A follower cannot tell this from an endpoint at which a trial runs.
+    world.restore_cluster(world.revision(), BUMP, true);
+    world.write_for(60_000);
+    world.assert_caught_up(Some(2));
+    assert!(world.restore(Target::Latest, Some(1)).unwrap().matches(&world.former[0]));
+}
