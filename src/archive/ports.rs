@@ -114,6 +114,10 @@ pub trait Cluster {
     fn watch(&self, start_revision: i64) -> Box<dyn WatchStream>;
     /// Sends later requests to another member, if there is one.
     fn switch_member(&self);
+    /// If there are several endpoints: the name of each, and a client that uses only that one.
+    fn endpoints(&self) -> &[(String, Box<dyn Cluster>)] {
+        &[]
+    }
 }
 
 /// A snapshot download.

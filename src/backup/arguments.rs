@@ -166,7 +166,7 @@ impl Arguments {
         // Wrong credentials are fatal. Later requests report, or outlast, an unreachable cluster.
         match client.authenticate().await {
             Err(error @ norn_client::Error::Refused(_)) => Err(failed(error)),
-            _ => Ok(RealCluster::new(client)),
+            _ => RealCluster::new(client).map_err(failed),
         }
     }
 }

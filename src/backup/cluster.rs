@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::uri::PathAndQuery;
@@ -15,17 +16,27 @@ use prost::Message;
 
 /// Parts of the errors for `--max-request-bytes`, `--max-txn-ops` and gRPC's message size.
 const TOO_LARGE: [&str; 3] = ["request is too large", "too many operations", "larger than max"];
+/// The time for a read of a single endpoint. One that is down delays a new timeline by twice that.
+const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct RealCluster {
     client: Client,
     /// Whether a response of the last watch was too large. Only then are fragments requested,
     /// because etcd needs quadratic time to cut them: minutes for the deletion of 100,000 keys.
     needs_fragments: Rc<Cell<bool>>,
+    endpoints: Vec<(String, Box<dyn Cluster>)>,
 }
 
 impl RealCluster {
-    pub fn new(client: Client) -> RealCluster {
-        RealCluster { client, needs_fragments: Rc::default() }
+    pub fn new(client: Client) -> Result<RealCluster, norn_client::Error> {
+        let mut endpoints: Vec<(String, Box<dyn Cluster>)> = Vec::new();
+        if client.endpoints().len() > 1 {
+            for name in client.endpoints() {
+                let single = client.with_endpoints(name.as_str())?.with_timeout(ENDPOINT_TIMEOUT);
+                endpoints.push((name.clone(), Box::new(RealCluster::new(single)?)));
+            }
+        }
+        Ok(RealCluster { client, needs_fragments: Rc::default(), endpoints })
     }
 }
 
@@ -119,6 +130,10 @@ impl Cluster for RealCluster {
 
     fn switch_member(&self) {
         self.client.switch_endpoint();
+    }
+
+    fn endpoints(&self) -> &[(String, Box<dyn Cluster>)] {
+        &self.endpoints
     }
 }
 

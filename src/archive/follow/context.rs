@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::buffer::Buffer;
 use super::clock::{Clock, Reading, STEP_MS_MAX};
+use super::endpoints::MixedEndpoints;
 use super::options::{FollowOptions, FollowerStatus};
 use crate::archive::{Archive, Snapshot};
 use crate::catalog::Head;
@@ -32,6 +33,7 @@ pub(super) struct Context {
     pub clock: Clock,
     pub conditions: Cell<Conditions>,
     pub stall_timeout: StallTimeout,
+    pub mixed_endpoints: RefCell<Option<MixedEndpoints>>,
     /// Whether the store should be checked before the interval has passed.
     pub is_check_due: Shared<bool>,
     /// Whether a check has found another log in place of the followed one.
@@ -137,6 +139,9 @@ impl Context {
         let (mut status, schedule) = (self.status.borrow().clone(), self.schedule.borrow());
         status.snapshot = schedule.snapshot.as_ref().map(|s| self.time_of(&s.manifest));
         status.is_restorable &= schedule.followed.is_none() || schedule.snapshot.is_some();
+        if let Some(mixed) = &*self.mixed_endpoints.borrow() {
+            (status.is_restorable, status.problem) = (false, Some(mixed.to_string()));
+        }
         status
     }
 

@@ -69,6 +69,9 @@ pub(super) async fn run(cx: &Context) -> Infallible {
 
 impl Housekeeper {
     async fn prune(&self, cx: &Context, followed: &Followed) -> Result<(), Error> {
+        if cx.mixed_endpoints.borrow().is_some() {
+            return Ok(());
+        }
         // These belong to `followed`, whereas the follower may move on during the listing.
         let (steady_ms, id) = (cx.clock.steady_ms(cx.host()), cx.schedule.borrow().own_timeline_id);
         let (archive, period) = (&cx.archive, cx.options.retention);

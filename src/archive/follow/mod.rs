@@ -9,13 +9,15 @@
 //! ```
 //!
 //! When the watch ends, the writer drains the buffer, and the next session begins. When another
-//! instance has created the next segment, this one stands by. Two tasks outlive all sessions:
-//! `housekeeping` deletes and merges, and `monitor` checks that the store can restore.
+//! instance has created the next segment, this one stands by. Three tasks outlive all sessions:
+//! `housekeeping` deletes and merges, `monitor` checks that the store can restore, and `endpoints`
+//! that they all serve one cluster.
 
 mod buffer;
 mod capture;
 mod clock;
 mod context;
+mod endpoints;
 mod housekeeping;
 mod lineage;
 mod monitor;
@@ -71,6 +73,7 @@ impl Follower {
             conditions,
             stall_timeout,
             is_check_due,
+            mixed_endpoints: None.into(),
             is_log_replaced: Shared::new(false),
         };
         Follower { cx, is_stopping: Shared::new(false) }
@@ -95,6 +98,7 @@ impl Follower {
         let (result, ..) = select_all([
             self.run_sessions().boxed_local(),
             housekeeping::run(&self.cx).map(|never| match never {}).boxed_local(),
+            endpoints::run(&self.cx).map(|never| match never {}).boxed_local(),
             monitor::run(&self.cx).map(|never| match never {}).boxed_local(),
         ])
         .await;

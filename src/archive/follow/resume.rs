@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 
 use super::clock::Reading;
 use super::context::{Context, Position, random_id};
-use super::lineage;
+use super::{endpoints, lineage};
 use crate::catalog::{Catalog, Head, Timeline};
 use crate::error::Error;
 use crate::format::{ClockPeriod, Header};
@@ -127,6 +127,9 @@ async fn from_store(cx: &Context, catalog: &Catalog) -> Result<Start, Error> {
             Relation::Follows { is_proven } => relative = Some((timeline.log.timeline, is_proven)),
             Relation::Other => {}
         }
+    }
+    if let Some(mixed) = endpoints::compare(cx).await {
+        return Err(ClusterError::Rejected(mixed.to_string()).into());
     }
     let before_gap = relative.and(unproven).and_then(|timeline| timeline.head.as_ref());
     if relative.is_none() {

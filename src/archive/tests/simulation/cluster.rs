@@ -1,7 +1,7 @@
 //! A cluster as a client sees it: with latency, outages, broken and stalled streams, and members
 //! that lag.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
@@ -35,6 +35,7 @@ pub struct Members {
     pub poll_ms_max: Cell<u64>,
     /// The time for which each new watch is silent, as while a member prepares a large response.
     pub silence_ms: Cell<u64>,
+    pub endpoints: OnceCell<Vec<(String, Box<dyn Cluster>)>>,
 }
 
 #[derive(Clone)]
@@ -64,6 +65,7 @@ impl SimCluster {
             response_keys_max: Cell::new(usize::MAX),
             poll_ms_max: Cell::new(80),
             silence_ms: Cell::new(0),
+            endpoints: OnceCell::new(),
         }))
     }
 
@@ -221,6 +223,10 @@ impl Cluster for SimCluster {
     }
 
     fn switch_member(&self) {}
+
+    fn endpoints(&self) -> &[(String, Box<dyn Cluster>)] {
+        self.endpoints.get().map_or(&[], Vec::as_slice)
+    }
 }
 
 struct Download {

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use norn_archive::ports::Cluster;
 use norn_archive::{Error, KeyFilter, Target};
 
 use crate::cluster::SimCluster;
@@ -172,4 +173,40 @@ fn failover_to_a_trial_restore_deletes_nothing_of_the_original() {
     world.write_for(60_000);
     world.assert_caught_up(Some(2));
     assert!(world.restore(Target::Latest, Some(1)).unwrap().matches(&world.former[0]));
+}
+
+#[test]
+fn endpoints_of_two_clusters_are_unhealthy_and_change_nothing_until_they_agree() {
+    for has_new_id in [false, true] {
+        let (mut world, process) = followed(|world| {
+            world.add_stable_keys();
+            with_short_retention(world);
+        });
+        let original = world.cluster.database.borrow().clone();
+        world.restore_cluster(world.revision(), BUMP * i64::from(!has_new_id), has_new_id);
+        let trial = world.cluster.database.replace(original.clone());
+        let [a, b] = [&original, &trial].map(|data| SimCluster::new(&world.sim, data.clone()));
+        let named = |name: &str, at: &SimCluster| -> (String, Box<dyn Cluster>) {
+            (name.to_owned(), Box::new(at.clone()))
+        };
+        world.cluster.endpoints.get_or_init(|| vec![named("a", &a), named("b", &b)]);
+        world.sim.run(6000);
+        assert_nothing_expires(&world);
+
+        // The client fails over to the trial.
+        a.fail(1_000_000);
+        world.cluster.database.replace(trial.clone());
+        world.cluster.fail(0);
+        assert_nothing_expires(&world);
+        let status = process.follower.status();
+        assert!(!status.is_restorable && status.problem.unwrap().contains("different clusters"));
+        assert!(world.restore(Target::Latest, None).unwrap().matches(&original));
+        assert!(world.ranges().iter().all(|range| range.timeline == 1));
+
+        a.database.replace(trial);
+        a.fail(0);
+        world.sim.run(15_000);
+        world.assert_caught_up(Some(2));
+        assert!(process.follower.status().is_restorable);
+    }
 }

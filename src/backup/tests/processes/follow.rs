@@ -209,3 +209,17 @@ fn response_above_the_limit_is_fetched_in_fragments() {
     follower.wait_saved(kv.delete_prefix("long/"));
     assert!(follower.log().contains("larger than max") && follower.metric("gaps_total") == 0.0);
 }
+
+#[test]
+fn endpoints_of_two_clusters_are_named() {
+    let servers = [Server::start(), Server::start()];
+    let addresses = servers.each_ref().map(Server::client_address);
+    Kv::new(&addresses[0]).put("key", "value");
+    let backup = Backup::new(&addresses.join(","));
+    let follower = backup.follow("");
+    let is_named = |line: &str| {
+        line.contains("different clusters") && addresses.iter().all(|name| line.contains(name))
+    };
+    poll::until("the warning", TIMEOUT, || follower.log().lines().any(is_named).then_some(()));
+    assert!(!follower.is_ready());
+}
