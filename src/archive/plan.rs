@@ -159,7 +159,10 @@ impl Catalog {
             let timeline = &self.timelines[&chain.range.timeline];
             found.extend(timing::candidates(archive, timeline, chain, time).await?);
         }
-        let clear = timing::choose(&found);
+        let mut clear = timing::choose(&found);
+        if let Some(clear) = &mut clear {
+            clear.precedes_jump |= self.has_jump_after(clear.timeline);
+        }
         if clear.is_some() || found.is_empty() {
             return Ok(clear);
         }
@@ -167,6 +170,15 @@ impl Catalog {
         let mut candidates: Vec<_> = found.iter().map(|c| (c.timeline, c.revision)).collect();
         candidates.dedup();
         Err(Error::AmbiguousTime(AmbiguousTime { time, candidates }))
+    }
+
+    /// Whether the clock jumped on another timeline that began later, or that has not ended.
+    fn has_jump_after(&self, timeline: u32) -> bool {
+        let current = self.current_timelines();
+        self.timelines.iter().any(|(number, other)| {
+            (*number > timeline || (*number < timeline && current.contains(number)))
+                && other.newest_header.as_ref().is_some_and(|header| header.clock.number > 0)
+        })
     }
 
     fn unrestorable(&self, target: Target, chains: &[&Chain]) -> Error {

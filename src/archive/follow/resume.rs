@@ -61,6 +61,8 @@ pub(super) async fn start(cx: &Context, known: Option<&LogEnd>) -> Result<Start,
     }
     let catalog = Catalog::load(&cx.archive).await?;
     let mut start = from_store(cx, &catalog).await?;
+    // The clock may have jumped since the last session, also if that was on another timeline.
+    start.end.jumps = known.map_or(start.end.jumps, |known| known.jumps);
     start.header.predecessors.extend(lineage::unrecorded(&catalog, start.end.head.timeline));
     Ok(start)
 }
@@ -204,7 +206,10 @@ async fn new_timeline(
     let mut start = new_run(cx, LogEnd::found(cx, head)).await?;
     let now = start.position.now;
     start.header.clock = ClockPeriod { start_ms: now.time.0, ..ClockPeriod::default() };
-    (start.header.end_ms, start.end.jumps) = (now.time.0, now.jumps);
+    // A step back since the previous timeline is a jump, as it is within one.
+    let previous = catalog.timelines.values().rev().find_map(|found| found.newest_header.as_ref());
+    start.header.end_ms = now.time.0.max(previous.map_or(0, |header| header.end_ms));
+    start.end.jumps = now.jumps;
     cx.clock.set_steady(cx.host(), now.time.0);
     if timeline > 1 {
         let message = "the cluster continues no timeline of the backup: beginning a new one";

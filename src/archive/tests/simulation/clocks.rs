@@ -5,6 +5,7 @@ use std::time::Duration;
 use norn_archive::ports::Host as _;
 use norn_archive::{Error, Target, Timestamp};
 
+use crate::identity::BUMP;
 use crate::scenarios::followed;
 use crate::seeds::seeds;
 use crate::world::{Process, World};
@@ -89,5 +90,30 @@ fn times_schedules_and_metrics_recover_with_the_clock() {
                 }
             }
         }
+    }
+}
+
+#[test]
+fn jump_around_a_restore_is_reported_for_the_old_timeline() {
+    // The error of the clock, the time from the restore to its correction, and whether the follower
+    // restarts then.
+    for (skew_ms, delay_ms, restarts) in
+        [(-8000, 0, false), (-8000, 10_000, false), (60_000, 0, false), (60_000, 0, true)]
+    {
+        let (mut world, mut process) = followed(|world| {
+            world.add_stable_keys();
+            world.machine.skew_ms.set(skew_ms);
+        });
+        let time = Target::Time(world.machine.now());
+        world.write_for(3000);
+        assert!(!world.history(time, Some(1)).unwrap().precedes_clock_jump());
+        world.cluster.fail(5000);
+        world.sim.run(3000);
+        world.restore_cluster(world.revision() - 5, BUMP, true);
+        world.sim.run(delay_ms);
+        set_clock(&world, &mut process, 0, restarts);
+        world.write_for(8000);
+        let history = world.history(time, Some(1)).unwrap();
+        assert!(history.precedes_clock_jump(), "{skew_ms} {delay_ms} {restarts}");
     }
 }
