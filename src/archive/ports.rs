@@ -52,7 +52,7 @@ pub type StoreFuture<'a, T> = LocalBoxFuture<'a, io::Result<T>>;
 /// A directory or a bucket. An operation that failed may still take effect, also later.
 ///
 /// Reads, listings and deletions are retried after an error of the kind `TimedOut` or
-/// `Interrupted`.
+/// `Interrupted`. A store that knows that it is full reports `StorageFull`.
 pub trait ObjectStore {
     /// Creates an object atomically and durably. Returns `false` if the name is taken. The
     /// error is of the kind `Unsupported` if the store rejects that condition.

@@ -1,6 +1,7 @@
 //! The state that the parts of a follower share, and the requests that several of them make.
 
 use std::cell::{Cell, RefCell};
+use std::io::ErrorKind::StorageFull;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -33,6 +34,8 @@ pub(super) struct Context {
     pub clock: Clock,
     pub conditions: Cell<Conditions>,
     pub stall_timeout: StallTimeout,
+    /// The number of uploads that failed because the store was full.
+    pub space_refusals: Shared<u64>,
     pub mixed_endpoints: RefCell<Option<MixedEndpoints>>,
     /// Whether the store should be checked before the interval has passed.
     pub is_check_due: Shared<bool>,
@@ -239,6 +242,9 @@ impl Context {
             Ok(self.archive.read_sealed(name).await?.map(|existing| existing == *object))
         };
         let outcome = attempt.await.unwrap_or_else(|error| {
+            if matches!(&error, Error::Store { source, .. } if source.kind() == StorageFull) {
+                self.space_refusals.update(|count| *count += 1);
+            }
             self.report("an upload failed, and is retried", &error);
             None
         });

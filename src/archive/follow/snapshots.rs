@@ -6,7 +6,7 @@ use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::{Either, select};
 use futures_util::{StreamExt as _, stream};
 use prost::Message as _;
 
@@ -19,16 +19,19 @@ use crate::log::ends_an_object;
 use crate::point::Timestamp;
 use crate::ports::{ClusterError, Level};
 use crate::snapshot_file::{ChecksumVerifier, Database, Spool};
-use crate::sync::{Backoff, Shared};
+use crate::sync::{Backoff, Shared, unless};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest pause after a failed snapshot or hash. Each attempt is expensive for a member.
 const RETRY_MAX: Duration = Duration::from_secs(60);
 /// Concurrent uploads of chunks. More would compete with the segments for bandwidth.
 const UPLOADS_MAX: usize = 2;
-/// A snapshot without a manifest is abandoned if it does not grow for this long. Another instance
-/// that is about to finish one needs only a few requests.
-const ABANDONED_AFTER: Duration = Duration::from_secs(5);
+/// A snapshot without a manifest is abandoned if it does not grow for this long. At 1 Mbit/s, two
+/// instances with two uploads each need over two minutes for a chunk.
+const ABANDONED_AFTER: Duration = Duration::from_secs(600);
+/// Before a snapshot is deleted, its instance gets this long to finish it, which takes only a few
+/// requests.
+const FINISH_TIME: Duration = Duration::from_secs(5);
 
 /// The indexes of the chunks that have no manifest, by timeline and snapshot.
 type Unfinished = BTreeMap<(u32, SnapshotId), BTreeSet<u32>>;
@@ -42,9 +45,7 @@ pub(super) async fn run(cx: &Context, session: &Shared<Session>) -> Infallible {
         cx.observe_clock(session);
         wait_for_period(session, clock_period(session)).await;
         if let Some(reason) = reason_for_snapshot(cx, &durable(session)).await {
-            let unfinished = unfinished_snapshots(cx, durable(session).timeline).await;
-            let snapshot = take_snapshot(cx, session, reason);
-            match join(snapshot, delete_abandoned(cx, unfinished)).await.0 {
+            match replace_unfinished(cx, session, reason).await {
                 Ok(()) => backoff.reset(),
                 Err(error) => {
                     cx.report("a snapshot failed, and is retried", &error);
@@ -111,6 +112,29 @@ async fn reason_for_snapshot(cx: &Context, head: &Head) -> Option<&'static str> 
     }
     cx.schedule.borrow_mut().auth_due = host.monotonic().saturating_add(options.auth_interval);
     None
+}
+
+/// Takes a snapshot, and deletes those that have not grown meanwhile. They may only be slow, so
+/// that waits until this one is complete or lacks space: two instances must not undo each other's
+/// work for ever.
+async fn replace_unfinished(
+    cx: &Context,
+    session: &Shared<Session>,
+    reason: &str,
+) -> Result<(), Error> {
+    let unfinished = unfinished_snapshots(cx, durable(session).timeline).await;
+    let refusals = *cx.space_refusals.read();
+    let make_room = pin!(async {
+        let full = cx.space_refusals.wait(|count| *count > refusals);
+        unless(full, cx.host().sleep(ABANDONED_AFTER)).await;
+        delete_abandoned(cx, &unfinished).await;
+    });
+    match select(pin!(take_snapshot(cx, session, reason)), make_room).await {
+        Either::Left((result, _)) => result?,
+        Either::Right(((), snapshot)) => snapshot.await?,
+    }
+    delete_abandoned(cx, &unfinished).await;
+    Ok(())
 }
 
 async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) -> Result<(), Error> {
@@ -219,9 +243,9 @@ async fn unfinished_snapshots(cx: &Context, number: u32) -> Unfinished {
 
 /// Deletes the chunks of interrupted snapshots, which could leave no space for a complete one. No
 /// restore can use them. If their instance was only slow, [`create_manifest`] finds the loss.
-async fn delete_abandoned(cx: &Context, before: Unfinished) {
+async fn delete_abandoned(cx: &Context, before: &Unfinished) {
     let Some(&(number, _)) = before.keys().next() else { return };
-    cx.host().sleep(ABANDONED_AFTER).await;
+    cx.host().sleep(FINISH_TIME).await;
     let mut abandoned = unfinished_snapshots(cx, number).await;
     abandoned.retain(|snapshot, indexes| before.get(snapshot) == Some(indexes));
     for ((_, id), indexes) in abandoned {

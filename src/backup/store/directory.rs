@@ -57,6 +57,7 @@ impl Directory {
                         ErrorKind::TimedOut | ErrorKind::StaleNetworkFileHandle => {
                             ErrorKind::TimedOut
                         }
+                        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => ErrorKind::StorageFull,
                         _ => ErrorKind::Other,
                     };
                     io::Error::new(kind, format!("{}: {error}", root.display()))

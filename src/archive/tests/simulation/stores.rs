@@ -8,7 +8,7 @@ use norn_archive::{History, Selection, Target};
 
 use crate::identity::BUMP;
 use crate::scenarios::followed;
-use crate::store::Conditions;
+use crate::store::{Conditions, SimStore};
 use crate::world::{Process, Restored, World, instantly};
 
 #[test]
@@ -283,5 +283,56 @@ fn stray_segments_do_not_bring_back_a_replaced_timeline() {
     world.write_for(20_000);
     world.store.objects.replace(old);
     world.write_for(70_000);
+    world.assert_caught_up(None);
+}
+
+#[test]
+fn snapshot_on_a_slow_link_survives_a_second_instance() {
+    let (mut world, process) = followed(|world| {
+        let value =
+            |n: u8| Some(((0..3000).map(|_| world.sim.draw(0..256) as u8 ^ n).collect(), 0));
+        for n in 0..40 {
+            world.cluster.database.borrow_mut().apply(&world.sim, vec![b'k', n].into(), value(n));
+        }
+    });
+    world.sim.kill(process.task);
+    // A chunk takes 15 s.
+    (world.options.chunk_bytes, world.options.starts_with_snapshot) = (15_000, true);
+    world.options.check_interval = Duration::from_secs(100_000);
+    let on_own_link = |world: &mut World| {
+        let mut store = SimStore::new(&world.sim);
+        store.objects = world.store.objects.clone();
+        world.store = store.into();
+        // The first check comes before the link is slow, so that only the uploads use that.
+        world.cluster.refuses_snapshots.set(true);
+        let process = world.follow();
+        while !process.follower.status().is_restorable {
+            world.sim.run(10);
+        }
+        world.cluster.refuses_snapshots.set(false);
+        world.store.bytes_per_ms.set(Some(1));
+        let chunks = || world.names().iter().filter(|name| name.contains("/snapshots/")).count();
+        let before = chunks();
+        while chunks() == before {
+            world.sim.run(100);
+        }
+        process
+    };
+    let processes = [on_own_link(&mut world), on_own_link(&mut world)];
+    world.sim.run(400_000);
+    assert_eq!(processes[0].follower.status().snapshots, 1);
+    assert!(!world.has_logged("is missing"), "a chunk was deleted");
+}
+
+#[test]
+fn interrupted_snapshot_makes_room_in_a_full_store() {
+    let (world, process) = followed(World::add_stable_keys);
+    world.sim.kill(process.task);
+    world.store.objects.borrow_mut().retain(|name, _| !name.ends_with("/manifest"));
+    let chunk = world.names().into_iter().find(|name| name.ends_with("/000000")).unwrap();
+    world.store.objects.borrow_mut().insert(chunk, vec![0; 1 << 20].into());
+    world.store.capacity.set(Some(world.store.used_bytes()));
+    world.follow();
+    world.sim.run(20_000);
     world.assert_caught_up(None);
 }
