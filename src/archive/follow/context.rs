@@ -34,6 +34,8 @@ pub(super) struct Context {
     pub clock: Clock,
     pub conditions: Cell<Conditions>,
     pub stall_timeout: StallTimeout,
+    /// Whether the last upload failed.
+    pub has_upload_failed: Cell<bool>,
     /// The number of uploads that failed because the store was full.
     pub space_refusals: Shared<u64>,
     pub mixed_endpoints: RefCell<Option<MixedEndpoints>>,
@@ -76,6 +78,8 @@ pub(super) struct Schedule {
     pub own_timeline_id: Option<u64>,
     /// Whether a segment must be written, even without changes.
     pub is_segment_due: bool,
+    /// Whether this process has saved a change or a snapshot. Any start may record a hash.
+    pub has_saved_data: bool,
 }
 
 /// The state of one watch, and of the log that it feeds.
@@ -248,6 +252,7 @@ impl Context {
             self.report("an upload failed, and is retried", &error);
             None
         });
+        self.has_upload_failed.set(outcome.is_none());
         if outcome == Some(true) {
             self.status.borrow_mut().uploaded_bytes += object.len() as u64;
         }

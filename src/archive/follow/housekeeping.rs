@@ -78,12 +78,19 @@ impl Housekeeper {
         let catalog = Catalog::load_without(archive, &self.unusable).await?;
         let own = catalog.timelines.get(&followed.timeline).filter(|found| Some(found.id) == id);
         let Some(timeline) = own else { return Ok(()) };
+        // Another instance may have a longer retention. But a full store admits no new writer.
+        let is_writer = cx.schedule.borrow().has_saved_data
+            && timeline.head.as_ref().is_some_and(|head| head.header.writer_id == cx.writer_id);
+        if !is_writer && !cx.has_upload_failed.get() {
+            return Ok(());
+        }
         let mut retention = Retention { archive, timeline, period, steady_ms, deleted: 0 };
         let result = retention.run().await;
         if retention.deleted > 0 {
             cx.status.borrow_mut().deleted_objects += retention.deleted;
             let count = retention.deleted.to_string();
-            cx.host().log(Level::Info, "deleted expired objects", &[("count", &count)]);
+            let fields = [("count", &*count), ("retention", &*norn_go::format_duration(period))];
+            cx.host().log(Level::Info, "deleted expired objects", &fields);
         }
         result
     }

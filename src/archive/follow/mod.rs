@@ -73,6 +73,7 @@ impl Follower {
             conditions,
             stall_timeout,
             is_check_due,
+            has_upload_failed: false.into(),
             space_refusals: Shared::new(0),
             mixed_endpoints: None.into(),
             is_log_replaced: Shared::new(false),

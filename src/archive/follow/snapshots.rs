@@ -189,6 +189,11 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
     let snapshot = Snapshot { timeline: anchor.timeline, id, manifest };
     create_manifest(cx, &snapshot).await?;
     cx.set_snapshot(Some(snapshot));
+    // Only the writer of the log deletes older snapshots, and an idle cluster causes no segment.
+    cx.schedule.borrow_mut().has_saved_data = true;
+    if durable(session).header.writer_id != cx.writer_id {
+        session.update(|session| session.buffer.force_segment());
+    }
     cx.request_check();
     cx.status.borrow_mut().snapshots += 1;
     cx.schedule.borrow_mut().auth_due = host.monotonic().saturating_add(cx.options.auth_interval);

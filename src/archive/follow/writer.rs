@@ -51,6 +51,7 @@ pub(super) async fn write(
         let (digest, header) = (digest_of(&object), segment.header.clone());
         end.head = Head { sequence, digest, header, ..end.head };
         cx.status.borrow_mut().segments += 1;
+        cx.schedule.borrow_mut().has_saved_data |= !segment.changes.is_empty();
         cx.follow(&end.head, &end.head.header);
         session.update(|session| {
             session.buffer.release(&segment);

@@ -336,3 +336,28 @@ fn interrupted_snapshot_makes_room_in_a_full_store() {
     world.sim.run(20_000);
     world.assert_caught_up(None);
 }
+
+#[test]
+fn only_the_writer_of_the_log_applies_its_retention() {
+    let (mut world, first) = followed(|world| {
+        world.options.snapshot_interval = Duration::from_secs(3);
+    });
+    world.write_for(10_000);
+    world.cluster.refuses_snapshots.set(true);
+    world.write_for(1000);
+    let oldest = world.ranges()[0].first;
+    world.options.retention = Duration::from_secs(2);
+    world.options.snapshot_interval = Duration::from_secs(40);
+    let second = world.follow();
+    world.sim.run(20_000);
+    assert_eq!(second.follower.status().segments, 1, "it has recorded a hash");
+    assert_eq!(world.ranges()[0].first, oldest);
+
+    // The cluster stays idle, so only a snapshot makes the second instance the writer.
+    world.sim.kill(first.task);
+    world.cluster.refuses_snapshots.set(false);
+    world.sim.run(50_000);
+    assert_ne!(world.ranges()[0].first, oldest);
+    let log = world.sim.log.borrow().clone();
+    assert!(log.iter().any(|line| line.contains("deleted expired") && line.contains("retention")));
+}
