@@ -37,7 +37,12 @@ pub enum Error {
     #[error("{0}")]
     Unrestorable(Box<Unrestorable>),
     /// The target does not identify a timeline.
-    #[error("the backup has several timelines: choose one with --timeline{}", indented(.0))]
+    #[error(
+        "the backup has several timelines: choose one with --timeline{}\nIf one is of a trial, or \
+         of a restore from which you went back to the old data, move its directory timeline-N out \
+         of the target.",
+        indented(.0)
+    )]
     AmbiguousTimeline(Vec<RestorableRange>),
     /// The requested timeline is not in the backup.
     #[error("the backup has no timeline {}{}", .0, indented(.1))]

@@ -210,3 +210,19 @@ fn endpoints_of_two_clusters_are_unhealthy_and_change_nothing_until_they_agree()
         assert!(process.follower.status().is_restorable);
     }
 }
+
+#[test]
+fn return_to_the_old_data_after_a_restore_is_explained_and_curable() {
+    let (mut world, process) = followed(World::add_stable_keys);
+    world.restore_cluster(world.revision() - 5, BUMP, true);
+    world.write_for(8000);
+    world.cluster.database.replace(world.former[0].clone());
+    world.cluster.fail(500);
+    world.write_for(8000);
+    let error = world.restore(Target::Latest, None).err().unwrap().to_string();
+    assert!(error.contains("went back") && error.contains("out of the target"), "{error}");
+    world.store.objects.borrow_mut().retain(|name, _| !name.starts_with("timeline-2/"));
+    world.sim.run(61_000);
+    world.assert_caught_up(None);
+    assert!(process.follower.status().is_restorable);
+}
