@@ -33,6 +33,8 @@ pub(crate) struct CompactionTask {
     started: Option<(Time, u64)>,
     /// Since when a client's response has held the compaction back.
     held_since: Option<Time>,
+    /// Whether the next compaction was already queued when the last one ended.
+    is_back_to_back: bool,
     /// Compactions up to this revision wait for no watcher, because their space is needed.
     pub(super) urgent_until: i64,
     /// Calls waiting for a physical compaction: revision, call id and reply.
@@ -73,6 +75,12 @@ impl CompactionTask {
     /// Whether a compaction has removed some of its revisions. One that waits has not begun.
     pub(super) fn has_begun<R: Reader>(&self, state: &State<R>) -> bool {
         self.started.is_some() && state.store.is_compacting()
+    }
+
+    /// Whether space may be reclaimed before the next compaction. That copies records which it
+    /// would remove, so it is only for a queue that does not drain, and never under NOSPACE.
+    pub(super) fn may_yield<R: Reader>(&self, state: &State<R>) -> bool {
+        self.is_back_to_back && !self.has_begun(state) && !state.alarms.has_no_space()
     }
 
     /// When the next step may run. `is_behind` is true if another compaction is queued.
@@ -126,6 +134,7 @@ impl CompactionTask {
         let finished = Bytes::from_static(b"finishedCompactRev");
         state.backend.set(Table::Meta, finished, key[..len].to_vec());
         turn.counters.compactions += 1;
+        self.is_back_to_back = main < compacted;
         let (since, keys) = self.started.take().unwrap_or((turn.now, 0));
         assert!(keys <= turn.counters.keys_compacted, "{keys} keys were compacted before");
         let (all, used) = state.db_bytes();

@@ -94,8 +94,8 @@ impl SpaceReclaimer {
     }
 
     /// Starts a round or advances it. Returns whether the collector should run. `is_saving` is true
-    /// while a checkpoint is in flight, `is_removing` within a compaction, and `is_short`
-    /// if the disk was full recently.
+    /// while a checkpoint is in flight, `is_removing` if a compaction goes first, and `is_short` if
+    /// the disk was full recently.
     pub(super) fn step<R: Reader>(
         &mut self,
         turn: &Turn,
