@@ -9,7 +9,6 @@ use bytes::Bytes;
 
 use super::buffer::Buffer;
 use super::clock::{Clock, Reading, STEP_MS_MAX};
-use super::endpoints::MixedEndpoints;
 use super::options::{FollowOptions, FollowerStatus};
 use crate::archive::{Archive, Snapshot};
 use crate::catalog::Head;
@@ -276,3 +275,12 @@ pub(super) fn random_id(host: &dyn Host) -> u64 {
     host.random(&mut bytes);
     u64::from_le_bytes(bytes)
 }
+
+/// Two endpoints that were seen to serve different clusters.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error(
+    "the endpoints {} and {} serve different clusters: correct --endpoints, and restart `follow`",
+    .0[0],
+    .0[1]
+)]
+pub(super) struct MixedEndpoints(pub [String; 2]);

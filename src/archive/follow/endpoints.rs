@@ -6,22 +6,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::context::Context;
+use super::context::{Context, MixedEndpoints};
 use crate::ports::Level;
 use crate::source::Source;
 
 /// The time between two comparisons. Each takes two small reads of every endpoint, and must have
 /// happened before the followed one fails.
 const INTERVAL: Duration = Duration::from_secs(5);
-
-/// Two endpoints that were seen to serve different clusters.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error(
-    "the endpoints {} and {} serve different clusters: correct --endpoints, and restart `follow`",
-    .0[0],
-    .0[1]
-)]
-pub(super) struct MixedEndpoints([String; 2]);
 
 pub(super) async fn run(cx: &Context) -> Infallible {
     loop {
