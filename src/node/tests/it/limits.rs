@@ -249,6 +249,32 @@ fn space_is_reclaimed_although_a_compaction_is_always_waiting() {
     assert!(world.node(id).db_bytes().0 < 8 << 20);
 }
 
+/// The first compaction leaves over a quarter of the quota dead, between live records.
+#[test]
+fn compaction_on_a_full_disk_does_not_wait_for_a_copy_of_what_it_removes() {
+    let mut world = TestCluster::new(1, |config| config.quota_bytes = 8 << 20);
+    let id = world.run_until_serving();
+    let compact = |world: &mut TestCluster, revision| {
+        let compaction = pb::CompactionRequest { revision, physical: true };
+        let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
+    };
+    let writes = (0..116).map(|n| world.put(id, &format!("k{}", n % 66), &"v".repeat(50_000)));
+    let revision = writes.max().unwrap();
+    compact(&mut world, revision);
+    world.run(1_000);
+    let (all, used) = world.node(id).db_bytes();
+    assert!(all - used > 2 << 20, "{used} of {all} bytes are in use");
+    let disk = world.disks[&id].clone();
+    disk.limit_bytes(Some(disk.used_bytes() + 100_000));
+    let delete =
+        pb::DeleteRangeRequest { key: bytes("k"), range_end: bytes("l"), ..Default::default() };
+    let _: pb::DeleteRangeResponse = world.call(id, Method::DeleteRange, &delete).unwrap();
+    let revision = world.put(id, "a", "");
+    compact(&mut world, revision);
+    world.run(3_000);
+    assert!(world.node(id).db_bytes().0 < 1 << 20);
+}
+
 /// Both requests were admitted while there was space for one.
 #[test]
 fn write_over_quota_at_apply_is_applied_but_returns_no_space() {
