@@ -34,7 +34,7 @@ impl<'a> Retention<'a> {
     /// Deletes all that precedes the newest snapshot from before the retention period.
     ///
     /// # Errors
-    /// The store failed. Or an object that must stand in for the expired ones is unusable.
+    /// The store failed. Or that snapshot is unusable, and nothing was deleted.
     pub async fn run(&mut self) -> Result<(), Error> {
         let Some(base) = self.base() else { return Ok(()) };
         let names: Vec<Name> = objects_before(self.timeline, base.id).collect();
