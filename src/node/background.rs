@@ -105,6 +105,9 @@ impl BackgroundTasks {
             log.work.next_bulk.end_part(BulkPart::Other);
         }
         let is_short = disk.is_low_on_space(turn);
+        if !is_short {
+            state.backend.log.lift_gc_limit();
+        }
         let wants_spare = !log.work.is_preparing_spare && !is_short;
         if wants_spare && log.wal.prepare(log.work.next_bulk.ops()) {
             log.work.is_preparing_spare = true;
@@ -172,7 +175,7 @@ impl BackgroundTasks {
         }
     }
 
-    /// Returns whether a round of space reclamation has ended.
+    /// Returns whether a round has ended that reclaimed all the space that it could.
     fn collect_garbage<R: Reader>(
         &mut self,
         turn: &mut Turn,

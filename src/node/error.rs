@@ -39,8 +39,8 @@ macro_rules! errors {
             Unimplemented(&'static str),
             /// The response would have this many bytes, more than a gRPC message allows.
             ReplyTooLong(u64),
-            /// The store could not read its own data. The node stops, unless the call was an
-            /// export.
+            /// The store could not read or copy its own data. The node stops, unless the call was
+            /// an export or a defragmentation.
             Storage(String),
         }
 

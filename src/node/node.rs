@@ -19,7 +19,7 @@ pub use between_turns::ShortRange;
 use norn_raft::{Index, Message, MessageKind, NodeId, Ready as RaftReady, Role};
 use norn_storage::Completion;
 
-use crate::background::BackgroundTasks;
+use crate::background::{BackgroundTasks, collector};
 use crate::calls::quota::{disarm_no_space, raise_no_space};
 use crate::calls::{Calls, bind_to_term, watches};
 use crate::input::{NodeEvent, NodeInput, NodeOutput};
@@ -419,23 +419,31 @@ impl<R: Reader> Node<R> {
             Some(WriteOutcome::Bulk(parts)) => {
                 parts.into_iter().for_each(|part| self.complete_bulk_part(part));
             }
-            Some(WriteOutcome::DiskFull) => self.handle_full_disk(),
+            Some(WriteOutcome::DiskFull { has_freed_spare }) => {
+                self.handle_full_disk(has_freed_spare);
+            }
             Some(WriteOutcome::NoSpaceForReplacement) => {
                 snapshots.on_no_space_for_replacement(turn, &mut log.work);
             }
         }
     }
 
-    /// An export gives way, and the disk lacks space only if a write fails without it.
-    fn handle_full_disk(&mut self) {
-        let Node { turn, log, snapshots: Snapshots { exports, .. }, health, tasks, .. } = self;
+    /// The collector's copy and an export give way, and the disk lacks space only if a write fails
+    /// without them.
+    fn handle_full_disk(&mut self, has_freed_spare: bool) {
+        let Node { turn, log, state, snapshots, health, tasks, .. } = self;
+        if collector::give_way(turn, &mut log.work, state, has_freed_spare) {
+            health.disk.on_no_space_for_copy(turn);
+            return self.act_on_health();
+        }
+        let exports = &mut snapshots.exports;
         let (lacked_space, is_exporting) = (health.disk.lacks_space(turn), exports.is_writing());
         if lacked_space || !is_exporting {
             health.disk.on_no_space(turn);
         }
         if !lacked_space && exports.retry_for_member() {
             // It may be needed for a quorum, so it gets the space of the spare WAL segment.
-            health.disk.on_no_space_for_export(turn);
+            health.disk.on_no_space_for_copy(turn);
         } else if lacked_space || is_exporting {
             for member in exports.on_no_space(turn, &mut log.work) {
                 tasks.log_memory.snapshot_sent(turn.now, false, 0);

@@ -3,6 +3,7 @@
 mod calls;
 mod deadlines;
 mod file_order;
+mod full_disk;
 mod idle;
 mod membership;
 mod refusals;
@@ -80,6 +81,7 @@ pub(crate) struct MemberMonitors {
     replies: Vec<(CallId, Result<Bytes, Error>)>,
     log_lines: Vec<LogLine>,
     file_order: file_order::Monitor,
+    full_disk: full_disk::Monitor,
     idle: idle::Monitor,
     renewals: renewals::Monitor,
     retention: retention::Monitor,
@@ -144,6 +146,7 @@ impl MemberMonitors {
                     self.arrived.retain(|call| call.id != *id);
                     self.pending.remove(id);
                 }
+                NodeInput::DiskCompleted(completion) => self.full_disk.on_completion(completion),
                 NodeInput::WatchClose { stream } => self.watch_order.on_close(*stream),
                 _ => {}
             }
@@ -156,6 +159,7 @@ impl MemberMonitors {
         self.replies.extend(output.ranges.iter().map(|(id, _)| (*id, Ok(Bytes::new()))));
         self.has_written |= !output.disk.is_empty();
         self.file_order.on_batches(&output.disk);
+        self.full_disk.on_batches(&output.disk);
         for (stream, output) in &output.watch {
             if let WatchOutput::Response(response) = output {
                 self.watch_order.on_response(*stream, response);
@@ -212,6 +216,7 @@ impl MemberMonitors {
         self.idle.check(&turn)?;
         self.retention.check(&turn)?;
         self.file_order.check()?;
+        self.full_disk.check()?;
         self.watch_order.check()
     }
 }

@@ -64,3 +64,23 @@ impl GarbageCollector {
         is_idle
     }
 }
+
+/// Handles a full disk while the collector copies. The copy first gets the space of the spare WAL
+/// segment, and is aborted if there is none. Returns false if no copy can be to blame.
+pub(crate) fn give_way<R: Reader>(
+    turn: &mut Turn,
+    work: &mut WriteQueues,
+    state: &mut State<R>,
+    has_freed_spare: bool,
+) -> bool {
+    let log = &mut state.backend.log;
+    if has_freed_spare {
+        return log.is_gc_copying();
+    }
+    let is_aborted = work.failed_bulk_ops().is_some_and(|left| log.abort_gc_copy(left));
+    if is_aborted {
+        let fields = vec![("dir", turn.config.rev_dir.to_string())];
+        turn.warn("no space to rewrite a segment; trying smaller ones", fields);
+    }
+    is_aborted
+}

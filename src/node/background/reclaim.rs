@@ -15,11 +15,11 @@ use norn_knobs::Knob;
 use norn_raft::Index;
 
 use super::compaction::POSTPONED;
-use crate::Reader;
 use crate::ids::CallId;
 use crate::log::writes::WriteQueues;
 use crate::state::State;
 use crate::turn::Turn;
+use crate::{Error, Reader};
 
 /// Dead bytes that trigger a round without a Defragment call.
 const DEAD_BYTES_MIN: Knob<u64> = Knob::new(1 << 20, 100..=10_000);
@@ -30,8 +30,9 @@ const OVERDUE_QUOTA_DIVISOR: u64 = 4;
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct SpaceReclaimer {
     stage: ReclaimStage,
-    /// Calls of Defragment that wait for the end of a round.
-    callers: Vec<CallId>,
+    /// Calls of Defragment that wait for the end of a round, each with the last compaction before
+    /// it. Later compactions do not delay it.
+    callers: Vec<(CallId, i64)>,
     /// Whether a round is due for calls that already have their response.
     is_postponed: bool,
     /// Number of leading `callers` that the current round serves.
@@ -63,9 +64,9 @@ impl SpaceReclaimer {
     }
 
     pub(crate) fn cancel(&mut self, token: CallId) {
-        let served = self.callers.iter().take(self.served).filter(|other| **other == token).count();
-        self.served -= served;
-        self.callers.retain(|other| *other != token);
+        let served = self.callers.iter().take(self.served);
+        self.served -= served.filter(|(other, _)| *other == token).count();
+        self.callers.retain(|(other, _)| *other != token);
     }
 
     pub(crate) fn waiting_count(&self) -> usize {
@@ -76,17 +77,25 @@ impl SpaceReclaimer {
     pub(crate) fn enqueue_defragment<R: Reader>(
         &mut self,
         turn: &mut Turn,
-        state: &State<R>,
+        state: &mut State<R>,
         token: CallId,
     ) {
         turn.info("defragmenting", size_log_fields(turn, state));
-        self.callers.push(token);
+        // The operator may have freed space.
+        state.backend.log.lift_gc_limit();
+        self.callers.push((token, state.store.compacted()));
+    }
+
+    /// Number of leading `callers` whose compactions have ended.
+    fn ready_count<R: Reader>(&self, state: &State<R>) -> usize {
+        let next = state.store.next_compaction().unwrap_or(i64::MAX);
+        self.callers.iter().take_while(|(_, compacted)| *compacted < next).count()
     }
 
     /// Responds to the calls now, and runs their round when the compaction has ended.
     pub(super) fn postpone(&mut self, turn: &mut Turn) {
         self.served = 0;
-        for token in self.callers.drain(..) {
+        for (token, _) in self.callers.drain(..) {
             self.is_postponed = true;
             turn.warn(POSTPONED, Vec::new());
             turn.reply(token, Ok(Bytes::new()));
@@ -109,10 +118,8 @@ impl SpaceReclaimer {
                 if !is_saving && !is_removing && self.should_reclaim(turn, state, is_short) =>
             {
                 self.dead_record_count = Some(state.backend.log.dead_record_count());
-                // Defragment also covers the compactions that are queued.
-                if !state.store.is_compacting() {
-                    (self.served, self.is_postponed) = (self.callers.len(), false);
-                }
+                self.served = self.ready_count(state);
+                self.is_postponed &= state.store.is_compacting();
                 self.stage = ReclaimStage::Saving { is_taken: false };
                 // An empty batch begins the new segment, so that the one before it can be
                 // collected.
@@ -131,7 +138,7 @@ impl SpaceReclaimer {
     }
 
     /// Ends the round, because the collector found nothing more to do. Returns `false` if there was
-    /// none.
+    /// none, or if a copy did not fit on the disk.
     pub(super) fn on_collector_idle<R: Reader>(
         &mut self,
         turn: &mut Turn,
@@ -141,20 +148,27 @@ impl SpaceReclaimer {
             return false;
         }
         self.stage = ReclaimStage::Idle;
+        let is_complete = !state.backend.log.is_gc_short_of_space();
         state.backend.log.set_aggressive_gc(false);
         let served = std::mem::take(&mut self.served);
         assert!(served <= self.callers.len(), "{served} of {} callers", self.callers.len());
-        if served > 0 {
-            turn.info("finished defragmenting directory", size_log_fields(turn, state));
+        let result = if is_complete { Ok(Bytes::new()) } else { Err(no_space_error(turn)) };
+        match &result {
+            _ if served == 0 => {}
+            Ok(_) => turn.info("finished defragmenting directory", size_log_fields(turn, state)),
+            Err(error) => turn.warn("failed to defragment", vec![("error", error.to_string())]),
         }
-        for token in self.callers.drain(..served) {
-            turn.reply(token, Ok(Bytes::new()));
+        for (token, _) in self.callers.drain(..served) {
+            turn.reply(token, result.clone());
         }
-        true
+        is_complete
     }
 
-    /// Whether so much is dead that a round precedes the next compaction.
+    /// Whether a round precedes the next compaction: a call waits for it, or much is dead.
     pub(super) fn is_overdue<R: Reader>(&self, turn: &Turn, state: &State<R>) -> bool {
+        if self.ready_count(state) > 0 {
+            return true;
+        }
         let log = &state.backend.log;
         let quota = turn.config.quota();
         let dead_max = quota.map_or(log.size_in_use(), |quota| quota / OVERDUE_QUOTA_DIVISOR);
@@ -172,7 +186,7 @@ impl SpaceReclaimer {
         }
         if !self.callers.is_empty()
             || self.is_postponed
-            || state.backend.log.has_segment_to_rewrite()
+            || (state.backend.log.has_segment_to_rewrite() && !is_short)
         {
             return true;
         }
@@ -185,6 +199,15 @@ impl SpaceReclaimer {
         let is_tight = is_short || turn.config.quota().is_some_and(|quota| all > quota / 4 * 3);
         is_tight || (dead > all / 2 && !turn.has_recent_requests())
     }
+}
+
+fn no_space_error(turn: &Turn) -> Error {
+    Error::Storage(format!(
+        "no space left on device to rewrite a segment in {}: free {} MB on the disk, or delete \
+         more keys and compact",
+        turn.config.rev_dir,
+        turn.config.revlog_segment_bytes.div_ceil(1_000_000)
+    ))
 }
 
 fn size_log_fields<R: Reader>(turn: &Turn, state: &State<R>) -> Vec<(&'static str, String)> {

@@ -198,7 +198,10 @@ pub(crate) enum WriteOutcome {
     },
     Bulk(Vec<BulkPart>),
     /// The disk was full. The batch will be retried.
-    DiskFull,
+    DiskFull {
+        /// Whether the retry gets the space of the spare WAL segment.
+        has_freed_spare: bool,
+    },
     /// The disk has no space for the new state next to the current one.
     NoSpaceForReplacement,
 }
@@ -460,7 +463,7 @@ impl Log {
                 rewind_failed_batch(&mut write.batch.ops, ran);
                 write.retry_at = Some(turn.now + RETRY_MS);
                 self.work.log = Some(write);
-                return Some(WriteOutcome::DiskFull);
+                return Some(WriteOutcome::DiskFull { has_freed_spare: false });
             }
             // After a failed sync the content of the disk is unknown: going on could lose
             // acknowledged writes.
@@ -532,10 +535,10 @@ impl Log {
                 let had_spare = write.parts.iter().any(|part| matches!(part, BulkPart::Prepared));
                 write.parts.retain(|part| !matches!(part, BulkPart::Prepared));
                 self.work.is_preparing_spare &= !had_spare;
-                self.release_spare_segment(&mut write.batch.ops);
+                let has_freed_spare = self.release_spare_segment(&mut write.batch.ops);
                 write.retry_at = Some(turn.now + RETRY_MS);
                 self.work.bulk = Some(write);
-                Some(WriteOutcome::DiskFull)
+                Some(WriteOutcome::DiskFull { has_freed_spare })
             }
             Err(error) => {
                 turn.fail(&format!("revision log: {error}"));
@@ -545,10 +548,12 @@ impl Log {
     }
 
     /// Frees the spare WAL segment, complete or not. `left` holds the remaining operations.
-    fn release_spare_segment(&mut self, left: &mut Vec<DiskOp>) {
+    /// Returns false if there is none.
+    fn release_spare_segment(&mut self, left: &mut Vec<DiskOp>) -> bool {
         let spares: Vec<FileName> = self.wal.discard_spare();
         left.retain(|op| op.file().is_none_or(|file| !spares.contains(file)));
-        left.splice(..0, spares.into_iter().map(|file| DiskOp::Remove { file }));
+        left.splice(..0, spares.iter().cloned().map(|file| DiskOp::Remove { file }));
+        !spares.is_empty()
     }
 
     fn retry_writes(&mut self, turn: &mut Turn) {
@@ -729,6 +734,12 @@ impl WriteQueues {
     /// The batch that the WAL is writing.
     pub(crate) fn log_batch(&self) -> Option<BatchId> {
         self.log.as_ref().filter(|write| write.retry_at.is_none()).map(|write| write.batch.id)
+    }
+
+    /// The remaining operations of the bulk batch that waits for space.
+    pub(crate) fn failed_bulk_ops(&mut self) -> Option<&mut Vec<DiskOp>> {
+        let failed = self.bulk.as_mut().filter(|write| write.retry_at.is_some());
+        failed.map(|write| &mut write.batch.ops)
     }
 
     /// Whether a bulk batch is in flight.

@@ -4,6 +4,9 @@
 //! replaces them. It starts at a segment that is more than half dead, and includes sparse or small
 //! neighbours while the result fits into one segment. It also merges small neighbours, so that old
 //! data does not end up in thousands of files.
+//!
+//! A copy needs space before it frees any. If the disk is full, the run is aborted, and the
+//! collector goes on with smaller ones, whose gain may make room for the larger.
 
 use bytes::{BufMut, BytesMut};
 
@@ -147,6 +150,57 @@ impl<R: DiskRead> RevisionLog<R> {
         }
     }
 
+    /// Whether a run has begun a copy that has not replaced its sources yet.
+    pub fn is_gc_copying(&self) -> bool {
+        self.gc_run.as_ref().is_some_and(|run| run.stage != GcStage::Removing)
+    }
+
+    /// Gives up the unfinished copy, because the disk is full. `left` holds all emitted operations
+    /// that have not run, and is changed to remove the copy first. A step in flight is still
+    /// completed as usual. Returns false if there is no such copy.
+    ///
+    /// Until [`RevisionLog::lift_gc_limit`], a copy may only take half of this one's space, plus
+    /// what the collector frees meanwhile.
+    pub fn abort_gc_copy(&mut self, left: &mut Vec<DiskOp>) -> bool {
+        let Some(run) = &self.gc_run else { return false };
+        let is_commit = |op: &DiskOp| matches!(op, DiskOp::Rename { from, .. } if *from == run.tmp);
+        let is_unfinished = match run.stage {
+            GcStage::Copying | GcStage::WritingLiveFile => true,
+            GcStage::Finishing => left.iter().any(is_commit),
+            GcStage::Removing => false,
+        };
+        if !is_unfinished {
+            return false;
+        }
+        let files = [run.tmp.clone(), run.target.live_file(&self.dir, 0)];
+        left.retain(|op| !is_commit(op) && op.file().is_none_or(|file| !files.contains(file)));
+        left.splice(..0, files.map(|file| DiskOp::Remove { file }));
+        self.gc_bytes_max = Some(run.bytes / 2);
+        let waiting = run.waiting;
+        self.gc_run = waiting.map(|_| GcRun { waiting, ..GcRun::removing() });
+        true
+    }
+
+    /// Allows copies of any size again, after [`RevisionLog::abort_gc_copy`].
+    pub fn lift_gc_limit(&mut self) {
+        self.gc_bytes_max = None;
+    }
+
+    /// Whether a segment is left alone only because its copy might not fit on the disk.
+    pub fn is_gc_short_of_space(&self) -> bool {
+        let is_due = |segment: &&Segment| self.is_collectable(segment) && self.is_sparse(segment);
+        self.segments.iter().filter(is_due).any(|segment| !self.may_copy(segment.live_bytes))
+    }
+
+    fn may_copy(&self, bytes: u64) -> bool {
+        self.gc_bytes_max.is_none_or(|max| bytes <= max)
+    }
+
+    fn is_sparse(&self, segment: &Segment) -> bool {
+        let share = if self.is_gc_aggressive { AGGRESSIVE_DEAD_DIVISOR } else { 2 };
+        segment.needs_rewrite || segment.dead_bytes() * share > segment.bytes
+    }
+
     /// Aborts the run if more records of a source were marked dead. The copy would otherwise revive
     /// them, or remove them before a checkpoint records that they are dead.
     fn abort_if_sources_changed(&mut self) {
@@ -210,6 +264,7 @@ impl<R: DiskRead> RevisionLog<R> {
         );
         assert!(!self.dirty.contains(&segment.uid), "{file} is discarded, and waits for a sync");
         self.evict_blocks(segment.uid);
+        self.gc_bytes_max = self.gc_bytes_max.map(|max| max + segment.dead_bytes());
         self.garbage.push(segment.file.clone());
         if segment.live_version != NO_VERSION {
             self.garbage.push(segment.name.live_file(&self.dir, segment.live_version));
@@ -218,10 +273,7 @@ impl<R: DiskRead> RevisionLog<R> {
 
     fn choose_run(&self, ops: &mut Vec<DiskOp>) -> Option<GcRun> {
         let most = self.opts.segment_bytes;
-        let share = if self.is_gc_aggressive { AGGRESSIVE_DEAD_DIVISOR } else { 2 };
-        let sparse = |segment: &Segment| {
-            segment.needs_rewrite || segment.dead_bytes() * share > segment.bytes
-        };
+        let sparse = |segment: &Segment| self.is_sparse(segment);
         let small = |segment: &Segment| segment.bytes < most / 4;
         let settled = |segment: &&Segment| self.is_collectable(segment);
         for (at, first) in self.segments.iter().enumerate() {
@@ -235,6 +287,9 @@ impl<R: DiskRead> RevisionLog<R> {
                 .take_while(|segment| sparse(segment) || small(segment))
                 .take_while(|segment| {
                     live += segment.live_bytes;
+                    if !self.may_copy(live) {
+                        return false;
+                    }
                     // One large batch can make a segment longer than the limit.
                     live <= most || segment.uid == first.uid
                 })

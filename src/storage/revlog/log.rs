@@ -78,6 +78,8 @@ pub struct RevisionLog<R> {
     /// Whether the next batch begins a new segment.
     should_roll: bool,
     pub(super) is_gc_aggressive: bool,
+    /// The most that a GC run may copy, after one did not fit on the disk.
+    pub(super) gc_bytes_max: Option<u64>,
     /// The first corruption that a read has found.
     damage: OnceLock<RevLogError>,
     /// Whether a non-blocking read has missed the page cache since [`RevisionLog::clear_miss`].
@@ -152,6 +154,7 @@ impl<R: DiskRead> RevisionLog<R> {
             tickets: 0,
             should_roll: false,
             is_gc_aggressive: false,
+            gc_bytes_max: None,
             damage: OnceLock::new(),
             has_missed: AtomicBool::new(false),
         }

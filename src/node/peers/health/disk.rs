@@ -33,7 +33,7 @@ const SLOW_EXPIRY_TIMEOUTS: u64 = 3;
 pub(crate) struct DiskMonitor {
     /// Since when the disk is full, and when the spare WAL segment is preallocated again.
     full: Option<(Time, Time)>,
-    /// When a write last failed for lack of space that no export was to blame for.
+    /// When a write last failed for lack of space that no copy was to blame for.
     no_space_at: Option<Time>,
     /// The WAL write that was in flight at the last tick, and for how many ticks it has been.
     write: Option<BatchId>,
@@ -54,8 +54,9 @@ impl DiskMonitor {
         self.no_space_at = Some(turn.now);
     }
 
-    /// An export has taken the remaining space. It gives that back, so other writes lack none.
-    pub(crate) fn on_no_space_for_export(&mut self, turn: &Turn) {
+    /// An export or the collector has taken the remaining space. It gives that back, so other
+    /// writes lack none.
+    pub(crate) fn on_no_space_for_copy(&mut self, turn: &Turn) {
         self.defer_spare(turn, SPACE_RETRY_MS_MAX);
     }
 

@@ -275,6 +275,76 @@ fn compaction_on_a_full_disk_does_not_wait_for_a_copy_of_what_it_removes() {
     assert!(world.node(id).db_bytes().0 < 1 << 20);
 }
 
+/// Overwrites keys of 50 kB, and compacts. Returns the member.
+fn leave_dead_records(world: &mut TestCluster, keys: impl Iterator<Item = usize>) -> u64 {
+    let id = world.run_until_serving();
+    let writes = keys.map(|n| world.put(id, &format!("k{n:03}"), &"v".repeat(50_000)));
+    let compaction = pb::CompactionRequest { revision: writes.max().unwrap(), physical: true };
+    let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
+    id
+}
+
+fn defragment(world: &mut TestCluster, id: u64) -> Result<pb::DefragmentResponse, Error> {
+    world.call(id, Method::Defragment, &pb::DefragmentRequest {})
+}
+
+#[test]
+fn copy_that_does_not_fit_fails_the_defragmentation_and_nothing_else() {
+    let mut world = TestCluster::new(1, |config| config.wal_segment_bytes = 1 << 20);
+    let id = leave_dead_records(&mut world, (0..120).map(|n| n % 100));
+    let disk = world.disks[&id].clone();
+    disk.limit_bytes(Some(disk.used_bytes() + 2_500_000));
+    let error = defragment(&mut world, id).unwrap_err().to_string();
+    assert!(error.contains("no space left on device"), "{error}");
+    world.put(id, "a", "");
+    assert_eq!(world.node(id).alarms().count(), 0);
+
+    let delete =
+        pb::DeleteRangeRequest { key: bytes("k010"), range_end: bytes("l"), ..Default::default() };
+    let _: pb::DeleteRangeResponse = world.call(id, Method::DeleteRange, &delete).unwrap();
+    leave_dead_records(&mut world, 0..1);
+    defragment(&mut world, id).unwrap();
+    assert!(world.node(id).db_bytes().0 < 1 << 20);
+}
+
+/// The first segment has 3.5 MB of live records, and the second 0.1 MB.
+#[test]
+fn small_copies_make_room_for_one_that_did_not_fit() {
+    let mut world = TestCluster::new(1, |config| {
+        (config.wal_segment_bytes, config.revlog_segment_bytes) = (200_000, 4_000_000);
+    });
+    let id = leave_dead_records(&mut world, (0..160).map(|n| if n < 70 { n } else { 70 + n % 2 }));
+    let disk = world.disks[&id].clone();
+    disk.limit_bytes(Some(disk.used_bytes() + 1_500_000));
+    defragment(&mut world, id).unwrap();
+    let (all, used) = world.node(id).db_bytes();
+    assert!(all - used < 200_000, "{used} of {all} bytes are in use");
+}
+
+#[test]
+fn defragmentation_does_not_wait_for_later_compactions() {
+    let mut world = TestCluster::new(1, |_| {});
+    let id = world.run_until_serving();
+    let all = pb::RangeRequest { key: bytes("k"), range_end: bytes("l"), ..Default::default() };
+    let (mut unread, mut call) = (std::collections::VecDeque::new(), None);
+    for round in 0..10 {
+        let writes = (0..20).map(|n| world.put(id, &format!("k{n}"), &"v".repeat(50_000)));
+        let compaction = pb::CompactionRequest { revision: writes.max().unwrap(), physical: false };
+        unread.push_back(world.start_call(id, Method::Range, &all));
+        let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
+        if round == 3 {
+            call = Some(world.start_call(id, Method::Defragment, &pb::DefragmentRequest {}));
+        }
+        if unread.len() > 2 {
+            let _: pb::RangeResponse =
+                world.wait_for_response(id, unread.pop_front().unwrap()).unwrap();
+        }
+        world.run(500);
+    }
+    assert!(world.node(id).store().is_compacting());
+    assert!(world.has_response(id, call.unwrap()));
+}
+
 /// Both requests were admitted while there was space for one.
 #[test]
 fn write_over_quota_at_apply_is_applied_but_returns_no_space() {

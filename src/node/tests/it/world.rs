@@ -280,16 +280,16 @@ impl TestCluster {
         self.nodes[&id].outputs.ranges.contains_key(&token)
     }
 
+    pub fn has_response(&self, id: u64, token: CallId) -> bool {
+        self.is_chunked(id, token) || self.nodes[&id].outputs.replies.contains_key(&token)
+    }
+
     pub fn wait_for_response<M: prost::Message + Default>(
         &mut self,
         id: u64,
         token: CallId,
     ) -> Result<M, Error> {
-        let outputs = |w: &TestCluster| {
-            let outputs = &w.nodes[&id].outputs;
-            outputs.replies.contains_key(&token) || outputs.ranges.contains_key(&token)
-        };
-        self.run_until("a reply", outputs);
+        self.run_until("a reply", |world| world.has_response(id, token));
         let running = self.nodes.get_mut(&id).unwrap();
         let reply = match running.outputs.ranges.remove(&token) {
             Some(range) => read_chunked_range(running.host.node(), range),

@@ -42,6 +42,7 @@ impl<R: DiskRead> RevisionLog<R> {
             tickets,
             should_roll: is_cut,
             is_gc_aggressive: collects_all,
+            gc_bytes_max,
             damage: _,
             has_missed: _,
         } = self;
@@ -67,6 +68,7 @@ impl<R: DiskRead> RevisionLog<R> {
         image.push(collecting);
         image.push(garbage);
         image.push(&(*tickets, *is_cut, *collects_all));
+        image.push(gc_bytes_max);
     }
 
     /// Restores a log from the state that [`RevisionLog::save_state`] wrote.
@@ -96,6 +98,7 @@ impl<R: DiskRead> RevisionLog<R> {
         log.gc_run = Codec::take(from)?;
         log.garbage = Codec::take(from)?;
         (log.tickets, log.should_roll, log.is_gc_aggressive) = Codec::take(from)?;
+        log.gc_bytes_max = Codec::take(from)?;
         Ok(log)
     }
 }
