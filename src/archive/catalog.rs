@@ -45,6 +45,12 @@ impl Timeline {
     pub fn recorded_predecessors(&self) -> &[Predecessor] {
         self.newest_header.as_ref().map_or(&[], |header| &header.predecessors)
     }
+
+    /// Whether an entry of another timeline refers to this one.
+    pub fn is_named_by(&self, entry: &Predecessor) -> bool {
+        let is_other = entry.timeline_id != 0 && self.id != 0 && entry.timeline_id != self.id;
+        entry.timeline == self.log.timeline && !is_other
+    }
 }
 
 /// A segment without its changes.
@@ -170,7 +176,8 @@ impl Catalog {
 
     fn has_ended(&self, entry: &Predecessor) -> bool {
         let timeline = self.timelines.get(&entry.timeline);
-        timeline.is_some_and(|timeline| timeline.own_last <= entry.last_segment)
+        timeline
+            .is_some_and(|found| found.is_named_by(entry) && found.own_last <= entry.last_segment)
     }
 
     /// The timelines that no other one has replaced. A stray object is not a timeline.

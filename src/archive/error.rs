@@ -38,9 +38,8 @@ pub enum Error {
     Unrestorable(Box<Unrestorable>),
     /// The target does not identify a timeline.
     #[error(
-        "the backup has several timelines: choose one with --timeline{}\nIf one is of a trial, or \
-         of a restore from which you went back to the old data, move its directory timeline-N out \
-         of the target.",
+        "the backup has several timelines: choose one with --timeline{}\nTo make one the \
+         default, move the directories timeline-N of the others out of the target.",
         indented(.0)
     )]
     AmbiguousTimeline(Vec<RestorableRange>),

@@ -134,8 +134,9 @@ pub(super) fn predecessors(catalog: &Catalog, relative: Option<(u32, bool)>) -> 
     let mut family: BTreeMap<u32, bool> = relative.into_iter().collect();
     for (number, timeline) in &catalog.timelines {
         if let Some((relative, is_proven)) = relative
+            && let relative = &catalog.timelines[&relative]
             && let Some(link) =
-                timeline.recorded_predecessors().iter().find(|entry| entry.timeline == relative)
+                timeline.recorded_predecessors().iter().find(|entry| relative.is_named_by(entry))
         {
             family.insert(*number, is_proven && link.is_proven);
         } else if timeline.chains.is_empty() && catalog.predecessors(*number).is_empty() {
@@ -167,8 +168,8 @@ pub(super) fn unrecorded(catalog: &Catalog, number: u32) -> Vec<Predecessor> {
 
 fn entries(catalog: &Catalog, timelines: BTreeMap<u32, bool>) -> Vec<Predecessor> {
     let entry = |(timeline, is_proven): (u32, bool)| {
-        let last_segment = catalog.timelines[&timeline].log.last().unwrap_or(0);
-        Predecessor { timeline, last_segment, is_proven }
+        let Timeline { log, id, .. } = &catalog.timelines[&timeline];
+        Predecessor { timeline, last_segment: log.last().unwrap_or(0), is_proven, timeline_id: *id }
     };
     let skipped = timelines.len().saturating_sub(PREDECESSORS_MAX);
     timelines.into_iter().skip(skipped).map(entry).collect()

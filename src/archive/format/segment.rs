@@ -132,6 +132,9 @@ pub(crate) struct Predecessor {
     /// Whether the content proved that the new timeline descends from it. If not, a restore warns.
     #[prost(bool, tag = "3")]
     pub is_proven: bool,
+    /// Its random ID, since a number is used again if its timeline is deleted. 0: unknown.
+    #[prost(fixed64, tag = "4")]
+    pub timeline_id: u64,
 }
 
 /// The revisions after the previous mark, up to `revision`, were committed between two times.

@@ -115,6 +115,20 @@ fn two_timelines(key: Option<char>) -> World {
     world
 }
 
+/// As when `follow` starts before the target's volume is mounted.
+#[test]
+fn timeline_that_reuses_the_number_of_a_replaced_one_is_not_replaced() {
+    let world = two_timelines(None);
+    let mut volume = world.store.objects.take();
+    volume.retain(|name, _| name.starts_with("timeline-2/"));
+    let process = world.follow();
+    world.write_for(1000);
+    world.sim.kill(process.task);
+    world.store.objects.borrow_mut().extend(volume);
+    let latest = world.history(Target::Latest, None).err();
+    assert!(matches!(latest, Some(Error::AmbiguousTimeline(_))), "{latest:?}");
+}
+
 #[test]
 fn damaged_last_segment_does_not_bring_back_a_replaced_timeline() {
     let world = two_timelines(None);
@@ -220,7 +234,7 @@ fn return_to_the_old_data_after_a_restore_is_explained_and_curable() {
     world.cluster.fail(500);
     world.write_for(8000);
     let error = world.restore(Target::Latest, None).err().unwrap().to_string();
-    assert!(error.contains("went back") && error.contains("out of the target"), "{error}");
+    assert!(error.contains("timeline-N of the others out of the target"), "{error}");
     world.store.objects.borrow_mut().retain(|name, _| !name.starts_with("timeline-2/"));
     world.sim.run(61_000);
     world.assert_caught_up(None);
