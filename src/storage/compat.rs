@@ -7,7 +7,7 @@ use crate::*;
 
 norn_alias::ty! { Stray = MisdirectedWrite }
 
-#[cfg(feature = "contract")]
+#[cfg(any(test, feature = "contract"))]
 pub(crate) mod in_contract {
     use crate::contract::*;
     norn_alias::function! { batches = check_batches<D: crate::disk::Disk>(open: impl FnMut() -> D, next: impl Fn(&mut D) -> crate::disk::Completion) }
