@@ -156,7 +156,15 @@ fn recover(world: &mut World) {
     let from = world.now;
     // A slow watcher needs up to a second for each response.
     let is_slow = world.options.slow_watcher_permille > 0 && world.options.watchers > 0;
-    world.run_until(from + if is_slow { 3_000_000 } else { 1_000_000 });
+    let wait_us = if is_slow { 3_000_000 } else { 1_000_000 };
+    // Thousands of watchers on one stream take as long as their backlog is.
+    loop {
+        let began = world.now;
+        world.run_until(began + wait_us);
+        if world.failure.is_some() || !world.has_delivered_backlog_since(began) {
+            break;
+        }
+    }
     // Some members do background work in tiny steps with pauses, and need more time.
     while let Err(failure) = world.check_all_responded(last_token) {
         if world.now - from > RESPONSE_TIMEOUT_US {

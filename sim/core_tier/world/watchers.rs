@@ -230,6 +230,17 @@ impl World {
         }
     }
 
+    /// Whether a watch that must catch up has received an event of the quiet revision or an older
+    /// one after `time`.
+    pub(crate) fn has_delivered_backlog_since(&self, time: u64) -> bool {
+        self.spans[..self.quiet_spans].iter().any(|span| {
+            let responses = span.responses.iter().zip(&span.moments).rev();
+            let recent = responses.take_while(|(_, (at, _))| *at > time);
+            let mut kvs = recent.flat_map(|(response, _)| &response.events).flat_map(|e| &e.kv);
+            kvs.any(|kv| kv.mod_revision <= self.quiet_revision)
+        })
+    }
+
     fn has_many_watchers(&self) -> bool {
         self.watchers.len() > MANY_WATCHERS
     }
