@@ -159,7 +159,7 @@ impl<R: DiskRead> RevisionLog<R> {
     /// that have not run, and is changed to remove the copy first. A step in flight is still
     /// completed as usual. Returns false if there is no such copy.
     ///
-    /// Until [`RevisionLog::lift_gc_limit`], a copy may only take half of this one's space, plus
+    /// Until [`RevisionLog::lift_gc_limit`], a copy may only take 7/8 of this one's space, plus
     /// what the collector frees meanwhile.
     pub fn abort_gc_copy(&mut self, left: &mut Vec<DiskOp>) -> bool {
         let Some(run) = &self.gc_run else { return false };
@@ -175,7 +175,7 @@ impl<R: DiskRead> RevisionLog<R> {
         let files = [run.tmp.clone(), run.target.live_file(&self.dir, 0)];
         left.retain(|op| !is_commit(op) && op.file().is_none_or(|file| !files.contains(file)));
         left.splice(..0, files.map(|file| DiskOp::Remove { file }));
-        self.gc_bytes_max = Some(run.bytes / 2);
+        self.gc_bytes_max = Some(run.bytes / 8 * 7);
         let waiting = run.waiting;
         self.gc_run = waiting.map(|_| GcRun { waiting, ..GcRun::removing() });
         true
