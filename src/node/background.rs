@@ -124,6 +124,7 @@ impl BackgroundTasks {
             disk.on_space_freed();
         }
         received.remove_stale(&mut log.work, state.applied);
+        received.remove_left(&mut log.work, state.backend.log.durable_index());
     }
 
     /// Takes a checkpoint if one is due. First the revision log's `.live` files are written

@@ -48,6 +48,7 @@ use crate::reads::long::LongRanges;
 use crate::reconfiguration::Membership;
 use crate::snapshot::Snapshots;
 use crate::snapshot::import::{DatabaseSummary, execute_ops};
+use crate::snapshot::received::ReceivedDatabases;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::{Node, Reader, Time};
@@ -360,6 +361,7 @@ impl<R: Reader> Node<R> {
         let (scanned_bytes, image) = (restored.scanned_bytes, restored.image);
         let image_refused = restored.image_refused.clone();
         let Identity { id, cluster_id, raft, wal, saved: _, evidence, wants_checkpoint } = identity;
+        let received = ReceivedDatabases::find(&reader, &config);
         let (backend, committed) = (Backend::new(log, reader), raft.committed());
         let images = IndexImages::new(scanned_bytes, image);
         let mut node = Node {
@@ -375,7 +377,7 @@ impl<R: Reader> Node<R> {
             watchers: config.watchers(),
             membership: Membership::new(&config, now, evidence),
             outbox: Outbox::default(),
-            snapshots: Snapshots::new(),
+            snapshots: Snapshots::new(received),
             tasks: BackgroundTasks::new(&config, now, &backend.log, images),
             state: State::new(NodeId(id), cluster_id, backend, restored, committed),
             turn: Turn::new(config, id, now),

@@ -19,8 +19,7 @@ pub(crate) struct Snapshots<R> {
 }
 
 impl<R> Snapshots<R> {
-    pub(crate) fn new() -> Snapshots<R> {
-        let (exports, received) = (Exports::default(), ReceivedDatabases::default());
-        Snapshots { exports, received, replacement: None }
+    pub(crate) fn new(received: ReceivedDatabases) -> Snapshots<R> {
+        Snapshots { exports: Exports::default(), received, replacement: None }
     }
 }

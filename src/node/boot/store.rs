@@ -183,11 +183,8 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         // A database has no checksums for its values. If it stayed, it could be imported later,
         // when both it and the store are corrupt.
         let mut obsolete = vec![config.fetched_database_file(), config.verify_marker()];
-        let received = self.disk.list(&config.snap_dir)?.into_iter().filter_map(|name| {
-            let index = u64::from_str_radix(name.strip_suffix(".snap.db")?, 16).ok()?;
-            (index <= store.durable_index()).then(|| config.received_database_file(index))
-        });
-        obsolete.extend(received);
+        let received = config.received_databases(self.disk)?;
+        obsolete.extend(received.range(..=store.durable_index()).map(|(_, file)| file.clone()));
         obsolete.extend(config.force_new_cluster.then(|| config.lost_entries_marker()));
         for file in obsolete {
             if self.disk.len(&file)?.is_some() {

@@ -1,6 +1,8 @@
 //! Names of a member's files that [`Config`] does not list. `docs/file-formats.md` describes them.
 
-use norn_storage::FileName;
+use std::collections::BTreeMap;
+
+use norn_storage::{DiskError, DiskRead, FileName};
 
 use crate::config::Config;
 
@@ -33,6 +35,16 @@ impl Config {
     /// The database that a leader sent with the snapshot of this entry.
     pub(crate) fn received_database_file(&self, index: u64) -> FileName {
         self.snap_dir.join(&format!("{index:016x}.snap.db"))
+    }
+
+    /// The files of that kind that exist, by their index.
+    pub(crate) fn received_databases(
+        &self,
+        disk: &impl DiskRead,
+    ) -> Result<BTreeMap<u64, FileName>, DiskError> {
+        let index = |name: &String| u64::from_str_radix(name.strip_suffix(".snap.db")?, 16).ok();
+        let names = disk.list(&self.snap_dir)?;
+        Ok(names.iter().filter_map(index).map(|at| (at, self.received_database_file(at))).collect())
     }
 
     /// Directories of the next store while a snapshot is installed, and of the previous one.

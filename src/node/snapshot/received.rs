@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 
 use norn_raft::{Index, Message};
-use norn_storage::{DiskOp, FileName, snap_file};
+use norn_storage::{DiskOp, DiskRead, FileName, snap_file};
 
-use crate::Reader;
 use crate::log::Log;
 use crate::log::writes::{BulkPart, PendingInstall, WriteQueues};
 use crate::turn::Turn;
 use crate::turn::dropped::DropReason;
+use crate::{Config, Reader};
 
 /// Maximum number of pending databases: one about to be read, and a newer one that superseded it in
 /// raft. More would fill a stalled disk while leaders keep sending.
@@ -22,9 +22,19 @@ pub(crate) struct ReceivedDatabases {
     pub(crate) waiting: BTreeMap<u64, FileName>,
     /// Files whose removal is pending. It would also remove a new file of the same name.
     removing: Vec<FileName>,
+    /// Databases that an earlier process received. Each stays until the state has passed it,
+    /// because a corrupt WAL may have lost its record.
+    left: BTreeMap<u64, FileName>,
 }
 
 impl ReceivedDatabases {
+    /// Takes ownership of the databases that startup has kept.
+    pub(crate) fn find(disk: &impl DiskRead, config: &Config) -> ReceivedDatabases {
+        // If the directory cannot be listed, they are left for the next start.
+        let left = config.received_databases(disk).unwrap_or_default();
+        ReceivedDatabases { left, ..ReceivedDatabases::default() }
+    }
+
     pub(crate) fn on_removed(&mut self, file: &FileName) {
         let before = self.removing.len();
         if let Some(at) = self.removing.iter().position(|other| other == file) {
@@ -55,6 +65,7 @@ impl ReceivedDatabases {
     ) {
         let Some(snapshot) = &message.snapshot else { return };
         let index = snapshot.index.0;
+        self.left.remove(&index);
         if self.waiting.contains_key(&index) {
             if is_admitted {
                 log.step_peer(turn, message);
@@ -103,6 +114,14 @@ impl ReceivedDatabases {
             if let Some(file) = self.waiting.remove(&index) {
                 self.remove(work, file);
             }
+        }
+    }
+
+    /// Removes the databases of an earlier process that are not newer than the durable store.
+    pub(crate) fn remove_left(&mut self, work: &mut WriteQueues, durable: u64) {
+        while let Some(old) = self.left.first_entry().filter(|old| *old.key() <= durable) {
+            let file = old.remove();
+            self.remove(work, file);
         }
     }
 

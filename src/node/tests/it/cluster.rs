@@ -154,6 +154,24 @@ fn lagging_member_receives_a_snapshot() {
     run_until_converged(&mut world);
 }
 
+#[test]
+fn database_received_before_a_crash_is_removed_once_the_store_is_newer() {
+    use norn_storage::{Disk, DiskOp, DiskRead, FileName};
+    let (mut world, leader) = three_node_cluster();
+    let behind = followers(&world, leader)[0];
+    world.crash(behind, 1);
+    let file = FileName::new("member/snap/0000000000000064.snap.db");
+    let mut disk = world.disks[&behind].clone();
+    disk.execute(&DiskOp::Create { file: file.clone() }).unwrap();
+    for i in 0..300 {
+        world.put(leader, &format!("k{}", i % 40), "v");
+    }
+    world.start(behind);
+    assert!(disk.len(&file).unwrap().is_some());
+    run_until_converged(&mut world);
+    assert_eq!(disk.len(&file).unwrap(), None);
+}
+
 /// Adds a learner and starts it.
 pub fn add_learner(world: &mut TestCluster, leader: u64) -> u64 {
     world.run(6_000);
