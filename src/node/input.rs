@@ -151,6 +151,11 @@ pub enum NodeInput {
     },
     /// Transfer leadership, because the server is stopping.
     TransferLeadership,
+    /// The free space on the store's file system. Without this input, the node learns that space
+    /// is short only when a write fails.
+    FreeSpace {
+        bytes: u64,
+    },
 }
 
 /// The work that a node hands to its host, to be done in field order, followed by

@@ -140,6 +140,7 @@ impl<R: Reader> Node<R> {
             NodeInput::WatchDrained { stream, count } => watchers.drained(stream, count),
             NodeInput::Fail { reason } => turn.fail(&reason),
             NodeInput::DataLost { reason } => turn.fail_with_data_loss(&reason),
+            NodeInput::FreeSpace { bytes } => self.tasks.reclaim.set_free_space(state, bytes),
             NodeInput::TransferLeadership => {
                 self.health.on_shutdown(turn, &mut log.raft, liveness);
             }

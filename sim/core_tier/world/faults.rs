@@ -87,6 +87,10 @@ impl World {
                 disk.limit_bytes(Some(disk.used_bytes() + room_bytes));
                 self.counts.full_disks += 1;
                 self.schedule(for_us, ScheduledEvent::FreeDiskSpace { node });
+                // A server polls, so the write that fails may come first.
+                if room_bytes % 2 == 1 {
+                    self.turn(node, NodeInput::FreeSpace { bytes: room_bytes });
+                }
             }
             Fault::Transfer { node } => {
                 self.turn(self.fault_target(node), NodeInput::TransferLeadership);

@@ -6,7 +6,7 @@
 //! runs the collector to completion:
 //!
 //! ```text
-//!   a client defragments, or much is dead
+//!   a client defragments, much is dead, or little is free
 //!     -> new segment -> checkpoint -> full garbage collection -> response
 //! ```
 
@@ -39,6 +39,8 @@ pub(crate) struct SpaceReclaimer {
     served: usize,
     /// The revision log's dead record count at the start of the last round, if there was one.
     dead_record_count: Option<u64>,
+    /// The size in bytes at which the store fills its disk, if that is known.
+    capacity: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, norn_words::Codec)]
@@ -71,6 +73,18 @@ impl SpaceReclaimer {
 
     pub(crate) fn waiting_count(&self) -> usize {
         self.callers.len()
+    }
+
+    pub(crate) fn set_free_space<R: Reader>(&mut self, state: &State<R>, bytes: u64) {
+        self.capacity = Some(state.backend.log.size_on_disk().saturating_add(bytes));
+    }
+
+    /// Whether more is dead than is free beside the copy of one segment. The collector needs space
+    /// before it frees any, so a round must not wait until the disk is full.
+    fn is_disk_tight<R: Reader>(&self, turn: &Turn, state: &State<R>) -> bool {
+        let log = &state.backend.log;
+        let needed = log.size_on_disk() + log.dead_bytes() + turn.config.revlog_segment_bytes;
+        self.capacity.is_some_and(|capacity| needed > capacity)
     }
 
     /// Queues a Defragment call. It gets its response when all dead space has been reclaimed.
@@ -174,7 +188,9 @@ impl SpaceReclaimer {
         let dead_max = quota.map_or(log.size_in_use(), |quota| quota / OVERDUE_QUOTA_DIVISOR);
         let has_work = self.stage != ReclaimStage::Idle
             || self.dead_record_count != Some(log.dead_record_count());
-        has_work && log.dead_bytes() > dead_max.max(DEAD_BYTES_MIN.get())
+        has_work
+            && log.dead_bytes() > DEAD_BYTES_MIN.get()
+            && (log.dead_bytes() > dead_max || self.is_disk_tight(turn, state))
     }
 
     fn should_reclaim<R: Reader>(&self, turn: &Turn, state: &State<R>, is_short: bool) -> bool {
@@ -196,7 +212,9 @@ impl SpaceReclaimer {
             return false;
         }
         // A busy server reclaims space through its own writes, and with fewer files.
-        let is_tight = is_short || turn.config.quota().is_some_and(|quota| all > quota / 4 * 3);
+        let is_tight = is_short
+            || self.is_disk_tight(turn, state)
+            || turn.config.quota().is_some_and(|quota| all > quota / 4 * 3);
         is_tight || (dead > all / 2 && !turn.has_recent_requests())
     }
 }

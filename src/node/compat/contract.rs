@@ -73,7 +73,7 @@ impl Input {
     /// `None` if this type cannot express the input.
     pub fn from_node_input(input: NodeInput) -> Option<Input> {
         Some(match input {
-            NodeInput::DataLost { .. } => return None,
+            NodeInput::DataLost { .. } | NodeInput::FreeSpace { .. } => return None,
             NodeInput::PeerDown { peer } => Input::peer_down(peer),
             NodeInput::PartialAppend { peer } => Input::partial_append(peer),
             NodeInput::Wake => Input::Wake,

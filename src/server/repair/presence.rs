@@ -1,4 +1,5 @@
-//! Detects that the files of a running member were removed.
+//! Polls the data directory of a running member: whether its files were removed, and how much space
+//! is free.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use norn_node::NodeInput;
 
 use super::scrub;
 use crate::event_loop::Core;
-use crate::platform::runtime::time;
+use crate::platform::runtime::{disk, time};
 
 /// Interval between checks, and thus the longest time for which writes to a removed file are
 /// acknowledged. etcd notices within 30 seconds.
@@ -17,6 +18,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Runs the check for the lifetime of the server.
 pub(crate) async fn monitor(core: Rc<Core>) {
     let reason = loop {
+        if let Some(bytes) = disk::free_bytes(&core.reader()).await {
+            core.enqueue(NodeInput::FreeSpace { bytes });
+        }
         time::sleep(CHECK_INTERVAL).await;
         match core.presence().await {
             Presence::Intact => {}

@@ -190,6 +190,12 @@ impl MemDisk {
         self.state().capacity.is_some()
     }
 
+    /// Bytes by which the files may grow. `None`: there is no limit.
+    pub fn free_bytes(&self) -> Option<u64> {
+        let state = self.state();
+        state.capacity.map(|capacity| capacity.saturating_sub(state.tree.used))
+    }
+
     /// Summed length of all files.
     pub fn used_bytes(&self) -> u64 {
         self.state().tree.used

@@ -307,6 +307,25 @@ fn copy_that_does_not_fit_fails_the_defragmentation_and_nothing_else() {
     assert!(world.node(id).db_bytes().0 < 1 << 20);
 }
 
+/// Each segment stays more than half live, so only a round rewrites it.
+#[test]
+fn constant_data_does_not_fill_a_small_disk() {
+    let mut world = TestCluster::new(1, |config| {
+        (config.wal_segment_bytes, config.revlog_segment_bytes) = (200_000, 2_000_000);
+        (config.snapshot_count, config.wals_max) = (10, 1);
+    });
+    let id = leave_dead_records(&mut world, 0..160);
+    world.run(3_000);
+    let disk = world.disks[&id].clone();
+    disk.limit_bytes(Some(disk.used_bytes() + 6_000_000));
+    for round in 0..40 {
+        world.input(id, NodeInput::FreeSpace { bytes: disk.free_bytes().unwrap() });
+        leave_dead_records(&mut world, (0..10).map(|n| (round * 10 + n) * 37 % 160));
+        world.run(200);
+        assert!(disk.free_bytes() > Some(1_000_000), "round {round}");
+    }
+}
+
 /// The first segment has 3.5 MB of live records, and the second 0.1 MB.
 #[test]
 fn small_copies_make_room_for_one_that_did_not_fit() {

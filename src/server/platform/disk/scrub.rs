@@ -104,7 +104,7 @@ pub(crate) async fn preserve(
 /// Free space on the file system of the store. `None`: it is unknown.
 pub(crate) async fn free_bytes(reader: &FileReader) -> Option<u64> {
     let dir = reader.root.paths.data_dir.join("member");
-    let stat = in_background(move |_| rustix::fs::statvfs(dir)).await.ok()?.ok()?;
+    let stat = tokio::task::spawn_blocking(move || rustix::fs::statvfs(dir)).await.ok()?.ok()?;
     // Some file systems report no size at all.
     (stat.f_blocks > 0).then(|| stat.f_bavail.saturating_mul(stat.f_frsize))
 }

@@ -204,8 +204,8 @@ pub(crate) async fn preserve(
 }
 
 #[allow(clippy::unused_async)]
-pub(crate) async fn free_bytes(_: &Reader) -> Option<u64> {
-    None
+pub(crate) async fn free_bytes(reader: &Reader) -> Option<u64> {
+    reader.free_bytes()
 }
 
 /// A simulated disk has only one location for the WAL.
