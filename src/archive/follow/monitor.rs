@@ -2,6 +2,7 @@
 //! standby alike. If it cannot, the writer takes a snapshot.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::time::Duration;
 
 use super::context::{Conditions, Context, Followed};
@@ -21,6 +22,11 @@ const CHECKS_PER_READ_WITHOUT_CONDITIONS: u64 = 5;
 /// The longest pause between two snapshots that fail to make the log restorable, as in a store that
 /// loses every object.
 const REPAIR_PAUSE_MAX: Duration = Duration::from_secs(3600);
+/// The time after which a check in progress is accompanied by probes, and the time that each probe
+/// has. A check may take much longer on a slow link, but a probe transfers no content.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+/// No timeline has the number 0.
+const PROBE_NAME: Name = Name::Segment(0, 1);
 
 /// When a failed check may next cause a snapshot, and the pause after that.
 #[derive(Default)]
@@ -46,15 +52,9 @@ pub(super) async fn run(cx: &Context) -> Infallible {
         if checks % period == 0 {
             checker.forget();
         }
-        let result = check(cx, &mut checker, &mut repairs).await;
-        let problem = result.as_ref().err().map(Error::to_string);
-        let was_restorable = cx.status().is_restorable;
-        if let Some(problem) = problem.as_deref().filter(|_| was_restorable) {
-            let message = "the latest revision cannot be restored";
-            host.log(Level::Warning, message, &[("error", problem)]);
-        }
-        cx.status.borrow_mut().problem = problem;
-        cx.status.borrow_mut().is_restorable = result.is_ok();
+        let result = unless(probe(cx), check(cx, &mut checker, &mut repairs)).await;
+        let result = result.expect("probing does not end");
+        publish(cx, result.as_ref().err().map(Error::to_string));
         if matches!(result, Err(Error::Store { .. })) {
             cx.status.borrow_mut().store_failures += 1;
         }
@@ -66,6 +66,28 @@ pub(super) async fn run(cx: &Context) -> Infallible {
         }
         // Requests that come in quick succession share one listing.
         host.sleep(Duration::from_millis(100)).await;
+    }
+}
+
+fn publish(cx: &Context, problem: Option<String>) {
+    if let Some(problem) = problem.as_deref().filter(|_| cx.status().is_restorable) {
+        let message = "the latest revision cannot be restored";
+        cx.host().log(Level::Warning, message, &[("error", problem)]);
+    }
+    let mut status = cx.status.borrow_mut();
+    (status.is_restorable, status.problem) = (problem.is_none(), problem);
+}
+
+/// Withdraws the last result while the store does not respond, as on a hung mount. Never returns.
+async fn probe(cx: &Context) {
+    loop {
+        cx.host().sleep(PROBE_TIMEOUT).await;
+        let mut read = pin!(cx.archive.read_sealed(PROBE_NAME));
+        if unless(cx.host().sleep(PROBE_TIMEOUT), &mut read).await.is_none() {
+            publish(cx, Some(format!("the target has not responded for {PROBE_TIMEOUT:?}")));
+            // Another read would block another thread. The check reports the store's errors.
+            let _ = read.await;
+        }
     }
 }
 

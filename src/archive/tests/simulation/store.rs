@@ -28,6 +28,8 @@ pub struct SimStore {
     pub objects: Objects,
     pub failure_percent: Cell<u64>,
     pub down_until: Cell<u64>,
+    /// Until then, requests neither fail nor complete.
+    pub hung_until: Cell<u64>,
     pub conditions: Cell<Conditions>,
     /// The bytes that fit into the store.
     pub capacity: Cell<Option<usize>>,
@@ -91,7 +93,8 @@ impl SimStore {
     ) -> io::Result<T> {
         let Some(sim) = &self.sim else { return Ok(effect(&mut self.objects.borrow_mut())) };
         self.requests.set(self.requests.get() + 1);
-        sim.delay(1..60).await;
+        let hung_ms = self.hung_until.get().saturating_sub(sim.now_ms());
+        sim.delay(hung_ms + 1..hung_ms + 60).await;
         let fails = || sim.chance(self.failure_percent.get());
         if sim.now_ms() < self.down_until.get() || fails() {
             return Err(io::ErrorKind::Interrupted.into());

@@ -12,6 +12,19 @@ use crate::store::{Conditions, SimStore};
 use crate::world::{Process, Restored, World, instantly};
 
 #[test]
+fn hung_store_is_unhealthy_although_the_cluster_is_idle() {
+    let (world, process) = followed(|_| {});
+    world.sim.run(5000);
+    assert!(process.follower.status().is_restorable);
+    world.store.hung_until.set(world.sim.now_ms() + 600_000);
+    world.sim.run(125_000);
+    let status = process.follower.status();
+    assert!(!status.is_restorable && status.problem.unwrap().contains("has not responded"));
+    world.sim.run(480_000);
+    assert!(process.follower.status().is_restorable);
+}
+
+#[test]
 fn store_without_conditions_is_reported_and_survives_an_overlap() {
     for conditions in [Conditions::Honoured, Conditions::Ignored, Conditions::Rejected] {
         let (mut world, old) = followed(|world| {
