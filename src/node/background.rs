@@ -113,7 +113,7 @@ impl BackgroundTasks {
             log.work.is_preparing_spare = true;
             log.work.next_bulk.end_part(BulkPart::Prepared);
         }
-        let is_removing = state.store.is_compacting() && !self.compaction.may_yield(state);
+        let is_removing = state.store.is_compacting() && !self.may_compaction_yield(state);
         let in_progress = (self.checkpoints.is_writing, is_removing);
         if self.reclaim.step(turn, &mut log.work, state, in_progress, is_short) {
             self.collector.has_more = true;
@@ -256,9 +256,15 @@ impl BackgroundTasks {
         let is_read = hashes.reads_below(revision)
             || long_ranges.reads_below(revision, turn.now)
             || self.waits_for_watchers(turn, watchers, revision);
-        let must_yield = self.compaction.may_yield(state) && self.reclaim.is_overdue(turn, state);
+        let must_yield = self.may_compaction_yield(state) && self.reclaim.is_overdue(turn, state);
         let can_run = !turn.is_failed && are_others_idle && !is_read && !must_yield;
-        can_run.then(|| self.compaction.due(turn, revision < state.store.compacted()))
+        let is_urgent =
+            revision < state.store.compacted() || self.reclaim.is_disk_tight(turn, state);
+        can_run.then(|| self.compaction.due(turn, is_urgent))
+    }
+
+    fn may_compaction_yield<R: Reader>(&self, state: &State<R>) -> bool {
+        self.compaction.may_yield(state, self.reclaim.is_running())
     }
 
     fn waits_for_watchers(&self, turn: &Turn, watchers: &Watchers, compaction: i64) -> bool {

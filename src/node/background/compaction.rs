@@ -78,14 +78,18 @@ impl CompactionTask {
     }
 
     /// Whether space may be reclaimed before the next compaction. That copies records which it
-    /// would remove, so it is only for a queue that does not drain, and never under NOSPACE.
-    pub(super) fn may_yield<R: Reader>(&self, state: &State<R>) -> bool {
-        self.is_back_to_back && !self.has_begun(state) && !state.alarms.has_no_space()
+    /// would remove, so it is only for a queue that does not drain or a round that `is_reclaiming`
+    /// already, and never under NOSPACE.
+    pub(super) fn may_yield<R: Reader>(&self, state: &State<R>, is_reclaiming: bool) -> bool {
+        (self.is_back_to_back || is_reclaiming)
+            && !self.has_begun(state)
+            && !state.alarms.has_no_space()
     }
 
-    /// When the next step may run. `is_behind` is true if another compaction is queued.
-    pub(super) fn due(&self, turn: &Turn, is_behind: bool) -> Time {
-        let is_late = is_behind
+    /// When the next step may run. `is_urgent` is true if another compaction is queued, or the disk
+    /// has little space.
+    pub(super) fn due(&self, turn: &Turn, is_urgent: bool) -> Time {
+        let is_late = is_urgent
             || self
                 .started
                 .is_some_and(|(since, _)| turn.now.since(since) >= SPEED_UP_AFTER_MS.get());

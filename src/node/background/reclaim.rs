@@ -59,6 +59,10 @@ impl SpaceReclaimer {
         self.stage == ReclaimStage::Saving { is_taken: false }
     }
 
+    pub(super) fn is_running(&self) -> bool {
+        self.stage != ReclaimStage::Idle
+    }
+
     pub(crate) fn checkpoint_taken(&mut self) {
         if self.wants_checkpoint() {
             self.stage = ReclaimStage::Saving { is_taken: true };
@@ -81,7 +85,7 @@ impl SpaceReclaimer {
 
     /// Whether more is dead than is free beside the copy of one segment. The collector needs space
     /// before it frees any, so a round must not wait until the disk is full.
-    fn is_disk_tight<R: Reader>(&self, turn: &Turn, state: &State<R>) -> bool {
+    pub(super) fn is_disk_tight<R: Reader>(&self, turn: &Turn, state: &State<R>) -> bool {
         let log = &state.backend.log;
         let needed = log.size_on_disk() + log.dead_bytes() + turn.config.revlog_segment_bytes;
         self.capacity.is_some_and(|capacity| needed > capacity)
@@ -186,11 +190,12 @@ impl SpaceReclaimer {
         let log = &state.backend.log;
         let quota = turn.config.quota();
         let dead_max = quota.map_or(log.size_in_use(), |quota| quota / OVERDUE_QUOTA_DIVISOR);
-        let has_work = self.stage != ReclaimStage::Idle
-            || self.dead_record_count != Some(log.dead_record_count());
-        has_work
-            && log.dead_bytes() > DEAD_BYTES_MIN.get()
-            && (log.dead_bytes() > dead_max || self.is_disk_tight(turn, state))
+        let has_work = self.is_running() || self.dead_record_count != Some(log.dead_record_count());
+        // On a tight disk, a round after each compaction would let their queue grow.
+        let is_last = state.store.next_compaction() == Some(state.store.compacted());
+        let is_tight = (self.is_running() || is_last) && self.is_disk_tight(turn, state);
+        let dead = log.dead_bytes();
+        has_work && dead > DEAD_BYTES_MIN.get() && (is_tight || dead > dead_max)
     }
 
     fn should_reclaim<R: Reader>(&self, turn: &Turn, state: &State<R>, is_short: bool) -> bool {

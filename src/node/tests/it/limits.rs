@@ -326,6 +326,33 @@ fn constant_data_does_not_fill_a_small_disk() {
     }
 }
 
+/// The time between two compactions is shorter than a copy, which the second one would abort.
+#[test]
+fn frequent_compactions_do_not_starve_the_collector_on_a_small_disk() {
+    let mut world = TestCluster::new(1, |config| {
+        (config.wal_segment_bytes, config.revlog_segment_bytes) = (200_000, 4_000_000);
+        (config.snapshot_count, config.wals_max) = (10, 1);
+        (config.compact_pause_ms, config.compact_records, config.work_pause_ms) = (10, 1000, 40);
+    });
+    let id = leave_dead_records(&mut world, 0..160);
+    world.run(3_000);
+    let disk = world.disks[&id].clone();
+    disk.limit_bytes(Some(disk.used_bytes() + 8_000_000));
+    for round in 0..80 {
+        world.input(id, NodeInput::FreeSpace { bytes: disk.free_bytes().unwrap() });
+        let key = |n| format!("k{:03}", (round * 4 + n) * 37 % 160);
+        let writes = (0..4).map(|n| world.put(id, &key(n), &"v".repeat(50_000)));
+        let compaction = pb::CompactionRequest { revision: writes.max().unwrap(), physical: false };
+        let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
+        // Background work pauses only while clients are active.
+        for _ in 0..25 {
+            world.get(id, "a");
+            world.run(10);
+        }
+        assert!(disk.free_bytes() > Some(500_000), "round {round}");
+    }
+}
+
 /// The first segment has 3.5 MB of live records, and the second 0.1 MB.
 #[test]
 fn small_copies_make_room_for_one_that_did_not_fit() {
