@@ -63,7 +63,9 @@ pub struct Member {
 impl Member {
     pub(crate) fn hold_inputs(&mut self, inputs: Vec<NodeInput>) {
         let convert = |input| norn_node::Input::from_node_input(input).expect("a simulated input");
-        self.inbox.extend(inputs.into_iter().map(convert));
+        // A paused process does not poll its disk.
+        let held = inputs.into_iter().filter(|input| !matches!(input, NodeInput::FreeSpace { .. }));
+        self.inbox.extend(held.map(convert));
     }
 
     pub(crate) fn take_held_inputs(&mut self) -> Vec<NodeInput> {
