@@ -48,8 +48,12 @@ impl Timeline {
 
     /// Whether an entry of another timeline refers to this one.
     pub fn is_named_by(&self, entry: &Predecessor) -> bool {
-        let is_other = entry.timeline_id != 0 && self.id != 0 && entry.timeline_id != self.id;
-        entry.timeline == self.log.timeline && !is_other
+        let is_same = match entry.timeline_id {
+            // Earlier builds record no ID, so only the length tells.
+            0 => self.own_last >= entry.last_segment,
+            id => id == self.id,
+        };
+        entry.timeline == self.log.timeline && (is_same || self.id == 0)
     }
 }
 

@@ -11,7 +11,7 @@ use crate::catalog::Catalog;
 use crate::error::{Error, ObjectError};
 use crate::format::{Defect, Name};
 use crate::health::{Checked, Checker};
-use crate::log::LogReader;
+use crate::log::{Log, LogReader};
 use crate::ports::Level;
 use crate::sync::{Backoff, unless};
 
@@ -23,10 +23,8 @@ const CHECKS_PER_READ_WITHOUT_CONDITIONS: u64 = 5;
 /// loses every object.
 const REPAIR_PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// The time after which a check in progress is accompanied by probes, and the time that each probe
-/// has. A check may take much longer on a slow link, but a probe transfers no content.
+/// has. A check may take much longer on a slow link, but a probe reads only a manifest.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
-/// No timeline has the number 0.
-const PROBE_NAME: Name = Name::Segment(0, 1);
 
 /// When a failed check may next cause a snapshot, and the pause after that.
 #[derive(Default)]
@@ -82,7 +80,10 @@ fn publish(cx: &Context, problem: Option<String>) {
 async fn probe(cx: &Context) {
     loop {
         cx.host().sleep(PROBE_TIMEOUT).await;
-        let mut read = pin!(cx.archive.read_sealed(PROBE_NAME));
+        // The object must exist: a cache may know that a name does not.
+        let manifest = cx.schedule.borrow().snapshot.as_ref().map(Snapshot::name);
+        let Some(manifest) = manifest else { continue };
+        let mut read = pin!(cx.archive.read_sealed(manifest));
         if unless(cx.host().sleep(PROBE_TIMEOUT), &mut read).await.is_none() {
             publish(cx, Some(format!("the target has not responded for {PROBE_TIMEOUT:?}")));
             // Another read would block another thread. The check reports the store's errors.
@@ -151,6 +152,9 @@ async fn is_replaced(cx: &Context, catalog: &Catalog, followed: &Followed) -> Re
     if timeline.id != 0 && timeline.id != followed.timeline_id {
         return Ok(true);
     }
+    if timeline.head.is_some() && is_cut_off(cx, &timeline.log) {
+        return Ok(true);
+    }
     if let Some(head) = timeline.head.as_ref().filter(|head| head.sequence == sequence) {
         return Ok(head.digest != followed.digest);
     }
@@ -160,6 +164,15 @@ async fn is_replaced(cx: &Context, catalog: &Catalog, followed: &Followed) -> Re
         Err(Error::Object(_)) => Ok(false),
         Err(error) => Err(error),
     }
+}
+
+/// Whether a hole separates the follower from the end of the log. It has then continued an old copy
+/// of that log, under names that retention has freed.
+fn is_cut_off(cx: &Context, log: &Log) -> bool {
+    let schedule = cx.schedule.borrow();
+    let followed = schedule.followed.as_ref().filter(|followed| followed.timeline == log.timeline);
+    let (stretches, next) = (log.stretches(), followed.map(|followed| followed.last_segment + 1));
+    stretches.last().zip(next).is_some_and(|(last, next)| next < *last.start())
 }
 
 /// Makes the follower resume from the store, unless it has moved on since. Returns the reason.

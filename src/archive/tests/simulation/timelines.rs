@@ -129,6 +129,25 @@ fn timeline_that_reuses_the_number_of_a_replaced_one_is_not_replaced() {
     assert!(matches!(latest, Some(Error::AmbiguousTimeline(_))), "{latest:?}");
 }
 
+/// The directory under the mount point has the beginning of the same timeline.
+#[test]
+fn follower_of_an_old_copy_finds_the_end_of_the_log() {
+    let (mut world, process) = followed(|world| {
+        world.add_stable_keys();
+        with_short_retention(world);
+    });
+    let underneath = world.store.objects.borrow().clone();
+    world.write_for(400_000);
+    world.sim.kill(process.task);
+    let volume = world.store.objects.replace(underneath);
+    world.options.retention = Duration::from_secs(3600);
+    world.follow();
+    world.write_for(5000);
+    world.store.objects.replace(volume);
+    world.write_for(80_000);
+    world.assert_caught_up(None);
+}
+
 #[test]
 fn damaged_last_segment_does_not_bring_back_a_replaced_timeline() {
     let world = two_timelines(None);
