@@ -69,8 +69,6 @@ async fn wait_until_none<C: Cluster>(
     Ok(())
 }
 
-/// A database that an earlier incarnation received may stay while it is newer than the
-/// store, because a corrupt WAL may have lost its record.
 fn leftover_files(disk: &MemDisk, history: &FileHistory) -> Vec<String> {
     let [member, snap, wal, rev] = ["member", "member/snap", "member/wal", "member/rev"]
         .map(|dir| disk.list(&FileName::new(dir)).unwrap_or_default());
@@ -84,12 +82,10 @@ fn leftover_files(disk: &MemDisk, history: &FileHistory) -> Vec<String> {
         indexes(names, suffix).into_iter().filter(|index| *index < history.checkpoint).count()
     };
     let (snapshots, segments) = (count_old(&snap, ".snap"), count_old(&wal, ".wal"));
-    let database_index = |name: &str| u64::from_str_radix(name.strip_suffix(".snap.db")?, 16).ok();
     let is_leftover = |name: &String| {
         name.starts_with("tmp")
             || name.starts_with("rev.")
-            || history.received.contains(&FileName::new(format!("member/snap/{name}")))
-            || database_index(name).is_some_and(|index| index < history.checkpoint)
+            || name.ends_with(".snap.db")
             || (name.ends_with(".snap") && snapshots > OLD_FILES_MAX)
             || (name.ends_with(".wal") && segments > OLD_FILES_MAX)
     };

@@ -87,6 +87,7 @@ impl BackgroundTasks {
         if log.work.install.is_some() {
             return;
         }
+        received.remove_left(log);
         // A rewrite of the WAL needs the entries after its checkpoint. Until that is taken, which
         // may take long, trimming goes on.
         let has_checkpoint = self.checkpoints.is_writing || self.checkpoints.to_record.is_some();
@@ -124,7 +125,6 @@ impl BackgroundTasks {
             disk.on_space_freed();
         }
         received.remove_stale(&mut log.work, state.applied);
-        received.remove_left(&mut log.work, state.backend.log.durable_index());
     }
 
     /// Takes a checkpoint if one is due. First the revision log's `.live` files are written

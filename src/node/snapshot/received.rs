@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use norn_raft::{Index, Message};
+use norn_raft::{Index, Message, NodeId};
 use norn_storage::{DiskOp, DiskRead, FileName, snap_file};
 
 use crate::log::Log;
@@ -22,8 +22,8 @@ pub(crate) struct ReceivedDatabases {
     pub(crate) waiting: BTreeMap<u64, FileName>,
     /// Files whose removal is pending. It would also remove a new file of the same name.
     removing: Vec<FileName>,
-    /// Databases that an earlier process received. Each stays until the state has passed it,
-    /// because a corrupt WAL may have lost its record.
+    /// Databases that an earlier process received. They stay while there is no leader, because a
+    /// corrupt WAL may have lost their records.
     left: BTreeMap<u64, FileName>,
 }
 
@@ -117,11 +117,13 @@ impl ReceivedDatabases {
         }
     }
 
-    /// Removes the databases of an earlier process that are not newer than the durable store.
-    pub(crate) fn remove_left(&mut self, work: &mut WriteQueues, durable: u64) {
-        while let Some(old) = self.left.first_entry().filter(|old| *old.key() <= durable) {
-            let file = old.remove();
-            self.remove(work, file);
+    /// Removes the databases of an earlier process once there is a leader. It has their data, and
+    /// its next snapshot may need their space.
+    pub(crate) fn remove_left(&mut self, log: &mut Log) {
+        while log.raft.leader() != NodeId::NONE
+            && let Some((_, file)) = self.left.pop_first()
+        {
+            self.remove(&mut log.work, file);
         }
     }
 

@@ -155,7 +155,7 @@ fn lagging_member_receives_a_snapshot() {
 }
 
 #[test]
-fn database_received_before_a_crash_is_removed_once_the_store_is_newer() {
+fn database_received_before_a_crash_is_removed_before_the_next_arrives() {
     use norn_storage::{Disk, DiskOp, DiskRead, FileName};
     let (mut world, leader) = three_node_cluster();
     let behind = followers(&world, leader)[0];
@@ -168,7 +168,9 @@ fn database_received_before_a_crash_is_removed_once_the_store_is_newer() {
     }
     world.start(behind);
     assert!(disk.len(&file).unwrap().is_some());
-    run_until_converged(&mut world);
+    // The member hears the leader, which cannot learn that it needs a snapshot.
+    world.blocked_links.insert((behind, leader));
+    world.run(500);
     assert_eq!(disk.len(&file).unwrap(), None);
 }
 
