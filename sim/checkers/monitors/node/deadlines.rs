@@ -6,7 +6,7 @@ use norn_node::{Error, Method, Reader};
 use super::Turn;
 use crate::event_log::history::CheckResult;
 
-/// Time for what precedes a proposal: the wait for an unknown token, and for the page cache.
+/// Time for the wait for the page cache, which precedes a proposal.
 const SLACK_MS: u64 = 2_000;
 /// Calls wait for seconds, so it is enough to look at them in one turn of this many.
 const TURNS_PER_CHECK: u64 = 16;
@@ -31,8 +31,10 @@ pub(super) fn check<R: Reader>(turn: &Turn<'_, R>) -> CheckResult {
         return Ok(());
     }
     for call in turn.pending.values().filter(|call| is_write(call.method)) {
+        // As in etcd, the timeout begins after the member has caught up with the token.
+        let token_wait_ms = if call.has_token { timeout_ms } else { 0 };
         demand!(
-            turn.at.awake_ms <= call.arrived.awake_ms + timeout_ms + SLACK_MS,
+            turn.at.awake_ms <= call.arrived.awake_ms + token_wait_ms + timeout_ms + SLACK_MS,
             "A write ends at the request timeout.",
             "{call:?} at {:?}",
             turn.at
