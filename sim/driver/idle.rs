@@ -45,9 +45,10 @@ pub(crate) async fn run_episodes(cluster: &mut impl Cluster) -> Result<bool, Fai
 /// Checks that the members remove the files that they no longer need.
 pub(crate) async fn check_files(cluster: &mut impl Cluster) -> CheckResult {
     wait_until_none(cluster, "An idle member leaves no files behind.", |cluster| {
-        cluster.members().into_iter().filter(|member| member.status.is_some()).find_map(|member| {
+        cluster.members().into_iter().find_map(|member| {
+            let applied = member.status?.applied;
             let disk = cluster.disk(member.node).snapshot_image();
-            let files = leftover_files(&disk, &cluster.file_history(member.node));
+            let files = leftover_files(&disk, &cluster.file_history(member.node), applied);
             (!files.is_empty()).then(|| format!("n{}: {files:?}", member.node + 1))
         })
     })
@@ -69,7 +70,7 @@ async fn wait_until_none<C: Cluster>(
     Ok(())
 }
 
-fn leftover_files(disk: &MemDisk, history: &FileHistory) -> Vec<String> {
+fn leftover_files(disk: &MemDisk, history: &FileHistory, applied: u64) -> Vec<String> {
     let [member, snap, wal, rev] = ["member", "member/snap", "member/wal", "member/rev"]
         .map(|dir| disk.list(&FileName::new(dir)).unwrap_or_default());
     // Both kinds of file are named `<number>-<index>`.
@@ -82,10 +83,11 @@ fn leftover_files(disk: &MemDisk, history: &FileHistory) -> Vec<String> {
         indexes(names, suffix).into_iter().filter(|index| *index < history.checkpoint).count()
     };
     let (snapshots, segments) = (count_old(&snap, ".snap"), count_old(&wal, ".wal"));
+    let database_index = |name: &str| u64::from_str_radix(name.strip_suffix(".snap.db")?, 16).ok();
     let is_leftover = |name: &String| {
         name.starts_with("tmp")
             || name.starts_with("rev.")
-            || name.ends_with(".snap.db")
+            || database_index(name).is_some_and(|index| index <= applied)
             || (name.ends_with(".snap") && snapshots > OLD_FILES_MAX)
             || (name.ends_with(".wal") && segments > OLD_FILES_MAX)
     };

@@ -183,8 +183,12 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         // A database has no checksums for its values. If it stayed, it could be imported later,
         // when both it and the store are corrupt.
         let mut obsolete = vec![config.fetched_database_file(), config.verify_marker()];
-        let received = config.received_databases(self.disk)?;
-        obsolete.extend(received.range(..=store.durable_index()).map(|(_, file)| file.clone()));
+        let mut received = config.received_databases(self.disk)?;
+        if let Some(newest) = received.last_entry().filter(|it| *it.key() > store.durable_index()) {
+            // It stays, because a corrupt WAL may have lost its record.
+            newest.remove();
+        }
+        obsolete.extend(received.into_values());
         obsolete.extend(config.force_new_cluster.then(|| config.lost_entries_marker()));
         for file in obsolete {
             if self.disk.len(&file)?.is_some() {

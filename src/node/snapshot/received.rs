@@ -117,12 +117,15 @@ impl ReceivedDatabases {
         }
     }
 
-    /// Removes the databases of an earlier process once there is a leader. It has their data, and
-    /// its next snapshot may need their space.
+    /// Removes the databases of an earlier process that the commit index has reached, before a
+    /// newer one is installed. Until then a leader may send the same index again, and the removal
+    /// could hit the new file.
     pub(crate) fn remove_left(&mut self, log: &mut Log) {
         while log.raft.leader() != NodeId::NONE
-            && let Some((_, file)) = self.left.pop_first()
+            && let Some(old) = self.left.first_entry()
+            && *old.key() <= log.raft.committed().0
         {
+            let file = old.remove();
             self.remove(&mut log.work, file);
         }
     }

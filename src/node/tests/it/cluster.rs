@@ -155,22 +155,28 @@ fn lagging_member_receives_a_snapshot() {
 }
 
 #[test]
-fn database_received_before_a_crash_is_removed_before_the_next_arrives() {
+fn database_received_before_a_crash_is_removed_when_it_cannot_be_sent_again() {
     use norn_storage::{Disk, DiskOp, DiskRead, FileName};
     let (mut world, leader) = three_node_cluster();
     let behind = followers(&world, leader)[0];
     world.crash(behind, 1);
     let file = FileName::new("member/snap/0000000000000064.snap.db");
     let mut disk = world.disks[&behind].clone();
-    disk.execute(&DiskOp::Create { file: file.clone() }).unwrap();
+    let older = FileName::new("member/snap/0000000000000063.snap.db");
+    for file in [file.clone(), older.clone()] {
+        disk.execute(&DiskOp::Create { file }).unwrap();
+    }
     for i in 0..300 {
         world.put(leader, &format!("k{}", i % 40), "v");
     }
     world.start(behind);
-    assert!(disk.len(&file).unwrap().is_some());
+    assert_eq!(disk.len(&older).unwrap(), None);
     // The member hears the leader, which cannot learn that it needs a snapshot.
     world.blocked_links.insert((behind, leader));
     world.run(500);
+    assert!(disk.len(&file).unwrap().is_some());
+    world.blocked_links.clear();
+    run_until_converged(&mut world);
     assert_eq!(disk.len(&file).unwrap(), None);
 }
 
