@@ -87,6 +87,7 @@ fn leftover_files(disk: &MemDisk, history: &FileHistory, applied: u64) -> Vec<St
     let is_leftover = |name: &String| {
         name.starts_with("tmp")
             || name.starts_with("rev.")
+            || history.received.contains(&FileName::new(format!("member/snap/{name}")))
             || database_index(name).is_some_and(|index| index <= applied)
             || (name.ends_with(".snap") && snapshots > OLD_FILES_MAX)
             || (name.ends_with(".wal") && segments > OLD_FILES_MAX)

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use norn_node::{CallId, Error, Node, NodeEvent, NodeInput, NodeOutput, Reader, WatchOutput};
 use norn_raft::Index;
+use norn_storage::FileName;
 
 use self::calls::Call;
 use super::raft::{Moment, RaftMonitors};
@@ -59,6 +60,8 @@ pub(crate) struct Monitors {
 /// What has made files of one incarnation obsolete.
 #[derive(Clone, Default)]
 pub(crate) struct FileHistory {
+    /// The databases that leaders have sent.
+    pub received: Vec<FileName>,
     /// The index of its last checkpoint, after which it purges older files.
     pub checkpoint: u64,
 }
@@ -125,7 +128,8 @@ impl MemberMonitors {
         for input in inputs {
             match input {
                 NodeInput::Message(message) => traffic.received.push(message.clone()),
-                NodeInput::SnapshotReceived { message, .. } => {
+                NodeInput::SnapshotReceived { message, file } => {
+                    self.files.received.push(file.clone());
                     let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index.0);
                     self.base = self.base.max(index);
                     traffic.received.push(message.clone());
