@@ -6,6 +6,7 @@ use norn_node::{
 };
 use norn_proto::{etcdserverpb as pb, membershippb};
 use norn_raft::{Entry, Message, MessageKind, NodeId};
+use norn_storage::MemDisk;
 
 use crate::world::{TestCluster, bytes, put_request, watch_request};
 
@@ -307,17 +308,24 @@ fn copy_that_does_not_fit_fails_the_defragmentation_and_nothing_else() {
     assert!(world.node(id).db_bytes().0 < 1 << 20);
 }
 
-/// Each segment stays more than half live, so only a round rewrites it.
-#[test]
-fn constant_data_does_not_fill_a_small_disk() {
+/// A member with 8 MB of data, and free space for one segment and 4 MB more.
+fn member_on_a_small_disk(tune: impl Fn(&mut Config)) -> (TestCluster, u64, MemDisk) {
     let mut world = TestCluster::new(1, |config| {
-        (config.wal_segment_bytes, config.revlog_segment_bytes) = (200_000, 2_000_000);
-        (config.snapshot_count, config.wals_max) = (10, 1);
+        (config.wal_segment_bytes, config.snapshot_count, config.wals_max) = (200_000, 10, 1);
+        tune(config);
     });
     let id = leave_dead_records(&mut world, 0..160);
     world.run(3_000);
-    let disk = world.disks[&id].clone();
-    disk.limit_bytes(Some(disk.used_bytes() + 6_000_000));
+    let (disk, segment) = (world.disks[&id].clone(), world.node(id).config().revlog_segment_bytes);
+    disk.limit_bytes(Some(disk.used_bytes() + segment + 4_000_000));
+    (world, id, disk)
+}
+
+/// Each segment stays more than half live, so only a round rewrites it.
+#[test]
+fn constant_data_does_not_fill_a_small_disk() {
+    let (mut world, id, disk) =
+        member_on_a_small_disk(|config| config.revlog_segment_bytes = 2_000_000);
     for round in 0..40 {
         world.input(id, NodeInput::FreeSpace { bytes: disk.free_bytes().unwrap() });
         leave_dead_records(&mut world, (0..10).map(|n| (round * 10 + n) * 37 % 160));
@@ -329,15 +337,10 @@ fn constant_data_does_not_fill_a_small_disk() {
 /// The time between two compactions is shorter than a copy, which the second one would abort.
 #[test]
 fn frequent_compactions_do_not_starve_the_collector_on_a_small_disk() {
-    let mut world = TestCluster::new(1, |config| {
-        (config.wal_segment_bytes, config.revlog_segment_bytes) = (200_000, 4_000_000);
-        (config.snapshot_count, config.wals_max) = (10, 1);
+    let (mut world, id, disk) = member_on_a_small_disk(|config| {
+        config.revlog_segment_bytes = 4_000_000;
         (config.compact_pause_ms, config.compact_records, config.work_pause_ms) = (10, 1000, 40);
     });
-    let id = leave_dead_records(&mut world, 0..160);
-    world.run(3_000);
-    let disk = world.disks[&id].clone();
-    disk.limit_bytes(Some(disk.used_bytes() + 8_000_000));
     for round in 0..80 {
         world.input(id, NodeInput::FreeSpace { bytes: disk.free_bytes().unwrap() });
         let key = |n| format!("k{:03}", (round * 4 + n) * 37 % 160);
