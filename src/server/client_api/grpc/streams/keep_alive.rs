@@ -1,0 +1,121 @@
+//! Serves a LeaseKeepAlive stream.
+
+use std::pin::Pin;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use norn_knobs::Knob;
+use norn_node::Error;
+use norn_proto::etcdserverpb as pb;
+
+use super::leaderless::wait_until_leaderless;
+use super::message::validate_message;
+use crate::client_api::grpc::generator::generate;
+use crate::client_api::grpc::leader_calls::renew;
+use crate::client_api::grpc::request_stream::RequestStream;
+use crate::connections::reply::{Body, BodyPart, Status, framed};
+use crate::event_loop::Core;
+use crate::platform::runtime;
+use crate::telemetry::metrics::StreamFailure;
+
+/// Number of concurrent renewals per stream. A follower forwards each to the leader in a separate
+/// request.
+const RENEWALS_MAX: Knob<usize> = Knob::new(32, 1..=3);
+
+/// Serves a LeaseKeepAlive stream. Responses are produced when the connection polls for them, so a
+/// renewal needs no task or queue.
+pub fn keep_alive(requests_in: RequestStream, needs_leader: bool) -> Body {
+    let core = Rc::clone(&requests_in.caller.core);
+    let leaderless = needs_leader.then(|| Box::pin(wait_until_leaderless(Rc::clone(&core))));
+    let mut stream =
+        KeepAliveStream { core, requests: requests_in, leaderless, is_renewing: false };
+    Body::from_stream(generate(async move |yielder| {
+        loop {
+            let (replies, end) = stream.next().await;
+            for reply in replies {
+                yielder.send(BodyPart::Message(framed(&reply))).await;
+            }
+            if let Some(status) = end {
+                return status;
+            }
+        }
+    }))
+}
+
+/// The renewals of one stream, which are served in order.
+struct KeepAliveStream<L> {
+    core: Rc<Core>,
+    requests: RequestStream,
+    /// Resolves when the cluster has had no leader for too long. `None` if the client does not
+    /// require a leader.
+    leaderless: Option<Pin<Box<L>>>,
+    is_renewing: bool,
+}
+
+impl<L: Future<Output = ()>> KeepAliveStream<L> {
+    /// Returns the next responses, and the status if the stream ends after them. Renewals that
+    /// arrive together share a turn. A client with many leases sends them all at once, and gives up
+    /// on those without a response within seconds.
+    async fn next(&mut self) -> (Vec<Bytes>, Option<Status>) {
+        let KeepAliveStream { core, requests: requests_in, leaderless, is_renewing: is_answering } =
+            self;
+        let responses = async {
+            let (mut renewals, mut end) = (Vec::new(), None);
+            let mut next = Some(requests_in.next().await);
+            while let Some(received) = next {
+                match received.map(|received| {
+                    received.and_then(validate_message::<pb::LeaseKeepAliveRequest>)
+                }) {
+                    Some(Ok(message)) => renewals.push((requests_in.caller.clone(), message)),
+                    Some(Err(status)) => {
+                        core.grpc_metrics.borrow_mut().stream_failed(StreamFailure::LeaseReceive);
+                        end = Some(status);
+                        break;
+                    }
+                    None => {
+                        end = Some(Status::OK);
+                        break;
+                    }
+                }
+                next =
+                    if renewals.len() < RENEWALS_MAX.get() { requests_in.try_next() } else { None };
+            }
+            *is_answering = !renewals.is_empty();
+            let span = requests_in.span.as_ref();
+            let renewed = renewals.into_iter().map(async |(caller, message)| {
+                let _span = span.map(|span| span.operation(&message));
+                renew(&caller, message).await
+            });
+            let mut replies = Vec::new();
+            for reply in join_all(renewed).await {
+                match reply {
+                    Ok(reply) => replies.push(reply),
+                    Err(status) => {
+                        end = Some(status);
+                        break;
+                    }
+                }
+            }
+            (replies, end)
+        };
+        let responses = match leaderless {
+            None => responses.await,
+            Some(leaderless) => runtime::select! {
+                responses = responses => responses,
+                () = leaderless => (Vec::new(), Some(Error::NoLeader.into())),
+            },
+        };
+        self.is_renewing = false;
+        responses
+    }
+}
+
+impl<L> Drop for KeepAliveStream<L> {
+    fn drop(&mut self) {
+        if self.is_renewing {
+            // The client has gone.
+            self.core.grpc_metrics.borrow_mut().stream_failed(StreamFailure::LeaseSend);
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Serves a RangeStream.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::{iter, poll_fn};
+use norn_knobs::Knob;
+use norn_node::{Error, Method, RangeStream, StreamStep};
+use norn_proto::etcdserverpb as pb;
+use prost::encoding;
+
+use super::message::decode;
+use crate::admission::budget::Use;
+use crate::client_api::auth::Caller;
+use crate::connections::reply::{Body, BodyPart, Status, frame_head, frame_lengths};
+use crate::connections::threads::response_reader::{ResponseReader, Step};
+use crate::event_loop::UnaryResponse;
+use crate::platform::runtime::sync::mpsc;
+use crate::platform::runtime::{self, task};
+
+/// Number of parts buffered for the connection before the producer pauses.
+const PARTS_MAX: Knob<usize> = Knob::new(4, 1..=2);
+/// Chunks of a range that are read on this thread before another thread reads the rest. Most ranges
+/// are smaller, and waking another thread costs as much as reading a hundred keys.
+const INLINE_CHUNKS: Knob<usize> = Knob::new(10, 1..=3);
+
+pub async fn range(caller: &Caller, message: Bytes) -> Result<Body, Status> {
+    range_from(None, caller, message).await
+}
+
+/// Serves a RangeStream for the client at `remote`.
+pub(crate) async fn range_from(
+    remote: Option<SocketAddr>,
+    caller: &Caller,
+    message: Bytes,
+) -> Result<Body, Status> {
+    let encoded = message.clone();
+    let request: pb::RangeRequest = decode(message)?;
+    let mut stream = RangeStream::new(&request)?.with_length_prefix(frame_head);
+    if request.limit < 0 {
+        return range_as_one_chunk(remote, caller, encoded).await;
+    }
+    if !stream.is_serializable {
+        caller.call(Method::Barrier, Bytes::new()).await?;
+    }
+    caller.call(Method::MayRead, encoded).await?;
+    let (core, account) = (Rc::clone(&caller.core), Arc::clone(&caller.client_at(remote).account));
+    let mut reader = ResponseReader::new(caller.shared_node(), account);
+    // An error before the first chunk fails the whole call, so no stream is opened until then.
+    let first = core.check_read_result(next_chunk(&mut reader, &mut stream).await)?;
+    let (sender, mut parts) = mpsc::channel(PARTS_MAX.get());
+    task::spawn_local(async move {
+        // `send_chunks` also reports an error to the client.
+        let _ = core.check_read_result(
+            match send_chunks(reader, stream, sender, INLINE_CHUNKS.get()).await {
+                Ok(Some((reader, stream, sender))) => {
+                    runtime::run_on_helper(send_chunks(reader, stream, sender, usize::MAX)).await
+                }
+                done => done,
+            },
+        );
+    });
+    let rest = poll_fn(move |cx| parts.poll_recv(cx));
+    Ok(Body::from_stream(iter(first.map(BodyPart::Message)).chain(rest)))
+}
+
+/// With a negative limit, etcd sends the response of a Range as the only chunk.
+async fn range_as_one_chunk(
+    remote: Option<SocketAddr>,
+    caller: &Caller,
+    request: Bytes,
+) -> Result<Body, Status> {
+    let chunk_prefix = |len: usize| {
+        let mut field = Vec::new();
+        encoding::encode_key(1, encoding::WireType::LengthDelimited, &mut field);
+        encoding::encode_varint(len as u64, &mut field);
+        [&frame_head(field.len() + len)[..], &field].concat()
+    };
+    match caller.call_streamed(remote, caller.by.clone(), Method::Range, request).await? {
+        UnaryResponse::Whole(range) => {
+            let chunk = [&chunk_prefix(range.len())[..], &range].concat().into();
+            let chunk = caller.client_at(remote).account.charge_buffer(Use::Responses, chunk);
+            Ok(Body::from_stream(iter([BodyPart::Message(chunk), BodyPart::End(Status::OK)])))
+        }
+        UnaryResponse::Parts(mut parts) => Ok(Body::from_stream(
+            poll_fn(move |cx| parts.poll_part(cx)).map(move |part| match part {
+                BodyPart::Message(prefix) => {
+                    BodyPart::Message(chunk_prefix(frame_lengths(&prefix).sum()).into())
+                }
+                part => part,
+            }),
+        )),
+    }
+}
+
+/// Sends up to `count` more chunks of a range. Returns its arguments if there may be more.
+async fn send_chunks(
+    mut reader: ResponseReader,
+    mut stream: RangeStream,
+    sender: mpsc::Sender<BodyPart>,
+    count: usize,
+) -> Result<Option<(ResponseReader, RangeStream, mpsc::Sender<BodyPart>)>, Error> {
+    for _ in 0..count {
+        let next = runtime::select! {
+            next = next_chunk(&mut reader, &mut stream) => next,
+            () = sender.closed() => return Ok(None),
+        };
+        let Ok(Some(chunk)) = next else {
+            let status = next.as_ref().map_or_else(|error| error.clone().into(), |_| Status::OK);
+            let _ = sender.send(BodyPart::End(status)).await;
+            return next.map(|_| None);
+        };
+        let _ = sender.send(BodyPart::Message(chunk)).await;
+    }
+    Ok(Some((reader, stream, sender)))
+}
+
+/// The next message of the stream. `None`: there are no more.
+async fn next_chunk(
+    reader: &mut ResponseReader,
+    stream: &mut RangeStream,
+) -> Result<Option<Bytes>, Error> {
+    loop {
+        let step = reader.step(|node| {
+            let step = match stream.next(node) {
+                Ok(StreamStep::Later) => Step::Partial,
+                Ok(StreamStep::Message(chunk)) => Step::Chunk(chunk),
+                end => Step::Other(end.map(|_| None)),
+            };
+            (step, stream.would_block())
+        });
+        match step.await {
+            Step::Partial => {}
+            Step::Chunk(chunk) => return Ok(Some(chunk)),
+            Step::Other(end) => return end,
+        }
+    }
+}
