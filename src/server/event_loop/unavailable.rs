@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_node::{Error, Method, Node, NodeInput, Reader, StreamId, Time};
+use norn_node::{Error, Method, Node, NodeInput, Reader, Time};
 
 use super::{Core, TurnOutputs};
 use crate::platform::runtime::sync::watch;
@@ -65,13 +65,6 @@ impl Core {
             if self.closes_channels() {
                 return;
             }
-        }
-    }
-
-    /// Records that the client of a watch stream wants it to end when it is cut off.
-    pub(crate) fn require_leader(&self, stream: StreamId) {
-        if let Some(sender) = self.outbox.borrow_mut().streams.get_mut(&stream) {
-            sender.requires_leader = true;
         }
     }
 

@@ -1,8 +1,13 @@
-//! Opens and closes watch streams, and tells the node how much their connections have consumed.
+//! Watch streams. Requests go in through [`WatchRequests`], and responses come out of
+//! [`WatchResponses`]. Both apply backpressure, so their users only move messages.
 
+use std::pin::Pin;
 use std::rc::Rc;
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use futures_util::Stream;
+use norn_knobs::Knob;
 use norn_node::{Credentials, NodeInput, RESPONSES_IN_FLIGHT_MAX, StreamId};
 
 use super::Core;
@@ -11,15 +16,106 @@ use crate::admission::fair_queue::Client;
 use crate::connections::reply::{BodyPart, Status};
 use crate::platform::runtime::sync::mpsc;
 
+/// Number of watch requests passed to the node between checks for backpressure. Each has at most
+/// one response, so this and `RESPONSES_IN_FLIGHT_MAX` bound what a client that never reads can
+/// leave buffered.
+const WATCH_REQUESTS_MAX: Knob<usize> = Knob::new(64, 1..=3);
+
+/// The sending half of a watch stream. Without it the stream still gets its events.
+pub(crate) struct WatchRequests {
+    core: Rc<Core>,
+    stream: StreamId,
+    submitted: usize,
+}
+
+impl WatchRequests {
+    /// Passes a valid `WatchRequest` to the node. Call [`ready`](Self::ready) before the next.
+    pub(crate) fn submit(&mut self, body: Bytes) {
+        self.core.enqueue(NodeInput::WatchRequest { stream: self.stream, body });
+        self.submitted += 1;
+    }
+
+    /// Waits while too many responses are buffered.
+    pub(crate) async fn ready(&mut self) {
+        if self.submitted >= WATCH_REQUESTS_MAX.get() {
+            self.core.wait_for_watch_capacity(self.stream).await;
+            self.submitted = 0;
+        }
+    }
+
+    /// Responds to a request without the node. Clients match responses to requests by order, so
+    /// `response` is called once the earlier ones are sent.
+    pub(crate) async fn respond(&self, response: impl FnOnce() -> Bytes) {
+        self.core.wait_for_watch_capacity(self.stream).await;
+        let response = response();
+        if let Some(sender) = self.core.outbox.borrow_mut().streams.get_mut(&self.stream) {
+            sender.push_server_response(&response);
+        }
+    }
+
+    /// Records that the client wants the stream to end when the member is cut off.
+    pub(crate) fn require_leader(&self) {
+        if let Some(sender) = self.core.outbox.borrow_mut().streams.get_mut(&self.stream) {
+            sender.requires_leader = true;
+        }
+    }
+
+    pub(crate) fn end(self, status: Status) {
+        self.core.end_watch(self.stream, status);
+    }
+}
+
+/// The receiving half of a watch stream. Dropping it closes the stream.
+pub(crate) struct WatchResponses {
+    core: Rc<Core>,
+    stream: StreamId,
+    /// The channel is unbounded but stays short: at `RESPONSES_IN_FLIGHT_MAX` the node stops
+    /// sending events, and no more requests are read.
+    parts: mpsc::UnboundedReceiver<BodyPart>,
+    /// A part counts as consumed only when the next is requested, or the node would not know what a
+    /// stalled stream holds.
+    holds_part: bool,
+}
+
+impl Stream for WatchResponses {
+    type Item = BodyPart;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<BodyPart>> {
+        if std::mem::take(&mut self.holds_part) {
+            self.core.watch_response_consumed(self.stream);
+        }
+        let part = ready!(self.parts.poll_recv(cx));
+        self.holds_part = matches!(part, Some(BodyPart::Message(_) | BodyPart::Raw(_)));
+        Poll::Ready(part)
+    }
+}
+
+impl Drop for WatchResponses {
+    fn drop(&mut self) {
+        self.core.close_watch(self.stream);
+    }
+}
+
 impl Core {
+    /// Opens a watch stream. With `accepts_batches`, the responses of one turn share a body part,
+    /// and a large one takes several.
+    pub(crate) fn watch(
+        self: &Rc<Core>,
+        client: Rc<Client>,
+        by: Credentials,
+        accepts_batches: bool,
+    ) -> (WatchRequests, WatchResponses) {
+        let (stream, parts) = self.open_watch_with(client, by, accepts_batches);
+        let requests = WatchRequests { core: Rc::clone(self), stream, submitted: 0 };
+        (requests, WatchResponses { core: Rc::clone(self), stream, parts, holds_part: false })
+    }
+
     /// Opens a watch stream that delivers one response per body part.
     pub fn open_watch(&self, by: Credentials) -> (StreamId, mpsc::UnboundedReceiver<BodyPart>) {
         self.open_watch_with(self.client_at(None), by, false)
     }
 
-    /// Opens a watch stream. With `accepts_batches`, the responses of one turn share a body part,
-    /// and a large one takes several.
-    pub(crate) fn open_watch_with(
+    fn open_watch_with(
         &self,
         client: Rc<Client>,
         by: Credentials,
@@ -54,24 +150,13 @@ impl Core {
         self.outbox.borrow().streams.get(&stream).map(|parts| Rc::clone(&parts.client))
     }
 
-    /// Records that the connection consumed one response of a watch stream.
+    /// Records that the connection consumed one body part of a watch stream.
     pub fn watch_response_consumed(&self, stream: StreamId) {
-        self.watch_responses_consumed(stream, 1);
-    }
-
-    /// Records that the connection consumed `taken` responses of a watch stream.
-    pub(crate) fn watch_responses_consumed(&self, stream: StreamId, mut taken: usize) {
-        if let Some(parts) = self.outbox.borrow_mut().streams.get_mut(&stream) {
-            taken = parts.mark_consumed(taken);
-        }
-        self.inbox.borrow_mut().push_watch_drained(stream, taken);
-        self.wake.notify_one();
-    }
-
-    /// Sends a response on a watch stream without involving the node.
-    pub(crate) fn send_watch_response(&self, stream: StreamId, response: &Bytes) {
-        if let Some(parts) = self.outbox.borrow_mut().streams.get_mut(&stream) {
-            parts.push_server_response(response);
+        let count =
+            self.outbox.borrow_mut().streams.get_mut(&stream).map(WatchSender::mark_consumed);
+        if let Some(count) = count {
+            self.inbox.borrow_mut().push_watch_drained(stream, count);
+            self.wake.notify_one();
         }
     }
 

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use norn_node::{Error, NodeInput, StreamId};
+use futures_util::StreamExt as _;
+use norn_node::Error;
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
@@ -13,7 +14,7 @@ use crate::admission::budget::Use;
 use crate::admission::upload::LARGE_BYTES;
 use crate::client_api::auth::Caller;
 use crate::connections::reply::{BodyPart, FRAME_HEAD_BYTES, Status, frame_lengths};
-use crate::platform::runtime::sync::mpsc;
+use crate::event_loop::WatchResponses;
 
 pub(super) fn watch_request(
     key: Bytes,
@@ -23,29 +24,24 @@ pub(super) fn watch_request(
     pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() }
 }
 
-pub(super) struct InternalWatcher<'a> {
-    caller: &'a Caller,
+pub(super) struct InternalWatcher {
     account: Arc<Account>,
-    stream: StreamId,
-    parts: mpsc::UnboundedReceiver<BodyPart>,
-    /// What is left of the last part, and the number of responses that the node counts for it.
+    parts: WatchResponses,
+    /// What is left of the last part.
     frames: Bytes,
-    unreported: usize,
 }
 
-impl<'a> InternalWatcher<'a> {
+impl InternalWatcher {
     pub(super) fn open(
-        caller: &'a Caller,
+        caller: &Caller,
         account: &Arc<Account>,
         create: pb::WatchCreateRequest,
     ) -> Self {
-        let (stream, parts) =
-            caller.open_watch_with(caller.client_at(None), caller.by.clone(), true);
+        let (mut requests, parts) =
+            caller.core.watch(caller.client_at(None), caller.by.clone(), true);
         let request = pb::watch_request::RequestUnion::CreateRequest(create);
-        let body = pb::WatchRequest { request_union: Some(request) }.encode_to_vec().into();
-        caller.enqueue(NodeInput::WatchRequest { stream, body });
-        let (account, frames) = (Arc::clone(account), Bytes::new());
-        InternalWatcher { caller, account, stream, parts, frames, unreported: 0 }
+        requests.submit(pb::WatchRequest { request_union: Some(request) }.encode_to_vec().into());
+        InternalWatcher { account: Arc::clone(account), parts, frames: Bytes::new() }
     }
 
     pub(super) async fn next(&mut self) -> Result<pb::WatchResponse, Status> {
@@ -80,22 +76,10 @@ impl<'a> InternalWatcher<'a> {
 
     async fn next_part(&mut self) -> Result<Bytes, Status> {
         self.frames = Bytes::new();
-        if let count @ 1.. = std::mem::take(&mut self.unreported) {
-            self.caller.watch_responses_consumed(self.stream, count);
+        match self.parts.next().await {
+            Some(BodyPart::Message(bytes) | BodyPart::Raw(bytes)) => Ok(bytes),
+            Some(BodyPart::End(status)) => Err(status),
+            None => Err(unknown_status(Error::Stopped)),
         }
-        let part;
-        (self.unreported, part) = match self.parts.recv().await {
-            Some(BodyPart::Message(frames)) => (frame_lengths(&frames).count(), frames),
-            Some(BodyPart::Raw(bytes)) => (1, bytes),
-            Some(BodyPart::End(status)) => return Err(status),
-            None => return Err(unknown_status(Error::Stopped)),
-        };
-        Ok(part)
-    }
-}
-
-impl Drop for InternalWatcher<'_> {
-    fn drop(&mut self) {
-        self.caller.close_watch(self.stream);
     }
 }

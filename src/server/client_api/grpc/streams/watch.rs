@@ -1,132 +1,81 @@
 //! Serves a Watch stream.
 
-use std::pin::Pin;
+use std::iter;
 use std::rc::Rc;
-use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use futures_util::Stream;
+use futures_util::{StreamExt as _, stream};
 use norn_knobs::Knob;
-use norn_node::{Credentials, Error, Method, NodeInput, StreamId};
+use norn_node::{Credentials, Error, Method};
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
 use super::leaderless::wait_until_leaderless;
 use super::message::validate_message;
+use crate::client_api::auth::Caller;
 use crate::client_api::grpc::leader_calls::header;
 use crate::client_api::grpc::request_stream::RequestStream;
-use crate::connections::reply::{Body, BodyPart, frame_lengths};
-use crate::event_loop::Core;
-use crate::platform::runtime::sync::mpsc;
+use crate::connections::reply::{Body, BodyPart, Status};
+use crate::event_loop::{Core, WatchRequests};
 use crate::platform::runtime::{self, task};
 use crate::telemetry::metrics::StreamFailure;
 
 /// Size of the slices in which a connection takes a large watch response: one HTTP/2 frame.
 const SLICE_BYTES: Knob<usize> = Knob::new(16 << 10, 30..=1_000);
-/// Number of watch requests passed to the node between checks for backpressure. Each has at most
-/// one response, so this and `RESPONSES_IN_FLIGHT_MAX` bound what a client that never reads can
-/// leave buffered.
-const WATCH_REQUESTS_MAX: Knob<usize> = Knob::new(64, 1..=3);
 
 pub fn watch(requests_in: RequestStream, needs_leader: bool) -> Body {
-    let core = Rc::clone(&requests_in.caller.core);
-    let accepts_batches = requests_in.accepts_parts;
-    let (stream, parts) =
-        core.open_watch_with(requests_in.client(), requests_in.caller.by.clone(), accepts_batches);
+    let (Caller { core, by }, may_slice) = (requests_in.caller.clone(), requests_in.accepts_parts);
+    let (mut requests, responses) = core.watch(requests_in.client(), by, may_slice);
     if needs_leader {
-        core.require_leader(stream);
+        requests.require_leader();
     }
-    let reader = Rc::clone(&core);
     task::spawn_local(async move {
-        let requests = read_watch_requests(&reader, requests_in, stream);
-        if needs_leader {
-            runtime::select! {
-                () = requests => {}
-                () = wait_until_leaderless(Rc::clone(&reader)) => {
-                    reader.end_watch(stream, Error::NoLeader.into());
-                }
-            }
-        } else {
-            requests.await;
+        let read = read_requests(requests_in, &mut requests);
+        let result = match needs_leader {
+            true => runtime::select! {
+                result = read => result,
+                () = wait_until_leaderless(core) => Err(Error::NoLeader.into()),
+            },
+            false => read.await,
+        };
+        if let Err(status) = result {
+            requests.end(status);
         }
     });
-    Body::from_stream(WatchResponses {
-        core,
-        stream,
-        parts,
-        may_slice: accepts_batches,
-        rest: Bytes::new(),
-        unreported: 0,
-    })
-}
-
-/// The responses of one watch stream. Consuming one frees capacity for another. Dropping this
-/// closes the stream.
-struct WatchResponses {
-    core: Rc<Core>,
-    stream: StreamId,
-    /// The channel is unbounded but stays short: at `RESPONSES_IN_FLIGHT_MAX` the node stops
-    /// sending events, and no more requests are read.
-    parts: mpsc::UnboundedReceiver<BodyPart>,
-    may_slice: bool,
-    /// What the connection has not taken of a large part. A part counts as consumed only when the
-    /// next is asked for, or the node would not know what a stalled stream holds.
-    rest: Bytes,
-    unreported: usize,
-}
-
-impl Stream for WatchResponses {
-    type Item = BodyPart;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<BodyPart>> {
-        if !self.rest.is_empty() {
-            let len = self.rest.len().min(SLICE_BYTES.get());
-            return Poll::Ready(Some(BodyPart::Raw(self.rest.split_to(len))));
-        }
-        if let count @ 1.. = std::mem::take(&mut self.unreported) {
-            self.core.watch_responses_consumed(self.stream, count);
-        }
-        let mut part = ready!(self.parts.poll_recv(cx));
-        let (count, bytes) = match &mut part {
-            Some(BodyPart::Message(frames)) => (frame_lengths(frames).count(), frames),
-            Some(BodyPart::Raw(bytes)) => (1, bytes),
-            _ => return Poll::Ready(part),
-        };
-        if self.may_slice {
-            if bytes.len() > SLICE_BYTES.get() {
-                self.rest = bytes.split_off(SLICE_BYTES.get());
-            }
-            self.unreported = count;
-        } else {
-            self.core.watch_responses_consumed(self.stream, count);
-        }
-        Poll::Ready(part)
+    match may_slice {
+        true => Body::from_stream(responses.flat_map(|part| stream::iter(slices(part)))),
+        false => Body::from_stream(responses),
     }
 }
 
-impl Drop for WatchResponses {
-    fn drop(&mut self) {
-        self.core.close_watch(self.stream);
-    }
+/// Cuts a large part into slices, so that the next one is requested only when it is nearly sent.
+fn slices(mut part: BodyPart) -> impl Iterator<Item = BodyPart> {
+    let mut rest = match &mut part {
+        BodyPart::Message(bytes) | BodyPart::Raw(bytes) if bytes.len() > SLICE_BYTES.get() => {
+            bytes.split_off(SLICE_BYTES.get())
+        }
+        _ => Bytes::new(),
+    };
+    iter::once(part).chain(iter::from_fn(move || {
+        let len = rest.len().min(SLICE_BYTES.get());
+        (len > 0).then(|| BodyPart::Raw(rest.split_to(len)))
+    }))
 }
 
-/// Reads the requests of a watch stream until the client half-closes. It pauses while too many
-/// responses are buffered, and HTTP/2 flow control then stops the client. A half-closed stream
-/// still gets its events without this task.
-async fn read_watch_requests(core: &Rc<Core>, mut requests_in: RequestStream, stream: StreamId) {
-    let (client, mut submitted) = (requests_in.client(), 0);
+/// Reads the requests of a watch stream until the client half-closes. While it waits, HTTP/2 flow
+/// control stops the client.
+async fn read_requests(
+    mut requests_in: RequestStream,
+    requests: &mut WatchRequests,
+) -> Result<(), Status> {
+    let (core, client) = (Rc::clone(&requests_in.caller.core), requests_in.client());
     while let Some(next) = requests_in.next().await {
-        let body = match next.and_then(validate_message::<pb::WatchRequest>) {
-            Ok(body) => body,
-            Err(status) => {
-                core.grpc_metrics.borrow_mut().stream_failed(StreamFailure::WatchReceive);
-                return core.end_watch(stream, status);
-            }
-        };
+        let body = next.and_then(validate_message::<pb::WatchRequest>).inspect_err(|_| {
+            core.grpc_metrics.borrow_mut().stream_failed(StreamFailure::WatchReceive);
+        })?;
         let _span = requests_in.span.as_ref().map(|span| span.operation(&body));
         if creates_watch(&body) && !client.account.admits_watcher() {
-            core.wait_for_watch_capacity(stream).await;
-            core.send_watch_response(stream, &watch_rejection(core, &Error::TooManyRequests));
+            requests.respond(|| watch_rejection(&core, &Error::TooManyRequests)).await;
             continue;
         }
         if let Credentials::Token(_) = requests_in.caller.by {
@@ -137,19 +86,14 @@ async fn read_watch_requests(core: &Rc<Core>, mut requests_in: RequestStream, st
                 && requests_in.has_expired()
                 && creates_watch(&body)
             {
-                // Clients match responses to requests by order, so earlier responses go first.
-                core.wait_for_watch_capacity(stream).await;
-                core.send_watch_response(stream, &watch_rejection(core, &error));
+                requests.respond(|| watch_rejection(&core, &error)).await;
                 continue;
             }
         }
-        core.enqueue(NodeInput::WatchRequest { stream, body });
-        submitted += 1;
-        if submitted == WATCH_REQUESTS_MAX.get() {
-            core.wait_for_watch_capacity(stream).await;
-            submitted = 0;
-        }
+        requests.submit(body);
+        requests.ready().await;
     }
+    Ok(())
 }
 
 /// The response to a client that may not create this watch.
