@@ -1,12 +1,28 @@
 //! Calls each RPC of the server's table many times at once, with its largest request and its
-//! largest response. An RPC that is added to the table fails this test until it is classified here.
+//! largest response, and counts what the server allocates. An RPC that is added to the table fails
+//! this test until it is classified here.
 
+mod allocator;
+
+use std::path::Path;
+use std::time::Duration;
+
+use futures_util::future::join_all;
 use norn_proto::authpb::{Permission, UserAddOptions};
 use norn_proto::{v3electionpb as election, v3lockpb as lock};
 use norn_server::connections::grpc_methods::ROUTES;
+use norn_server::embed::Server;
+use norn_tests::Client;
+use norn_tests::pb::watch_request::RequestUnion;
+use norn_tests::pb::*;
+use norn_tests::raw_grpc::{Connection, frame_message};
+use norn_tests::req::*;
+use prost::Message as _;
 
-use super::*;
-
+const BUDGET_BYTES: usize = 32_000_000;
+/// The budget has a reserve of a sixth, and writes that wait for the disk may take a quarter.
+const PEAK_BYTES_MAX: usize = BUDGET_BYTES * 3 / 2;
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Together, the responses of one RPC are several times the budget.
 const CALLS: usize = 200;
 const RESPONSE_BYTES: usize = 700_000;
@@ -14,6 +30,18 @@ const RESPONSE_BYTES: usize = 700_000;
 const PADDED_CALLS: usize = 4;
 const PARTS: usize = 35;
 const LEASE: i64 = 7;
+
+fn start(dir: &Path) -> Server {
+    let urls = ["listen-client", "advertise-client", "listen-peer", "initial-advertise-peer"];
+    let flags = urls.map(|name| format!("--{name}-urls=http://127.0.0.1:0")).into_iter().chain([
+        "--initial-cluster=default=http://127.0.0.1:0".into(),
+        format!("--data-dir={}", dir.display()),
+        format!("--memory-budget={BUDGET_BYTES}"),
+        "--log-level=error".into(),
+        "--bcrypt-cost=4".into(),
+    ]);
+    Server::start_with_flags(flags).unwrap()
+}
 
 /// Stores keys, a lease, a leader, users and roles, so that each list has about `RESPONSE_BYTES`.
 async fn store_state(client: &Client, connection: &Connection) {
@@ -26,6 +54,7 @@ async fn store_state(client: &Client, connection: &Connection) {
     let user = |name: &str| AuthUserAddRequest { name: name.into(), options, ..Default::default() };
     client.lease_grant(LEASE, 1_000).await.unwrap();
     client.put(put("e/1", &"v".repeat(RESPONSE_BYTES))).await.unwrap();
+    client.put(put("p", &"v".repeat(RESPONSE_BYTES))).await.unwrap();
     auth("UserAdd", user("u").encode_to_vec()).await;
     auth("RoleAdd", AuthRoleAddRequest { name: "r".into() }.encode_to_vec()).await;
     for part in 0..PARTS {
@@ -62,8 +91,12 @@ fn largest(service: &str, method: &str) -> Option<Vec<u8>> {
         (_, "RoleGet") => AuthRoleGetRequest { role: "r".into() }.encode_to_vec(),
         (_, "UserList" | "RoleList") => Vec::new(),
         (_, "Leader" | "Observe") => election::LeaderRequest { name: bytes("e") }.encode_to_vec(),
-        // A previous value is returned only once, and is read like a range.
-        (_, "Put" | "DeleteRange") => return None,
+        // A few bytes that also write a large value.
+        (_, "Put") => {
+            PutRequest { ignore_value: true, prev_kv: true, ..put("p", "") }.encode_to_vec()
+        }
+        // A previous value is returned only once, and is read like that of a put.
+        (_, "DeleteRange") => return None,
         // These lists are admitted like those of users, and a snapshot is sent from a file.
         (_, "LeaseLeases" | "MemberList" | "Alarm" | "Status" | "Snapshot") => return None,
         (_, "MemberAdd" | "MemberRemove" | "MemberUpdate" | "MemberPromote") => return None,
@@ -85,13 +118,15 @@ fn largest(service: &str, method: &str) -> Option<Vec<u8>> {
 
 #[tokio::test]
 async fn no_rpc_takes_more_than_the_budget() {
-    let (server, client) = start();
-    let connection = Connection::open_with_window(&server.client_address(), 1 << 30).await.unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = start(&dir.path().join("data"));
+    let address = server.wait_until_ready(TIMEOUT).unwrap().remove(0);
+    let client = Client::with_timeout(&format!("http://{address}"), TIMEOUT);
+    let connection = Connection::open_with_window(&address, 1 << 30).await.unwrap();
     store_state(&client, &connection).await;
     // An unknown field, which every message may have.
     let mut padding = Vec::new();
     prost::encoding::bytes::encode(1_000, &vec![0_u8; 1_400_000], &mut padding);
-    let peak = Peak::reset(&server);
     for (service, method, ..) in ROUTES {
         let (path, largest) = (format!("/{service}/{method}"), largest(service, method));
         // With a lease that does not exist, these do not wait for each other.
@@ -107,9 +142,14 @@ async fn no_rpc_takes_more_than_the_budget() {
             }
             call.next().await.map_or(0, |response| response.len())
         };
-        let sizes = join_all((0..if largest.is_some() { CALLS } else { 1 }).map(call)).await;
-        assert!(largest.is_none() || sizes.iter().all(|size| *size >= RESPONSE_BYTES), "{path}");
-        println!("{path}");
-        peak.assert_within_budget(0);
+        let peak = allocator::peak_growth(async {
+            let sizes = join_all((0..if largest.is_some() { CALLS } else { 1 }).map(call)).await;
+            assert!(
+                largest.is_none() || sizes.iter().all(|size| *size >= RESPONSE_BYTES),
+                "{path}"
+            );
+        })
+        .await;
+        assert!(peak <= PEAK_BYTES_MAX, "{path} took {peak} bytes");
     }
 }

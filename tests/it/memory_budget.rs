@@ -1,7 +1,5 @@
 //! `--memory-budget`: clients that ask for more than it get backpressure, and others are served.
 
-mod every_rpc;
-
 use std::time::Duration;
 
 use futures_util::future::join_all;
