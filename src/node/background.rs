@@ -197,6 +197,11 @@ impl BackgroundTasks {
             && !self.compaction.has_begun(state)
     }
 
+    /// Whether there is work that an export would hold back.
+    pub(crate) fn is_reclaiming<R: Reader>(&self, state: &State<R>) -> bool {
+        state.store.is_compacting() || self.collector.has_more
+    }
+
     /// When the garbage collector may run next. `None` if it has nothing to do or is blocked.
     pub(crate) fn collector_due<R: Reader>(
         &self,

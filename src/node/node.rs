@@ -112,6 +112,7 @@ impl<R: Reader> Node<R> {
             }
             NodeInput::PeerActive { peer: id, is_active: active } => {
                 liveness.set_peer_active(turn.now, NodeId(id), active);
+                self.snapshots.exports.on_connection_changed(NodeId(id));
                 if active {
                     liveness.advance_ticks(turn, &mut log.raft, 2);
                 }
@@ -121,6 +122,7 @@ impl<R: Reader> Node<R> {
             }
             NodeInput::SnapshotSent { peer: to, is_ok: ok } => {
                 self.tasks.log_memory.snapshot_sent(turn.now, ok, state.backend.log.size_in_use());
+                self.snapshots.exports.on_transfer_ended(NodeId(to), turn.now, ok);
                 log.raft.report_snapshot(NodeId(to), ok);
             }
             NodeInput::SnapshotReceived { message, file } => {
@@ -335,7 +337,9 @@ impl<R: Reader> Node<R> {
                 }
                 MessageKind::Snap => {
                     let to = message.to;
-                    if self.snapshots.exports.enqueue_for_member(turn.now, message) {
+                    if !self.health.followers.lacks_space(to)
+                        && self.snapshots.exports.enqueue_for_member(turn.now, message)
+                    {
                         self.tasks.log_memory.sending += 1;
                     } else {
                         log.raft.report_snapshot(to, false);
@@ -488,8 +492,8 @@ impl<R: Reader> Node<R> {
             |node| node.calls.hashes.step(&mut node.turn, &node.state),
             Self::compact,
             |node| node.tasks.images.verify(&mut node.turn, &node.state.backend),
-            |Node { turn, log, state, snapshots, .. }| {
-                snapshots.exports.step(turn, &mut log.work, state);
+            |Node { turn, log, state, snapshots, tasks, .. }| {
+                snapshots.exports.step(turn, &mut log.work, state, tasks.is_reclaiming(state));
             },
             |Node { turn, log, state, snapshots, .. }| {
                 snapshots.step_replacement(turn, &mut log.work, state.backend.reader());
@@ -557,7 +561,7 @@ impl<R: Reader> Node<R> {
                 .filter(|_| !turn.is_failed),
             self.next_compaction_step_at(),
             self.calls.hashes.due(turn),
-            snapshots.exports.due(turn),
+            snapshots.exports.due(turn, tasks.is_reclaiming(state)),
             snapshots.replacement_due(turn, work),
             tasks.images.due(turn, work),
             tasks.checkpoints.saving_due(turn, work),

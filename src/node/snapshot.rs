@@ -2,6 +2,7 @@
 //! imported from a leader or an etcd data directory.
 
 pub(crate) mod export;
+mod export_pauses;
 pub(crate) mod import;
 pub(crate) mod received;
 pub(crate) mod replace;

@@ -17,6 +17,7 @@ use norn_storage::bbolt::{BoltError, BoltWriter, PageSink};
 use norn_storage::revlog::{Rows, Table};
 use norn_storage::{DiskOp, FileName};
 
+use super::export_pauses::ExportPauses;
 use crate::auth::FIRST_REVISION;
 use crate::config::layout::EXPORT_PREFIX;
 use crate::ids::CallId;
@@ -64,10 +65,12 @@ pub(crate) struct Exports {
     /// Steps whose writes are in flight. They may be of an export that has failed.
     in_flight: usize,
     backoff_until: Time,
+    pauses: ExportPauses,
 }
 
 struct ExportJob {
     purpose: ExportTarget,
+    began: Time,
     file: FileName,
     writer: Option<BoltWriter<MemorySink>>,
     /// Leases left to write. They are written before the keys.
@@ -226,19 +229,35 @@ impl Exports {
     /// Queues an export for a member to which raft sends a snapshot. The member gets the state as
     /// of the start of its export. Returns `false` if raft must try again later.
     pub(crate) fn enqueue_for_member(&mut self, now: Time, message: Message) -> bool {
-        let has_capacity = self.queue.len() < QUEUE_MAX && now >= self.backoff_until;
+        let has_capacity = self.queue.len() < QUEUE_MAX
+            && now >= self.backoff_until
+            && !self.pauses.is_backing_off(message.to, now);
         if has_capacity {
             self.queue.push_back(ExportTarget::Member(message));
         }
         has_capacity
     }
 
+    pub(crate) fn on_transfer_ended(&mut self, member: NodeId, now: Time, is_ok: bool) {
+        match is_ok {
+            true => self.pauses.reset_backoff(member),
+            false => self.pauses.on_transfer_failed(member, now),
+        }
+    }
+
+    /// A member that connects again may have been repaired.
+    pub(crate) fn on_connection_changed(&mut self, member: NodeId) {
+        self.pauses.reset_backoff(member);
+    }
+
     /// When the next step may run. `None` if there is none or it is blocked. The pauses are half
     /// those of other background work, because a member that waits for an export falls further
-    /// behind.
-    pub(crate) fn due(&self, turn: &Turn) -> Option<Time> {
-        let can_step = !turn.is_failed && self.can_step();
-        can_step.then(|| self.pace.due_by_load(turn, turn.config.work_pause_ms / 2))
+    /// behind. `is_reclaiming`: a compaction or the collector has work.
+    pub(crate) fn due(&self, turn: &Turn, is_reclaiming: bool) -> Option<Time> {
+        let due = self.pace.due_by_load(turn, turn.config.work_pause_ms / 2);
+        let yields = is_reclaiming && self.job.is_none();
+        let due = if yields { due.max(self.pauses.yields_until()) } else { due };
+        (!turn.is_failed && self.can_step()).then_some(due)
     }
 
     /// Runs the next step if it is due.
@@ -247,8 +266,9 @@ impl Exports {
         turn: &mut Turn,
         work: &mut WriteQueues,
         state: &mut State<R>,
+        is_reclaiming: bool,
     ) {
-        if self.due(turn).is_none_or(|due| due > turn.now) {
+        if self.due(turn, is_reclaiming).is_none_or(|due| due > turn.now) {
             return;
         }
         self.pace.record_step(turn.now);
@@ -287,6 +307,7 @@ impl Exports {
         }
         if job.is_complete {
             ops.push(DiskOp::Close { file: job.file.clone() });
+            self.pauses.on_exported(job.began, turn.now);
         }
         work.next_bulk.ops().append(&mut ops);
         work.next_bulk.end_part(BulkPart::ExportStep);
@@ -378,6 +399,7 @@ impl Exports {
         work.next_bulk.add(DiskOp::Create { file: file.clone() }, BulkPart::Other);
         Some(ExportJob {
             purpose,
+            began: turn.now,
             file,
             writer: Some(writer),
             leases: Some(state.backend.log.table(Table::Lease).clone()),

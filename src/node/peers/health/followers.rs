@@ -38,6 +38,10 @@ impl Followers {
         }
     }
 
+    pub(crate) fn lacks_space(&self, id: NodeId) -> bool {
+        self.voters.get(&id).is_some_and(|voter| voter.report.lacks_space)
+    }
+
     pub(super) fn tick(&mut self, raft: &RawNode) {
         let mut before = std::mem::take(&mut self.voters);
         for (id, progress) in other_voters(raft) {

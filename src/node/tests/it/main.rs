@@ -2,6 +2,7 @@
 
 mod auth;
 mod cluster;
+mod export_pauses;
 mod failover;
 mod health;
 mod identity;

@@ -26,6 +26,9 @@ pub struct TestCluster {
     pub narrow_links: BTreeSet<(u64, u64)>,
     /// The most payload bytes that any one turn sent, per (from, to) pair.
     pub max_bytes_per_turn: BTreeMap<(u64, u64), usize>,
+    /// Members that cannot store a snapshot, and the number of transfers that have failed.
+    pub refuses_snapshots: BTreeSet<u64>,
+    pub failed_snapshots: usize,
     /// Credentials of the next calls and watch streams.
     pub credentials: Credentials,
     network: VecDeque<Message>,
@@ -102,6 +105,8 @@ impl TestCluster {
             black_holes: BTreeSet::new(),
             narrow_links: BTreeSet::new(),
             max_bytes_per_turn: BTreeMap::new(),
+            refuses_snapshots: BTreeSet::new(),
+            failed_snapshots: 0,
             credentials: Credentials::None,
             network: VecDeque::new(),
             next_token: 0,
@@ -182,7 +187,10 @@ impl TestCluster {
         let to = message.to.0;
         let index = message.snapshot.as_ref().unwrap().index;
         let body = self.disks[&from].read_at(&file, 0, usize::MAX).unwrap();
-        let ok = self.nodes.contains_key(&to) && !self.blocked_links.contains(&(from, to));
+        let ok = self.nodes.contains_key(&to)
+            && !self.blocked_links.contains(&(from, to))
+            && !self.refuses_snapshots.contains(&to);
+        self.failed_snapshots += usize::from(!ok);
         if ok {
             use norn_storage::{Disk, DiskOp};
             let file = FileName::new(format!("member/snap/{:016x}.snap.db", index.0));
