@@ -9,7 +9,7 @@ use norn_storage::revlog::{RevLogError, RevLogOptions, RevisionLog};
 use norn_storage::{DiskOp, DiskRead, FileName, MemDisk};
 
 use crate::choices::FuzzInput;
-use crate::support::Rng;
+use crate::support::{self, Rng};
 use crate::{memory, wal_reference};
 use revlog_workload::{Workload, dir, fresh_disk, scan, tables};
 

@@ -7,14 +7,12 @@ use std::time::Duration;
 
 use norn_proto::etcdserverpb::MoveLeaderRequest;
 use norn_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use norn_server::platform::runtime::net::address;
 use norn_server::platform::runtime::simulated as world;
 use norn_server::platform::runtime::simulated::{Clock, CrashKind};
 
 use super::channel::Channel;
-use super::environment::{MemberStatus, Observations, SeededEnvironment};
 use super::{Instant, sleep};
-use crate::cluster::{channel, members};
+use crate::cluster::standalone::{self, MemberStatus, Observations, SeededEnvironment};
 use crate::rng::Rng;
 
 /// Timeout of [`Cluster::wait_for`] in simulated time, long enough for many elections.
@@ -62,23 +60,7 @@ impl Cluster {
     }
 
     fn launch(&self, member: usize) {
-        let url = |member: usize, port: u16| format!("http://{}:{port}", address(member));
-        let all: Vec<String> =
-            (0..self.0.count).map(|n| format!("n{n}={}", url(n, 2380))).collect();
-        let args = vec![
-            format!("--name=n{member}"),
-            format!("--data-dir=n{member}"),
-            format!("--listen-client-urls={}", url(member, channel::CLIENT_PORT)),
-            format!("--advertise-client-urls={}", url(member, channel::CLIENT_PORT)),
-            format!("--listen-peer-urls={}", url(member, 2380)),
-            format!("--initial-advertise-peer-urls={}", url(member, 2380)),
-            format!("--initial-cluster={}", all.join(",")),
-        ];
-        world::start(member, &format!("n{member}"), move || async move {
-            if let Err(refusal) = members::run_nornd(args).await {
-                panic!("a member's flags were refused: {refusal}");
-            }
-        });
+        standalone::start_member(member, 0..self.0.count);
     }
 
     /// A channel for gRPC clients of one member.

@@ -10,7 +10,6 @@
 mod channel;
 mod cluster;
 mod connection;
-mod environment;
 
 use std::any::Any;
 use std::ops::Range;

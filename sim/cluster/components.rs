@@ -33,10 +33,13 @@ mod client;
 mod grpc_messages;
 mod http2;
 mod json;
+mod services;
 
+use self::services::Service;
 use crate::event_log::history::Failure;
 use crate::event_log::trace::Trace;
 use crate::rng::Rng;
+use crate::run_plan::options::Options;
 
 /// The error describes how the component differs from its model.
 type Check<T = ()> = Result<T, String>;
@@ -52,6 +55,11 @@ const COMPONENTS: [(&str, Episode, u64); 4] = [
     ("The gateway reads JSON by protobuf's mapping.", json::run, 24),
     ("norn-client reacts to a member as documented.", client::run, 40),
 ];
+/// A seed runs one of these.
+const SERVICES: [(&str, Service); 2] = [
+    ("Every waiter eventually acquires the lock.", Service::Locks),
+    ("A proxy responds like its member, within its namespace.", Service::Proxy),
+];
 /// Steps before a failure that its report shows.
 const REPORTED_STEPS: usize = 25;
 
@@ -60,14 +68,30 @@ pub(super) fn check(seed: u64, trace: &mut Trace) -> Result<(), Failure> {
     let mut rng = Rng::new(seed);
     for (invariant, episode, count) in COMPONENTS {
         for number in 0..count {
-            let mut steps = Vec::new();
-            episode(rng.fork(number), &mut steps).map_err(|problem| {
-                let last = steps[steps.len().saturating_sub(REPORTED_STEPS)..].join("\n");
-                Failure::new(invariant, format!("{problem}\nin episode {number}, after:\n{last}"))
-            })?;
-            steps.iter().for_each(|step| trace.fold_bytes(step.as_bytes()));
+            run_episode((invariant, number), trace, |steps| episode(rng.fork(number), steps))?;
         }
     }
+    Ok(())
+}
+
+/// Runs the episode that has servers of its own. Call it outside of a simulation.
+pub(super) fn check_service(options: &Options, trace: &mut Trace) -> Result<(), Failure> {
+    let mut rng = options.rng_for("service");
+    let (invariant, service) = *rng.pick(&SERVICES);
+    run_episode((invariant, 0), trace, |steps| services::run(service, options, rng, steps))
+}
+
+fn run_episode(
+    (invariant, number): (&'static str, u64),
+    trace: &mut Trace,
+    episode: impl FnOnce(&mut Vec<String>) -> Check,
+) -> Result<(), Failure> {
+    let mut steps = Vec::new();
+    episode(&mut steps).map_err(|problem| {
+        let last = steps[steps.len().saturating_sub(REPORTED_STEPS)..].join("\n");
+        Failure::new(invariant, format!("{problem}\nin episode {number}, after:\n{last}"))
+    })?;
+    steps.iter().for_each(|step| trace.fold_bytes(step.as_bytes()));
     Ok(())
 }
 

@@ -1,6 +1,5 @@
 //! `nornd grpc-proxy` in front of the members. Every second client and watcher uses only the proxy.
 
-use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -21,11 +20,9 @@ pub async fn run(state: Rc<State>, host: usize) {
     state.proxy.set(Some(host));
     let (options, mut rng) = (&state.options, state.options.rng_for("proxy restarts"));
     loop {
-        // Initial members may be removed, so the proxy syncs its endpoints periodically.
-        let flag = "--endpoints-auto-sync-interval=2s".to_owned();
         let hosts =
             if state.counts.borrow().joins > 0 { options.machines() } else { options.nodes };
-        start_with(&state, host, 0..hosts, flag);
+        start(&state, host, hosts);
         madsim::time::sleep(Duration::from_micros(rng.below(2 * options.unreduced().safety_us)))
             .await;
         if state.is_healed.get() || options.profile.is_fault_free() {
@@ -38,13 +35,13 @@ pub async fn run(state: Rc<State>, host: usize) {
     }
 }
 
-/// Starts a proxy for these members, with one more flag.
-pub fn start_with(state: &State, host: usize, members: Range<usize>, flag: String) {
-    let members = members.map(|member| url(member, CLIENT_PORT));
+fn start(state: &State, host: usize, members: usize) {
+    let members = (0..members).map(|member| url(member, CLIENT_PORT));
     let mut flags = vec![
         format!("--listen-addr={}:{CLIENT_PORT}", address(host)),
         format!("--endpoints={}", members.collect::<Vec<_>>().join(",")),
-        flag,
+        // Initial members may be removed.
+        "--endpoints-auto-sync-interval=2s".to_owned(),
         "--dial-keepalive-time=1s".to_owned(),
         "--dial-keepalive-timeout=1s".to_owned(),
     ];

@@ -1,6 +1,5 @@
 //! One seed from start to finish: a fault phase, a recovery phase, and the final checks.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -49,28 +48,31 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
     let _knobs = options.randomize_knobs();
     let state = State::begin(options, keeps_records);
     let (inner, mut effort, mut simulated_us) = (Rc::clone(&state), SearchStats::default(), 0);
-    let outcome = catch_unwind(AssertUnwindSafe(|| {
-        panics::capture(|| {
-            runtime.block_on(async {
-                let off = &inner.options.less.off;
-                if !off.contains(&CLUSTER) {
-                    simulate(&inner).await;
-                }
-                if !inner.has_failed() && !off.contains(&COMPONENTS) {
-                    let result = components::check(seed, &mut inner.trace.borrow_mut());
-                    result.unwrap_or_else(|failure| inner.fail(failure));
-                }
-                State::now_us()
-            })
+    let outcome = panics::catch(|| {
+        runtime.block_on(async {
+            let off = &inner.options.less.off;
+            if !off.contains(&CLUSTER) {
+                simulate(&inner).await;
+            }
+            if !inner.has_failed() && !off.contains(&COMPONENTS) {
+                let result = components::check(seed, &mut inner.trace.borrow_mut());
+                result.unwrap_or_else(|failure| inner.fail(failure));
+            }
+            State::now_us()
         })
-    }));
+    });
     match outcome {
         Ok(at) => simulated_us = at,
-        Err(_) => state.fail(Failure::new("A member never panics.", panics::take_message())),
+        Err(message) => state.fail(Failure::new("A member never panics.", message)),
     }
     // Leftover tasks must not run, not even their destructors.
     std::mem::forget(runtime);
+    if !state.has_failed() && !state.options.less.off.contains(&COMPONENTS) {
+        let result = components::check_service(&state.options, &mut state.trace.borrow_mut());
+        result.unwrap_or_else(|failure| state.fail(failure));
+    }
     if !state.has_failed()
+        && !state.options.less.off.contains(&CLUSTER)
         && let Err(failure) = recordings::check(&state)
     {
         state.fail(failure);

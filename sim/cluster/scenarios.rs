@@ -7,10 +7,8 @@ mod parts;
 
 mod client_library;
 mod latency;
-mod locks;
 mod long_idle;
 mod metrics;
-mod namespace;
 mod new_cluster;
 mod paused_member;
 mod quiet_log;
@@ -57,7 +55,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Runs the scenarios that use the checked cluster. `client_host`: the machine of their client.
 pub async fn run_on_same_cluster(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
     paused_member::write_to_paused_member(state, client_host).await;
-    locks::contend_for_locks(state, client_host).await;
     client_library::use_client_library(state, rng, client_host).await;
     shared_connection::share_one_connection(state, client_host).await;
     slow_reader::read_slowly(state, client_host).await;
@@ -68,7 +65,6 @@ pub async fn run_on_same_cluster(state: &Rc<State>, rng: &mut Rng, client_host: 
     quiet_log::check_log(state, rng).await;
     latency::check_latency(state, client_host).await;
     top::measure_load(state, client_host).await;
-    namespace::use_namespace(state, client_host).await;
     stalled_clients::stall(state, client_host).await;
     repair::corrupt_and_repair(state, rng, client_host).await;
 }

@@ -11,4 +11,5 @@ pub(crate) mod raft_runs;
 #[cfg(not(target_family = "wasm"))]
 pub mod restored;
 pub mod run;
+mod store_runs;
 pub mod world;

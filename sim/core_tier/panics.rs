@@ -1,6 +1,7 @@
 //! A node's panic is a result of the run, so its message is captured instead of printed.
 
 use std::cell::{Cell, RefCell};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 
 thread_local! {
@@ -26,6 +27,11 @@ pub fn capture<T>(run: impl FnOnce() -> T) -> T {
     let result = run();
     IS_CAPTURING.set(false);
     result
+}
+
+/// Runs a function, and returns the message if it panics.
+pub(crate) fn catch<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(|| capture(run))).map_err(|_| take_message())
 }
 
 /// Takes the message of the last panic.

@@ -6,7 +6,6 @@
 mod replica;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use norn_raft::{
@@ -81,8 +80,8 @@ pub(crate) fn run_all(seed: u64) -> Result<u64, Failure> {
     let (mut rng, mut hash) = (Rng::new(seed ^ 0x5261_6674), 0);
     for number in 0..RUNS_PER_SEED {
         let mut group = Group::new(rng.fork(number));
-        let result = catch_unwind(AssertUnwindSafe(|| panics::capture(|| group.run())))
-            .unwrap_or_else(|_| Err(Failure::new("A node never panics.", panics::take_message())));
+        let result = panics::catch(|| group.run())
+            .unwrap_or_else(|message| Err(Failure::new("A node never panics.", message)));
         if let Err(failure) = result {
             let last = &group.steps[group.steps.len().saturating_sub(REPORTED_STEPS)..];
             let detail = format!("{}\nin Raft-only run {number}, after {last:?}", failure.detail);

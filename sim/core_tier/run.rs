@@ -7,8 +7,8 @@ use prost::Message as _;
 use crate::checkers::invariants::linearizable::SearchStats;
 use crate::checkers::invariants::{convergence, lease};
 use crate::checkers::verdict::{self, RunHistory};
-use crate::core_tier::raft_runs;
 use crate::core_tier::world::{CallPurpose, Counts, World};
+use crate::core_tier::{raft_runs, store_runs};
 use crate::event_log::history::{Failure, Outcome};
 use crate::event_log::tally::EventCounts;
 use crate::run_plan::options::Options;
@@ -50,9 +50,11 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
     let mut world = World::new(options, keeps_records);
     let mut effort = SearchStats::default();
     if !world.options.less.off.contains(&COMPONENTS) {
-        match raft_runs::run_all(world.options.seed) {
-            Ok(hash) => world.trace.fold(hash),
-            Err(failure) => world.fail(failure),
+        for component in [raft_runs::run_all, store_runs::run] {
+            match component(world.options.seed) {
+                Ok(hash) => world.trace.fold(hash),
+                Err(failure) => world.fail(failure),
+            }
         }
     }
     if !world.options.less.off.contains(&CLUSTER) {

@@ -1,5 +1,5 @@
 //! A workload that uses the revision log as a node does, with an in-memory model. The
-//! `revision_log` fuzz body uses it too.
+//! `revision_log` fuzz body and the simulator use it too.
 
 // Each crate that includes this file uses a part of it.
 #![allow(dead_code)]
@@ -14,7 +14,7 @@ use norn_storage::revlog::{
 };
 use norn_storage::{DiskOp, DiskRead, FileName, MemDisk};
 
-use crate::support::{Rng, execute_ops, file_name};
+use super::support::{Rng, execute_ops, file_name};
 
 pub(crate) const OPTS: RevLogOptions = RevLogOptions { segment_bytes: 2000, cache_bytes: 5 * 8192 };
 

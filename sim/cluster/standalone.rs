@@ -1,15 +1,19 @@
-//! Seeded delays for the simulated machines, and a record of the members' states and logs.
+//! Members with default flags, outside of a seed's checked cluster: for applications and component
+//! runs. Their machines have seeded delays, and no faults of their own.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
 use norn_node::{Config, Node, NodeInput};
 use norn_raft::Message;
 use norn_server::platform::runtime::disk::Reader;
-use norn_server::platform::runtime::simulated::{Environment, Host};
+use norn_server::platform::runtime::net::address;
+use norn_server::platform::runtime::simulated::{self as world, Environment, Host};
 
+use super::{channel, members};
 use crate::rng::Rng;
 
 /// Typical network and disk latency within one data centre, in microseconds.
@@ -19,6 +23,26 @@ const DISK_US: u64 = 1_000;
 const RESEND_US: u64 = 100_000;
 /// Lines kept of each member's log. Later lines are dropped.
 const LINES_MAX: usize = 10_000;
+
+/// Starts a member of a cluster on these machines.
+pub fn start_member(member: Host, machines: Range<Host>) {
+    let url = |member: usize, port: u16| format!("http://{}:{port}", address(member));
+    let all: Vec<String> = machines.map(|n| format!("n{n}={}", url(n, 2380))).collect();
+    let args = vec![
+        format!("--name=n{member}"),
+        format!("--data-dir=n{member}"),
+        format!("--listen-client-urls={}", url(member, channel::CLIENT_PORT)),
+        format!("--advertise-client-urls={}", url(member, channel::CLIENT_PORT)),
+        format!("--listen-peer-urls={}", url(member, 2380)),
+        format!("--initial-advertise-peer-urls={}", url(member, 2380)),
+        format!("--initial-cluster={}", all.join(",")),
+    ];
+    world::start(member, &format!("n{member}"), move || async move {
+        if let Err(refusal) = members::run_nornd(args).await {
+            panic!("a member's flags were refused: {refusal}");
+        }
+    });
+}
 
 /// State of a member after its last turn.
 #[derive(Clone, Copy, Debug)]

@@ -1,0 +1,149 @@
+//! The proxy and the lock service, in front of a healthy member of their own. No call may fail, and
+//! after each step everything settles, so a model can demand the exact outcome.
+
+mod locks;
+mod proxy;
+
+use std::rc::Rc;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use madsim::time::{sleep, timeout};
+use norn_node::Method;
+use norn_server::log::Log;
+use norn_server::platform::runtime::net::address;
+use norn_server::platform::runtime::simulated as world;
+use norn_server::proxies::grpc_proxy;
+use prost::Message;
+
+use super::Check;
+use crate::cluster::channel::{CLIENT_PORT, CallError, Channel, Rpc};
+use crate::cluster::standalone::{self, SeededEnvironment};
+use crate::cluster::state::add_exact_machine;
+use crate::core_tier::panics;
+use crate::rng::Rng;
+use crate::run_plan::options::Options;
+
+/// The machines. The twin is a second cluster, which only the proxy's episodes start.
+const MEMBER: usize = 0;
+const TWIN: usize = 1;
+const PROXY: usize = 2;
+const CLIENT: usize = 3;
+/// Far longer than the slowest write and its events take.
+const SETTLING_TIME: Duration = Duration::from_millis(700);
+const EPISODE_TIMEOUT: Duration = Duration::from_secs(900);
+/// That of the main thread, which runs the seed's cluster.
+const STACK_BYTES: usize = 8 << 20;
+
+#[derive(Clone, Copy)]
+pub(super) enum Service {
+    Locks,
+    Proxy,
+}
+
+/// What an episode's client has.
+struct Setup {
+    rng: Rng,
+    steps: Arc<Mutex<Vec<String>>>,
+    /// The proxy's `--namespace`, which may be empty.
+    namespace: &'static str,
+    member: Channel,
+    proxy: Channel,
+}
+
+impl Setup {
+    fn note(&self, step: String) {
+        self.steps.lock().expect("a panic ends the run").push(step);
+    }
+
+    /// The member's name for a key of the proxy.
+    fn stored_key(&self, key: &str) -> Bytes {
+        format!("{}{key}", self.namespace).into()
+    }
+}
+
+/// Runs an episode in a world of its own, which needs its own thread.
+pub(super) fn run(service: Service, options: &Options, rng: Rng, steps: &mut Vec<String>) -> Check {
+    let noted = Arc::default();
+    let episode = || {
+        let config = madsim::Config::default();
+        let runtime = madsim::runtime::Runtime::with_seed_and_config(options.seed, config);
+        let _knobs = options.randomize_knobs();
+        let result = panics::catch(|| runtime.block_on(simulate(service, rng, Arc::clone(&noted))));
+        // Leftover tasks must not run, not even their destructors.
+        std::mem::forget(runtime);
+        result?
+    };
+    let result = std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+        thread.spawn_scoped(scope, episode).expect("a thread").join().expect("panics are caught")
+    });
+    steps.append(&mut noted.lock().expect("no panic while it is locked"));
+    result
+}
+
+async fn simulate(service: Service, mut rng: Rng, steps: Arc<Mutex<Vec<String>>>) -> Check {
+    world::begin(Box::new(SeededEnvironment::new(rng.fork(1), Rc::default())));
+    (0..=CLIENT).for_each(|_| _ = add_exact_machine());
+    standalone::start_member(MEMBER, MEMBER..MEMBER + 1);
+    let namespace = *rng.pick(&["", "tenant/"]);
+    let (sender, result) = tokio::sync::oneshot::channel();
+    if let Service::Proxy = service {
+        standalone::start_member(TWIN, TWIN..TWIN + 1);
+    }
+    world::start(CLIENT, "client", move || async move {
+        let episode = async {
+            let member = connect(MEMBER).await;
+            start_proxy(namespace);
+            let setup = Setup { rng, steps, namespace, member, proxy: connect(PROXY).await };
+            setup.note(format!("namespace {namespace:?}"));
+            match service {
+                Service::Locks => locks::run(setup).await,
+                Service::Proxy => proxy::run(setup).await,
+            }
+        };
+        let _ = sender.send(episode.await);
+    });
+    match timeout(EPISODE_TIMEOUT, result).await {
+        Ok(result) => result.expect("the client is never killed"),
+        Err(_) => Err("a call never completes".into()),
+    }
+}
+
+fn start_proxy(namespace: &str) {
+    let flags = [
+        format!("--listen-addr={}:{CLIENT_PORT}", address(PROXY)),
+        format!("--endpoints=http://{}:{CLIENT_PORT}", address(MEMBER)),
+        format!("--namespace={namespace}"),
+    ];
+    world::start(PROXY, "proxy", move || async move {
+        let log = Log::open("info", "json", "default", None).expect("a valid level");
+        panic!("the proxy exited: {:?}", grpc_proxy::serve_with_flags(&flags, Rc::new(log)).await);
+    });
+}
+
+/// Connects once the machine serves linearizable reads.
+async fn connect(host: usize) -> Channel {
+    let read = norn_proto::etcdserverpb::RangeRequest { key: "a".into(), ..Default::default() };
+    loop {
+        sleep(SETTLING_TIME).await;
+        if let Ok(channel) = Channel::open(host, SETTLING_TIME).await
+            && call::<()>(&channel, Method::Range, &read).await.is_ok()
+        {
+            return channel;
+        }
+    }
+}
+
+async fn call<R: Message + Default>(
+    to: &Channel,
+    method: Method,
+    request: &impl Message,
+) -> Check<R> {
+    to.request(Rpc::of(method), request).await.map_err(describe)
+}
+
+fn describe(error: CallError) -> String {
+    format!("{error:?}")
+}

@@ -1,0 +1,185 @@
+//! Store-only runs: a revision log, with damage aimed at what is read next.
+//!
+//! Random damage mostly hits bytes that nobody reads again. Here each injection is followed by the
+//! one read, copy, scrub or start that must notice it.
+
+// The workload and its model are those of the storage crate's tests.
+#[path = "../../src/storage/tests/it/support.rs"]
+mod support;
+#[path = "../../src/storage/tests/it/revlog_workload.rs"]
+mod workload;
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use norn_storage::revlog::{GcProgress, RevLogError, RevisionLog};
+use norn_storage::scrub::ScrubTarget;
+use norn_storage::{DiskRead, FileName, MemDisk};
+
+use self::support::{Rng, execute_ops};
+use self::workload::{Workload, fresh_disk, open, scan, tables};
+use crate::core_tier::panics;
+use crate::event_log::history::Failure;
+use crate::rng::mix;
+
+const STEPS: usize = 60;
+const RECORD_HEADER_BYTES: usize = 24;
+
+type Revision = (i64, i64);
+
+/// Runs the store of a seed. Returns a hash of what it did.
+pub(crate) fn run(seed: u64) -> Result<u64, Failure> {
+    let (mut hash, mut steps) = (0, Vec::new());
+    let result = panics::catch(|| {
+        let mut store = Workload::new(fresh_disk(), Rng(mix(seed))).expect("an empty disk");
+        for _ in 0..STEPS {
+            let step = store.rng.below(20);
+            steps.push(step);
+            match step {
+                0 => restart(&mut store),
+                1 => damage_record(&mut store),
+                2 => damage_file(&mut store),
+                _ => store.step().expect("the disk is intact"),
+            }
+            hash = mix(hash ^ store.disk.ops() ^ store.rng.0);
+        }
+        store.assert_matches_model();
+    });
+    result.map(|()| hash).map_err(|problem| {
+        let detail = format!("{problem}\nin the store-only run, after the steps {steps:?}");
+        Failure::new("The store returns what was written, or names the damaged file.", detail)
+    })
+}
+
+fn restart(store: &mut Workload) {
+    let (mut disk, seed) = (store.disk.clone(), store.rng.next_u64());
+    if store.rng.one_in(2) {
+        disk.crash(seed);
+    } else {
+        disk.kill(seed);
+    }
+    store.restart(disk, "a crash");
+}
+
+/// A copy of the store after a checkpoint, with an empty cache. Damage does not reach the original.
+fn cold_copy(store: &mut Workload) -> (MemDisk, RevisionLog<MemDisk>) {
+    store.checkpoint().expect("the disk is intact");
+    let mut disk = store.disk.snapshot_image();
+    let (log, _) = open(&mut disk).expect("the disk is intact");
+    (disk, log)
+}
+
+/// The segment and the offset of a revision's record, found by the revision in its header.
+fn locate(
+    disk: &MemDisk,
+    log: &RevisionLog<MemDisk>,
+    (main, sub): Revision,
+    value: &[u8],
+) -> Option<(FileName, usize)> {
+    let record = [&main.to_le_bytes()[..], &sub.to_le_bytes(), value].concat();
+    let mut places = Vec::new();
+    for target in ScrubTarget::for_revision_log(log).filter(|it| it.file().base().ends_with(".seg"))
+    {
+        let len = disk.len(target.file()).ok()??;
+        let bytes = disk.read_at(target.file(), 0, len as usize).ok()?;
+        let found = bytes.windows(record.len()).enumerate().filter(|(_, window)| *window == record);
+        places.extend(found.map(|(at, _)| (target.file().clone(), at)));
+    }
+    // Other numbers may look the same.
+    let [(file, at)] = <[_; 1]>::try_from(places).ok()?;
+    Some((file, at.checked_sub(RECORD_HEADER_BYTES - 16)?))
+}
+
+/// Flips a bit of a live record, and reads it in one of all the ways.
+fn damage_record(store: &mut Workload) {
+    let (mut disk, mut log) = cold_copy(store);
+    let (live, rng) = (store.model.live(store.model.applied, &store.model.dead), &mut store.rng);
+    let Some((&revision, (_, value))) = live.iter().nth(rng.below(live.len() as u64 + 1) as usize)
+    else {
+        return;
+    };
+    let Some((file, start)) = locate(&disk, &log, revision, value) else { return };
+    let offset = start as u64 + rng.below((RECORD_HEADER_BYTES + value.len()) as u64);
+    assert!(disk.flip_bit(&file, offset, rng.below(8) as u8));
+    let target = ScrubTarget::for_revision_log(&log).find(|target| *target.file() == file);
+    assert!(target.expect("it was found there").verify_live_revisions(&disk).is_err());
+
+    let (way, all, mut bytes_left) = (rng.below(7), live.keys().copied(), usize::MAX);
+    let mut visit = |_, _, _, _: &Bytes| ControlFlow::Continue(());
+    let result = match way {
+        0 => log.read(revision.0, revision.1).map(drop),
+        1 => log.try_read(revision, &mut bytes_left).map(drop),
+        2 => log.read_all(all, &mut Vec::new()).map(drop),
+        3 => log.try_read_all(all, &mut Vec::new(), &mut bytes_left).map(drop),
+        4 => log.scan(revision, revision.0, &mut visit),
+        5 => log.try_scan((0, 0), i64::MAX, &mut visit).map(drop),
+        _ => match rewrite(&mut disk, &mut log, &file) {
+            // The collector does not touch the active segment.
+            Ok(()) => log.read(revision.0, revision.1).map(drop),
+            failed => failed,
+        },
+    };
+    let error =
+        result.expect_err(&format!("way {way} read {revision:?} at byte {offset} of {file}"));
+    assert_names(&error, &file, offset);
+    assert!(way == 6 || log.take_damage() == Some(error), "way {way} did not record the damage");
+}
+
+/// Flips a bit of any file that a start reads. A scrub must find it. Then either the running store
+/// replaces the file, or a start meets it.
+fn damage_file(store: &mut Workload) {
+    let (mut disk, mut log) = cold_copy(store);
+    let (targets, rng) = (Vec::from_iter(ScrubTarget::for_revision_log(&log)), &mut store.rng);
+    assert!(targets.iter().all(|target| target.verify(&disk).is_ok()));
+    let target = &targets[rng.below(targets.len() as u64) as usize];
+    let (file, len) =
+        (target.file(), disk.len(target.file()).ok().flatten().expect("it is verified"));
+    // Half of the flips hit the file's header.
+    let offset = if rng.one_in(2) { rng.below(len.min(36)) } else { rng.below(len) };
+    assert!(disk.flip_bit(file, offset, rng.below(8) as u8));
+    let at = format!("byte {offset} of {file}");
+    assert!(target.verify(&disk).is_err_and(|error| error.is_damage()), "a scrub missed {at}");
+
+    let mut is_repaired = false;
+    if rng.one_in(2) && target.verify_live_revisions(&disk).is_ok() {
+        rewrite(&mut disk, &mut log, file).expect("the live records are intact");
+        is_repaired = !log.has_segment_to_rewrite();
+        let is_intact = ScrubTarget::for_revision_log(&log).all(|it| it.verify(&disk).is_ok());
+        assert_eq!(is_intact, is_repaired, "after the rewrite of {at}");
+    }
+    let model = &store.model;
+    match open(&mut disk).and_then(|(log, _)| Ok((scan(&log, (0, 0), i64::MAX)?, tables(&log)))) {
+        Ok((revisions, tables)) => {
+            assert_eq!(revisions, model.live(model.applied, &model.dead), "{at}");
+            assert_eq!(tables, model.tables[&model.applied], "{at}");
+        }
+        Err(error) => {
+            assert!(!is_repaired, "{error}, after the rewrite of {at}");
+            assert_names(&error, file, offset);
+        }
+    }
+}
+
+/// Replaces a file as a node does after a scrub.
+fn rewrite(
+    disk: &mut MemDisk,
+    log: &mut RevisionLog<MemDisk>,
+    file: &FileName,
+) -> Result<(), RevLogError> {
+    let mut ops = Vec::new();
+    log.rewrite(file, &mut ops);
+    let ticket = log.checkpoint(&mut ops).expect("nothing is in flight");
+    execute_ops(disk, &std::mem::take(&mut ops))?;
+    log.complete_checkpoint(ticket, true);
+    while let GcProgress::Step(ticket) = log.collect_garbage(500, &mut ops)? {
+        execute_ops(disk, &std::mem::take(&mut ops))?;
+        log.complete_gc_step(ticket, true);
+    }
+    Ok(())
+}
+
+#[track_caller]
+fn assert_names(error: &RevLogError, damaged: &FileName, at: u64) {
+    let is_right = matches!(error, RevLogError::Corrupt { file, offset, .. } if file == damaged && *offset <= at);
+    assert!(is_right, "{error}, but the damage is at byte {at} of {damaged}");
+}
