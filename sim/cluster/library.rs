@@ -22,7 +22,6 @@ use prost::Message;
 use super::channel::CLIENT_PORT;
 use super::credentials::{PASSWORD, ROOT};
 use super::state::{State, state};
-use super::watch_ranges;
 use crate::checkers::invariants::queues;
 use crate::event_log::history::{Failure, OpRequest, Outcome};
 use crate::event_log::record::EventKind;
@@ -95,7 +94,7 @@ pub async fn run_watcher(number: usize, mut rng: Rng) {
     let state = state();
     madsim::time::sleep(Duration::from_micros(rng.below(5_000_000))).await;
     let client = new_client(&state, &mut rng);
-    let mut next = watch_ranges::draw_watch(&state, &mut rng);
+    let mut next = state.draw_watch(None, &mut rng);
     while !state.has_failed() {
         let incarnation = u64::MAX - state.spans.borrow().len() as u64;
         let node = 0;
@@ -113,7 +112,7 @@ pub async fn run_watcher(number: usize, mut rng: Rng) {
         let ended = receive_events(&state, (number, at), &client, request, &mut rng).await;
         state.record(EventKind::Unwatch { watcher: number });
         state.open.borrow_mut()[number] = None;
-        next = watch_ranges::resume(&state.spans.borrow()[at]);
+        next = state.draw_watch(Some(at), &mut rng);
         if let Err(error) = ended
             && !matches!(error, Error::Compacted { .. })
         {

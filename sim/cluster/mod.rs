@@ -44,7 +44,6 @@ pub(crate) mod standalone;
 mod state;
 mod users;
 mod versions;
-mod watch_ranges;
 mod watchers;
 
 pub use program::main;

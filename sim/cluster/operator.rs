@@ -12,6 +12,7 @@ use prost::Message;
 use super::addresses::peer_url;
 use super::channel::{CallError, Channel};
 use super::state::{Event, State, state};
+use crate::driver::operator::{Change, draw_pause_us};
 use crate::event_log::record::EventKind;
 use crate::rng::Rng;
 use crate::run_plan::fault::FaultKind;
@@ -60,17 +61,20 @@ pub fn observe(state: &State, node: &Node<Reader>) {
 /// Changes the membership at random intervals during the fault phase.
 pub async fn run(mut rng: Rng) {
     let state = state();
-    let mean = state.options.member_every_us;
-    while mean > 0 && !state.is_healed.get() && !state.has_failed() {
-        let pause = rng.between(mean / 4, mean * 7 / 4);
+    while state.options.member_every_us > 0 && !state.is_healed.get() && !state.has_failed() {
+        let pause = draw_pause_us(&state.options, &mut rng);
         madsim::time::sleep(Duration::from_micros(pause)).await;
-        let Some((method, body)) = choose_change(&state, &mut rng) else { continue };
-        let node = state.pick_member(rng.below(1 << 32) as usize);
-        state.record_with_detail(EventKind::Operate { node }, || format!("{method:?}"));
-        if let Ok(channel) = Channel::open(node, REQUEST_TIMEOUT).await {
-            // The outcome shows in the membership.
-            let _ = channel.call(method, body, REQUEST_TIMEOUT, false).await;
+        if let Some(change) = choose_change(&state, &mut rng) {
+            request(state.pick_member(rng.below(1 << 32) as usize), change).await;
         }
+    }
+}
+
+/// Makes a call whose outcome shows in the state of the cluster.
+pub(super) async fn request(node: usize, (method, body): (Method, Bytes)) {
+    state().record_with_detail(EventKind::Operate { node }, || format!("{method:?}"));
+    if let Ok(channel) = Channel::open(node, REQUEST_TIMEOUT).await {
+        let _ = channel.call(method, body, REQUEST_TIMEOUT, false).await;
     }
 }
 
@@ -79,10 +83,8 @@ pub async fn change_at(host: usize, after_us: u64) {
     let state = state();
     madsim::time::sleep(Duration::from_micros(after_us)).await;
     let drawn = choose_change(&state, &mut Rng::new(state.options.seed ^ State::now_us()));
-    let Some((method, body)) = drawn.filter(|_| !state.is_healed.get()) else { return };
-    state.record_with_detail(EventKind::Operate { node: host }, || format!("{method:?}"));
-    if let Ok(channel) = Channel::open(host, REQUEST_TIMEOUT).await {
-        let _ = channel.call(method, body, REQUEST_TIMEOUT, false).await;
+    if let Some(change) = drawn.filter(|_| !state.is_healed.get()) {
+        request(host, change).await;
     }
 }
 
@@ -126,33 +128,11 @@ async fn clear_alarms(state: &State, channel: &Channel) -> Result<(), CallError>
 }
 
 fn choose_change(state: &State, rng: &mut Rng) -> Option<(Method, Bytes)> {
-    let known = state.membership.borrow();
-    let learner = known.members.iter().find(|member| member.is_learner);
+    let (known, machines) = (state.membership.borrow(), state.members.borrow());
+    let spare = machines.iter().position(|machine| !machine.is_member && !machine.is_retired);
     // A member has a name once it has started.
     let votes = |member: &&norn_node::Member| !member.is_learner && !member.name.is_empty();
-    let voters = known.members.iter().filter(votes).count();
-    let (method, body) = match (rng.below(10), learner) {
-        (0..4, _) => {
-            let machines = state.members.borrow();
-            let is_spare = |host: &usize| !machines[*host].is_member && !machines[*host].is_retired;
-            let spare = (0..machines.len()).find(is_spare)?;
-            let peer_ur_ls = vec![peer_url(spare)];
-            let add = pb::MemberAddRequest { peer_ur_ls, is_learner: rng.chance_permille(600) };
-            (Method::MemberAdd, add.encode_to_vec())
-        }
-        (4..7, Some(learner)) => {
-            let promote = pb::MemberPromoteRequest { id: learner.id };
-            (Method::MemberPromote, promote.encode_to_vec())
-        }
-        (7.., _) if voters > 0 => {
-            let member = rng.pick(&known.members);
-            if !member.is_learner && voters <= VOTERS_MIN {
-                return None;
-            }
-            let remove = pb::MemberRemoveRequest { id: member.id };
-            (Method::MemberRemove, remove.encode_to_vec())
-        }
-        _ => return None,
-    };
-    Some((method, body.into()))
+    let limits = (spare.is_some(), known.members.iter().filter(votes).count() > VOTERS_MIN);
+    let change = Change::draw(&state.options, &known.members, limits, rng)?;
+    Some(change.encode(|| peer_url(spare.expect("there is one to add"))))
 }

@@ -25,6 +25,7 @@ use crate::checkers::monitors::node::Monitors;
 use crate::core_tier::member::CrashPoint;
 use crate::driver::calls::{Abilities, CallGenerator};
 use crate::driver::rules::{ArmedRules, DueStep};
+use crate::driver::watches;
 use crate::driver::{MemberStatus, MemberView};
 use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, Outcome};
 use crate::event_log::record::EventKind;
@@ -422,6 +423,12 @@ impl State {
         if line.contains("server stopped") {
             member.place = None;
         }
+    }
+
+    /// The watch after the one whose history has the index `last`.
+    pub fn draw_watch(&self, last: Option<usize>, rng: &mut Rng) -> WatchHistory {
+        let (spans, raft, bits) = (self.spans.borrow(), self.raft.borrow(), rng.next());
+        watches::draw((&self.options, &raft.model), last.map(|at| &spans[at]), rng, bits)
     }
 
     /// Picks a current member by a random number.

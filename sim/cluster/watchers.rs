@@ -6,7 +6,6 @@ use norn_server::platform::runtime::simulated as world;
 
 use super::channel::{CallError, Channel, Style, WatchStream};
 use super::state::{State, state};
-use super::watch_ranges::{draw_watch, resume};
 use super::{library, proxy};
 use crate::event_log::record::EventKind;
 use crate::event_log::watch_history::WatchHistory;
@@ -55,8 +54,7 @@ async fn watch(
     last: &mut Option<usize>,
     rng: &mut Rng,
 ) -> Result<(), CallError> {
-    let resumed = last.map(|span| resume(&state.spans.borrow()[span]));
-    let span = resumed.unwrap_or_else(|| draw_watch(state, rng));
+    let span = state.draw_watch(*last, rng);
     let start = span.start;
     let incarnation = match proxy::host_for_client(state, number) {
         None => state.members.borrow()[node].incarnation,

@@ -1,12 +1,14 @@
-//! Drives a cluster of either tier: rules and generated calls during the fault phase, and idle
-//! episodes and outages after it.
+//! Drives a cluster of either tier: rules, generated calls, watches and the operator during the
+//! fault phase, and idle episodes and outages after it.
 
 pub(crate) mod calls;
 pub(crate) mod idle;
+pub(crate) mod operator;
 pub(crate) mod outage;
 mod outage_clients;
 pub(crate) mod rules;
 mod triggers;
+pub(crate) mod watches;
 
 use bytes::Bytes;
 use norn_node::Method;

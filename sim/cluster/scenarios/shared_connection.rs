@@ -70,7 +70,9 @@ pub async fn share_one_connection(state: &Rc<State>, client_host: usize) {
         return;
     }
     let members = running_voters(state);
-    let Some(member) = members.get(state.options.seed as usize / 4 % members.len().max(1)) else {
+    let Some(member) =
+        members.get(state.options.rng_for("shared member").next() as usize % members.len().max(1))
+    else {
         return;
     };
     let (member, seed) = (*member, state.options.seed);

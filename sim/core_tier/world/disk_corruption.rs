@@ -4,15 +4,12 @@
 //! the others hold all acknowledged writes. The `ruin` profile has no such limit. A member is
 //! replaced only if its WAL is damaged: see `repair.rs` for how it handles any other damage.
 
-use bytes::Bytes;
-use norn_node::Method;
-use norn_proto::etcdserverpb as pb;
 use norn_storage::{FileName, MisdirectedWrite};
-use prost::Message as _;
 
-use super::{CallPurpose, ScheduledEvent, World};
+use super::{ScheduledEvent, World};
 use crate::core_tier::damage;
 use crate::core_tier::disk::sealed_files;
+use crate::driver::operator::Change;
 use crate::event_log::record::EventKind;
 use crate::rng::{Rng, mix};
 use crate::run_plan::profile::Profile;
@@ -96,12 +93,9 @@ impl World {
         let id = self.members[node].id;
         let running = (0..self.members.len()).find(|other| self.members[*other].host.is_some());
         if let Some(at) = self.leader().or(running) {
-            let remove = pb::MemberRemoveRequest { id }.encode_to_vec();
-            self.call(at, CallPurpose::Change, Method::MemberRemove, Bytes::from(remove));
-            if !self.members[node].is_replaced {
-                self.members[node].is_replaced = true;
-                let add = self.new_machine(false).encode_to_vec();
-                self.call(at, CallPurpose::Change, Method::MemberAdd, Bytes::from(add));
+            self.request_change(at, Change::Remove(id));
+            if !std::mem::replace(&mut self.members[node].is_replaced, true) {
+                self.request_change(at, Change::Add { is_learner: false });
             }
         }
         self.schedule(REPLACE_RETRY_US, ScheduledEvent::Replace { node });

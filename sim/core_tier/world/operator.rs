@@ -1,15 +1,12 @@
 //! Membership changes: an operator adds, promotes and removes members, and starts and stops their
 //! machines.
 
-use bytes::Bytes;
-use norn_node::{Method, NodeInput, Start};
-use norn_proto::etcdserverpb as pb;
-use prost::Message as _;
+use norn_node::{NodeInput, Start};
 
 use super::{CallPurpose, ScheduledEvent, World, members};
+use crate::driver::operator::{self, Change};
 use crate::event_log::record::EventKind;
 use crate::rng::Rng;
-use crate::workload::weighted_index;
 
 /// Largest number of members.
 const MEMBERS_MAX: usize = 6;
@@ -59,8 +56,7 @@ impl World {
         if self.is_healed {
             return;
         }
-        let mean = self.options.member_every_us;
-        let after = self.membership.rng.between(mean / 4, mean * 7 / 4);
+        let after = operator::draw_pause_us(&self.options, &mut self.membership.rng);
         self.schedule(after, ScheduledEvent::Operator);
         let running: Vec<usize> =
             (0..self.members.len()).filter(|node| self.members[*node].host.is_some()).collect();
@@ -73,47 +69,32 @@ impl World {
 
     /// Sends a member a random membership change.
     pub(super) fn change_members(&mut self, mut node: usize) {
-        let membership = &mut self.membership;
-        let size = membership.members.len();
-        let learner = membership.members.iter().find(|m| m.is_learner).map(|m| m.id);
-        // Each seed has its own mix, so that some pile up learners and others shrink to one member.
-        let mix = &mut self.options.rng_for("operator");
-        let weights = [*mix.pick(&[1, 4, 12]), *mix.pick(&[0, 3, 6]), *mix.pick(&[1, 3, 12])];
-        let learner_permille = *mix.pick(&[300, 600, 1000]);
-        let (method, body) = match (weighted_index(&mut membership.rng, &weights), learner) {
-            (0, _) if size < MEMBERS_MAX && membership.added < ADDED_MAX => {
-                let is_learner = membership.rng.chance_permille(learner_permille);
-                (Method::MemberAdd, self.new_machine(is_learner).encode_to_vec())
-            }
-            (1, Some(id)) => {
-                // A real server forwards this request to the leader.
-                node = self.leader().unwrap_or(node);
-                (Method::MemberPromote, pb::MemberPromoteRequest { id }.encode_to_vec())
-            }
-            (2, _) if size > 1 => {
-                let at = membership.rng.below(size as u64) as usize;
-                let id = membership.members[at].id;
-                let voters = membership.members.iter().filter(|m| !m.is_learner).count();
-                if voters == 1 && !membership.members[at].is_learner {
-                    return;
-                }
-                (Method::MemberRemove, pb::MemberRemoveRequest { id }.encode_to_vec())
-            }
-            _ => return,
-        };
-        self.trace
-            .record_with_detail(self.now, EventKind::Operate { node }, || format!("{method:?}"));
-        self.call(node, CallPurpose::Change, method, Bytes::from(body));
+        let Membership { members, added, rng, .. } = &mut self.membership;
+        let may_add = members.len() < MEMBERS_MAX && *added < ADDED_MAX;
+        let limits = (may_add, members.iter().filter(|member| !member.is_learner).count() > 1);
+        let Some(change) = Change::draw(&self.options, members, limits, rng) else { return };
+        if let Change::Promote(_) = change {
+            // A real server forwards this request to the leader.
+            node = self.leader().unwrap_or(node);
+        }
+        self.request_change(node, change);
     }
 
-    /// Adds a machine that is not a member yet. It starts once the cluster has accepted it.
-    pub(super) fn new_machine(&mut self, is_learner: bool) -> pb::MemberAddRequest {
+    pub(super) fn request_change(&mut self, node: usize, change: Change) {
+        let (method, body) = change.encode(|| self.new_machine());
+        self.trace
+            .record_with_detail(self.now, EventKind::Operate { node }, || format!("{method:?}"));
+        self.call(node, CallPurpose::Change, method, body);
+    }
+
+    /// Adds a machine, and returns its peer URL. It starts once the cluster has accepted it.
+    fn new_machine(&mut self) -> String {
         self.membership.added += 1;
         let number = self.members.len();
         let rng = &mut self.membership.rng;
         self.members.push(members::empty_machine(&self.options, number, rng));
         self.served.push(false);
-        pb::MemberAddRequest { peer_ur_ls: vec![members::peer_url(number)], is_learner }
+        members::peer_url(number)
     }
 
     /// Records a membership change that a member has applied.

@@ -1,38 +1,26 @@
 //! Downgrades: an operator enables a downgrade to the previous version, and cancels it again.
 
-use bytes::Bytes;
 use norn_node::{Method, NodeInput};
-use norn_proto::etcdserverpb as pb;
-use pb::downgrade_request::DowngradeAction;
-use prost::Message as _;
 
 use super::{CallPurpose, ScheduledEvent, World};
-use crate::checkers::invariants::versions::{self, OLDER};
+use crate::checkers::invariants::versions;
+use crate::driver::operator::{DOWNGRADE_INTERVAL_US, toggle_downgrade};
 
-const TOGGLE_INTERVAL_US: u64 = 1_500_000;
 /// Time allowed for the cluster to reach the new version. The leader checks the members' versions
 /// every four seconds, and there may be an election first.
 const RECOVERY_TIMEOUT_US: u64 = 30_000_000;
-
-fn downgrade_request(action: DowngradeAction) -> Bytes {
-    let version = format!("{}.{}.0", OLDER.0, OLDER.1);
-    pb::DowngradeRequest { action: action.into(), version }.encode_to_vec().into()
-}
 
 impl World {
     pub(super) fn toggle_downgrade(&mut self) {
         if self.is_healed {
             return;
         }
-        let pause = self.rng.heavy_tailed(TOGGLE_INTERVAL_US);
+        let pause = self.rng.heavy_tailed(DOWNGRADE_INTERVAL_US);
         self.schedule(pause, ScheduledEvent::Version);
         let node = self.rng.below(self.members.len() as u64) as usize;
         let Some(host) = &self.members[node].host else { return };
-        let action = match host.node().downgrade_target() {
-            Some(_) => DowngradeAction::Cancel,
-            None => DowngradeAction::Enable,
-        };
-        self.call(node, CallPurpose::Change, Method::Downgrade, downgrade_request(action));
+        let body = toggle_downgrade(host.node().downgrade_target().is_some());
+        self.call(node, CallPurpose::Change, Method::Downgrade, body);
     }
 
     /// Cancels all downgrades, and checks that the cluster reaches the version that all members
@@ -66,8 +54,7 @@ impl World {
                 return self.fail(behind);
             }
             if let Some(leader) = leader {
-                let body = downgrade_request(DowngradeAction::Cancel);
-                self.call(leader, CallPurpose::Change, Method::Downgrade, body);
+                self.call(leader, CallPurpose::Change, Method::Downgrade, toggle_downgrade(true));
             }
             self.run_until(self.now + 500_000);
         }

@@ -6,6 +6,7 @@ use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
 use super::{ScheduledEvent, Watcher, World};
+use crate::driver::watches;
 use crate::event_log::history::Failure;
 use crate::event_log::record::EventKind;
 use crate::event_log::watch_history::WatchHistory;
@@ -33,7 +34,7 @@ impl World {
         let mut node = self.rng.below(self.members.len() as u64) as usize;
         // Watch ranges only enclose one another if many watchers share a member.
         if self.has_many_watchers() && !watcher.is_multiple_of(4) {
-            node = self.options.seed as usize / 16 % self.members.len();
+            node = self.options.rng_for("watched member").next() as usize % self.members.len();
         }
         if self.members[node].host.is_none() {
             let delay = self.rng.heavy_tailed(100_000);
@@ -41,41 +42,8 @@ impl World {
         }
         // Not drawn from the world's RNG, so that later draws from it stay the same.
         let bits = mix(self.options.seed ^ self.spans.len() as u64);
-        // Some watchers start over with another range. The others resume where they were.
-        let starts_fresh = self.has_many_watchers() && bits & 0x8000 == 0;
-        let before =
-            self.watchers[watcher].span.filter(|_| !starts_fresh).map(|span| &self.spans[span]);
-        let (mut key, mut end) = (None, Bytes::new());
-        let (mut no_put, mut no_delete) = (false, false);
-        let mut start;
-        if let Some(before) = before {
-            (key, end, start) = (before.key.clone(), before.end.clone(), before.resume_revision());
-            (no_put, no_delete) = (before.no_put, before.no_delete);
-        } else {
-            let number = self.rng.below(self.options.keys);
-            if self.rng.chance_permille(500) {
-                key = Some(Bytes::from(format!("k{number}")));
-            }
-            if bits & 0x3000 != 0 {
-                end = Bytes::from(format!("k{}", number + 1 + (bits >> 16) % 8));
-            }
-            start = *self.rng.pick(&[0, 1, 1, 5]);
-        }
-        // Some watches do not resume, but start at a special revision: the first uncompacted one,
-        // or one in the future.
-        let model = &self.raft.model;
-        let fresh = match bits % 8 {
-            0 => Some(model.compacted.max(1)),
-            1 => Some(model.revision + 1 + (bits >> 8).cast_signed().rem_euclid(60)),
-            _ => None,
-        };
-        if let Some(fresh) = fresh {
-            start = fresh;
-            key = key.filter(|_| bits & 64 == 0);
-            (no_put, no_delete) = (bits & 0x300 == 0x100, bits & 0x300 == 0x200);
-        }
-        // A range that ends before it starts would be rejected.
-        end = if key.as_ref().is_some_and(|key| *key < end) { end } else { Bytes::new() };
+        let before = self.watchers[watcher].span.map(|span| &self.spans[span]);
+        let watch = watches::draw((&self.options, &self.raft.model), before, &mut self.rng, bits);
         let incarnation = self.members[node].incarnation;
         let shared = (bits >> 20).is_multiple_of(SHARED_ONE_IN) != self.has_many_watchers()
             || self.watchers.len() > STREAMS_MAX;
@@ -86,18 +54,7 @@ impl World {
         let stream = shared.unwrap_or(StreamId(self.next_token));
         let id = self.choose_id(stream, watcher, bits >> 30);
         let span = self.spans.len();
-        let (responses, moments) = (Vec::new(), Vec::new());
-        let history = WatchHistory {
-            node,
-            incarnation,
-            key,
-            end,
-            start,
-            no_put,
-            no_delete,
-            responses,
-            moments,
-        };
+        let (start, history) = (watch.start, WatchHistory { node, incarnation, ..watch });
         let may_split = bits & 0x4000 == 0;
         let body = workload::watch(&history, self.rng.chance_permille(500), id, may_split);
         self.spans.push(history);
