@@ -12,6 +12,7 @@ use norn_raft::Message;
 use norn_server::platform::runtime::disk::Reader;
 use norn_server::platform::runtime::net::address;
 use norn_server::platform::runtime::simulated::{self as world, Environment, Host};
+use tokio::sync::Notify;
 
 use super::{channel, members};
 use crate::rng::Rng;
@@ -56,6 +57,8 @@ pub struct MemberStatus {
 pub struct Observations {
     pub standings: BTreeMap<Host, MemberStatus>,
     pub logs: BTreeMap<Host, Vec<String>>,
+    /// Notified after each turn of the first member.
+    pub turned: Rc<Notify>,
 }
 
 pub struct SeededEnvironment {
@@ -93,7 +96,11 @@ impl Environment for SeededEnvironment {
     fn turned(&mut self, host: Host, node: &Node<Reader>) {
         let (id, raft) = (node.id(), node.raft());
         let standing = MemberStatus { id, term: raft.term().0, leader: raft.leader().0 };
-        self.observations.borrow_mut().standings.insert(host, standing);
+        let mut seen = self.observations.borrow_mut();
+        seen.standings.insert(host, standing);
+        if host == 0 {
+            seen.turned.notify_one();
+        }
     }
 
     fn said(&mut self, host: Host, line: &str) {

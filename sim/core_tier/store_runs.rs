@@ -1,7 +1,7 @@
 //! Store-only runs: a revision log, with damage aimed at what is read next.
 //!
-//! Random damage mostly hits bytes that nobody reads again. Here each injection is followed by the
-//! one read, copy, scrub or start that must notice it.
+//! Random damage mostly hits bytes that nobody reads again. Here each injection is followed by a
+//! read, copy, scrub or start that must notice it.
 
 // The workload and its model are those of the storage crate's tests.
 #[path = "../../src/storage/tests/it/support.rs"]
@@ -90,7 +90,7 @@ fn locate(
     Some((file, at.checked_sub(RECORD_HEADER_BYTES - 16)?))
 }
 
-/// Flips a bit of a live record, and reads it in one of all the ways.
+/// Flips a bit of a live record, and reads it in two of all the ways.
 fn damage_record(store: &mut Workload) {
     let (mut disk, mut log) = cold_copy(store);
     let (live, rng) = (store.model.live(store.model.applied, &store.model.dead), &mut store.rng);
@@ -104,25 +104,27 @@ fn damage_record(store: &mut Workload) {
     let target = ScrubTarget::for_revision_log(&log).find(|target| *target.file() == file);
     assert!(target.expect("it was found there").verify_live_revisions(&disk).is_err());
 
-    let (way, all, mut bytes_left) = (rng.below(7), live.keys().copied(), usize::MAX);
-    let mut visit = |_, _, _, _: &Bytes| ControlFlow::Continue(());
-    let result = match way {
-        0 => log.read(revision.0, revision.1).map(drop),
-        1 => log.try_read(revision, &mut bytes_left).map(drop),
-        2 => log.read_all(all, &mut Vec::new()).map(drop),
-        3 => log.try_read_all(all, &mut Vec::new(), &mut bytes_left).map(drop),
-        4 => log.scan(revision, revision.0, &mut visit),
-        5 => log.try_scan((0, 0), i64::MAX, &mut visit).map(drop),
-        _ => match rewrite(&mut disk, &mut log, &file) {
+    // A failed read must not make the next one succeed.
+    for way in [rng.below(7), rng.below(7)] {
+        let (all, mut bytes_left) = (live.keys().copied(), usize::MAX);
+        let mut visit = |_, _, _, _: &Bytes| ControlFlow::Continue(());
+        let result = match way {
+            0 => log.read(revision.0, revision.1).map(drop),
+            1 => log.try_read(revision, &mut bytes_left).map(drop),
+            2 => log.read_all(all, &mut Vec::new()).map(drop),
+            3 => log.try_read_all(all, &mut Vec::new(), &mut bytes_left).map(drop),
+            4 => log.scan(revision, revision.0, &mut visit),
+            5 => log.try_scan((0, 0), i64::MAX, &mut visit).map(drop),
             // The collector does not touch the active segment.
-            Ok(()) => log.read(revision.0, revision.1).map(drop),
-            failed => failed,
-        },
-    };
-    let error =
-        result.expect_err(&format!("way {way} read {revision:?} at byte {offset} of {file}"));
-    assert_names(&error, &file, offset);
-    assert!(way == 6 || log.take_damage() == Some(error), "way {way} did not record the damage");
+            _ => {
+                rewrite(&mut disk, &mut log, &file).and(log.read(revision.0, revision.1).map(drop))
+            }
+        };
+        let at = format!("way {way} to {revision:?}, with damage at byte {offset} of {file}");
+        let error = result.expect_err(&at);
+        assert_names(&error, &file, offset);
+        assert_eq!(log.take_damage(), Some(error), "{at}");
+    }
 }
 
 /// Flips a bit of any file that a start reads. A scrub must find it. Then either the running store

@@ -4,6 +4,7 @@
 mod locks;
 mod proxy;
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,10 +17,11 @@ use norn_server::platform::runtime::net::address;
 use norn_server::platform::runtime::simulated as world;
 use norn_server::proxies::grpc_proxy;
 use prost::Message;
+use tokio::sync::Notify;
 
 use super::Check;
 use crate::cluster::channel::{CLIENT_PORT, CallError, Channel, Rpc};
-use crate::cluster::standalone::{self, SeededEnvironment};
+use crate::cluster::standalone::{self, Observations, SeededEnvironment};
 use crate::cluster::state::add_exact_machine;
 use crate::core_tier::panics;
 use crate::rng::Rng;
@@ -32,6 +34,7 @@ const PROXY: usize = 2;
 const CLIENT: usize = 3;
 /// Far longer than the slowest write and its events take.
 const SETTLING_TIME: Duration = Duration::from_millis(700);
+const TURN_US: u64 = 1_000;
 const EPISODE_TIMEOUT: Duration = Duration::from_secs(900);
 /// That of the main thread, which runs the seed's cluster.
 const STACK_BYTES: usize = 8 << 20;
@@ -84,7 +87,9 @@ pub(super) fn run(service: Service, options: &Options, rng: Rng, steps: &mut Vec
 }
 
 async fn simulate(service: Service, mut rng: Rng, steps: Arc<Mutex<Vec<String>>>) -> Check {
-    world::begin(Box::new(SeededEnvironment::new(rng.fork(1), Rc::default())));
+    let observations = Rc::<RefCell<Observations>>::default();
+    world::begin(Box::new(SeededEnvironment::new(rng.fork(1), Rc::clone(&observations))));
+    madsim::task::spawn_local(delay_turns(Rc::clone(&observations.borrow().turned), rng.fork(2)));
     (0..=CLIENT).for_each(|_| _ = add_exact_machine());
     standalone::start_member(MEMBER, MEMBER..MEMBER + 1);
     let namespace = *rng.pick(&["", "tenant/"]);
@@ -108,6 +113,17 @@ async fn simulate(service: Service, mut rng: Rng, steps: Arc<Mutex<Vec<String>>>
     match timeout(EPISODE_TIMEOUT, result).await {
         Ok(result) => result.expect("the client is never killed"),
         Err(_) => Err("a call never completes".into()),
+    }
+}
+
+/// Makes the member's turns take time, so that much can happen between two steps that it takes for
+/// one client.
+async fn delay_turns(turned: Rc<Notify>, mut rng: Rng) {
+    loop {
+        turned.notified().await;
+        world::pause(MEMBER);
+        sleep(Duration::from_micros(rng.heavy_tailed(TURN_US))).await;
+        world::resume(MEMBER);
     }
 }
 

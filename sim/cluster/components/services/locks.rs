@@ -10,10 +10,9 @@ use madsim::task::{JoinHandle, spawn_local};
 use madsim::time::{sleep, timeout};
 use norn_node::Method;
 use norn_proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
-use norn_server::platform::runtime::simulated as world;
 use prost::Message as _;
 
-use super::{Check, MEMBER, SETTLING_TIME, Setup, call, describe};
+use super::{Check, SETTLING_TIME, Setup, call, describe};
 use crate::cluster::channel::{Channel, Responses, Rpc, decode};
 use crate::rng::Rng;
 
@@ -65,7 +64,7 @@ impl Session {
             let taken = channel.request::<lock::LockResponse>(Rpc::LOCK, &request);
             election::LeaderKey { name, key: taken.await.map_err(describe)?.key, rev: 0, lease }
         };
-        require_eq!(key.name, self.name);
+        require_eq!((&key.name, lease), (&self.name, self.lease.get()));
         require_eq!(key.key, [&self.name[..], format!("/{lease:x}").as_bytes()].concat());
         require_eq!(self.queue.holder.replace(Some((lease, key))), None);
         Ok(())
@@ -99,6 +98,11 @@ impl Session {
             sleep(Duration::from_micros(rng.below(1_000))).await;
             self.lease.set(lease);
             self.acquire(lease).await?;
+            if self.queue.is_election && rng.chance_permille(500) {
+                let leader = self.queue.holder.borrow().clone().map(|(_, key)| key);
+                let request = election::ProclaimRequest { leader, value: "proclaimed".into() };
+                self.channel.request::<()>(Rpc::PROCLAIM, &request).await.map_err(describe)?;
+            }
         }
         if self.holds() && (rounds == 0 || rng.chance_permille(600)) {
             self.release(rng.chance_permille(200)).await?;
@@ -117,8 +121,8 @@ pub(super) async fn run(mut setup: Setup) -> Check {
         Rc::new(Session { queue: Rc::clone(&queue), channel, name, lease: Cell::new(0) })
     });
     let mut tasks: [Option<JoinHandle<Check>>; SESSIONS] = Default::default();
-    let mut observer = None;
-    for step in 0..STEPS {
+    let (mut observer, mut expired) = (None, Vec::new());
+    for _ in 0..STEPS {
         let at = setup.rng.below(SESSIONS as u64) as usize;
         let (session, draw) = (&sessions[at], setup.rng.below(10));
         setup.note(format!("step {draw} of session {at}, with lease {}", session.lease.get()));
@@ -128,24 +132,25 @@ pub(super) async fn run(mut setup: Setup) -> Check {
                 tasks[at].take().inspect(|task| task.abort());
                 session.lease.set(0);
             }
-            2 if queue.is_election => {
-                let request = election::LeaderRequest { name: session.name.clone() };
-                let request = request.encode_to_vec().into();
-                observer = Some((session.channel.stream(Rpc::OBSERVE, request, None), None));
-            }
-            3 if queue.is_election && session.holds() => {
-                let leader = queue.holder.borrow().clone().map(|(_, key)| key);
-                let request = election::ProclaimRequest { leader, value: format!("{step}").into() };
-                session.channel.request::<()>(Rpc::PROCLAIM, &request).await.map_err(describe)?;
+            // So does one whose lease ends, although its call goes on. In etcd, too, such a
+            // campaign would be won.
+            2 | 3 if tasks[at].is_some() && !queue.is_election => {
+                let revoke = pb::LeaseRevokeRequest { id: session.lease.take() };
+                call::<()>(&setup.member, Method::LeaseRevoke, &revoke).await?;
+                expired.extend(tasks[at].take());
             }
             _ => {
+                if queue.is_election && (observer.is_none() || draw == 9) {
+                    let request = election::LeaderRequest { name: session.name.clone() };
+                    let request = request.encode_to_vec().into();
+                    observer = Some((session.channel.stream(Rpc::OBSERVE, request, None), None));
+                }
                 for (session, task) in sessions.iter().zip(&mut tasks) {
                     if task.is_none() && setup.rng.chance_permille(700) {
                         let (rounds, rng) = (setup.rng.below(5), setup.rng.fork(1));
                         *task = Some(spawn_local(Rc::clone(session).contend(rounds, rng)));
                     }
                 }
-                interrupt_member(&mut setup.rng).await;
             }
         }
         sleep(SETTLING_TIME).await;
@@ -157,19 +162,14 @@ pub(super) async fn run(mut setup: Setup) -> Check {
                 task.await.expect("it was not aborted")?;
             }
         }
+        for task in expired.extract_if(.., |task| task.is_finished()).collect::<Vec<_>>() {
+            let failure = task.await.expect("it was not aborted").err();
+            require_eq!(failure.as_deref(), Some(r#"Status("mutex: session is expired")"#));
+        }
+        require!(expired.is_empty() || queue.holder.borrow().is_some());
         check_queue(&setup, &sessions, observer.as_mut()).await?;
     }
     Ok(())
-}
-
-/// Pauses the member again and again, so that calls and disk completions share its turns.
-async fn interrupt_member(rng: &mut Rng) {
-    for _ in 0..rng.below(100) {
-        world::pause(MEMBER);
-        sleep(Duration::from_micros(rng.below(2_000))).await;
-        world::resume(MEMBER);
-        sleep(Duration::from_micros(rng.below(10))).await;
-    }
 }
 
 /// `observer` is a stream of `Observe`, with its last value and that value's revision.

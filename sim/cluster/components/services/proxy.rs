@@ -2,8 +2,10 @@
 //! the same, whatever the proxy caches, shares, resumes or prefixes.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use madsim::time::{sleep, timeout};
 use norn_node::Method;
 use norn_proto::etcdserverpb::request_op::Request;
@@ -99,6 +101,7 @@ impl Episode {
                 .await
             }
             8 => self.write_while_disconnected().await,
+            10..=12 => self.race().await,
             9 => {
                 let request = pb::LeaseTimeToLiveRequest { id: LEASE, keys: true };
                 let normalize = |it: &mut pb::LeaseTimeToLiveResponse| {
@@ -215,6 +218,28 @@ impl Episode {
         streams.iter().for_each(|stream| stream.send(&request.encode_to_vec().into()));
         *watchers += 1;
         if begins_now { self.settle().await } else { Ok(()) }
+    }
+
+    /// Reads race with a write and with one that fails. What they leave in the cache is read next.
+    async fn race(&mut self) -> Check {
+        let (key, range_end) = self.draw_range();
+        let serializable = !self.is_bypassed;
+        let read = pb::RangeRequest { key, range_end, serializable, ..Default::default() };
+        let (Setup { rng, proxy, .. }, twin) = (&mut self.setup, &self.twin);
+        let write = put(&(*rng.pick(&KEYS)).into(), &rng.below(1_000).to_string().into(), 0);
+        let [first, second, third] = [(); 3].map(|()| Duration::from_micros(rng.below(4_000)));
+        let rejected = pb::PutRequest { lease: LEASE + 1, ..write.clone() };
+        let (read_result, written, _) = tokio::join!(
+            biased;
+            sleep(first).then(|()| call::<()>(proxy, Method::Range, &read)),
+            sleep(second).then(|()| call::<()>(proxy, Method::Put, &write)),
+            sleep(third).then(|()| call::<()>(proxy, Method::Put, &rejected)),
+        );
+        read_result.and(written).and(call::<()>(twin, Method::Put, &write).await)?;
+        self.revision += 1;
+        self.setup.note(format!("a race with {write:?}"));
+        self.compare(Method::Range, read, |it: &mut pb::RangeResponse| it.header.take().and(None))
+            .await
     }
 
     /// The proxy must resume its watches without a gap.
