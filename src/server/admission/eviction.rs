@@ -12,8 +12,9 @@ impl Account {
     pub(super) fn evicts_stalled(&self) -> bool {
         let is_needed = self.held.sum() >= SHARE_MIN.get() && self.budget.needs(&self.held);
         if is_needed {
-            let is_upload = self.uploads.load(Relaxed) > 0;
-            self.report(Action::Close, if is_upload { Use::Uploads } else { Use::Responses });
+            let uses = [Use::Uploads, Use::Responses, Use::Streaming, Use::Sorts, Use::Events];
+            let largest = uses.into_iter().max_by_key(|what| self.held.of(*what));
+            self.report(Action::Close, largest.expect("there are uses"));
         }
         is_needed
     }
