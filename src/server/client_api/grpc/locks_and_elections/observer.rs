@@ -17,8 +17,8 @@ use crate::connections::reply::{Body, BodyPart, Status, framed};
 use crate::platform::runtime::sync::mpsc;
 use crate::platform::runtime::{self, task};
 
-/// Number of responses buffered for a slow observer before the observation pauses. Its watch buffers
-/// the rest, within the limit for all watches.
+/// Number of responses buffered for a slow observer before the observation pauses. Its watch
+/// buffers the rest, within the limit for all watches.
 const OBSERVE_BUFFER: usize = 1;
 
 struct Observer {
