@@ -45,6 +45,13 @@ struct Episode {
 }
 
 pub(super) async fn run(setup: Setup) -> Check {
+    // An unread stream holds back the calls of its connection, so each has its own. Simulated
+    // connections have no ports, and a member takes the last from an address for that of a call.
+    let open = async |host| connect(host).await.watch();
+    let mut streams = Vec::new();
+    for _ in 0..2 {
+        streams.push(([open(PROXY).await, open(TWIN).await], 0));
+    }
     let twin = connect(TWIN).await;
     for key in if setup.namespace.is_empty() { &[][..] } else { &NEIGHBOURS } {
         call::<()>(&setup.member, Method::Put, &put(&(*key).into(), &Bytes::new(), 0)).await?;
@@ -54,12 +61,6 @@ pub(super) async fn run(setup: Setup) -> Check {
         call::<()>(channel, Method::Put, &put(&"a".into(), &Bytes::new(), 0)).await?;
         let delete = pb::DeleteRangeRequest { key: "a".into(), ..Default::default() };
         call::<()>(channel, Method::DeleteRange, &delete).await?;
-    }
-    // An unread stream uses up the window of its connection.
-    let open = async |host| connect(host).await.watch();
-    let mut streams = Vec::new();
-    for _ in 0..2 {
-        streams.push(([open(PROXY).await, open(TWIN).await], 0));
     }
     let mut episode =
         Episode { setup, twin, streams, revision: FIRST_REVISION, is_bypassed: false };
