@@ -18,7 +18,7 @@ use crate::rng::Rng;
 
 const SESSIONS: usize = 4;
 const STEPS: usize = 12;
-/// Longer than an episode, so only a revocation ends a lease.
+/// Longer than an episode, so no lease expires.
 const TTL_S: i64 = 10_000;
 
 /// What the sessions share.
@@ -127,13 +127,13 @@ pub(super) async fn run(mut setup: Setup) -> Check {
         let (session, draw) = (&sessions[at], setup.rng.below(10));
         setup.note(format!("step {draw} of session {at}, with lease {}", session.lease.get()));
         match draw {
-            // A waiter that gives up leaves the queue.
+            // A waiter that cancels its call leaves the queue.
             0 | 1 if tasks[at].is_some() => {
                 tasks[at].take().inspect(|task| task.abort());
                 session.lease.set(0);
             }
-            // So does one whose lease ends, although its call goes on. In etcd, too, such a
-            // campaign would be won.
+            // So does one whose lease is revoked, although its call stays in flight. A campaign
+            // would succeed then, as in etcd.
             2 | 3 if tasks[at].is_some() && !queue.is_election => {
                 let revoke = pb::LeaseRevokeRequest { id: session.lease.take() };
                 call::<()>(&setup.member, Method::LeaseRevoke, &revoke).await?;

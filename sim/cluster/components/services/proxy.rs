@@ -26,9 +26,9 @@ const NEIGHBOURS: [&str; 2] = ["tenant.", "tenant0"];
 const FIRST_REVISION: i64 = 3;
 const LEASE: i64 = 7;
 
-/// What a watcher has been told, however it was split into responses.
+/// What a watcher has received, however it was split into responses.
 #[derive(Debug, PartialEq)]
-enum Told {
+enum Received {
     Created,
     Event(Box<mvccpb::Event>),
     Canceled { compact_revision: i64 },
@@ -270,16 +270,16 @@ impl Episode {
     }
 }
 
-async fn drain(stream: &mut WatchStream) -> Check<BTreeMap<i64, Vec<Told>>> {
-    let mut watchers = BTreeMap::<i64, Vec<Told>>::new();
+async fn drain(stream: &mut WatchStream) -> Check<BTreeMap<i64, Vec<Received>>> {
+    let mut watchers = BTreeMap::<i64, Vec<Received>>::new();
     while let Ok(response) = timeout(SETTLING_TIME, stream.recv()).await {
         let response = response.map_err(describe)?.ok_or("the stream has ended")?;
         let pb::WatchResponse { watch_id, created, canceled, compact_revision, events, .. } =
             response;
-        let events = events.into_iter().map(|event| Told::Event(Box::new(event)));
-        let end = canceled.then_some(Told::Canceled { compact_revision });
-        for told in created.then_some(Told::Created).into_iter().chain(events).chain(end) {
-            watchers.entry(watch_id).or_default().push(told);
+        let events = events.into_iter().map(|event| Received::Event(Box::new(event)));
+        let end = canceled.then_some(Received::Canceled { compact_revision });
+        for item in created.then_some(Received::Created).into_iter().chain(events).chain(end) {
+            watchers.entry(watch_id).or_default().push(item);
         }
     }
     Ok(watchers)
