@@ -35,7 +35,13 @@ impl<R: Reader> Node<R> {
                 in_flight().map(Inflights::count).max().unwrap_or(0),
                 limits.inflight_messages,
             ),
-            count("responses of a watch stream", responses, watch.responses_in_flight),
+            // The parts of a streamed response have a limit of their own, so that they advance
+            // while the backlog behind them is full. That backlog follows the last part at once.
+            count(
+                "responses of a watch stream",
+                responses,
+                watch.responses_in_flight.saturating_mul(2),
+            ),
             count(
                 "received databases",
                 self.snapshots.received.waiting.len(),
@@ -68,7 +74,7 @@ impl<R: Reader> Node<R> {
                 "responses of a watch stream, in bytes",
                 response_bytes,
                 // The last response may hold a whole catch-up step, with previous values.
-                watch.bytes_in_flight.saturating_add(2 * watch.catch_up_bytes),
+                watch.bytes_in_flight.saturating_add(watch.catch_up_bytes).saturating_mul(2),
             ),
             bytes(
                 "applied changes not on disk",
