@@ -1,7 +1,8 @@
 //! The peer protocol. Each test plays a member: a silent one, a removed one, or one that forwards a
 //! client's request.
 
-use std::net::TcpListener;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -51,6 +52,45 @@ async fn connections_to_silent_peer_are_bounded() {
     // The follower opens connections to it, too.
     let calls = calls.load(Ordering::Relaxed);
     assert!(calls <= 2 * CONNECTIONS_MAX * rounds, "{calls} in {:?}", start.elapsed());
+}
+
+/// A new member that restarts before it has applied the membership opens no stream, and the one of
+/// its earlier process may never be reset. The leader must post its messages instead.
+#[tokio::test]
+async fn stream_to_a_peer_that_does_not_know_the_sender_is_closed() {
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader().await;
+    let peer = (leader + 1) % 3;
+    let header = async |nth: usize| cluster.servers[nth].client().status().await.unwrap().header;
+    let (to, from) = (header(leader).await.unwrap(), header(peer).await.unwrap().member_id);
+    cluster.servers[peer].kill();
+    let ids = format!("X-Server-Version: 3.7.1\r\nX-Etcd-Cluster-ID: {:x}\r\n", to.cluster_id);
+    let mut stream = TcpStream::connect(cluster.servers[leader].peer_address()).unwrap();
+    let request = format!(
+        "GET /raft/stream/message/{from:x} HTTP/1.1\r\nHost: norn\r\nConnection: close\r\n{ids}\
+         X-Min-Cluster-Version: 3.0.0\r\nX-Raft-To: {:x}\r\n\r\n",
+        to.member_id
+    );
+    stream.write_all(request.as_bytes()).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let (mut stream, mut status) = (BufReader::new(stream), String::new());
+    stream.read_line(&mut status).unwrap();
+    assert_eq!(status, "HTTP/1.1 200 OK\r\n");
+
+    let listener = TcpListener::bind(cluster.servers[peer].peer_address()).expect("its port");
+    let response = format!("HTTP/1.1 404 Not Found\r\n{ids}Content-Length: 0\r\n\r\n");
+    // This thread ends with the test process.
+    std::thread::spawn(move || {
+        for mut connection in listener.incoming().flatten() {
+            let lines = BufReader::new(&connection).lines().map_while(Result::ok);
+            lines.take_while(|line| !line.is_empty()).for_each(drop);
+            let _ = connection.write_all(response.as_bytes());
+        }
+    });
+    let start = Instant::now();
+    while stream.read(&mut [0; 4096]).unwrap() > 0 {
+        assert!(start.elapsed() < TIMEOUT, "the leader still sends heartbeats on the stream");
+    }
 }
 
 /// etcd ignores the status of a response without a version header, so a removed etcd member would

@@ -294,6 +294,13 @@ impl Transport {
         Some(receiver)
     }
 
+    /// Closes the outgoing streams to a peer. Messages are posted until it opens new ones.
+    fn detach(&self, peer: u64) {
+        if let Some(peer) = self.peers.borrow_mut().get_mut(&peer) {
+            peer.writers.clear();
+        }
+    }
+
     /// Completes when the connections that a peer has opened to this member are closed. They break
     /// when its process ends, but not when a proxy in front of it restarts.
     async fn wait_for_writers_closed(&self, peer: u64) {

@@ -127,6 +127,15 @@ impl<L: LocalMember> StreamReader<L> {
             }
             // The body is the whole error, as in etcd's log: "cluster ID mismatch", for example.
             412 => return Err(error_text(response.into_body()).await.into()),
+            // A member that does not know this one reads no stream from it. If one seems open, an
+            // earlier process has opened it, and no reset may ever arrive. While the other stream
+            // is live, this URL has led to some other member.
+            404 if response.headers().contains_key(dialer::CLUSTER_ID)
+                && self.live_streams.get() == 0 =>
+            {
+                self.transport.detach(self.peer);
+                return Err("status 404".into());
+            }
             status => return Err(format!("status {status}").into()),
         }
         let version = response.headers().get("X-Server-Version").and_then(|v| v.to_str().ok());
