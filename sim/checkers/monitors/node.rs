@@ -9,6 +9,7 @@ mod membership;
 mod refusals;
 mod renewals;
 mod retention;
+mod snapshots;
 mod stalls;
 mod watch_order;
 
@@ -85,6 +86,7 @@ pub(crate) struct MemberMonitors {
     idle: idle::Monitor,
     renewals: renewals::Monitor,
     retention: retention::Monitor,
+    snapshots: snapshots::Monitor,
     stalls: stalls::Monitor,
     watch_order: watch_order::Monitor,
 }
@@ -134,6 +136,7 @@ impl MemberMonitors {
                     self.base = self.base.max(index);
                     traffic.received.push(message.clone());
                 }
+                NodeInput::SnapshotSent { peer, .. } => self.snapshots.on_sent(*peer),
                 NodeInput::PeerDown { .. } => traffic.may_campaign_early = true,
                 // The first connection shortens the first election timeout.
                 NodeInput::PeerActive { is_active: true, .. } => {
@@ -166,8 +169,12 @@ impl MemberMonitors {
             }
         }
         for event in &output.events {
-            if let NodeEvent::Log { text, fields, .. } = event {
-                self.log_lines.push((text, fields.first().and_then(|(_, n)| n.parse().ok())));
+            match event {
+                NodeEvent::Log { text, fields, .. } => {
+                    self.log_lines.push((text, fields.first().and_then(|(_, n)| n.parse().ok())));
+                }
+                NodeEvent::SendSnapshot { message, .. } => self.snapshots.on_sending(message.to.0),
+                _ => {}
             }
         }
     }
@@ -212,6 +219,7 @@ impl MemberMonitors {
         refusals::check(&turn)?;
         deadlines::check(&turn)?;
         self.renewals.check(&turn, has_lease_checkpoints)?;
+        self.snapshots.check(&turn)?;
         self.stalls.check(&turn)?;
         self.idle.check(&turn)?;
         self.retention.check(&turn)?;

@@ -44,6 +44,8 @@ impl Monitor {
             );
         }
         if !lessor.is_primary() {
+            let due = lessor.next_due();
+            demand!(due.is_none(), "Only a leader has lease timers.", "{due:?}");
             self.inherited = if turn.node.is_leader() { lessor.ids() } else { Vec::new() };
             return Ok(());
         }
