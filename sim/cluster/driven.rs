@@ -10,7 +10,7 @@ use norn_storage::MemDisk;
 use super::events::{DrivenCluster, run_until};
 use super::relay_queue::Request;
 use super::state::State;
-use super::{calls, members};
+use super::{calls, members, scenarios};
 use crate::checkers::model::Model;
 use crate::checkers::monitors::node::FileHistory;
 use crate::driver::calls::CallGenerator;
@@ -71,6 +71,10 @@ impl Cluster for DrivenCluster<'_> {
     /// Connections carry bytes, not messages, and a disk's queues are not told apart.
     fn supports(&self, how: Disruption) -> bool {
         !matches!(how, Disruption::LoseAppends | Disruption::HangBackgroundWrites)
+    }
+
+    fn forwards_renewals(&self) -> bool {
+        true
     }
 
     fn is_healthy(&self, _: usize) -> bool {
@@ -154,6 +158,10 @@ impl Cluster for DrivenCluster<'_> {
 
     fn change_membership(&mut self, node: usize) {
         self.state.relay.push(node, Request::ChangeMembership);
+    }
+
+    fn start_scenario(&mut self, node: usize, draw: u64) {
+        scenarios::start_for_rule(self.state, node, draw);
     }
 
     fn submit(&mut self, node: usize, request: OpRequest) -> usize {

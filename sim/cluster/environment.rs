@@ -87,15 +87,15 @@ impl Environment for SeededEnvironment {
     }
 
     fn link_rate(&mut self, from: Host, to: Host) -> Option<u64> {
-        if self.state.slow_reader.get().is_some_and(|(host, _)| host == to) {
-            return self.state.slow_reader_rate.get();
+        if to == self.state.scenario_host.get() {
+            return self.state.scenario_link.get().1;
         }
         let (rate, until) = self.state.narrow_links.borrow().get(&(from, to)).copied()?;
         (State::now_us() < until && !self.state.is_healed.get()).then_some(rate)
     }
 
     fn link_buffer(&mut self, _: Host, to: Host) -> Option<usize> {
-        self.state.slow_reader.get().and_then(|(host, bytes)| (host == to).then_some(bytes))
+        self.state.scenario_link.get().0.filter(|_| to == self.state.scenario_host.get())
     }
 
     fn resend_delay(&mut self) -> Duration {
@@ -165,7 +165,7 @@ impl Environment for SeededEnvironment {
         state.trace.borrow_mut().record_status(State::now_us(), host, NodeStatus::from_node(node));
         let mut members = state.members.borrow_mut();
         (members[host].place, members[host].was_open) = (Some(place), true);
-        if state.is_visited.get() {
+        if state.is_scenario_running.get() {
             let held = node
                 .resource_usage()
                 .into_iter()
@@ -191,11 +191,7 @@ impl Environment for SeededEnvironment {
         operator::observe(state, node);
         let mut raft = state.raft.borrow_mut();
         raft.set_host(node.id(), host);
-        let leaders = raft.leader_count();
         let seen = raft.observe(node).and_then(|()| state.monitors.borrow_mut().check(host, node));
-        if raft.leader_count() > leaders && state.at_election.borrow().is_some() {
-            state.push_event(Event::Elected { host });
-        }
         state.times.borrow_mut().observe(State::now_us(), raft.model.applied);
         drop(raft);
         if let Err(failure) = seen {

@@ -33,10 +33,13 @@ pub async fn run_until(state: &Rc<State>, rng: &mut Rng, until_us: u64) {
                 Event::CrashPoint { host, point } => {
                     members::on_crash_point(state, rng, host, point);
                 }
-                Event::Elected { host } => members::on_elected(state, host),
                 Event::Joined { host } => members::start_later(host, 100_000),
                 Event::SendsDatabase { from, to } => members::maybe_break_snapshot(state, from, to),
-                Event::Moment { fault } => members::inject_triggered(state, rng, fault),
+                Event::ScenarioEnded => {
+                    world::kill(state.scenario_host.get(), world::CrashKind::Process, 0);
+                    state.scenario_link.take();
+                    state.is_scenario_running.set(false);
+                }
                 Event::RuleFired(due) if due.step.after_us > 0 => {
                     let state = Rc::clone(state);
                     spawn_local(async move {

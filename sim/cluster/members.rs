@@ -12,13 +12,13 @@ use norn_server::serve::{self, ProcessExit};
 
 use super::fault::ClusterFault;
 use super::state::{Event, State, state};
-use super::{command_line, operator, rot};
+use super::{command_line, rot};
 use crate::core_tier::member::CrashPoint;
 use crate::core_tier::network::Network;
 use crate::event_log::history::Failure;
 use crate::event_log::record::EventKind;
 use crate::rng::Rng;
-use crate::run_plan::fault::{Fault, TargetedFault};
+use crate::run_plan::fault::Fault;
 
 /// Of this many partitions, two reject connections instead of dropping packets, and after one the
 /// old connections stay dead.
@@ -315,20 +315,9 @@ fn inject_shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
                 state.members.borrow_mut()[node].may_end = true;
             }
         }
-        Fault::PauseLeader { for_us } => inject_on_leader(state, rng, TargetedFault::Pause, for_us),
-        Fault::AtElection { act, after_us, for_us } => {
-            *state.at_election.borrow_mut() = Some((act, after_us, for_us));
+        Fault::AtElection { .. } | Fault::Upon { .. } | Fault::PauseLeader { .. } => {
+            unreachable!("no longer drawn")
         }
-        Fault::Upon { node, act, for_us } => match act {
-            TargetedFault::Pause => inject_shared(state, rng, Fault::Pause { node, for_us }),
-            TargetedFault::Crash if world::is_running(node) => {
-                crash(state, rng, node, CrashKind::Power, for_us);
-            }
-            TargetedFault::Crash => {}
-            TargetedFault::Isolate(way) => {
-                partition(state, way.links(node, state.options.machines()), for_us);
-            }
-        },
         Fault::Full { node, room_bytes, for_us } => {
             let node = state.pick_member(node);
             limit_disk(node, world::disk_of(node).used_bytes() + room_bytes, for_us);
@@ -353,7 +342,7 @@ fn inject_shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
 }
 
 /// Called when a snapshot transfer starts. Breaks it with a chance of 30%, or always while
-/// snapshots are to be lost.
+/// snapshots are to be lost. The connections are reset, or go silent.
 pub fn maybe_break_snapshot(state: &Rc<State>, from: usize, to: usize) {
     let mut rng = Rng::new(state.options.seed ^ State::now_us());
     let lost = state.loses_databases.get();
@@ -363,33 +352,16 @@ pub fn maybe_break_snapshot(state: &Rc<State>, from: usize, to: usize) {
         return;
     }
     let after = Duration::from_micros(rng.heavy_tailed(8 * state.options.latency_us));
+    let is_silent = rng.chance_permille(400);
     state.counts.borrow_mut().severed += 1;
     spawn_local(async move {
         madsim::time::sleep(after).await;
-        world::reset_connections(from, to);
+        if is_silent {
+            world::silence_connections(from, to);
+        } else {
+            world::reset_connections(from, to);
+        }
     });
-}
-
-/// Called when a leader is elected, which triggers some faults.
-pub fn on_elected(state: &Rc<State>, host: usize) {
-    let Some((act, after_us, for_us)) = state.at_election.borrow_mut().take() else { return };
-    if state.options.member_every_us > 0 {
-        // The previous leader may have left a membership change unfinished, too.
-        spawn_local(operator::change_at(host, after_us / 2));
-    }
-    let state = Rc::clone(state);
-    spawn_local(async move {
-        madsim::time::sleep(Duration::from_micros(after_us)).await;
-        let fault = Fault::Upon { node: host, act, for_us };
-        state.push_event(Event::Moment { fault });
-    });
-}
-
-/// Injects a fault whose trigger has fired.
-pub fn inject_triggered(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
-    if !state.is_healed.get() {
-        inject_shared(state, rng, fault);
-    }
 }
 
 /// How often a restarting member is polled.
@@ -416,12 +388,6 @@ async fn rolling_restart(state: Rc<State>, rest_us: u64) {
             }
         }
         madsim::time::sleep(Duration::from_micros(rest_us)).await;
-    }
-}
-
-fn inject_on_leader(state: &Rc<State>, rng: &mut Rng, act: TargetedFault, for_us: u64) {
-    if let Some(node) = state.leader() {
-        inject_shared(state, rng, Fault::Upon { node, act, for_us });
     }
 }
 

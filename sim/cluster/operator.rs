@@ -78,10 +78,9 @@ pub(super) async fn request(node: usize, (method, body): (Method, Bytes)) {
     }
 }
 
-/// Requests a membership change from a newly elected leader.
-pub async fn change_at(host: usize, after_us: u64) {
+/// Requests a membership change from this member.
+pub async fn change_at(host: usize) {
     let state = state();
-    madsim::time::sleep(Duration::from_micros(after_us)).await;
     let drawn = choose_change(&state, &mut Rng::new(state.options.seed ^ State::now_us()));
     if let Some(change) = drawn.filter(|_| !state.is_healed.get()) {
         request(host, change).await;

@@ -25,6 +25,10 @@ pub async fn run(state: Rc<State>, host: usize) {
         start(&state, host, hosts);
         madsim::time::sleep(Duration::from_micros(rng.below(2 * options.unreduced().safety_us)))
             .await;
+        // It would refuse to start with a certificate and a key that do not match.
+        while State::now_us() < state.misfit_until_us.get() {
+            madsim::time::sleep(Duration::from_millis(10)).await;
+        }
         if state.is_healed.get() || options.profile.is_fault_free() {
             return;
         }

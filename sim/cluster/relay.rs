@@ -47,7 +47,7 @@ async fn send(state: Rc<State>, pool: Rc<ChannelPool>, node: usize, request: Req
         Request::Call(method, body) => drop(call(&state, &pool, node, method, body).await),
         Request::Session(ttl, number) => library::keep_session(&state, ttl, number).await,
         Request::CloseIdleConnections => pool.clear(),
-        Request::ChangeMembership => operator::change_at(node, 0).await,
+        Request::ChangeMembership => operator::change_at(node).await,
     }
 }
 

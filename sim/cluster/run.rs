@@ -11,7 +11,8 @@ use super::events::{DrivenCluster, run_until};
 use super::fault::{self, ClusterFault};
 use super::state::{State, WALL_CLOCK_START, add_exact_machine};
 use super::{
-    clients, components, library, members, prober, proxy, recordings, scenarios, watchers,
+    clients, components, disaster_recovery, library, members, prober, proxy, quiet_log, recordings,
+    scenarios, versions, watchers,
 };
 use crate::checkers::invariants::convergence::{self, ClusterStatus};
 use crate::checkers::invariants::linearizable::SearchStats;
@@ -141,6 +142,7 @@ async fn simulate(state: &Rc<State>) {
     let mut crashes = rng.fork(6);
     prober::start(host, rng.fork(7));
     let client_host = add_exact_machine();
+    state.scenario_host.set(client_host);
     for _ in 0..if is_library { library::HOLDERS } else { 0 } {
         let host = add_exact_machine();
         library::start_lock_holder(host, rng.fork(8));
@@ -152,12 +154,12 @@ async fn simulate(state: &Rc<State>) {
     if state.has_failed() || options.profile == Profile::Ruin {
         return;
     }
-    if scenarios::is_cluster_abandoned(state) {
-        scenarios::run_on_new_cluster(state, &mut crashes, client_host).await;
+    if disaster_recovery::is_cluster_abandoned(state) {
+        disaster_recovery::run(state, &mut crashes, client_host).await;
     }
     if !state.is_over.get() {
-        run_recovery_phase(state, &mut crashes, client_host).await;
-        scenarios::run_on_new_cluster(state, &mut crashes, client_host).await;
+        run_recovery_phase(state, &mut crashes).await;
+        disaster_recovery::run(state, &mut crashes, client_host).await;
     }
 }
 
@@ -173,7 +175,7 @@ async fn run_fault_phase(state: &Rc<State>, rng: &mut Rng, faults: Vec<(u64, Clu
     run_until(state, rng, state.options.safety_us).await;
 }
 
-async fn run_recovery_phase(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
+async fn run_recovery_phase(state: &Rc<State>, rng: &mut Rng) {
     let from = State::now_us();
     members::heal(state, rng);
     loop {
@@ -204,14 +206,19 @@ async fn run_recovery_phase(state: &Rc<State>, rng: &mut Rng, client_host: usize
     }
     let drills = async {
         let mut cluster = DrivenCluster { state, rng };
-        let has_episodes = idle::run_episodes(&mut cluster).await?;
-        outage::run_all(&mut cluster, if has_episodes { State::now_us() } else { from }).await
+        let had_scenario = state.is_scenario_running.get();
+        if had_scenario {
+            scenarios::wait_until_none_runs(state, &mut cluster).await;
+            outage::converge(&mut cluster).await?;
+        }
+        let had_faults = idle::run_episodes(&mut cluster).await? || had_scenario;
+        outage::run_all(&mut cluster, if had_faults { State::now_us() } else { from }).await?;
+        versions::wait_for_newest_version(state, cluster.rng).await;
+        scenarios::run_alone(state, &mut cluster).await?;
+        quiet_log::check_log(state, cluster.rng).await;
+        idle::check_files(&mut cluster).await
     };
     if let Err(failure) = drills.await {
-        return state.fail(failure);
-    }
-    scenarios::run_on_same_cluster(state, rng, client_host).await;
-    if let Err(failure) = idle::check_files(&mut DrivenCluster { state, rng }).await {
         return state.fail(failure);
     }
     if state.options.waits_for_expiry() {

@@ -1,165 +1,194 @@
-//! Scenarios on a recovered cluster: one thing goes wrong, and clients must not notice.
+//! Scenarios: programs of an unusual client or of an operator, one at a time.
 //!
-//! During the fault phase, a client's request may fail. Here it must not.
+//! A rule starts one during the faults. Its requests may fail then, but no data may be wrong, and
+//! the member must release what the client leaves behind. Each also runs alone on the recovered
+//! cluster, where its requests must succeed.
 
 #[macro_use]
-mod parts;
+mod stop;
 
 mod client_library;
 mod latency;
 mod long_idle;
 mod metrics;
-mod new_cluster;
 mod paused_member;
-mod quiet_log;
-mod rebuild_faults;
 mod repair;
-mod replaced_in_place;
-mod restored_backup;
 mod shared_connection;
 mod slow_reader;
 mod snapshot_catch_up;
 mod stalled_clients;
-mod survivor;
 mod top;
 mod unusual_requests;
-mod wrong_directory;
 
-use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+use madsim::time::{sleep, timeout};
 use norn_node::Method;
-use norn_server::platform::runtime::simulated::{self as world, CrashKind};
+use norn_server::platform::runtime::simulated as world;
 use prost::Message;
 
-use self::parts::{Stop, check_part};
+use self::stop::Stop;
 use super::channel::{CallError, Channel};
+use super::channel_pool::REQUEST_TIMEOUT;
 use super::state::{Event, Member, State, state};
-use super::versions;
-use crate::event_log::history::Failure;
+use crate::core_tier::member::CrashPoint;
+use crate::driver::{Cluster, outage};
+use crate::event_log::history::{CheckResult, Failure};
+use crate::event_log::record::EventKind;
 use crate::rng::Rng;
-use crate::run_plan::focus::Focus;
 use crate::run_plan::options::Options;
-use crate::run_plan::profile::Profile;
 use crate::workload;
 
-/// Longer than a member's own request timeout.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// In the order in which they run alone. `long_idle` leaves the members with slow heartbeats.
+static SCENARIOS: [Scenario; 11] = [
+    paused_member::SCENARIO,
+    client_library::SCENARIO,
+    shared_connection::SCENARIO,
+    slow_reader::SCENARIO,
+    snapshot_catch_up::SCENARIO,
+    long_idle::SCENARIO,
+    unusual_requests::SCENARIO,
+    latency::SCENARIO,
+    top::SCENARIO,
+    stalled_clients::SCENARIO,
+    repair::SCENARIO,
+];
+
 /// The default limit on in-flight responses per watch stream. A seed may choose fewer.
 const DEFAULT_WATCH_RESPONSES: usize = 128;
-/// How often the scenario's client is checked for completion.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Runs the scenarios that use the checked cluster. `client_host`: the machine of their client.
-pub async fn run_on_same_cluster(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
-    paused_member::write_to_paused_member(state, client_host).await;
-    client_library::use_client_library(state, rng, client_host).await;
-    shared_connection::share_one_connection(state, client_host).await;
-    slow_reader::read_slowly(state, client_host).await;
-    snapshot_catch_up::catch_up(state, rng, client_host).await;
-    long_idle::run_idle_period(state, rng, client_host).await;
-    versions::wait_for_newest_version(state, rng).await;
-    unusual_requests::send_unusual_requests(state, client_host).await;
-    quiet_log::check_log(state, rng).await;
-    latency::check_latency(state, client_host).await;
-    top::measure_load(state, client_host).await;
-    stalled_clients::stall(state, client_host).await;
-    repair::corrupt_and_repair(state, rng, client_host).await;
+struct Scenario {
+    /// What a failed request violates, if the scenario runs alone.
+    invariant: &'static str,
+    /// Whether it runs alone on the recovered cluster.
+    runs_alone: fn(&Options) -> bool,
+    /// Whether a rule may start it.
+    runs_in_rules: fn(&Options) -> bool,
+    /// See [`has_default_limits`].
+    needs_default_limits: bool,
+    timeout: Duration,
+    run: fn(Context) -> LocalBoxFuture<'static, Result<(), Stop>>,
 }
 
-/// Runs at most one of the scenarios that end the checks of the cluster.
-pub async fn run_on_new_cluster(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
-    let first = rng.below(4);
-    for nth in first..first + 4 {
-        match nth % 4 {
-            _ if state.has_failed() || state.is_over.get() => return,
-            0 => replaced_in_place::replace_in_place(state, rng, client_host).await,
-            1 => survivor::force_new_cluster(state, rng, client_host).await,
-            2 => restored_backup::restore_backup(state, rng, client_host).await,
-            _ if state.is_healed.get() => {
-                wrong_directory::return_member(state, rng, client_host).await;
-            }
-            _ => {}
-        }
+fn possible_scenarios(options: &Options) -> impl Iterator<Item = &'static Scenario> {
+    SCENARIOS.iter().filter(|it| !it.needs_default_limits || has_default_limits(options))
+}
+
+struct Context {
+    /// The machine of the member to use.
+    member: usize,
+    rng: Rng,
+    /// Unique in the run. An earlier attempt may have left keys behind, and writes in flight.
+    id: u64,
+    is_alone: bool,
+}
+
+/// Starts the scenario of a rule, unless one is running. `draw` selects it.
+pub(super) fn start_for_rule(state: &State, member: usize, draw: u64) {
+    let options = &state.options;
+    let allowed =
+        Vec::from_iter(possible_scenarios(options).filter(|it| (it.runs_in_rules)(options)));
+    if !allowed.is_empty() && !state.is_scenario_running.get() {
+        let mut rng = Rng::new(draw);
+        start(state, rng.pick::<&Scenario>(&allowed), member, rng, false);
     }
 }
 
-/// Whether the operator replaces the cluster during the fault phase, without waiting for it to
-/// recover. An address change or certificate rotation finishes first.
-pub fn is_cluster_abandoned(state: &State) -> bool {
-    let options = &state.options;
-    // Holders of locks would go on in the new cluster, a larger quota takes a restart, and no
-    // member can join during a downgrade.
-    let can_end =
-        options.profile != Profile::Client && options.quota_bytes == 0 && !options.goes_back;
-    options.has_part("abandoned", 3, &[Focus::Membership, Focus::Storage])
-        && can_end
-        && !state.is_operator_busy()
+/// Runs the seed's scenarios on the recovered cluster.
+pub(super) async fn run_alone(state: &Rc<State>, cluster: &mut impl Cluster) -> CheckResult {
+    let (options, mut rng) = (&state.options, state.options.rng_for("scenarios"));
+    for scenario in possible_scenarios(options).filter(|it| (it.runs_alone)(options)) {
+        if outage::converge(cluster).await?.is_none() {
+            break;
+        }
+        start(state, scenario, *rng.pick(&state.running_voters()), rng.fork(0), true);
+        wait_until_none_runs(state, cluster).await;
+    }
+    Ok(())
 }
 
-fn running_voters(state: &State) -> Vec<usize> {
-    let runs = |host: &usize| {
-        let member = &state.members.borrow()[*host];
-        member.is_member && !member.is_learner && world::is_running(*host)
+pub(super) async fn wait_until_none_runs(state: &State, cluster: &mut impl Cluster) {
+    while state.is_scenario_running.get() && !state.has_failed() {
+        cluster.run_for(POLL_INTERVAL.as_micros() as u64).await;
+    }
+}
+
+fn start(state: &State, scenario: &'static Scenario, member: usize, rng: Rng, is_alone: bool) {
+    state.record_with_detail(EventKind::Log { node: member }, || {
+        format!("scenario: {}", scenario.invariant)
+    });
+    state.is_scenario_running.set(true);
+    let (id, exits) = (state.timestamp().1, state.counts.borrow().ends);
+    world::start(state.scenario_host.get(), "scenario", move || async move {
+        let context = Context { member, rng, id, is_alone };
+        let result = timeout(scenario.timeout, (scenario.run)(context)).await;
+        let late = || Err(Stop::Failed(format!("no result within {:?}", scenario.timeout)));
+        let state = self::state();
+        let must_succeed = is_alone && !has_member_exited(&state, exits);
+        match result.unwrap_or_else(|_| late()) {
+            Err(Stop::Wrong(failure)) => state.fail(failure),
+            Err(Stop::Unmet(failure)) if must_succeed => state.fail(failure),
+            Err(Stop::Failed(detail)) if must_succeed => {
+                state.fail(Failure::new(scenario.invariant, format!("n{}: {detail}", member + 1)));
+            }
+            _ => {}
+        }
+        state.push_event(Event::ScenarioEnded);
+    });
+}
+
+/// A sync failure from the fault phase can end a member much later. `exits`: the earlier count.
+fn has_member_exited(state: &State, exits: u64) -> bool {
+    let is_exiting = |(host, member): (usize, &Member)| {
+        member.may_end && member.place.is_none() && world::is_running(host)
     };
-    (0..state.options.machines()).filter(runs).collect()
+    state.counts.borrow().ends > exits || state.members.borrow().iter().enumerate().any(is_exiting)
 }
 
 /// Whether the members have default limits. With short timeouts they give up before they reconnect,
 /// and with small buffers they are slow.
-fn has_default_limits(options: &Options) -> bool {
+pub(super) fn has_default_limits(options: &Options) -> bool {
     let default = norn_node::Limits::default();
     let limits = options.limits;
     limits.request_ms == default.request_ms && limits.unapplied_bytes == default.unapplied_bytes
 }
 
-/// Runs a client to completion on its own machine.
-async fn run_client<F>(client_host: usize, act: impl FnOnce() -> F + Send + 'static)
-where
-    F: Future<Output = ()> + 'static,
-{
-    state().is_visited.set(true);
-    world::start(client_host, "visitor", move || async move {
-        act().await;
-        state().is_visited.set(false);
-    });
-    while state().is_visited.get() && !state().has_failed() {
-        madsim::time::sleep(POLL_INTERVAL).await;
-    }
-    world::kill(client_host, CrashKind::Process, 0);
+/// A voter that does not lead: `preferred`, if it is one.
+fn find_follower(state: &State, preferred: usize) -> Result<usize, Stop> {
+    let followers = state.running_voters().into_iter().filter(|it| Some(*it) != state.leader());
+    followers.max_by_key(|host| *host == preferred).ok_or(Stop::Inconclusive)
+}
+
+/// Crashes a member. The run's own task does it, because the restart must outlive the scenario.
+async fn crash(host: usize, power: bool, down_us: u64) {
+    let point = CrashPoint { batches: 0, power, sends: false, down_us };
+    state().push_event(Event::CrashPoint { host, point });
+    sleep(Duration::from_millis(1)).await;
 }
 
 /// Connects once the member serves. One that has just started lets requests wait, and then handles
 /// them in any order. One whose disk has just recovered rejects them until its next tick.
 async fn open_when_serving(member: usize) -> Result<Channel, CallError> {
-    madsim::time::sleep(Duration::from_millis(2 * state().options.tick_ms)).await;
+    sleep(Duration::from_millis(2 * state().options.tick_ms)).await;
     let channel = Channel::open(member, REQUEST_TIMEOUT).await?;
     channel.call(Method::Status, Bytes::new(), REQUEST_TIMEOUT, false).await?;
     Ok(channel)
 }
 
+async fn call(
+    channel: &Channel,
+    method: Method,
+    request: impl Message,
+) -> Result<Bytes, CallError> {
+    channel.call(method, request.encode_to_vec().into(), REQUEST_TIMEOUT, false).await
+}
+
 /// Writes the probe key. `value` must be unique in the run.
 async fn put_probe(channel: &Channel, value: &str) -> Result<(), CallError> {
-    let (key, value) = (Bytes::from_static(b"probe"), Bytes::from(value.to_owned()));
-    let body = workload::put(&key, &value, 0).encode_to_vec();
-    channel.call(Method::Put, body.into(), REQUEST_TIMEOUT, false).await.map(drop)
-}
-
-fn fail(invariant: &'static str, detail: String) {
-    state().fail(Failure::new(invariant, detail));
-}
-
-/// Fails the run, unless a member has exited meanwhile, which an injected sync failure can cause.
-fn fail_if_all_run(invariant: &'static str, detail: String) {
-    let has_ended = |event: &Event| matches!(event, Event::Ended { .. });
-    let is_ending = |member: &Member| {
-        member.may_end && member.log.iter().any(|line| line.contains("server stopped"))
-    };
-    let state = state();
-    if !state.events.borrow().iter().any(has_ended) && !state.members.borrow().iter().any(is_ending)
-    {
-        fail(invariant, detail);
-    }
+    let put = workload::put(&"probe".into(), &value.to_owned().into(), 0);
+    call(channel, Method::Put, put).await.map(drop)
 }

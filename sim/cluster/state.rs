@@ -32,7 +32,6 @@ use crate::event_log::record::EventKind;
 use crate::event_log::trace::Trace;
 use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
-use crate::run_plan::fault::{Fault, TargetedFault};
 use crate::run_plan::options::Options;
 use crate::run_plan::setting::Deployment;
 
@@ -134,10 +133,6 @@ pub enum Event {
         host: usize,
         point: CrashPoint,
     },
-    /// It is the first leader of its term.
-    Elected {
-        host: usize,
-    },
     /// It became a member.
     Joined {
         host: usize,
@@ -147,13 +142,10 @@ pub enum Event {
         from: usize,
         to: usize,
     },
-    /// A fault whose trigger has fired.
-    Moment {
-        fault: Fault,
-    },
     /// A rule has fired, and this step follows after its delay.
     RuleFired(DueStep),
     RuleStep(DueStep),
+    ScenarioEnded,
 }
 
 pub struct State {
@@ -178,12 +170,11 @@ pub struct State {
     /// A long idle period is in progress.
     pub is_unhurried: Cell<bool>,
 
-    /// A client is running one of the scenarios after the fault phase.
-    pub is_visited: Cell<bool>,
+    pub is_scenario_running: Cell<bool>,
+    /// The machine that runs the scenarios.
+    pub scenario_host: Cell<usize>,
     /// The running members are no longer the checked cluster.
     pub is_over: Cell<bool>,
-    /// The fault for the next elected leader, with its delay and duration.
-    pub at_election: RefCell<Option<(TargetedFault, u64, u64)>>,
     pub(super) rules: RefCell<ArmedRules>,
     pub(super) relay: Relay,
 
@@ -197,10 +188,8 @@ pub struct State {
     pub turn_bell: Notify,
     /// How many bytes links carry in a second, and until when.
     pub narrow_links: RefCell<BTreeMap<(usize, usize), (u64, u64)>>,
-    /// The machine of a client that reads slowly, and the bytes that its sockets hold.
-    pub slow_reader: Cell<Option<(usize, usize)>>,
-    /// Bytes per second of the links to it.
-    pub slow_reader_rate: Cell<Option<u64>>,
+    /// Limits of the links to the scenarios' machine: bytes per socket, and per second.
+    pub scenario_link: Cell<(Option<usize>, Option<u64>)>,
     /// Number of upcoming snapshot transfers to break.
     pub loses_databases: Cell<u32>,
     pub holders: RefCell<LockHolders>,
@@ -287,9 +276,9 @@ impl State {
             is_healed: Cell::new(false),
             is_unhurried: Cell::new(false),
 
-            is_visited: Cell::new(false),
+            is_scenario_running: Cell::new(false),
+            scenario_host: Cell::new(usize::MAX),
             is_over: Cell::new(false),
-            at_election: RefCell::default(),
             rules: RefCell::default(),
             relay: Relay::default(),
 
@@ -299,8 +288,7 @@ impl State {
             in_turns: RefCell::default(),
             turn_bell: Notify::new(),
             narrow_links: RefCell::default(),
-            slow_reader: Cell::new(None),
-            slow_reader_rate: Cell::new(None),
+            scenario_link: Cell::default(),
             loses_databases: Cell::new(0),
             holders: RefCell::default(),
             session: Cell::default(),
@@ -429,6 +417,16 @@ impl State {
     pub fn draw_watch(&self, last: Option<usize>, rng: &mut Rng) -> WatchHistory {
         let (spans, raft, bits) = (self.spans.borrow(), self.raft.borrow(), rng.next());
         watches::draw((&self.options, &raft.model), last.map(|at| &spans[at]), rng, bits)
+    }
+
+    pub fn running_voters(&self) -> Vec<usize> {
+        let voters = self.member_views().into_iter().filter(|member| member.is_voter);
+        voters.map(|member| member.node).filter(|host| world::is_running(*host)).collect()
+    }
+
+    /// A member's applied index. 0: it does not run.
+    pub fn applied(&self, host: usize) -> u64 {
+        self.members.borrow()[host].place.map_or(0, |(applied, ..)| applied)
     }
 
     /// Picks a current member by a random number.

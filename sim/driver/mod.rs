@@ -53,6 +53,10 @@ pub(crate) trait Cluster {
     fn with_model<T>(&self, read: impl FnOnce(&Model) -> T) -> T;
     /// Whether the tier can inject this disruption.
     fn supports(&self, how: Disruption) -> bool;
+    /// Whether followers forward lease renewals. That is done outside the node.
+    fn forwards_renewals(&self) -> bool {
+        false
+    }
     /// Whether the member reports itself as healthy. A degraded leader resigns only for such a one.
     fn is_healthy(&self, node: usize) -> bool;
 
@@ -69,6 +73,8 @@ pub(crate) trait Cluster {
     fn end_disruption(&mut self, node: usize, how: Disruption);
     fn lose_next_snapshot(&mut self, is_lost: bool);
     fn change_membership(&mut self, node: usize);
+    /// Starts a program of an unusual client or an operator, if the tier has them.
+    fn start_scenario(&mut self, _node: usize, _draw: u64) {}
 
     /// Sends an operation once, and returns its index in the history.
     fn submit(&mut self, node: usize, request: OpRequest) -> usize;

@@ -208,13 +208,16 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
         let first_term = term;
         let hits_leader = self.disrupt_minority();
         let read = OpRequest::Query(pb::RangeRequest { key: KEY.into(), ..Default::default() });
-        let in_flight =
-            [self.cluster.submit(*self.rng.pick(&self.healthy), read), self.submit_write()];
+        let node = *self.rng.pick(&self.healthy);
+        let mut in_flight = vec![self.cluster.submit(node, read), self.submit_write()];
+        if self.cluster.forwards_renewals() {
+            in_flight.push(self.cluster.submit(node, OpRequest::KeepAlive { id: self.lease }));
+        }
         if hits_leader {
             term = self.check_failover(term).await?;
         }
         self.check_stable(term, STABLE_ELECTIONS * election_us).await?;
-        self.check_ended(in_flight).await?;
+        self.check_ended(&in_flight).await?;
         let cannot_lead =
             |how: Disruption| how.is_unreachable() || matches!(how, Disruption::FillDisk);
         let unfit = self.victims.iter().find(|(_, how)| cannot_lead(*how));
@@ -243,9 +246,9 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
     }
 
     /// Checks requests from before a failover, some time after later ones were served.
-    async fn check_ended(&mut self, ops: [usize; 2]) -> Checked {
+    async fn check_ended(&mut self, ops: &[usize]) -> Checked {
         let until_us = self.cluster.now_us() + READ_RETRY_US;
-        while let Some(op) = ops.into_iter().find(|op| self.cluster.outcome(*op).is_none()) {
+        while let Some(op) = ops.iter().copied().find(|op| self.cluster.outcome(*op).is_none()) {
             if has_small_limits(self.cluster.options()) {
                 break;
             }

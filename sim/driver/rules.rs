@@ -65,8 +65,8 @@ impl ArmedRules {
                 _ => trigger == Trigger::Started,
             };
             if fires && now_us >= rule.from_us {
-                rule.times -= 1;
-                for step in &rule.steps {
+                (rule.times, rule.from_us) = (rule.times - 1, now_us + rule.interval_us);
+                for step in &rule.firings[(rule.times % rule.firings.len() as u64) as usize] {
                     self.fired += 1;
                     due.push(DueStep {
                         step: *step,
@@ -147,6 +147,7 @@ fn act(cluster: &mut impl Cluster, node: usize, DueStep { step, number, .. }: Du
             cluster.change_membership(node);
         }
         Action::ChangeMembership => {}
+        Action::StartScenario { draw } => cluster.start_scenario(node, draw ^ number),
     }
 }
 

@@ -17,6 +17,7 @@ pub(super) fn level<R: Reader>(trigger: Trigger, node: &Node<R>) -> u64 {
         }
         Trigger::NewTerm => raft.term().0,
         Trigger::Elected => term_if(raft.is_leader()),
+        Trigger::Leading => u64::from(raft.is_leader()) * (node.now().ms + 1),
         Trigger::SteppedDown => u64::from(!raft.is_leader()),
         Trigger::TransferringLeadership => raft.leader_transferee().0,
         Trigger::EntryOfNewTerm if raft.is_leader() => 0,

@@ -115,8 +115,8 @@ fn describe_faults(o: &Options, tier: Tier) -> Vec<String> {
         ("a file on a disk is damaged", o.rot_every_us),
         ("a disk read fails", o.unreadable_every_us),
         ("a write is misdirected", o.stray_every_us),
-        ("a fault right after an election", o.election_fault_every_us),
-        ("a leader pauses", o.leader_pause_every_us),
+        ("a fault right after an election", o.election_fault_every_us * u64::from(o.has_drills)),
+        ("a leader pauses", o.leader_pause_every_us * u64::from(o.has_drills)),
     ];
     let whole_servers = whole_servers.into_iter().filter(|_| tier == Tier::Cluster);
     let often = often.into_iter().chain(whole_servers).filter(|(_, every)| *every > 0);

@@ -39,19 +39,17 @@ pub enum Fault {
     Transfer {
         node: usize,
     },
-    /// The fault hits the next leader, some time after its election.
+    /// No longer drawn: rules have taken the place of this fault and the next two.
     AtElection {
         act: TargetedFault,
         after_us: u64,
         for_us: u64,
     },
-    /// The fault hits this member.
     Upon {
         node: usize,
         act: TargetedFault,
         for_us: u64,
     },
-    /// The leader pauses for longer than an election takes.
     PauseLeader {
         for_us: u64,
     },
@@ -250,6 +248,7 @@ impl FaultKind {
     /// Whether a tier has faults of this kind.
     pub fn occurs_in_tier(self, is_cluster: bool) -> bool {
         match self {
+            FaultKind::AtElection | FaultKind::PauseLeader => false,
             FaultKind::Unreadable | FaultKind::Stray | FaultKind::Upgrade | FaultKind::Garble => {
                 !is_cluster
             }
@@ -354,21 +353,6 @@ pub fn draw(options: &Options, rng: &mut Rng) -> Vec<(u64, Fault)> {
     });
     every(options.transfer_every_us, rng, &mut |rng| Fault::Transfer {
         node: rng.below(nodes) as usize,
-    });
-    let election_us = options.election_us();
-    every(options.election_fault_every_us, rng, &mut |rng| Fault::AtElection {
-        act: *rng.pick(&[
-            TargetedFault::Crash,
-            TargetedFault::Pause,
-            TargetedFault::Isolate(Direction::Both),
-            TargetedFault::Isolate(Direction::Out),
-            TargetedFault::Isolate(Direction::In),
-        ]),
-        after_us: rng.below(3 * (options.latency_us + options.disk_us)),
-        for_us: rng.between(election_us / 2, election_us * 4),
-    });
-    every(options.leader_pause_every_us, rng, &mut |rng| Fault::PauseLeader {
-        for_us: rng.between(election_us, election_us * 5),
     });
     every(options.full_every_us, rng, &mut |rng| Fault::Full {
         node: rng.below(nodes) as usize,

@@ -18,6 +18,8 @@ pub(crate) enum Trigger {
     Campaigning,
     NewTerm,
     Elected,
+    /// Every turn of a leader.
+    Leading,
     SteppedDown,
     TransferringLeadership,
     /// A follower has the first entry of a new term, which may have replaced others.
@@ -96,6 +98,10 @@ pub(crate) enum Action {
     MoveLeader,
     /// Only in runs with an operator.
     ChangeMembership,
+    /// Only in the cluster tier. The number selects the scenario.
+    StartScenario {
+        draw: u64,
+    },
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -113,11 +119,16 @@ pub(crate) struct Rule {
     pub trigger: Trigger,
     /// How often the rule fires at most.
     pub times: u64,
-    pub steps: Vec<Step>,
+    /// Time after a firing for which the trigger is ignored.
+    pub interval_us: u64,
+    /// The steps of successive firings, which are used in rotation.
+    pub firings: Vec<Vec<Step>>,
 }
 
 /// Enough writes for a log to move past what the smallest settings retain.
 const WRITES_MAX: u64 = 40;
+/// Different firings of a rule that recurs throughout the fault phase. Few fire more often.
+const FIRINGS: usize = 16;
 
 /// Draws the rules of a run, and returns those that it keeps and the number of all. To the
 /// shrinker they are faults, numbered from `first_fault`.
@@ -130,10 +141,28 @@ pub(crate) fn draw(options: &Options, first_fault: usize) -> (Vec<Rule>, usize) 
         Profile::Swarm | Profile::Storm | Profile::Client => rng.between(1, 6),
         Profile::Ruin => rng.between(4, 12),
     } as usize;
-    let rules = (0..count).map(|number| (first_fault + number, draw_rule(&whole, &mut rng)));
-    let kept =
-        rules.filter(|(at, _)| options.has_drills && keeps(options.less.faults.as_ref(), *at));
-    (kept.map(|(_, rule)| rule).collect(), count)
+    let mut rules: Vec<Rule> = (0..count).map(|_| draw_rule(&whole, &mut rng)).collect();
+    let recurring = [
+        (Trigger::Elected, whole.election_fault_every_us),
+        (Trigger::Leading, whole.leader_pause_every_us),
+        (
+            Trigger::InstallingSnapshot,
+            100_000_000_u64.checked_div(whole.snapshot_crash_permille).unwrap_or(0),
+        ),
+    ];
+    for (trigger, interval_us) in recurring.into_iter().filter(|(_, every_us)| *every_us > 0) {
+        let firings = (0..FIRINGS).map(|_| draw_disruption(&whole, &mut rng, trigger)).collect();
+        let from_us = rng.below(interval_us);
+        rules.push(Rule { from_us, trigger, times: u64::MAX, interval_us, firings });
+    }
+    let count = rules.len();
+    let is_kept = |(at, rule): &(usize, Rule)| {
+        let is_off = rule.trigger == Trigger::InstallingSnapshot
+            && rule.interval_us > 0
+            && options.snapshot_crash_permille != whole.snapshot_crash_permille;
+        options.has_drills && !is_off && keeps(options.less.faults.as_ref(), *at)
+    };
+    ((first_fault..).zip(rules).filter(is_kept).map(|(_, rule)| rule).collect(), count)
 }
 
 /// Draws the episodes that the recovered cluster has while it is idle. They have no trigger.
@@ -167,12 +196,51 @@ fn draw_rule(options: &Options, rng: &mut Rng) -> Rule {
         Focus::Leases => &[LeaseAboutToExpire, LeaseEnded, Elected],
         _ => &TRIGGERS,
     };
+    let mut steps = draw_steps(options, rng);
+    // In addition to the other steps, so that the core tier loses none.
+    let one_in = if matches!(options.focus(), Focus::Requests | Focus::Watches) { 2 } else { 6 };
+    if rng.below(one_in) == 0 {
+        let (after_us, action) =
+            (draw_delay_us(options, rng), Action::StartScenario { draw: rng.next() });
+        steps.push(Step { after_us, target: rng.pick(&steps).target, action });
+    }
     Rule {
-        steps: draw_steps(options, rng),
+        firings: vec![steps],
         from_us: rng.below(options.safety_us * 3 / 4),
         trigger: *rng.pick(triggers),
         times: *rng.pick(&[1, 1, 2, 5]),
+        interval_us: 0,
     }
+}
+
+/// One firing of a recurring rule: the member is disrupted within a few delays.
+fn draw_disruption(options: &Options, rng: &mut Rng, trigger: Trigger) -> Vec<Step> {
+    use Disruption::{HangDisk, Isolate, Pause, PowerLoss};
+    let (kinds, half_elections): (&[Disruption], _) = match trigger {
+        // It is deposed meanwhile, and does not know it.
+        Trigger::Leading => (&[Pause, Pause, Pause, HangDisk], 2..10),
+        Trigger::InstallingSnapshot => (&[PowerLoss], 0..1),
+        _ => (
+            &[
+                PowerLoss,
+                Pause,
+                Isolate(Direction::Both),
+                Isolate(Direction::Out),
+                Isolate(Direction::In),
+            ],
+            1..8,
+        ),
+    };
+    let half_us = options.election_us() / 2;
+    let for_us = rng.between(half_elections.start * half_us + 1, half_elections.end * half_us);
+    let after_us = rng.below(3 * (options.latency_us + options.disk_us));
+    let step = |after_us, action| Step { after_us, target: Target::Same, action };
+    let mut steps = vec![step(after_us, Action::Disrupt { how: *rng.pick(kinds), for_us })];
+    if trigger == Trigger::Elected {
+        // It overlaps with a change that the former leader has left unfinished.
+        steps.push(step(after_us / 2, Action::ChangeMembership));
+    }
+    steps
 }
 
 fn draw_steps(options: &Options, rng: &mut Rng) -> Vec<Step> {
@@ -194,7 +262,9 @@ fn draw_steps(options: &Options, rng: &mut Rng) -> Vec<Step> {
             (Focus::Storage, 22..25) => &[disrupt(Disruption::FillDisk), write],
             (Focus::Storage, 25..) => &[Action::Compact, Action::Defragment],
             (Focus::Membership, 16..) => &[Action::ChangeMembership, write],
-            (Focus::Leases, 16..22) => &[Action::GrantLease],
+            (Focus::Leases, 16..19) => &[Action::GrantLease],
+            // More than a leader revokes at once.
+            (Focus::Leases, 19..22) => &[Action::GrantLease; 12],
             (Focus::Leases, 22..26) => &[Action::RenewLease],
             (Focus::Leases, 26..) => &[disrupt(Disruption::Pause)],
             (_, draw) => match draw % 16 {

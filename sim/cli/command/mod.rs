@@ -66,9 +66,9 @@ fn run_verbosely(args: &Args, runner: &Runner, case: &Case) -> Result<CaseResult
     let is_injected = |record: &&TraceRecord| match record.what {
         // There are hundreds of these.
         EventKind::Fault { kind, .. } => kind != FaultKind::Garble,
-        EventKind::Log { .. } => {
-            ["rule: ", "episode: ", "outage: "].iter().any(|by| record.more.starts_with(by))
-        }
+        EventKind::Log { .. } => ["rule: ", "episode: ", "outage: ", "scenario: "]
+            .iter()
+            .any(|by| record.more.starts_with(by)),
         what => what == EventKind::Heal,
     };
     for record in recording.records.iter().filter(is_injected).filter(|_| !args.is_quiet) {

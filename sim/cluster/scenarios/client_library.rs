@@ -1,18 +1,15 @@
 //! A program uses the parts of `norn-client` that must make progress: lock handoffs, renewals,
 //! watches and administration. During faults, any of them may fail or wait.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use norn_client::{Access, Client, Error, EventKind, Keys, Permission, prefix};
 use norn_server::platform::runtime::time::timeout;
 
-use super::parts::PART_TIMEOUT;
-use super::{Stop, check_part, has_default_limits, run_client, running_voters};
+use super::{Context, Scenario, Stop};
 use crate::cluster::library::new_client;
 use crate::cluster::state::{State, state};
-use crate::rng::Rng;
 use crate::run_plan::profile::Profile;
 use crate::workload::lock::CLIENT_LOCK_PREFIX;
 
@@ -21,35 +18,33 @@ const TTL: Duration = Duration::from_secs(6);
 /// Time for a waiter to join the queue.
 const ENQUEUE_TIME: Duration = Duration::from_secs(1);
 
-pub async fn use_client_library(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
-    let options = &state.options;
-    if options.profile != Profile::Client || !has_default_limits(options) || options.quota_bytes > 0
-    {
-        return;
-    }
-    let mut rng = rng.fork(0);
-    run_client(client_host, move || async move {
-        let client = new_client(&self::state(), &mut rng);
-        tokio::join!(
-            biased;
-            check(hand_over_lock(&client)),
-            check(keep_lease(&client)),
-            check(watch(&client, rng.below(3))),
-            check(inspect(&client)),
-        );
-        check(manage_users(&client)).await;
-    })
-    .await;
-}
+pub(super) const SCENARIO: Scenario = Scenario {
+    invariant: "norn-client works as documented on a healthy cluster.",
+    runs_alone: |options| options.profile == Profile::Client && options.quota_bytes == 0,
+    // The profile's own clients make these calls during the faults.
+    runs_in_rules: |_| false,
+    needs_default_limits: true,
+    timeout: Duration::from_secs(120),
+    run: |context| Box::pin(run(context)),
+};
 
-async fn check(part: impl Future<Output = Result<(), Stop>>) {
-    check_part("norn-client works as documented on a healthy cluster.", part).await;
+async fn run(Context { mut rng, .. }: Context) -> Result<(), Stop> {
+    let client = new_client(&state(), &mut rng);
+    let results = tokio::join!(
+        biased;
+        hand_over_lock(&client),
+        keep_lease(&client),
+        watch(&client, rng.below(3)),
+        inspect(&client),
+    );
+    let results = [results.0, results.1, results.2, results.3, manage_users(&client).await];
+    results.into_iter().find(|it| !matches!(it, Ok(()) | Err(Stop::Inconclusive))).unwrap_or(Ok(()))
 }
 
 async fn hand_over_lock(client: &Client) -> Result<(), Stop> {
     let name = format!("{CLIENT_LOCK_PREFIX}handoff");
-    // Sessions that outlast the part, so that only a release can hand the lock over.
-    let (a, b) = (client.session(2 * PART_TIMEOUT).await?, client.session(2 * PART_TIMEOUT).await?);
+    // Sessions that outlast the scenario, so that only a release can hand the lock over.
+    let (a, b) = (client.session(SCENARIO.timeout).await?, client.session(SCENARIO.timeout).await?);
     let first = a.lock(&name).await?;
     require!(first.is_held());
     let token = first.fencing_token();
@@ -109,7 +104,7 @@ async fn watch(client: &Client, filter: u64) -> Result<(), Stop> {
     while events.len() < kinds.len() {
         match watch.next().await {
             Some(Err(Error::Compacted { .. })) => return Ok(()),
-            next => events.extend(next.ok_or(Stop::Wrong("the watch continues"))??.events),
+            next => events.extend(next.ok_or(Stop::failed("the watch has ended"))??.events),
         }
     }
     let may_be_compacted = state().raft.borrow().model.compacted >= put;
@@ -126,7 +121,7 @@ async fn inspect(client: &Client) -> Result<(), Stop> {
     let members = client.members().await?;
     let voters = members.iter().filter(|member| !member.is_learner);
     let urls: Vec<String> = voters.flat_map(|member| member.client_urls.clone()).collect();
-    require!(urls.len() == running_voters(&state()).len());
+    require!(urls.len() == state().running_voters().len());
     let client = client.with_all_members().await?;
     require!(client.endpoints() == urls);
     let status = client.status().await?;

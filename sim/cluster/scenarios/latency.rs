@@ -1,7 +1,6 @@
 //! On an idle cluster, a request takes only network and disk time. A lost wake-up or a message that
 //! is not sent loses no request, because the next tick repairs it, so only latency shows it.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,12 +8,9 @@ use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
-use super::{
-    REQUEST_TIMEOUT, Stop, check_part, has_default_limits, put_probe, run_client, running_voters,
-};
+use super::{REQUEST_TIMEOUT, Scenario, Stop, put_probe};
 use crate::cluster::channel::{Channel, Rpc};
-use crate::cluster::state::State;
-use crate::rng::Rng;
+use crate::cluster::state::{State, state};
 
 /// Network and disk latency up to which a request takes much less than a heartbeat interval.
 const DELAY_US_MAX: u64 = 1_000;
@@ -23,27 +19,28 @@ const HEARTBEAT_MS_MIN: u64 = 100;
 /// during a compaction.
 const ROUNDS: usize = 6;
 
-pub async fn check_latency(state: &Rc<State>, client_host: usize) {
-    let (options, members) = (&state.options, running_voters(state));
-    let is_fast = options.latency_us.max(options.disk_us) <= DELAY_US_MAX
-        && options.tick_ms >= HEARTBEAT_MS_MIN;
-    if !is_fast || !has_default_limits(options) || options.quota_bytes > 0 || members.is_empty() {
-        return;
-    }
-    let member = *Rng::new(options.seed).pick(&members);
-    let limit = Duration::from_millis(options.tick_ms / 2);
-    let invariant = "A request to an idle cluster waits for no timer.";
-    run_client(client_host, move || check_part(invariant, measure(member, limit))).await;
-}
+pub(super) const SCENARIO: Scenario = Scenario {
+    invariant: "A request to an idle cluster waits for no timer.",
+    runs_alone: |options| {
+        options.latency_us.max(options.disk_us) <= DELAY_US_MAX
+            && options.tick_ms >= HEARTBEAT_MS_MIN
+            && options.quota_bytes == 0
+    },
+    runs_in_rules: |_| false,
+    needs_default_limits: true,
+    timeout: Duration::from_secs(60),
+    run: |context| Box::pin(measure(context.member)),
+};
 
-async fn measure(member: usize, limit: Duration) -> Result<(), Stop> {
+async fn measure(member: usize) -> Result<(), Stop> {
+    let limit = Duration::from_millis(state().options.tick_ms / 2);
     let channel = Channel::open(member, REQUEST_TIMEOUT).await?;
     let (key, mut watch) = (Bytes::from_static(b"probe"), channel.watch());
     let create = pb::WatchCreateRequest { key: key.clone(), ..Default::default() };
     let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
     watch.send(&pb::WatchRequest { request_union }.encode_to_vec().into());
     // Its token may have expired.
-    watch.recv().await?.filter(|response| !response.canceled).ok_or(Stop::Unanswered)?;
+    watch.recv().await?.filter(|response| !response.canceled).ok_or(Stop::Inconclusive)?;
     let mut rounds = Vec::new();
     for _ in 0..ROUNDS {
         let start_us = State::now_us();
@@ -52,7 +49,7 @@ async fn measure(member: usize, limit: Duration) -> Result<(), Stop> {
             .recv()
             .await?
             .filter(|it| !it.canceled)
-            .ok_or(Stop::Unanswered)?
+            .ok_or(Stop::Inconclusive)?
             .events
             .is_empty()
         {}

@@ -1,22 +1,17 @@
 //! A long, mostly idle period: leases of minutes, quiet watches and unused connections.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
-use norn_server::platform::runtime::simulated::{self as world, CrashKind};
 use norn_server::platform::runtime::time::timeout;
 use prost::Message;
 
-use super::{REQUEST_TIMEOUT, fail_if_all_run, has_default_limits, run_client, running_voters};
+use super::{REQUEST_TIMEOUT, Scenario, Stop, call, crash};
 use crate::cluster::channel::{CallError, Channel, WatchStream};
-use crate::cluster::events::run_until;
-use crate::cluster::members;
 use crate::cluster::state::{State, state};
 use crate::event_log::watch_history::WatchHistory;
-use crate::rng::Rng;
 use crate::run_plan::focus::Focus;
 use crate::run_plan::setting::Deployment;
 use crate::workload;
@@ -31,36 +26,32 @@ const RENEWALS_FOR_HOURS: usize = 120;
 /// leases once or twice a second.
 const UNRENEWED_TTL_S: i64 = 90;
 const EXPIRY_SLACK_S: i64 = 5;
-/// How long the members are down, to restart with a longer heartbeat interval, and how long they
-/// may take to serve again. In microseconds.
+/// How long the members are down, to restart with a longer heartbeat interval.
 const DOWN_US: u64 = 1_000;
-const RECOVERY_TIMEOUT_US: u64 = 20_000_000;
+const RECOVERY_TIME: Duration = Duration::from_secs(20);
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    invariant: "A lease lasts as long as it is renewed.",
+    // It takes as long as several whole runs.
+    runs_alone: |options| {
+        options.has_part("long idle", 4, &[Focus::Leases]) && options.rng_for("idle").below(4) == 0
+    },
+    runs_in_rules: |_| false,
+    needs_default_limits: true,
+    timeout: Duration::from_secs(10_800),
+    run: |context| Box::pin(run(context.member)),
+};
 
 /// Checks that leases expire if and only if they are not renewed, and that watchers see it.
-pub async fn run_idle_period(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
-    let is_wanted = state.options.has_part("long idle", 4, &[Focus::Leases]);
-    // It takes as long as several whole runs.
-    if !is_wanted || rng.below(4) > 0 || !has_default_limits(&state.options) {
-        return;
-    }
-    let members = running_voters(state);
-    let (Some(first), Some(last)) = (members.first().copied(), members.last().copied()) else {
-        return;
-    };
+async fn run(member: usize) -> Result<(), Stop> {
+    let state = state();
+    let other = state.running_voters().into_iter().find(|host| *host != member);
     state.is_unhurried.set(true);
-    let has_process = |host: &usize| world::is_running(*host);
-    for host in (0..state.options.machines()).filter(has_process) {
-        members::crash(state, rng, host, CrashKind::Process, DOWN_US);
+    for host in 0..state.options.machines() {
+        crash(host, false, DOWN_US).await;
     }
-    run_until(state, rng, State::now_us() + RECOVERY_TIMEOUT_US).await;
-    run_client(client_host, move || async move {
-        let Err(why) = check_long_leases(first, last).await else { return };
-        fail_if_all_run(
-            "A lease lasts as long as it is renewed.",
-            format!("n{}: {why}", first + 1),
-        );
-    })
-    .await;
+    madsim::time::sleep(RECOVERY_TIME).await;
+    check_long_leases(member, other.unwrap_or(member)).await.map_err(Stop::Failed)
 }
 
 async fn check_long_leases(first: usize, last: usize) -> Result<(), String> {
@@ -97,9 +88,8 @@ async fn check_long_leases(first: usize, last: usize) -> Result<(), String> {
     };
     for _ in 0..renewals {
         madsim::time::sleep(RENEW_INTERVAL).await;
-        let renew = pb::LeaseKeepAliveRequest { id: kept }.encode_to_vec();
-        let renewed =
-            channel.call(Method::LeaseKeepAlive, renew.into(), REQUEST_TIMEOUT, false).await;
+        let renew = pb::LeaseKeepAliveRequest { id: kept };
+        let renewed = call(&channel, Method::LeaseKeepAlive, renew).await;
         let renewed =
             pb::LeaseKeepAliveResponse::decode(renewed.map_err(describe)?).expect("a renewal");
         if renewed.ttl != KEPT_TTL_S {
@@ -107,27 +97,21 @@ async fn check_long_leases(first: usize, last: usize) -> Result<(), String> {
         }
     }
     let get = pb::RangeRequest { key: Bytes::from_static(b"kept"), ..Default::default() };
-    let got = idle.call(Method::Range, get.encode_to_vec().into(), REQUEST_TIMEOUT, false).await;
+    let got = call(&idle, Method::Range, get).await;
     let got = pb::RangeResponse::decode(got.map_err(describe)?).expect("a range");
     if got.kvs.len() != 1 {
         return Err(format!("a key with a lease that was renewed: {got:?}"));
     }
-    let revoke = pb::LeaseRevokeRequest { id: kept }.encode_to_vec().into();
-    channel
-        .call(Method::LeaseRevoke, revoke, REQUEST_TIMEOUT, false)
-        .await
-        .map(drop)
-        .map_err(describe)
+    let revoke = pb::LeaseRevokeRequest { id: kept };
+    call(&channel, Method::LeaseRevoke, revoke).await.map(drop).map_err(describe)
 }
 
 /// Grants a lease and attaches a key to it.
 async fn grant(channel: &Channel, ttl: i64, key: &'static str) -> Result<i64, CallError> {
-    let lease = pb::LeaseGrantRequest { id: 0, ttl }.encode_to_vec().into();
-    let lease = channel.call(Method::LeaseGrant, lease, REQUEST_TIMEOUT, false).await?;
+    let lease = call(channel, Method::LeaseGrant, pb::LeaseGrantRequest { id: 0, ttl }).await?;
     let lease = pb::LeaseGrantResponse::decode(lease).expect("a lease").id;
     let key = Bytes::from_static(key.as_bytes());
-    let put = workload::put(&key, &key, lease).encode_to_vec().into();
-    channel.call(Method::Put, put, REQUEST_TIMEOUT, false).await?;
+    call(channel, Method::Put, workload::put(&key, &key, lease)).await?;
     Ok(lease)
 }
 

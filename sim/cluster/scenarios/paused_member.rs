@@ -1,14 +1,14 @@
 //! A write waits in a paused member.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use madsim::task::spawn_local;
+use madsim::time::sleep;
 use norn_server::platform::runtime::simulated as world;
 
-use super::{REQUEST_TIMEOUT, fail, has_default_limits, put_probe, run_client};
+use super::{Context, REQUEST_TIMEOUT, Scenario, Stop, find_follower, put_probe};
 use crate::cluster::channel::Channel;
-use crate::cluster::state::State;
+use crate::cluster::state::state;
 use crate::run_plan::focus::Focus;
 
 /// How long the member is paused: longer than the idle timeout of peer streams.
@@ -16,34 +16,25 @@ const PAUSE_DURATION: Duration = Duration::from_secs(7);
 /// How long before the end of the pause the client sends its write.
 const WRITE_LEAD_TIME: Duration = Duration::from_secs(1);
 
-/// Checks that a write sent to a paused member completes soon after it resumes.
-pub async fn write_to_paused_member(state: &Rc<State>, client_host: usize) {
-    if !state.options.has_part("paused member", 4, &[Focus::Consensus])
-        || !has_default_limits(&state.options)
-    {
-        return;
-    }
-    let leader = state.leader();
-    let is_follower = |host: &usize| {
-        let member = &state.members.borrow()[*host];
-        member.is_member && !member.is_learner && Some(*host) != leader && world::is_running(*host)
-    };
-    let Some(node) = (0..state.options.machines()).find(is_follower) else { return };
-    run_client(client_host, move || async move {
-        let Ok(channel) = Channel::open(node, REQUEST_TIMEOUT).await else { return };
-        world::pause(node);
-        madsim::time::sleep(PAUSE_DURATION - WRITE_LEAD_TIME).await;
-        let pending = spawn_local(async move { put_probe(&channel, "waits").await });
-        madsim::time::sleep(WRITE_LEAD_TIME).await;
-        world::resume(node);
-        // An earlier fault may still restart the member. It then returns an error, and clients fail
-        // over.
-        if let Ok(Err(broken)) = pending.await
-            && broken.is_timeout()
-        {
-            let detail = format!("n{} was paused for {PAUSE_DURATION:?}: {broken:?}", node + 1);
-            fail("A write queued in a paused member completes.", detail);
-        }
-    })
-    .await;
+pub(super) const SCENARIO: Scenario = Scenario {
+    invariant: "A write queued in a paused member completes.",
+    runs_alone: |options| options.has_part("paused member", 4, &[Focus::Consensus]),
+    // Rules have pauses and writes already.
+    runs_in_rules: |_| false,
+    needs_default_limits: true,
+    timeout: Duration::from_secs(60),
+    run: |context| Box::pin(run(context)),
+};
+
+async fn run(context: Context) -> Result<(), Stop> {
+    let member = find_follower(&state(), context.member)?;
+    let channel = Channel::open(member, REQUEST_TIMEOUT).await.or(Err(Stop::Inconclusive))?;
+    world::pause(member);
+    sleep(PAUSE_DURATION - WRITE_LEAD_TIME).await;
+    let pending = spawn_local(async move { put_probe(&channel, "waits").await });
+    sleep(WRITE_LEAD_TIME).await;
+    world::resume(member);
+    // After any other error, clients fail over.
+    require!(!matches!(pending.await, Ok(Err(error)) if error.is_timeout()));
+    Ok(())
 }

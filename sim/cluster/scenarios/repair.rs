@@ -1,93 +1,95 @@
 //! A follower's files are corrupted, while it runs or while it is down. It must repair them without
 //! an operator, from its memory, its WAL or a peer, and the repair must be durable.
 
-use std::rc::Rc;
+use std::time::Duration;
 
+use madsim::time::{sleep, timeout};
 use norn_proto::nornpb::{ScrubRequest, ScrubResponse};
-use norn_server::platform::runtime::simulated::{self as world, CrashKind};
-use norn_server::platform::runtime::time::timeout;
-use tokio::sync::oneshot;
+use norn_server::platform::runtime::simulated as world;
 
-use super::{REQUEST_TIMEOUT, fail, has_default_limits, run_client, running_voters};
+use super::{Context, REQUEST_TIMEOUT, Scenario, Stop, crash, find_follower};
 use crate::cluster::channel::{Channel, Rpc};
-use crate::cluster::events::run_until;
-use crate::cluster::state::State;
-use crate::cluster::{members, rot};
+use crate::cluster::rot;
+use crate::cluster::state::{State, state};
 use crate::core_tier::damage;
-use crate::rng::Rng;
+use crate::event_log::history::Failure;
 use crate::run_plan::focus::Focus;
+use crate::run_plan::options::Options;
 
 /// Draws of a corruption, most of which are suitable.
 const DRAWS_MAX: usize = 20;
-/// Time for one repair, in microseconds. A member tries to fetch a snapshot for a minute.
-const REPAIR_TIMEOUT_US: u64 = 90_000_000;
-const POLL_INTERVAL_US: u64 = 500_000;
+/// Time for one repair. A member tries to fetch a snapshot for a minute.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(90);
+const SCRUB_INTERVAL: Duration = Duration::from_millis(500);
+const DOWN_US: u64 = 500_000;
 
-pub async fn corrupt_and_repair(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
-    let options = &state.options;
-    // A recording ends at a repair.
-    let can_repair =
-        has_default_limits(options) && options.quota_bytes == 0 && !options.setting.has_recorder;
-    let is_follower = |host: &usize| Some(*host) != state.leader() && rot::may_rot(state, *host);
-    let follower = running_voters(state).into_iter().find(is_follower);
-    let Some(host) =
-        follower.filter(|_| can_repair && options.has_part("repair", 4, &[Focus::Storage]))
-    else {
-        return;
-    };
-    let is_online = rng.chance_permille(600);
-    if !is_online {
-        members::crash(state, rng, host, CrashKind::Power, POLL_INTERVAL_US);
+pub(super) const SCENARIO: Scenario = Scenario {
+    invariant: "A member repairs its files, unless it starts with a corrupt WAL.",
+    runs_alone: |options| can_repair(options) && options.has_part("repair", 4, &[Focus::Storage]),
+    // Only such a run can replace a member that crashes before it has rewritten its WAL.
+    runs_in_rules: |options| can_repair(options) && options.rot_every_us > 0,
+    needs_default_limits: true,
+    timeout: Duration::from_secs(200),
+    run: |context| Box::pin(run(context)),
+};
+
+/// A recording ends at a repair.
+fn can_repair(options: &Options) -> bool {
+    options.quota_bytes == 0 && !options.setting.has_recorder
+}
+
+async fn run(Context { member, mut rng, .. }: Context) -> Result<(), Stop> {
+    let state = state();
+    let host = find_follower(&state, member)?;
+    if !rot::may_rot(&state, host) {
+        return Ok(());
+    }
+    if rng.chance_permille(400) {
+        crash(host, true, DOWN_US).await;
+    }
+    // Another fault may have come first.
+    if state.members.borrow().iter().any(|member| member.is_rotten) {
+        return Ok(());
     }
     // Only a running member still has its log in memory.
     let is_repairable = |draw: &u64| {
         let damage = damage::inflict(&world::disk_of(host).snapshot_image(), *draw);
-        damage.is_some_and(
-            |damage| if is_online { damage::keeps_files(*draw) } else { !damage.is_in_wal },
-        )
+        damage.is_some_and(|damage| match world::is_running(host) {
+            true => damage::keeps_files(*draw),
+            false => !damage.is_in_wal,
+        })
     };
     if let Some(draw) = (0..DRAWS_MAX).map(|_| rng.next()).find(is_repairable) {
-        rot::damage_disk(state, host, draw);
+        rot::damage_disk(&state, host, draw);
     }
-    wait_until_intact(state, rng, (host, client_host)).await;
-    if state.has_failed() || state.members.borrow()[host].is_replaced {
-        return;
-    }
+    wait_until_intact(&state, host).await?;
     state.members.borrow_mut()[host].has_damaged_wal = false;
-    members::crash(state, rng, host, CrashKind::Power, POLL_INTERVAL_US);
-    wait_until_intact(state, rng, (host, client_host)).await;
+    crash(host, true, DOWN_US).await;
+    wait_until_intact(&state, host).await
 }
 
 /// Scrubs a member until nothing is damaged, and it has caught up.
-async fn wait_until_intact(state: &Rc<State>, rng: &mut Rng, (host, client_host): (usize, usize)) {
-    let (wanted, from) = (state.raft.borrow().model.applied, State::now_us());
-    // A member that ends before it has rewritten its WAL is replaced.
-    while !state.has_failed() && !state.members.borrow()[host].is_replaced {
-        let report = scrub(host, client_host).await;
-        run_until(state, rng, State::now_us() + POLL_INTERVAL_US).await;
-        let applied = state.members.borrow()[host].place.map_or(0, |(applied, ..)| applied);
-        let is_intact = |report: &ScrubResponse| report.damaged.is_empty() && report.files > 0;
-        if applied >= wanted && report.as_ref().is_some_and(is_intact) {
-            return;
+async fn wait_until_intact(state: &State, host: usize) -> Result<(), Stop> {
+    let (wanted, mut report) = (state.raft.borrow().model.applied, None);
+    let is_intact = |report: &ScrubResponse| report.damaged.is_empty() && report.files > 0;
+    let repaired = timeout(REPAIR_TIMEOUT, async {
+        while state.applied(host) < wanted || !report.as_ref().is_some_and(is_intact) {
+            // It has exited before it had rewritten its WAL.
+            if state.members.borrow()[host].is_replaced {
+                return Err(Stop::Inconclusive);
+            }
+            report = scrub(host).await;
+            sleep(SCRUB_INTERVAL).await;
         }
-        if State::now_us() - from > REPAIR_TIMEOUT_US {
-            let detail = format!("n{} has applied {applied} of {wanted}: {report:?}", host + 1);
-            return fail(
-                "A member repairs its files, unless it starts with a corrupt WAL.",
-                detail,
-            );
-        }
-    }
+        Ok(())
+    });
+    repaired.await.unwrap_or_else(|_| {
+        let detail = format!("n{} has {} of {wanted}: {report:?}", host + 1, state.applied(host));
+        Err(Stop::Wrong(Failure::new(SCENARIO.invariant, detail)))
+    })
 }
 
-async fn scrub(host: usize, client_host: usize) -> Option<ScrubResponse> {
-    let (sender, report) = oneshot::channel();
-    run_client(client_host, move || async move {
-        let Ok(channel) = Channel::open(host, REQUEST_TIMEOUT).await else { return };
-        let response =
-            timeout(REQUEST_TIMEOUT, channel.request(Rpc::SCRUB, &ScrubRequest {})).await;
-        let _ = sender.send(response.ok().and_then(Result::ok));
-    })
-    .await;
-    report.await.ok().flatten()
+async fn scrub(host: usize) -> Option<ScrubResponse> {
+    let channel = Channel::open(host, REQUEST_TIMEOUT).await.ok()?;
+    timeout(REQUEST_TIMEOUT, channel.request(Rpc::SCRUB, &ScrubRequest {})).await.ok()?.ok()
 }

@@ -2,7 +2,6 @@
 //! their calls.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,15 +15,14 @@ use pb::response_op::Response;
 use prost::Message;
 
 use super::{
-    DEFAULT_WATCH_RESPONSES, POLL_INTERVAL, REQUEST_TIMEOUT, fail, fail_if_all_run,
-    has_default_limits, run_client, running_voters,
+    Context, DEFAULT_WATCH_RESPONSES, POLL_INTERVAL, REQUEST_TIMEOUT, Scenario, Stop, call,
 };
 use crate::cluster::channel::{CallError, Channel, WatchStream};
-use crate::run_plan::focus::Focus;
-
-use crate::cluster::state::{State, state};
+use crate::cluster::state::state;
+use crate::event_log::history::Failure;
 use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
+use crate::run_plan::focus::Focus;
 use crate::workload;
 use crate::workload::wire::{compare_equal, txn};
 
@@ -42,146 +40,94 @@ const TRIPS: u64 = 100;
 const LONG_KEY_BYTES: usize = 64 << 10;
 /// A key whose writers cancel before the response.
 const CANCELED_KEY: &[u8] = b"given up";
-/// The start and end of the clients' key range.
-const PREFIX: &str = "crowd/";
-const PREFIX_END: &str = "crowd0";
+const MISMATCH: &str = "Each response matches its request.";
 
-enum ScenarioError {
-    Broken(CallError),
-    /// A response that does not belong to its request.
-    Mismatched(String),
-    /// Watchers still wait for what was written long ago.
-    Late,
-    /// The client has read everything, and the member still counts this many responses as unread.
-    Held(usize),
+pub(super) const SCENARIO: Scenario = Scenario {
+    invariant: "Every request on a shared connection gets a response.",
+    runs_alone: |options| {
+        options.has_part("shared connection", 4, &[Focus::Requests, Focus::Watches])
+    },
+    runs_in_rules: |_| true,
+    needs_default_limits: true,
+    timeout: Duration::from_secs(40),
+    run: |context| Box::pin(run(context)),
+};
+
+fn classify(error: CallError) -> Stop {
+    // Some members have small limits. And for seconds after a power loss, a member's peers read
+    // from dead streams, and it drops the proposals that its queue of POSTs cannot hold.
+    let is_justified = error.error() == Error::TooManyRequests || error.is_timeout();
+    if is_justified { Stop::Inconclusive } else { Stop::failed(error) }
 }
 
-impl From<CallError> for ScenarioError {
-    fn from(broken: CallError) -> ScenarioError {
-        ScenarioError::Broken(broken)
-    }
-}
-
-/// Checks that each response matches its request, and that the connection never stalls.
-pub async fn share_one_connection(state: &Rc<State>, client_host: usize) {
-    if !state.options.has_part("shared connection", 4, &[Focus::Requests, Focus::Watches])
-        || !has_default_limits(&state.options)
-    {
-        return;
-    }
-    let members = running_voters(state);
-    let Some(member) =
-        members.get(state.options.rng_for("shared member").next() as usize % members.len().max(1))
-    else {
-        return;
-    };
-    let (member, seed) = (*member, state.options.seed);
-    run_client(client_host, move || async move {
-        let result = timeout(2 * REQUEST_TIMEOUT, run_clients(member, seed)).await;
-        let trouble = match result {
-            Ok(Ok(())) => return,
-            Ok(Err(ScenarioError::Mismatched(detail))) => {
-                return fail("Each response matches its request.", detail);
-            }
-            Ok(Err(ScenarioError::Late)) => {
-                return fail("A watch delivers an event promptly.", format!("n{}", member + 1));
-            }
-            Ok(Err(ScenarioError::Held(count))) => {
-                let detail = format!("n{}: {count} responses", member + 1);
-                return fail_if_all_run("Reading a response frees capacity for the next.", detail);
-            }
-            // Some members have small limits.
-            Ok(Err(ScenarioError::Broken(broken))) if broken.error() == Error::TooManyRequests => {
-                return;
-            }
-            // The member's own timeout. For seconds after a power loss, its peers read from dead
-            // streams, and it drops the proposals that its queue of POSTs cannot hold.
-            Ok(Err(ScenarioError::Broken(broken))) if broken.is_timeout() => return,
-            Ok(Err(ScenarioError::Broken(broken))) => format!("{broken:?}"),
-            Err(_) => "timed out".to_owned(),
-        };
-        let detail = format!("n{}: {trouble}", member + 1);
-        fail_if_all_run("Every request on a shared connection gets a response.", detail);
-    })
-    .await;
-}
-
-async fn run_clients(member: usize, seed: u64) -> Result<(), ScenarioError> {
-    let channel = Channel::open(member, REQUEST_TIMEOUT).await?;
-    let mut stream = channel.watch();
-    let all = WatchHistory {
-        key: Some(Bytes::from(PREFIX)),
-        end: Bytes::from(PREFIX_END),
-        ..WatchHistory::default()
-    };
-    for _ in 0..WATCHES {
-        stream.send(&workload::watch(&all, false, 0, false));
-        // Events after the creation response are delivered.
-        let created = stream.recv().await?.unwrap_or_default();
-        // The operator may have turned authentication on since the stream was opened without a
-        // token.
-        if state().uses_tokens() && created.cancel_reason.ends_with(&Error::UserEmpty.to_string()) {
-            // A new connection gets a token. The caller's timeout covers all attempts.
-            drop((stream, channel));
-            return Box::pin(run_clients(member, seed)).await;
-        }
-    }
+async fn run(Context { member, mut rng, id, .. }: Context) -> Result<(), Stop> {
+    let (prefix, end) = (format!("crowd/{id}/"), Bytes::from(format!("crowd/{id}0")));
+    let all = WatchHistory { key: Some(prefix.clone().into()), end, ..WatchHistory::default() };
+    let (channel, stream) = open(member, &all).await.map_err(classify)?;
     let watcher = spawn_local(receive_all_events(stream));
     let clients = (0..CLIENTS).map(|number| {
-        let rng = Rng::new(seed ^ ((number as u64) << 32));
-        spawn_local(write_and_read_back(channel.clone(), number, rng))
+        spawn_local(write_and_read_back(channel.clone(), format!("{prefix}{number}"), rng.fork(0)))
     });
     for client in clients.collect::<Vec<_>>() {
-        client.await.map_err(|_| CallError::Silence)??;
+        client.await.map_err(Stop::failed)??;
     }
     let options = &state().options;
     let soon = match options.watch_responses {
         ..DEFAULT_WATCH_RESPONSES => REQUEST_TIMEOUT,
         _ => Duration::from_micros(DELIVERY_TIMEOUT_US + TRIPS * options.latency_us),
     };
+    let unmet = |invariant| Stop::Unmet(Failure::new(invariant, format!("n{}", member + 1)));
     let delivered = timeout(soon, watcher).await;
-    let stream = delivered.map_err(|_| ScenarioError::Late)?.map_err(|_| CallError::Silence)??;
-    let held = || state().members.borrow()[member].held_responses;
-    let emptied = async {
-        while held() > 0 {
+    let delivered = delivered.map_err(|_| unmet("A watch delivers an event promptly."))?;
+    let stream = delivered.map_err(Stop::failed)??;
+    let emptied = timeout(REQUEST_TIMEOUT / 2, async {
+        while state().members.borrow()[member].held_responses > 0 {
             madsim::time::sleep(POLL_INTERVAL).await;
         }
-    };
-    timeout(REQUEST_TIMEOUT / 2, emptied).await.map_err(|_| ScenarioError::Held(held()))?;
+    });
+    emptied.await.map_err(|_| unmet("Reading a response frees capacity for the next."))?;
     drop(stream);
     // This leaves less data for the final comparison of members.
-    let (key, range_end) = (Bytes::from(PREFIX), Bytes::from(PREFIX_END));
-    let delete = pb::DeleteRangeRequest { key, range_end, prev_kv: false }.encode_to_vec();
-    channel.call(Method::DeleteRange, delete.into(), REQUEST_TIMEOUT, false).await?;
-    Ok(())
+    let delete = pb::DeleteRangeRequest { key: prefix.into(), range_end: all.end, prev_kv: false };
+    call(&channel, Method::DeleteRange, delete).await.map(drop).map_err(classify)
 }
 
-async fn write_and_read_back(
-    channel: Channel,
-    number: usize,
-    mut rng: Rng,
-) -> Result<(), ScenarioError> {
-    let key = Bytes::from(format!("{PREFIX}{number}"));
+/// Connects, and creates the watches. Events after their creation are delivered.
+async fn open(member: usize, all: &WatchHistory) -> Result<(Channel, WatchStream), CallError> {
+    'connect: loop {
+        let channel = Channel::open(member, REQUEST_TIMEOUT).await?;
+        let mut stream = channel.watch();
+        for _ in 0..WATCHES {
+            stream.send(&workload::watch(all, false, 0, false));
+            let reason = stream.recv().await?.unwrap_or_default().cancel_reason;
+            // The operator has enabled authentication meanwhile. A new connection gets a token.
+            if state().uses_tokens() && reason.ends_with(&Error::UserEmpty.to_string()) {
+                continue 'connect;
+            }
+        }
+        return Ok((channel, stream));
+    }
+}
+
+async fn write_and_read_back(channel: Channel, name: String, mut rng: Rng) -> Result<(), Stop> {
+    let key = Bytes::from(name.clone());
     let own = pb::RangeRequest { key: key.clone(), ..Default::default() };
     // The compare fails, so the response is that of the failure branch.
     let long_key = Bytes::from(vec![b'~'; LONG_KEY_BYTES]);
     let never_true = compare_equal(&long_key, TargetUnion::Version(1));
-    let read_own = txn(vec![never_true], vec![], vec![Request::RequestRange(own)]).encode_to_vec();
-    let read_own = Bytes::from(read_own);
+    let read_own = txn(vec![never_true], vec![], vec![Request::RequestRange(own)]);
     let options = &state().options;
     let response_us = 4 * (options.latency_us + options.disk_us);
     for change in 1..=CHANGES {
-        let value = Bytes::from(format!("{number} for the {change}. time"));
-        let put = workload::put(&key, &value, 0).encode_to_vec();
-        channel.call(Method::Put, put.into(), REQUEST_TIMEOUT, false).await?;
+        let value = Bytes::from(format!("{name}, change {change}"));
+        call(&channel, Method::Put, workload::put(&key, &value, 0)).await.map_err(classify)?;
         if rng.chance_permille(700) {
             let cancel_after = Duration::from_micros(rng.below(response_us));
-            let value = format!("{number} gave up the {change}. time");
-            let put =
-                workload::put(&Bytes::from_static(CANCELED_KEY), &value.into(), 0).encode_to_vec();
+            let value = format!("{name}, cancelled change {change}").into();
+            let put = workload::put(&Bytes::from_static(CANCELED_KEY), &value, 0).encode_to_vec();
             let _ = channel.call(Method::Put, put.into(), cancel_after, false).await;
         }
-        let seen = channel.call(Method::Txn, read_own.clone(), REQUEST_TIMEOUT, false).await?;
+        let seen = call(&channel, Method::Txn, read_own.clone()).await.map_err(classify)?;
         let seen = pb::TxnResponse::decode(seen);
         let is_own = |response: &pb::ResponseOp| match &response.response {
             Some(Response::ResponseRange(own)) => {
@@ -190,26 +136,25 @@ async fn write_and_read_back(
             _ => false,
         };
         if !seen.as_ref().is_ok_and(|seen| seen.responses.iter().any(is_own)) {
-            return Err(ScenarioError::Mismatched(format!("{key:?} is {value:?}: {seen:?}")));
+            return Err(Stop::Wrong(Failure::new(MISMATCH, format!("{value:?}: {seen:?}"))));
         }
     }
     Ok(())
 }
 
 /// Receives every change of every client, in order. Returns the open stream.
-async fn receive_all_events(mut stream: WatchStream) -> Result<WatchStream, ScenarioError> {
+async fn receive_all_events(mut stream: WatchStream) -> Result<WatchStream, Stop> {
     let mut versions: BTreeMap<(i64, Bytes), i64> = BTreeMap::new();
     while versions.len() < WATCHES * CLIENTS || versions.values().any(|version| *version < CHANGES)
     {
-        let Some(response) = stream.recv().await? else { return Err(CallError::Silence.into()) };
-        for event in response.events {
-            let kv = event.kv.unwrap_or_default();
+        let response = stream.recv().await.map_err(classify)?;
+        let response = response.ok_or(Stop::failed("the watch has ended"))?;
+        for kv in response.events.into_iter().map(|event| event.kv.unwrap_or_default()) {
             let version = versions.entry((response.watch_id, kv.key.clone())).or_default();
             *version += 1;
             if *version != kv.version {
-                return Err(ScenarioError::Mismatched(format!(
-                    "version {version} was to come: {kv:?}"
-                )));
+                let detail = format!("expected version {version}: {kv:?}");
+                return Err(Stop::Wrong(Failure::new(MISMATCH, detail)));
             }
         }
     }

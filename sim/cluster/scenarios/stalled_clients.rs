@@ -2,7 +2,6 @@
 //! connections, and only theirs.
 
 use std::ops::Range;
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,13 +14,12 @@ use norn_server::platform::runtime::time::timeout;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::metrics::Metrics;
-use super::{REQUEST_TIMEOUT, fail_if_all_run, open_when_serving, run_client, running_voters};
+use super::{REQUEST_TIMEOUT, Scenario, Stop, open_when_serving};
 use crate::cluster::channel::{self, CallError, connect_http2};
 use crate::cluster::command_line::{
     KEEPALIVE_TIME, SMALL_BUDGET_BYTES, has_short_keepalive, has_small_budget,
 };
-use crate::cluster::state::State;
-use crate::rng::Rng;
+use crate::cluster::state::{State, state};
 
 /// Size that a stalled upload announces. The budget admits eleven at most.
 const UPLOAD_BYTES: usize = 1_400_000;
@@ -38,23 +36,20 @@ const SLOW_CHUNKS: usize = 16;
 const SLOW_CHUNK_BYTES: usize = 12_000;
 /// Time for a request or a closed connection to reach the member.
 const DELIVERY_TIME: Duration = Duration::from_millis(500);
-const INVARIANT: &str = "A member closes the connections of stalled clients, and no others.";
 
-pub async fn stall(state: &Rc<State>, client_host: usize) {
-    let members = running_voters(state);
-    let is_upload = has_small_budget(&state.options);
-    if !(is_upload || has_short_keepalive(&state.options)) || members.is_empty() {
-        return;
-    }
-    let member = *Rng::new(state.options.seed).pick(&members);
-    run_client(client_host, move || async move {
-        let result =
-            if is_upload { stall_uploads(member).await } else { stay_silent(member).await };
-        if let Err(problem) = result {
-            fail_if_all_run(INVARIANT, format!("n{}: {problem}", member + 1));
-        }
-    })
-    .await;
+pub(super) const SCENARIO: Scenario = Scenario {
+    invariant: "A member closes the connections of stalled clients, and no others.",
+    runs_alone: |options| has_small_budget(options) || has_short_keepalive(options),
+    runs_in_rules: |options| has_small_budget(options) || has_short_keepalive(options),
+    needs_default_limits: false,
+    timeout: Duration::from_secs(180),
+    run: |context| Box::pin(run(context.member)),
+};
+
+async fn run(member: usize) -> Result<(), Stop> {
+    let is_upload = has_small_budget(&state().options);
+    if is_upload { stall_uploads(member).await } else { stay_silent(member).await }
+        .map_err(Stop::Failed)
 }
 
 /// Begins a large put on a new connection. The task returns for how long the member has kept it.

@@ -1,6 +1,5 @@
 //! `nornctl top` reports exactly the requests that a client makes during its measurement.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use norn_node::Method;
@@ -8,25 +7,25 @@ use norn_proto::etcdserverpb as pb;
 use norn_proto::nornpb::{TopRequest, TopResponse};
 use prost::Message as _;
 
-use super::{Stop, check_part, has_default_limits, open_when_serving, run_client, running_voters};
+use super::{Scenario, Stop, open_when_serving};
 use crate::cluster::channel::Rpc;
-use crate::cluster::state::State;
 use crate::run_plan::focus::Focus;
 
 /// The reads begin a quarter into the measurement, and take much less than the rest.
 const DURATION: Duration = Duration::from_secs(2);
 const PREFIX: &str = "top/";
 
-pub async fn measure_load(state: &Rc<State>, client_host: usize) {
-    let (options, members) = (&state.options, running_voters(state));
+pub(super) const SCENARIO: Scenario = Scenario {
+    invariant: "A load report counts each request once.",
     // A request whose token has expired is sent twice.
-    let is_wanted = options.has_part("top", 4, &[Focus::Requests])
-        && has_default_limits(options)
-        && !options.setting.has_users;
-    let Some(member) = members.last().copied().filter(|_| is_wanted) else { return };
-    let invariant = "A load report counts each request once.";
-    run_client(client_host, move || check_part(invariant, measure(member))).await;
-}
+    runs_alone: |options| {
+        options.has_part("top", 4, &[Focus::Requests]) && !options.setting.has_users
+    },
+    runs_in_rules: |_| true,
+    needs_default_limits: true,
+    timeout: Duration::from_secs(60),
+    run: |context| Box::pin(measure(context.member)),
+};
 
 async fn measure(member: usize) -> Result<(), Stop> {
     let channel = open_when_serving(member).await?;

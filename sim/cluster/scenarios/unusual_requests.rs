@@ -4,7 +4,6 @@
 mod accounting;
 mod requests;
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,10 +14,10 @@ use norn_server::platform::runtime::time::timeout;
 
 use self::requests::Request;
 use super::metrics::Metrics;
-use super::{REQUEST_TIMEOUT, fail_if_all_run, has_default_limits, run_client, running_voters};
+use super::{Context, REQUEST_TIMEOUT, Scenario, Stop};
 use crate::cluster::channel::connect_http2;
-use crate::cluster::state::State;
-use crate::rng::Rng;
+use crate::cluster::state::{State, state};
+use crate::event_log::history::Failure;
 use crate::run_plan::focus::Focus;
 
 /// Concurrent requests per seed.
@@ -27,7 +26,6 @@ const REQUESTS: usize = 24;
 /// time until a member notices that one has gone.
 const SCRAPES_MAX: u32 = 20;
 const RESCRAPE_DELAY: Duration = Duration::from_millis(270);
-const RESPONSES: &str = "An unusual request gets the specified response.";
 const ACCOUNTING: &str = "A member's metrics account for every call.";
 
 #[derive(Debug)]
@@ -39,49 +37,41 @@ struct Response {
     took: Duration,
 }
 
-pub async fn send_unusual_requests(state: &Rc<State>, client_host: usize) {
-    let (options, members) = (&state.options, running_voters(state));
-    let is_wanted = options.has_part("unusual requests", 1, &[Focus::Requests, Focus::Watches]);
-    if !is_wanted || !has_default_limits(options) || options.quota_bytes > 0 || members.is_empty() {
-        return;
-    }
-    let mut rng = Rng::new(options.seed);
-    let member = *rng.pick(&members);
-    // The gateway rejects certificates that name a user.
-    let has_gateway = !options.setting.has_tls;
-    let requests = Vec::from_iter((0..REQUESTS).map(|_| requests::draw(&mut rng, has_gateway)));
-    run_client(client_host, move || async move {
-        let Ok(connection) = connect_http2(member, REQUEST_TIMEOUT).await else { return };
-        if let Err((invariant, problem)) = check(member, &connection, &requests).await {
-            fail_if_all_run(invariant, format!("n{}: {problem}", member + 1));
-        }
-    })
-    .await;
-}
+pub(super) const SCENARIO: Scenario = Scenario {
+    invariant: "An unusual request gets the specified response.",
+    runs_alone: |options| {
+        options.has_part("unusual requests", 1, &[Focus::Requests, Focus::Watches])
+            && options.quota_bytes == 0
+    },
+    runs_in_rules: |_| true,
+    needs_default_limits: true,
+    timeout: Duration::from_secs(600),
+    run: |context| Box::pin(run(context)),
+};
 
-async fn check(
-    member: usize,
-    connection: &SendRequest<Bytes>,
-    requests: &[Request],
-) -> Result<(), (&'static str, String)> {
-    let scrape = async || Metrics::scrape(member).await.map_err(|problem| (ACCOUNTING, problem));
+async fn run(Context { member, mut rng, is_alone, .. }: Context) -> Result<(), Stop> {
+    // The gateway rejects certificates that name a user.
+    let has_gateway = !state().options.setting.has_tls;
+    let requests = Vec::from_iter((0..REQUESTS).map(|_| requests::draw(&mut rng, has_gateway)));
+    let connection = connect_http2(member, REQUEST_TIMEOUT).await.or(Err(Stop::Inconclusive))?;
+    let unmet =
+        |problem| Stop::Unmet(Failure::new(ACCOUNTING, format!("n{}: {problem}", member + 1)));
+    let scrape = async || Metrics::scrape(member).await.map_err(unmet);
     let before = scrape().await?;
-    let responses = join_all(requests.iter().map(|request| send(connection, request))).await;
+    let responses = join_all(requests.iter().map(|request| send(&connection, request))).await;
     for (request, response) in requests.iter().zip(responses) {
-        let response =
-            response.map_err(|problem| (RESPONSES, format!("{request:?}: {problem}")))?;
-        if !request.accepts(&response) {
-            return Err((RESPONSES, format!("{request:?}: {response:?}")));
+        if !response.as_ref().is_ok_and(|response| request.accepts(response)) {
+            return Err(Stop::failed((request, response)));
         }
     }
     // Another client may have a call in flight, but not every time.
-    for scrapes in 1..SCRAPES_MAX {
-        if accounting::check(&before, &scrape().await?, requests).is_ok() {
+    for scrapes in (1..SCRAPES_MAX).filter(|_| is_alone) {
+        if accounting::check(&before, &scrape().await?, &requests).is_ok() {
             return Ok(());
         }
         madsim::time::sleep(RESCRAPE_DELAY * scrapes).await;
     }
-    accounting::check(&before, &scrape().await?, requests).map_err(|problem| (ACCOUNTING, problem))
+    accounting::check(&before, &scrape().await?, &requests).map_err(unmet)
 }
 
 async fn send(connection: &SendRequest<Bytes>, request: &Request) -> Result<Response, String> {

@@ -10,7 +10,7 @@ use crate::core_tier::member::CrashPoint;
 use crate::core_tier::network::Network;
 use crate::event_log::record::EventKind;
 use crate::rng::{Rng, mix};
-use crate::run_plan::fault::{Fault, TargetedFault};
+use crate::run_plan::fault::Fault;
 
 /// Interval at which the operator checks for alarms.
 const ALARM_CHECK_INTERVAL_US: u64 = 700_000;
@@ -95,23 +95,8 @@ impl World {
             Fault::Transfer { node } => {
                 self.turn(self.fault_target(node), NodeInput::TransferLeadership);
             }
-            Fault::AtElection { act, after_us, for_us } => {
-                self.at_election = Some((act, after_us, for_us));
-            }
-            Fault::Upon { node, act, for_us } => match act {
-                TargetedFault::Pause => self.pause(node, for_us),
-                TargetedFault::Crash if self.members[node].host.is_some() => {
-                    self.crash(node, true, for_us);
-                }
-                TargetedFault::Crash => {}
-                TargetedFault::Isolate(way) => {
-                    self.partition(way.links(node, self.members.len()), for_us);
-                }
-            },
-            Fault::PauseLeader { for_us } => {
-                if let Some(node) = self.leader() {
-                    self.pause_or_hang(node, for_us);
-                }
+            Fault::AtElection { .. } | Fault::Upon { .. } | Fault::PauseLeader { .. } => {
+                unreachable!("no longer drawn")
             }
         }
     }
@@ -139,18 +124,6 @@ impl World {
         let input = NodeInput::PeerDown { peer: self.members[peer].id };
         let incarnation = self.members[observer].incarnation;
         self.schedule(delay, ScheduledEvent::Input { node: observer, incarnation, input });
-    }
-
-    /// Schedules the fault that is waiting for a leader election.
-    pub(super) fn on_elected(&mut self, node: usize) {
-        let Some((act, after_us, for_us)) = self.at_election.take() else { return };
-        if self.options.member_every_us > 0 {
-            // The former leader may have left a membership change unfinished. This one then
-            // overlaps with it.
-            self.schedule(after_us / 2, ScheduledEvent::Change { node });
-        }
-        let fault = Fault::Upon { node, act, for_us };
-        self.schedule(after_us, ScheduledEvent::Fault { fault });
     }
 
     /// Pauses a member and queues its inputs. After the pause, client calls may be handled before

@@ -18,7 +18,6 @@ use crate::event_log::api_coverage;
 use crate::event_log::history::{Failure, Outcome};
 use crate::event_log::record::{EventKind, NodeStatus};
 use crate::rng::{Rng, mix};
-use crate::run_plan::fault::{Fault, TargetedFault};
 use crate::run_plan::options::{HarnessMutant, Options, checkpoint_interval_ms, watch_limits};
 use crate::workload::retries::AttemptError;
 
@@ -441,9 +440,6 @@ impl World {
                 self.trace.record_with_detail(self.now, EventKind::Leader { node }, || {
                     format!("{:x}", leader.0)
                 });
-                if leader.0 == self.members[node].id {
-                    self.on_elected(node);
-                }
             }
             NodeEvent::Serving => {}
             NodeEvent::MembersChanged => self.on_members_changed(node),
@@ -488,8 +484,7 @@ impl World {
         let power = mix(self.now).is_multiple_of(2);
         self.crash(node, power, 100_000);
         if !power {
-            let fault = Fault::Upon { node, act: TargetedFault::Crash, for_us: 100_000 };
-            self.schedule(POWER_LOSS_DELAY_US, ScheduledEvent::Fault { fault });
+            self.schedule(POWER_LOSS_DELAY_US, ScheduledEvent::PowerLoss { node });
         }
     }
 

@@ -48,7 +48,7 @@ use crate::event_log::record::EventKind;
 use crate::event_log::trace::Trace;
 use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
-use crate::run_plan::fault::{Fault, TargetedFault};
+use crate::run_plan::fault::Fault;
 use crate::run_plan::focus::Focus;
 use crate::run_plan::options::Options;
 use crate::run_plan::reductions::Reductions;
@@ -120,7 +120,7 @@ enum ScheduledEvent {
     Resume {
         node: usize,
     },
-    Change {
+    PowerLoss {
         node: usize,
     },
     Snapshot {
@@ -279,9 +279,6 @@ pub struct World {
     membership: Membership,
     network: Network,
     partitions: u64,
-    /// Fault for the next leader: its kind, the time after the election, and the duration, in
-    /// microseconds.
-    at_election: Option<(TargetedFault, u64, u64)>,
     clients: Vec<Client>,
     pub ops: Vec<Op>,
     /// One more than the highest operation number that a client drew, whether or not the operation
@@ -364,7 +361,6 @@ impl World {
             membership: Membership::new(Rng::new(options.seed ^ 0x4d65_6d62_6572)),
             network,
             partitions: 0,
-            at_election: None,
             clients,
             ops: Vec::new(),
             drawn: 0,
@@ -521,8 +517,11 @@ impl World {
             }
             ScheduledEvent::RestoreLinks { .. } => {}
             ScheduledEvent::Resume { node } => self.resume(node),
-            ScheduledEvent::Change { node } if !self.is_healed => self.change_members(node),
-            ScheduledEvent::Change { .. } => {}
+            ScheduledEvent::PowerLoss { node } => {
+                if !self.is_healed && self.members[node].host.is_some() {
+                    self.crash(node, true, 100_000);
+                }
+            }
             ScheduledEvent::Snapshot { number, body } => self.on_snapshot_received(number, body),
             ScheduledEvent::Stored { number, result } => self.on_snapshot_stored(number, &result),
             ScheduledEvent::Watch { watcher } => self.open_watch(watcher),

@@ -6,7 +6,6 @@ use norn_raft::{Message, MessageKind};
 use norn_storage::{DiskError, DiskRead, FileName};
 
 use super::{ScheduledEvent, SnapshotTransfer, World};
-use crate::core_tier::member::CrashPoint;
 use crate::event_log::history::Failure;
 use crate::event_log::record::EventKind;
 
@@ -118,7 +117,6 @@ impl World {
             self.counts.snapshots += 1;
             let (to, message) = (transfer.to, transfer.message.clone());
             self.trace.record(self.now, EventKind::Arrive { id: transfer.id, to });
-            self.maybe_crash_during_install(to);
             let index = message.snapshot.as_ref().map_or(0, |s| s.index.0);
             let file = FileName::new(format!("member/snap/{index:016x}.snap.db"));
             self.turn(to, NodeInput::SnapshotReceived { message, file });
@@ -136,17 +134,6 @@ impl World {
         } else if let (false, Some(to)) = (ok, to) {
             self.members[to].disk.remove_partial_snapshot(number);
             self.schedule_disk_completions(to);
-        }
-    }
-
-    /// Occasionally schedules a power loss while a received snapshot is being installed.
-    fn maybe_crash_during_install(&mut self, node: usize) {
-        let permille = self.options.snapshot_crash_permille;
-        if permille > 0 && !self.is_healed && self.rng.chance_permille(permille) {
-            let batches = self.rng.between(1, 4);
-            let sends = self.rng.chance_permille(500);
-            self.members[node].crash_in =
-                Some(CrashPoint { batches, power: true, sends, down_us: 50_000 });
         }
     }
 

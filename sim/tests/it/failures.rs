@@ -138,8 +138,6 @@ fn removing_parts_of_a_case_keeps_the_other_faults() {
         let is_listed =
             |what| matches!(what, EventKind::Fault { kind, .. } if kind != FaultKind::Garble);
         let faults = records.filter(|record| is_listed(record.what));
-        // Faults that wait for an election are left out: their victim depends on earlier events.
-        let faults = faults.filter(|record| !record.more.starts_with("Upon"));
         faults.map(|record| (record.at, record.more)).collect()
     };
     let all = faults(Reductions::default());

@@ -9,9 +9,9 @@ use norn_server::platform::runtime::simulated::{self as world, CrashKind};
 use norn_storage::MemDisk;
 use prost::Message as _;
 
+use super::POLL_INTERVAL;
 use super::new_cluster::{NEW_INCARNATION, abandon_old_cluster, check_writable, start_member};
 use super::rebuild_faults::crash;
-use super::{POLL_INTERVAL, running_voters};
 use crate::cluster::channel::Channel;
 use crate::cluster::command_line;
 use crate::cluster::membership::PEER_PORT;
@@ -28,7 +28,7 @@ const LAST_VALUE: &str = "before its return";
 /// The member must stop or catch up, and the others must not be harmed. Nothing is checked after
 /// this.
 pub async fn return_member(state: &Rc<State>, rng: &mut Rng, client_host: usize) {
-    let voters = running_voters(state);
+    let voters = state.running_voters();
     // Nothing restarts a member that an earlier fault ends.
     let is_stable = voters.iter().all(|host| !state.members.borrow()[*host].may_end);
     let is_wanted =

@@ -13,7 +13,6 @@ use super::new_cluster::{
     check_writable, read_all,
 };
 use super::rebuild_faults::{RebuildFaults, crash};
-use super::running_voters;
 use crate::cluster::addresses::peer_url;
 use crate::cluster::state::State;
 use crate::event_log::history::{CheckResult, Failure};
@@ -37,7 +36,7 @@ pub async fn force_new_cluster(state: &Rc<State>, rng: &mut Rng, client_host: us
         let (applied, ..) = member.place.filter(|_| !member.may_end && !member.is_rotten)?;
         Some((host, state.raft.borrow().model.at_index.get(&applied)?.0))
     };
-    let fit: Vec<_> = running_voters(state).into_iter().filter_map(with_revision).collect();
+    let fit: Vec<_> = state.running_voters().into_iter().filter_map(with_revision).collect();
     if fit.is_empty() {
         return;
     }

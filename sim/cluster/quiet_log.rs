@@ -3,9 +3,9 @@
 
 use std::rc::Rc;
 
-use super::{has_default_limits, running_voters};
-use crate::cluster::events::run_until;
-use crate::cluster::state::State;
+use super::events::run_until;
+use super::scenarios::has_default_limits;
+use super::state::State;
 use crate::event_log::history::Failure;
 use crate::rng::Rng;
 
@@ -26,7 +26,7 @@ const EXPECTED: [&str; 6] = [
 ];
 
 pub async fn check_log(state: &Rc<State>, rng: &mut Rng) {
-    let voters = running_voters(state);
+    let voters = state.running_voters();
     if !has_default_limits(&state.options) || state.options.quota_bytes > 0 {
         return;
     }
