@@ -56,12 +56,16 @@ fn violated_invariant(output: &Output) -> String {
 fn failure_is_saved_shrunk_replayed_and_reported() {
     let dir = test_dir("story");
     let sweep =
-        ["sweep", "--seeds", "5..9", "--bug", "stale-read", "--quiet", "--keep", "failures"];
+        ["sweep", "--seeds", "22..60", "--bug", "stale-read", "--quiet", "--keep", "failures"];
     let swept = run_sim(&sweep, &dir);
-    assert_output(&swept, 2, "replay: cargo sim run --seed 5 --bug stale-read");
-    assert_eq!(last_line(&swept), "passed 0 of 1");
+    // Which seed fails first changes with the generator.
+    let kept = std::fs::read_dir(dir.join("failures")).unwrap().next().unwrap().unwrap().path();
+    let seed = SavedFailure::read(&kept).unwrap().case().unwrap().seed;
+    assert_output(&swept, 2, &format!("replay: cargo sim run --seed {seed} --bug stale-read"));
+    assert_eq!(last_line(&swept), format!("passed {} of {}", seed - 22, seed - 21));
+    assert!(kept.ends_with(format!("core-swarm-{seed}-stale-read.case")));
 
-    let kept = "failures/core-swarm-5-stale-read.case";
+    let kept = kept.to_str().unwrap();
     let shrunk = run_sim(&["shrink", kept, "--out", "small.case", "--quiet"], &dir);
     assert_output(&shrunk, 0, "replay: cargo sim replay small.case");
     assert_eq!(violated_invariant(&shrunk), violated_invariant(&swept));
