@@ -29,6 +29,16 @@ const ADDRESS_SPACE_MAX: u64 = 12 << 30;
 /// Prefix of the result line that a trial process prints.
 const RESULT_PREFIX: &str = "found";
 
+/// No known seed finds these, so they are searched for only with `--plant`. See
+/// docs/simulator/mutants.md.
+const UNDETECTED: [Mutant; 5] = [
+    Mutant::ChangeAfterSnapshot,
+    Mutant::MigrationIsProgress,
+    Mutant::SortWaitsForItself,
+    Mutant::WaitingUploadUnchecked,
+    Mutant::WalReleasedEarly,
+];
+
 /// Result of one trial.
 #[derive(Clone, Debug, Default)]
 struct Trial {
@@ -54,7 +64,8 @@ pub fn exam(args: &Args) -> Result<RunStatus, String> {
     // Some of these are too rare for a search. `mutants FILE` checks their regression cases.
     let regressions = case::parse_seed_file(include_str!("../seeds.txt"))?;
     let has_case = |mutant: Mutant| regressions.iter().any(|case| case.plant == Some(mutant));
-    let wanted = |mutant: &&Mutant| only.map_or(!has_case(**mutant), |only| **mutant == only);
+    let is_default = |mutant: Mutant| !has_case(mutant) && !UNDETECTED.contains(&mutant);
+    let wanted = |mutant: &&Mutant| only.map_or(is_default(**mutant), |only| **mutant == only);
     let mutants: Vec<Mutant> = Mutant::ALL
         .iter()
         .filter(wanted)
@@ -75,6 +86,9 @@ pub fn exam(args: &Args) -> Result<RunStatus, String> {
         .map_err(|error| format!("cannot limit the address space: {error}"))?;
     let expected = norn_mutate::load().map_err(|error| error.to_string())?;
     let runner = TrialRunner { core, cluster, budget_us: args.budget_s * 1_000_000 };
+    if only.is_none() {
+        println!("not searched for, because no known seed finds them: {UNDETECTED:?}");
+    }
     println!("{} trials per mutant, at most {} CPU seconds each", args.starts, args.budget_s);
     println!("| mutant | mimics | tier, profile | violated invariant | seeds | CPU s | median |");
     println!("|---|---|---|---|---|---|---|");
