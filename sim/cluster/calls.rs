@@ -18,8 +18,8 @@ use crate::driver::calls::{Call, CallGenerator, Caller, Request, Responder, Scen
 use crate::event_log::history::Failure;
 use crate::event_log::record::EventKind;
 use crate::event_log::watch_history::WatchHistory;
+use crate::workload;
 use crate::workload::inspection::InspectorRequest;
-use crate::workload::{self, wire};
 
 /// Calls cost more in this tier than in the core tier, so there are this many times fewer.
 const SLOWDOWN: u64 = 2;
@@ -117,12 +117,7 @@ async fn exchange(channel: &Channel, call: &Call) -> Result<Bytes, CallError> {
     };
     match &call.request {
         Request::StreamedRange(range) => {
-            let mut chunks = channel.stream(Rpc::RANGE_STREAM, range.encode_to_vec().into(), None);
-            let mut whole = pb::RangeResponse::default();
-            while let Some(chunk) = chunks.recv().await? {
-                wire::append_chunk(&mut whole, chunk);
-            }
-            Ok(whole.encode_to_vec().into())
+            Ok(channel.range_in_chunks(range).await?.encode_to_vec().into())
         }
         Request::Watch(range) => {
             let span = WatchHistory {

@@ -213,6 +213,19 @@ impl Channel {
         responses
     }
 
+    /// Reads a RangeStream to its end, and merges the chunks.
+    pub(super) async fn range_in_chunks(
+        &self,
+        range: &pb::RangeRequest,
+    ) -> Result<pb::RangeResponse, CallError> {
+        let mut chunks = self.stream(Rpc::RANGE_STREAM, range.encode_to_vec().into(), None);
+        let mut whole = pb::RangeResponse::default();
+        while let Some(chunk) = chunks.recv().await? {
+            crate::workload::wire::append_chunk(&mut whole, chunk);
+        }
+        Ok(whole)
+    }
+
     fn start(
         &self,
         rpc: Rpc,

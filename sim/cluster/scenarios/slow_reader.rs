@@ -13,13 +13,13 @@ use super::{
     Context, DEFAULT_WATCH_RESPONSES, REQUEST_TIMEOUT, Scenario, Stop, call, open_when_serving,
     put_probe,
 };
-use crate::cluster::channel::{CallError, Channel, Rpc};
+use crate::cluster::channel::{CallError, Channel};
 use crate::cluster::command_line::has_short_keepalive;
 use crate::cluster::state::{State, state};
 use crate::event_log::history::Failure;
 use crate::event_log::watch_history::WatchHistory;
 use crate::run_plan::focus::Focus;
-use crate::workload::{self, wire};
+use crate::workload;
 
 /// Number of values. Each is longer by a step than the one before.
 const VALUES: u8 = 12;
@@ -114,7 +114,10 @@ async fn write_and_read_back(member: usize, id: u64, step_bytes: usize) -> Resul
         // The next response is queued while this one is half written.
         madsim::time::sleep(Duration::from_micros(2 * state().options.latency_us)).await;
     }
-    let streamed = spawn_local(read_in_chunks(channel.clone(), all));
+    let streamed = spawn_local({
+        let channel = channel.clone();
+        async move { channel.range_in_chunks(&all).await }
+    });
     let direct = Channel::open(member, REQUEST_TIMEOUT).await?;
     put_probe(&direct, &format!("slow at {}", State::now_us())).await?;
     let compact =
@@ -135,16 +138,4 @@ async fn write_and_read_back(member: usize, id: u64, step_bytes: usize) -> Resul
     let delete = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
     call(&channel, Method::DeleteRange, delete).await?;
     Ok(is_whole)
-}
-
-async fn read_in_chunks(
-    channel: Channel,
-    range: pb::RangeRequest,
-) -> Result<pb::RangeResponse, CallError> {
-    let mut chunks = channel.stream(Rpc::RANGE_STREAM, range.encode_to_vec().into(), None);
-    let mut whole = pb::RangeResponse::default();
-    while let Some(chunk) = chunks.recv().await? {
-        wire::append_chunk(&mut whole, chunk);
-    }
-    Ok(whole)
 }
