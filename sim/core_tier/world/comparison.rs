@@ -48,7 +48,7 @@ impl World {
         // a scan omits. Such hashes are compared only with each other.
         let host = self.members[node].host.as_ref();
         let kept = host.and_then(|host| host.node().store().compaction_hash(r.hash_revision));
-        let from = (r.hash_revision, r.compact_revision, kept.is_some());
+        let from = (r.hash_revision, r.compact_revision, kept.is_some_and(|it| it.hash == r.hash));
         let verdict = self.hashes.check_hash(node, from, r.hash);
         if let Err(failure) = verdict {
             self.fail(failure);

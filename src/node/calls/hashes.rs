@@ -126,13 +126,7 @@ impl HashQueue {
             }
             Scan::At(scan) => {
                 let hash = scan.step(state.store.index(), &state.backend, records);
-                // A compaction at this revision may have stored its own hash in the meantime. That
-                // one then takes precedence, as in etcd.
-                let known = |hash: KvHash| {
-                    let known = state.store.compaction_hash(hash.hash_revision);
-                    hash_kv_reply(header, &known.unwrap_or(hash))
-                };
-                hash.map(|hash| hash.map(known)).map_err(Error::from)
+                hash.map(|hash| hash.map(|hash| hash_kv_reply(header, &hash))).map_err(Error::from)
             }
         };
         let Some(result) = reply.transpose() else {
