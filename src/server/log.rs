@@ -126,7 +126,7 @@ pub enum LogError {
 }
 
 impl Log {
-    /// Opens the outputs. With `rotation`, which is JSON, the only output must be a file, and it is
+    /// Opens the outputs. With `rotation`, which is JSON, only one output may be a file, and it is
     /// rotated when it is full.
     ///
     /// # Errors
@@ -166,7 +166,9 @@ impl Log {
         }
         let is_file =
             |name: &&str| !matches!(*name, "default" | "stderr" | "stdout" | "systemd/journal");
-        if rotation.is_some() && (names.len() != 1 || !names.iter().all(is_file)) {
+        let files = names.iter().copied().filter(is_file).count();
+        // As in etcd, several outputs without any file are accepted.
+        if rotation.is_some() && (files > 1 || (files, names.len()) == (0, 1)) {
             let text = "--log-outputs requires a single file path when --log-rotate-config-json \
                         is defined";
             return Err(LogError::Output(text.into()));
