@@ -1,19 +1,19 @@
 //! Discovery: bootstrapping a cluster without a member list, from a registry in another cluster or
 //! from DNS SRV records.
 
-use std::net::UdpSocket;
+use std::net::{TcpListener, UdpSocket};
 use std::time::Duration;
 
 use norn_tests::authority::TestCa;
 use norn_tests::command::nornctl_path;
-use norn_tests::poll::until_async;
+use norn_tests::poll::{until, until_async};
 use norn_tests::port::Port;
 use norn_tests::req::*;
 use norn_tests::{Cluster, Server, ServerSetup};
 use simple_dns::rdata::{RData, SRV};
 use simple_dns::{CLASS, Name, Packet, RCODE, ResourceRecord};
 
-use crate::tls::{cert_flags, prepare_tls_server, run_ctl};
+use crate::tls::{cert_flags, prepare_tls_server, run_ctl, start_with_client_certificates};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -96,6 +96,39 @@ async fn discovery_supports_tls() {
             .flag(trusts);
         assert_one_cluster(&mut prepare_members(&setup, 1)).await;
     }
+}
+
+#[tokio::test]
+async fn discovery_presents_its_client_certificate() {
+    let dir = tempfile::tempdir().unwrap();
+    let ours = TestCa::new(dir.path(), "ours");
+    let registry = start_with_client_certificates(&ours, "--log-level=info".to_owned());
+    let own = ours.issue("member");
+    let size = ["put", "/_etcd/registry/token/_config/size", "1"];
+    run_ctl(nornctl_path(), &registry, &ours.file, Some(&own), &size).ok();
+    let setup = ServerSetup::single_member()
+        .flag("--discovery-token=token")
+        .flag(format!("--discovery-endpoints=https://{}", registry.client_address()))
+        .flag("--discovery-insecure-transport=false")
+        .flag(format!("--discovery-cacert={}", ours.file))
+        .flag(format!("--discovery-cert={}", own.cert))
+        .flag(format!("--discovery-key={}", own.key));
+    assert_one_cluster(&mut prepare_members(&setup, 1)).await;
+}
+
+#[test]
+fn requests_to_a_silent_registry_time_out_and_are_logged() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let setup = ServerSetup::single_member()
+        .flag("--discovery-token=token")
+        .flag(format!("--discovery-endpoints={}", silent.local_addr().unwrap()))
+        .flag("--discovery-dial-timeout=100ms")
+        .flag("--discovery-request-timeout=100ms");
+    let member = &mut prepare_members(&setup, 1).servers[0];
+    member.launch();
+    // With the default timeouts, four attempts and their backoffs take longer than that.
+    let has_retried = || member.count_lines("retry connecting to discovery service") >= 4;
+    until("four attempts", TIMEOUT, || has_retried().then_some(()));
 }
 
 /// Answers DNS queries for the SRV records of members without TLS.

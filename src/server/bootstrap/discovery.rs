@@ -111,6 +111,7 @@ async fn discover_from_dns(
 struct DiscoveryClient<'a> {
     registry: &'a Registry,
     cluster: RegistryClient,
+    log: &'a Log,
 }
 
 impl DiscoveryClient<'_> {
@@ -121,9 +122,13 @@ impl DiscoveryClient<'_> {
     async fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, DiscoveryError> {
         let mut wait = Duration::from_secs(1);
         for _ in 0..RETRIES_MAX {
-            if let Ok(reply) = self.cluster.call(&method::RANGE, request).await {
-                return Ok(reply);
-            }
+            let reason = match self.cluster.call(&method::RANGE, request).await {
+                Ok(reply) => return Ok(reply),
+                Err(error) => error.to_string(),
+            };
+            let backoff = format!("{wait:?}");
+            let fields = [("reason", (&reason).into()), ("backoff", (&backoff).into())];
+            self.log.warn("retry connecting to discovery service", &fields);
             time::sleep(wait).await;
             wait = (wait * 2).min(MAX_BACKOFF);
         }
@@ -165,7 +170,8 @@ async fn discover_from_registry(
 ) -> Result<String, DiscoveryError> {
     let endpoints = registry.endpoints.join(",");
     log.info("Bootstrapping cluster using v3 discovery", &[("endpoints", (&endpoints).into())]);
-    let discovery = DiscoveryClient { registry, cluster: RegistryClient::new(registry).await? };
+    let discovery =
+        DiscoveryClient { registry, cluster: RegistryClient::new(registry).await?, log };
     let own = Member::new(&config.name, config.advertise_peer_urls.clone(), &registry.token, None);
     let own_id = format!("{:x}", own.id);
     let size = discovery.size().await?;
