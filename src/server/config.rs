@@ -539,6 +539,16 @@ mod tests {
     }
 
     #[test]
+    fn parses_the_pace_of_background_work() {
+        let paced =
+            config(&["--compaction-batch-limit=7", "--compaction-sleep-interval=3s"]).unwrap();
+        assert_eq!((paced.compact_records, paced.compact_pause_ms), (7, 3_000));
+        let every_ms = |flag| config(&[flag]).unwrap().downgrade_check_ms;
+        assert_eq!(every_ms("--downgrade-check-time=2s"), Some(2_000));
+        assert_eq!(every_ms("--downgrade-check-time=0"), None);
+    }
+
+    #[test]
     fn parses_auto_compaction_retention() {
         let mode = |list: &[&str]| config(list).unwrap().auto_compaction;
         let retention_ms = 2 * HOUR_MS;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use norn_tests::command::{run, server_is_etcd, server_path};
 use norn_tests::req::*;
@@ -108,15 +108,15 @@ const FLAGS: &[(&str, FlagEvidence)] = &[
     ("peer-auto-tls", In("tls.rs")),
     ("peer-crl-file", AtStart("none.pem", "peer-crl-file", || json!("none.pem"))),
     ("peer-cert-allowed-cn", In("tls.rs")),
-    ("peer-cert-allowed-hostname", In("flags.rs")),
+    ("peer-cert-allowed-hostname", In("tls.rs")),
     (
         "peer-skip-client-san-verification",
         AtStart("true", "peer-skip-client-san-verification", || json!("true")),
     ),
-    ("self-signed-cert-validity", In("flags.rs")),
+    ("self-signed-cert-validity", In("rotation.rs")),
     ("cipher-suites", In("tls.rs")),
-    ("tls-min-version", In("flags.rs")),
-    ("tls-max-version", In("flags.rs")),
+    ("tls-min-version", In("tls.rs")),
+    ("tls-max-version", In("tls.rs")),
     ("cors", In("gateway.rs")),
     ("host-whitelist", In("gateway.rs")),
     ("auth-token", In("auth.rs")),
@@ -256,7 +256,32 @@ fn socket_reuse_port_lets_two_servers_share_a_port() {
     second.wait_log("ready to serve client requests");
 }
 
-/// The effect of these flags on TLS handshakes is tested in the server's own tests.
+#[test]
+fn a_full_log_file_is_rotated_beside_stderr() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("member.log");
+    std::fs::write(&log, vec![b'\n'; 1 << 20]).unwrap();
+    let setup = ServerSetup::single_member()
+        .flag(format!("--log-outputs=stderr,{}", log.display()))
+        .flag("--enable-log-rotation=true")
+        .flag("--log-rotation-config-json={\"maxsize\": 1}");
+    Server::start_with(setup).terminate();
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 2);
+    assert!(std::fs::read_to_string(log).unwrap().starts_with('{'));
+}
+
+/// Only a lower bound is checked, which holds on a slow machine too.
+#[test]
+fn the_first_election_can_wait_for_a_whole_timeout() {
+    let started = Instant::now();
+    let setup = ServerSetup::default()
+        .flag("--initial-election-tick-advance=false")
+        .flag("--election-timeout=2000");
+    // A sole voter never waits.
+    norn_tests::Cluster::start_with(2, &setup);
+    assert!(started.elapsed() >= Duration::from_millis(1_900), "{:?}", started.elapsed());
+}
+
 #[test]
 fn invalid_flag_values_are_rejected() {
     let cases: BTreeMap<&str, &str> = [

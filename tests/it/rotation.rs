@@ -186,3 +186,11 @@ fn crl_in_pem_is_accepted_and_an_invalid_one_is_reported() {
     wait_metric(&metrics, FAILED, "client-crl-file", 1.0);
     assert!(!can_get(&server, &ca.file, Some(&revoked)));
 }
+
+#[test]
+fn a_self_signed_certificate_has_the_configured_validity() {
+    const YEAR_S: f64 = 365.25 * 86_400.0;
+    let (_server, port) = start(["--auto-tls", "--self-signed-cert-validity=3"].map(str::to_owned));
+    let now_s = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
+    assert_eq!(((metric(&port, EXPIRY, "cert-file") - now_s) / YEAR_S).round(), 3.0);
+}

@@ -14,7 +14,11 @@ use norn_tests::req::*;
 use norn_tests::{Cluster, Server, ServerSetup, pb, poll};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::version::{TLS12, TLS13};
+use rustls::{
+    ALL_VERSIONS, ClientConfig, ClientConnection, RootCertStore, StreamOwned,
+    SupportedProtocolVersion,
+};
 
 use crate::keepalive::RawH2Connection;
 
@@ -70,12 +74,13 @@ fn connect(
     address: &str,
     ca: &str,
     own: Option<&CertAndKey>,
+    versions: &[&'static SupportedProtocolVersion],
 ) -> io::Result<StreamOwned<ClientConnection, TcpStream>> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(ca).unwrap()).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
+        .with_protocol_versions(versions)
         .unwrap()
         .with_root_certificates(roots);
     let config = match own {
@@ -100,7 +105,7 @@ pub fn https_get(
     own: Option<&CertAndKey>,
     path: &str,
 ) -> io::Result<String> {
-    let mut stream = connect(address, ca, own)?;
+    let mut stream = connect(address, ca, own, ALL_VERSIONS)?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: norn\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes())?;
     let mut response = String::new();
@@ -126,7 +131,7 @@ pub fn watch_over_websocket(server: &Server, ca: &TestCa, own: &CertAndKey) {
 
 /// Sends the parts of a request, and waits for a response that has a revision.
 fn send_to_gateway(server: &Server, ca: &TestCa, own: &CertAndKey, parts: &[&[u8]]) {
-    let mut stream = connect(&server.client_address(), &ca.file, Some(own)).unwrap();
+    let mut stream = connect(&server.client_address(), &ca.file, Some(own), ALL_VERSIONS).unwrap();
     stream.write_all(&parts.concat()).unwrap();
     let (mut response, mut byte) = (Vec::new(), [0]);
     while !response.ends_with(b"revision") {
@@ -183,7 +188,8 @@ fn tls_connections_have_no_ping_limit() {
     let mut server = prepare_tls_server(cert_flags(&ours.issue("server")));
     server.launch();
     server.wait_ready();
-    let stream = connect(&server.client_address(), &ours.file, None).expect("a handshake");
+    let stream =
+        connect(&server.client_address(), &ours.file, None, ALL_VERSIONS).expect("a handshake");
     let mut wire = RawH2Connection::handshake(stream);
     for _ in 0..20 {
         wire.assert_ping_acked();
@@ -317,6 +323,55 @@ fn revoked_certificates_and_those_for_other_names_are_refused() {
     server.wait_log("transport: certificate serial 05 revoked");
     ours.revoke(&[7]);
     assert!(can_get(&server, &ours.file, Some(&good)));
+}
+
+#[test]
+fn only_the_configured_tls_versions_are_accepted() {
+    let dir = tempfile::tempdir().unwrap();
+    let ca = TestCa::new(dir.path(), "ca");
+    for (flag, accepted) in
+        [("--tls-min-version=TLS1.3", [false, true]), ("--tls-max-version=TLS1.2", [true, false])]
+    {
+        let flags = cert_flags(&ca.issue("server")).into_iter().chain([flag.to_owned()]);
+        let mut server = prepare_tls_server(flags);
+        server.launch();
+        server.wait_ready();
+        let handshake_succeeds = |version| {
+            let mut stream = connect(&server.client_address(), &ca.file, None, &[version]).unwrap();
+            stream.conn.complete_io(&mut stream.sock).is_ok()
+        };
+        assert_eq!([&TLS12, &TLS13].map(handshake_succeeds), accepted, "{flag}");
+    }
+}
+
+#[test]
+fn the_peer_port_checks_the_names_and_the_serial_of_a_certificate() {
+    let dir = tempfile::tempdir().unwrap();
+    let ca = TestCa::new(dir.path(), "ca");
+    let (member, crl) = (ca.issue("member"), ca.revoke(&[2]));
+    let named = ca.issue_for("named", 2, &["127.0.0.1", "peer.example"]);
+    let elsewhere = ca.issue_for("elsewhere", 3, &["127.0.0.2"]);
+    for (flag, accepted) in [
+        ("--peer-skip-client-san-verification=false".to_owned(), [true, true, false]),
+        ("--peer-skip-client-san-verification=true".to_owned(), [true, true, true]),
+        ("--peer-cert-allowed-hostname=peer.example".to_owned(), [false, true, false]),
+        (format!("--peer-crl-file={crl}"), [true, false, false]),
+    ] {
+        let setup = ServerSetup::single_member()
+            .flag(format!("--peer-trusted-ca-file={}", ca.file))
+            .flag(format!("--peer-cert-file={}", member.cert))
+            .flag(format!("--peer-key-file={}", member.key))
+            .flag("--peer-client-cert-auth")
+            .flag(&flag);
+        let mut cluster = prepare_tls_peers(1, &setup);
+        start_all(&mut cluster);
+        let address = cluster.servers[0].peer_address();
+        let is_served = |own| {
+            https_get(&address, &ca.file, Some(own), "/version")
+                .is_ok_and(|it| it.contains("200 OK"))
+        };
+        assert_eq!([&member, &named, &elsewhere].map(is_served), accepted, "{flag}");
+    }
 }
 
 /// Members that use TLS between each other, but not for their clients. They are not started yet.

@@ -151,7 +151,12 @@ pub const FLAGS: &[Flag] = &[
         "Time to wait for a response to a ping before closing the connection.",
     ),
     flag("socket-reuse-port", FlagKind::Bool, "false", "Set SO_REUSEPORT on listeners."),
-    flag("socket-reuse-address", FlagKind::Bool, "false", "Set SO_REUSEADDR on listeners."),
+    flag(
+        "socket-reuse-address",
+        FlagKind::Bool,
+        "false",
+        "Listeners always set SO_REUSEADDR, as in Go.",
+    ),
     flag("enable-grpc-gateway", FlagKind::Bool, "true", "Serve the JSON gateway under /v3/."),
     flag(
         "raft-read-timeout",
