@@ -6,6 +6,7 @@ mod file_order;
 mod full_disk;
 mod idle;
 mod membership;
+mod progress;
 mod refusals;
 mod renewals;
 mod retention;
@@ -17,8 +18,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use norn_node::{CallId, Error, Node, NodeEvent, NodeInput, NodeOutput, Reader, WatchOutput};
+use norn_proto::etcdserverpb::WatchResponse;
 use norn_raft::Index;
 use norn_storage::FileName;
+use prost::Message as _;
 
 use self::calls::Call;
 use super::raft::{Moment, RaftMonitors};
@@ -84,6 +87,7 @@ pub(crate) struct MemberMonitors {
     file_order: file_order::Monitor,
     full_disk: full_disk::Monitor,
     idle: idle::Monitor,
+    progress: progress::Monitor,
     renewals: renewals::Monitor,
     retention: retention::Monitor,
     snapshots: snapshots::Monitor,
@@ -150,7 +154,11 @@ impl MemberMonitors {
                     self.pending.remove(id);
                 }
                 NodeInput::DiskCompleted(completion) => self.full_disk.on_completion(completion),
-                NodeInput::WatchClose { stream } => self.watch_order.on_close(*stream),
+                NodeInput::WatchRequest { stream, body } => self.progress.on_request(*stream, body),
+                NodeInput::WatchClose { stream } => {
+                    self.progress.on_close(*stream);
+                    self.watch_order.on_close(*stream);
+                }
                 _ => {}
             }
         }
@@ -164,8 +172,11 @@ impl MemberMonitors {
         self.file_order.on_batches(&output.disk);
         self.full_disk.on_batches(&output.disk);
         for (stream, output) in &output.watch {
-            if let WatchOutput::Response(response) = output {
-                self.watch_order.on_response(*stream, response);
+            if let WatchOutput::Response(response) = output
+                && let Ok(response) = WatchResponse::decode(response.clone())
+            {
+                self.progress.on_response(*stream, &response);
+                self.watch_order.on_response(*stream, &response);
             }
         }
         for event in &output.events {
@@ -225,6 +236,7 @@ impl MemberMonitors {
         self.retention.check(&turn)?;
         self.file_order.check()?;
         self.full_disk.check()?;
+        self.progress.check()?;
         self.watch_order.check()
     }
 }

@@ -2,10 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use norn_node::StreamId;
 use norn_proto::etcdserverpb as pb;
-use prost::Message as _;
 
 use crate::event_log::history::CheckResult;
 use crate::event_log::watch_history::header_revision;
@@ -32,8 +30,7 @@ impl Monitor {
         self.streams.remove(&stream);
     }
 
-    pub(super) fn on_response(&mut self, id: StreamId, response: &Bytes) {
-        let Ok(response) = pb::WatchResponse::decode(response.clone()) else { return };
+    pub(super) fn on_response(&mut self, id: StreamId, response: &pb::WatchResponse) {
         let stream = self.streams.entry(id).or_default();
         stream.responses += 1;
         if response.created || response.canceled {
@@ -52,7 +49,7 @@ impl Monitor {
             self.violation =
                 Some(format!("watch {watch} lacked {first} when one at {ahead} was fed"));
         }
-        if first < header_revision(&response) {
+        if first < header_revision(response) {
             stream.furthest = stream.furthest.max((before, stream.responses));
         }
     }
