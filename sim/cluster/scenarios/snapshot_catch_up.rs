@@ -68,6 +68,9 @@ async fn run(Context { member, mut rng, is_alone, .. }: Context) -> Result<(), S
             )));
         }
         result?;
+        // The leader may not know yet, and sends no entries until the transfer times out.
+        write_many(leader, 1, 0).await;
+        wait_until_caught_up(&state, away).await?;
     }
     // A recorded member receives two snapshots in one incarnation, in different parts of its
     // recording.
