@@ -255,12 +255,16 @@ fn draw_steps(options: &Options, rng: &mut Rng) -> Vec<Step> {
         let longest_us = *rng.pick(&[1, 4, 4]) * options.election_us();
         let for_us = rng.between(options.election_us() / 4, longest_us);
         let disrupt = |how| Action::Disrupt { how, for_us };
+        // It outlasts several retries of a write.
+        let stay_full = Action::Disrupt { how: Disruption::FillDisk, for_us: for_us + 2_000_000 };
         let write = Action::Write { count: rng.between(1, WRITES_MAX) };
         // Half of the steps are typical of the focus.
         let actions: &[Action] = match (options.focus(), rng.below(32)) {
             (Focus::Storage, 16..22) => &[disrupt(Disruption::HangBackgroundWrites), write],
             (Focus::Storage, 22..25) => &[disrupt(Disruption::FillDisk), write],
-            (Focus::Storage, 25..) => &[Action::Compact, Action::Defragment],
+            // Freeing space takes space.
+            (Focus::Storage, 25..28) => &[Action::Compact, stay_full, Action::Defragment],
+            (Focus::Storage, 28..) => &[Action::Compact, Action::Defragment],
             (Focus::Membership, 16..) => &[Action::ChangeMembership, write],
             (Focus::Leases, 16..19) => &[Action::GrantLease],
             // More than a leader revokes at once.

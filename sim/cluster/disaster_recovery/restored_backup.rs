@@ -45,7 +45,7 @@ pub async fn restore_backup(state: &Rc<State>, rng: &mut Rng, client_host: usize
 async fn restore(state: &State, rng: &mut Rng, backup: &Backup) -> CheckResult {
     let (faults, saved) = (RebuildFaults::begin(rng), backup.revision);
     faults.interrupt_starts(rng.below(backups::MEMBERS as u64) as usize);
-    let (bump, has_kubeadm_flags) = (*rng.pick(&[0, REVISION_BUMP]), rng.chance_permille(500));
+    let (bump, has_kubeadm_flags) = (*rng.pick(&[0, REVISION_BUMP]), rng.chance_permille(750));
     for host in 0..backups::MEMBERS {
         crash(host, CrashKind::Process, rng);
         backups::restore(state, backup, host, bump.unsigned_abs())
