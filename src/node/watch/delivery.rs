@@ -174,7 +174,8 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
         let (encoder, filter) = (self.encoder.clone(), watcher.filter.clone());
         let streamed =
             StreamedResponse::new(encoder, filter, (with_previous, watcher.fragment), main);
-        watcher.had_events = true;
+        // A filter may leave nothing, and then a progress notification is due.
+        watcher.had_events |= !watcher.filter.no_put && !watcher.filter.no_delete;
         responses.change_backlog(id.0, outbox, |backlog| {
             backlog.push(id.1, QueuedResponse::Streamed(Box::new(streamed)));
         });
