@@ -40,6 +40,10 @@ pub(super) fn level<R: Reader>(trigger: Trigger, node: &Node<R>) -> u64 {
             let mut ops = node.writes_in_flight().flat_map(|batch| &batch.ops);
             u64::from(ops.any(|op| matches!(op, DiskOp::Rename { .. })))
         }
+        Trigger::CopyingSegment => {
+            let ops = node.writes_in_flight().flat_map(|batch| &batch.ops);
+            u64::from(ops.filter_map(DiskOp::file).any(|file| file.base().ends_with(".seg.tmp")))
+        }
         Trigger::LeaseAboutToExpire => {
             let config = node.config();
             let soon_ms = node.now().ms + config.tick_ms * u64::from(config.election_ticks) / 2;

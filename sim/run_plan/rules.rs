@@ -35,6 +35,8 @@ pub(crate) enum Trigger {
     CompactionFinished,
     /// A write that ends by renaming a file is in flight.
     ReplacingFile,
+    /// The collector copies the live records of a segment.
+    CopyingSegment,
     LeaseAboutToExpire,
     LeaseEnded,
     AlarmChanged,
@@ -149,6 +151,7 @@ pub(crate) fn draw(options: &Options, first_fault: usize) -> (Vec<Rule>, usize) 
             Trigger::InstallingSnapshot,
             100_000_000_u64.checked_div(whole.snapshot_crash_permille).unwrap_or(0),
         ),
+        (Trigger::CopyingSegment, whole.full_every_us),
     ];
     for (trigger, interval_us) in recurring.into_iter().filter(|(_, every_us)| *every_us > 0) {
         let firings = (0..FIRINGS).map(|_| draw_disruption(&whole, &mut rng, trigger)).collect();
@@ -215,11 +218,13 @@ fn draw_rule(options: &Options, rng: &mut Rng) -> Rule {
 
 /// One firing of a recurring rule: the member is disrupted within a few delays.
 fn draw_disruption(options: &Options, rng: &mut Rng, trigger: Trigger) -> Vec<Step> {
-    use Disruption::{HangDisk, Isolate, Pause, PowerLoss};
+    use Disruption::{FillDisk, HangDisk, Isolate, Pause, PowerLoss};
     let (kinds, half_elections): (&[Disruption], _) = match trigger {
         // It is deposed meanwhile, and does not know it.
         Trigger::Leading => (&[Pause, Pause, Pause, HangDisk], 2..10),
         Trigger::InstallingSnapshot => (&[PowerLoss], 0..1),
+        // The disk stays full for several retries of a write.
+        Trigger::CopyingSegment => (&[FillDisk, FillDisk, PowerLoss], 2..12),
         _ => (
             &[
                 PowerLoss,
@@ -255,16 +260,12 @@ fn draw_steps(options: &Options, rng: &mut Rng) -> Vec<Step> {
         let longest_us = *rng.pick(&[1, 4, 4]) * options.election_us();
         let for_us = rng.between(options.election_us() / 4, longest_us);
         let disrupt = |how| Action::Disrupt { how, for_us };
-        // It outlasts several retries of a write.
-        let stay_full = Action::Disrupt { how: Disruption::FillDisk, for_us: for_us + 2_000_000 };
         let write = Action::Write { count: rng.between(1, WRITES_MAX) };
         // Half of the steps are typical of the focus.
         let actions: &[Action] = match (options.focus(), rng.below(32)) {
             (Focus::Storage, 16..22) => &[disrupt(Disruption::HangBackgroundWrites), write],
             (Focus::Storage, 22..25) => &[disrupt(Disruption::FillDisk), write],
-            // Freeing space takes space.
-            (Focus::Storage, 25..28) => &[Action::Compact, stay_full, Action::Defragment],
-            (Focus::Storage, 28..) => &[Action::Compact, Action::Defragment],
+            (Focus::Storage, 25..) => &[Action::Compact, Action::Defragment],
             (Focus::Membership, 16..) => &[Action::ChangeMembership, write],
             (Focus::Leases, 16..19) => &[Action::GrantLease],
             // More than a leader revokes at once.

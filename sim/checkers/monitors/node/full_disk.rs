@@ -1,30 +1,37 @@
 //! A copy of a segment does not wait for space, because only the collector can free any. It is
 //! retried once, with the space of the spare WAL segment. docs/failover.md.
 
-use norn_storage::{Completion, DiskBatch, DiskError, DiskOp, FileName};
+use norn_storage::{BatchId, Completion, DiskBatch, DiskError, DiskOp, FileName};
 
 use crate::event_log::history::CheckResult;
 
 #[derive(Default)]
 pub(super) struct Monitor {
+    /// The batch that writes a copy. Any of its operations may be the one that lacks space.
+    in_flight: Option<(BatchId, FileName)>,
     /// The copy that last lacked space, and how often it has since it was created.
     failures: Option<(FileName, u32)>,
 }
 
 impl Monitor {
     pub(super) fn on_completion(&mut self, completion: &Completion) {
-        if let Err(DiskError::NoSpace { file }) = &completion.result
-            && file.base().ends_with(".seg.tmp")
+        if let Some((_, file)) = self.in_flight.take_if(|(id, _)| *id == completion.id)
+            && let Err(DiskError::NoSpace { .. }) = &completion.result
         {
-            let before = self.failures.take().filter(|(copy, _)| copy == file);
-            self.failures = Some((file.clone(), before.map_or(1, |(_, count)| count + 1)));
+            let before = self.failures.take().filter(|(copy, _)| *copy == file);
+            self.failures = Some((file, before.map_or(1, |(_, count)| count + 1)));
         }
     }
 
     pub(super) fn on_batches(&mut self, batches: &[DiskBatch]) {
-        for op in batches.iter().flat_map(|batch| &batch.ops) {
-            if let DiskOp::Remove { file } = op {
+        for (id, op) in batches.iter().flat_map(|it| it.ops.iter().map(|op| (it.id, op))) {
+            let Some(file) = op.file().filter(|it| it.base().ends_with(".seg.tmp")) else {
+                continue;
+            };
+            if let DiskOp::Remove { .. } = op {
                 self.failures.take_if(|(copy, _)| copy == file);
+            } else {
+                self.in_flight = Some((id, file.clone()));
             }
         }
     }
