@@ -5,6 +5,7 @@ mod deadlines;
 mod file_order;
 mod full_disk;
 mod idle;
+mod lease_proposals;
 mod membership;
 mod progress;
 mod refusals;
@@ -17,7 +18,9 @@ mod watch_order;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use norn_node::{CallId, Error, Node, NodeEvent, NodeInput, NodeOutput, Reader, WatchOutput};
+use norn_node::{
+    CallId, Error, Method, Node, NodeEvent, NodeInput, NodeOutput, Reader, WatchOutput,
+};
 use norn_proto::etcdserverpb::WatchResponse;
 use norn_raft::Index;
 use norn_storage::FileName;
@@ -47,6 +50,11 @@ struct Turn<'a, R> {
 type LogLine = (&'static str, Option<u64>);
 
 impl<R> Turn<'_, R> {
+    fn has_renewals(&self) -> bool {
+        let mut calls = self.responses.iter().map(|(call, _)| call).chain(self.pending.values());
+        calls.any(|call| call.method == Method::LeaseKeepAlive)
+    }
+
     fn logged(&self, text: &str) -> Option<u64> {
         self.log_lines.iter().rfind(|(line, _)| *line == text)?.1
     }
@@ -87,6 +95,7 @@ pub(crate) struct MemberMonitors {
     file_order: file_order::Monitor,
     full_disk: full_disk::Monitor,
     idle: idle::Monitor,
+    lease_proposals: lease_proposals::Monitor,
     progress: progress::Monitor,
     renewals: renewals::Monitor,
     retention: retention::Monitor,
@@ -155,6 +164,9 @@ impl MemberMonitors {
                 }
                 NodeInput::DiskCompleted(completion) => self.full_disk.on_completion(completion),
                 NodeInput::WatchRequest { stream, body } => self.progress.on_request(*stream, body),
+                NodeInput::WatchDrained { stream, count } => {
+                    self.progress.on_drained(*stream, *count);
+                }
                 NodeInput::WatchClose { stream } => {
                     self.progress.on_close(*stream);
                     self.watch_order.on_close(*stream);
@@ -169,14 +181,17 @@ impl MemberMonitors {
         self.replies.extend_from_slice(&output.replies);
         self.replies.extend(output.ranges.iter().map(|(id, _)| (*id, Ok(Bytes::new()))));
         self.has_written |= !output.disk.is_empty();
+        self.lease_proposals.on_messages(&output.messages);
         self.file_order.on_batches(&output.disk);
         self.full_disk.on_batches(&output.disk);
         for (stream, output) in &output.watch {
-            if let WatchOutput::Response(response) = output
-                && let Ok(response) = WatchResponse::decode(response.clone())
-            {
-                self.progress.on_response(*stream, &response);
-                self.watch_order.on_response(*stream, &response);
+            let response = match output {
+                WatchOutput::Response(response) => WatchResponse::decode(response.clone()).ok(),
+                _ => None,
+            };
+            self.progress.on_output(*stream, response.as_ref());
+            if let Some(response) = &response {
+                self.watch_order.on_response(*stream, response);
             }
         }
         for event in &output.events {
@@ -230,13 +245,14 @@ impl MemberMonitors {
         refusals::check(&turn)?;
         deadlines::check(&turn)?;
         self.renewals.check(&turn, has_lease_checkpoints)?;
+        self.lease_proposals.check(&turn)?;
+        self.progress.check(&turn)?;
         self.snapshots.check(&turn)?;
         self.stalls.check(&turn)?;
         self.idle.check(&turn)?;
         self.retention.check(&turn)?;
         self.file_order.check()?;
         self.full_disk.check()?;
-        self.progress.check()?;
         self.watch_order.check()
     }
 }

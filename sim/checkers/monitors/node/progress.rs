@@ -1,27 +1,35 @@
-//! Only a watcher that has asked for progress notifications gets them. `progress_notify` in
-//! rpc.proto.
+//! A watcher gets progress notifications if it has asked for them, and only then. `progress_notify`
+//! in rpc.proto.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use norn_node::StreamId;
+use norn_node::{Reader, StreamId};
 use norn_proto::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use prost::Message as _;
 
+use super::Turn;
 use crate::event_log::history::CheckResult;
+
+/// An interval with events has no notification, and each is rounded up to ticks and has jitter.
+const SILENT_INTERVALS_MAX: u64 = 3;
 
 #[derive(Default)]
 pub(super) struct Monitor {
     streams: BTreeMap<StreamId, Stream>,
-    violation: Option<pb::WatchResponse>,
+    unsolicited: Option<pb::WatchResponse>,
 }
 
 #[derive(Default)]
 struct Stream {
     /// `progress_notify` of the create requests that have no response yet, oldest first.
     creating: VecDeque<bool>,
-    notified: BTreeSet<i64>,
+    /// The watchers that have asked, and whether each is known to have reached its start revision.
+    notified: BTreeMap<i64, bool>,
+    unconsumed: usize,
+    /// `Moment::awake_ms` since which the client has consumed every response.
+    silent_since: Option<u64>,
 }
 
 impl Monitor {
@@ -31,33 +39,52 @@ impl Monitor {
 
     pub(super) fn on_request(&mut self, stream: StreamId, body: &Bytes) {
         let request = pb::WatchRequest::decode(body.clone()).ok().and_then(|r| r.request_union);
+        let stream = self.streams.entry(stream).or_default();
         if let Some(RequestUnion::CreateRequest(create)) = request {
-            self.streams.entry(stream).or_default().creating.push_back(create.progress_notify);
+            stream.creating.push_back(create.progress_notify);
         }
     }
 
-    pub(super) fn on_response(&mut self, stream: StreamId, response: &pb::WatchResponse) {
+    pub(super) fn on_drained(&mut self, stream: StreamId, count: usize) {
+        if let Some(stream) = self.streams.get_mut(&stream) {
+            stream.unconsumed = stream.unconsumed.saturating_sub(count);
+        }
+    }
+
+    /// `response` is `None` for a part of one.
+    pub(super) fn on_output(&mut self, stream: StreamId, response: Option<&pb::WatchResponse>) {
         let Some(stream) = self.streams.get_mut(&stream) else { return };
-        let id = response.watch_id;
-        if response.created && stream.creating.pop_front() == Some(true) {
-            stream.notified.insert(id);
-        }
+        (stream.unconsumed, stream.silent_since) = (stream.unconsumed + 1, None);
+        let Some(response @ &pb::WatchResponse { watch_id, .. }) = response else { return };
+        if response.created && stream.creating.pop_front() == Some(true) && !response.canceled {
+            stream.notified.insert(watch_id, false);
+        } else if response.canceled {
+            stream.notified.remove(&watch_id);
+        } else if let Some(has_started) = stream.notified.get_mut(&watch_id) {
+            *has_started = true;
         // The response to a progress request is for the whole stream, and has a negative ID.
-        let is_notification = !response.created && response.events.is_empty() && id >= 0;
-        if response.canceled {
-            stream.notified.remove(&id);
-        } else if is_notification && !stream.notified.contains(&id) {
-            self.violation = Some(response.clone());
+        } else if !response.created && response.events.is_empty() && watch_id >= 0 {
+            self.unsolicited = Some(response.clone());
         }
     }
 
-    pub(super) fn check(&self) -> CheckResult {
+    pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
         demand!(
-            self.violation.is_none(),
+            self.unsolicited.is_none(),
             "Only a watcher that has asked for progress notifications gets them.",
             "{:?}",
-            self.violation
+            self.unsolicited
         );
+        let (config, now_ms) = (turn.node.config(), turn.at.awake_ms);
+        let limit_ms = SILENT_INTERVALS_MAX * (config.watch_progress_interval_ms + config.tick_ms);
+        for (id, stream) in self.streams.iter_mut().filter(|(_, stream)| stream.unconsumed == 0) {
+            let silent_ms = now_ms - *stream.silent_since.get_or_insert(now_ms);
+            demand!(
+                silent_ms <= limit_ms || !stream.notified.values().any(|has_started| *has_started),
+                "An idle watcher gets the progress notifications that it has asked for.",
+                "{id:?} has had no response for {silent_ms} ms"
+            );
+        }
         Ok(())
     }
 }

@@ -22,9 +22,8 @@ impl Monitor {
     ) -> CheckResult {
         let (lessor, election_ms) = (turn.node.lessor(), turn.node.config().election_ms());
         let lasts = |id, until_ms: u64| !lessor.is_expired(id, Time::from_ms(until_ms - 1));
-        let is_renewal = |method| method == Method::LeaseKeepAlive;
-        let renewals = || turn.responses.iter().filter(|(call, _)| is_renewal(call.method));
-        for (call, result) in renewals() {
+        let responses = turn.responses.iter();
+        for (call, result) in responses.filter(|(call, _)| call.method == Method::LeaseKeepAlive) {
             let Ok(Ok(r)) = result.clone().map(pb::LeaseKeepAliveResponse::decode) else {
                 continue;
             };
@@ -53,10 +52,8 @@ impl Monitor {
             let Some(time) = lessor.time_left(id, turn.node.now()) else { continue };
             // A checkpoint leaves at least a second.
             let left_s = if has_checkpoints { 1 } else { time.granted.unsigned_abs() };
-            let is_renewed = renewals().next().is_some()
-                || turn.pending.values().any(|call| is_renewal(call.method));
             demand!(
-                is_renewed || lasts(id, turn.at.now_ms + left_s * 1_000 + election_ms),
+                turn.has_renewals() || lasts(id, turn.at.now_ms + left_s * 1_000 + election_ms),
                 "A new leader extends every lease by an election timeout.",
                 "lease {id}: {time:?}"
             );

@@ -1,0 +1,45 @@
+//! A checkpoint does not shorten a lease. docs/guarantees.md: a lease never expires early.
+
+use norn_node::{Command, Reader, Time};
+use norn_raft::{Entry, Index, Message};
+
+use super::Turn;
+use crate::event_log::history::CheckResult;
+
+#[derive(Default)]
+pub(super) struct Monitor {
+    /// The last index of the log before the turn.
+    last: Index,
+    /// The entries that the turn has appended and sent.
+    appended: Vec<Entry>,
+}
+
+impl Monitor {
+    pub(super) fn on_messages(&mut self, messages: &[Message]) {
+        let entries = messages.iter().flat_map(|message| &message.entries);
+        self.appended.extend(entries.filter(|entry| entry.index > self.last).cloned());
+    }
+
+    pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
+        self.last = turn.node.raft().last_index();
+        let lessor = turn.node.lessor();
+        // A renewal may have followed the checkpoint.
+        let is_comparable = lessor.is_primary() && !turn.has_renewals();
+        for entry in self.appended.drain(..).filter(|_| is_comparable) {
+            let Ok((_, Command::LeaseCheckpoint(request))) = Command::decode(entry.data) else {
+                continue;
+            };
+            // 0 resets the lease to its whole TTL.
+            for it in request.checkpoints.iter().filter(|it| it.remaining_ttl > 0) {
+                let end = Time::from_ms(turn.at.now_ms + it.remaining_ttl.unsigned_abs() * 1_000);
+                demand!(
+                    !lessor.contains(it.id) || lessor.is_expired(it.id, end),
+                    "A checkpoint does not shorten a lease.",
+                    "{it:?}: {:?}",
+                    lessor.time_left(it.id, turn.node.now())
+                );
+            }
+        }
+        Ok(())
+    }
+}
