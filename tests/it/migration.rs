@@ -130,6 +130,21 @@ async fn a_cluster_of_etcd_3_6_moves_to_norn_and_back_under_load() {
     move_to_norn_and_back(etcd, "3.6.0").await;
 }
 
+/// Its log is still complete, with the entry that has set version 3.7.
+#[tokio::test]
+async fn an_idle_cluster_moves_to_etcd_3_6() {
+    let Some(etcd) = find_tool("NORN_TEST_ETCD_3_6", "etcd-3.6") else { return };
+    let mut cluster = Cluster::start(1);
+    wait_version(&cluster.servers[0], "3.7.0");
+    let mut command = Command::new(nornctl_path());
+    command.arg(format!("--endpoints={}", cluster.servers[0].client_address()));
+    run(command.args(["downgrade", "enable", "3.6"]), TIMEOUT).ok();
+    wait_version(&cluster.servers[0], "3.6.0");
+    // The log is read again.
+    cluster.servers[0].crash_and_restart();
+    migrate_oldest_member(&mut cluster, "older", etcd, 0).await;
+}
+
 #[tokio::test]
 async fn the_old_member_may_be_the_only_endpoint() {
     let mut cluster = Cluster::start(3);

@@ -9,6 +9,7 @@ use crate::log::Log;
 use crate::peers::liveness::PeerLiveness;
 use crate::state::State;
 use crate::turn::Turn;
+use crate::versions::{CLUSTER_VERSION, parse_version};
 use crate::{Reader, Time};
 
 /// Entries trimmed per turn, unless more were applied: a quarter of a millisecond.
@@ -109,7 +110,8 @@ impl LogRetention {
             || self.is_retained_for_snapshot(turn.now);
         let (bytes, usual_max) = (log.applied_bytes(applied), turn.config.limits.log_bytes as u64);
         let is_full = bytes > usual_max;
-        if (is_kept && !is_full) || applied > log.raft.storage().last_index() {
+        let drops_first = self.trim_to == Index::ZERO && admits_older_servers(state);
+        if (is_kept && !is_full && !drops_first) || applied > log.raft.storage().last_index() {
             return;
         }
         let mut keep_from =
@@ -138,7 +140,7 @@ impl LogRetention {
         // An error means only that this was done before.
         let _ = storage.create_snapshot(applied, state.members.conf_state(), Bytes::new());
         assert!(keep_from <= applied, "entries to {keep_from} go, and {applied} is applied");
-        self.trim_to = keep_from.max(self.trim_to);
+        self.trim_to = keep_from.max(self.trim_to).max(Index(drops_first.into()));
     }
 
     /// Records that sending a snapshot has ended. `ok` is true if it arrived.
@@ -149,6 +151,14 @@ impl LogRetention {
                 now + SNAPSHOT_GRACE_MS.get() + database_bytes / GRACE_BYTES_PER_S * 1_000;
         }
     }
+}
+
+/// Whether an older server may join. It must start from a snapshot, so the first entry is trimmed:
+/// the log may have set a newer cluster version before a downgrade, and etcd panics at that entry.
+fn admits_older_servers<R: Reader>(state: &State<R>) -> bool {
+    let version = state.cluster_version.as_deref().and_then(parse_version);
+    // Anything lower only means that the version of some member is not known yet.
+    (Some((3, 5))..parse_version(CLUSTER_VERSION)).contains(&version)
 }
 
 /// The last entry that each member has, or will have from a snapshot. Members that are

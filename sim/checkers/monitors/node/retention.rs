@@ -42,7 +42,9 @@ impl Monitor {
         self.has_exported |= node.export_count() > 0;
         let may_retain = self.has_exported || node.is_installing_snapshot() || node.is_rewriting();
         let most = config.catch_up_entries + config.memory_entries;
-        let has_enough = !is_trimmed || compacted <= turn.base || kept >= config.catch_up_entries;
+        // The first entry goes early if an older server may join.
+        let has_enough =
+            !is_trimmed || compacted <= turn.base.max(1) || kept >= config.catch_up_entries;
         let has_few_more = may_retain || kept <= most || node.applied() <= turn.base + most;
         demand!(
             is_limited || (has_enough && has_few_more),
