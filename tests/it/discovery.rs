@@ -13,6 +13,7 @@ use norn_tests::{Cluster, Server, ServerSetup};
 use simple_dns::rdata::{RData, SRV};
 use simple_dns::{CLASS, Name, Packet, RCODE, ResourceRecord};
 
+use crate::config::flags_to_yaml;
 use crate::tls::{cert_flags, prepare_tls_server, run_ctl, start_with_client_certificates};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -58,6 +59,25 @@ async fn discovery_bootstraps_cluster_from_registry() {
     // After a restart, members need no registry.
     drop(registry);
     cluster.servers[1].crash_and_restart();
+}
+
+#[tokio::test]
+async fn a_config_file_sets_discovery_in_its_section() {
+    let registry = Server::start_with(ServerSetup::single_member().flag("--bcrypt-cost=4"));
+    registry.client().put(put("/_etcd/registry/token/_config/size", "2")).await.unwrap();
+    crate::auth::enable_auth(&registry.client()).await;
+    let section = format!(
+        "discovery-config:\n  token: token\n  client:\n    endpoints: ['{}']\n    \
+         dial-timeout: 2000000000\n    auth: {{username: root, password: secret}}\n",
+        registry.client_url()
+    );
+    let mut cluster = prepare_members(&ServerSetup::default(), 2);
+    for server in &mut cluster.servers {
+        let path = server.dir().join("etcd.yml");
+        std::fs::write(&path, flags_to_yaml(&server.arguments()) + &section).unwrap();
+        server.setup.flags.push(format!("--config-file={}", path.display()));
+    }
+    assert_one_cluster(&mut cluster).await;
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use norn_go::parse_duration_ns;
 use serde_json::{Map, Value};
 
 use self::ignored_keys::IgnoredKey;
-use self::sections::SECTIONS;
+use self::sections::{SECTIONS, find_section};
 use super::flags::{DeprecatedFlag, Flag, FlagKind, FlagValues, KnownFlag, find};
 use super::size;
 use norn_go::urls as url;
@@ -178,7 +178,7 @@ fn read_fields(
     for (key, value) in fields.into_iter().collect::<BTreeMap<_, _>>() {
         // Go ignores the case of field names.
         let key = key.to_ascii_lowercase();
-        if let Some((section, _, _)) = SECTIONS.iter().find(|(section, _, _)| *section == key) {
+        if let Some(section) = find_section(&key) {
             ignored.extend(read_section(values, section, value)?);
             continue;
         }
@@ -202,6 +202,9 @@ fn read_section(
 ) -> Result<Vec<IgnoredKey>, ConfigFileError> {
     let (owner, package, of) = match section {
         "socket-options" => ("Config", "transport", "SocketOpts"),
+        _ if section.starts_with("discovery-config") => {
+            ("Config", "v3discovery", "DiscoveryConfig")
+        }
         _ => ("configJSON", "embed", "securityConfig"),
     };
     let path = format!("{owner}.{section}");
@@ -219,6 +222,8 @@ fn read_section(
         let known = SECTIONS.iter().find(|(s, k, _)| *s == section && *k == key);
         if let Some(flag) = known.and_then(|(_, _, flag)| find(flag)) {
             set_flag(values, KnownFlag::Current(flag), &format!("{of}.{path}.{key}"), &value)?;
+        } else if let Some(nested) = find_section(&format!("{section}.{key}")) {
+            ignored.extend(read_section(values, nested, value)?);
         } else {
             ignored.push(IgnoredKey { section: Some(section), key });
         }
@@ -237,7 +242,12 @@ fn set_flag(
         |what: String| Err(type_mismatch(&what, &format!("struct field {path}"), go_type(flag)));
     let text = match (value, flag.kind) {
         (Value::Null, _) => return Ok(()),
-        (Value::Array(parts), _) if LISTS.contains(&flag.name) => {
+        (Value::String(text), _) if text.is_empty() && flag.name == "initial-cluster-state" => {
+            return Ok(());
+        }
+        (Value::Array(parts), _)
+            if LISTS.contains(&flag.name) || flag.name == "discovery-endpoints" =>
+        {
             let texts: Option<Vec<&str>> = parts.iter().map(Value::as_str).collect();
             match texts {
                 Some(texts) => texts.join(","),

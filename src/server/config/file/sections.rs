@@ -1,6 +1,6 @@
 //! The sections of the configuration file, whose keys are not the names of their flags.
 
-/// Section, key in that section, and name of the flag.
+/// Section, key in that section, and name of the flag. A dot separates nested sections.
 #[rustfmt::skip]
 pub(super) const SECTIONS: &[(&str, &str, &str)] = &[
     ("socket-options", "reuse-port", "socket-reuse-port"),
@@ -23,4 +23,21 @@ pub(super) const SECTIONS: &[(&str, &str, &str)] = &[
     ("peer-transport-security", "allowed-cn", "peer-cert-allowed-cn"),
     ("peer-transport-security", "allowed-hostname", "peer-cert-allowed-hostname"),
     ("peer-transport-security", "skip-client-san-verification", "peer-skip-client-san-verification"),
+    ("discovery-config", "token", "discovery-token"),
+    ("discovery-config.client", "endpoints", "discovery-endpoints"),
+    ("discovery-config.client", "dial-timeout", "discovery-dial-timeout"),
+    ("discovery-config.client", "request-timeout", "discovery-request-timeout"),
+    ("discovery-config.client", "keepalive-time", "discovery-keepalive-time"),
+    ("discovery-config.client", "keepalive-timeout", "discovery-keepalive-timeout"),
+    ("discovery-config.client.secure", "cert", "discovery-cert"),
+    ("discovery-config.client.secure", "key", "discovery-key"),
+    ("discovery-config.client.secure", "cacert", "discovery-cacert"),
+    ("discovery-config.client.secure", "insecure-transport", "discovery-insecure-transport"),
+    ("discovery-config.client.secure", "insecure-skip-tls-verify", "discovery-insecure-skip-tls-verify"),
+    ("discovery-config.client.auth", "username", "discovery-user"),
+    ("discovery-config.client.auth", "password", "discovery-password"),
 ];
+
+pub(super) fn find_section(name: &str) -> Option<&'static str> {
+    SECTIONS.iter().map(|(section, _, _)| *section).find(|section| *section == name)
+}
