@@ -6,6 +6,7 @@ mod queue;
 mod sampler;
 pub(crate) mod throttle;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -151,7 +152,7 @@ impl Log {
         rotation: Option<Rotation>,
     ) -> Result<Log, LogError> {
         let is_console = match format {
-            "json" => false,
+            "json" | "" => false,
             "console" => true,
             _ => {
                 return Err(LogError::Output(format!(
@@ -159,8 +160,10 @@ impl Log {
                 )));
             }
         };
-        let names: Vec<&str> = outputs.split(',').collect();
-        if names.len() > 1 && names.contains(&"default") {
+        let names = if outputs.is_empty() { "default" } else { outputs }.split(',');
+        let names = names.map(|name| name.strip_prefix("file://").unwrap_or(name));
+        let names = BTreeSet::from_iter(names);
+        if names.len() > 1 && names.contains("default") {
             let text = "multi logoutput for \"default\" is not supported yet";
             return Err(LogError::Output(text.into()));
         }

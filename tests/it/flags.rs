@@ -282,6 +282,40 @@ fn the_first_election_can_wait_for_a_whole_timeout() {
     assert!(started.elapsed() >= Duration::from_millis(1_900), "{:?}", started.elapsed());
 }
 
+/// Templates often produce such values. The test also passes with etcd.
+#[test]
+fn unusual_values_that_etcd_accepts_are_accepted() {
+    let mut server = Server::prepare(ServerSetup::single_member());
+    let (url, dir) = (server.client_url(), server.dir().display().to_string());
+    std::fs::write(format!("{dir}/secret"), "secret").unwrap();
+    server.setup.flags.extend([
+        "--feature-gates=InitialCorruptCheck=True, CompactHashCheck = 1".to_owned(),
+        "--auto-compaction-retention=".to_owned(),
+        "--log-format=".to_owned(),
+        format!("--log-outputs=stderr,{dir}/missing/member.log,stderr"),
+        "--enable-log-rotation".to_owned(),
+        "--log-rotation-config-json={\"maxsize\": null}".to_owned(),
+        format!("--listen-client-urls={url},{url}"),
+        format!("--auth-token=jwt,sign-method=HS256,priv-key={dir}/secret,ttl=0,other=1"),
+        "--".to_owned(),
+    ]);
+    server.launch();
+    server.wait_ready();
+    server.wait_log("unknown JWT options");
+}
+
+#[test]
+fn only_a_new_member_needs_a_valid_initial_cluster() {
+    let mut server = Server::start();
+    server.setup.initial_cluster = Some("a=http://h:1,b=http://h:1".to_owned());
+    server.crash_and_restart();
+    server.kill();
+    server.wipe();
+    server.launch();
+    server.wait_log("has duplicate url");
+    assert!(!server.wait_exit(TIMEOUT).success());
+}
+
 #[test]
 fn invalid_flag_values_are_rejected() {
     let cases: BTreeMap<&str, &str> = [

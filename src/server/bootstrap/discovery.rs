@@ -52,7 +52,8 @@ pub async fn resolve_initial_cluster(
     log: &Rc<Log>,
 ) -> Result<MemberConfig, DiscoveryError> {
     let (text, token) = match &config.discovery {
-        Discovery::Flags => return Ok(config.clone()),
+        Discovery::Flags if !config.initial_cluster.is_empty() => return Ok(config.clone()),
+        Discovery::Flags => (config.initial_cluster_text.clone(), config.token.clone()),
         Discovery::Domain { domain, service_name } => {
             (discover_from_dns(config, domain, service_name, log).await?, config.token.clone())
         }

@@ -228,6 +228,9 @@ pub fn parse_args(
     let mut values = FlagValues::default();
     let mut rest = args.iter();
     while let Some(arg) = rest.next() {
+        if arg == "--" && rest.len() == 0 {
+            break;
+        }
         let Some(body) = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')) else {
             return Err(ParseArgsError::Invalid(FlagsError::Verify(format!(
                 "\"{arg}\" is not a valid flag"
@@ -372,6 +375,7 @@ fn split_urls(text: &str) -> Vec<String> {
     let parts = text.split(',').map(str::trim).filter(|url| !url.is_empty());
     let mut urls: Vec<String> = parts.map(str::to_owned).collect();
     urls.sort();
+    urls.dedup();
     urls
 }
 
@@ -381,13 +385,12 @@ pub fn parse_feature_gates(text: &str) -> Result<BTreeMap<String, bool>, GateErr
         let Some((name, value)) = pair.split_once('=') else {
             return Err(GateError::MissingValue { name: pair.to_owned() });
         };
+        let (name, value) = (name.trim(), value.trim());
         if !GATES.contains(&name) {
             return Err(GateError::Unknown { name: name.to_owned() });
         }
-        let value = value.parse().map_err(|source| GateError::InvalidValue {
-            name: name.to_owned(),
-            value: value.to_owned(),
-            source,
+        let value = parse_boolean(value).or_else(|_| value.parse()).map_err(|source| {
+            GateError::InvalidValue { name: name.to_owned(), value: value.to_owned(), source }
         })?;
         gates.insert(name.to_owned(), value);
     }

@@ -27,12 +27,8 @@ const INVALID: &str = "auth: invalid auth options: --auth-token";
 pub enum JwtError {
     #[error("{INVALID}: {option:?} has no value")]
     MissingValue { option: String },
-    #[error("{INVALID}: there is no option {name:?}")]
-    UnknownOption { name: String },
     #[error("{INVALID}: {0}")]
     Ttl(#[source] go::DurationError),
-    #[error("{INVALID}: ttl must be above 0")]
-    ZeroTtl,
     #[error(
         "{INVALID}: sign-method={method:?}: it must be one of RS, PS, ES or HS with 256, 384 or \
          512, or EdDSA"
@@ -142,6 +138,13 @@ pub struct Claims {
     pub revision: u64,
 }
 
+/// The options in `--auth-token` that are ignored, as in etcd.
+pub(crate) fn unknown_options(flag: &str) -> impl Iterator<Item = &str> {
+    let options = flag.strip_prefix("jwt,").unwrap_or_default().split(',');
+    let names = options.filter_map(|option| Some(option.split_once('=')?.0));
+    names.filter(|name| !matches!(*name, "sign-method" | "pub-key" | "priv-key" | "ttl"))
+}
+
 impl JwtProvider {
     /// Parses `--auth-token`. `None` if it does not select JWTs.
     ///
@@ -162,15 +165,13 @@ impl JwtProvider {
                 "sign-method" => method = value,
                 "pub-key" => public = value,
                 "priv-key" => private = value,
-                "ttl" => {
+                "ttl" if !value.is_empty() => {
                     ttl = go::parse_unsigned_duration(value).map_err(JwtError::Ttl)?;
-                    if ttl.is_zero() {
-                        return Err(JwtError::ZeroTtl);
-                    }
                 }
-                _ => return Err(JwtError::UnknownOption { name: name.to_owned() }),
+                _ => {}
             }
         }
+        let ttl = if ttl.is_zero() { DEFAULT_TTL } else { ttl };
         let family = signing_family(method)
             .ok_or_else(|| JwtError::UnknownMethod { method: method.to_owned() })?;
         // An empty file counts as missing, as in etcd. With an empty secret, every client could

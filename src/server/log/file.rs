@@ -39,7 +39,10 @@ impl Rotation {
     /// # Errors
     /// The text is not valid JSON, or a field has the wrong type.
     pub fn read(json: &str) -> Result<Rotation, RotationError> {
-        let rotation: Rotation = serde_json::from_str(json)?;
+        // As in Go, a null leaves the default, and the last of two equal keys counts.
+        let mut fields: serde_json::Map<_, _> = serde_json::from_str(json)?;
+        fields.retain(|_, value| !value.is_null());
+        let rotation: Rotation = serde_json::from_value(fields.into())?;
         Ok(if rotation.maxsize == 0 { Rotation { maxsize: 100, ..rotation } } else { rotation })
     }
 }
@@ -55,7 +58,11 @@ pub struct LogFile {
 }
 
 impl LogFile {
+    /// As in etcd, the directory is created only for a file that is rotated.
     pub fn open(path: &Path, rotation: Option<Rotation>) -> io::Result<LogFile> {
+        if let Some(dir) = path.parent().filter(|_| rotation.is_some()) {
+            std::fs::create_dir_all(dir)?;
+        }
         LogFile::open_with_mode(path, rotation, 0o666)
     }
 

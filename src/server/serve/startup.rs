@@ -184,8 +184,8 @@ async fn with_initial_cluster(
     }
 
     Ok(match (is_initialized, &config.discovery) {
-        (_, Discovery::Flags) => Rc::clone(config),
         (false, _) => Rc::new(discovery::resolve_initial_cluster(config, log).await?),
+        (true, Discovery::Flags) => Rc::clone(config),
         (true, _) => {
             log.warn("discovery is ignored: the cluster has already been initialized", &[]);
             Rc::clone(config)
