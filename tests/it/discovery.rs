@@ -96,7 +96,7 @@ async fn discovery_supports_password_auth() {
     assert_one_cluster(&mut prepare_members(&setup.flag("--discovery-password=secret"), 1)).await;
 }
 
-/// Members need no client certificate for the registry.
+/// Members need no client certificate for the registry, and a TLS option implies `https`.
 #[tokio::test]
 async fn discovery_supports_tls() {
     let dir = tempfile::tempdir().unwrap();
@@ -104,15 +104,14 @@ async fn discovery_supports_tls() {
     let mut registry = prepare_tls_server(cert_flags(&ours.issue("registry")));
     registry.launch();
     registry.wait_ready();
-    let url = format!("https://{}", registry.client_address());
+    let address = registry.client_address();
     let trust = format!("--discovery-cacert={}", ours.file);
     for (token, trusts) in [("a", &*trust), ("b", "--discovery-insecure-skip-tls-verify=true")] {
         let size = ["put", &format!("/_etcd/registry/{token}/_config/size"), "1"];
         run_ctl(nornctl_path(), &registry, &ours.file, None, &size).ok();
         let setup = ServerSetup::single_member()
             .flag(format!("--discovery-token={token}"))
-            .flag(format!("--discovery-endpoints={url}"))
-            .flag("--discovery-insecure-transport=false")
+            .flag(format!("--discovery-endpoints={address}"))
             .flag(trusts);
         assert_one_cluster(&mut prepare_members(&setup, 1)).await;
     }

@@ -54,7 +54,11 @@ impl Discovery {
         if endpoints.is_empty() {
             return Ok(Discovery::Flags);
         }
-        let is_plain = values.bool("discovery-insecure-transport");
+        // As in etcd, any TLS option turns TLS on.
+        let files = ["discovery-cert", "discovery-key", "discovery-cacert"];
+        let is_plain = values.bool("discovery-insecure-transport")
+            && !values.bool("discovery-insecure-skip-tls-verify")
+            && files.iter().all(|flag| values.text(flag).is_empty());
         let endpoint = |endpoint: &str| match endpoint.trim() {
             "" => Err(ConfigError::EmptyDiscoveryEndpoint),
             url if url.contains("://") => Ok(url.to_owned()),
