@@ -307,12 +307,12 @@ fn unusual_values_that_etcd_accepts_are_accepted() {
 #[test]
 fn only_a_new_member_needs_a_valid_initial_cluster() {
     let mut server = Server::start();
-    server.setup.initial_cluster = Some("a=http://h:1,b=http://h:1".to_owned());
+    server.setup.initial_cluster = Some("a=http://h:1/".to_owned());
     server.crash_and_restart();
     server.kill();
     server.wipe();
     server.launch();
-    server.wait_log("has duplicate url");
+    server.wait_log("error setting up initial cluster: URL must not contain a path");
     assert!(!server.wait_exit(TIMEOUT).success());
 }
 

@@ -39,7 +39,7 @@ pub(crate) enum DiscoveryError {
     InvalidSize,
     #[error("discovery: cluster is full")]
     ClusterFull,
-    #[error(transparent)]
+    #[error("error setting up initial cluster: {0}")]
     InvalidMembers(#[from] norn_go::urls::ClusterError),
 }
 
