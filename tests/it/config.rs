@@ -112,7 +112,7 @@ fn ignored_keys_are_logged_with_advice() {
     server.launch();
     server.wait_ready();
     let expected = [
-        "allowed-cn: it belongs in a section, such as peer-transport-security",
+        "allowed-cn: it belongs in a section, such as client-transport-security",
         "client-transport-securty: did you mean client-transport-security?",
         "etcd_snapshot_count: did you mean snapshot-count?",
         "max-cluster-verison: did you mean max-cluster-version?",

@@ -557,6 +557,40 @@ peer-transport-security: {{cert-file: {cert}, key-file: {key}, trusted-ca-file: 
 }
 
 #[test]
+fn restrictions_that_only_the_config_file_has_are_enforced() {
+    let dir = tempfile::tempdir().unwrap();
+    let ca = TestCa::new(dir.path(), "ca");
+    let (own, crl) = (ca.issue("server"), ca.revoke(&[3]));
+    let (good, bad) = (ca.issue_for("good", 2, &["a"]), ca.issue_for("bad", 3, &["b"]));
+    for restriction in [
+        "  allowed-cn: [good]\nClientTLSInfo: {AllowedCN: ''}".to_owned(),
+        "ClientTLSInfo: {AllowedCN: good}".to_owned(),
+        "ClientTLSInfo: {AllowedHostname: a}".to_owned(),
+        format!("ClientTLSInfo: {{CRLFile: {crl}}}"),
+    ] {
+        let mut server = prepare_tls_server([]);
+        let yaml = format!(
+            "{}client-transport-security:\n  cert-file: {}\n  key-file: {}\n  \
+             trusted-ca-file: {}\n{restriction}\n",
+            crate::config::flags_to_yaml(&server.arguments()),
+            own.cert,
+            own.key,
+            ca.file
+        );
+        let path = server.dir().join("etcd.yml");
+        std::fs::write(&path, yaml).unwrap();
+        server.setup.flags.push(format!("--config-file={}", path.display()));
+        server.launch();
+        server.wait_ready();
+        let is_served = |own| {
+            let response = https_get(&server.client_address(), &ca.file, Some(own), "/version");
+            response.is_ok_and(|it| it.contains("200 OK"))
+        };
+        assert_eq!([&good, &bad].map(is_served), [true, false], "{restriction}");
+    }
+}
+
+#[test]
 fn commands_that_etcdctl_lacks_report_tls_errors() {
     let dir = tempfile::tempdir().unwrap();
     let [ca, other] = ["ca", "other"].map(|name| TestCa::new(dir.path(), name));

@@ -11,7 +11,7 @@ use norn_go::parse_duration_ns;
 use serde_json::{Map, Value};
 
 use self::ignored_keys::IgnoredKey;
-use self::sections::{SECTIONS, find_section};
+use self::sections::{find_key, find_section};
 use super::flags::{DeprecatedFlag, Flag, FlagKind, FlagValues, KnownFlag, find};
 use super::size;
 use norn_go::urls as url;
@@ -39,6 +39,7 @@ pub enum ConfigFileError {
 const LISTS: &[&str] = &[
     "log-outputs",
     "cipher-suites",
+    "client-cert-allowed-cn",
     "client-cert-allowed-hostname",
     "peer-cert-allowed-cn",
     "peer-cert-allowed-hostname",
@@ -200,7 +201,9 @@ fn read_section(
     section: &'static str,
     value: Value,
 ) -> Result<Vec<IgnoredKey>, ConfigFileError> {
+    let is_tls_info = section.ends_with("tlsinfo");
     let (owner, package, of) = match section {
+        _ if is_tls_info => ("Config", "transport", "TLSInfo"),
         "socket-options" => ("Config", "transport", "SocketOpts"),
         _ if section.starts_with("discovery-config") => {
             ("Config", "v3discovery", "DiscoveryConfig")
@@ -219,8 +222,13 @@ fn read_section(
     let mut ignored = Vec::new();
     for (key, value) in fields.into_iter().collect::<BTreeMap<_, _>>() {
         let key = key.to_ascii_lowercase();
-        let known = SECTIONS.iter().find(|(s, k, _)| *s == section && *k == key);
-        if let Some(flag) = known.and_then(|(_, _, flag)| find(flag)) {
+        if let Some(flag) = find_key(section, &key) {
+            let value = match value {
+                // These are single strings. An empty one must not clear the other section's list.
+                Value::String(text) if is_tls_info && text.is_empty() => Value::Null,
+                Value::String(_) if is_tls_info && LISTS.contains(&flag.name) => vec![value].into(),
+                value => value,
+            };
             set_flag(values, KnownFlag::Current(flag), &format!("{of}.{path}.{key}"), &value)?;
         } else if let Some(nested) = find_section(&format!("{section}.{key}")) {
             ignored.extend(read_section(values, nested, value)?);

@@ -15,6 +15,7 @@ impl Options {
             trusted_ca_file: values.text("trusted-ca-file").to_owned(),
             client_cert_auth: values.bool("client-cert-auth"),
             crl_file: values.text("client-crl-file").to_owned(),
+            allowed_cns: values.list("client-cert-allowed-cn"),
             allowed_hostnames: values.list("client-cert-allowed-hostname"),
             is_auto: values.bool("auto-tls"),
             ..Options::default()

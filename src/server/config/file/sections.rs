@@ -1,5 +1,10 @@
 //! The sections of the configuration file, whose keys are not the names of their flags.
 
+use crate::config::flags::{Flag, FlagKind, find, flag};
+
+/// A setting for which etcd has no flag.
+static CLIENT_ALLOWED_CN: Flag = flag("client-cert-allowed-cn", FlagKind::Text, "", "");
+
 /// Section, key in that section, and name of the flag. A dot separates nested sections.
 #[rustfmt::skip]
 pub(super) const SECTIONS: &[(&str, &str, &str)] = &[
@@ -12,6 +17,7 @@ pub(super) const SECTIONS: &[(&str, &str, &str)] = &[
     ("client-transport-security", "client-cert-auth", "client-cert-auth"),
     ("client-transport-security", "trusted-ca-file", "trusted-ca-file"),
     ("client-transport-security", "auto-tls", "auto-tls"),
+    ("client-transport-security", "allowed-cn", "client-cert-allowed-cn"),
     ("client-transport-security", "allowed-hostname", "client-cert-allowed-hostname"),
     ("peer-transport-security", "cert-file", "peer-cert-file"),
     ("peer-transport-security", "key-file", "peer-key-file"),
@@ -23,6 +29,13 @@ pub(super) const SECTIONS: &[(&str, &str, &str)] = &[
     ("peer-transport-security", "allowed-cn", "peer-cert-allowed-cn"),
     ("peer-transport-security", "allowed-hostname", "peer-cert-allowed-hostname"),
     ("peer-transport-security", "skip-client-san-verification", "peer-skip-client-san-verification"),
+    // etcd also reads these by the names of their Go fields. Ignoring them would admit clients.
+    ("clienttlsinfo", "crlfile", "client-crl-file"),
+    ("clienttlsinfo", "allowedcn", "client-cert-allowed-cn"),
+    ("clienttlsinfo", "allowedhostname", "client-cert-allowed-hostname"),
+    ("peertlsinfo", "crlfile", "peer-crl-file"),
+    ("peertlsinfo", "allowedcn", "peer-cert-allowed-cn"),
+    ("peertlsinfo", "allowedhostname", "peer-cert-allowed-hostname"),
     ("discovery-config", "token", "discovery-token"),
     ("discovery-config.client", "endpoints", "discovery-endpoints"),
     ("discovery-config.client", "dial-timeout", "discovery-dial-timeout"),
@@ -40,4 +53,9 @@ pub(super) const SECTIONS: &[(&str, &str, &str)] = &[
 
 pub(super) fn find_section(name: &str) -> Option<&'static str> {
     SECTIONS.iter().map(|(section, _, _)| *section).find(|section| *section == name)
+}
+
+pub(super) fn find_key(section: &str, key: &str) -> Option<&'static Flag> {
+    let (_, _, name) = SECTIONS.iter().find(|row| (row.0, row.1) == (section, key))?;
+    if *name == CLIENT_ALLOWED_CN.name { Some(&CLIENT_ALLOWED_CN) } else { find(name) }
 }
