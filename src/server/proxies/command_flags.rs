@@ -1,12 +1,16 @@
 //! Flag parsing for `nornd gateway` and `nornd grpc-proxy`: one table each, with etcd's error
 //! messages.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use norn_go::{parse_boolean, parse_duration_ns, parse_int, parse_uint, parse_unsigned_duration};
 
 use super::error::{FlagError, ProxyError, ValueError};
 use crate::config::flags::{Flag, FlagKind, nearest_of};
+
+/// Flags whose values add up if they are repeated.
+const LISTS: [&str; 2] = ["endpoints", "listen-cipher-suites"];
 
 /// A command's flag values, with defaults for those not given.
 #[derive(Debug)]
@@ -22,7 +26,7 @@ impl CommandFlags {
     /// An unknown flag, or a missing or invalid value.
     pub fn parse(table: &'static [Flag], args: &[String]) -> Result<CommandFlags, FlagError> {
         let mut values: Vec<String> = table.iter().map(|flag| flag.default.to_owned()).collect();
-        let mut args = args.iter();
+        let (mut args, mut given) = (args.iter(), BTreeSet::new());
         while let Some(arg) = args.next() {
             let flag_text =
                 arg.strip_prefix("--").ok_or_else(|| FlagError::UnknownArgument(arg.clone()))?;
@@ -55,7 +59,11 @@ impl CommandFlags {
             if let Some(source) = problem {
                 return Err(FlagError::InvalidValue { name, value, source });
             }
-            values[index] = value;
+            let is_repeated = !given.insert(name);
+            values[index] = match is_repeated && LISTS.contains(&name) {
+                true => format!("{},{value}", values[index]),
+                false => value,
+            };
         }
         Ok(CommandFlags { table, values })
     }

@@ -55,6 +55,8 @@ pub(crate) enum FlagError {
     InvalidValue { name: &'static str, value: String, source: ValueError },
     #[error("--endpoints is empty: name at least one member")]
     NoEndpoints,
+    #[error("--trusted-ca-file needs TLS: set --cert-file and --key-file")]
+    CaWithoutCertificate,
     /// The proxy would forward `traffic` to itself.
     #[error("--endpoints has {address}, which is --listen-addr: {traffic} would go in a circle")]
     OwnEndpoint { address: String, traffic: &'static str },

@@ -108,7 +108,9 @@ impl Options {
             (false, _) => Some(ResolverOptions { prefix, ttl_s }),
         };
         let upstream_tls = upstream_tls_options(flags)?;
-        let is_secure = upstream_tls.has_certificate() || !upstream_tls.trusted_ca_file.is_empty();
+        let is_secure = upstream_tls.has_certificate()
+            || upstream_tls.trusts_everybody
+            || !upstream_tls.trusted_ca_file.is_empty();
         let with_scheme = |endpoint: String| match endpoint.contains("://") {
             true => endpoint,
             false => format!("{}://{endpoint}", if is_secure { "https" } else { "http" }),
@@ -205,6 +207,9 @@ fn listener_tls_options(flags: &CommandFlags) -> Result<tls::Options, FlagError>
         ..tls::Options::default()
     };
     options.validate_suites()?;
+    if !options.has_certificate() && !options.trusted_ca_file.is_empty() {
+        return Err(FlagError::CaWithoutCertificate);
+    }
     Ok(options)
 }
 
@@ -224,6 +229,9 @@ mod tests {
         assert_eq!(options.endpoints, ["http://a:1", "https://b:2"]);
         assert_eq!(options.resolver.unwrap().ttl_s, 5);
         assert_eq!(parse("--cacert=x --endpoints=a:1").unwrap().endpoints, ["https://a:1"]);
+        let repeated = parse("--insecure-skip-tls-verify --endpoints=a:1 --endpoints=b:2").unwrap();
+        assert_eq!(repeated.endpoints, ["https://a:1", "https://b:2"]);
+        assert!(matches!(parse("--trusted-ca-file=x"), Err(FlagError::CaWithoutCertificate)));
         for (line, text) in [
             ("--resolver-ttl=5", "invalid resolver-prefix \"\""),
             ("--resolver-prefix=x", "invalid resolver-ttl 0"),
