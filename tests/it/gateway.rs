@@ -333,12 +333,13 @@ fn responses_have_cors_headers() {
 #[test]
 fn host_whitelist_rejects_other_hosts() {
     let server = Server::start_with(
-        ServerSetup::single_member().flag("--host-whitelist=good.example,localhost"),
+        ServerSetup::single_member().flag("--host-whitelist=good.example,localhost,::1"),
     );
     let to = |host| {
         exchange_with(&server.client_address(), "GET", "/health", &[("Host", host)], &[]).status
     };
     assert_eq!((to("good.example"), to("good.example:2379"), to("localhost:1")), (200, 200, 200));
+    assert_eq!(to("[::1]:2379"), 200);
     assert_eq!((to("evil.example"), to("127.0.0.1")), (421, 421));
     // The check of the `Host` header does not apply to gRPC, which browsers cannot use.
     assert_grpc_works(&server);

@@ -84,7 +84,8 @@ fn reject_unlisted_host<B>(config: &MemberConfig, request: &Request<B>) -> Optio
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
     };
-    let is_listed = |listed: &String| listed == "*" || listed == name;
+    let is_listed =
+        |listed: &String| ["*", name, name.trim_matches(['[', ']'])].contains(&&**listed);
     if config.host_whitelist.is_empty() || config.host_whitelist.iter().any(is_listed) {
         return None;
     }
