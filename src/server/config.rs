@@ -326,6 +326,12 @@ impl MemberConfig {
         for warning in values.deprecation_warnings() {
             warn(warning);
         }
+        if tls_flags::ignores_peer_verification(values) {
+            warn(
+                "peers are not authenticated: --peer-client-cert-auth and --peer-trusted-ca-file \
+                 have no effect with --peer-auto-tls; set --peer-cert-file and --peer-key-file",
+            );
+        }
         for name in jwt::unknown_options(values.text("auth-token")) {
             warn(&format!("unknown JWT options: --auth-token has no option {name:?}"));
         }

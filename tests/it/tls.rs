@@ -497,6 +497,18 @@ async fn auto_tls_certs_are_reused_after_restart() {
 }
 
 #[test]
+fn members_with_auto_tls_do_not_verify_each_other() {
+    let dir = tempfile::tempdir().unwrap();
+    let ca = format!("--peer-trusted-ca-file={}", TestCa::new(dir.path(), "ca").file);
+    let setup = ServerSetup::default().flag("--peer-auto-tls").flag("--peer-client-cert-auth");
+    let mut cluster = prepare_tls_peers(2, &setup.flag(ca));
+    start_all(&mut cluster);
+    if !norn_tests::command::server_is_etcd() {
+        cluster.servers[0].wait_log("peers are not authenticated");
+    }
+}
+
+#[test]
 fn invalid_tls_flags_fail_with_etcd_messages() {
     let dir = tempfile::tempdir().unwrap();
     let ours = TestCa::new(dir.path(), "ours");
