@@ -573,10 +573,10 @@ fn restrictions_that_only_the_config_file_has_are_enforced() {
     let dir = tempfile::tempdir().unwrap();
     let ca = TestCa::new(dir.path(), "ca");
     let (own, crl) = (ca.issue("server"), ca.revoke(&[3]));
-    let (good, bad) = (ca.issue_for("good", 2, &["a"]), ca.issue_for("bad", 3, &["b"]));
+    let (good, bad) = (ca.issue_for("Acme, Inc", 2, &["a"]), ca.issue_for("Acme", 3, &["b"]));
     for restriction in [
-        "  allowed-cn: [good]\nClientTLSInfo: {AllowedCN: ''}".to_owned(),
-        "ClientTLSInfo: {AllowedCN: good}".to_owned(),
+        "  allowed-cn: ['Acme, Inc']\nClientTLSInfo: {AllowedCN: ''}".to_owned(),
+        "  allowed-cn: []\nClientTLSInfo: {AllowedCN: 'Acme, Inc'}".to_owned(),
         "ClientTLSInfo: {AllowedHostname: a}".to_owned(),
         format!("ClientTLSInfo: {{CRLFile: {crl}}}"),
     ] {

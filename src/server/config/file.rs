@@ -256,11 +256,15 @@ fn set_flag(
         (Value::Array(parts), _)
             if LISTS.contains(&flag.name) || flag.name == "discovery-endpoints" =>
         {
-            let texts: Option<Vec<&str>> = parts.iter().map(Value::as_str).collect();
-            match texts {
-                Some(texts) => texts.join(","),
-                None => return wrong("number".to_owned()),
+            let items = parts.iter().map(|part| part.as_str().map(str::to_owned));
+            let Some(items) = items.collect::<Option<Vec<_>>>() else {
+                return wrong("number".to_owned());
+            };
+            // An empty list must not lift a restriction that another key has set.
+            if let (KnownFlag::Current(flag), false) = (known, items.is_empty()) {
+                values.set_list(flag, items);
             }
+            return Ok(());
         }
         (other, _) if LISTS.contains(&flag.name) => return wrong(kind_of(other).to_owned()),
         (Value::Bool(is), FlagKind::Bool) => is.to_string(),

@@ -25,6 +25,8 @@ pub use crate::compat::in_config_flags::*;
 #[derive(Clone, Debug, Default)]
 pub struct FlagValues {
     set: BTreeMap<&'static str, String>,
+    /// Lists of a configuration file. Their items may contain commas, as a common name does.
+    lists: BTreeMap<&'static str, Vec<String>>,
     /// Level, message, field and value of each note.
     pub notes: Vec<(&'static str, &'static str, &'static str, String)>,
     explicit: BTreeMap<&'static str, ()>,
@@ -45,6 +47,9 @@ impl FlagValues {
 
     /// A value that is a list with commas. Spaces around its parts and empty parts are dropped.
     pub fn list(&self, name: &str) -> Vec<String> {
+        if let Some(items) = self.lists.get(name) {
+            return items.clone();
+        }
         let parts = self.text(name).split(',').map(str::trim);
         parts.filter(|part| !part.is_empty()).map(str::to_owned).collect()
     }
@@ -62,7 +67,13 @@ impl FlagValues {
         {
             value = format!("{before},{value}");
         }
+        self.lists.remove(flag.name);
         self.set.insert(flag.name, value);
+    }
+
+    pub(super) fn set_list(&mut self, flag: &'static Flag, items: Vec<String>) {
+        self.set(flag, items.join(","));
+        self.lists.insert(flag.name, items);
     }
 
     pub(super) fn set_deprecated(&mut self, old: DeprecatedFlag, value: String) {
