@@ -135,7 +135,9 @@ impl LogRetention {
                 keep_from = follower_positions(log, liveness).fold(keep_from, Index::min);
             }
         }
-        self.decided_at = applied;
+        if !is_kept || is_full {
+            self.decided_at = applied;
+        }
         let storage = log.raft.storage_mut();
         // An error means only that this was done before.
         let _ = storage.create_snapshot(applied, state.members.conf_state(), Bytes::new());
