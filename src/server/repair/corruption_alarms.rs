@@ -107,8 +107,7 @@ async fn compare_newest(core: &Rc<Core>) -> Result<(), CallError> {
     }
     core.call(Method::Barrier, Bytes::new()).await?;
     let second = data_hash::local_hash(core, 0).await?;
-    // `second.compacted` may be older: the hash stored by a compaction names the previous
-    // compaction.
+    // `second.compacted` may be older: a compaction may have begun during the scan.
     let compacted = core.with_node(|node| node.store().compacted());
     if let Some(id) =
         find_corrupt_member(core.transport.id(), &first, &second, compacted, &peer_hashes)
