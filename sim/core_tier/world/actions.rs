@@ -49,7 +49,7 @@ impl World {
                 let disk = &self.members[member].disk.inner;
                 disk.limit_bytes(Some(disk.used_bytes()));
             }
-            UserAction::Clear(member) => self.members[member].disk.inner.limit_bytes(None),
+            UserAction::Clear(member) => self.free_disk(member),
         }
     }
 

@@ -126,10 +126,7 @@ impl Cluster for World {
             }
             Disruption::Pause => self.pause(node, for_us),
             Disruption::HangDisk => self.hang_disk(node, for_us),
-            Disruption::FillDisk => {
-                self.disk(node).limit_bytes(Some(0));
-                self.schedule(for_us, ScheduledEvent::FreeDiskSpace { node });
-            }
+            Disruption::FillDisk => self.limit_disk(node, 0, for_us),
             Disruption::Isolate(direction) => {
                 self.partition(direction.links(node, machines), for_us);
             }
@@ -152,7 +149,7 @@ impl Cluster for World {
                 self.members[node].paused_until = self.now;
                 self.resume(node);
             }
-            Disruption::FillDisk => self.disk(node).limit_bytes(None),
+            Disruption::FillDisk => self.free_disk(node),
             Disruption::HangDisk | Disruption::HangBackgroundWrites => {
                 self.hung.remove(&node);
                 (self.stalled, self.members[node].disk_armed) = (None, [false; 2]);

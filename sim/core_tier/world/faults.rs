@@ -20,6 +20,19 @@ const PAUSES_PER_HANG: u64 = 4;
 const PARTITION_STYLES: u64 = 6;
 
 impl World {
+    /// A short fault does not end a longer one that it overlaps.
+    pub(super) fn limit_disk(&mut self, node: usize, bytes: u64, for_us: u64) {
+        let member = &mut self.members[node];
+        member.disk.inner.limit_bytes(Some(bytes));
+        member.full_until = member.full_until.max(self.now + for_us);
+        self.schedule(for_us, ScheduledEvent::FreeDiskSpace { node });
+    }
+
+    pub(super) fn free_disk(&mut self, node: usize) {
+        self.members[node].full_until = 0;
+        self.members[node].disk.inner.limit_bytes(None);
+    }
+
     pub(super) fn inject(&mut self, fault: Fault) {
         let kind = EventKind::Fault { kind: fault.kind(), node: fault.node() };
         self.trace.record_with_detail(self.now, kind, || format!("{fault:?}"));
@@ -83,10 +96,12 @@ impl World {
             }
             Fault::Full { node, room_bytes, for_us } => {
                 let node = self.fault_target(node);
-                let disk = &self.members[node].disk.inner;
-                disk.limit_bytes(Some(disk.used_bytes() + room_bytes));
+                self.limit_disk(
+                    node,
+                    self.members[node].disk.inner.used_bytes() + room_bytes,
+                    for_us,
+                );
                 self.counts.full_disks += 1;
-                self.schedule(for_us, ScheduledEvent::FreeDiskSpace { node });
                 // A server polls, so the write that fails may come first.
                 if room_bytes % 2 == 1 {
                     self.turn(node, NodeInput::FreeSpace { bytes: room_bytes });
@@ -179,7 +194,7 @@ impl World {
         for node in 0..self.members.len() {
             self.members[node].crash_in = None;
             self.members[node].paused_until = 0;
-            self.members[node].disk.inner.limit_bytes(None);
+            self.free_disk(node);
             self.members[node].disk.inner.clear_media_faults();
             self.members[node].disk_armed = [false; 2];
             self.schedule_disk_completions(node);

@@ -532,7 +532,9 @@ impl World {
             ScheduledEvent::RuleStep(_) => {}
             ScheduledEvent::ClearAlarms => self.clear_alarms(),
             ScheduledEvent::FreeDiskSpace { node } => {
-                self.members[node].disk.inner.limit_bytes(None);
+                if self.members[node].full_until <= self.now {
+                    self.free_disk(node);
+                }
             }
 
             ScheduledEvent::Operator => self.run_operator_step(),
