@@ -10,6 +10,7 @@ use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, Val
 
 /// Number of seeds. It is enough for every request to occur.
 const SEEDS: u64 = 60;
+const SEEDS_WITH_USERS: u64 = 8;
 
 /// Messages of methods whose names differ from the method's.
 const IRREGULAR_MESSAGE_NAMES: [(&str, &str); 5] = [
@@ -97,6 +98,13 @@ fn observe_api_usage() -> ApiCoverage {
         for seed in 0..SEEDS {
             let profile = if seed % 2 == 0 { Profile::Swarm } else { Profile::Storm };
             let report = run(Options::draw(seed, profile, None), false);
+            assert!(report.failure.is_none(), "{:?}", report.failure);
+        }
+        // Few of those seeds have users, whose administrator sends many kinds of request.
+        for seed in 0..SEEDS_WITH_USERS {
+            let mut options = Options::draw(seed, Profile::Calm, None);
+            options.guests = 3;
+            let report = run(options, false);
             assert!(report.failure.is_none(), "{:?}", report.failure);
         }
     })
