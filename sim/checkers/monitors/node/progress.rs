@@ -77,7 +77,10 @@ impl Monitor {
         );
         let (config, now_ms) = (turn.node.config(), turn.at.awake_ms);
         let limit_ms = SILENT_INTERVALS_MAX * (config.watch_progress_interval_ms + config.tick_ms);
+        // As in etcd, a watcher that catches up gets no notification.
+        let may_lag = turn.node.watchers().catching_up_count() > 0;
         for (id, stream) in self.streams.iter_mut().filter(|(_, stream)| stream.unconsumed == 0) {
+            stream.silent_since.take_if(|_| may_lag);
             let silent_ms = now_ms - *stream.silent_since.get_or_insert(now_ms);
             demand!(
                 silent_ms <= limit_ms || !stream.notified.values().any(|has_started| *has_started),
