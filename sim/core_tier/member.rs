@@ -41,8 +41,6 @@ pub struct Member {
     #[allow(deprecated)]
     pub inbox: Vec<norn_node::Input>,
     pub paused_until: u64,
-    /// The end of the last fault that has filled its disk.
-    pub full_until: u64,
     /// Whether calls come before all other inputs after the pause.
     pub calls_first: bool,
     /// Whether the member is getting the inputs that waited during a pause.

@@ -22,14 +22,14 @@ const PARTITION_STYLES: u64 = 6;
 impl World {
     /// A short fault does not end a longer one that it overlaps.
     pub(super) fn limit_disk(&mut self, node: usize, bytes: u64, for_us: u64) {
-        let member = &mut self.members[node];
-        member.disk.inner.limit_bytes(Some(bytes));
-        member.full_until = member.full_until.max(self.now + for_us);
+        self.members[node].disk.inner.limit_bytes(Some(bytes));
+        let until = self.full.entry(node).or_default();
+        *until = (*until).max(self.now + for_us);
         self.schedule(for_us, ScheduledEvent::FreeDiskSpace { node });
     }
 
     pub(super) fn free_disk(&mut self, node: usize) {
-        self.members[node].full_until = 0;
+        self.full.remove(&node);
         self.members[node].disk.inner.limit_bytes(None);
     }
 

@@ -598,7 +598,6 @@ pub(super) fn empty_machine(options: &Options, number: usize, rng: &mut Rng) -> 
         disk_armed: [false; 2],
         inbox: Vec::new(),
         paused_until: 0,
-        full_until: 0,
         calls_first: false,
         is_waking: false,
         crash_in: None,

@@ -303,6 +303,8 @@ pub struct World {
     stalled: Option<(usize, u64)>,
     /// Members whose disk completes no I/O at all, and until when.
     hung: BTreeMap<usize, u64>,
+    /// Members whose disk is full, and until when.
+    full: BTreeMap<usize, u64>,
     /// Members whose appends are lost if they have entries, and until when.
     losing_appends: BTreeMap<usize, u64>,
     rules: ArmedRules,
@@ -377,6 +379,7 @@ impl World {
             lagging: None,
             stalled: None,
             hung: BTreeMap::new(),
+            full: BTreeMap::new(),
             losing_appends: BTreeMap::new(),
             rules: ArmedRules::default(),
             errors: BTreeMap::new(),
@@ -532,7 +535,7 @@ impl World {
             ScheduledEvent::RuleStep(_) => {}
             ScheduledEvent::ClearAlarms => self.clear_alarms(),
             ScheduledEvent::FreeDiskSpace { node } => {
-                if self.members[node].full_until <= self.now {
+                if self.full.get(&node).is_none_or(|until| *until <= self.now) {
                     self.free_disk(node);
                 }
             }
