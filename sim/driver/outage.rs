@@ -221,7 +221,10 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
         let cannot_lead =
             |how: Disruption| how.is_unreachable() || matches!(how, Disruption::FillDisk);
         let unfit = self.victims.iter().find(|(_, how)| cannot_lead(*how));
-        if let Some(&(victim, _)) = unfit.filter(|_| self.plan.moves_leader_to_victim) {
+        // A victim that rejects only this leader could succeed it, and would leave it unserved.
+        let has_rival = self.victims.iter().any(|(_, how)| matches!(how, Disruption::RejectLeader));
+        if let Some(&(victim, _)) = unfit.filter(|_| self.plan.moves_leader_to_victim && !has_rival)
+        {
             rules::move_leader(self.cluster, victim);
             self.run_for(2 * election_us).await?;
             term = self
