@@ -73,6 +73,10 @@ async fn run(Context { member, mut rng, id, .. }: Context) -> Result<(), Stop> {
     }
     let options = &state().options;
     let soon = match options.watch_responses {
+        // All watchers of the member fall behind, and take turns to read one revision.
+        ..DEFAULT_WATCH_RESPONSES if options.watch_revisions == 1 => {
+            return Err(Stop::Inconclusive);
+        }
         ..DEFAULT_WATCH_RESPONSES => REQUEST_TIMEOUT,
         _ => Duration::from_micros(DELIVERY_TIMEOUT_US + TRIPS * options.latency_us),
     };
@@ -149,6 +153,12 @@ async fn receive_all_events(mut stream: WatchStream) -> Result<WatchStream, Stop
     {
         let response = stream.recv().await.map_err(classify)?;
         let response = response.ok_or(Stop::failed("the watch has ended"))?;
+        // With a low limit on responses, a compaction can overtake the watchers.
+        if response.compact_revision > 0
+            && state().options.watch_responses < DEFAULT_WATCH_RESPONSES
+        {
+            return Err(Stop::Inconclusive);
+        }
         for kv in response.events.into_iter().map(|event| event.kv.unwrap_or_default()) {
             let version = versions.entry((response.watch_id, kv.key.clone())).or_default();
             *version += 1;
