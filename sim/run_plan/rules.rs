@@ -42,6 +42,10 @@ pub(crate) enum Trigger {
     AlarmChanged,
 }
 
+/// Three retries of a write that lacks space. Their interval does not scale with the election
+/// timeout, as the length of other faults does.
+const WRITE_RETRIES_US: u64 = 1_500_000;
+
 const TRIGGERS: [Trigger; 22] = [
     Trigger::Started,
     Trigger::Campaigning,
@@ -223,7 +227,6 @@ fn draw_disruption(options: &Options, rng: &mut Rng, trigger: Trigger) -> Vec<St
         // It is deposed meanwhile, and does not know it.
         Trigger::Leading => (&[Pause, Pause, Pause, HangDisk], 2..10),
         Trigger::InstallingSnapshot => (&[PowerLoss], 0..1),
-        // The disk stays full for several retries of a write.
         Trigger::CopyingSegment => (&[FillDisk, FillDisk, PowerLoss], 2..12),
         _ => (
             &[
@@ -240,7 +243,9 @@ fn draw_disruption(options: &Options, rng: &mut Rng, trigger: Trigger) -> Vec<St
     let for_us = rng.between(half_elections.start * half_us + 1, half_elections.end * half_us);
     let after_us = rng.below(3 * (options.latency_us + options.disk_us));
     let step = |after_us, action| Step { after_us, target: Target::Same, action };
-    let mut steps = vec![step(after_us, Action::Disrupt { how: *rng.pick(kinds), for_us })];
+    let how = *rng.pick(kinds);
+    let for_us = for_us + if matches!(how, FillDisk) { WRITE_RETRIES_US } else { 0 };
+    let mut steps = vec![step(after_us, Action::Disrupt { how, for_us })];
     if trigger == Trigger::Elected {
         // It overlaps with a change that the former leader has left unfinished.
         steps.push(step(after_us / 2, Action::ChangeMembership));
