@@ -10,6 +10,7 @@ use norn_node::{Config, Node, NodeInput, NodeOutput};
 use norn_raft::{Message, MessageKind};
 use norn_server::platform::runtime::disk::Reader;
 use norn_server::platform::runtime::simulated::{Environment, Host};
+use norn_storage::Completion;
 
 use super::state::{Event, State};
 use super::{operator, recordings};
@@ -273,6 +274,12 @@ impl Environment for SeededEnvironment {
         output.replies.iter().for_each(|(_, result)| trace.fold_response(result));
         if !self.state.is_over.get() {
             self.state.monitors.borrow_mut().of(host).on_output(output);
+        }
+    }
+
+    fn on_disk_completion(&mut self, host: Host, completion: &Completion) {
+        if !self.state.is_over.get() {
+            self.state.monitors.borrow_mut().of(host).on_disk_completion(completion);
         }
     }
 

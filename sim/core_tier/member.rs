@@ -168,8 +168,10 @@ impl Ports for MonitoredOutputs<'_> {
     }
 
     fn observe(&mut self, event: HostEvent<'_>) {
-        if let HostEvent::Output(output) = event {
-            self.1.on_output(output);
+        match event {
+            HostEvent::Output(output) => self.1.on_output(output),
+            HostEvent::DiskCompleted(completion) => self.1.on_disk_completion(completion),
+            _ => {}
         }
     }
 }

@@ -23,7 +23,7 @@ use norn_node::{
 };
 use norn_proto::etcdserverpb::WatchResponse;
 use norn_raft::Index;
-use norn_storage::FileName;
+use norn_storage::{Completion, FileName};
 use prost::Message as _;
 
 use self::calls::Call;
@@ -162,7 +162,6 @@ impl MemberMonitors {
                     self.arrived.retain(|call| call.id != *id);
                     self.pending.remove(id);
                 }
-                NodeInput::DiskCompleted(completion) => self.full_disk.on_completion(completion),
                 NodeInput::WatchRequest { stream, body } => self.progress.on_request(*stream, body),
                 NodeInput::WatchDrained { stream, count } => {
                     self.progress.on_drained(*stream, *count);
@@ -174,6 +173,11 @@ impl MemberMonitors {
                 _ => {}
             }
         }
+    }
+
+    /// The host polls the disk during a turn, so completions are not among the inputs.
+    pub(crate) fn on_disk_completion(&mut self, completion: &Completion) {
+        self.full_disk.on_completion(completion);
     }
 
     pub(crate) fn on_output(&mut self, output: &NodeOutput) {

@@ -113,9 +113,7 @@ impl Ports for TurnOutputs {
     }
 
     fn observe(&mut self, event: HostEvent<'_>) {
-        if let HostEvent::Output(output) = &event {
-            runtime::observe_output(output);
-        }
+        runtime::observe_host_event(&event);
         if let Some(recorder) = &mut self.flight {
             recorder.on_event(event);
         }

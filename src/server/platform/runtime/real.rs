@@ -4,7 +4,7 @@ use std::future::{Future, poll_fn};
 use std::sync::{Arc, OnceLock};
 use std::thread::available_parallelism;
 
-use norn_node::{Config, Node, NodeInput, NodeOutput};
+use norn_node::{Config, HostEvent, Node, NodeInput};
 use norn_raft::Message;
 use tokio::runtime::{Builder, Runtime};
 pub use tokio::select;
@@ -226,7 +226,7 @@ pub fn adjust_config(config: Config) -> Config {
 pub fn observe_turn_inputs(_: &[NodeInput]) {}
 
 #[inline(always)]
-pub(crate) fn observe_output(_: &NodeOutput) {}
+pub(crate) fn observe_host_event(_: &HostEvent<'_>) {}
 
 #[inline(always)]
 pub fn observe_messages(_: &[Message]) {}

@@ -31,9 +31,9 @@ use std::time::Duration;
 pub use clock::Clock;
 pub use corruption::Corruption;
 use madsim::task::NodeId;
-use norn_node::{Config, Node, NodeInput, NodeOutput};
+use norn_node::{Config, HostEvent, Node, NodeInput, NodeOutput};
 use norn_raft::Message;
-use norn_storage::MemDisk;
+use norn_storage::{Completion, MemDisk};
 
 #[doc(hidden)]
 pub use crate::platform::runtime::simulated::compat::in_machine_runtime_simulated::*;
@@ -113,6 +113,8 @@ pub trait Environment {
     fn takes(&mut self, _host: Host, _inputs: &[norn_node::Input]) {}
     /// Observes an output of a node, during its turn.
     fn on_output(&mut self, _host: Host, _output: &NodeOutput) {}
+    /// Observes a completion that a node gets from its disk, during its turn.
+    fn on_disk_completion(&mut self, _host: Host, _completion: &Completion) {}
     /// Observes the messages that a node sends to other members.
     #[doc(alias = "on_messages")]
     fn sends(&mut self, host: Host, messages: &[Message]);
@@ -423,10 +425,13 @@ pub fn observe_turn_inputs(inputs: &[NodeInput]) {
     }
 }
 
-pub(crate) fn observe_output(output: &NodeOutput) {
-    if let Some(host) = current_host() {
-        with_world(|world| world.fate.on_output(host, output));
-    }
+pub(crate) fn observe_host_event(event: &HostEvent<'_>) {
+    let Some(host) = current_host() else { return };
+    with_world(|world| match event {
+        HostEvent::Output(output) => world.fate.on_output(host, output),
+        HostEvent::DiskCompleted(completion) => world.fate.on_disk_completion(host, completion),
+        _ => {}
+    });
 }
 
 pub fn observe_messages(messages: &[Message]) {
