@@ -47,6 +47,25 @@ async fn config_file_overrides_flags_and_env() {
     }
 }
 
+/// Templates often produce such values. The test also passes with etcd.
+#[test]
+fn empty_and_zero_values_in_a_file_mean_the_default() {
+    let mut server = Server::prepare(ServerSetup::single_member());
+    let (path, log) = (server.dir().join("etcd.yml"), server.dir().join("member.log"));
+    let rest = format!(
+        "initial-cluster-state: ''\nauto-compaction-retention: ''\nlog-format: ''\n\
+         self-signed-cert-validity: 0\npeer-transport-security: {{auto-tls: true}}\n\
+         log-outputs: [stderr, 'file://{}']\n",
+        log.display()
+    );
+    std::fs::write(&path, flags_to_yaml(&server.arguments()) + &rest).unwrap();
+    server.setup.flags.push(format!("--config-file={}", path.display()));
+    server.launch();
+    server.wait_ready();
+    server.wait_log("ready to serve client requests");
+    assert!(std::fs::read_to_string(log).unwrap().contains("starting an etcd server"));
+}
+
 #[test]
 fn invalid_config_file_exits_1_and_names_the_field() {
     let dir = tempfile::tempdir().unwrap();
