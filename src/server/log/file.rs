@@ -58,12 +58,15 @@ pub struct LogFile {
 }
 
 impl LogFile {
-    /// As in etcd, the directory is created only for a file that is rotated.
+    /// As in etcd, the directory is created only for a file that is rotated. Such a file is
+    /// private, unless it exists with other permissions, which its successors then inherit.
     pub fn open(path: &Path, rotation: Option<Rotation>) -> io::Result<LogFile> {
-        if let Some(dir) = path.parent().filter(|_| rotation.is_some()) {
-            std::fs::create_dir_all(dir)?;
+        if rotation.is_none() {
+            return LogFile::open_with_mode(path, None, 0o666);
         }
-        LogFile::open_with_mode(path, rotation, 0o666)
+        std::fs::create_dir_all(directory_of(path))?;
+        let mode = path.metadata().map_or(0o600, |metadata| metadata.mode() & 0o777);
+        LogFile::open_with_mode(path, rotation, mode)
     }
 
     /// Opens a file that only its owner can read. A link, device or pipe, such as `/dev/stdout`,
@@ -210,6 +213,18 @@ fn is_timestamp(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rotated_file_is_private_or_keeps_its_permissions() {
+        use std::os::unix::fs::PermissionsExt as _;
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("norn.log");
+        for mode in [0o600, 0o640] {
+            LogFile::open(&path, Some(Rotation::default())).unwrap().rotate().unwrap();
+            assert_eq!(path.metadata().unwrap().mode() & 0o777, mode);
+            std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o640)).unwrap();
+        }
+    }
 
     #[test]
     fn full_file_is_rotated_and_old_ones_are_removed() {
