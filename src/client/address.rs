@@ -29,16 +29,19 @@ impl Address {
             Some((scheme, rest)) => (scheme, rest),
             None => text.strip_prefix("unix:").map_or(("", text), |path| ("unix", path)),
         };
-        let (is_unix, wants_tls) = match scheme {
+        let (is_unix, wants_tls) = match scheme.to_ascii_lowercase().as_str() {
             "http" => (false, Some(false)),
             "https" => (false, Some(true)),
             "unix" => (true, Some(false)),
             "unixs" => (true, Some(true)),
             _ => (false, None),
         };
-        let rest = rest.trim_end_matches('/');
-        let place =
-            if is_unix { DialTarget::Unix(rest.into()) } else { DialTarget::Tcp(rest.to_owned()) };
+        let place = if is_unix {
+            DialTarget::Unix(rest.trim_end_matches('/').into())
+        } else {
+            // As in etcd's client, the path of a URL is ignored.
+            DialTarget::Tcp(rest.split_once('/').map_or(rest, |(host, _)| host).to_owned())
+        };
         Address { text: text.to_owned(), target: place, wants_tls }
     }
 
@@ -137,6 +140,7 @@ mod tests {
         let cases = [
             ("localhost:2379", tcp("localhost:2379"), None, "localhost"),
             ("http://a:1/", tcp("a:1"), Some(false), "a"),
+            ("HTTPS://a:1/v3", tcp("a:1"), Some(true), "a"),
             ("https://[::1]:2379", tcp("[::1]:2379"), Some(true), "::1"),
             ("unix:/run/etcd", DialTarget::Unix("/run/etcd".into()), Some(false), "localhost"),
             ("unixs:///run/etcd", DialTarget::Unix("/run/etcd".into()), Some(true), "localhost"),
