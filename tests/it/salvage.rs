@@ -160,6 +160,20 @@ async fn salvage_with_damaged_wal_keeps_all_stored_data() {
 }
 
 #[tokio::test]
+async fn recover_says_how_to_include_a_separate_wal() {
+    let mut server = Server::start_with(ServerSetup::single_member());
+    fill(&server.client(), 3).await;
+    server.terminate();
+    remove_wal(&server);
+    let (dir, new) = (server.data_dir(), server.dir().join("new"));
+    let recover = || nornutl(&["recover", path_str(&dir), "--data-dir", path_str(&new)]).stdout;
+    assert!(recover().contains(&format!("ln -s WAL_DIR {}/member/wal", dir.display())));
+    std::os::unix::fs::symlink(server.dir().join("wal"), dir.join("member/wal")).unwrap();
+    let printed = recover();
+    assert!(printed.contains("No acknowledged write is lost") && !printed.contains("ln -s"));
+}
+
+#[tokio::test]
 async fn salvage_recovers_any_lost_store_file_from_wal() {
     let mut server = Server::start_with(ServerSetup::single_member());
     let client = server.client();

@@ -72,6 +72,19 @@ impl Candidate {
         })
     }
 
+    /// Whether this copy, which has the later entry, can contain all that `other` has committed.
+    /// A restore numbers its entries anew, and a file from a continuous backup has the entry of
+    /// its base snapshot. Only directories have a cluster ID that would tell.
+    fn can_follow(&self, other: &Candidate) -> bool {
+        if self.member.is_some() && other.member.is_some() {
+            return true;
+        }
+        let is_shared = |member: &Member| other.members.iter().any(|it| it.id == member.id);
+        // Salvage may have found no members.
+        let is_unknown = self.members.is_empty() || other.members.is_empty();
+        self.revision >= other.revision && (is_unknown || self.members.iter().any(is_shared))
+    }
+
     fn member_name(&self, id: u64) -> String {
         let known = self.members.iter().find(|member| member.id == id);
         known
@@ -101,7 +114,7 @@ pub enum DataLoss {
 /// Chooses the candidate that loses the fewest writes, and returns what may be lost.
 ///
 /// # Errors
-/// There are no candidates, or they are from different clusters.
+/// There are no candidates, they are from different clusters, or their order is not certain.
 pub fn choose(all: &[Candidate]) -> Result<(&Candidate, DataLoss), RecoveryError> {
     let clusters: BTreeSet<u64> =
         all.iter().filter_map(|one| Some(one.member?.cluster_id)).collect();
@@ -116,6 +129,11 @@ pub fn choose(all: &[Candidate]) -> Result<(&Candidate, DataLoss), RecoveryError
         .iter()
         .max_by_key(|one| (one.term, one.index, one.member.is_some()))
         .ok_or(RecoveryError::NoCandidates)?;
+    if let Some(other) = all.iter().find(|other| !best.can_follow(other)) {
+        return Err(RecoveryError::NotComparable {
+            paths: [best, other].map(|it| it.path.clone()),
+        });
+    }
     if best.member.is_none() {
         return Ok((best, DataLoss::SinceSnapshot));
     }
@@ -163,6 +181,24 @@ mod tests {
         assert_eq!((best.path.clone(), loss), (short.path, DataLoss::Nothing));
         let gone = ["m1", "m3"].map(str::to_owned).to_vec();
         assert_eq!(choose(&[long]).unwrap().1, DataLoss::Possible(gone));
+    }
+
+    #[test]
+    fn copies_from_both_sides_of_a_restore_are_not_ranked() {
+        let at = |revision, copy| Candidate { revision, ..copy };
+        let mut renamed = candidate(None, 2, 38);
+        renamed.members.iter_mut().for_each(|member| member.id += 10);
+        for all in [
+            [at(31, candidate(None, 2, 38)), at(36, candidate(Some(1), 2, 12))],
+            [at(31, candidate(None, 2, 38)), at(36, candidate(None, 2, 12))],
+            [at(16, candidate(None, 2, 8)), at(11, candidate(Some(1), 2, 18))],
+            [renamed, candidate(Some(1), 2, 12)],
+        ] {
+            assert!(matches!(choose(&all), Err(RecoveryError::NotComparable { .. })), "{all:?}");
+        }
+        // A deposed leader's entries that were never committed do not count.
+        let all = [at(5, candidate(Some(1), 3, 10)), at(9, candidate(Some(2), 2, 20))];
+        assert_eq!(choose(&all).unwrap().0.revision, 5);
     }
 
     #[test]

@@ -39,9 +39,18 @@ pub fn run(line: &CommandLine) -> CommandResult {
             Err(reason) => println!("not usable: {reason}"),
         }
     }
-    let (best, loss, source) =
-        input::choose(&mut all, lock_timeout(line)).map_err(command_error)?;
-    print!("{}", candidates_table(&all));
+    let chosen = input::choose(&mut all, lock_timeout(line));
+    if !all.is_empty() {
+        print!("{}", candidates_table(&all));
+    }
+    for input in all.iter().filter(|input| input.lacks_wal()) {
+        println!(
+            "{0} has no WAL, so its last writes may be missing. If the member used --wal-dir, \
+             link that directory first: ln -s WAL_DIR {0}/member/wal",
+            input.candidate.path.display()
+        );
+    }
+    let (best, loss, source) = chosen.map_err(command_error)?;
     let plan = RecoveryPlan::new(line, &all[best], &loss)?;
     print!("{}", plan.describe(&loss));
     if !line.bool("yes") && !confirm().map_err(command_error)? {

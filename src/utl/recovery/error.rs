@@ -22,6 +22,13 @@ pub enum RecoveryError {
         format_ids(cluster_ids)
     )]
     DifferentClusters { cluster_ids: Vec<u64> },
+    #[error(
+        "cannot tell whether {} or {} is more recent: their revisions or members contradict their \
+         last entries, as after a restore. Pass only the one that you want",
+        paths[0].display(),
+        paths[1].display()
+    )]
+    NotComparable { paths: [PathBuf; 2] },
     #[error("{}: {source}", path.display())]
     UnreadableSnapshot { path: PathBuf, source: BoltError },
     /// The old member is still in its place.

@@ -77,6 +77,11 @@ impl RecoveryInput {
         }
     }
 
+    /// Whether this is a directory whose WAL is lost, or elsewhere.
+    pub(super) fn lacks_wal(&self) -> bool {
+        self.salvaged.is_some() && self.candidate.member.is_none()
+    }
+
     /// Whose data this is, for the table.
     pub(super) fn owner(&self) -> String {
         match (&self.salvaged, self.own_member()) {
