@@ -15,6 +15,7 @@ use norn_storage::Completion;
 use super::state::{Event, State};
 use super::{operator, recordings};
 use crate::core_tier::member::CrashPoint;
+use crate::driver::MemberStatus;
 use crate::event_log::history::Failure;
 use crate::event_log::record::{EventKind, NodeStatus};
 use crate::rng::Rng;
@@ -166,6 +167,7 @@ impl Environment for SeededEnvironment {
         state.trace.borrow_mut().record_status(State::now_us(), host, NodeStatus::from_node(node));
         let mut members = state.members.borrow_mut();
         (members[host].place, members[host].was_open) = (Some(place), true);
+        members[host].last_status = Some(MemberStatus::of(node));
         if state.is_scenario_running.get() {
             let held = node
                 .resource_usage()

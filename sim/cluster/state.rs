@@ -46,6 +46,7 @@ const EXTRA_MACHINES_MAX: usize = 16;
 pub struct Member {
     /// Its progress after its last turn.
     pub place: Option<MemberProgress>,
+    pub(crate) last_status: Option<MemberStatus>,
     /// Responses that its fullest watch stream has not handed to the connection.
     pub held_responses: usize,
     /// Incremented at every start.
@@ -360,11 +361,7 @@ impl State {
             id: membership.member_on(node).map_or(0, |member| member.id),
             is_voter: !member.is_learner,
             incarnation: member.incarnation,
-            status: member.place.map(|(applied, term, leader)| MemberStatus {
-                applied,
-                term,
-                leader,
-            }),
+            status: member.place.and(member.last_status),
         };
         let members = self.members.borrow();
         members.iter().enumerate().filter(|(_, member)| member.is_member).map(view).collect()

@@ -11,7 +11,8 @@ mod triggers;
 pub(crate) mod watches;
 
 use bytes::Bytes;
-use norn_node::Method;
+use norn_node::{Method, Node, Reader};
+use norn_raft::ProgressState;
 use norn_storage::MemDisk;
 
 use self::calls::CallGenerator;
@@ -39,6 +40,19 @@ pub(crate) struct MemberStatus {
     pub term: u64,
     /// ID of the member that it follows. 0: none.
     pub leader: u64,
+    /// Whether it sends a follower no entries, because it awaits the result of a snapshot. If the
+    /// response was lost, that lasts until the transfer's timeout.
+    pub is_sending_snapshot: bool,
+}
+
+impl MemberStatus {
+    pub(crate) fn of<R: Reader>(node: &Node<R>) -> MemberStatus {
+        let raft = node.raft();
+        let is_sending_snapshot =
+            raft.is_leader() && raft.progress().any(|(_, it)| it.state == ProgressState::Snapshot);
+        let (term, leader) = (raft.term().0, raft.leader().0);
+        MemberStatus { applied: node.applied(), term, leader, is_sending_snapshot }
+    }
 }
 
 /// What a tier provides to rules and outages.

@@ -62,10 +62,7 @@ impl Cluster for World {
     fn members(&self) -> Vec<MemberView> {
         let view = |(node, is_voter): (usize, bool)| {
             let member = &self.members[node];
-            let status = member.host.as_ref().map(|host| {
-                let (applied, raft) = (host.node().applied(), host.node().raft());
-                MemberStatus { applied, term: raft.term().0, leader: raft.leader().0 }
-            });
+            let status = member.host.as_ref().map(|host| MemberStatus::of(host.node()));
             MemberView { node, id: member.id, is_voter, incarnation: member.incarnation, status }
         };
         self.current_members().map(view).collect()
