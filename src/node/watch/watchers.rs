@@ -101,7 +101,7 @@ impl Watchers {
     }
 
     /// Whether a streamed response may be able to send a part.
-    pub(crate) fn has_parts(&self) -> bool {
+    pub fn has_parts(&self) -> bool {
         !self.outbox.runnable.is_empty()
     }
 

@@ -77,8 +77,10 @@ impl Monitor {
         );
         let (config, now_ms) = (turn.node.config(), turn.at.awake_ms);
         let limit_ms = SILENT_INTERVALS_MAX * (config.watch_progress_interval_ms + config.tick_ms);
-        // As in etcd, a watcher that catches up gets no notification.
-        let may_lag = turn.node.watchers().catching_up_count() > 0;
+        // As in etcd, a watcher that catches up gets no notification. One that waits for a large
+        // revision to be read gets it afterwards.
+        let watchers = turn.node.watchers();
+        let may_lag = watchers.catching_up_count() > 0 || watchers.has_parts();
         for (id, stream) in self.streams.iter_mut().filter(|(_, stream)| stream.unconsumed == 0) {
             stream.silent_since.take_if(|_| may_lag);
             let silent_ms = now_ms - *stream.silent_since.get_or_insert(now_ms);
