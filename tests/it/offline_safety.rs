@@ -35,6 +35,21 @@ fn restore(backup: &Path, to: &Path, flags: &[&str]) -> String {
     output.stderr
 }
 
+/// The old entries would be applied to the restored keys a second time.
+#[tokio::test]
+async fn restored_member_refuses_the_old_wal() {
+    let (mut server, backup) = stopped_server().await;
+    let old = server.dir().join("old");
+    fs::rename(server.data_dir(), &old).unwrap();
+    restore(&backup, &server.data_dir(), &["--initial-cluster-token=new"]);
+    server.setup.flags.push(format!("--wal-dir={}", old.join("member/wal").display()));
+    let before = (read_tree(&old), read_tree(&server.data_dir().join("member/snap")));
+    server.launch();
+    server.wait_log("pass the --wal-dir that the restore has written");
+    assert!(!server.wait_exit(Duration::from_secs(30)).success());
+    assert!(before == (read_tree(&old), read_tree(&server.data_dir().join("member/snap"))));
+}
+
 #[tokio::test]
 async fn recover_keeps_the_name_and_the_lease_ttls_of_the_only_member() {
     let mut server = Server::start_with(ServerSetup::single_member());

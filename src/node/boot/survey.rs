@@ -256,13 +256,16 @@ impl<R: Reader> Survey<R> {
             None => CandidateState::Absent,
             Some(Err(damage)) => CandidateState::Damaged(damage),
             Some(Ok(summary)) => {
-                let DatabaseSummary { index, members, .. } = &summary;
+                let DatabaseSummary { index, term, revisions, members, .. } = &summary;
                 let id = log.owner.member;
                 let knows_us = members.member(id).is_some() || members.is_removed(id);
                 // `etcdctl` 3.4 restores a database with the members of its old cluster, at the
                 // index of the WAL's snapshot. A joining member is not yet in its own database.
-                let is_etcds_own =
-                    *index >= base && !matches!(store, CandidateState::Intact { index: 1.., .. });
+                // Only a later restore leaves keys in term 1, and it writes the new members.
+                let is_restored = *term == 1 && *revisions > 0;
+                let is_etcds_own = *index >= base
+                    && !is_restored
+                    && !matches!(store, CandidateState::Intact { index: 1.., .. });
                 match knows_us || is_etcds_own || members.is_empty() {
                     true => CandidateState::Intact {
                         index: *index,
