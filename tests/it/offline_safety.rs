@@ -4,6 +4,8 @@
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
 
 use norn_tests::cluster::initial_cluster;
 use norn_tests::req::*;
@@ -48,6 +50,39 @@ async fn restored_member_refuses_the_old_wal() {
     server.wait_log("pass the --wal-dir that the restore has written");
     assert!(!server.wait_exit(Duration::from_secs(30)).success());
     assert!(before == (read_tree(&old), read_tree(&server.data_dir().join("member/snap"))));
+}
+
+#[tokio::test]
+async fn recover_does_not_silently_prefer_a_snapshot_from_before_a_restore() {
+    let (mut server, backup) = stopped_server().await;
+    let (dir, new) = (server.data_dir(), server.dir().join("new"));
+    let old = server.dir().join("old");
+    assert!(Command::new("cp").arg("-a").args([&dir, &old]).status().unwrap().success());
+    server.launch();
+    server.wait_ready();
+    fill(&server.client(), 20).await;
+    let earlier = server.dir().join("earlier.db");
+    fs::rename(&backup, &earlier).unwrap();
+    let later = save_snapshot(&server).await;
+    server.terminate();
+    let recover = |dir: &Path| {
+        nornutl(&["recover", path_str(dir), path_str(&later), "--data-dir", path_str(&new)])
+    };
+    // The only member cannot lack what its cluster has committed.
+    assert!(recover(&old).stderr.contains("cannot tell whether"));
+
+    server.wipe();
+    let (url, bump) = (server.peer_port.url(), "--bump-revision=1000");
+    let flags =
+        [format!("--initial-cluster=n1={url}"), format!("--initial-advertise-peer-urls={url}")];
+    restore(&earlier, &dir, &[&flags[0], &flags[1], "--name=n1", bump, "--mark-compacted"]);
+    server.launch();
+    server.wait_ready();
+    fill(&server.client(), 1).await;
+    server.terminate();
+    assert!(recover(&dir).stderr.contains("cannot tell whether"));
+    fs::remove_dir_all(dir.join("member/wal")).unwrap();
+    assert!(recover(&dir).stdout.contains("has later revisions, but is damaged"));
 }
 
 #[tokio::test]

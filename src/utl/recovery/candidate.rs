@@ -74,10 +74,12 @@ impl Candidate {
 
     /// Whether this copy, which has the later entry, can contain all that `other` has committed.
     /// A restore numbers its entries anew, and a file from a continuous backup has the entry of
-    /// its base snapshot. Only directories have a cluster ID that would tell.
+    /// its base snapshot. A snapshot has no cluster ID, and a restore may keep it.
     fn can_follow(&self, other: &Candidate) -> bool {
         if self.member.is_some() && other.member.is_some() {
-            return true;
+            // A log of an earlier term may end in uncommitted entries, each with a revision.
+            let uncommitted_max = if other.term < self.term { other.index } else { 0 };
+            return self.revision.saturating_add_unsigned(uncommitted_max) >= other.revision;
         }
         let is_shared = |member: &Member| other.members.iter().any(|it| it.id == member.id);
         // Salvage may have found no members.
@@ -111,11 +113,7 @@ pub enum DataLoss {
     SinceSnapshot,
 }
 
-/// Chooses the candidate that loses the fewest writes, and returns what may be lost.
-///
-/// # Errors
-/// There are no candidates, they are from different clusters, or their order is not certain.
-pub fn choose(all: &[Candidate]) -> Result<(&Candidate, DataLoss), RecoveryError> {
+pub(super) fn check_same_cluster(all: &[Candidate]) -> Result<(), RecoveryError> {
     let clusters: BTreeSet<u64> =
         all.iter().filter_map(|one| Some(one.member?.cluster_id)).collect();
     if clusters.len() > 1 {
@@ -123,6 +121,15 @@ pub fn choose(all: &[Candidate]) -> Result<(&Candidate, DataLoss), RecoveryError
             cluster_ids: clusters.into_iter().collect(),
         });
     }
+    Ok(())
+}
+
+/// Chooses the candidate that loses the fewest writes, and returns what may be lost.
+///
+/// # Errors
+/// There are no candidates, they are from different clusters, or their order is not certain.
+pub fn choose(all: &[Candidate]) -> Result<(&Candidate, DataLoss), RecoveryError> {
+    check_same_cluster(all)?;
     // Compare logs as raft does: a higher term wins over a longer log. Snapshots contain only
     // committed entries.
     let best = all
@@ -192,6 +199,8 @@ mod tests {
             [at(31, candidate(None, 2, 38)), at(36, candidate(Some(1), 2, 12))],
             [at(31, candidate(None, 2, 38)), at(36, candidate(None, 2, 12))],
             [at(16, candidate(None, 2, 8)), at(11, candidate(Some(1), 2, 18))],
+            [at(32, candidate(Some(1), 2, 38)), at(1_000, candidate(Some(2), 2, 12))],
+            [at(32, candidate(Some(1), 3, 38)), at(1_000, candidate(Some(2), 2, 12))],
             [renamed, candidate(Some(1), 2, 12)],
         ] {
             assert!(matches!(choose(&all), Err(RecoveryError::NotComparable { .. })), "{all:?}");

@@ -51,6 +51,15 @@ pub fn run(line: &CommandLine) -> CommandResult {
         );
     }
     let (best, loss, source) = chosen.map_err(command_error)?;
+    let is_ahead = |it: &&RecoveryInput| it.candidate.revision > all[best].candidate.revision;
+    for input in all.iter().filter(is_ahead).filter(|_| loss != DataLoss::Nothing) {
+        let Some(salvaged) = &input.salvaged else { continue };
+        println!(
+            "\n{} has later revisions, but is damaged. To use it instead, pass it alone.\n{}",
+            input.candidate.path.display(),
+            salvaged.report
+        );
+    }
     let plan = RecoveryPlan::new(line, &all[best], &loss)?;
     print!("{}", plan.describe(&loss));
     if !line.bool("yes") && !confirm().map_err(command_error)? {
@@ -247,7 +256,11 @@ impl RecoveryPlan<'_> {
 
     fn next_steps(&self) -> String {
         let dir = self.to.as_ref().map_or(&self.best.path, |place| &place.data_dir);
-        let mut text = format!("Start {} with --data-dir={}.\n", self.name, dir.display());
+        let wal_dir = self.to.as_ref().and_then(|place| place.wal_dir.as_ref());
+        let wal_flag =
+            wal_dir.map_or_else(String::new, |dir| format!(" --wal-dir={}", dir.display()));
+        let mut text =
+            format!("Start {} with --data-dir={}{wal_flag}.\n", self.name, dir.display());
         let mut others: Vec<&Member> =
             self.best.members.iter().filter(|one| !self.is_recovered_member(one)).collect();
         others.sort_by(|a, b| a.name.cmp(&b.name));

@@ -23,8 +23,8 @@ pub enum RecoveryError {
     )]
     DifferentClusters { cluster_ids: Vec<u64> },
     #[error(
-        "cannot tell whether {} or {} is more recent: their revisions or members contradict their \
-         last entries, as after a restore. Pass only the one that you want",
+        "cannot tell whether {} or {} is more recent: they do not fit into one history, as \
+         after a restore. Pass only the one that you want",
         paths[0].display(),
         paths[1].display()
     )]

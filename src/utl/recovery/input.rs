@@ -137,11 +137,18 @@ fn rank(all: &[RecoveryInput]) -> Result<(usize, DataLoss), RecoveryError> {
     let candidates_of = |is_chosen: &dyn Fn(&RecoveryInput) -> bool| -> Vec<Candidate> {
         all.iter().filter(|one| is_chosen(one)).map(|one| one.candidate.clone()).collect()
     };
-    // This refuses directories of different clusters, damaged or not.
-    candidate::choose(&candidates_of(&|_| true))?;
+    // Also if a directory is damaged. Its revision may be too low to be compared, though.
+    candidate::check_same_cluster(&candidates_of(&|_| true))?;
     let eligible = candidates_of(&|one| !all.iter().any(|other| one.is_superseded_by(other)));
     let (best, loss) = candidate::choose(&eligible)?;
     let at = all.iter().position(|one| one.candidate.path == best.path).expect("one of the inputs");
+    // Intact members that overlap every quorum have all that their cluster has committed.
+    let members = candidates_of(&|one| one.salvaged.is_none() && one.candidate.member.is_some());
+    if let (None, Ok((member, DataLoss::Nothing))) = (best.member, candidate::choose(&members)) {
+        return Err(RecoveryError::NotComparable {
+            paths: [best, member].map(|it| it.path.clone()),
+        });
+    }
     // A damaged directory may have lost acknowledged entries, so it never proves that none is lost.
     let loss = match &all[at].salvaged {
         None => candidate::choose(&candidates_of(&|one| one.salvaged.is_none()))?.1,
