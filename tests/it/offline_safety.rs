@@ -40,16 +40,26 @@ fn restore(backup: &Path, to: &Path, flags: &[&str]) -> String {
 /// The old entries would be applied to the restored keys a second time.
 #[tokio::test]
 async fn restored_member_refuses_the_old_wal() {
-    let (mut server, backup) = stopped_server().await;
-    let old = server.dir().join("old");
-    fs::rename(server.data_dir(), &old).unwrap();
-    restore(&backup, &server.data_dir(), &["--initial-cluster-token=new"]);
-    server.setup.flags.push(format!("--wal-dir={}", old.join("member/wal").display()));
-    let before = (read_tree(&old), read_tree(&server.data_dir().join("member/snap")));
-    server.launch();
-    server.wait_log("pass the --wal-dir that the restore has written");
-    assert!(!server.wait_exit(Duration::from_secs(30)).success());
-    assert!(before == (read_tree(&old), read_tree(&server.data_dir().join("member/snap"))));
+    for has_new_token in [true, false] {
+        let (mut server, backup) = stopped_server().await;
+        let (old, url) = (server.dir().join("old"), server.peer_port.url());
+        fs::rename(server.data_dir(), &old).unwrap();
+        let flags =
+            [format!("--initial-cluster=n1={url}"), format!("--initial-advertise-peer-urls={url}")];
+        let token = has_new_token.then_some("--initial-cluster-token=new");
+        let flags = Vec::from_iter([&flags[0], &flags[1], "--name=n1"].into_iter().chain(token));
+        restore(&backup, &server.data_dir(), &flags);
+        server.setup.flags.push(format!("--wal-dir={}", old.join("member/wal").display()));
+        let before = read_tree(&old);
+        server.launch();
+        server.wait_log("pass the --wal-dir that the restore has written");
+        assert!(!server.wait_exit(Duration::from_secs(30)).success());
+        assert!(before == read_tree(&old), "the old WAL has changed");
+        server.setup.flags.pop();
+        server.launch();
+        server.wait_ready();
+        assert_has_keys(&server.client(), 3).await;
+    }
 }
 
 #[tokio::test]

@@ -261,12 +261,17 @@ impl<R: Reader> Survey<R> {
                 let knows_us = members.member(id).is_some() || members.is_removed(id);
                 // `etcdctl` 3.4 restores a database with the members of its old cluster, at the
                 // index of the WAL's snapshot. A joining member is not yet in its own database.
-                // Only a later restore leaves keys in term 1, and it writes the new members.
+                let has_store = matches!(store, CandidateState::Intact { index: 1.., .. });
+                let is_etcds_own = *index >= base && !has_store;
+                // Only a later restore leaves keys in term 1. It writes the new members, and a WAL
+                // whose newest snapshot is this one, until the member or a leader makes another.
                 let is_restored = *term == 1 && *revisions > 0;
-                let is_etcds_own = *index >= base
-                    && !is_restored
-                    && !matches!(store, CandidateState::Intact { index: 1.., .. });
-                match knows_us || is_etcds_own || members.is_empty() {
+                let has_received = reader.len(&config.received_database_file(base))?.is_some();
+                let is_own = match is_restored && !has_store {
+                    true => knows_us && (*index == base || has_received),
+                    false => knows_us || is_etcds_own,
+                };
+                match is_own || members.is_empty() {
                     true => CandidateState::Intact {
                         index: *index,
                         fit: log.fit(reader, config, *index)?,
