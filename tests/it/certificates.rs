@@ -17,7 +17,7 @@ use crate::tls::{cert_flags, prepare_tls_peers, prepare_tls_server, run_ctl, sta
 const HOSTS: &str = "subjectAltName=DNS:localhost,IP:127.0.0.1";
 
 /// Servers under test: Norn's, and etcd's if it is installed. Both must pass the same checks.
-fn server_binaries() -> Vec<PathBuf> {
+pub fn server_binaries() -> Vec<PathBuf> {
     [Some(server_path().to_owned()), find_tool("NORN_TEST_ETCD", "etcd")]
         .into_iter()
         .flatten()

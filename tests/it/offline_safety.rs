@@ -11,6 +11,7 @@ use norn_tests::cluster::initial_cluster;
 use norn_tests::req::*;
 use norn_tests::{Cluster, Server, ServerSetup};
 
+use crate::certificates::server_binaries;
 use crate::offline::{assert_has_keys, fill, nornutl};
 use crate::salvage::{path_str, read_tree};
 
@@ -56,6 +57,34 @@ async fn restored_member_refuses_the_old_wal() {
         assert!(!server.wait_exit(Duration::from_secs(30)).success());
         assert!(before == read_tree(&old), "the old WAL has changed");
         server.setup.flags.pop();
+        server.launch();
+        server.wait_ready();
+        assert_has_keys(&server.client(), 3).await;
+    }
+}
+
+/// `--force-new-cluster` appends its removals in the term of the restore.
+#[tokio::test]
+async fn restored_member_starts_after_a_forced_start_without_an_election() {
+    for binary in server_binaries() {
+        let (mut server, backup) = stopped_server().await;
+        server.wipe();
+        let (url, absent) = (server.peer_port.url(), Server::prepare(ServerSetup::single_member()));
+        let flags = [
+            format!("--initial-cluster=n1={url},n2={}", absent.peer_port.url()),
+            format!("--initial-advertise-peer-urls={url}"),
+        ];
+        restore(&backup, &server.data_dir(), &[&flags[0], &flags[1], "--name=n1"]);
+        let normal = server.setup.clone();
+        server.setup.binary = binary;
+        server.setup.flags.extend(
+            ["--force-new-cluster", "--election-timeout=50000", "--heartbeat-interval=5000"]
+                .map(str::to_owned),
+        );
+        server.launch();
+        server.wait_log("removed member");
+        server.terminate();
+        server.setup = normal;
         server.launch();
         server.wait_ready();
         assert_has_keys(&server.client(), 3).await;

@@ -264,11 +264,11 @@ impl<R: Reader> Survey<R> {
                 let has_store = matches!(store, CandidateState::Intact { index: 1.., .. });
                 let is_etcds_own = *index >= base && !has_store;
                 // Only a later restore leaves keys in term 1. It writes the new members, and a WAL
-                // whose newest snapshot is this one, until the member or a leader makes another.
+                // whose newest snapshot is in that term too, unless a leader has sent one.
                 let is_restored = *term == 1 && *revisions > 0;
                 let has_received = reader.len(&config.received_database_file(base))?.is_some();
                 let is_own = match is_restored && !has_store {
-                    true => knows_us && (*index == base || has_received),
+                    true => knows_us && (log.start().term == 1 || has_received),
                     false => knows_us || is_etcds_own,
                 };
                 match is_own || members.is_empty() {
