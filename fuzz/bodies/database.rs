@@ -252,8 +252,8 @@ mod tests {
         // one that has applied 3 gets only entry 4; one that has applied 4 gets none. A claim
         // beyond the log's end belongs to another log, so that the member refuses it.
         assert_eq!(keys(&[0, 0, 1]), Some(1));
-        assert_eq!(keys(&[0, 3, 1, 0x0a, 0x10, 0, 1, 1, 7, 0]), Some(2));
-        assert_eq!(keys(&[0, 4, 1, 0x0a, 0x10, 0, 1, 1, 7, 0]), Some(1));
-        assert_eq!(keys(&[0, 5, 1, 0x0a, 0x10, 0, 1, 1, 7, 0]), None);
+        assert_eq!(keys(&[0, 3, 2, 0x0a, 0x10, 0, 1, 1, 7, 0]), Some(2));
+        assert_eq!(keys(&[0, 4, 2, 0x0a, 0x10, 0, 1, 1, 7, 0]), Some(1));
+        assert_eq!(keys(&[0, 5, 2, 0x0a, 0x10, 0, 1, 1, 7, 0]), None);
     }
 }
