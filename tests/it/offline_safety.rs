@@ -8,12 +8,15 @@ use std::process::Command;
 use std::time::Duration;
 
 use norn_tests::cluster::initial_cluster;
+use norn_tests::command::{find_tool, run};
 use norn_tests::req::*;
 use norn_tests::{Cluster, Server, ServerSetup};
 
 use crate::certificates::server_binaries;
 use crate::offline::{assert_has_keys, fill, nornutl};
 use crate::salvage::{path_str, read_tree};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn save_snapshot(server: &Server) -> PathBuf {
     let parts = server.client().snapshot().await.unwrap();
@@ -41,7 +44,9 @@ fn restore(backup: &Path, to: &Path, flags: &[&str]) -> String {
 /// The old entries would be applied to the restored keys a second time.
 #[tokio::test]
 async fn restored_member_refuses_the_old_wal() {
-    for has_new_token in [true, false] {
+    let old_etcdctl = find_tool("NORN_TEST_ETCDCTL_3_4", "etcdctl-3.4");
+    let old_case = old_etcdctl.map(|program| (Some(program), true));
+    for (program, has_new_token) in [(None, true), (None, false)].into_iter().chain(old_case) {
         let (mut server, backup) = stopped_server().await;
         let (old, url) = (server.dir().join("old"), server.peer_port.url());
         fs::rename(server.data_dir(), &old).unwrap();
@@ -49,12 +54,18 @@ async fn restored_member_refuses_the_old_wal() {
             [format!("--initial-cluster=n1={url}"), format!("--initial-advertise-peer-urls={url}")];
         let token = has_new_token.then_some("--initial-cluster-token=new");
         let flags = Vec::from_iter([&flags[0], &flags[1], "--name=n1"].into_iter().chain(token));
-        restore(&backup, &server.data_dir(), &flags);
+        if let Some(program) = program {
+            let mut command = Command::new(program);
+            command.args(["snapshot", "restore", path_str(&backup), "--data-dir"]);
+            run(command.arg(server.data_dir()).args(flags), TIMEOUT).ok();
+        } else {
+            restore(&backup, &server.data_dir(), &flags);
+        }
         server.setup.flags.push(format!("--wal-dir={}", old.join("member/wal").display()));
         let before = read_tree(&old);
         server.launch();
         server.wait_log("pass the --wal-dir that the restore has written");
-        assert!(!server.wait_exit(Duration::from_secs(30)).success());
+        assert!(!server.wait_exit(TIMEOUT).success());
         assert!(before == read_tree(&old), "the old WAL has changed");
         server.setup.flags.pop();
         server.launch();

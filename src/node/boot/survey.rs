@@ -263,12 +263,13 @@ impl<R: Reader> Survey<R> {
                 // index of the WAL's snapshot. A joining member is not yet in its own database.
                 let has_store = matches!(store, CandidateState::Intact { index: 1.., .. });
                 let is_etcds_own = *index >= base && !has_store;
-                // Only a later restore leaves keys in term 1. It writes the new members, and a WAL
-                // whose newest snapshot is in that term too, unless a leader has sent one.
-                let is_restored = *term == 1 && *revisions > 0;
+                // Only a restore leaves keys before the first leader's entry. The newest snapshot
+                // of its WAL is in term 1, unless a leader has sent one. 3.4 keeps the old term.
+                let is_restored =
+                    *revisions > 0 && (*term == 1 || (1..=members.len() as u64).contains(index));
                 let has_received = reader.len(&config.received_database_file(base))?.is_some();
                 let is_own = match is_restored && !has_store {
-                    true => knows_us && (log.start().term == 1 || has_received),
+                    true => (knows_us || *term != 1) && (log.start().term == 1 || has_received),
                     false => knows_us || is_etcds_own,
                 };
                 match is_own || members.is_empty() {
