@@ -8,6 +8,8 @@
 mod dir_entries;
 mod force_new_cluster;
 mod identity;
+mod log_on_disk;
+mod ownership;
 mod plan;
 mod refusal;
 mod replay_check;
@@ -22,10 +24,11 @@ use norn_storage::wal::{Wal, WalHardState, WalOptions, WalPosition, WalSnapshot}
 use norn_storage::{Disk, DiskError, REMEDY};
 
 use self::identity::{Identity, OpenWal, create_identity, restart};
+use self::log_on_disk::LogOnDisk;
 use self::plan::{BootPlan, CandidateState as Found, CandidateStates, StateSource, WalFit};
 use self::replay_check::Checkpoint;
 use self::store::{BootFiles, Store};
-use self::survey::{LogOnDisk, Survey};
+use self::survey::Survey;
 use crate::backend::Backend;
 use crate::background::BackgroundTasks;
 use crate::background::index_images::IndexImages;

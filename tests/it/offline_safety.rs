@@ -41,36 +41,67 @@ fn restore(backup: &Path, to: &Path, flags: &[&str]) -> String {
     output.stderr
 }
 
+/// Restores `backup` into the server's data directory, as the first of `size` members. `program`:
+/// etcd's tool, instead of `nornutl`.
+fn restore_member(server: &Server, backup: &Path, program: Option<&Path>, size: u8, token: &str) {
+    let url = server.peer_port.url();
+    // The other members never start.
+    let others = (2..=size).map(|number| format!(",n{number}=unix://absent:{number}"));
+    let flags = [
+        format!("--initial-cluster=n1={url}{}", String::from_iter(others)),
+        format!("--initial-advertise-peer-urls={url}"),
+        format!("--initial-cluster-token={token}"),
+        "--name=n1".to_owned(),
+    ];
+    if let Some(program) = program {
+        let mut command = Command::new(program);
+        command.args(["snapshot", "restore", path_str(backup), "--data-dir"]);
+        run(command.arg(server.data_dir()).args(flags), TIMEOUT).ok();
+    } else {
+        restore(backup, &server.data_dir(), &flags.each_ref().map(String::as_str));
+    }
+}
+
 /// The old entries would be applied to the restored keys a second time.
 #[tokio::test]
 async fn restored_member_refuses_the_old_wal() {
+    const SAME: &str = "etcd-cluster";
     let old_etcdctl = find_tool("NORN_TEST_ETCDCTL_3_4", "etcdctl-3.4");
-    let old_case = old_etcdctl.map(|program| (Some(program), true));
-    for (program, has_new_token) in [(None, true), (None, false)].into_iter().chain(old_case) {
-        let (mut server, backup) = stopped_server().await;
-        let (old, url) = (server.dir().join("old"), server.peer_port.url());
-        fs::rename(server.data_dir(), &old).unwrap();
-        let flags =
-            [format!("--initial-cluster=n1={url}"), format!("--initial-advertise-peer-urls={url}")];
-        let token = has_new_token.then_some("--initial-cluster-token=new");
-        let flags = Vec::from_iter([&flags[0], &flags[1], "--name=n1"].into_iter().chain(token));
-        if let Some(program) = program {
-            let mut command = Command::new(program);
-            command.args(["snapshot", "restore", path_str(&backup), "--data-dir"]);
-            run(command.arg(server.data_dir()).args(flags), TIMEOUT).ok();
-        } else {
-            restore(&backup, &server.data_dir(), &flags);
+    // Whether the old WAL is from a restore too, and the size and token of the new cluster.
+    let cases = [
+        (false, 1, SAME),
+        (false, 1, "new"),
+        (false, 3, SAME),
+        (false, 5, SAME),
+        (true, 1, "new"),
+        (true, 3, SAME),
+    ];
+    for program in [None].into_iter().chain(old_etcdctl.as_deref().map(Some)) {
+        for (was_restored, size, token) in cases {
+            println!("{program:?}, restored before: {was_restored}, {size} members, {token}");
+            let (mut server, backup) = stopped_server().await;
+            if was_restored {
+                server.wipe();
+                restore_member(&server, &backup, program, 1, SAME);
+                server.launch();
+                server.wait_ready();
+                fill(&server.client(), 3).await;
+                server.kill();
+            }
+            let old = server.dir().join("old");
+            fs::rename(server.data_dir(), &old).unwrap();
+            restore_member(&server, &backup, program, size, token);
+            server.setup.flags.push(format!("--wal-dir={}", old.join("member/wal").display()));
+            let before = read_tree(&old);
+            server.launch();
+            server.wait_log("pass the --wal-dir that the restore has written");
+            assert!(!server.wait_exit(TIMEOUT).success());
+            assert!(before == read_tree(&old), "the old WAL has changed");
+            *server.setup.flags.last_mut().unwrap() = "--force-new-cluster".to_owned();
+            server.launch();
+            server.wait_ready();
+            assert_has_keys(&server.client(), 3).await;
         }
-        server.setup.flags.push(format!("--wal-dir={}", old.join("member/wal").display()));
-        let before = read_tree(&old);
-        server.launch();
-        server.wait_log("pass the --wal-dir that the restore has written");
-        assert!(!server.wait_exit(TIMEOUT).success());
-        assert!(before == read_tree(&old), "the old WAL has changed");
-        server.setup.flags.pop();
-        server.launch();
-        server.wait_ready();
-        assert_has_keys(&server.client(), 3).await;
     }
 }
 
@@ -133,6 +164,20 @@ async fn recover_does_not_silently_prefer_a_snapshot_from_before_a_restore() {
     assert!(recover(&dir).stderr.contains("cannot tell whether"));
     fs::remove_dir_all(dir.join("member/wal")).unwrap();
     assert!(recover(&dir).stdout.contains("has later revisions, but is damaged"));
+}
+
+#[tokio::test]
+async fn member_starts_with_the_directories_that_recover_prints() {
+    let (mut server, _) = stopped_server().await;
+    let [old, new, wal] = [server.data_dir(), server.dir().join("new"), server.dir().join("wal")];
+    let to = ["--data-dir", path_str(&new), "--wal-dir", path_str(&wal)];
+    let printed = nornutl(&[&["recover", path_str(&old), "--yes"], &to[..]].concat()).ok();
+    let flags = printed.lines().find_map(|line| line.strip_prefix("Start n1 with ")).unwrap();
+    server.wipe();
+    server.setup.flags.extend(flags.trim_end_matches('.').split(' ').map(str::to_owned));
+    server.launch();
+    server.wait_ready();
+    assert_has_keys(&server.client(), 3).await;
 }
 
 #[tokio::test]

@@ -2,22 +2,19 @@
 
 use std::ops::ControlFlow;
 
-use norn_raft::Index;
 use norn_storage::identity::Identity;
 use norn_storage::revlog::{InspectedLog, RevLogError, Table};
 use norn_storage::scrub::ScrubError;
-use norn_storage::wal::{InspectedWal, Wal, WalError, WalPosition, WalSnapshot};
+use norn_storage::wal::{Wal, WalError};
 use norn_storage::{DiskError, FileName, REMEDY, placeholder};
 
+use super::log_on_disk::LogOnDisk;
 use super::plan::{CandidateState, CandidateStates, Findings, Owner, WalFinding, WalFit};
 use super::refusal::inaccessible;
-use super::replay_check::{self, Checkpoint};
-use super::{dir_entries, identity};
+use super::{dir_entries, ownership};
 use crate::Reader;
 use crate::config::Config;
-use crate::config::layout::TAKEN_OVER_DB_PREFIX;
 use crate::error::boot::BootError;
-use crate::members::Members;
 use crate::snapshot::import::{self, DatabaseSummary};
 use crate::state::restored::RestoredState;
 
@@ -32,119 +29,6 @@ pub(super) struct Survey<R> {
     pub(super) fetched: Option<DatabaseSummary>,
     /// Whether the last run found damage in the store, and ended for a repair.
     pub(super) is_suspect: bool,
-}
-
-/// The WAL, read from one of its snapshots onwards.
-pub(super) struct LogOnDisk {
-    pub(super) owner: Owner,
-    /// `None`: the beginning of the log.
-    pub(super) snapshot: Option<WalSnapshot>,
-    pub(super) wal: InspectedWal,
-}
-
-impl LogOnDisk {
-    /// Reads the WAL from its newest snapshot that is not above `index`.
-    pub(super) fn read<R: Reader>(
-        reader: &R,
-        config: &Config,
-        index: u64,
-    ) -> Result<LogOnDisk, WalError> {
-        let snapshot = Wal::newest_snapshot_up_to(reader, &config.wal_dir, index)?;
-        let start = snapshot.as_ref().map_or_else(WalPosition::default, position);
-        let wal = InspectedWal::read(reader, &config.wal_dir, start)?;
-        let owner =
-            identity::parse_metadata(&wal.replay().metadata).ok_or_else(|| WalError::Corrupt {
-                file: config.wal_dir.clone(),
-                offset: 0,
-                what: "unreadable metadata",
-            })?;
-        Ok(LogOnDisk { owner, snapshot, wal })
-    }
-
-    pub(super) fn start(&self) -> WalPosition {
-        self.snapshot.as_ref().map_or_else(WalPosition::default, position)
-    }
-
-    fn last_index(&self) -> u64 {
-        self.wal.replay().entries.last().map_or(self.start().index, |entry| entry.index)
-    }
-
-    /// Term of an entry after the start.
-    fn term_at(&self, index: u64) -> Option<u64> {
-        let at = usize::try_from(index.checked_sub(self.start().index + 1)?).ok()?;
-        self.wal.replay().entries.get(at).map(|entry| entry.term)
-    }
-
-    /// The empty state as a candidate, for a member that Norn has run.
-    pub(super) fn empty_state<R: Reader>(
-        &self,
-        reader: &R,
-        config: &Config,
-    ) -> Result<CandidateState, BootError> {
-        // etcd can be started on a database without a WAL, so its WAL may not describe its data.
-        // Older versions give the placeholder the same name as a database that they take over.
-        for name in reader
-            .list(&config.snap_dir)?
-            .iter()
-            .filter(|name| name.starts_with(TAKEN_OVER_DB_PREFIX))
-        {
-            if placeholder::is_placeholder(reader, &config.snap_dir.join(name)) != Ok(true) {
-                return Ok(CandidateState::Absent);
-            }
-        }
-        self.rebuild_from(reader, config, 0, &Members::default())
-    }
-
-    /// A state as the start of a rebuild. It has applied the entry `index`, and has these members.
-    fn rebuild_from<R: Reader>(
-        &self,
-        reader: &R,
-        config: &Config,
-        index: u64,
-        members: &Members,
-    ) -> Result<CandidateState, BootError> {
-        let fit = self.fit(reader, config, index)?;
-        if let WalFit::Continues(start) = fit {
-            let log = LogOnDisk::read(reader, config, start.index)?;
-            let entries = identity::decode_entries(&log.wal.replay().entries)?;
-            let checkpoint = Checkpoint::read(self.snapshot.as_ref());
-            let verified =
-                replay_check::verify(members.clone(), Index(index), &entries, checkpoint.as_ref());
-            if let Err(BootError(why)) = verified {
-                return Ok(CandidateState::Damaged(why));
-            }
-        }
-        Ok(CandidateState::Intact { index, fit })
-    }
-
-    /// How a state that has applied the entry `index` relates to this log, which was read from its
-    /// newest snapshot.
-    fn fit<R: Reader>(&self, reader: &R, config: &Config, index: u64) -> Result<WalFit, BootError> {
-        let base = self.start().index;
-        if index > self.last_index() {
-            return Ok(WalFit::Ahead);
-        }
-        if index >= base {
-            return Ok(WalFit::Continues(self.start()));
-        }
-        let older = match LogOnDisk::read(reader, config, index) {
-            Ok(older) => older,
-            Err(WalError::Disk(error)) => return Err(inaccessible(&error)),
-            Err(_) => return Ok(WalFit::TooOld),
-        };
-        // Replaying entries reaches every checkpoint. It does not reach a snapshot sent by a
-        // leader, or a restored database, whose snapshot is in term 1, before any leader.
-        let is_checkpoint =
-            |at: &WalPosition| at.term > 1 && older.term_at(at.index) == Some(at.term);
-        let mut crossed =
-            older.wal.later_snapshots().iter().filter(|at| (index + 1..=base).contains(&at.index));
-        let is_continuous = older.last_index() >= base && crossed.all(is_checkpoint);
-        Ok(if is_continuous { WalFit::Continues(older.start()) } else { WalFit::TooOld })
-    }
-}
-
-fn position(snapshot: &WalSnapshot) -> WalPosition {
-    WalPosition { index: snapshot.index, term: snapshot.term }
 }
 
 /// Reads the data directory.
@@ -256,27 +140,10 @@ impl<R: Reader> Survey<R> {
             None => CandidateState::Absent,
             Some(Err(damage)) => CandidateState::Damaged(damage),
             Some(Ok(summary)) => {
-                let DatabaseSummary { index, term, revisions, members, .. } = &summary;
-                let id = log.owner.member;
-                let knows_us = members.member(id).is_some() || members.is_removed(id);
-                // `etcdctl` 3.4 restores a database with the members of its old cluster, at the
-                // index of the WAL's snapshot. A joining member is not yet in its own database.
                 let has_store = matches!(store, CandidateState::Intact { index: 1.., .. });
-                let is_etcds_own = *index >= base && !has_store;
-                // Only a restore leaves keys before the first leader's entry. The newest snapshot
-                // of its WAL is in term 1, unless a leader has sent one. 3.4 keeps the old term.
-                let is_restored =
-                    *revisions > 0 && (*term == 1 || (1..=members.len() as u64).contains(index));
-                let has_received = reader.len(&config.received_database_file(base))?.is_some();
-                let is_own = match is_restored && !has_store {
-                    true => (knows_us || *term != 1) && (log.start().term == 1 || has_received),
-                    false => knows_us || is_etcds_own,
-                };
-                match is_own || members.is_empty() {
-                    true => CandidateState::Intact {
-                        index: *index,
-                        fit: log.fit(reader, config, *index)?,
-                    },
+                let index = summary.index;
+                match ownership::is_own(reader, config, log, &summary, has_store)? {
+                    true => CandidateState::Intact { index, fit: log.fit(reader, config, index)? },
                     false => CandidateState::Foreign,
                 }
             }

@@ -6,7 +6,7 @@ use norn_storage::snap_file::{self, SnapName};
 use norn_storage::{DiskRead, FileName};
 
 use super::identity::decode_entries;
-use super::survey::LogOnDisk;
+use super::log_on_disk::LogOnDisk;
 use crate::config::Config;
 use crate::error::boot::BootError;
 use crate::members::recorded::RecordedMembership;
@@ -35,7 +35,10 @@ pub(super) fn read_recorded_membership<D: DiskRead>(
 
 /// Reads a snapshot file. `None` if it is missing or corrupt. The WAL's snapshot record has the
 /// member ids too.
-fn read_snapshot<D: DiskRead>(disk: &D, file: &FileName) -> Result<Option<Snapshot>, BootError> {
+pub(super) fn read_snapshot<D: DiskRead>(
+    disk: &D,
+    file: &FileName,
+) -> Result<Option<Snapshot>, BootError> {
     let Some(len) = disk.len(file)? else { return Ok(None) };
     let body = disk.read_at(file, 0, usize::try_from(len).unwrap_or(usize::MAX))?;
     let snapshot = snap_file::decode(file, &body).ok();
