@@ -99,6 +99,7 @@ pub(crate) async fn converge(cluster: &mut impl Cluster) -> Result<Option<usize>
     let from = cluster.now_us();
     while !cluster.has_failed() {
         let members = cluster.members();
+        // Only a leader sends snapshots, so equal statuses also mean that none is in flight.
         let is_level = members.iter().all(|member| member.status == members[0].status);
         if let Some((leader, _)) = common_leader(&members)
             && is_level

@@ -73,16 +73,16 @@ async fn run(Context { member, mut rng, id, .. }: Context) -> Result<(), Stop> {
     }
     let options = &state().options;
     let soon = match options.watch_responses {
-        // All watchers of the member fall behind, and take turns to read one revision.
-        ..DEFAULT_WATCH_RESPONSES if options.watch_revisions == 1 => {
-            return Err(Stop::Inconclusive);
-        }
         ..DEFAULT_WATCH_RESPONSES => REQUEST_TIMEOUT,
         _ => Duration::from_micros(DELIVERY_TIMEOUT_US + TRIPS * options.latency_us),
     };
     let unmet = |invariant| Stop::Unmet(Failure::new(invariant, format!("n{}", member + 1)));
     let delivered = timeout(soon, watcher).await;
-    let delivered = delivered.map_err(|_| unmet("A watch delivers an event promptly."))?;
+    let delivered = delivered.map_err(|_| match options.watch_responses {
+        // All watchers of the member fall behind, and take turns to read one revision.
+        ..DEFAULT_WATCH_RESPONSES if options.watch_revisions == 1 => Stop::Inconclusive,
+        _ => unmet("A watch delivers an event promptly."),
+    })?;
     let stream = delivered.map_err(Stop::failed)??;
     let emptied = timeout(REQUEST_TIMEOUT / 2, async {
         while state().members.borrow()[member].held_responses > 0 {
