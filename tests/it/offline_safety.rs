@@ -17,6 +17,8 @@ use crate::offline::{assert_has_keys, fill, nornutl};
 use crate::salvage::{path_str, read_tree};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// Length of the SHA-256 that ends a snapshot.
+const CHECKSUM_BYTES: usize = 32;
 
 async fn save_snapshot(server: &Server) -> PathBuf {
     let parts = server.client().snapshot().await.unwrap();
@@ -105,6 +107,55 @@ async fn restored_member_refuses_the_old_wal() {
     }
 }
 
+/// A crash has left the imported database beside the store. It still has the old members.
+#[tokio::test]
+async fn interrupted_first_start_after_a_restore_by_etcdctl_3_4_is_repeated() {
+    let Some(program) = find_tool("NORN_TEST_ETCDCTL_3_4", "etcdctl-3.4") else { return };
+    let (mut server, backup) = stopped_server().await;
+    server.wipe();
+    restore_member(&server, &backup, Some(&program), 1, "new");
+    let file = server.data_dir().join("member/snap/db");
+    let database = fs::read(&file).unwrap();
+    for _ in 0..2 {
+        server.launch();
+        server.wait_ready();
+        assert_has_keys(&server.client(), 3).await;
+        server.kill();
+        fs::write(&file, &database).unwrap();
+    }
+}
+
+/// The database has applied entries of its own since the restore, and the old WAL has as many.
+#[tokio::test]
+async fn member_refuses_the_database_of_another_cluster() {
+    let mut server = Server::start_with(ServerSetup::single_member());
+    fill(&server.client(), 3).await;
+    let backup = save_snapshot(&server).await;
+    fill(&server.client(), 20).await;
+    // A clean stop would add a snapshot to the WAL, which no older database fits.
+    server.kill();
+    let old = server.dir().join("old");
+    fs::rename(server.data_dir(), &old).unwrap();
+    restore_member(&server, &backup, None, 1, "new");
+    server.launch();
+    server.wait_ready();
+    let later = save_snapshot(&server).await;
+    server.kill();
+    let member = server.data_dir().join("member");
+    fs::remove_dir_all(member.join("rev")).unwrap();
+    let database = fs::read(later).unwrap();
+    fs::write(member.join("snap/db"), &database[..database.len() - CHECKSUM_BYTES]).unwrap();
+
+    server.setup.flags.push(format!("--wal-dir={}", old.join("member/wal").display()));
+    server.launch();
+    server.wait_log("is the database of a cluster that does not have this member");
+    assert!(!server.wait_exit(TIMEOUT).success());
+    server.setup.flags.pop();
+    server.launch();
+    server.wait_ready();
+    assert_has_keys(&server.client(), 3).await;
+}
+
 /// `--force-new-cluster` appends its removals in the term of the restore.
 #[tokio::test]
 async fn restored_member_starts_after_a_forced_start_without_an_election() {
@@ -123,6 +174,7 @@ async fn restored_member_starts_after_a_forced_start_without_an_election() {
             ["--force-new-cluster", "--election-timeout=50000", "--heartbeat-interval=5000"]
                 .map(str::to_owned),
         );
+        server.setup.flags.push("--snapshot-count=1".to_owned());
         server.launch();
         server.wait_log("removed member");
         server.terminate();
