@@ -17,6 +17,7 @@ use crate::offline::{assert_has_keys, fill, nornutl};
 use crate::salvage::{path_str, read_tree};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+const DEFAULT_TOKEN: &str = "etcd-cluster";
 /// Length of the SHA-256 that ends a snapshot.
 const CHECKSUM_BYTES: usize = 32;
 
@@ -67,16 +68,15 @@ fn restore_member(server: &Server, backup: &Path, program: Option<&Path>, size: 
 /// The old entries would be applied to the restored keys a second time.
 #[tokio::test]
 async fn restored_member_refuses_the_old_wal() {
-    const SAME: &str = "etcd-cluster";
     let old_etcdctl = find_tool("NORN_TEST_ETCDCTL_3_4", "etcdctl-3.4");
     // Whether the old WAL is from a restore too, and the size and token of the new cluster.
     let cases = [
-        (false, 1, SAME),
+        (false, 1, DEFAULT_TOKEN),
         (false, 1, "new"),
-        (false, 3, SAME),
-        (false, 5, SAME),
+        (false, 3, DEFAULT_TOKEN),
+        (false, 5, DEFAULT_TOKEN),
         (true, 1, "new"),
-        (true, 3, SAME),
+        (true, 3, DEFAULT_TOKEN),
     ];
     for program in [None].into_iter().chain(old_etcdctl.as_deref().map(Some)) {
         for (was_restored, size, token) in cases {
@@ -84,7 +84,7 @@ async fn restored_member_refuses_the_old_wal() {
             let (mut server, backup) = stopped_server().await;
             if was_restored {
                 server.wipe();
-                restore_member(&server, &backup, program, 1, SAME);
+                restore_member(&server, &backup, program, 1, DEFAULT_TOKEN);
                 server.launch();
                 server.wait_ready();
                 fill(&server.client(), 3).await;
@@ -125,35 +125,58 @@ async fn interrupted_first_start_after_a_restore_by_etcdctl_3_4_is_repeated() {
     }
 }
 
-/// The database has applied entries of its own since the restore, and the old WAL has as many.
+/// The directory is as etcd leaves it: its database has applied entries since the restore.
 #[tokio::test]
-async fn member_refuses_the_database_of_another_cluster() {
-    let mut server = Server::start_with(ServerSetup::single_member());
-    fill(&server.client(), 3).await;
-    let backup = save_snapshot(&server).await;
-    fill(&server.client(), 20).await;
-    // A clean stop would add a snapshot to the WAL, which no older database fits.
-    server.kill();
-    let old = server.dir().join("old");
-    fs::rename(server.data_dir(), &old).unwrap();
-    restore_member(&server, &backup, None, 1, "new");
-    server.launch();
-    server.wait_ready();
-    let later = save_snapshot(&server).await;
-    server.kill();
-    let member = server.data_dir().join("member");
-    fs::remove_dir_all(member.join("rev")).unwrap();
-    let database = fs::read(later).unwrap();
-    fs::write(member.join("snap/db"), &database[..database.len() - CHECKSUM_BYTES]).unwrap();
+async fn member_that_has_run_since_its_restore_refuses_the_old_wal() {
+    for (token, has_wal_snapshot) in [("new", false), (DEFAULT_TOKEN, true)] {
+        let mut server = Server::start_with(ServerSetup::single_member());
+        fill(&server.client(), 3).await;
+        let backup = save_snapshot(&server).await;
+        fill(&server.client(), 20).await;
+        server.terminate();
+        if has_wal_snapshot {
+            server.setup.flags.push("--snapshot-count=10".to_owned());
+            server.launch();
+            server.wait_log("saved snapshot");
+            server.terminate();
+            server.setup.flags.pop();
+        }
+        let old = server.dir().join("old");
+        fs::rename(server.data_dir(), &old).unwrap();
+        restore_member(&server, &backup, None, 1, token);
+        server.launch();
+        server.wait_ready();
+        let database = fs::read(save_snapshot(&server).await).unwrap();
+        server.kill();
+        let member = server.data_dir().join("member");
+        fs::remove_dir_all(member.join("rev")).unwrap();
+        fs::write(member.join("snap/db"), &database[..database.len() - CHECKSUM_BYTES]).unwrap();
 
-    server.setup.flags.push(format!("--wal-dir={}", old.join("member/wal").display()));
+        server.setup.flags.push(format!("--wal-dir={}", old.join("member/wal").display()));
+        server.launch();
+        server.wait_log("pass the --wal-dir that the restore has written");
+        assert!(!server.wait_exit(TIMEOUT).success());
+        server.setup.flags.pop();
+        server.launch();
+        server.wait_ready();
+        assert_has_keys(&server.client(), 3).await;
+    }
+}
+
+/// An operator's attempt to repair a store. The WAL would be replayed on the restored keys.
+#[tokio::test]
+async fn restored_database_does_not_replace_a_corrupt_store() {
+    let (mut server, backup) = stopped_server().await;
+    let (member, old) = (server.data_dir().join("member"), server.dir().join("old"));
+    fs::rename(&member, &old).unwrap();
+    restore_member(&server, &backup, None, 1, DEFAULT_TOKEN);
+    fs::rename(member.join("snap/db"), old.join("snap/db")).unwrap();
+    fs::remove_dir_all(&member).unwrap();
+    fs::rename(&old, &member).unwrap();
+    fs::write(member.join("rev/checkpoint"), "corrupt").unwrap();
     server.launch();
-    server.wait_log("is the database of a cluster that does not have this member");
+    server.wait_log("was written with another log");
     assert!(!server.wait_exit(TIMEOUT).success());
-    server.setup.flags.pop();
-    server.launch();
-    server.wait_ready();
-    assert_has_keys(&server.client(), 3).await;
 }
 
 /// `--force-new-cluster` appends its removals in the term of the restore.

@@ -13,39 +13,52 @@ use crate::snapshot::import::DatabaseSummary;
 /// The term of a cluster's initial entries. Its first leader has a later one.
 const INITIAL_TERM: u64 = 1;
 
-/// `has_store`: an intact revision log lies beside the database. It names the WAL's owner.
+/// The revision log beside the database. With one, Norn may have run past the database.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum StoreFinding {
+    Absent,
+    /// Corrupt, unfinished or in quarantine.
+    Unusable,
+    Intact,
+}
+
 pub(super) fn is_own<R: Reader>(
     reader: &R,
     config: &Config,
     log: &LogOnDisk,
     database: &DatabaseSummary,
-    has_store: bool,
+    store: StoreFinding,
 ) -> Result<bool, BootError> {
     let (id, start, members) = (log.owner.member, log.start(), &database.members);
-    let snap_file = |term, index| SnapName { term, index }.file(&config.snap_dir);
     let knows = |id| members.member(id).is_some() || members.is_removed(id);
-    let is_known = members.is_empty() || knows(id);
-    // Only a restore leaves keys in the initial term. Any other WAL than the one that it has
-    // written would apply old entries to them.
-    let has_keys = database.revisions > 0;
-
-    // A restore's `.snap` file says more than its database, in which `etcdctl` 3.4 leaves the term
-    // and the members of the old cluster. Such a file precedes each snapshot record of the WAL.
-    if let Some(restore) = read_snapshot(reader, &snap_file(INITIAL_TERM, database.index))? {
-        let is_restored_wal = restore.conf_state.voters.contains(&NodeId(id))
-            && (has_store || reader.len(&snap_file(start.term, start.index))?.is_some());
-        if is_restored_wal || has_keys {
-            return Ok(is_restored_wal);
+    // etcd commits its database before it records a snapshot, unless a leader has sent that one.
+    if database.index < start.index {
+        let has_received = reader.len(&config.received_database_file(start.index))?.is_some();
+        if has_received || store == StoreFinding::Absent {
+            return Ok(has_received);
         }
     }
-    // The database was moved without that file, or `--force-new-cluster` has added entries.
-    if has_keys && database.term == INITIAL_TERM && !has_store {
-        let is_superseded = reader.len(&config.received_database_file(start.index))?.is_some();
-        return Ok(is_known && (start.term == INITIAL_TERM || is_superseded));
+
+    // A restore's `.snap` file says more than its database, in which `etcdctl` 3.4 leaves the term
+    // and the members of the old cluster.
+    let snap_file = |term, index| SnapName { term, index }.file(&config.snap_dir);
+    let restore = read_snapshot(reader, &snap_file(INITIAL_TERM, database.index))?;
+    let is_member = match &restore {
+        Some(restore) => restore.conf_state.voters.contains(&NodeId(id)),
+        None => members.is_empty() || knows(id),
+    };
+    // Only a restore leaves keys in the initial term. Any other WAL than the one that it has
+    // written would apply old entries to them.
+    if database.revisions > 0 && (restore.is_some() || database.term == INITIAL_TERM) {
+        let is_restored_wal = start.term == INITIAL_TERM
+            && (restore.is_none() || reader.len(&snap_file(start.term, start.index))?.is_some());
+        let is_replayed = log.last_index() > database.index && store != StoreFinding::Intact;
+        return Ok(is_member && (is_restored_wal || !is_replayed));
     }
-    if is_known || database.index < start.index {
-        return Ok(is_known);
+    if is_member {
+        return Ok(true);
     }
+
     // A joining member is not yet in its own database, but the members before it are.
     let recorded = read_recorded_membership(reader, config, log, database.index)?;
     Ok(recorded.snapshot.conf_state.voters.iter().any(|voter| knows(voter.0))

@@ -65,7 +65,7 @@ pub(super) enum CandidateState {
     Unfinished,
     /// The message names the file and the corruption.
     Damaged(String),
-    /// A database whose cluster does not have this member, or that was restored with another WAL.
+    /// A database whose cluster does not have this member, or that was written with another WAL.
     Foreign,
     /// `index`: the last entry that it has applied.
     Intact { index: u64, fit: WalFit },

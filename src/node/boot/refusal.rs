@@ -49,7 +49,7 @@ pub(super) fn explain(refusal: BootRefusal, config: &Config) -> BootError {
             "the revision log {rev} has applied entry {index}, the write-ahead log ends at {last}. {check}. If the log is lost: {REMEDY}"
         ),
         BootRefusal::ForeignDatabase => format!(
-            "{db} is the database of a cluster that does not have this member, or was restored with another log than {wal}. After \
+            "{db} is the database of a cluster that does not have this member, or was written with another log than {wal}. After \
              a restore, pass the --wal-dir that the restore has written. Otherwise move the file away, or restore it into an empty \
              directory (nornutl snapshot restore)"
         ),

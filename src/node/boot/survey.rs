@@ -8,10 +8,11 @@ use norn_storage::scrub::ScrubError;
 use norn_storage::wal::{Wal, WalError};
 use norn_storage::{DiskError, FileName, REMEDY, placeholder};
 
+use super::dir_entries;
 use super::log_on_disk::LogOnDisk;
+use super::ownership::{self, StoreFinding};
 use super::plan::{CandidateState, CandidateStates, Findings, Owner, WalFinding, WalFit};
 use super::refusal::inaccessible;
-use super::{dir_entries, ownership};
 use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;
@@ -136,13 +137,21 @@ impl<R: Reader> Survey<R> {
         let has_placeholder = dir_entries::is_directory(reader, &db)?
             || placeholder::is_placeholder(reader, &db).or_else(|e| media_error_as(false, &e))?;
         let has_store_files = !reader.list(&config.rev_dir)?.is_empty();
+        // A crash may have come between the quarantine of the store and its rebuild.
+        let suffix = format!("-{}", config.rev_dir.base());
+        let quarantined = reader.list(&config.quarantine_dir()).unwrap_or_default();
+        let had_store = has_store_files || quarantined.iter().any(|name| name.ends_with(&suffix));
         let database = match read_database(reader, &db).filter(|_| !has_placeholder) {
             None => CandidateState::Absent,
             Some(Err(damage)) => CandidateState::Damaged(damage),
             Some(Ok(summary)) => {
-                let has_store = matches!(store, CandidateState::Intact { index: 1.., .. });
                 let index = summary.index;
-                match ownership::is_own(reader, config, log, &summary, has_store)? {
+                let store = match store {
+                    CandidateState::Intact { index: 1.., .. } => StoreFinding::Intact,
+                    _ if had_store => StoreFinding::Unusable,
+                    _ => StoreFinding::Absent,
+                };
+                match ownership::is_own(reader, config, log, &summary, store)? {
                     true => CandidateState::Intact { index, fit: log.fit(reader, config, index)? },
                     false => CandidateState::Foreign,
                 }
@@ -165,13 +174,7 @@ impl<R: Reader> Survey<R> {
                 }
             };
             states.fetched = self.read_fetched(reader, config, log)?;
-            // A crash may have come between the quarantine of the store and its rebuild.
-            let suffix = format!("-{}", config.rev_dir.base());
-            let had_store = || {
-                let names = reader.list(&config.quarantine_dir()).unwrap_or_default();
-                names.iter().any(|name| name.ends_with(&suffix))
-            };
-            if has_placeholder || has_store_files || had_store() {
+            if has_placeholder || had_store {
                 states.empty = log.empty_state(reader, config)?;
             }
         }
