@@ -49,9 +49,10 @@ pub(super) fn explain(refusal: BootRefusal, config: &Config) -> BootError {
             "the revision log {rev} has applied entry {index}, the write-ahead log ends at {last}. {check}. If the log is lost: {REMEDY}"
         ),
         BootRefusal::ForeignDatabase => format!(
-            "{db} is the database of a cluster that does not have this member, or was written with another log than {wal}. After \
-             a restore, pass the --wal-dir that the restore has written. Otherwise move the file away, or restore it into an empty \
-             directory (nornutl snapshot restore)"
+            "{db} is the database of a cluster that does not have this member, or was written with another log than {wal}, or is older \
+             than that log's snapshot. After a restore, pass the --wal-dir that the restore has written; but if etcd has created this \
+             log since, start and stop etcd once. Otherwise move the file away, or restore it into an empty directory \
+             (nornutl snapshot restore)"
         ),
         BootRefusal::OnlyWal => format!(
             "there is a write-ahead log in {wal}, but neither {rev} nor {db}. {check}. A new member needs an empty --wal-dir, too. \
