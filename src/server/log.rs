@@ -247,15 +247,34 @@ impl Log {
         text: &str,
         fields: &[(&str, Value<'_>)],
     ) {
-        if !self.is_enabled(level) {
-            return;
+        if let Some(line) = self.admit(level, text) {
+            line.write(logger, fields);
         }
+    }
+
+    /// Decides whether a line is written, before its fields are computed. A line for each request
+    /// must use this, or the lines that sampling drops would prolong an overload.
+    pub(crate) fn admit<'a>(&'a self, level: Level, text: &'a str) -> Option<AdmittedLine<'a>> {
         // A debug log must be complete.
         let is_sampled =
             self.writer.queue().is_some() && self.threshold > Level::Debug && level < Level::Fatal;
-        if is_sampled && !self.sampler.admits(text, time::unix().as_secs()) {
-            return;
-        }
+        let is_admitted = self.is_enabled(level)
+            && (!is_sampled || self.sampler.admits(text, time::unix().as_secs()));
+        is_admitted.then_some(AdmittedLine { log: self, level, text })
+    }
+}
+
+/// A line that has passed the level and the sampler.
+#[must_use]
+pub(crate) struct AdmittedLine<'a> {
+    log: &'a Log,
+    level: Level,
+    text: &'a str,
+}
+
+impl AdmittedLine<'_> {
+    pub(crate) fn write(self, logger: Option<&str>, fields: &[(&str, Value<'_>)]) {
+        let AdmittedLine { log, level, text } = self;
         let (name, fields) = (level.name(), JsonFields(fields));
         // The macro makes one `event!` for each level, because `tracing` fixes the level of an
         // `event!` at compile time.
@@ -264,7 +283,7 @@ impl Log {
                 event!(target: TARGET, tracing::Level::$level, level = name, logger, fields = %fields, "{text}")
             };
         }
-        with_default(&self.lines, || match level {
+        with_default(&log.lines, || match level {
             Level::Debug => emit!(DEBUG),
             Level::Info => emit!(INFO),
             Level::Warn => emit!(WARN),
@@ -272,7 +291,7 @@ impl Log {
         });
         // The process may exit right after this line.
         if level == Level::Fatal {
-            self.flush();
+            log.flush();
         }
     }
 }

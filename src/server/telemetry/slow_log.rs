@@ -12,12 +12,14 @@ use self::request_text::{count_operations, describe_request};
 use crate::config::MemberConfig;
 use crate::connections::grpc_methods::{ROUTES, Route};
 use crate::formats::response_count::{deleted_count, has_succeeded, range_count};
-use crate::log::{Level, Log};
+use crate::log::{AdmittedLine, Level, Log};
 use crate::platform::runtime::time;
 use crate::telemetry::metrics::{DiskMetrics, RequestInfo};
 
 /// A WAL sync that takes longer than this indicates disk trouble.
 const SLOW_SYNC_THRESHOLD: Duration = Duration::from_secs(1);
+
+const REQUEST_STATS: &str = "request stats";
 
 /// Logs operations that take longer than their threshold.
 pub(crate) struct SlowLog {
@@ -123,6 +125,7 @@ impl SlowLog {
         let route = ROUTES.iter().position(|route| route.3 == Route::Unary(method));
         // Other methods are steps of an RPC that has its own line.
         let Some(route) = route else { return };
+        let Some(line) = self.log.admit(level, REQUEST_STATS) else { return };
         let stats = RequestStats {
             took,
             remote: info.remote(),
@@ -132,7 +135,7 @@ impl SlowLog {
             content: describe_request(method, body),
             response,
         };
-        self.write_request_stats(level, &stats);
+        stats.write(line);
     }
 
     /// Like [`log_request`](Self::log_request), for an RPC that a task serves, such as
@@ -145,6 +148,7 @@ impl SlowLog {
         response_bytes: Option<usize>,
     ) {
         let Some(level) = self.request_log_level(took) else { return };
+        let Some(line) = self.log.admit(level, REQUEST_STATS) else { return };
         let stats = RequestStats {
             took,
             remote,
@@ -154,7 +158,7 @@ impl SlowLog {
             content: String::new(),
             response: response_bytes.map(|bytes| ResponseStats { bytes, ..Default::default() }),
         };
-        self.write_request_stats(level, &stats);
+        stats.write(line);
     }
 
     fn request_log_level(&self, took: Duration) -> Option<Level> {
@@ -162,25 +166,27 @@ impl SlowLog {
         Some(if is_slow { Level::Warn } else { Level::Debug })
             .filter(|level| self.log.is_enabled(*level))
     }
+}
 
-    fn write_request_stats(&self, level: Level, stats: &RequestStats) {
-        let began = norn_go::timestamp(time::unix().saturating_sub(stats.took));
-        let took = norn_go::format_duration(stats.took);
-        let remote = stats.remote.map(|remote| remote.to_string()).unwrap_or_default();
-        let response = stats.response.unwrap_or_default();
+impl RequestStats {
+    fn write(&self, line: AdmittedLine<'_>) {
+        let began = norn_go::timestamp(time::unix().saturating_sub(self.took));
+        let took = norn_go::format_duration(self.took);
+        let remote = self.remote.map(|remote| remote.to_string()).unwrap_or_default();
+        let response = self.response.unwrap_or_default();
         let fields = [
             ("start time", (&began).into()),
             ("time spent", (&took).into()),
             ("remote", (&remote).into()),
-            ("response type", (&stats.name).into()),
-            ("request count", stats.request_count.into()),
-            ("request size", stats.request_bytes.into()),
+            ("response type", (&self.name).into()),
+            ("request count", self.request_count.into()),
+            ("request size", self.request_bytes.into()),
             ("response count", response.count.into()),
             ("response size", i64::try_from(response.bytes).unwrap_or(i64::MAX).into()),
-            ("request content", (&stats.content).into()),
-            ("success", stats.response.is_some().into()),
+            ("request content", (&self.content).into()),
+            ("success", self.response.is_some().into()),
         ];
-        self.log.line(level, None, "request stats", &fields);
+        line.write(None, &fields);
     }
 }
 
