@@ -45,8 +45,7 @@ fn push_quoted(out: &mut String, c: char) {
 /// does not escape these either. The character is tested after a letter, because Rust escapes a
 /// combining mark at the start of a string.
 fn is_printable(c: char) -> bool {
-    let text: String = ['a', c].iter().collect();
-    c == '\'' || !text.escape_debug().any(|out| out == '\\')
+    matches!(c, ' '..='~') || !String::from_iter(['a', c]).escape_debug().any(|out| out == '\\')
 }
 
 /// The inverse of [`quote`], used for transaction commands. Returns `None` if `text` is not a
