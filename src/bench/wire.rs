@@ -2,6 +2,7 @@
 //! by hand into one buffer per batch, and read from another. After the first call, headers are five
 //! indexed bytes. Only the status is read from response headers ([`crate::status`]).
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
@@ -52,8 +53,8 @@ pub struct GrpcConnection {
     pub streams_max: usize,
     received: u32,
     received_sum: u64,
-    /// Parser state for each open stream. Unary streams use only the first byte.
-    parsers: Vec<(u32, MessageParser)>,
+    /// Parser state for each open stream, oldest first: the order in which most of them end.
+    parsers: VecDeque<(u32, MessageParser)>,
 }
 
 /// Parser state for a sequence of length-prefixed messages.
@@ -161,7 +162,7 @@ impl GrpcConnection {
             send_window: DEFAULT_WINDOW.into(),
             received: 0,
             received_sum: 0,
-            parsers: Vec::new(),
+            parsers: VecDeque::new(),
         }
     }
 
@@ -210,7 +211,7 @@ impl GrpcConnection {
         }
         write_frame_header(&mut self.output, block.len(), HEADERS, END_HEADERS, stream);
         self.output.extend_from_slice(&block);
-        self.parsers.push((stream, MessageParser::default()));
+        self.parsers.push_back((stream, MessageParser::default()));
         self.send(stream, message, last);
         stream
     }
