@@ -30,7 +30,6 @@ mod streamed_calls;
 mod turn;
 mod unavailable;
 mod version_rise;
-mod watch_pacer;
 mod watch_sender;
 mod watches;
 

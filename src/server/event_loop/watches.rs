@@ -4,7 +4,6 @@
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::Stream;
@@ -12,12 +11,10 @@ use norn_knobs::Knob;
 use norn_node::{Credentials, NodeInput, RESPONSES_IN_FLIGHT_MAX, StreamId};
 
 use super::Core;
-use super::watch_pacer::WatchPacer;
 use super::watch_sender::WatchSender;
 use crate::admission::fair_queue::Client;
 use crate::connections::reply::{BodyPart, Status};
 use crate::platform::runtime::sync::mpsc;
-use crate::platform::runtime::time::{Instant, Sleep, sleep};
 
 /// Number of watch requests passed to the node between checks for backpressure. Each has at most
 /// one response, so this and `RESPONSES_IN_FLIGHT_MAX` bound what a client that never reads can
@@ -75,32 +72,20 @@ pub(crate) struct WatchResponses {
     /// The channel is unbounded but stays short: at `RESPONSES_IN_FLIGHT_MAX` the node stops
     /// sending events, and no more requests are read.
     parts: mpsc::UnboundedReceiver<BodyPart>,
-    opened_at: Instant,
-    /// When the connection took the part that it holds, relative to `opened_at`. A part counts as
-    /// consumed only when the next is requested, or the node would not know what a stalled stream
-    /// holds.
-    taken_at: Option<Duration>,
-    pacer: WatchPacer,
-    pause: Option<Pin<Box<Sleep>>>,
+    /// A part counts as consumed only when the next is requested, or the node would not know what a
+    /// stalled stream holds.
+    holds_part: bool,
 }
 
 impl Stream for WatchResponses {
     type Item = BodyPart;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<BodyPart>> {
-        if let Some(taken_at) = self.taken_at.take() {
-            let (responses, now) = (self.core.consume_part(self.stream), self.opened_at.elapsed());
-            let pause = self.pacer.pause(responses as u32, taken_at, now);
-            self.pause = (!pause.is_zero()).then(|| Box::pin(sleep(pause)));
-        }
-        if let Some(pause) = &mut self.pause {
-            ready!(pause.as_mut().poll(cx));
-            self.pause = None;
+        if std::mem::take(&mut self.holds_part) {
+            self.core.watch_response_consumed(self.stream);
         }
         let part = ready!(self.parts.poll_recv(cx));
-        if let Some(BodyPart::Message(_) | BodyPart::Raw(_)) = part {
-            self.taken_at = Some(self.opened_at.elapsed());
-        }
+        self.holds_part = matches!(part, Some(BodyPart::Message(_) | BodyPart::Raw(_)));
         Poll::Ready(part)
     }
 }
@@ -122,16 +107,7 @@ impl Core {
     ) -> (WatchRequests, WatchResponses) {
         let (stream, parts) = self.open_watch_with(client, by, accepts_batches);
         let requests = WatchRequests { core: Rc::clone(self), stream, submitted: 0 };
-        let responses = WatchResponses {
-            core: Rc::clone(self),
-            stream,
-            parts,
-            opened_at: Instant::now(),
-            taken_at: None,
-            pacer: WatchPacer::default(),
-            pause: None,
-        };
-        (requests, responses)
+        (requests, WatchResponses { core: Rc::clone(self), stream, parts, holds_part: false })
     }
 
     /// Opens a watch stream that delivers one response per body part.
@@ -176,19 +152,12 @@ impl Core {
 
     /// Records that the connection consumed one body part of a watch stream.
     pub fn watch_response_consumed(&self, stream: StreamId) {
-        self.consume_part(stream);
-    }
-
-    /// Like [`watch_response_consumed`](Self::watch_response_consumed). Returns the number of the
-    /// node's responses in the part.
-    fn consume_part(&self, stream: StreamId) -> usize {
         let count =
             self.outbox.borrow_mut().streams.get_mut(&stream).map(WatchSender::mark_consumed);
         if let Some(count) = count {
             self.inbox.borrow_mut().push_watch_drained(stream, count);
             self.wake.notify_one();
         }
-        count.unwrap_or(0)
     }
 
     /// Waits until the node has processed the queued inputs of the stream's connection, and the
