@@ -68,3 +68,8 @@ fn data_dir_of_version_f75548c_opens() {
 fn data_dir_of_version_6008ddf4_opens() {
     assert_opens_with_all_data("norn-6008ddf4", 1_837_529_162, false);
 }
+
+#[test]
+fn data_dir_of_version_c1dab5f5_opens() {
+    assert_opens_with_all_data("norn-c1dab5f5", 1_237_088_154, false);
+}
