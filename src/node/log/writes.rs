@@ -165,6 +165,7 @@ struct LogWrite {
     /// The last record of the batch.
     mark: WalMark,
     retry_at: Option<Time>,
+    has_lacked_space: bool,
 }
 
 #[derive(Debug, norn_words::Codec)]
@@ -361,8 +362,16 @@ impl Log {
         let batch = self.work.new_batch(DiskQueue::Log, ops);
         turn.out.disk.push(batch.clone());
         let (is_synced, mark) = (true, self.wal.mark());
-        self.work.log =
-            Some(LogWrite { batch, is_synced, appends, recorded, state, mark, retry_at: None });
+        self.work.log = Some(LogWrite {
+            batch,
+            is_synced,
+            appends,
+            recorded,
+            state,
+            mark,
+            retry_at: None,
+            has_lacked_space: false,
+        });
         false
     }
 
@@ -425,6 +434,7 @@ impl Log {
             state: Some(state),
             mark: self.wal.mark(),
             retry_at: None,
+            has_lacked_space: false,
         });
     }
 
@@ -461,7 +471,7 @@ impl Log {
                     vec![("file", file.to_string())],
                 );
                 rewind_failed_batch(&mut write.batch.ops, ran);
-                write.retry_at = Some(turn.now + RETRY_MS);
+                (write.retry_at, write.has_lacked_space) = (Some(turn.now + RETRY_MS), true);
                 self.work.log = Some(write);
                 return Some(WriteOutcome::DiskFull { has_freed_spare: false });
             }
@@ -734,6 +744,16 @@ impl WriteQueues {
     /// The batch that the WAL is writing.
     pub(crate) fn log_batch(&self) -> Option<BatchId> {
         self.log.as_ref().filter(|write| write.retry_at.is_none()).map(|write| write.batch.id)
+    }
+
+    /// Whether the current WAL write has failed for lack of space, however often it was retried.
+    pub(crate) fn wal_waits_for_space(&self) -> bool {
+        self.log.as_ref().is_some_and(|write| write.has_lacked_space)
+    }
+
+    /// The bulk batch that the disk is writing.
+    pub(crate) fn bulk_batch(&self) -> Option<BatchId> {
+        self.bulk.as_ref().filter(|write| write.retry_at.is_none()).map(|write| write.batch.id)
     }
 
     /// The remaining operations of the bulk batch that waits for space.

@@ -226,12 +226,18 @@ impl<R: Reader> Node<R> {
         self.health.serves_clients(&self.turn)
     }
 
+    /// False if this member's disk has stalled for seconds, or its WAL waits for space. Unlike
+    /// [`Node::serves_clients`], this also holds if no other member can commit either.
+    pub fn can_write(&self) -> bool {
+        self.health.can_write(&self.turn, &self.log)
+    }
+
     /// Whether a write has just failed for lack of disk space.
     pub fn lacks_disk_space(&self) -> bool {
         self.health.disk.lacks_space(&self.turn)
     }
 
-    /// Milliseconds for which the disk has stalled a WAL write or committed entries.
+    /// Milliseconds for which the disk has stalled a write or committed entries.
     pub fn disk_stall_ms(&self) -> u64 {
         u64::from(self.health.disk.stall_ticks()) * self.turn.config.tick_ms
     }

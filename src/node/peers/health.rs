@@ -74,6 +74,11 @@ impl Health {
         policy::serves_clients(disk.lacks_space(turn), disk.blocked_ticks(), ticks)
     }
 
+    pub(crate) fn can_write(&self, turn: &Turn, log: &Log) -> bool {
+        let is_full = self.disk.lacks_space(turn) && log.work.wal_waits_for_space();
+        !is_full && !policy::is_hung(self.disk.stall_ticks(), turn.config.election_ticks)
+    }
+
     /// What this member adds to a heartbeat response.
     pub(crate) fn report(&mut self, turn: &Turn, log: &Log, applied: Index) -> Report {
         let is_busy = std::mem::take(&mut self.is_receiving)
@@ -165,10 +170,12 @@ impl Health {
             _ => "stepping down, because heartbeats arrive but appends do not",
         };
         turn.warn(text, transfer_fields(raft, successor));
-        match fault {
+        let is_caught_up = voters.iter().any(|voter| voter.id == successor && voter.is_caught_up);
+        if is_caught_up && fault != Reason::AppendsLost {
+            raft.transfer_leader(successor);
+        } else {
             // A transfer would wait for the successor to catch up, which it cannot.
-            Reason::AppendsLost => raft.step_down_for(successor),
-            _ => raft.transfer_leader(successor),
+            raft.step_down_for(successor);
         }
         let timeout_ms = turn.config.election_ms();
         self.next_resignation = turn.now + RESIGN_RETRY_TIMEOUTS * timeout_ms;
@@ -195,13 +202,13 @@ impl Health {
         let lacks_space = self.disk.lacks_space(turn);
         let fault = if lacks_space || self.cannot_export_until.is_some_and(|at| turn.now < at) {
             Some(Reason::DiskFull)
-        } else if self.disk.is_stalled(turn) {
+        } else if self.disk.is_stalled_as_leader(turn) {
             Some(Reason::DiskStalled)
         } else {
             self.disk.is_slow(turn).then_some(Reason::DiskSlow)
         };
         let is_on_probation = turn.now < self.probation_until;
-        let is_blocked = self.disk.blocked_ticks() > 1;
+        let is_blocked = self.disk.is_blocked(turn);
         Leader { id: raft.id(), fault, lacks_space, is_blocked, is_on_probation }
     }
 }

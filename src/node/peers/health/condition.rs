@@ -13,7 +13,7 @@ pub(crate) enum Condition {
     Full = 3,
     /// It is replaying its WAL, or installing a snapshot.
     Repairing = 4,
-    /// It cannot apply entries that the others have committed.
+    /// A write does not return, or it cannot apply entries that the others have committed.
     Stalled = 5,
 }
 

@@ -1,8 +1,9 @@
 //! Measures this member's disk: whether it is full, stalled or slow.
 //!
 //! The node never waits for its disk, so a member keeps exchanging heartbeats whatever the disk
-//! does. Stalled and slow are relative to the quorum, so a cluster that is slow as a whole is
-//! healthy. A stall is counted in ticks, so that a pause of the whole process does not count.
+//! does. Slow is relative to the quorum, so a cluster that is slow as a whole is healthy. A stall is
+//! judged by the member's own writes, because nothing may commit without it. It is counted in
+//! ticks, so that a pause of the whole process does not count.
 
 use norn_raft::{Index, RawNode};
 use norn_storage::BatchId;
@@ -17,6 +18,12 @@ use crate::turn::Turn;
 const SPACE_RETRY_MS_MIN: u64 = 2 * writes::RETRY_MS;
 const SPACE_RETRY_MS_MAX: u64 = 10_000;
 const SPACE_RETRY_DIVISOR: u64 = 4;
+/// Election timeouts from which a background write counts as a stall. No client waits for one, and
+/// it may sync tens of megabytes.
+const BULK_STALL_TIMEOUTS: u32 = 5;
+/// Ticks within which the leader learns of a follower's stall that began together with its own: one
+/// for the phase of their ticks, and two for a heartbeat and its response.
+const REPORT_DELAY_TICKS: u32 = 3;
 /// Election timeouts between two log lines about one stall.
 const LOG_EVERY_TIMEOUTS: u32 = 10;
 /// A write is slow if it takes this many times as long as the other members need to commit the
@@ -35,9 +42,10 @@ pub(crate) struct DiskMonitor {
     full: Option<(Time, Time)>,
     /// When a write last failed for lack of space that no copy was to blame for.
     no_space_at: Option<Time>,
-    /// The WAL write that was in flight at the last tick, and for how many ticks it has been.
-    write: Option<BatchId>,
-    write_ticks: u32,
+    wal: WriteTimer,
+    bulk: WriteTimer,
+    /// The ticks of `bulk` once they count as a stall, and 0 before.
+    bulk_stall_ticks: u32,
     /// The applied index at the last tick, and for how many ticks it has waited for the disk.
     applied: Index,
     blocked_ticks: u32,
@@ -46,6 +54,20 @@ pub(crate) struct DiskMonitor {
     timed: Option<(Index, Time, Option<Time>)>,
     /// The current run of slow writes: their number, their duration in ms, and the end of the last.
     slow_writes: (u32, u64, Time),
+}
+
+/// The batch of a queue that was in flight at the last tick, and for how many ticks it has been.
+#[derive(Debug, Default, norn_words::Codec)]
+struct WriteTimer {
+    batch: Option<BatchId>,
+    ticks: u32,
+}
+
+impl WriteTimer {
+    fn tick(&mut self, batch: Option<BatchId>) {
+        let is_same = batch.is_some() && batch == self.batch;
+        *self = WriteTimer { batch, ticks: if is_same { self.ticks.saturating_add(1) } else { 0 } };
+    }
 }
 
 impl DiskMonitor {
@@ -88,7 +110,19 @@ impl DiskMonitor {
     }
 
     pub(super) fn is_stalled(&self, turn: &Turn) -> bool {
-        self.blocked_ticks >= turn.config.election_ticks.max(2)
+        self.stall_ticks() >= turn.config.election_ticks.max(2)
+    }
+
+    /// Whether a leader acts on its stall. Unless the others have committed without it, it first
+    /// waits for their reports: they may share its storage.
+    pub(super) fn is_stalled_as_leader(&self, turn: &Turn) -> bool {
+        let timeout = turn.config.election_ticks.max(2);
+        self.blocked_ticks >= timeout || self.stall_ticks() >= timeout + REPORT_DELAY_TICKS
+    }
+
+    /// Whether the member could not persist a vote now.
+    pub(super) fn is_blocked(&self, turn: &Turn) -> bool {
+        self.blocked_ticks > 1 || self.wal.ticks >= turn.config.election_ticks.max(2)
     }
 
     pub(super) fn is_slow(&self, turn: &Turn) -> bool {
@@ -104,20 +138,22 @@ impl DiskMonitor {
 
     /// Ticks for which the disk has made no progress, even if no other disk has.
     pub(crate) fn stall_ticks(&self) -> u32 {
-        self.write_ticks.max(self.blocked_ticks)
+        self.wal.ticks.max(self.bulk_stall_ticks).max(self.blocked_ticks)
     }
 
     pub(super) fn tick(&mut self, turn: &mut Turn, log: &Log, applied: Index) {
-        let (before, write) = (self.stall_ticks(), log.work.log_batch());
-        let is_same_write = write.is_some() && write == self.write;
-        self.write_ticks = if is_same_write { self.write_ticks.saturating_add(1) } else { 0 };
+        let before = self.stall_ticks();
+        self.wal.tick(log.work.log_batch());
+        self.bulk.tick(log.work.bulk_batch());
+        let bulk_min = turn.config.election_ticks.saturating_mul(BULK_STALL_TIMEOUTS);
+        self.bulk_stall_ticks = if self.bulk.ticks >= bulk_min { self.bulk.ticks } else { 0 };
         // A write that waits for space is not idle either.
         let is_blocked = applied == self.applied
             && applied < log.raft.committed()
             && log.work.install.is_none()
             && !log.work.is_idle();
         self.blocked_ticks = if is_blocked { self.blocked_ticks.saturating_add(1) } else { 0 };
-        (self.write, self.applied) = (write, applied);
+        self.applied = applied;
         let expiry_ms = SLOW_EXPIRY_TIMEOUTS * turn.config.election_ms();
         if self.timed.is_none() && turn.now.since(self.slow_writes.2) > expiry_ms {
             self.slow_writes = Default::default();
@@ -129,9 +165,10 @@ impl DiskMonitor {
         let (ticks, timeout) = (self.stall_ticks(), turn.config.election_ticks.max(1));
         let took = |ticks: u32| ("took", format!("{}ms", u64::from(ticks) * turn.config.tick_ms));
         let every = timeout.saturating_mul(LOG_EVERY_TIMEOUTS);
-        if ticks.checked_sub(timeout).is_some_and(|late| late.is_multiple_of(every)) {
+        let is_due = |late: u32| ticks_before < timeout || late.is_multiple_of(every);
+        if ticks.checked_sub(timeout).is_some_and(is_due) {
             let config = &turn.config;
-            let dir = if self.write_ticks > 0 { &config.wal_dir } else { &config.rev_dir };
+            let dir = if self.wal.ticks > 0 { &config.wal_dir } else { &config.rev_dir };
             let fields = vec![took(ticks), ("dir", dir.to_string())];
             turn.warn("disk is stalled: a write or fdatasync has not returned", fields);
         } else if ticks_before >= timeout && ticks < timeout {

@@ -45,8 +45,13 @@ pub(super) struct Voter {
 pub(super) fn serves_clients(lacks_space: bool, blocked_ticks: u32, election_ticks: u32) -> bool {
     match lacks_space {
         true => blocked_ticks <= 1,
-        false => blocked_ticks < election_ticks.saturating_mul(REJECT_AFTER_TIMEOUTS),
+        false => !is_hung(blocked_ticks, election_ticks),
     }
+}
+
+/// Whether a stall has lasted for so long that nothing should wait for its end.
+pub(super) fn is_hung(stall_ticks: u32, election_ticks: u32) -> bool {
+    stall_ticks >= election_ticks.saturating_mul(REJECT_AFTER_TIMEOUTS)
 }
 
 /// The member for which NOSPACE is raised. The alarm stops all writes, so that deletions can use
@@ -70,13 +75,20 @@ pub(super) fn quorum_has_space(leader: Condition, voters: &[Voter]) -> bool {
 }
 
 /// Why the leader resigns, and for whom. It does so only for a member in a better condition that
-/// can take over at once.
+/// can take over at once, unless it cannot write at all.
 pub(super) fn resignation(leader: &Leader, voters: &[Voter]) -> Option<(Reason, NodeId)> {
     let needed = quorum(voters.len() + 1);
     let electors = || voters.iter().filter(|v| v.condition.is_some_and(|c| c < Condition::Stalled));
     let are_appends_lost = electors().filter(|voter| !voter.is_starved).count() + 1 < needed
         && electors().any(|voter| voter.is_starved);
     let fault = if are_appends_lost { Reason::AppendsLost } else { leader.fault? };
+    // Its heartbeats keep the others from electing a leader. Those that it cannot reach may reach
+    // each other, and may have the entries that the rest lacks.
+    if fault == Reason::DiskStalled && leader.is_blocked {
+        let may_vote = voters.iter().filter(|voter| voter.condition != Some(Condition::Stalled));
+        let successor = best(leader.id, electors()).filter(|_| may_vote.count() >= needed)?;
+        return Some((fault, successor));
+    }
     // A leader whose appends are lost has the longest log, and votes for no other.
     let can_vote = !leader.is_blocked && !are_appends_lost;
     if electors().count() + usize::from(can_vote) < needed {

@@ -5,7 +5,7 @@ use norn_proto::etcdserverpb as pb;
 use norn_storage::DiskQueue;
 
 use crate::failover::{ELECTION_MS, changes, cluster, term};
-use crate::world::TestCluster;
+use crate::world::{TestCluster, put_request};
 
 /// WAL segments are preallocated, so a member with a full disk can acknowledge entries for a while.
 fn small_files(config: &mut Config) {
@@ -249,4 +249,83 @@ fn snapshot_that_fits_on_no_member_stops_no_writes() {
     }
     world.run(15 * ELECTION_MS);
     assert_eq!(world.get(lagging, "k").as_deref(), Some("last"));
+}
+
+/// A cluster whose last follower is down, and has missed more entries than the leader keeps.
+fn cluster_with_lagging_follower() -> (TestCluster, u64, [u64; 2]) {
+    let (mut world, leader, followers) = cluster(3, |config| {
+        (config.snapshot_count, config.catch_up_entries, config.memory_entries) = (10, 5, 10);
+    });
+    world.crash(followers[1], 0);
+    (0..60).for_each(|_| drop(world.put(leader, "k", "v")));
+    world.run(ELECTION_MS);
+    (world, leader, [followers[0], followers[1]])
+}
+
+fn cut_link(world: &mut TestCluster, one: u64, other: u64) {
+    world.blocked_links.extend([(one, other), (other, one)]);
+}
+
+/// Hangs the leader's disk in a write, and returns the milliseconds until `sound` has a new leader.
+fn time_failover(world: &mut TestCluster, leader: u64, sound: u64) -> u64 {
+    world.disks[&leader].defer(true);
+    world.start_call(leader, Method::Put, &put_request("k", "hung"));
+    let began = world.now;
+    world.run_until("a new leader", |world| ![0, leader].contains(&world.node(sound).raft().leader().0));
+    let took_ms = world.now.since(began);
+    world.put(sound, "k", "after");
+    took_ms
+}
+
+#[test]
+fn hung_leader_resigns_although_a_follower_waits_for_its_snapshot() {
+    let (mut world, leader, [sound, lagging]) = cluster_with_lagging_follower();
+    world.disks[&leader].defer(true);
+    world.start(lagging);
+    assert!(time_failover(&mut world, leader, sound) < 2 * ELECTION_MS);
+    assert_eq!(world.get(lagging, "k").as_deref(), Some("after"));
+}
+
+#[test]
+fn hung_leader_resigns_although_it_is_cut_off_from_a_follower() {
+    let (mut world, leader, followers) = cluster(3, |_| {});
+    cut_link(&mut world, leader, followers[1]);
+    assert!(time_failover(&mut world, leader, followers[0]) < 2 * ELECTION_MS);
+}
+
+#[test]
+fn hung_leader_resigns_although_it_reaches_only_a_lagging_follower() {
+    let (mut world, leader, [sound, lagging]) = cluster_with_lagging_follower();
+    world.disks[&leader].defer(true);
+    world.start(lagging);
+    world.run(ELECTION_MS / 2);
+    cut_link(&mut world, leader, sound);
+    assert!(time_failover(&mut world, leader, sound) < 4 * ELECTION_MS);
+}
+
+#[test]
+fn idle_leader_resigns_if_the_snapshot_for_a_follower_hangs() {
+    let (mut world, leader, [sound, lagging]) = cluster_with_lagging_follower();
+    world.disks[&leader].defer(true);
+    world.start(lagging);
+    world.run(8 * ELECTION_MS);
+    assert!(world.node(sound).is_leader());
+    assert_eq!(world.get(lagging, "k").as_deref(), Some("v"));
+}
+
+#[test]
+fn stall_of_all_disks_causes_no_election_and_fails_no_write() {
+    for count in [1, 3, 5] {
+        let (mut world, leader, _) = cluster(count, |_| {});
+        let before = term(&world, leader);
+        world.disks.values().for_each(|disk| disk.defer(true));
+        let call = world.start_call(leader, Method::Put, &put_request("k", "v"));
+        world.run(4 * ELECTION_MS);
+        assert!(!world.node(leader).can_write() && world.node(leader).serves_clients());
+        world.disks.values().for_each(|disk| disk.defer(false));
+        world.wait_for_response::<pb::PutResponse>(leader, call).unwrap();
+        world.run(ELECTION_MS);
+        assert!(world.node(leader).can_write() && world.node(leader).is_healthy());
+        assert_eq!((world.leader(), term(&world, leader)), (Some(leader), before));
+    }
 }

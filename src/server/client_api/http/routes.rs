@@ -227,6 +227,10 @@ fn first_active_alarm(core: &Core, is_excluded: impl Fn(&str) -> bool) -> Option
 
 async fn probe_read(core: &Rc<Core>, is_serializable: bool) -> Result<Bytes, Error> {
     if !is_serializable {
+        // In etcd this read waits for the disk, so probes rely on it to reveal one that hangs.
+        if !core.with_node(|node| node.can_write()) {
+            return Err(Error::TimeoutWaitAppliedIndex);
+        }
         return core.call(Method::Barrier, Bytes::new()).await;
     }
     let request = pb::RangeRequest {

@@ -52,9 +52,14 @@ fn leader_resigns_only_for_a_better_member_that_can_be_elected() {
         (Some(DiskFull), "fshs", Some((DiskFull, 4))),
         (Some(DiskStalled), "fs", Some((DiskStalled, 3))),
         (Some(DiskStalled), "ff", Some((DiskStalled, 2))),
-        (Some(DiskStalled), "h-", None),
+        (Some(DiskStalled), "", None),
+        (Some(DiskStalled), "h", None),
+        (Some(DiskStalled), "h-", Some((DiskStalled, 2))),
+        (Some(DiskStalled), "lh", Some((DiskStalled, 3))),
+        (Some(DiskStalled), "?l", Some((DiskStalled, 3))),
         (Some(DiskStalled), "hx", None),
-        (Some(DiskStalled), "rr", None),
+        (Some(DiskStalled), "hxx-", None),
+        (Some(DiskStalled), "rr", Some((DiskStalled, 2))),
     ] {
         let decided = resignation(&leader(fault), &voters(others));
         assert_eq!(decided.map(|(fault, id)| (fault, id.0)), expected, "{fault:?}, {others}");
