@@ -140,9 +140,11 @@ async fn query_peer(
     let Ok(Ok((200, body, cluster))) = result else { return PeerKnowledge::Unavailable };
     let Some(members) = parse_members(&body) else { return PeerKnowledge::Unavailable };
     let is_awaited = |member: &Member| !has_run(member) && sorted(&member.peer_urls) == sorted(own);
+    // The list of a cluster that has never run is only its members' flags, which may be wrong.
+    let was_added = members.iter().any(has_run) && members.iter().any(is_awaited);
     match members.iter().find(|member| member.id == id) {
         Some(member) if has_run(member) => PeerKnowledge::AlreadyStarted { cluster },
-        None if members.iter().any(is_awaited) => PeerKnowledge::AddedToCluster(members),
+        None if was_added => PeerKnowledge::AddedToCluster(members),
         _ => PeerKnowledge::NeverStarted { cluster, members },
     }
 }

@@ -334,3 +334,23 @@ async fn paused_leader_is_replaced_and_rejoins_as_follower() {
     assert_eq!(read.count, 1);
     cluster.assert_same_hash().await;
 }
+
+#[tokio::test]
+async fn initial_member_with_another_token_does_not_stop_the_others() {
+    let prepare = |(name, token): (&str, &str)| {
+        let setup = ServerSetup { name: name.to_owned(), ..ServerSetup::default() };
+        Server::prepare(setup.flag(format!("--initial-cluster-token={token}")))
+    };
+    let mut servers = [("n1", "typo"), ("n2", "prod"), ("n3", "prod")].map(prepare);
+    let members = initial_cluster(&servers);
+    servers.iter_mut().for_each(|server| server.setup.initial_cluster = Some(members.clone()));
+    let [wrong, correct @ ..] = &mut servers;
+    wrong.launch();
+    norn_tests::server::wait_listening(&wrong.peer_address());
+    norn_tests::poll::until("its list of members", Duration::from_secs(30), || {
+        norn_tests::http::get(&wrong.peer_address(), "/members").json().get(2).cloned()
+    });
+    correct.iter_mut().for_each(Server::launch);
+    correct.iter_mut().for_each(Server::wait_ready);
+    correct[0].client().put(put("k", "v")).await.unwrap();
+}
