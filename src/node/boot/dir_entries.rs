@@ -1,10 +1,10 @@
 //! Classifies the entries of a data directory by their names.
 
 use norn_storage::snap_file::SnapName;
-use norn_storage::{DiskError, DiskRead, FileName, identity, revlog};
+use norn_storage::{DiskError, DiskRead, FileName, identity, placeholder, revlog};
 
 use crate::config::Config;
-use crate::config::layout::{TAKEN_OVER_DB_PREFIX, UNUSED_DB_PREFIX};
+use crate::config::layout::{IMPORTED_MARKER, TAKEN_OVER_DB_PREFIX, UNUSED_DB_PREFIX};
 
 /// Maximum number of names in one log line. An operator needs examples, not the whole directory.
 const UNKNOWN_LISTED_MAX: usize = 20;
@@ -80,6 +80,17 @@ pub(super) fn find_member_file(
     Ok(files.into_iter().next())
 }
 
+/// Whether the store was imported from `snap/db`. Up to version 0.2.0, only the renamed database
+/// shows that, and some versions give the placeholder the same name.
+pub(super) fn was_imported(disk: &impl DiskRead, config: &Config) -> Result<bool, DiskError> {
+    let is_database = |name: &String| {
+        name.starts_with(TAKEN_OVER_DB_PREFIX)
+            && placeholder::is_placeholder(disk, &config.snap_dir.join(name)) != Ok(true)
+    };
+    Ok(disk.len(&config.imported_marker())?.is_some()
+        || disk.list(&config.snap_dir)?.iter().any(is_database))
+}
+
 /// Whether a file in the snapshot directory is a temporary file of Norn or etcd.
 pub(super) fn is_temporary(name: &str) -> bool {
     let is_etcds = name.strip_prefix("tmp").is_some_and(|rest| rest.parse::<u64>().is_ok());
@@ -119,7 +130,7 @@ pub(super) fn find_unknown(
         !ends(name, &[".db", ".snap", ".wal"]) && !has_member(name)
     })?;
     collect(&rev_dir.parent(), &|name| name == ".lock" || own.iter().any(|own| own == name))?;
-    collect(wal_dir, &|name| ends(name, &[".wal", ".tmp", ".broken"]))?;
+    collect(wal_dir, &|name| name == IMPORTED_MARKER || ends(name, &[".wal", ".tmp", ".broken"]))?;
     collect(rev_dir, &|name| revlog::is_own_file(name) || name == identity::FILE)?;
     collect(snap_dir, &|name| {
         let is_database = name == "db"

@@ -1,16 +1,14 @@
 //! The WAL as startup has read it, and whether it continues a given state.
 
 use norn_raft::Index;
-use norn_storage::placeholder;
 use norn_storage::wal::{InspectedWal, Wal, WalError, WalPosition, WalSnapshot};
 
-use super::identity;
 use super::plan::{CandidateState, Owner, WalFit};
 use super::refusal::inaccessible;
 use super::replay_check::{self, Checkpoint};
+use super::{dir_entries, identity};
 use crate::Reader;
 use crate::config::Config;
-use crate::config::layout::TAKEN_OVER_DB_PREFIX;
 use crate::error::boot::BootError;
 use crate::members::Members;
 
@@ -61,16 +59,8 @@ impl LogOnDisk {
         reader: &R,
         config: &Config,
     ) -> Result<CandidateState, BootError> {
-        // etcd can be started on a database without a WAL, so its WAL may not describe its data.
-        // Older versions give the placeholder the same name as a database that they take over.
-        for name in reader
-            .list(&config.snap_dir)?
-            .iter()
-            .filter(|name| name.starts_with(TAKEN_OVER_DB_PREFIX))
-        {
-            if placeholder::is_placeholder(reader, &config.snap_dir.join(name)) != Ok(true) {
-                return Ok(CandidateState::Absent);
-            }
+        if dir_entries::was_imported(reader, config)? {
+            return Ok(CandidateState::Absent);
         }
         self.rebuild_from(reader, config, 0, &Members::default())
     }

@@ -180,6 +180,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
             CandidateState::Damaged(what) => self.quarantine(&config.etcd_database_file(), what)?,
             CandidateState::Absent | CandidateState::Unfinished | CandidateState::Foreign => {}
         }
+        self.mark_import()?;
         // A database has no checksums for its values. If it stayed, it could be imported later,
         // when both it and the store are corrupt.
         let mut obsolete = vec![config.fetched_database_file(), config.verify_marker()];
@@ -204,6 +205,25 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
             self.notes.push((text, vec![("files", files)]));
         }
         Ok(())
+    }
+
+    /// Records an import for good, because the operator may remove the old database. On a full disk
+    /// the next start tries again.
+    fn mark_import(&mut self) -> Result<(), DiskError> {
+        let file = self.config.imported_marker();
+        if self.disk.len(&file)?.is_some() || !dir_entries::was_imported(self.disk, self.config)? {
+            return Ok(());
+        }
+        let ops = [
+            DiskOp::Create { file: file.clone() },
+            DiskOp::Sync { file: file.clone() },
+            DiskOp::Close { file: file.clone() },
+            DiskOp::SyncDir { dir: file.parent() },
+        ];
+        match ops.iter().try_for_each(|op| self.disk.execute(op)) {
+            Err(DiskError::NoSpace { .. }) => Ok(()),
+            other => other,
+        }
     }
 
     /// Renames `snap/db`, which has applied the entry `index`. Otherwise a backup script that

@@ -11,6 +11,9 @@ pub(crate) const TAKEN_OVER_DB_PREFIX: &str = "old-etcd-db-at-entry-";
 /// Prefix of the name that a database gets when the store is newer.
 pub(crate) const UNUSED_DB_PREFIX: &str = "unused-db-at-entry-";
 
+/// Name of the marker that the store was imported from a database.
+pub(crate) const IMPORTED_MARKER: &str = "norn-imported";
+
 /// The beginning of the name of an exported database. The rest is a number that is not reused.
 pub(crate) const EXPORT_PREFIX: &str = "tmp-export-";
 
@@ -55,6 +58,12 @@ impl Config {
     /// A marker that makes the next start verify every revision before it decides.
     pub(crate) fn verify_marker(&self) -> FileName {
         self.rev_dir.join("verify")
+    }
+
+    /// A marker that a replay of the whole WAL may not yield the member's data: etcd can be started
+    /// on a database without a WAL. It is in the WAL directory, because it must outlive the store.
+    pub(crate) fn imported_marker(&self) -> FileName {
+        self.wal_dir.join(IMPORTED_MARKER)
     }
 
     /// A marker that the WAL lacks entries which this member has acknowledged. It is in the WAL

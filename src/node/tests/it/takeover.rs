@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use norn_node::{Config, Node, NodeEvent, Time};
+use norn_node::{Config, Inspection, Node, NodeEvent, Time};
 use norn_raft::NodeId;
 use norn_storage::{Completion, Disk, DiskBatch, DiskError, DiskOp, DiskRead, FileName, MemDisk};
 
@@ -150,6 +150,22 @@ fn takeover_renames_the_database_and_keeps_later_writes() {
         world.run_until_serving();
         assert_eq!(world.get(RESTORED, "later").as_deref(), Some("1"));
     }
+}
+
+/// This WAL has every entry since the first, but etcd may have been started on a copied database.
+#[test]
+fn imported_store_is_not_rebuilt_from_the_wal_after_the_database_is_removed() {
+    let mut world = cluster_on_disk(DEFAULT, load_fixture("killed"));
+    world.run_until_serving();
+    world.crash(DEFAULT, 0);
+    let mut disk = world.disks[&DEFAULT].clone();
+    let snap_dir = FileName::new("member/snap");
+    let old = snap_dir_names(&disk).into_iter().find(|name| name.starts_with("old-etcd-db-"));
+    disk.execute(&DiskOp::Remove { file: snap_dir.join(&old.unwrap()) }).unwrap();
+    write_file(&mut disk, FileName::new("member/rev/checkpoint"), "corrupt".into());
+    disk.execute(&DiskOp::Remove { file: FileName::new("member/rev/identity") }).unwrap();
+    assert!(!Inspection::can_rebuild_from_wal(&disk, &config()));
+    assert!(Inspection::new(disk, &config()).unwrap().missing_state().is_some());
 }
 
 /// An earlier version left the database where it was after a takeover. A stale or damaged one does
