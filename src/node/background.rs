@@ -19,7 +19,7 @@ use crate::background::index_images::IndexImages;
 use crate::background::log_memory::LogRetention;
 use crate::background::reclaim::SpaceReclaimer;
 use crate::calls::HashQueue;
-use crate::calls::quota::is_quota_used_up;
+use crate::calls::quota::{is_overshoot_half_used, is_quota_used_up};
 use crate::config::Config;
 use crate::log::Log;
 use crate::log::writes::{BulkPart, WriteQueues};
@@ -222,11 +222,15 @@ impl BackgroundTasks {
         disk: &DiskMonitor,
         (long_ranges, watchers): (&mut LongRanges, &Watchers),
     ) {
-        if self.compaction.is_held_too_long(turn)
-            && self.compaction.urgent_until < state.store.compacted()
-            && (state.alarms.has_no_space()
+        let is_space_short = || {
+            state.alarms.has_no_space()
                 || disk.is_low_on_space(turn)
-                || is_quota_used_up(turn, state, 0))
+                || is_quota_used_up(turn, state, 0)
+        };
+        if self.compaction.is_held()
+            && self.compaction.urgent_until < state.store.compacted()
+            && (is_overshoot_half_used(turn, state)
+                || (self.compaction.is_held_too_long(turn) && is_space_short()))
         {
             self.compaction.urgent_until = state.store.compacted();
             long_ranges.abandon_below(state.store.compacted());
@@ -263,8 +267,9 @@ impl BackgroundTasks {
             || self.waits_for_watchers(turn, watchers, revision);
         let must_yield = self.may_compaction_yield(state) && self.reclaim.is_overdue(turn, state);
         let can_run = !turn.is_failed && are_others_idle && !is_read && !must_yield;
-        let is_urgent =
-            revision < state.store.compacted() || self.reclaim.is_disk_tight(turn, state);
+        let is_urgent = revision < state.store.compacted()
+            || is_quota_used_up(turn, state, 0)
+            || self.reclaim.is_disk_tight(turn, state);
         can_run.then(|| self.compaction.due(turn, is_urgent))
     }
 

@@ -142,7 +142,10 @@ impl<R: Reader> Node<R> {
             NodeInput::WatchDrained { stream, count } => watchers.drained(stream, count),
             NodeInput::Fail { reason } => turn.fail(&reason),
             NodeInput::DataLost { reason } => turn.fail_with_data_loss(&reason),
-            NodeInput::FreeSpace { bytes } => self.tasks.reclaim.set_free_space(state, bytes),
+            NodeInput::FreeSpace { bytes } => {
+                self.tasks.reclaim.set_free_space(state, bytes);
+                self.health.space.on_free_space(turn.now, log, state, bytes);
+            }
             NodeInput::TransferLeadership => {
                 self.health.on_shutdown(turn, &mut log.raft, liveness);
             }
@@ -177,6 +180,9 @@ impl<R: Reader> Node<R> {
     /// The order of a turn: calls, proposals, raft and its log, reads, messages, background tasks.
     fn take_turn(&mut self) {
         self.tick();
+        if self.health.check_space(&self.turn, &self.log, &self.state) {
+            self.act_on_health();
+        }
         self.retry_early_calls();
         self.finish_ended_calls();
         self.campaign_if_sole_voter();
@@ -433,8 +439,8 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    /// The collector's copy and an export give way, and the disk lacks space only if a write fails
-    /// without them.
+    /// The spare WAL segment, the collector's copy and an export give way, and the disk lacks space
+    /// only if a write fails without them.
     fn handle_full_disk(&mut self, has_freed_spare: bool) {
         let Node { turn, log, state, snapshots, health, tasks, .. } = self;
         if collector::give_way(turn, &mut log.work, state, has_freed_spare) {
@@ -443,8 +449,13 @@ impl<R: Reader> Node<R> {
         }
         let exports = &mut snapshots.exports;
         let (lacked_space, is_exporting) = (health.disk.lacks_space(turn), exports.is_writing());
-        if lacked_space || !is_exporting {
+        if has_freed_spare {
+            health.disk.on_spare_released(turn);
+        } else if lacked_space || !is_exporting {
             health.disk.on_no_space(turn);
+            if tasks.reclaim.waiting_count() > 0 {
+                log.purge_for_defragmentation(turn);
+            }
         }
         if !lacked_space && exports.retry_for_member() {
             // It may be needed for a quorum, so it gets the space of the spare WAL segment.

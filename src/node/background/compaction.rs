@@ -68,6 +68,10 @@ impl CompactionTask {
         is_late
     }
 
+    pub(super) fn is_held(&self) -> bool {
+        self.held_since.is_some()
+    }
+
     pub(super) fn is_held_too_long(&self, turn: &Turn) -> bool {
         self.held_since.is_some_and(|since| turn.now.since(since) >= HELD_MS_MAX)
     }
@@ -86,8 +90,8 @@ impl CompactionTask {
             && !state.alarms.has_no_space()
     }
 
-    /// When the next step may run. `is_urgent` is true if another compaction is queued, or the disk
-    /// has little space.
+    /// When the next step may run. `is_urgent` is true if another compaction is queued, or the
+    /// quota or the disk has little space.
     pub(super) fn due(&self, turn: &Turn, is_urgent: bool) -> Time {
         let is_late = is_urgent
             || self

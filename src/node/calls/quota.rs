@@ -15,7 +15,7 @@ use crate::{Error, Reader};
 /// Bytes on disk that count against the quota although they are not in use. The rest of them will
 /// be reclaimed, as etcd would reuse its free pages.
 const UNUSED_BYTES_MAX: u64 = 1 << 20;
-/// The files may grow to this many times the quota while space is being reclaimed.
+/// The data may grow to this many times the quota while a compaction is removing some of it.
 const OVERSHOOT_FACTOR: u64 = 2;
 
 /// Like [`check_quota`], for the entry that is being applied. The request is executed in any case,
@@ -55,14 +55,21 @@ pub(crate) fn is_quota_used_up<R: Reader>(turn: &Turn, state: &State<R>, cost: u
     turn.config.quota().is_some_and(|quota| all.min(used + UNUSED_BYTES_MAX) + cost >= quota)
 }
 
+/// Whether a compaction must stop waiting for readers, in order to end before writes are refused.
+pub(crate) fn is_overshoot_half_used<R: Reader>(turn: &Turn, state: &State<R>) -> bool {
+    let halfway = |quota: u64| quota.saturating_mul(OVERSHOOT_FACTOR + 1) / 2;
+    turn.config.quota().is_some_and(|quota| state.backend.log.size_in_use() >= halfway(quota))
+}
+
 /// A compaction may have waited for a reader, where etcd's would have ended. So no alarm is raised
 /// before its result is known.
 fn fits_quota<R: Reader>(turn: &Turn, state: &State<R>, cost: u64) -> bool {
     let Some(quota) = turn.config.quota() else { return true };
-    let on_disk = state.backend.log.size_on_disk() + cost;
-    on_disk < quota
-        || (on_disk < quota.saturating_mul(OVERSHOOT_FACTOR)
-            && (state.store.is_compacting() || !is_quota_used_up(turn, state, cost)))
+    let log = &state.backend.log;
+    log.size_on_disk() + cost < quota
+        || !is_quota_used_up(turn, state, cost)
+        || (state.store.is_compacting()
+            && log.size_in_use() + cost < quota.saturating_mul(OVERSHOOT_FACTOR))
 }
 
 /// Raises the NOSPACE alarm for a member.

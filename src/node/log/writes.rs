@@ -128,11 +128,12 @@ impl PendingBulkBatch {
         self.end_part(BulkPart::Appended(id));
     }
 
-    /// Drops the batch, except for the removals of temporary files, and returns its parts. No
-    /// background task may be waiting for any of them.
-    pub(crate) fn discard(&mut self) -> Vec<BulkPart> {
+    /// Drops the batch, except for the removals of temporary files and spare WAL segments, and
+    /// returns its parts. No background task may be waiting for any of them.
+    pub(crate) fn discard(&mut self, wal_dir: &FileName) -> Vec<BulkPart> {
         use BulkPart::{Checkpoint, Collected, Prepared};
-        self.ops.retain(|op| matches!(op, DiskOp::Remove { file } if file.is_temporary()));
+        let is_unneeded = |file: &FileName| file.is_temporary() || file.parent() == *wal_dir;
+        self.ops.retain(|op| matches!(op, DiskOp::Remove { file } if is_unneeded(file)));
         self.bytes = 0;
         let parts = std::mem::take(&mut self.parts);
         let is_awaited = |part| matches!(part, &Checkpoint { .. } | Collected(_) | Prepared);
@@ -473,7 +474,9 @@ impl Log {
                 rewind_failed_batch(&mut write.batch.ops, ran);
                 (write.retry_at, write.has_lacked_space) = (Some(turn.now + RETRY_MS), true);
                 self.work.log = Some(write);
-                return Some(WriteOutcome::DiskFull { has_freed_spare: false });
+                // A step of the preallocation that is in flight is about to fail, or to end.
+                let has_freed_spare = self.work.is_preparing_spare || self.remove_spare_segment();
+                return Some(WriteOutcome::DiskFull { has_freed_spare });
             }
             // After a failed sync the content of the disk is unknown: going on could lose
             // acknowledged writes.
@@ -564,6 +567,39 @@ impl Log {
         left.retain(|op| op.file().is_none_or(|file| !spares.contains(file)));
         left.splice(..0, spares.iter().cloned().map(|file| DiskOp::Remove { file }));
         !spares.is_empty()
+    }
+
+    /// Frees the spare WAL segment with the next bulk batch. Returns false if there is none.
+    fn remove_spare_segment(&mut self) -> bool {
+        let spares = self.wal.discard_spare();
+        let has_spare = !spares.is_empty();
+        for file in spares {
+            self.work.next_bulk.add(DiskOp::Remove { file }, BulkPart::Other);
+        }
+        has_spare
+    }
+
+    /// Gives a defragmentation that waits for space the WAL segments which only `--max-wals` keeps.
+    pub(crate) fn purge_for_defragmentation(&mut self, turn: &Turn) {
+        let WriteQueues { bulk: Some(failed), next_bulk, install: None, .. } = &mut self.work
+        else {
+            return;
+        };
+        if failed.retry_at.is_none() {
+            return;
+        }
+        // Earlier purges go first, or a crash could leave a gap between the segments.
+        let dir = &turn.config.wal_dir;
+        let is_of_wal = |op: &mut DiskOp| match op {
+            DiskOp::SyncDir { dir: synced } => synced == dir,
+            DiskOp::Rename { from: file, .. } | DiskOp::Remove { file } => file.parent() == *dir,
+            _ => false,
+        };
+        let mut ops: Vec<DiskOp> = failed.batch.ops.extract_if(.., is_of_wal).collect();
+        ops.extend(next_bulk.ops.extract_if(.., is_of_wal));
+        self.wal.purge(turn.config.wals_max.min(1), &mut ops);
+        ops.extend(self.wal.discard_spare().into_iter().map(|file| DiskOp::Remove { file }));
+        failed.batch.ops.splice(..0, ops);
     }
 
     fn retry_writes(&mut self, turn: &mut Turn) {

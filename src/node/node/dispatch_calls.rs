@@ -158,6 +158,12 @@ impl<R: Reader> Node<R> {
                 turn.fail_call(token, Error::TimeoutWaitAppliedIndex);
             }
             Ok(Dispatch::Respond(reply)) => turn.reply(token, Ok(reply)),
+            // Its entry would be refused too, after taking what is left of the WAL.
+            Ok(Dispatch::Propose(command))
+                if health.space.is_out() && state.alarms.check(&command) == Err(Error::NoSpace) =>
+            {
+                turn.fail_call(token, Error::NoSpace);
+            }
             Ok(Dispatch::Propose(command)) => {
                 let proposed = calls.proposals.propose(turn, log, state, token, &command);
                 if let Err(error) = proposed {

@@ -237,6 +237,11 @@ impl<R: Reader> Node<R> {
         self.health.disk.lacks_space(&self.turn)
     }
 
+    /// Whether the host should give up exported files, so that writes get their space.
+    pub fn needs_space_of_exports(&self) -> bool {
+        self.lacks_disk_space() || self.health.space.is_out()
+    }
+
     /// Milliseconds for which the disk has stalled a write or committed entries.
     pub fn disk_stall_ms(&self) -> u64 {
         u64::from(self.health.disk.stall_ticks()) * self.turn.config.tick_ms

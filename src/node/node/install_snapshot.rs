@@ -40,7 +40,7 @@ impl<R: Reader> Node<R> {
         tasks.on_state_replaced(&revisions, new.scanned_bytes);
         log.work.has_applied = false;
         // The next bulk batch was for the old log, which is not used any more.
-        let discarded = log.work.next_bulk.discard();
+        let discarded = log.work.next_bulk.discard(&turn.config.wal_dir);
         snapshots.received.repeat_removals(&mut log.work, discarded);
         snapshots.exports.restart(&mut log.work);
         self.calls.hashes.restart();

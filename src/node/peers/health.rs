@@ -2,8 +2,8 @@
 //! does about it.
 //!
 //! ```text
-//!   disk       measures this member's condition ──┬──> policy ──> resign, raise NOSPACE,
-//!   followers  collects the others' reports ──────┘               reject clients, campaign last
+//!   disk, space  measure this member's condition ──┬──> policy ──> resign, raise NOSPACE,
+//!   followers    collects the others' reports ─────┘               reject clients, campaign last
 //! ```
 //!
 //! No member infers another's condition. A follower reports its own in every heartbeat response.
@@ -12,6 +12,7 @@ mod condition;
 mod disk;
 mod followers;
 mod policy;
+mod space;
 
 pub(crate) use condition::{Condition, Report};
 pub(crate) use disk::DiskMonitor;
@@ -20,6 +21,7 @@ use norn_raft::{Index, NodeId, RawNode};
 
 use self::followers::Followers;
 use self::policy::Leader;
+use self::space::SpaceMonitor;
 use crate::log::Log;
 use crate::peers::failover::Reason;
 use crate::peers::liveness::PeerLiveness;
@@ -41,6 +43,7 @@ const BACKOFF_RESET_TIMEOUTS: u64 = 1_000;
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct Health {
     pub(crate) disk: DiskMonitor,
+    pub(crate) space: SpaceMonitor,
     pub(crate) followers: Followers,
     pub(crate) condition: Condition,
     /// Whether part of an append has arrived since the last heartbeat response.
@@ -89,6 +92,7 @@ impl Health {
         Report {
             condition: Some(self.condition),
             lacks_space: self.disk.lacks_space(turn),
+            is_out_of_space: self.space.is_out(),
             is_busy,
         }
     }
@@ -96,6 +100,12 @@ impl Health {
     pub(crate) fn tick<R: Reader>(&mut self, turn: &mut Turn, log: &Log, state: &State<R>) {
         self.disk.tick(turn, log, state.applied);
         self.followers.tick(&log.raft);
+    }
+
+    /// Returns whether this member has just run out of space. Under load, the reserve does not last
+    /// until the next tick.
+    pub(crate) fn check_space<R: Reader>(&mut self, turn: &Turn, log: &Log, state: &State<R>) -> bool {
+        self.space.update(turn, log, state, self.disk.lacks_space(turn))
     }
 
     /// Updates the condition. Returns the member for which NOSPACE is to be raised.
@@ -110,9 +120,11 @@ impl Health {
         let had_alarm = std::mem::replace(&mut self.has_alarm, state.alarms.has_no_space());
         if had_alarm && !self.has_alarm {
             self.disk.on_space_freed();
+            self.space = SpaceMonitor::default();
             self.next_alarm = turn.now + turn.config.election_ms();
         }
-        let condition = if self.disk.is_full(turn) {
+        self.check_space(turn, log, state);
+        let condition = if self.disk.is_full(turn) || self.space.is_out() {
             Condition::Full
         } else if self.disk.is_stalled(turn) {
             Condition::Stalled
@@ -145,7 +157,7 @@ impl Health {
         // A new leader may not have applied the last change of the alarm yet.
         let is_current = raft.is_leader() && state.applied_term == raft.term();
         let voters = self.followers.voters(raft, liveness);
-        (is_current && policy::quorum_has_space(self.condition, &voters)).then_some(member)
+        (is_current && policy::quorum_has_space(self.space.is_out(), &voters)).then_some(member)
     }
 
     /// Gives up the leadership if the policy says so. Returns the reason.
@@ -199,7 +211,8 @@ impl Health {
     }
 
     fn leader(&self, turn: &Turn, raft: &RawNode) -> Leader {
-        let lacks_space = self.disk.lacks_space(turn);
+        let is_out_of_space = self.space.is_out();
+        let lacks_space = is_out_of_space || self.disk.lacks_space(turn);
         let fault = if lacks_space || self.cannot_export_until.is_some_and(|at| turn.now < at) {
             Some(Reason::DiskFull)
         } else if self.disk.is_stalled_as_leader(turn) {
@@ -209,7 +222,7 @@ impl Health {
         };
         let is_on_probation = turn.now < self.probation_until;
         let is_blocked = self.disk.is_blocked(turn);
-        Leader { id: raft.id(), fault, lacks_space, is_blocked, is_on_probation }
+        Leader { id: raft.id(), fault, is_out_of_space, is_blocked, is_on_probation }
     }
 }
 

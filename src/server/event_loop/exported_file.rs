@@ -2,13 +2,17 @@
 
 use std::pin::pin;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use norn_node::{Credentials, Error, Method, NodeInput};
 use norn_storage::FileName;
 
 use super::Core;
-use crate::platform::runtime::task;
+use crate::platform::runtime::{task, time};
+
+/// Interval at which a download checks whether its space is needed. A fast one ends before that.
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An exported database. The node removes the file when this value is dropped.
 pub(crate) struct ExportedFile {
@@ -19,6 +23,16 @@ pub(crate) struct ExportedFile {
 impl ExportedFile {
     pub(crate) fn name(&self) -> &FileName {
         &self.name
+    }
+
+    /// Completes when writes lack the space that this file takes.
+    pub(crate) async fn wait_until_space_is_needed(&self) {
+        loop {
+            time::sleep(SPACE_CHECK_INTERVAL).await;
+            if self.core.with_node(|node| node.needs_space_of_exports()) {
+                return;
+            }
+        }
     }
 }
 

@@ -41,6 +41,8 @@ pub struct Wal {
     /// Number of the oldest segments that are released.
     released: usize,
     offset: u64,
+    /// Whether the file system has allocated all of the tail. If not, it grows with each append.
+    is_tail_allocated: bool,
     last_index: u64,
     spare: SpareSegment,
     /// A purged segment that will become the next spare, under its new name and with its old
@@ -123,6 +125,7 @@ impl Wal {
             segments: vec![name],
             released: 0,
             offset,
+            is_tail_allocated: true,
             last_index: 0,
             spare: SpareSegment::Absent,
             recycled: None,
@@ -170,6 +173,7 @@ impl Wal {
             segments,
             released: first,
             offset: tail.offset,
+            is_tail_allocated: true,
             last_index,
             spare: SpareSegment::Absent,
             recycled: None,
@@ -200,6 +204,7 @@ impl Wal {
             match std::mem::take(&mut ops).iter().try_for_each(|op| disk.execute(op)) {
                 // The zeros only make syncs faster, so a full disk need not prevent a start.
                 Err(DiskError::NoSpace { .. }) => {
+                    self.is_tail_allocated = false;
                     ops.push(DiskOp::SetLen { file: file.clone(), len: self.offset });
                 }
                 other => other?,
@@ -336,6 +341,7 @@ impl Wal {
         let old = self.tail();
         let sequence = self.segments.last().expect("there is a tail").sequence + 1;
         let name = SegmentName { sequence, index };
+        self.is_tail_allocated = matches!(self.spare, SpareSegment::Ready(_));
         let tmp = match std::mem::replace(&mut self.spare, SpareSegment::Absent) {
             SpareSegment::Ready(tmp) => tmp,
             other => {
@@ -550,6 +556,19 @@ impl Wal {
             }
             ops.push(DiskOp::SyncDir { dir: self.dir.clone() });
         }
+    }
+
+    /// Bytes of disk space that the WAL holds for future records: in its tail, and in the files
+    /// that [`Wal::discard_spare`] gives up.
+    pub fn preallocated_bytes(&self) -> u64 {
+        let segment_bytes = self.opts.segment_bytes;
+        let in_tail = segment_bytes.saturating_sub(self.offset) * u64::from(self.is_tail_allocated);
+        let in_spare = match self.spare {
+            SpareSegment::Absent | SpareSegment::Failed(_) => 0,
+            SpareSegment::Preparing(_, zeroed) | SpareSegment::Partial(_, zeroed) => zeroed,
+            SpareSegment::Ready(_) => segment_bytes,
+        };
+        in_tail + in_spare + segment_bytes * u64::from(self.recycled.is_some())
     }
 
     /// The metadata that every segment repeats.

@@ -46,11 +46,9 @@ pub(super) fn due<R: Reader>(
         Method::Put | Method::LeaseGrant => {
             // A turn's background work may add this much after the call was examined.
             let slack = config.image_step_bytes as u64 + config.revlog_segment_bytes;
-            let ((all, used), is_exempt) =
-                (node.db_bytes(), was_compacting || node.store().is_compacting());
-            let is_full = config.quota().is_some_and(|quota| {
-                all >= 2 * quota + slack || (used >= quota + slack && !is_exempt)
-            });
+            let factor = if was_compacting || node.store().is_compacting() { 2 } else { 1 };
+            let is_full =
+                config.quota().is_some_and(|quota| node.db_bytes().1 >= factor * quota + slack);
             is_full.then_some("it is over --quota-backend-bytes")
         }
         _ if is_unsafe_change(node, call) == Some(true) => {

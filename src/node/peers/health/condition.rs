@@ -25,12 +25,15 @@ pub(crate) struct Report {
     pub(super) condition: Option<Condition>,
     /// Whether a write has failed just now. A [`Condition::Full`] member may have space again.
     pub(super) lacks_space: bool,
+    /// Whether it is about to be unable to make writes durable.
+    pub(super) is_out_of_space: bool,
     /// Whether it is receiving or writing entries, which delays its acknowledgement.
     pub(crate) is_busy: bool,
 }
 
-/// The condition is the lowest byte, and this flag follows it.
+/// The condition is the lowest byte, and these flags follow it.
 const LACKS_SPACE: u64 = 1 << 8;
+const OUT_OF_SPACE: u64 = 1 << 9;
 
 impl Report {
     pub(crate) fn read(message: &Message) -> Option<Report> {
@@ -39,12 +42,14 @@ impl Report {
         (message.kind == MessageKind::HeartbeatResp).then(|| Report {
             condition: all.find(|condition| *condition as u64 == message.reject_hint.0 & 0xff),
             lacks_space: message.reject_hint.0 & LACKS_SPACE != 0,
+            is_out_of_space: message.reject_hint.0 & OUT_OF_SPACE != 0,
             is_busy: message.index != Index::ZERO,
         })
     }
 
     pub(crate) fn write_to(self, response: &mut Message) {
-        let flags = if self.lacks_space { LACKS_SPACE } else { 0 };
+        let flag = |is_set, flag| if is_set { flag } else { 0 };
+        let flags = flag(self.lacks_space, LACKS_SPACE) | flag(self.is_out_of_space, OUT_OF_SPACE);
         response.reject_hint =
             Index(self.condition.map_or(0, |condition| condition as u64) | flags);
         response.index = Index(self.is_busy.into());

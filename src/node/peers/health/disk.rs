@@ -1,8 +1,8 @@
 //! Measures this member's disk: whether it is full, stalled or slow.
 //!
 //! The node never waits for its disk, so a member keeps exchanging heartbeats whatever the disk
-//! does. Slow is relative to the quorum, so a cluster that is slow as a whole is healthy. A stall is
-//! judged by the member's own writes, because nothing may commit without it. It is counted in
+//! does. Slow is relative to the quorum, so a cluster that is slow as a whole is healthy. A stall
+//! is judged by the member's own writes, because nothing may commit without it. It is counted in
 //! ticks, so that a pause of the whole process does not count.
 
 use norn_raft::{Index, RawNode};
@@ -40,7 +40,7 @@ const SLOW_EXPIRY_TIMEOUTS: u64 = 3;
 pub(crate) struct DiskMonitor {
     /// Since when the disk is full, and when the spare WAL segment is preallocated again.
     full: Option<(Time, Time)>,
-    /// When a write last failed for lack of space that no copy was to blame for.
+    /// When a write last failed for lack of space that no optional file was to blame for.
     no_space_at: Option<Time>,
     wal: WriteTimer,
     bulk: WriteTimer,
@@ -74,6 +74,11 @@ impl DiskMonitor {
     pub(crate) fn on_no_space(&mut self, turn: &Turn) {
         self.defer_spare(turn, SPACE_RETRY_MS_MIN);
         self.no_space_at = Some(turn.now);
+    }
+
+    /// A write has failed, and its retry gets the space of the spare WAL segment.
+    pub(crate) fn on_spare_released(&mut self, turn: &Turn) {
+        self.defer_spare(turn, SPACE_RETRY_MS_MIN);
     }
 
     /// An export or the collector has taken the remaining space. It gives that back, so other

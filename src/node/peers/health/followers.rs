@@ -71,7 +71,7 @@ impl Followers {
                 is_connected,
                 condition: report.map(|report| report.condition.unwrap_or_default()),
                 reports: known.report.condition.is_some(),
-                lacks_space: report.is_some_and(|report| report.lacks_space),
+                is_out_of_space: report.is_some_and(|report| report.is_out_of_space),
                 matched: progress.matched,
                 is_caught_up: progress.matched >= self.committed.1,
                 is_starved: known.starved_ticks > timeout,

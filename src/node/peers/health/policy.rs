@@ -17,7 +17,7 @@ pub(super) struct Leader {
     pub(super) id: NodeId,
     /// What is wrong with its disk now.
     pub(super) fault: Option<Reason>,
-    pub(super) lacks_space: bool,
+    pub(super) is_out_of_space: bool,
     /// Whether its writes do not complete, so that it cannot vote.
     pub(super) is_blocked: bool,
     /// Whether it has resigned recently, and leads again.
@@ -33,7 +33,7 @@ pub(super) struct Voter {
     pub(super) condition: Option<Condition>,
     /// Whether it has reported a condition in this term, which etcd does not.
     pub(super) reports: bool,
-    pub(super) lacks_space: bool,
+    pub(super) is_out_of_space: bool,
     pub(super) matched: Index,
     pub(super) is_caught_up: bool,
     /// Whether it has reported for an election timeout that the entries it lacks are not arriving.
@@ -54,24 +54,24 @@ pub(super) fn is_hung(stall_ticks: u32, election_ticks: u32) -> bool {
     stall_ticks >= election_ticks.saturating_mul(REJECT_AFTER_TIMEOUTS)
 }
 
-/// The member for which NOSPACE is raised. The alarm stops all writes, so that deletions can use
-/// the remaining space. That only helps if every quorum has a member that lacks space now.
+/// The member for which NOSPACE is raised. The alarm refuses writes that would otherwise time out,
+/// which they only do if every quorum has a member that is out of space.
 pub(super) fn no_space(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
     // Such a member may lead next, and would not disarm the alarm.
     if voters.iter().any(|voter| !voter.reports) {
         return None;
     }
-    let others = voters.iter().filter(|voter| voter.lacks_space);
-    let own = leader.lacks_space.then_some(leader.id);
+    let others = voters.iter().filter(|voter| voter.is_out_of_space);
+    let own = leader.is_out_of_space.then_some(leader.id);
     let full: Vec<NodeId> = own.into_iter().chain(others.map(|voter| voter.id)).collect();
     let count = voters.len() + 1;
     full.first().copied().filter(|_| count - full.len() < quorum(count))
 }
 
-/// Whether some quorum responds, and has no full disk.
-pub(super) fn quorum_has_space(leader: Condition, voters: &[Voter]) -> bool {
-    let conditions = voters.iter().filter_map(|voter| voter.condition).chain([leader]);
-    conditions.filter(|condition| *condition != Condition::Full).count() >= quorum(voters.len() + 1)
+/// Whether some quorum responds, and has no member that is out of space.
+pub(super) fn quorum_has_space(is_leader_out: bool, voters: &[Voter]) -> bool {
+    let others = voters.iter().filter(|voter| voter.condition.is_some() && !voter.is_out_of_space);
+    others.count() + usize::from(!is_leader_out) >= quorum(voters.len() + 1)
 }
 
 /// Why the leader resigns, and for whom. It does so only for a member in a better condition that

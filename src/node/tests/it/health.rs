@@ -25,6 +25,11 @@ fn write_for(world: &mut TestCluster, via: u64, ms: u64) {
     }
 }
 
+/// Writes nearly as much as a full member may keep in memory.
+fn exhaust_memory(world: &mut TestCluster, via: u64) {
+    world.put(via, "k", &"v".repeat(13 << 10));
+}
+
 fn alarms(world: &TestCluster, id: u64) -> Vec<u64> {
     world.node(id).alarms().map(|(member, _)| member).collect()
 }
@@ -52,7 +57,7 @@ fn minority_of_full_disks_neither_leads_nor_raises_the_alarm() {
 fn alarm_is_raised_if_every_quorum_has_a_full_disk_and_stays_disarmed() {
     let (mut world, leader, followers) = cluster(3, small_files);
     followers.iter().for_each(|id| fill_disk(&world, *id));
-    world.put(leader, "k", "v");
+    exhaust_memory(&mut world, leader);
     world.run(ELECTION_MS);
     assert_eq!(alarms(&world, leader), [followers[0]]);
     followers.iter().for_each(|id| world.disks[id].limit_bytes(None));
@@ -72,12 +77,12 @@ fn alarm_of_full_disks_ends_when_a_quorum_has_space() {
         let (mut world, leader, followers) = cluster(count, small_files);
         let full = if count == 1 { vec![leader] } else { followers };
         full.iter().for_each(|id| fill_disk(&world, *id));
-        world.put(leader, "k", "v");
+        exhaust_memory(&mut world, leader);
         world.run(30 * ELECTION_MS);
         // Of three members, the one that the alarm names stays full.
         world.disks[full.last().unwrap()].limit_bytes(None);
         assert_eq!(alarms(&world, leader), [full[0]]);
-        world.run(11 * ELECTION_MS);
+        world.run(2 * ELECTION_MS);
         assert!(alarms(&world, leader).is_empty());
         write_for(&mut world, leader, ELECTION_MS);
     }
@@ -87,10 +92,86 @@ fn alarm_of_full_disks_ends_when_a_quorum_has_space() {
 fn full_cluster(count: u64) -> (TestCluster, u64) {
     let (mut world, leader, _) = cluster(count, small_files);
     world.nodes.keys().for_each(|id| fill_disk(&world, *id));
-    world.put(leader, "k", "v");
+    exhaust_memory(&mut world, leader);
     world.run(2 * ELECTION_MS);
     assert_eq!(alarms(&world, leader).len(), 1);
     (world, leader)
+}
+
+/// Writes 10 kB, as a server would: it measures the free space now and then.
+fn try_write(world: &mut TestCluster, id: u64, key: usize) -> Result<pb::PutResponse, Error> {
+    if key.is_multiple_of(20) {
+        let bytes = world.disks[&id].free_bytes().unwrap();
+        world.input(id, NodeInput::FreeSpace { bytes });
+    }
+    world.run(100);
+    world.call(id, Method::Put, &put_request(&format!("k{key}"), &"v".repeat(10_000)))
+}
+
+/// Writes until that fails, which must be with NOSPACE. Returns the number of writes.
+fn write_until_refused(world: &mut TestCluster, id: u64) -> usize {
+    let refusal = |key| Some((key, try_write(world, id, key).err()?));
+    let (count, error) = (0..2_000).find_map(refusal).unwrap();
+    assert_eq!((error, alarms(world, id)), (Error::NoSpace, vec![id]));
+    count
+}
+
+#[test]
+fn full_disk_stops_no_write_that_fits_into_the_wal() {
+    let (mut world, id, _) = cluster(1, |config| config.wal_segment_bytes = 1 << 20);
+    fill_disk(&world, id);
+    let count = write_until_refused(&mut world, id);
+    assert!(count > 85, "{count} writes");
+    // Refused writes take no space, so deletions keep working.
+    (0..50).for_each(|key| assert_eq!(try_write(&mut world, id, key), Err(Error::NoSpace)));
+    let delete = pb::DeleteRangeRequest { key: "k0".into(), ..Default::default() };
+    world.call::<pb::DeleteRangeResponse>(id, Method::DeleteRange, &delete).unwrap();
+    world.crash(id, 0);
+    world.disks[&id].limit_bytes(None);
+    world.start(id);
+    world.run_until_serving();
+    assert!(world.get(id, "k0").is_none() && world.get(id, &format!("k{}", count - 1)).is_some());
+}
+
+#[test]
+fn spare_segment_that_does_not_fit_raises_no_alarm() {
+    let (mut world, id, _) = cluster(1, |config| {
+        (config.wal_segment_bytes, config.wal_spare_pieces) = (4 << 20, 1);
+    });
+    for key in 0..30 {
+        world.put(id, &key.to_string(), &"v".repeat(10_000));
+    }
+    world.run(ELECTION_MS);
+    // Releasing the spare leaves half of its space.
+    world.disks[&id].limit_bytes(Some(world.disks[&id].used_bytes() - (2 << 20)));
+    for key in 0..150 {
+        try_write(&mut world, id, key).unwrap();
+        assert!(alarms(&world, id).is_empty());
+    }
+}
+
+#[test]
+fn member_that_has_filled_its_disk_recovers_by_deleting() {
+    for limit in (0..8).map(|step| 9_000_000 + step * 170_000) {
+        let (mut world, id, _) = cluster(1, |config| {
+            (config.wal_segment_bytes, config.revlog_segment_bytes) = (1 << 20, 1 << 20);
+            config.snapshot_count = 10;
+        });
+        world.disks[&id].limit_bytes(Some(limit));
+        write_until_refused(&mut world, id);
+        let (key, range_end) = ("k".into(), "l".into());
+        let delete = pb::DeleteRangeRequest { key, range_end, ..Default::default() };
+        let deleted: pb::DeleteRangeResponse =
+            world.call(id, Method::DeleteRange, &delete).unwrap();
+        let revision = deleted.header.unwrap().revision;
+        let compaction = pb::CompactionRequest { revision, physical: false };
+        world.call::<pb::CompactionResponse>(id, Method::Compact, &compaction).unwrap();
+        world.call::<pb::DefragmentResponse>(id, Method::Defragment, &()).unwrap();
+        world.run(6 * ELECTION_MS);
+        for key in 0..100 {
+            try_write(&mut world, id, key).unwrap();
+        }
+    }
 }
 
 #[test]
@@ -257,7 +338,9 @@ fn cluster_with_lagging_follower() -> (TestCluster, u64, [u64; 2]) {
         (config.snapshot_count, config.catch_up_entries, config.memory_entries) = (10, 5, 10);
     });
     world.crash(followers[1], 0);
-    (0..60).for_each(|_| drop(world.put(leader, "k", "v")));
+    for _ in 0..60 {
+        world.put(leader, "k", "v");
+    }
     world.run(ELECTION_MS);
     (world, leader, [followers[0], followers[1]])
 }
@@ -271,7 +354,9 @@ fn time_failover(world: &mut TestCluster, leader: u64, sound: u64) -> u64 {
     world.disks[&leader].defer(true);
     world.start_call(leader, Method::Put, &put_request("k", "hung"));
     let began = world.now;
-    world.run_until("a new leader", |world| ![0, leader].contains(&world.node(sound).raft().leader().0));
+    world.run_until("a new leader", |world| {
+        ![0, leader].contains(&world.node(sound).raft().leader().0)
+    });
     let took_ms = world.now.since(began);
     world.put(sound, "k", "after");
     took_ms

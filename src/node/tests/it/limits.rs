@@ -195,7 +195,7 @@ fn a_lease_costs_64_bytes_of_the_quota() {
 
 /// Overwrites keys of 50 kB under a quota of 8 MiB, and compacts after each megabyte. Meanwhile
 /// `read` is left unread.
-fn churn(keys: usize, read: &pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
+fn churn(keys: usize, pause_ms: u64, read: &pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
     let mut world = TestCluster::new(1, |config| config.quota_bytes = 8 << 20);
     let id = world.run_until_serving();
     let write = |world: &mut TestCluster, n: usize| {
@@ -211,7 +211,7 @@ fn churn(keys: usize, read: &pb::RangeRequest) -> Result<pb::RangeResponse, Erro
             let compaction = pb::CompactionRequest { revision, physical: false };
             let _: pb::CompactionResponse = world.call(id, Method::Compact, &compaction).unwrap();
         }
-        world.run(30);
+        world.run(pause_ms);
     }
     assert_eq!(world.node(id).alarms().count(), 0);
     world.wait_for_response(id, unread)
@@ -220,13 +220,16 @@ fn churn(keys: usize, read: &pb::RangeRequest) -> Result<pb::RangeResponse, Erro
 #[test]
 fn space_that_is_being_reclaimed_does_not_count_against_the_quota() {
     let one_key = pb::RangeRequest { key: bytes("k0"), ..Default::default() };
-    assert_eq!(churn(120, &one_key).unwrap().count, 1);
+    assert_eq!(churn(120, 30, &one_key).unwrap().count, 1);
 }
 
 #[test]
 fn unread_response_is_aborted_before_it_raises_the_alarm() {
     let all = pb::RangeRequest { key: bytes("k"), range_end: bytes("l"), ..Default::default() };
-    assert_eq!(churn(60, &all).unwrap_err(), Error::Compacted);
+    // In the second case, the data would reach twice the quota while the reader is awaited.
+    for (keys, pause_ms) in [(60, 30), (100, 10)] {
+        assert_eq!(churn(keys, pause_ms, &all).unwrap_err(), Error::Compacted);
+    }
 }
 
 /// Each response is read only when the next compaction is already queued.

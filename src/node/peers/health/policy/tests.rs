@@ -1,8 +1,8 @@
 use super::Reason::{AppendsLost, DiskFull, DiskSlow, DiskStalled};
 use super::*;
 
-/// The leader has ID 1, and the voters follow. Each is a letter: healthy, slow, full, full a while
-/// ago (`w`), repairing, stalled (`x`), silent (`?`), disconnected (`-`), lagging (`l`), starved
+/// The leader has ID 1, and the voters follow. Each is a letter: healthy, slow, out of space (`f`),
+/// full but writing (`w`), repairing, stalled (`x`), silent (`?`), disconnected (`-`), lagging (`l`), starved
 /// (`v`), or etcd (`e`).
 fn voters(letters: &str) -> Vec<Voter> {
     let voter = |(letter, id)| Voter {
@@ -17,7 +17,7 @@ fn voters(letters: &str) -> Vec<Voter> {
             _ => None,
         },
         reports: letter != 'e',
-        lacks_space: letter == 'f',
+        is_out_of_space: letter == 'f',
         matched: Index(if letter == 'l' { 5 } else { 9 }),
         is_caught_up: !matches!(letter, 'l' | 'v'),
         is_starved: letter == 'v',
@@ -26,8 +26,8 @@ fn voters(letters: &str) -> Vec<Voter> {
 }
 
 fn leader(fault: Option<Reason>) -> Leader {
-    let (lacks_space, is_blocked) = (fault == Some(DiskFull), fault == Some(DiskStalled));
-    Leader { id: NodeId(1), fault, lacks_space, is_blocked, is_on_probation: false }
+    let (is_out_of_space, is_blocked) = (fault == Some(DiskFull), fault == Some(DiskStalled));
+    Leader { id: NodeId(1), fault, is_out_of_space, is_blocked, is_on_probation: false }
 }
 
 #[test]
@@ -99,16 +99,17 @@ fn no_space_is_raised_only_if_every_quorum_has_a_full_disk() {
 
 #[test]
 fn no_space_ends_only_if_a_quorum_is_known_to_have_space() {
-    for (leader, others, expected) in [
-        (Condition::Healthy, "", true),
-        (Condition::Full, "", false),
-        (Condition::Healthy, "hf", true),
-        (Condition::Healthy, "h-", true),
-        (Condition::Healthy, "f-", false),
-        (Condition::Healthy, "ff", false),
-        (Condition::Full, "hf", false),
+    for (is_out, others, expected) in [
+        (false, "", true),
+        (true, "", false),
+        (false, "hf", true),
+        (false, "wf", true),
+        (false, "h-", true),
+        (false, "f-", false),
+        (false, "ff", false),
+        (true, "hf", false),
     ] {
-        assert_eq!(quorum_has_space(leader, &voters(others)), expected, "{leader:?}, {others}");
+        assert_eq!(quorum_has_space(is_out, &voters(others)), expected, "{is_out}, {others}");
     }
 }
 

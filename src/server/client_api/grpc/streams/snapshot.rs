@@ -22,6 +22,9 @@ const PARTS_MAX: Knob<usize> = Knob::new(4, 1..=2);
 /// Bytes per message of a snapshot, as etcd sends them.
 const BLOB_BYTES: Knob<usize> = Knob::new(32 << 10, 1_000..=8_000);
 
+const NO_SPACE: &str = "etcdserver: the disk is full, and writes need the space of this snapshot: \
+    free some space, or use another member";
+
 pub async fn snapshot(caller: &Caller) -> Result<Body, Status> {
     let began = Instant::now();
     let file = caller.core.export(caller.by.clone()).await?;
@@ -29,19 +32,20 @@ pub async fn snapshot(caller: &Caller) -> Result<Body, Status> {
     let (sender, parts) = mpsc::channel(PARTS_MAX.get());
     let core = Rc::clone(&caller.core);
     task::spawn_local(async move {
-        runtime::run_on_helper(send_file(core.reader(), file.name().clone(), version, sender))
-            .await;
+        let (reader, name, blobs) = (core.reader(), file.name().clone(), sender.clone());
+        let send = async move { send_blobs(&reader, &name, &version, &blobs).await };
+        let sent = runtime::select! {
+            sent = runtime::run_on_helper(send) => sent,
+            () = file.wait_until_space_is_needed() => Err(Status::new(Code::Unavailable, NO_SPACE)),
+        };
+        drop(file);
         core.disk_metrics.export.observe(began.elapsed());
+        let _ = sender.send(BodyPart::End(sent.err().unwrap_or(Status::OK))).await;
     });
     Ok(Body::Stream(parts))
 }
 
-/// Sends a file, its hash, and the end of the call.
-async fn send_file(reader: Reader, file: FileName, version: String, parts: mpsc::Sender<BodyPart>) {
-    let sent = send_blobs(&reader, &file, &version, &parts).await;
-    let _ = parts.send(BodyPart::End(sent.err().unwrap_or(Status::OK))).await;
-}
-
+/// Sends a file and its hash.
 async fn send_blobs(
     reader: &Reader,
     file: &FileName,
