@@ -100,10 +100,9 @@ fn read_response(mut stream: impl Read) -> std::io::Result<HttpResponse> {
     })
 }
 
-/// The JSON lines of a streaming response, each yielded as soon as it is complete.
+/// The JSON lines of a streaming response. Like some client libraries, it parses each chunk as one.
 pub struct JsonLines {
     reader: BufReader<TcpStream>,
-    text: Vec<u8>,
 }
 
 impl JsonLines {
@@ -127,18 +126,18 @@ impl JsonLines {
         if !head.starts_with("HTTP/1.1 200 ") {
             return read_response(head.as_bytes().chain(reader)).map(Err);
         }
-        Ok(Ok(JsonLines { reader, text: Vec::new() }))
+        Ok(Ok(JsonLines { reader }))
     }
 
-    fn read_chunk(&mut self) -> std::io::Result<bool> {
+    /// The last chunk is empty.
+    fn read_chunk(&mut self) -> std::io::Result<Vec<u8>> {
         let mut size = String::new();
         self.reader.read_line(&mut size)?;
         let size = usize::from_str_radix(size.trim(), 16).map_err(std::io::Error::other)?;
-        // Two bytes for the end of line follow each chunk.
         let mut chunk = vec![0; size + 2];
         self.reader.read_exact(&mut chunk)?;
-        self.text.extend_from_slice(&chunk[..size]);
-        Ok(size > 0)
+        assert_eq!(chunk.split_off(size), b"\r\n", "a chunk has another length than announced");
+        Ok(chunk)
     }
 }
 
@@ -147,12 +146,13 @@ impl Iterator for JsonLines {
 
     fn next(&mut self) -> Option<serde_json::Value> {
         loop {
-            if let Some(end) = self.text.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = self.text.drain(..=end).collect();
-                return Some(serde_json::from_slice(&line).expect("a line is JSON"));
-            }
-            if !self.read_chunk().expect("the response continues or ends") {
-                return None;
+            match &self.read_chunk().expect("the response continues or ends")[..] {
+                b"" => return None,
+                // etcd sends the end of a long line on its own.
+                b"\n" => {}
+                chunk => {
+                    return Some(serde_json::from_slice(chunk).expect("a chunk is a response"));
+                }
             }
         }
     }

@@ -61,7 +61,7 @@ impl Ports for TurnOutputs {
 
     fn watch_part(&mut self, stream: StreamId, part: WatchPart) {
         // A replay may begin within a response.
-        if matches!(part, WatchPart::First { .. }) {
+        if matches!(part, WatchPart::First { .. } | WatchPart::Preview { .. }) {
             self.watch_parts.insert(stream, WatchAssembler::default());
         }
         if let Some(response) = self.watch_parts.get_mut(&stream).and_then(|parts| parts.push(part))

@@ -156,6 +156,11 @@ pub enum NodeInput {
     FreeSpace {
         bytes: u64,
     },
+    /// From now on, each response of the stream that takes several parts has a
+    /// [preview](crate::WatchPart::Preview).
+    WatchPreviews {
+        stream: StreamId,
+    },
 }
 
 /// The work that a node hands to its host, to be done in field order, followed by

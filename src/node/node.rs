@@ -138,6 +138,7 @@ impl<R: Reader> Node<R> {
             NodeInput::WatchRequest { stream, body } => {
                 watches::handle_watch_request(turn, &mut log.work, state, watchers, stream, &body);
             }
+            NodeInput::WatchPreviews { stream } => watchers.enable_previews(stream),
             NodeInput::WatchClose { stream } => watchers.close(stream),
             NodeInput::WatchDrained { stream, count } => watchers.drained(stream, count),
             NodeInput::Fail { reason } => turn.fail(&reason),

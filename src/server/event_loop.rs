@@ -67,6 +67,7 @@ use crate::telemetry::spans::RequestTracer;
 pub(crate) use self::repairs::Repairs;
 pub use self::responder::UnaryResponder;
 pub(crate) use self::streamed_calls::UnaryResponse;
+pub(crate) use self::watch_sender::PREVIEW_FLAG;
 pub(crate) use self::watches::{WatchRequests, WatchResponses};
 
 /// The server's lifecycle phase. Tasks can wait for it to change.

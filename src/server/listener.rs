@@ -7,7 +7,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use http::Request;
+use http::{Request, Version};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -15,7 +15,7 @@ use hyper_util::rt::TokioIo;
 
 use crate::admission::connection_limiter::{self, ConnectionLimiter, Permit, RateLimiter};
 use crate::admission::stall::KERNEL_UNSENT_BYTES;
-use crate::client_api::http::abortable_body::AbortableBody;
+use crate::client_api::http::own_chunks::{AllowsOwnChunks, SharedStream};
 use crate::client_api::http::{routes, websocket};
 use crate::client_api::http2;
 use crate::config::MemberConfig;
@@ -292,7 +292,13 @@ async fn serve_http1(
     // The WebSocket call that the connection becomes when HTTP has ended.
     let upgrade = Rc::new(RefCell::new(None));
     let (node, kept) = (Rc::clone(&core), Rc::clone(&upgrade));
+    let stream = SharedStream::new(stream);
+    let shared = stream.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
+        // HTTP/1.0 has no chunks.
+        if request.version() == Version::HTTP_11 {
+            request.extensions_mut().insert(AllowsOwnChunks);
+        }
         if let Some(remote) = remote {
             request.extensions_mut().insert(remote);
         }
@@ -300,7 +306,7 @@ async fn serve_http1(
             request.extensions_mut().insert(tls_peer.clone());
         }
         let (core, config) = (Rc::clone(&node), Rc::clone(&config));
-        let upgrade = Rc::clone(&kept);
+        let (upgrade, stream) = (Rc::clone(&kept), shared.clone());
         Box::pin(async move {
             let mut response = match serves {
                 ListenerKind::Peers => peer_api::serve(core, request).await,
@@ -308,7 +314,7 @@ async fn serve_http1(
                 _ => routes::serve_request(core, &config, request).await,
             };
             *upgrade.borrow_mut() = response.extensions_mut().remove::<websocket::UpgradedCall>();
-            Ok::<_, Infallible>(response.map(AbortableBody))
+            Ok::<_, Infallible>(stream.respond(response))
         })
     });
     let mut builder = http1::Builder::new();
@@ -343,7 +349,7 @@ async fn serve_http1(
 
 /// Drains what a client still sends after an early rejection. Closing the connection first would
 /// reset it, and the client would lose the response. Go waits as long.
-async fn linger(stream: &mut WriteBuffer<MaybeTlsStream>) {
+async fn linger(stream: &mut SharedStream<WriteBuffer<MaybeTlsStream>>) {
     let rest = async {
         let mut chunk = [0; 4 << 10];
         let mut left = LINGER_BYTES;

@@ -133,12 +133,16 @@ async fn watchers_of_a_large_revision_hold_little_until_they_read() {
         socket
     };
     let mut sockets: Vec<_> = (0..6).map(open).collect();
-    let mut lines = http::JsonLines::post(&address, "/v3/watch", WATCH.as_bytes()).unwrap();
-    assert_eq!(lines.next().unwrap()["result"]["created"], true);
+    let open_http = |_| {
+        let mut lines = http::JsonLines::post(&address, "/v3/watch", WATCH.as_bytes()).unwrap();
+        assert_eq!(lines.next().unwrap()["result"]["created"], true);
+        lines
+    };
+    let mut streams: Vec<_> = (0..7).map(open_http).collect();
     assert_memory_is_bounded(&server, || {
         assert_eq!(http::post(&address, "/v3/kv/deleterange", ALL.as_bytes()).status, 200);
         wait_for_metric(&server, RESPONSES, |bytes| bytes > 0.0);
-        let line = lines.next().unwrap();
+        let line = streams[0].next().unwrap();
         let value = &line["result"]["events"][9]["prev_kv"]["value"];
         assert!(*value == BASE64_STANDARD.encode("v".repeat(600_009)));
         for socket in &mut sockets[..2] {
@@ -146,8 +150,36 @@ async fn watchers_of_a_large_revision_hold_little_until_they_read() {
             assert!(serde_json::from_str::<Value>(&text).unwrap() == line);
         }
     });
-    drop((sockets, lines));
+    drop((sockets, streams));
     wait_for_metric(&server, "norn_memory_budget_used_bytes", |bytes| bytes == 0.0);
+}
+
+/// With this budget, the responses cover all forms: batched, converted in pieces, and previewed.
+#[tokio::test]
+async fn each_response_of_a_stream_is_one_chunk() {
+    let (server, client) = start(0, 0).await;
+    let address = server.client_address();
+    let open = |body: &str| http::JsonLines::post(&address, "/v3/watch", body.as_bytes()).unwrap();
+    let live = open(WATCH);
+    let fragments = open(&WATCH.replace("true", r#"true,"fragment":true"#));
+    let sizes = [1, 2_000, 5_000, 30_000, 100_000, 1_000_000, 1_000_001, 1_000_002];
+    let mut writers = tokio::task::JoinSet::new();
+    for (n, size) in [10; 200].into_iter().chain(sizes).enumerate() {
+        let client = client.clone();
+        writers.spawn(async move { client.put(put(&format!("k{n}"), &"v".repeat(size))).await });
+    }
+    let keys = writers.join_all().await.into_iter().map(Result::unwrap).count();
+    client.delete(del_prefix("k")).await.unwrap();
+    let resumed = open(&WATCH.replace("true", r#"true,"start_revision":1"#));
+    for mut lines in [live, fragments, resumed] {
+        let mut events = 0;
+        while events < 2 * keys {
+            events += lines.next().unwrap()["result"]["events"].as_array().map_or(0, Vec::len);
+        }
+        assert_eq!(events, 2 * keys);
+    }
+    let snapshot = http::JsonLines::post(&address, "/v3/maintenance/snapshot", b"{}").unwrap();
+    assert!(snapshot.inspect(|line| assert!(line["result"]["blob"].is_string())).count() > 90);
 }
 
 #[tokio::test]

@@ -73,7 +73,9 @@ impl Input {
     /// `None` if this type cannot express the input.
     pub fn from_node_input(input: NodeInput) -> Option<Input> {
         Some(match input {
-            NodeInput::DataLost { .. } | NodeInput::FreeSpace { .. } => return None,
+            NodeInput::DataLost { .. }
+            | NodeInput::FreeSpace { .. }
+            | NodeInput::WatchPreviews { .. } => return None,
             NodeInput::PeerDown { peer } => Input::peer_down(peer),
             NodeInput::PartialAppend { peer } => Input::partial_append(peer),
             NodeInput::Wake => Input::Wake,
@@ -175,6 +177,7 @@ fn encode_watch(outputs: Vec<(StreamId, WatchOutput)>) -> Vec<(StreamId, Bytes)>
 const FIRST: u8 = 0;
 const NEXT: u8 = 1;
 const ABORT: u8 = 2;
+const PREVIEW: u8 = 3;
 
 #[doc(hidden)]
 impl WatchPart {
@@ -183,6 +186,9 @@ impl WatchPart {
         match self {
             WatchPart::First { length, bytes } => {
                 [&[FIRST][..], &length.to_be_bytes(), bytes].concat()
+            }
+            WatchPart::Preview { length, bytes } => {
+                [&[PREVIEW][..], &length.to_be_bytes(), bytes].concat()
             }
             WatchPart::Next(bytes) => [&[NEXT][..], bytes].concat(),
             WatchPart::Abort => vec![ABORT],
@@ -193,11 +199,12 @@ impl WatchPart {
     #[deprecated(note = "`NodeOutput` has typed parts")]
     pub fn decode(mut output: Bytes) -> Result<WatchPart, Bytes> {
         use bytes::Buf as _;
-        if output.first().is_none_or(|tag| *tag > ABORT) {
+        if output.first().is_none_or(|tag| *tag > PREVIEW) {
             return Err(output);
         }
         Ok(match output.get_u8() {
             FIRST => WatchPart::First { length: output.get_u64(), bytes: output },
+            PREVIEW => WatchPart::Preview { length: output.get_u64(), bytes: output },
             NEXT => WatchPart::Next(output),
             _ => WatchPart::Abort,
         })

@@ -17,7 +17,11 @@ impl WatchOutput {
     pub fn bytes(&self) -> &[u8] {
         match self {
             WatchOutput::Response(bytes)
-            | WatchOutput::Part(WatchPart::First { bytes, .. } | WatchPart::Next(bytes)) => bytes,
+            | WatchOutput::Part(
+                WatchPart::First { bytes, .. }
+                | WatchPart::Preview { bytes, .. }
+                | WatchPart::Next(bytes),
+            ) => bytes,
             WatchOutput::Part(WatchPart::Abort) => &[],
         }
     }
@@ -37,6 +41,12 @@ pub enum WatchPart {
     /// The client has not read for so long that the rest was compacted. The node has closed the
     /// stream, and the host must end it with an error that makes the client watch again.
     Abort,
+    /// Like `First`, but the response is sent again once this copy is complete. A host that
+    /// converts responses learns their converted length from it, without holding them in memory.
+    Preview {
+        length: u64,
+        bytes: Bytes,
+    },
 }
 
 /// Joins the parts of one stream into whole responses.
@@ -44,15 +54,17 @@ pub enum WatchPart {
 pub struct WatchAssembler {
     bytes: Vec<u8>,
     length: u64,
+    is_preview: bool,
 }
 
 impl WatchAssembler {
-    /// Adds a part. Returns the response if that was its last one.
+    /// Adds a part. Returns the response if that was its last one, unless it is a preview.
     pub fn push(&mut self, part: WatchPart) -> Option<Bytes> {
+        let is_preview = matches!(part, WatchPart::Preview { .. });
         match part {
-            WatchPart::First { length, bytes } => {
+            WatchPart::First { length, bytes } | WatchPart::Preview { length, bytes } => {
                 assert!(self.bytes.is_empty(), "a response begins within another");
-                self.length = length;
+                (self.length, self.is_preview) = (length, is_preview);
                 self.bytes.extend_from_slice(&bytes);
             }
             WatchPart::Next(bytes) => self.bytes.extend_from_slice(&bytes),
@@ -63,6 +75,7 @@ impl WatchAssembler {
         }
         let (count, length) = (self.bytes.len() as u64, self.length);
         assert!(count <= length, "{count} bytes of a response of {length}");
-        (count == length).then(|| std::mem::take(&mut self.bytes).into())
+        let response = (count == length).then(|| std::mem::take(&mut self.bytes).into());
+        response.filter(|_| !self.is_preview)
     }
 }

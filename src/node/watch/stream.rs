@@ -68,6 +68,7 @@ pub(super) struct WatchStream {
     pub(super) progress_due: Time,
     pub(super) progress_every_ms: u64,
     pub(super) responses: StreamResponses,
+    pub(super) has_previews: bool,
 }
 
 /// The responses of one stream that are not consumed yet.

@@ -2,7 +2,7 @@
 //!
 //! A revision may delete a million keys, and their previous values may add up to gigabytes or be
 //! outside the page cache. Such a response holds only a position in history. One pass over the
-//! revision measures a message, and a second one encodes it in parts.
+//! revision measures a message, and a second one encodes it in parts. A preview takes a third.
 
 use std::ops::ControlFlow;
 
@@ -48,6 +48,8 @@ struct Message {
     sent: u64,
     /// How many of those belong to the event at `next`.
     sent_of_event: usize,
+    /// Whether these parts are a preview, so that the message is encoded again.
+    is_preview: bool,
 }
 
 /// The result of one step.
@@ -105,9 +107,10 @@ impl StreamedResponse {
         id: i64,
         (store, values): (&Store, &V),
         bytes_max: usize,
+        has_preview: bool,
     ) -> Result<Step, Error> {
         match self.message.take() {
-            None => self.measure(store, values),
+            None => self.measure(store, values, has_preview),
             Some(message) => self.encode(id, message, (store, values), bytes_max),
         }
     }
@@ -153,6 +156,7 @@ impl StreamedResponse {
         &mut self,
         store: &Store,
         values: &V,
+        has_preview: bool,
     ) -> Result<Step, Error> {
         let (mut bytes, fragment_bytes) =
             (self.event_bytes, self.encoder.event_bytes_max(self.may_split));
@@ -176,7 +180,7 @@ impl StreamedResponse {
             ScanEnd::Stopped => Some(self.next),
         };
         self.next = self.start;
-        self.message = Some(Message { end, sent: 0, sent_of_event: 0 });
+        self.message = Some(Message { end, sent: 0, sent_of_event: 0, is_preview: has_preview });
         Ok(Step::default())
     }
 
@@ -227,18 +231,31 @@ impl StreamedResponse {
             w.reserve(head.as_ref().map_or(0, Bytes::len) + bytes);
             head.iter().chain(&pieces).for_each(|piece| w.raw(piece));
             step.output = Some(match head {
-                Some(_) if bytes == left => WatchOutput::Response(w.finish()),
+                Some(_) if bytes == left => {
+                    message.is_preview = false;
+                    WatchOutput::Response(w.finish())
+                }
                 Some(head) => {
-                    let length = head.len() as u64 + self.event_bytes;
-                    WatchOutput::Part(WatchPart::First { length, bytes: w.finish() })
+                    let (length, bytes) = (head.len() as u64 + self.event_bytes, w.finish());
+                    WatchOutput::Part(match message.is_preview {
+                        true => WatchPart::Preview { length, bytes },
+                        false => WatchPart::First { length, bytes },
+                    })
                 }
                 None => WatchOutput::Part(WatchPart::Next(w.finish())),
             });
             message.sent += bytes as u64;
             self.has_begun = true;
         }
+        if message.is_preview {
+            step.events = 0;
+        }
         match message.end {
             _ if bytes < left => self.message = Some(message),
+            _ if message.is_preview => {
+                self.next = self.start;
+                self.message = Some(Message { sent: 0, is_preview: false, ..message });
+            }
             Some(end) => (self.start, self.next, self.event_bytes) = (end, end, 0),
             None => step.is_done = true,
         }

@@ -123,8 +123,15 @@ impl Watchers {
             progress_due: now + every,
             progress_every_ms: every,
             responses: StreamResponses::default(),
+            has_previews: false,
         };
         self.streams.insert(stream, fresh);
+    }
+
+    pub(crate) fn enable_previews(&mut self, stream: StreamId) {
+        if let Some(state) = self.streams.get_mut(&stream) {
+            state.has_previews = true;
+        }
     }
 
     pub fn close(&mut self, stream: StreamId) {

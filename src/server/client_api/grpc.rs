@@ -157,6 +157,7 @@ fn request_stream(
         certificate,
         span: None,
         accepts_parts: true,
+        needs_previews: false,
     }
 }
 
@@ -394,7 +395,12 @@ pub async fn call(
     deadline: Option<Duration>,
     needs_leader: bool,
 ) -> Result<Reply, Status> {
-    let caller = InProcessCaller { remote: None, certificate: None, accepts_parts: false };
+    let caller = InProcessCaller {
+        remote: None,
+        certificate: None,
+        accepts_parts: false,
+        needs_previews: false,
+    };
     call_from(core, (at, caller), messages, headers, deadline, needs_leader).await
 }
 
@@ -406,12 +412,15 @@ pub(crate) struct InProcessCaller {
     /// Whether it takes gRPC frames that are divided into body parts in any way. A long response of
     /// a unary call is then a [`Reply::Stream`].
     pub(crate) accepts_parts: bool,
+    /// Whether it must see each response of a stream as a whole before it passes any of it on. A
+    /// response is then either within one body part, or follows its preview.
+    pub(crate) needs_previews: bool,
 }
 
 /// Like [`call`], for a known client.
 pub(crate) async fn call_from(
     core: &Rc<Core>,
-    (at, InProcessCaller { remote, certificate, accepts_parts }): (usize, InProcessCaller),
+    (at, caller): (usize, InProcessCaller),
     messages: mpsc::Receiver<Bytes>,
     headers: &HeaderMap,
     deadline: Option<Duration>,
@@ -427,8 +436,15 @@ pub(crate) async fn call_from(
     let stream_request =
         request_stream(core, at, MessageSource::Channel(messages), headers, &Extensions::new());
     let span = sample_call(core, at, headers);
-    let stream_request =
-        RequestStream { remote, certificate, accepts_parts, span: span.clone(), ..stream_request };
+    let InProcessCaller { remote, certificate, accepts_parts, needs_previews } = caller;
+    let stream_request = RequestStream {
+        remote,
+        certificate,
+        accepts_parts,
+        needs_previews,
+        span: span.clone(),
+        ..stream_request
+    };
     let deadline = Deadline::after(deadline);
     let served = async {
         if needs_leader && !core.with_node(|node| node.has_leader()) {

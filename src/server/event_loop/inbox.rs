@@ -30,6 +30,7 @@ pub(super) fn is_request(input: &NodeInput) -> bool {
     match input {
         NodeInput::Call { method, .. } => *method != Method::LeaseKeepAlive,
         NodeInput::WatchOpen { .. }
+        | NodeInput::WatchPreviews { .. }
         | NodeInput::WatchRequest { .. }
         | NodeInput::WatchClose { .. } => true,
         _ => false,

@@ -16,6 +16,9 @@ use crate::platform::runtime::sync::mpsc;
 /// Maximum size of a body part shared by several responses of a turn: the default HTTP/2 frame
 /// size. Sending a part costs about as much as copying a few hundred bytes.
 const BATCH_BYTES_MAX: Knob<usize> = Knob::new(16 << 10, 30..=500);
+/// The flags byte of a frame that is only a copy of the stream's next long one. gRPC has no such
+/// flag: only the gateway asks for these frames.
+pub(crate) const PREVIEW_FLAG: u8 = 0x40;
 
 pub struct WatchSender {
     pub(super) client: Rc<Client>,
@@ -165,6 +168,11 @@ impl WatchSender {
                 *missing_bytes = length - bytes.len() as u64;
                 (BodyPart::Message, [&frame_head(length as usize)[..], &bytes].concat().into())
             }
+            WatchPart::Preview { length, bytes } => {
+                *missing_bytes = length - bytes.len() as u64;
+                let head = frame_head(length as usize);
+                (BodyPart::Raw, [&[PREVIEW_FLAG], &head[1..], &bytes].concat().into())
+            }
             WatchPart::Next(bytes) => {
                 *missing_bytes -= bytes.len() as u64;
                 (BodyPart::Raw, bytes)
@@ -211,7 +219,9 @@ pub(super) fn failure(part: &WatchPart) -> Option<Status> {
             let text = "etcdserver: the rest of a watch response was compacted before it was read";
             Some(Status::new(Code::Unavailable, text))
         }
-        WatchPart::First { length, .. } if *length > i32::MAX as u64 => {
+        WatchPart::First { length, .. } | WatchPart::Preview { length, .. }
+            if *length > i32::MAX as u64 =>
+        {
             Some(norn_node::Error::ReplyTooLong(*length).into())
         }
         _ => None,

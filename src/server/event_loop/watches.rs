@@ -53,6 +53,15 @@ impl WatchRequests {
         }
     }
 
+    /// Precedes each response that takes several parts with a copy: see [`PREVIEW_FLAG`].
+    ///
+    /// [`PREVIEW_FLAG`]: super::PREVIEW_FLAG
+    pub(crate) fn enable_previews(&self) {
+        if let Some(client) = self.core.watch_client(self.stream) {
+            self.core.input_from(&client, NodeInput::WatchPreviews { stream: self.stream });
+        }
+    }
+
     /// Records that the client wants the stream to end when the member is cut off.
     pub(crate) fn require_leader(&self) {
         if let Some(sender) = self.core.outbox.borrow_mut().streams.get_mut(&self.stream) {

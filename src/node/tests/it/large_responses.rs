@@ -190,6 +190,23 @@ fn stalled_streams_share_a_pool_and_delay_no_other() {
 }
 
 #[test]
+fn preview_has_the_bytes_of_its_response() {
+    let (mut world, id) =
+        filled(200, 10_000, |config| config.watch_limits.bytes_in_flight = 20_000);
+    open_watch(&mut world, id, 1, 0);
+    world.input(id, NodeInput::WatchPreviews { stream: StreamId(1) });
+    world
+        .call::<pb::DeleteRangeResponse>(id, Method::DeleteRange, &delete("k", "l", false))
+        .unwrap();
+    let [_, deleted] = &read_events(&mut world, id, 1, 200)[..] else { panic!("not two") };
+    let parts = world.nodes[&id].outputs.watch_parts.iter().map(|(_, part)| part.clone());
+    assert!(matches!(parts.clone().next(), Some(WatchPart::Preview { .. })));
+    let sent: Vec<u8> = parts.flat_map(|part| WatchOutput::Part(part).bytes().to_vec()).collect();
+    let (preview, response) = sent.split_at(sent.len() / 2);
+    assert!(preview == response && pb::WatchResponse::decode(response).unwrap() == *deleted);
+}
+
+#[test]
 fn compaction_waits_for_a_streamed_response_only_while_it_makes_progress() {
     let (mut world, id) =
         filled(200, 10_000, |config| config.watch_limits.bytes_in_flight = 20_000);

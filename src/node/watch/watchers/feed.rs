@@ -246,7 +246,8 @@ impl Watchers {
             && let Some(stream) = next_stream(&self.outbox.runnable, self.last_streamed)
         {
             self.last_streamed = stream;
-            let responses = &mut self.streams.get_mut(&stream).expect("it is listed").responses;
+            let state = self.streams.get_mut(&stream).expect("it is listed");
+            let (responses, has_previews) = (&mut state.responses, state.has_previews);
             let capacity = responses.capacity_ahead_of_backlog(&self.outbox);
             let (id, first) = responses.backlog.first_streamed().expect("it is listed");
             if capacity == 0 {
@@ -267,7 +268,7 @@ impl Watchers {
                 continue;
             }
             let bytes_max = capacity.max(self.outbox.overshoot_max()).min(PART_BYTES_MAX.get());
-            let step = first.step(id, (store, values), bytes_max)?;
+            let step = first.step(id, (store, values), bytes_max, has_previews)?;
             self.event_count += step.events;
             if let Some(backlog) = self.outbox.backlogged.get_mut(&stream) {
                 backlog.1 = self.outbox.now;

@@ -34,6 +34,8 @@ pub struct RequestStream {
     pub(super) span: Option<CallSpan>,
     /// Whether a body part may hold several responses, and a response may take several parts.
     pub(super) accepts_parts: bool,
+    /// See [`InProcessCaller::needs_previews`](super::InProcessCaller::needs_previews).
+    pub(super) needs_previews: bool,
 }
 
 pub(super) enum MessageSource {

@@ -1,5 +1,6 @@
 //! The JSON gateway: gRPC calls as JSON over HTTP. The body of a POST is the request. A unary
-//! response is the response body, and a stream has one response per line.
+//! response is the response body, and a stream has one response per line, and over HTTP/1.1 per
+//! chunk.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -16,8 +17,10 @@ use http_body_util::BodyExt as _;
 use norn_node::{Code, Error};
 use serde_json::json;
 
+use super::json_converter::Framing;
 use super::json_requests::JsonRequests;
 use super::json_responses::{JsonResponses, error_line};
+use super::own_chunks::{AllowsOwnChunks, OwnChunks};
 use super::paths;
 use crate::client_api::grpc::framing::message_bytes_max;
 use crate::client_api::grpc::{self, Reply};
@@ -167,17 +170,22 @@ where
     }
     let needs_leader = headers.get(grpc::HAS_LEADER).is_some_and(|value| value == "true");
     let certificate = TlsPeerIdentity::common_name_of(&head.extensions);
-    let caller = grpc::InProcessCaller { remote, certificate, accepts_parts: true };
+    let framing = match head.extensions.get::<AllowsOwnChunks>() {
+        _ if !descriptors.answers_many => Framing::Single,
+        Some(_) => Framing::Chunks,
+        None => Framing::Lines,
+    };
+    let needs_previews = framing == Framing::Chunks;
+    let caller = grpc::InProcessCaller { remote, certificate, accepts_parts: true, needs_previews };
     match grpc::call_from(core, (at, caller), given, &headers, deadline, needs_leader).await {
         Ok(Reply::Message(message)) => {
             unary_response(JsonResponses::from_message(message, descriptors.answer, client)).await
         }
         Ok(Reply::Stream(body)) => {
-            let format = (descriptors.answer, descriptors.answers_many);
-            let responses = JsonResponses::from_frames(body, format, client);
-            match descriptors.answers_many {
-                true => stream_response(responses).await,
-                false => unary_response(responses).await,
+            let responses = JsonResponses::from_frames(body, (descriptors.answer, framing), client);
+            match framing {
+                Framing::Single => unary_response(responses).await,
+                Framing::Lines | Framing::Chunks => stream_response(responses, framing).await,
             }
         }
         // A stream reports an error as a line too.
@@ -292,9 +300,15 @@ async fn unary_response(mut responses: JsonResponses) -> Response<Body> {
 }
 
 /// Waits for the first message of a stream, because the HTTP status depends on it.
-async fn stream_response(mut responses: JsonResponses) -> Response<Body> {
+async fn stream_response(mut responses: JsonResponses, framing: Framing) -> Response<Body> {
     match responses.next_chunk().await {
-        Ok(Some(first)) => json_response(JsonLines::body(first, responses)),
+        Ok(Some(first)) => {
+            let mut response = json_response(JsonLines::body(first, responses));
+            if framing == Framing::Chunks {
+                response.extensions_mut().insert(OwnChunks);
+            }
+            response
+        }
         // A stream without responses has no content type.
         Ok(None) => Response::new(Body::from_stream(stream::empty())),
         Err(status) => error_response_with_body(&status, &error_line(&status)),

@@ -24,8 +24,12 @@ use crate::telemetry::metrics::StreamFailure;
 const SLICE_BYTES: Knob<usize> = Knob::new(16 << 10, 30..=1_000);
 
 pub fn watch(requests_in: RequestStream, needs_leader: bool) -> Body {
-    let (Caller { core, by }, may_slice) = (requests_in.caller.clone(), requests_in.accepts_parts);
-    let (mut requests, responses) = core.watch(requests_in.client(), by, may_slice);
+    let Caller { core, by } = requests_in.caller.clone();
+    let (mut requests, responses) = core.watch(requests_in.client(), by, requests_in.accepts_parts);
+    let may_slice = requests_in.accepts_parts && !requests_in.needs_previews;
+    if requests_in.needs_previews {
+        requests.enable_previews();
+    }
     if needs_leader {
         requests.require_leader();
     }
