@@ -320,6 +320,9 @@ async fn store_snapshot(
     first: Bytes,
     body: Incoming,
 ) -> Response<Body> {
+    let Ok(_permit) = core.transport.snapshot_receptions.try_acquire() else {
+        return page(503, PLAIN, "earlier snapshots are still being written; check the disk\n");
+    };
     let index = snapshot_index(&message);
     let name = FileName::new(format!("member/snap/{index:016x}.snap.db"));
     let (from, metrics) = (message.from.0, &core.transport.metrics);

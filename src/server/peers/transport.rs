@@ -27,7 +27,7 @@ use crate::connections::reply::{Body, BodyPart};
 use crate::log::throttle::LogThrottle;
 use crate::log::{Log, Value};
 use crate::platform::runtime::disk::Reader;
-use crate::platform::runtime::sync::mpsc;
+use crate::platform::runtime::sync::{Semaphore, mpsc};
 use crate::platform::runtime::task::JoinHandle;
 use crate::platform::runtime::time::Instant;
 use crate::platform::runtime::{self, task, time};
@@ -84,6 +84,9 @@ const SNAPSHOT_PAUSE: Duration = Duration::from_millis(1);
 /// A snapshot transfer is aborted after this long without progress. The receiver may have lost
 /// power and would never respond.
 const SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum number of snapshots that are received at once. A leader sends one at a time, but each of
+/// its attempts leaves a blocked thread behind while this member's disk hangs.
+const SNAPSHOT_RECEPTIONS_MAX: usize = 8;
 /// Maximum number of bytes read from the error body when a member rejects a request.
 const ERROR_BODY_BYTES_MAX: usize = 1 << 10;
 /// Oldest cluster version that we can talk to.
@@ -152,6 +155,8 @@ pub struct Transport {
     pub metrics: NetworkMetrics,
     pub dialer: Dialer,
     pub(super) pool: ConnectionPool,
+    /// A permit for each snapshot that is being received.
+    pub(crate) snapshot_receptions: Semaphore,
     id: Cell<u64>,
     cluster_id: Cell<u64>,
     /// The local member's peer URLs, sent to peers so that they can reach it.
@@ -179,6 +184,7 @@ impl Transport {
             metrics: NetworkMetrics::default(),
             dialer,
             pool: ConnectionPool::default(),
+            snapshot_receptions: Semaphore::new(SNAPSHOT_RECEPTIONS_MAX),
             id: Cell::new(0),
             cluster_id: Cell::new(0),
             urls,

@@ -1,9 +1,10 @@
-//! A database that another member sends, on a real disk.
+//! A database that another member sends, on a real disk. Every system call runs on a blocking
+//! thread, so a slow or hung disk does not stop the node's heartbeats.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use norn_files::entries;
 use norn_storage::FileName;
@@ -12,31 +13,32 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use super::writer::{free_unlinked, start_writeback};
 use crate::platform::received_file::{ReceivedFile, TEMPORARY_PREFIX, TemporaryFile};
 
-/// Bytes per sync. During a sync as many more are accepted, and then the sender waits. This bounds
-/// dirty data, so WAL syncs never wait long. Smaller steps would cost more, since each sync has a
-/// fixed cost.
+/// Bytes that are handed to a blocking thread at a time. While it writes them as many more are
+/// accepted, and then the sender waits.
+const BATCH_BYTES: usize = 1 << 20;
+/// Bytes per sync. This bounds dirty data, so WAL syncs never wait long. Smaller steps would cost
+/// more, since each sync has a fixed cost.
 const SYNC_BYTES: u64 = 4 << 20;
 /// Bytes after which writeback is started. A concurrent WAL sync waits for no more than this.
-const WRITEBACK_BYTES: u64 = 64 << 10;
+const WRITEBACK_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
 pub struct SnapshotReceiver(ReceivedFile<RealFile>);
 
 impl SnapshotReceiver {
-    /// Creates the temporary file. `name` is relative to the data directory.
+    /// The first write creates the temporary file. `name` is relative to the data directory.
     pub fn create(data_dir: &Path, name: &FileName) -> io::Result<SnapshotReceiver> {
-        // The name is random, because a retry may begin before the failed transfer has ended.
-        let (file, temporary) = tempfile::Builder::new()
-            .prefix(&format!("{TEMPORARY_PREFIX}{}-", name.base()))
-            .tempfile_in(data_dir.join(name.parent().as_str()))?
-            .keep()?;
-        let (file, target) = (Arc::new(file), data_dir.join(name.as_str()));
-        let file =
-            RealFile { file, written: 0, begun: 0, synced: 0, sync: None, temporary, target };
-        Ok(SnapshotReceiver(ReceivedFile::new(file)))
+        let target = data_dir.join(name.as_str());
+        let writer = Writer { target, temporary: None, written: 0, synced: 0, is_removed: false };
+        let writer = Arc::new(Mutex::new(writer));
+        Ok(SnapshotReceiver(ReceivedFile::new(RealFile {
+            writer,
+            batch: Vec::new(),
+            running: None,
+        })))
     }
 
-    /// Appends data. It may wait for an earlier sync.
+    /// Appends data. It may wait for an earlier write, and return its error.
     pub async fn write(&mut self, data: &[u8]) -> io::Result<()> {
         self.0.write(data).await
     }
@@ -47,22 +49,36 @@ impl SnapshotReceiver {
     }
 }
 
+/// The half on the node's thread.
 #[derive(Debug)]
 struct RealFile {
-    file: Arc<File>,
-    /// Bytes written so far, bytes whose writeback was started, and bytes whose sync was started.
-    written: u64,
-    begun: u64,
-    synced: u64,
-    sync: Option<JoinHandle<io::Result<()>>>,
-    temporary: PathBuf,
-    target: PathBuf,
+    writer: Arc<Mutex<Writer>>,
+    batch: Vec<u8>,
+    running: Option<JoinHandle<io::Result<()>>>,
 }
 
 impl RealFile {
-    async fn wait_for_sync(&mut self) -> io::Result<()> {
-        match self.sync.take() {
-            Some(sync) => sync.await?,
+    /// Waits for the previous operation, and starts this one.
+    async fn start(
+        &mut self,
+        operation: impl FnOnce(&mut Writer) -> io::Result<()> + Send + 'static,
+    ) -> io::Result<()> {
+        self.wait().await?;
+        let writer = Arc::clone(&self.writer);
+        self.running = Some(spawn_blocking(move || {
+            operation(&mut writer.lock().unwrap_or_else(PoisonError::into_inner))
+        }));
+        Ok(())
+    }
+
+    async fn start_batch(&mut self) -> io::Result<()> {
+        let batch = std::mem::take(&mut self.batch);
+        self.start(move |writer| writer.append(&batch)).await
+    }
+
+    async fn wait(&mut self) -> io::Result<()> {
+        match self.running.take() {
+            Some(running) => running.await?,
             None => Ok(()),
         }
     }
@@ -70,45 +86,100 @@ impl RealFile {
 
 impl TemporaryFile for RealFile {
     async fn write(&mut self, data: &[u8]) -> io::Result<()> {
-        (&*self.file).write_all(data)?;
-        self.written += data.len() as u64;
-        if self.written - self.begun >= WRITEBACK_BYTES {
-            start_writeback(&self.file, self.begun, (self.written - self.begun) as usize);
-            self.begun = self.written;
-        }
-        if self.written - self.synced >= SYNC_BYTES {
-            self.synced = self.written;
-            self.wait_for_sync().await?;
-            let file = Arc::clone(&self.file);
-            self.sync = Some(spawn_blocking(move || file.sync_data()));
-        }
-        Ok(())
+        self.batch.extend_from_slice(data);
+        // A slow transfer is written as it arrives.
+        let is_idle = self.running.as_ref().is_none_or(JoinHandle::is_finished);
+        if is_idle || self.batch.len() >= BATCH_BYTES { self.start_batch().await } else { Ok(()) }
     }
 
     async fn sync(&mut self) -> io::Result<()> {
-        self.wait_for_sync().await?;
-        let file = Arc::clone(&self.file);
-        spawn_blocking(move || file.sync_all()).await?
+        self.start_batch().await?;
+        self.start(|writer| writer.open()?.0.sync_all()).await?;
+        self.wait().await
     }
 
     async fn rename(&mut self) -> io::Result<()> {
-        let (from, to) = (self.temporary.clone(), self.target.clone());
-        spawn_blocking(move || fs::rename(from, to)).await?
+        self.start(Writer::rename).await?;
+        self.wait().await
     }
 
     async fn sync_dir(&mut self) -> io::Result<()> {
-        let dir = self.target.parent().unwrap_or(Path::new(".")).to_owned();
-        spawn_blocking(move || entries::sync_dir(&dir)).await?
+        self.start(|writer| entries::sync_dir(writer.dir())).await?;
+        self.wait().await
     }
 
     fn remove(&mut self) {
-        // Unlinking an open file is fast. Freeing gigabytes is not, and would block the node. The
-        // name is gone if a cancelled rename has completed.
-        if fs::remove_file(&self.temporary).is_ok()
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        let writer = Arc::clone(&self.writer);
+        let remove = move || writer.lock().unwrap_or_else(PoisonError::into_inner).remove();
+        match tokio::runtime::Handle::try_current() {
+            Ok(runtime) => drop(runtime.spawn_blocking(remove)),
+            Err(_) => remove(),
+        }
+    }
+}
+
+/// The half that blocks.
+#[derive(Debug)]
+struct Writer {
+    target: PathBuf,
+    temporary: Option<(File, PathBuf)>,
+    written: u64,
+    synced: u64,
+    /// The removal may overtake a write, which must not create the file again.
+    is_removed: bool,
+}
+
+impl Writer {
+    fn dir(&self) -> &Path {
+        self.target.parent().unwrap_or(Path::new("."))
+    }
+
+    fn open(&mut self) -> io::Result<&(File, PathBuf)> {
+        let temporary = match self.temporary.take() {
+            Some(temporary) => temporary,
+            None if self.is_removed => return Err(io::ErrorKind::NotFound.into()),
+            None => {
+                // The name is random, because a retry may begin before a failed transfer has ended.
+                let name = self.target.file_name().unwrap_or_default().to_string_lossy();
+                let prefix = format!("{TEMPORARY_PREFIX}{name}-");
+                tempfile::Builder::new().prefix(&prefix).tempfile_in(self.dir())?.keep()?
+            }
+        };
+        Ok(self.temporary.insert(temporary))
+    }
+
+    fn append(&mut self, data: &[u8]) -> io::Result<()> {
+        const STEP: u64 = WRITEBACK_BYTES as u64;
+        let (mut at, synced) = (self.written, self.synced);
+        let mut file = &self.open()?.0;
+        for piece in data.chunks(WRITEBACK_BYTES) {
+            file.write_all(piece)?;
+            let step_start = at - at % STEP;
+            at += piece.len() as u64;
+            if at - step_start >= STEP {
+                start_writeback(file, step_start, WRITEBACK_BYTES);
+            }
+        }
+        if at - synced >= SYNC_BYTES {
+            file.sync_data()?;
+            self.synced = at;
+        }
+        self.written = at;
+        Ok(())
+    }
+
+    fn rename(&mut self) -> io::Result<()> {
+        let from = self.open()?.1.clone();
+        fs::rename(from, &self.target)
+    }
+
+    fn remove(&mut self) {
+        self.is_removed = true;
+        // The name is gone if a cancelled rename has completed.
+        if let Some((file, path)) = self.temporary.take()
+            && fs::remove_file(path).is_ok()
         {
-            let file = Arc::clone(&self.file);
-            runtime.spawn_blocking(move || free_unlinked(&file));
+            free_unlinked(&file);
         }
     }
 }
