@@ -8,7 +8,8 @@
 //!   200                    0x00 ...  0x01  database  SHA-256 of the database
 //! ```
 //!
-//! The zeros are heartbeats while the database is exported, which may take minutes.
+//! The zeros are heartbeats while the database is exported, which may take minutes. A member whose
+//! disk hangs ends the response instead, so that the next peer is asked.
 
 use std::fmt;
 use std::path::Path;
@@ -73,6 +74,8 @@ pub(crate) fn serve(core: &Rc<Core>, request: &Request<Incoming>) -> Response<Bo
             Some((412, "unknown member\n"))
         } else if is_corrupt || core.disk_metrics.repair.has_unrepaired() {
             Some((503, "this member's data is damaged, too\n"))
+        } else if !node.can_write() {
+            Some((507, "this member's disk is stalled or full\n"))
         } else {
             None
         }
@@ -108,6 +111,7 @@ async fn export(
         match time::timeout(HEARTBEAT, &mut exported).await {
             Ok(Ok(file)) => break file,
             Ok(Err(_)) => return None,
+            Err(_) if !core.with_node(|node| node.can_write()) => return None,
             Err(_) => drop(parts.try_send(BodyPart::Raw(Bytes::from_static(&[0])))),
         }
     };
@@ -210,6 +214,7 @@ impl SnapshotFetcher<'_> {
             200 => Ok(response.into_body()),
             410 => Err(FetchError::Removed),
             503 => Err(failed("the peer's data is damaged, too")),
+            507 => Err(failed("the peer's disk is stalled or full")),
             status => Err(failed(format!("the peer responds with status {status}"))),
         }
     }
