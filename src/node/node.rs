@@ -256,7 +256,7 @@ impl<R: Reader> Node<R> {
         if let Some(member) = health.alarm_to_disarm(&log.raft, state, liveness) {
             disarm_no_space(turn, state, &mut self.calls.proposals, member);
         }
-        if let Some(fault) = health.resign_if_unfit(turn, &mut log.raft, liveness) {
+        if let Some(fault) = health.resign_if_unfit(turn, log, liveness) {
             self.failover.on_resigning(turn, fault);
         }
         if health.campaigns_last() {

@@ -78,8 +78,12 @@ impl Health {
     }
 
     pub(crate) fn can_write(&self, turn: &Turn, log: &Log) -> bool {
-        let is_full = self.disk.lacks_space(turn) && log.work.wal_waits_for_space();
-        !is_full && !policy::is_hung(self.disk.stall_ticks(), turn.config.election_ticks)
+        let is_hung = policy::is_hung(self.disk.stall_ticks(), turn.config.election_ticks);
+        !is_hung && !self.is_wal_full(turn, log)
+    }
+
+    fn is_wal_full(&self, turn: &Turn, log: &Log) -> bool {
+        self.disk.lacks_space(turn) && log.work.wal_waits_for_space()
     }
 
     /// What this member adds to a heartbeat response.
@@ -104,7 +108,12 @@ impl Health {
 
     /// Returns whether this member has just run out of space. Under load, the reserve does not last
     /// until the next tick.
-    pub(crate) fn check_space<R: Reader>(&mut self, turn: &Turn, log: &Log, state: &State<R>) -> bool {
+    pub(crate) fn check_space<R: Reader>(
+        &mut self,
+        turn: &Turn,
+        log: &Log,
+        state: &State<R>,
+    ) -> bool {
         self.space.update(turn, log, state, self.disk.lacks_space(turn))
     }
 
@@ -142,7 +151,7 @@ impl Health {
         if !log.raft.is_leader() || self.has_alarm || turn.now < self.next_alarm {
             return None;
         }
-        policy::no_space(&self.leader(turn, &log.raft), &self.followers.voters(&log.raft, liveness))
+        policy::no_space(&self.leader(turn, log), &self.followers.voters(&log.raft, liveness))
     }
 
     /// The member whose NOSPACE alarm has outlived the full disks that caused it. etcd exits on a
@@ -164,15 +173,16 @@ impl Health {
     pub(crate) fn resign_if_unfit(
         &mut self,
         turn: &mut Turn,
-        raft: &mut RawNode,
+        log: &mut Log,
         liveness: &PeerLiveness,
     ) -> Option<Reason> {
+        let (leader, raft) = (self.leader(turn, log), &mut log.raft);
         let is_transferring = !raft.leader_transferee().is_none();
         if !raft.is_leader() || is_transferring || turn.now < self.next_resignation {
             return None;
         }
         let voters = self.followers.voters(raft, liveness);
-        let (fault, successor) = policy::resignation(&self.leader(turn, raft), &voters)?;
+        let (fault, successor) = policy::resignation(&leader, &voters)?;
         let text = match fault {
             Reason::DiskFull => "transferring the leadership, because the disk is full",
             Reason::DiskStalled => "transferring the leadership, because the disk is stalled",
@@ -210,7 +220,7 @@ impl Health {
         }
     }
 
-    fn leader(&self, turn: &Turn, raft: &RawNode) -> Leader {
+    fn leader(&self, turn: &Turn, log: &Log) -> Leader {
         let is_out_of_space = self.space.is_out();
         let lacks_space = is_out_of_space || self.disk.lacks_space(turn);
         let fault = if lacks_space || self.cannot_export_until.is_some_and(|at| turn.now < at) {
@@ -221,8 +231,8 @@ impl Health {
             self.disk.is_slow(turn).then_some(Reason::DiskSlow)
         };
         let is_on_probation = turn.now < self.probation_until;
-        let is_blocked = self.disk.is_blocked(turn);
-        Leader { id: raft.id(), fault, is_out_of_space, is_blocked, is_on_probation }
+        let is_blocked = self.disk.is_blocked(turn) || self.is_wal_full(turn, log);
+        Leader { id: log.raft.id(), fault, is_out_of_space, is_blocked, is_on_probation }
     }
 }
 

@@ -84,10 +84,14 @@ pub(super) fn resignation(leader: &Leader, voters: &[Voter]) -> Option<(Reason, 
     let fault = if are_appends_lost { Reason::AppendsLost } else { leader.fault? };
     // Its heartbeats keep the others from electing a leader. Those that it cannot reach may reach
     // each other, and may have the entries that the rest lacks.
-    if fault == Reason::DiskStalled && leader.is_blocked {
-        let may_vote = voters.iter().filter(|voter| voter.condition != Some(Condition::Stalled));
-        let successor = best(leader.id, electors()).filter(|_| may_vote.count() >= needed)?;
-        return Some((fault, successor));
+    if leader.is_blocked && matches!(fault, Reason::DiskStalled | Reason::DiskFull) {
+        let is_better = |voter: &&Voter| {
+            voter.condition != Some(Condition::Stalled)
+                && !(fault == Reason::DiskFull && voter.is_out_of_space)
+        };
+        let may_elect = voters.iter().filter(is_better).count() >= needed;
+        let successor = best(leader.id, electors().filter(is_better)).filter(|_| may_elect);
+        return Some((fault, successor?));
     }
     // A leader whose appends are lost has the longest log, and votes for no other.
     let can_vote = !leader.is_blocked && !are_appends_lost;

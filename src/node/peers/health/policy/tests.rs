@@ -2,8 +2,8 @@ use super::Reason::{AppendsLost, DiskFull, DiskSlow, DiskStalled};
 use super::*;
 
 /// The leader has ID 1, and the voters follow. Each is a letter: healthy, slow, out of space (`f`),
-/// full but writing (`w`), repairing, stalled (`x`), silent (`?`), disconnected (`-`), lagging (`l`), starved
-/// (`v`), or etcd (`e`).
+/// full but writing (`w`), repairing, stalled (`x`), silent (`?`), disconnected (`-`), lagging
+/// (`l`), starved (`v`), or etcd (`e`).
 fn voters(letters: &str) -> Vec<Voter> {
     let voter = |(letter, id)| Voter {
         id: NodeId(id),
@@ -63,6 +63,14 @@ fn leader_resigns_only_for_a_better_member_that_can_be_elected() {
     ] {
         let decided = resignation(&leader(fault), &voters(others));
         assert_eq!(decided.map(|(fault, id)| (fault, id.0)), expected, "{fault:?}, {others}");
+    }
+}
+
+#[test]
+fn leader_whose_wal_is_full_resigns_unless_the_others_are_out_of_space_too() {
+    let leader = Leader { is_blocked: true, ..leader(Some(DiskFull)) };
+    for (others, expected) in [("l?", Some(2)), ("ww", Some(2)), ("hf", None), ("h", None)] {
+        assert_eq!(resignation(&leader, &voters(others)).map(|(_, id)| id.0), expected, "{others}");
     }
 }
 
