@@ -13,6 +13,7 @@ use super::state::State;
 use super::{calls, members, scenarios};
 use crate::checkers::model::Model;
 use crate::checkers::monitors::node::FileHistory;
+use crate::core_tier::damage;
 use crate::driver::calls::CallGenerator;
 use crate::driver::{Cluster, MemberView};
 use crate::run_plan::disruption::Disruption;
@@ -149,6 +150,14 @@ impl Cluster for DrivenCluster<'_> {
             Disruption::LoseAppends | Disruption::HangBackgroundWrites => {
                 unreachable!("unsupported")
             }
+        }
+    }
+
+    fn lose_store(&mut self, node: usize) {
+        let mut members = self.state.members.borrow_mut();
+        if scenarios::can_repair(&self.state.options) && members.iter().all(|it| !it.is_rotten) {
+            members[node].is_rotten = true;
+            damage::remove_store(&world::disk_of(node));
         }
     }
 

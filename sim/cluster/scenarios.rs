@@ -30,6 +30,7 @@ use norn_node::Method;
 use norn_server::platform::runtime::simulated as world;
 use prost::Message;
 
+pub(super) use self::repair::can_repair;
 use self::stop::Stop;
 use super::channel::{CallError, Channel};
 use super::channel_pool::REQUEST_TIMEOUT;

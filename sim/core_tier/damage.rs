@@ -32,16 +32,7 @@ pub(crate) fn inflict(disk: &MemDisk, draw: u64) -> Option<InjectedDamage> {
         return zero_synced_wal_sector(disk, &mut rng);
     }
     if kind == 2 {
-        let files = disk.list(&FileName::new(STORE)).ok()?;
-        let removals =
-            files.iter().map(|name| DiskOp::Remove { file: FileName::new(STORE).join(name) });
-        // The identity file stays: it shows that Norn has run here.
-        let is_identity = |op: &DiskOp| op.file().is_some_and(|file| file.base() == identity::FILE);
-        execute(disk, removals.filter(|op| !is_identity(op)))?;
-        return Some(InjectedDamage {
-            text: format!("removed the files of {STORE}"),
-            is_in_wal: false,
-        });
+        return remove_store(disk);
     }
     let files = sealed_files(disk);
     let file = files.get(rng.below(files.len().max(1) as u64) as usize)?.clone();
@@ -65,6 +56,16 @@ pub(crate) fn inflict(disk: &MemDisk, draw: u64) -> Option<InjectedDamage> {
             .then(|| format!("flipped bit {bit} of byte {offset} of {file}"))?,
     };
     Some(InjectedDamage { text, is_in_wal })
+}
+
+pub(crate) fn remove_store(disk: &MemDisk) -> Option<InjectedDamage> {
+    let files = disk.list(&FileName::new(STORE)).ok()?;
+    let removals =
+        files.iter().map(|name| DiskOp::Remove { file: FileName::new(STORE).join(name) });
+    // The identity file stays: it shows that Norn has run here.
+    let is_identity = |op: &DiskOp| op.file().is_some_and(|file| file.base() == identity::FILE);
+    execute(disk, removals.filter(|op| !is_identity(op)))?;
+    Some(InjectedDamage { text: format!("removed the files of {STORE}"), is_in_wal: false })
 }
 
 /// Runs operations on the disk of a member that does not run. A failure leaves some of them done.

@@ -85,6 +85,8 @@ pub(crate) trait Cluster {
     fn disrupt(&mut self, node: usize, how: Disruption, for_us: u64);
     /// Ends a disruption early. Those of the network all end together.
     fn end_disruption(&mut self, node: usize, how: Disruption);
+    /// Removes the store of a member that is down, unless another disk has been corrupted.
+    fn lose_store(&mut self, node: usize);
     fn lose_next_snapshot(&mut self, is_lost: bool);
     fn change_membership(&mut self, node: usize);
     /// Starts a program of an unusual client or an operator, if the tier has them.

@@ -7,6 +7,8 @@
 //! - it raises no alarm;
 //! - leases that are renewed through it stay alive.
 
+mod handicap;
+
 use bytes::Bytes;
 use norn_node::{Error, Limits};
 use norn_proto::etcdserverpb as pb;
@@ -155,6 +157,8 @@ struct OutageRun<'a, C> {
     victims: Vec<(usize, Disruption)>,
     /// The voters that are not victims.
     healthy: Vec<usize>,
+    /// A member that has been restarted on purpose, and may not run yet.
+    returning: Option<usize>,
     /// Renewed through the healthy members. The next ID is renewed only through the first leader,
     /// which must not promise more than a successor keeps.
     lease: i64,
@@ -187,6 +191,7 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
             leader,
             victims,
             healthy,
+            returning: None,
             lease,
             ttl_us,
             renewed_us: 0,
@@ -204,6 +209,9 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
         self.cluster.start_session(self.ttl_us);
         let Some((_, mut term)) = self.healthy_leader() else { return Err(Abort::Disturbed) };
         self.check_stable(term, election_us).await?;
+        if let Some(handicap) = self.handicap() {
+            return self.check_handicap(handicap).await;
+        }
         let had_lease = self.has_lease();
         self.disrupted_us = self.cluster.now_us();
         let first_term = term;
@@ -308,12 +316,16 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
             let hits_leader =
                 nth == 0 && self.plan.hits_leader && !matches!(how, Disruption::RejectLeader);
             let node = if hits_leader { self.leader } else { follower };
-            self.healthy.retain(|other| *other != node);
-            self.victims.push((node, how));
-            self.cluster.note(node, || format!("outage: {how:?}"));
-            self.cluster.disrupt(node, how, FOREVER_US);
+            self.add_victim(node, how);
         }
         !self.healthy.contains(&self.leader)
+    }
+
+    fn add_victim(&mut self, node: usize, how: Disruption) {
+        self.healthy.retain(|other| *other != node);
+        self.victims.push((node, how));
+        self.cluster.note(node, || format!("outage: {how:?}"));
+        self.cluster.disrupt(node, how, FOREVER_US);
     }
 
     /// Waits until the healthy members have replaced the leader of `term`, and returns their term.
@@ -450,6 +462,7 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
                 // A restart that was scheduled earlier may revive it.
                 Some((_, Disruption::Kill | Disruption::PowerLoss)) => now.status.is_none(),
                 Some(_) => true,
+                None if self.returning == Some(now.node) => true,
                 None => before.incarnation == now.incarnation && now.status.is_some(),
             };
             (before.node, before.is_voter) == (now.node, now.is_voter) && is_as_planned

@@ -20,8 +20,22 @@ pub(crate) struct Outage {
     pub moves_leader: bool,
     /// Whether the first snapshot is lost when the victims return.
     pub loses_snapshot: bool,
+    /// If the first victim's disk hangs or is full: what a member of the majority goes through
+    /// then.
+    pub handicap: Option<Handicap>,
     /// Seed of the remaining choices.
     pub seed: u64,
+}
+
+/// What makes a sound member depend on its peers, one of which has a bad disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Handicap {
+    /// It returns after a downtime, and needs entries or a snapshot.
+    Lags,
+    /// It returns without its store.
+    Repairs,
+    /// It cannot reach the victim.
+    IsCutOff,
 }
 
 /// Draws the outages of a run. They follow each other.
@@ -39,6 +53,7 @@ pub(crate) fn draw(options: &Options) -> Vec<Outage> {
     };
     let of_disks = [Disruption::HangDisk, Disruption::FillDisk];
     let kinds = if options.focus() == Focus::Storage { &of_disks[..] } else { &Disruption::MASKED };
+    let mut handicaps = options.rng_for("handicaps");
     let outage = |_| {
         let victims = if options.profile == Profile::Calm { 0 } else { rng.between(1, 2) };
         Outage {
@@ -49,6 +64,12 @@ pub(crate) fn draw(options: &Options) -> Vec<Outage> {
             loses_snapshot: rng.chance_permille(500),
             seed: rng.next(),
             moves_leader: rng.chance_permille(400),
+            handicap: *handicaps.pick(&[
+                None,
+                Some(Handicap::Lags),
+                Some(Handicap::Repairs),
+                Some(Handicap::IsCutOff),
+            ]),
         }
     };
     (0..count).map(outage).collect()

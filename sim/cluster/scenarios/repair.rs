@@ -34,7 +34,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 /// A recording ends at a repair.
-fn can_repair(options: &Options) -> bool {
+pub(in crate::cluster) fn can_repair(options: &Options) -> bool {
     options.quota_bytes == 0 && !options.setting.has_recorder
 }
 

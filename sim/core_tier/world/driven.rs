@@ -10,6 +10,7 @@ use norn_storage::MemDisk;
 use super::{CallPurpose, ScheduledEvent, World};
 use crate::checkers::model::Model;
 use crate::checkers::monitors::node::FileHistory;
+use crate::core_tier::damage;
 use crate::driver::calls::CallGenerator;
 use crate::driver::{Cluster, MemberStatus, MemberView, idle, outage};
 use crate::event_log::history::{OpRequest, Outcome};
@@ -157,6 +158,13 @@ impl Cluster for World {
             }
             Disruption::LoseAppends => drop(self.losing_appends.remove(&node)),
             Disruption::Lag => self.lagging = None,
+        }
+    }
+
+    fn lose_store(&mut self, node: usize) {
+        if self.members.iter().all(|member| !member.is_rotten) {
+            self.members[node].is_rotten = true;
+            damage::remove_store(&self.members[node].disk.inner);
         }
     }
 
