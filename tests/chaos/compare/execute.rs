@@ -9,7 +9,7 @@ use super::problem::Problem;
 use super::run::Run;
 use super::schedule::{Action, Episode, Schedule};
 use super::verdict::Step;
-use super::{faults, procedures};
+use super::{faults, overlap, procedures};
 
 pub struct Outcome {
     pub steps: Vec<Step>,
@@ -74,6 +74,7 @@ async fn act(run: &mut Run, action: Action) -> Result<(), Problem> {
         Action::Pause(targets, length) => faults::pause(run, targets, length).await,
         Action::Partition(targets, length) => faults::partition(run, targets, length).await,
         Action::RestartProxies(targets, down) => faults::restart_proxies(run, targets, down).await,
+        Action::Overlap(fault, handicap) => overlap::run(run, fault, handicap).await,
         Action::Restart(target) => procedures::restart(run, target).await,
         Action::Damage { target, seed } => procedures::damage(run, target, seed).await,
         Action::RollingRestart(settings) => procedures::rolling_restart(run, settings).await,

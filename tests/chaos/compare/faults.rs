@@ -125,15 +125,26 @@ pub async fn restart_proxies(
 
 /// Injects a disk fault, and waits for its length. It lasts until [`end_disk_fault`].
 pub async fn begin_disk_fault(run: &mut Run, fault: DiskFault) -> Result<BadDisks, Problem> {
+    let disks = inject_disk_fault(run, fault, run.resolve(fault.targets)).await?;
+    if !matches!(fault.state, DiskState::Hiccup(_)) {
+        run.end_step("disk fault", Impact::None).await?;
+    }
+    Ok(disks)
+}
+
+/// Like [`begin_disk_fault`], but does not wait for the cluster to serve.
+pub async fn inject_disk_fault(
+    run: &mut Run,
+    fault: DiskFault,
+    members: Vec<usize>,
+) -> Result<BadDisks, Problem> {
     let mut disks = BadDisks { fault, start: Instant::now(), active: Vec::new() };
-    let members = run.resolve(fault.targets);
     for member in &members {
         let server = run.members.server(*member);
         let active = ActiveFault::inject(fault.state, server.dir(), server.pid());
         disks.active.push(active.map_err(Problem::io("inject a disk fault"))?);
     }
-    let is_hiccup = matches!(fault.state, DiskState::Hiccup(_));
-    if !is_hiccup {
+    if !matches!(fault.state, DiskState::Hiccup(_)) {
         run.impaired = members;
     }
     let client = run.healthy_client();
@@ -143,9 +154,6 @@ pub async fn begin_disk_fault(run: &mut Run, fault: DiskFault) -> Result<BadDisk
         }
     });
     sleep(fault.length).await;
-    if !is_hiccup {
-        run.end_step("disk fault", Impact::None).await?;
-    }
     Ok(disks)
 }
 

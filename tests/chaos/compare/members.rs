@@ -9,7 +9,7 @@ use rustix::process::Signal;
 
 use super::disk::Tmpfs;
 use super::problem::{Problem, eventually, member_name};
-use super::proxy::{Isolated, PeerProxy};
+use super::proxy::{Isolated, Partition, PeerProxy};
 use super::schedule::Settings;
 use crate::clients::CALL_TIMEOUT;
 
@@ -154,7 +154,18 @@ impl Members {
 
     /// Separates these members from the others. With none, heals the partition.
     pub fn isolate(&self, members: &[usize]) {
-        self.isolated.send_replace(members.iter().map(|m| self.proxies[*m].port.number).collect());
+        let side = self.proxy_ports(members.iter().copied());
+        self.isolated.send_replace(Partition { side, bridges: Vec::new() });
+    }
+
+    /// Separates two members from each other. Both still reach the others.
+    pub fn cut_link(&self, one: usize, other: usize) {
+        let bridges = self.proxy_ports((0..self.count()).filter(|m| ![one, other].contains(m)));
+        self.isolated.send_replace(Partition { side: self.proxy_ports([one]), bridges });
+    }
+
+    fn proxy_ports(&self, members: impl IntoIterator<Item = usize>) -> Vec<u16> {
+        members.into_iter().map(|member| self.proxies[member].port.number).collect()
     }
 
     /// The number of elections that any member has won so far.

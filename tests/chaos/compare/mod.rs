@@ -8,6 +8,7 @@ mod faults;
 mod leases;
 mod leftovers;
 mod members;
+mod overlap;
 mod probe;
 mod problem;
 mod procedures;

@@ -20,8 +20,16 @@ const RESET_BYTES: usize = 8 << 10;
 /// The header in which every Raft request names its sender, up to the port.
 const SENDER_HEADER: &str = "x-peerurls: http://127.0.0.1:";
 
-/// The proxy ports of the members on the smaller side of a partition.
-pub type Isolated = watch::Sender<Vec<u16>>;
+pub type Isolated = watch::Sender<Partition>;
+
+/// Members are named by the ports of their proxies.
+#[derive(Default)]
+pub struct Partition {
+    /// The smaller side.
+    pub side: Vec<u16>,
+    /// Members that reach both sides.
+    pub bridges: Vec<u16>,
+}
 
 pub struct PeerProxy {
     pub port: Port,
@@ -115,8 +123,11 @@ impl Shared {
             if is_request && sender.get().is_none() {
                 parse_sender(&buffer[..len.min(HEAD_BYTES)]).map(|port| sender.set(port));
             }
-            let is_connected = |side: &Vec<u16>| {
-                side.contains(&self.port) == sender.get().is_some_and(|port| side.contains(port))
+            let is_connected = |Partition { side, bridges }: &Partition| {
+                let has_sender = |ports: &[u16]| sender.get().is_some_and(|it| ports.contains(it));
+                side.contains(&self.port) == has_sender(side)
+                    || bridges.contains(&self.port)
+                    || has_sender(bridges)
             };
             drop(isolated.wait_for(is_connected).await);
             let is_limited = is_request && self.resets_large_requests.load(Relaxed);

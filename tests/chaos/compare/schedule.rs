@@ -110,12 +110,24 @@ pub enum Action {
         target: Targets,
         seed: u64,
     },
+    /// A disk fault on one member, while a follower that the quorum then needs has a handicap.
+    Overlap(DiskFault, Handicap),
     /// Also switches to the newest binary.
     RollingRestart(Settings),
     /// Adds this many learners, and then promotes them.
     Grow(usize),
     Replace(Targets),
     Restore,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Handicap {
+    /// It returns after a downtime.
+    Lags,
+    /// The same, and Norn has to fetch its store from a peer.
+    Repairs,
+    /// Packets between it and the leader are held.
+    IsCutOff,
 }
 
 /// The largest number of members that a cluster can lose.
@@ -143,6 +155,9 @@ impl Schedule {
     pub fn retain_disk_faults(&mut self, is_possible: impl Fn(DiskState) -> bool) {
         for episode in &mut self.episodes {
             episode.disk = episode.disk.filter(|fault| is_possible(fault.state));
+            episode
+                .action
+                .take_if(|it| matches!(it, Action::Overlap(f, _) if !is_possible(f.state)));
         }
     }
 }
@@ -162,6 +177,7 @@ impl Generator {
         let disk = self.rng.chance(28).then(|| self.disk_fault());
         let action = match disk {
             None if self.rng.chance(30) => Some(self.procedure()),
+            None if self.rng.chance(25) => Some(self.overlap()),
             None => Some(self.fault(minority(self.members))),
             Some(DiskFault { state: DiskState::Full, .. }) => Some(self.fault_beside_disk_fault()),
             // Only Norn replaces a slow leader, so "the leader" would then mean different members.
@@ -170,8 +186,12 @@ impl Generator {
             }
             Some(_) => None,
         };
-        // A restore discards the writes after its snapshot by design.
-        let load = if action == Some(Action::Restore) { Idle } else { load };
+        let load = match action {
+            // A restore discards the writes after its snapshot by design.
+            Some(Action::Restore) => Idle,
+            Some(Action::Overlap(..)) => Writes,
+            _ => load,
+        };
         Episode { load, lead_in, disk, action }
     }
 
@@ -184,6 +204,16 @@ impl Generator {
             _ => (DiskState::Hung, LONG_MS),
         };
         DiskFault { state, targets, length: self.duration(length) }
+    }
+
+    fn overlap(&mut self) -> Action {
+        let handicap = *self.rng.pick(&[Handicap::Lags, Handicap::Repairs, Handicap::IsCutOff]);
+        let state = *self.rng.pick(&[DiskState::Hung, DiskState::Hung, DiskState::Full]);
+        let mut targets = self.targets(1);
+        if handicap == Handicap::IsCutOff {
+            (targets.leader, targets.followers) = (true, 0);
+        }
+        Action::Overlap(DiskFault { state, targets, length: self.duration(LONG_MS) }, handicap)
     }
 
     /// Restarts are frequent here, because an operator who sees a bad disk tends to try one.
@@ -318,6 +348,14 @@ impl Display for Action {
                 write!(f, "stop the proxy of {targets} for {down:?}")
             }
             Action::Damage { target, .. } => write!(f, "damage a file of {target}"),
+            Action::Overlap(fault, handicap) => {
+                let handicap = match handicap {
+                    Handicap::Lags => "lags",
+                    Handicap::Repairs => "repairs its store",
+                    Handicap::IsCutOff => "is cut off from the leader",
+                };
+                write!(f, "{fault}, while a follower {handicap}")
+            }
             Action::RollingRestart(settings) => {
                 write!(f, "rolling restart with {}", settings.flags().join(" "))
             }
@@ -371,7 +409,12 @@ mod tests {
             let disks = episodes().filter_map(|e| e.disk.map(|fault| discriminant(&fault.state)));
             let loads = episodes().map(|e| discriminant(&e.load));
             let sizes = schedules.iter().map(|schedule| schedule.members);
-            assert_eq!(actions.collect::<HashSet<_>>().len(), 10, "from {first}");
+            assert_eq!(actions.collect::<HashSet<_>>().len(), 11, "from {first}");
+            let handicaps = episodes().filter_map(|e| match e.action? {
+                Action::Overlap(_, handicap) => Some(handicap),
+                _ => None,
+            });
+            assert_eq!(handicaps.collect::<HashSet<_>>().len(), 3, "from {first}");
             assert_eq!(disks.collect::<HashSet<_>>().len(), 4, "from {first}");
             assert_eq!(loads.collect::<HashSet<_>>().len(), 3, "from {first}");
             assert_eq!(sizes.collect::<HashSet<_>>(), HashSet::from([3, 5]));
