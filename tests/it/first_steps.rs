@@ -11,7 +11,7 @@ use norn_tests::command::run;
 /// Timeout for a program. Java takes seconds to start on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn repository_root() -> PathBuf {
+pub fn repository_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 

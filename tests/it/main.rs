@@ -11,6 +11,7 @@ mod calls;
 mod certificates;
 mod client_guarantees;
 mod client_libraries;
+mod client_scenario;
 mod client_slow_links;
 mod client_tokens;
 mod client_unread_streams;
