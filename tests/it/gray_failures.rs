@@ -45,7 +45,7 @@ async fn leader_whose_large_packets_are_lost_steps_down() {
     cluster.servers[leader].wait_log("heartbeats arrive but appends do not");
 }
 
-fn has_strace() -> bool {
+pub fn has_strace() -> bool {
     let status = Command::new("strace").args(["-o", "/dev/null", "true"]).status();
     let works = status.is_ok_and(|status| status.success());
     if !works {
@@ -55,7 +55,7 @@ fn has_strace() -> bool {
 }
 
 /// Injects a fault into system calls of a member. The returned process exits with the member.
-fn inject(server: &Server, calls: &str, fault: &str) -> Child {
+pub fn inject(server: &Server, calls: &str, fault: &str) -> Child {
     Command::new("strace")
         .args(["-f", "-o", "/dev/null", "-e", &format!("trace={calls}")])
         .args(["-e", &format!("inject={calls}:{fault}")])
@@ -250,4 +250,49 @@ async fn slow_links_cause_neither_an_election_nor_repeated_appends() {
     let sent = metric(&cluster.servers[leader], &name) - before;
     assert!(before > 0.0 && sent < 5.0 * VALUE_BYTES as f64, "{sent} bytes after {before}");
     assert_eq!(term_of(&cluster.servers[leader]).await, term);
+}
+
+/// Hangs these system calls in all threads of a member.
+pub fn hang_disk(server: &Server, calls: &str) -> Child {
+    let strace = inject(server, calls, "delay_enter=600s");
+    until("strace to attach", TIMEOUT, || {
+        let mut threads = std::fs::read_dir(format!("/proc/{}/task", server.pid())).ok()?;
+        let is_traced = |status: String| !status.contains("TracerPid:\t0\n");
+        let status =
+            |thread: std::fs::DirEntry| std::fs::read_to_string(thread.path().join("status"));
+        threads.all(|thread| thread.and_then(status).is_ok_and(is_traced)).then_some(())
+    });
+    strace
+}
+
+/// The peers are asked in the order of their IDs, so the first one's disk hangs.
+#[tokio::test]
+async fn repair_does_not_wait_for_a_peer_whose_disk_hangs() {
+    if !has_strace() {
+        return;
+    }
+    let mut cluster = Cluster::start(3);
+    cluster.servers[0].client().put(put("k", "v")).await.unwrap();
+    let mut by_id = Vec::new();
+    for server in &mut cluster.servers {
+        by_id.push((id_of(server).await, server));
+    }
+    by_id.sort_by_key(|(id, _)| *id);
+    let [(_, hung), (_, sound), (_, damaged)] = &mut by_id[..] else { unreachable!() };
+    sound.client().range(get("k")).await.unwrap();
+    damaged.kill();
+    crate::damage::pretend_takeover(damaged);
+    std::fs::write(damaged.data_dir().join("member/rev/checkpoint"), "corrupt").unwrap();
+    let mut strace = hang_disk(hung, "pwrite64,pwritev,fsync,fdatasync");
+    damaged.launch();
+    damaged.wait_ready();
+    assert!(damaged.wait_log("failed to fetch a snapshot").contains(&hung.peer_port.url()));
+    let client = sound.client();
+    until_async("a write", TIMEOUT, async || client.put(put("k", "w")).await.ok()).await;
+    assert_eq!(damaged.client().range(get("k")).await.unwrap().kvs[0].value, "w");
+    until("a failed probe", TIMEOUT, || {
+        (http::get(&hung.client_address(), "/readyz").status == 503).then_some(())
+    });
+    strace.kill().unwrap();
+    strace.wait().unwrap();
 }

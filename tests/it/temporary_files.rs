@@ -16,6 +16,7 @@ use norn_tests::req::put;
 use norn_tests::{Server, ServerSetup, files};
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::gray_failures::{hang_disk, has_strace, inject};
 use crate::offline::nornutl;
 use crate::salvage::path_str;
 
@@ -78,6 +79,56 @@ async fn a_failed_snapshot_transfer_leaves_no_file() {
     }
     wait_for_temporary_files(&server, 0);
     drop(second);
+}
+
+#[tokio::test]
+async fn a_snapshot_whose_write_hangs_does_not_stop_the_member() {
+    if !has_strace() {
+        return;
+    }
+    let server = Server::start_with(ServerSetup::single_member());
+    let mut transfer = begin_transfer(&server, 20).await;
+    // This call starts the writeback of the first 64 KiB.
+    let mut strace = hang_disk(&server, "/fadvise64");
+    transfer.write_all(&[0; 100_000]).unwrap();
+    until("the first write", TIMEOUT, || {
+        // What arrives during a write is kept until more follows.
+        transfer.write_all(&[0]).unwrap();
+        temporary_files(&server).pop().filter(|file| file.metadata().unwrap().len() >= 64 << 10)
+    });
+    server.client().status().await.unwrap();
+    strace.kill().unwrap();
+    strace.wait().unwrap();
+}
+
+#[tokio::test]
+async fn an_unread_snapshot_gives_its_space_to_writes() {
+    if !has_strace() {
+        return;
+    }
+    let server = Server::start_with(ServerSetup::single_member());
+    let (mut reader, writer) = (server.client(), server.client());
+    for _ in 0..20 {
+        writer.put(put("k", &"v".repeat(1 << 20))).await.unwrap();
+    }
+    let request = norn_tests::pb::SnapshotRequest::default();
+    let mut unread = reader.maintenance.snapshot(request).await.unwrap().into_inner();
+    wait_for_temporary_files(&server, 1);
+    let mut strace = inject(&server, "pwrite64,pwritev", "error=ENOSPC");
+    until_async("the removal of the file", TIMEOUT, async || {
+        let _ = tokio::time::timeout(Duration::from_millis(100), writer.put(put("k", "v"))).await;
+        temporary_files(&server).is_empty().then_some(())
+    })
+    .await;
+    let status = loop {
+        match unread.message().await {
+            Ok(blob) => assert!(blob.is_some(), "the snapshot is complete"),
+            Err(status) => break status,
+        }
+    };
+    assert!(status.message().contains("the disk is full"), "{status}");
+    strace.kill().unwrap();
+    strace.wait().unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
