@@ -1,6 +1,6 @@
 //! A member's disk: a tmpfs that can be filled, and fsyncs that `strace` can delay.
 
-use std::fs::File;
+use std::fs::{DirEntry, File, read_dir, read_to_string};
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -20,6 +20,8 @@ use super::tool;
 const TMPFS_OPTIONS: &str = "size=400m,mode=700";
 /// How soon space that a member frees is taken again, as by another program that keeps writing.
 const REFILL_INTERVAL: Duration = Duration::from_millis(20);
+/// Bytes that are taken at a time. A call that the member gets ahead of allocates nothing.
+const FILL_STEP_BYTES: u64 = 8 << 20;
 /// The delay of a hung fsync. It outlasts the fault, whose end releases the call.
 const HUNG_DELAY: Duration = Duration::from_secs(600);
 /// Set for the process that runs in its own mount namespace.
@@ -156,7 +158,7 @@ fn fill(file: &File, dir: &Path) -> io::Result<()> {
         }
         let (end, free) = (file.metadata()?.len(), space.f_bavail * space.f_frsize);
         // The member may have taken some of the space meanwhile.
-        match fallocate(file, FallocateFlags::empty(), end, free) {
+        match fallocate(file, FallocateFlags::empty(), end, free.min(FILL_STEP_BYTES)) {
             Ok(()) | Err(Errno::NOSPC | Errno::INTR) => {}
             Err(error) => return Err(error.into()),
         }
@@ -174,8 +176,12 @@ impl Tracer {
         let mut tracer = Tracer(command.arg(format!("-p{pid}")).stderr(Stdio::null()).spawn()?);
         let line = format!("TracerPid:\t{}\n", tracer.0.id());
         let is_attached = poll::within(TIMEOUT, || {
-            let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-            let is_attached = status.contains(&line);
+            // It attaches to one thread after the other. One that has ended has no status.
+            let is_traced = |thread: DirEntry| {
+                read_to_string(thread.path().join("status")).map_or(true, |it| it.contains(&line))
+            };
+            let threads = read_dir(format!("/proc/{pid}/task"));
+            let is_attached = threads.is_ok_and(|threads| threads.flatten().all(is_traced));
             (is_attached || !matches!(tracer.0.try_wait(), Ok(None))).then_some(is_attached)
         });
         if is_attached == Some(true) {
