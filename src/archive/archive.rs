@@ -1,6 +1,7 @@
 //! Typed access to the objects of an archive.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,6 +28,13 @@ const RETRY_TIME: Duration = Duration::from_secs(60);
 /// An operation gets this many attempts anyway. On a slow link, a single one outlasts that time.
 const ATTEMPTS_MIN: u32 = 4;
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// An object is unreadable after this many further failures, each followed by a successful read of
+/// another object. A store that fails at random hardly ever alternates so often.
+const CONTROL_READS: u32 = 4;
+/// Manifests, and as many segments, that are kept for those reads. One may be unreadable too.
+const CONTROLS_MAX: usize = 2;
+/// Maximum number of unreadable objects that are remembered. Others get their retries again.
+const UNREADABLE_MAX: usize = 1000;
 
 /// A backup in an object store.
 pub struct Archive {
@@ -36,6 +44,10 @@ pub struct Archive {
     pub(crate) retry_time: Duration,
     /// Whether the store accepts a conditional write. `None`: no write has succeeded yet.
     accepts_conditions: Cell<Option<bool>>,
+    /// Objects of the last listing, whose reads tell an outage from one unreadable object.
+    controls: RefCell<Vec<Name>>,
+    /// The objects that were unreadable at their last read.
+    pub(crate) unreadable: RefCell<BTreeSet<Name>>,
 }
 
 /// A snapshot whose manifest has been read.
@@ -59,7 +71,9 @@ impl Snapshot {
 impl Archive {
     /// Creates a handle without accessing the store. With a key, all objects are encrypted.
     pub fn new(store: Rc<dyn ObjectStore>, host: Rc<dyn Host>, key: Option<Key>) -> Archive {
-        Archive { store, host, key, retry_time: RETRY_TIME, accepts_conditions: Cell::new(None) }
+        let (accepts_conditions, controls, unreadable) = Default::default();
+        let retry_time = RETRY_TIME;
+        Archive { store, host, key, retry_time, accepts_conditions, controls, unreadable }
     }
 
     pub(crate) fn seal(&self, name: Name, payload: &[u8]) -> Bytes {
@@ -79,7 +93,10 @@ impl Archive {
                 Err(error) if error.kind() == ErrorKind::Unsupported && accepts.is_none() => {}
                 other => {
                     let is_created = other.map_err(failed)?;
-                    self.accepts_conditions.set(Some(true));
+                    // A file system finds a name taken before it rejects the condition.
+                    if is_created {
+                        self.accepts_conditions.set(Some(true));
+                    }
                     return Ok(is_created);
                 }
             }
@@ -122,19 +139,100 @@ impl Archive {
     }
 
     pub(crate) async fn delete(&self, name: Name) -> Result<(), Error> {
+        self.unreadable.borrow_mut().remove(&name);
         let name = name.to_string();
         self.retry(("delete", &name), async || self.store.delete(&name).await).await
     }
 
     /// A name may be visited more than once.
     pub(crate) async fn list(&self, visit: &mut dyn FnMut(&str)) -> Result<(), Error> {
-        self.retry(("list", "the backup"), async || self.store.list(visit).await).await
+        let (mut manifests, mut segments) = (BTreeSet::new(), BTreeSet::new());
+        let mut visit = |text: &str| {
+            visit(text);
+            let (newest, name) = match Name::parse(text) {
+                Some(name @ Name::Manifest(..)) => (&mut manifests, name),
+                Some(name @ Name::Segment(..)) => (&mut segments, name),
+                _ => return,
+            };
+            newest.insert(name);
+            if newest.len() > CONTROLS_MAX {
+                newest.pop_first();
+            }
+        };
+        self.retry(("list", "the backup"), async || self.store.list(&mut visit).await).await?;
+        self.controls.replace(manifests.into_iter().chain(segments).collect());
+        Ok(())
     }
 
     /// Reads an object without checking it. `None`: it does not exist.
+    ///
+    /// # Errors
+    /// [`Error::Object`] if only this object is unreadable, and otherwise [`Error::Store`].
     pub(crate) async fn read_sealed(&self, name: Name) -> Result<Option<Bytes>, Error> {
-        let name = name.to_string();
-        self.retry(("read", &name), async || self.store.read(&name).await).await
+        let is_known = self.unreadable.borrow().contains(&name);
+        if is_known && let Some(result) = self.read_with_controls(name, 1).await {
+            return result;
+        }
+        let text = name.to_string();
+        match self.retry(("read", &text), async || self.store.read(&text).await).await {
+            Err(error) => self.read_with_controls(name, CONTROL_READS).await.unwrap_or(Err(error)),
+            read => read,
+        }
+    }
+
+    /// Reads an object up to `attempts` times, and another one after each failure. Errors do not
+    /// tell the cause: MinIO reports both corruption and overload as 503. `None`: the store fails
+    /// the other objects too.
+    async fn read_with_controls(
+        &self,
+        name: Name,
+        mut attempts: u32,
+    ) -> Option<Result<Option<Bytes>, Error>> {
+        loop {
+            let error = match self.store.read(&name.to_string()).await {
+                Ok(object) => {
+                    self.unreadable.borrow_mut().remove(&name);
+                    return Some(Ok(object));
+                }
+                Err(error) => error,
+            };
+            if !self.serves_other_than(name).await {
+                return None;
+            }
+            attempts -= 1;
+            if attempts == 0 {
+                let mut unreadable = self.unreadable.borrow_mut();
+                if unreadable.len() < UNREADABLE_MAX {
+                    unreadable.insert(name);
+                }
+                let defect = Defect::Unreadable(error.to_string());
+                return Some(Err(ObjectError::new(name, defect).into()));
+            }
+        }
+    }
+
+    async fn serves_other_than(&self, name: Name) -> bool {
+        let mut controls = self.controls.borrow().clone();
+        controls.retain(|other| *other != name && !self.unreadable.borrow().contains(other));
+        for control in controls {
+            if matches!(self.store.read(&control.to_string()).await, Ok(Some(_))) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Whether a name is taken, even by an object that cannot be read.
+    pub(crate) async fn exists(&self, name: Name) -> Result<bool, Error> {
+        Ok(self.holds(name, &[]).await?.is_some())
+    }
+
+    /// Whether a name holds exactly this object. `None`: the name is free.
+    pub(crate) async fn holds(&self, name: Name, object: &[u8]) -> Result<Option<bool>, Error> {
+        match self.read_sealed(name).await {
+            Err(Error::Object(_)) => Ok(Some(false)),
+            other => Ok(other?.map(|existing| existing == object)),
+        }
     }
 
     /// Reads an object that must exist, without checking it.

@@ -93,6 +93,10 @@ impl Catalog {
     ) -> Result<Catalog, Error> {
         let mut catalog = Catalog::default();
         archive.list(&mut |name| catalog.add(name)).await?;
+        // A listing may omit a segment whose metadata is corrupt, but its name is still taken.
+        let unreadable = archive.unreadable.borrow().clone();
+        let segments = unreadable.iter().filter(|name| matches!(name, Name::Segment(..)));
+        segments.for_each(|name| catalog.add(&name.to_string()));
         unusable.iter().for_each(|error| catalog.exclude(error));
         for (number, timeline) in &mut catalog.timelines {
             let problems = &mut catalog.problems;
@@ -256,7 +260,7 @@ impl Survey<'_> {
         // Narrowest first, which is the direction in which merging moves a segment.
         for extent in Extent::all_around(sequence).rev() {
             if !self.timeline.log.objects.contains(&extent)
-                && self.archive.read_sealed(extent.name(self.number)).await?.is_some()
+                && self.archive.exists(extent.name(self.number)).await?
             {
                 self.timeline.log.objects.insert(extent);
                 return Ok(Some(extent));
@@ -362,7 +366,7 @@ impl Survey<'_> {
         if self.problems.contains_key(&name) {
             return Ok(false);
         }
-        let exists = is_listed || self.archive.read_sealed(name).await?.is_some();
+        let exists = is_listed || self.archive.exists(name).await?;
         if !exists {
             self.problems.insert(name, Defect::Missing);
         }

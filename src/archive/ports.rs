@@ -52,7 +52,8 @@ pub type StoreFuture<'a, T> = LocalBoxFuture<'a, io::Result<T>>;
 /// A directory or a bucket. An operation that failed may still take effect, also later.
 ///
 /// Reads, listings and deletions are retried after an error of the kind `TimedOut` or
-/// `Interrupted`. A store that knows that it is full reports `StorageFull`.
+/// `Interrupted`. A store that knows that it is full reports `StorageFull`. An object whose reads
+/// keep failing, while those of others succeed, is treated like a corrupt one.
 pub trait ObjectStore {
     /// Creates an object atomically and durably. Returns `false` if the name is taken. The
     /// error is of the kind `Unsupported` if the store rejects that condition.

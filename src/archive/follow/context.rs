@@ -242,7 +242,7 @@ impl Context {
                 return Ok(Some(true));
             }
             // The existing object may be ours, from an attempt whose response was lost.
-            Ok(self.archive.read_sealed(name).await?.map(|existing| existing == *object))
+            self.archive.holds(name, object).await
         };
         let outcome = attempt.await.unwrap_or_else(|error| {
             if matches!(&error, Error::Store { source, .. } if source.kind() == StorageFull) {

@@ -82,13 +82,13 @@ async fn append(
             return Ok(Some(Err(Displaced::HeadDeleted)));
         }
         // Without conditions, a read narrows the race between two writers to one request.
-        let existing = match conditions {
+        let is_ours = match conditions {
             Conditions::Honoured => None,
-            Conditions::Unknown | Conditions::Ignored => cx.archive.read_sealed(name).await?,
+            Conditions::Unknown | Conditions::Ignored => cx.archive.holds(name, object).await?,
         };
-        let is_ours = match existing {
-            Some(existing) => Some(existing == *object),
+        let is_ours = match is_ours {
             None => cx.try_create(name, object).await,
+            known => known,
         };
         Ok(is_ours.map(|is_ours| is_ours.then_some(began).ok_or(Displaced::Conflict(next))))
     };
@@ -128,7 +128,7 @@ async fn is_stored(cx: &Context, head: &Head) -> Result<bool, Error> {
 async fn begins_pack(cx: &Context, segment: Name) -> Result<bool, Error> {
     let first = Extent::of(segment).expect("a segment has an extent").first;
     for pack in Extent::all_around(first).rev().filter(|e| e.first == first && e.len() > 1) {
-        if cx.archive.read_sealed(pack.name(segment.timeline())).await?.is_some() {
+        if cx.archive.exists(pack.name(segment.timeline())).await? {
             return Ok(true);
         }
     }

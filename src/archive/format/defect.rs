@@ -10,6 +10,10 @@ pub enum Defect {
     /// The bytes are not those that were written.
     #[error("is corrupt: {0}")]
     Corrupt(&'static str),
+    /// The store fails every read of this object, with this error, while it serves others. A store
+    /// with checksums of its own reports corruption in that way.
+    #[error("is unreadable: {0}")]
+    Unreadable(String),
     /// The object is intact, but was written for another backup or history.
     #[error("is foreign: {0}")]
     Foreign(&'static str),

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_archive::format::OBJECT_BYTES_MAX;
+use norn_archive::format::{Name, OBJECT_BYTES_MAX};
 use norn_archive::ports::{ObjectStore, StoreFuture};
 use norn_command::temporary::Temporary;
 use walkdir::WalkDir;
@@ -131,7 +131,14 @@ fn list_files(root: &Path) -> io::Result<Vec<String>> {
             Err(error) if error.loop_ancestor().is_some() => continue,
             // Someone else's directory may be unreadable.
             Err(error) if error.path().is_some_and(|path| is_foreign(root, path)) => continue,
-            Err(error) => return Err(error.into()),
+            Err(error) => {
+                // A snapshot's directory fails only that snapshot: a read of its manifest tells.
+                // Without a directory of the log, an older revision would pass for the latest.
+                let dir = error.path().and_then(|path| path.strip_prefix(root).ok());
+                let manifest = dir.map(|dir| format!("{}/manifest", dir.display()));
+                names.push(manifest.filter(|name| Name::parse(name).is_some()).ok_or(error)?);
+                continue;
+            }
         };
         let name = entry.path().strip_prefix(root).unwrap_or(entry.path()).to_string_lossy();
         if !entry.file_type().is_dir() && !name.starts_with(UPLOAD_PREFIX) {

@@ -1,12 +1,14 @@
 //! Damages each object of a backup in each way.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_archive::Target;
 use norn_archive::format::{self, Name};
+use norn_archive::{Error, History, Selection, Target};
 
-use crate::world::World;
+use crate::scenarios::followed;
+use crate::world::{Restored, World};
 
 /// A backup with two snapshots. All seeds give similar names.
 fn backup(seed: u64) -> World {
@@ -106,4 +108,78 @@ fn verify_detects_a_history_that_differs_from_the_clusters() {
     assert!(
         !found.is_ok() && !found.wrong_hashes.is_empty() && found.catalog.problems().is_empty()
     );
+}
+
+/// Loads the latest revision through the store's faults.
+fn load_latest(world: &World) -> Result<History, Error> {
+    let (archive, selection) = (world.slow_archive(), Selection::new(Target::Latest, None));
+    world.block_on(async move { History::load(&archive, selection).await })
+}
+
+/// MinIO reports corruption as a transient error, and ZFS as a permanent one.
+#[test]
+fn no_unreadable_object_stops_a_restore_or_the_follower() {
+    for kind in [ErrorKind::Interrupted, ErrorKind::Other] {
+        for name in backup(1).names() {
+            let world = backup(1);
+            world.store.unreadable.borrow_mut().insert(name.clone(), kind);
+            match load_latest(&world) {
+                Ok(history) => assert_eq!(history.point().revision, world.revision(), "{name}"),
+                Err(error) => {
+                    let is_named = error.to_string().contains(&format!("{name} is unreadable"));
+                    assert!(is_named && name.contains("/log/"), "{name}: {error}");
+                }
+            }
+            let process = world.follow();
+            world.write_for(1000);
+            world.sim.run(30_000);
+            assert!(process.follower.status().is_restorable, "{name}");
+            let restored = Restored::from(&load_latest(&world).unwrap());
+            assert_eq!(restored.revision, world.revision(), "{name}");
+            assert!(restored.matches(&world.cluster.database.borrow()), "{name}");
+        }
+    }
+}
+
+#[test]
+fn last_segment_that_is_neither_readable_nor_listed_does_not_block_its_name() {
+    let world = backup(1);
+    let last = world.names().into_iter().rfind(|name| name.contains("/log/")).unwrap();
+    world.store.unlisted.borrow_mut().insert(last.clone());
+    world.store.unreadable.borrow_mut().insert(last, ErrorKind::Interrupted);
+    let process = world.follow();
+    world.write_for(30_000);
+    assert!(process.follower.status().is_restorable);
+    assert_eq!(load_latest(&world).unwrap().point().revision, world.revision());
+}
+
+/// As when the service with the bucket's key is down, or the permission to read is revoked.
+#[test]
+fn store_that_lists_but_fails_all_reads_has_no_unreadable_objects() {
+    let (world, process) = followed(|_| {});
+    world.sim.kill(process.task);
+    let all = world.names().into_iter().map(|name| (name, ErrorKind::Other));
+    world.store.unreadable.replace(all.collect());
+    assert!(matches!(load_latest(&world), Err(Error::Store { .. })));
+    let process = world.follow();
+    world.write_for(20_000);
+    world.store.unreadable.take();
+    world.write_for(5000);
+    let status = process.follower.status();
+    assert_eq!((status.timeline, status.snapshots), (1, 0));
+    world.assert_caught_up(None);
+}
+
+#[test]
+fn restore_outlasts_the_throttling_of_one_object() {
+    let (world, _) = followed(|_| {});
+    let chunk = world.names().into_iter().find(|name| name.ends_with("/000000")).unwrap();
+    world.sim.shut_down();
+    world.store.unreadable.borrow_mut().insert(chunk, ErrorKind::Interrupted);
+    let (sim, store) = (world.sim.clone(), world.store.clone());
+    world.sim.spawn(async move {
+        sim.delay(50_000..50_001).await;
+        store.unreadable.take();
+    });
+    assert_eq!(load_latest(&world).unwrap().point().revision, world.revision());
 }

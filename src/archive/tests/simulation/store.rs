@@ -1,7 +1,7 @@
 //! An object store with latency, outages, and requests that fail before or after their effect.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
 
@@ -38,6 +38,12 @@ pub struct SimStore {
     busy_until: Cell<u64>,
     /// An object whose downloads hang.
     pub withheld: RefCell<Option<String>>,
+    /// Objects whose reads fail, each with the kind of its error.
+    pub unreadable: RefCell<BTreeMap<String, io::ErrorKind>>,
+    /// Objects that listings omit.
+    pub unlisted: RefCell<BTreeSet<String>>,
+    /// The names that were read.
+    pub reads: RefCell<BTreeSet<String>>,
     /// Requests as S3 counts them: a listing takes one for each thousand names.
     pub requests: Cell<u64>,
     pub refuses_deletes: Cell<bool>,
@@ -132,8 +138,12 @@ impl ObjectStore for SimStore {
             {
                 sim.delay(100..101).await;
             }
-            let name = name.to_owned();
-            let object = self.request(move |objects| objects.get(&name).cloned()).await?;
+            let owned = name.to_owned();
+            self.reads.borrow_mut().insert(owned.clone());
+            let object = self.request(move |objects| objects.get(&owned).cloned()).await?;
+            if let Some(kind) = self.unreadable.borrow().get(name) {
+                return Err((*kind).into());
+            }
             self.transfer(object.as_ref().map_or(0, Bytes::len)).await;
             Ok(object)
         })
@@ -147,7 +157,10 @@ impl ObjectStore for SimStore {
             for parity in [0, 1] {
                 let page =
                     self.request(|objects| objects.keys().cloned().collect::<Vec<_>>()).await?;
-                let is_on_page = |name: &&String| name.bytes().last().unwrap_or(0) % 2 == parity;
+                let is_on_page = |name: &&String| {
+                    name.bytes().last().unwrap_or(0) % 2 == parity
+                        && !self.unlisted.borrow().contains(*name)
+                };
                 page.iter().rev().filter(is_on_page).for_each(|name| visit(name));
             }
             Ok(())
