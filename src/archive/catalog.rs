@@ -37,6 +37,8 @@ pub(crate) struct Timeline {
     pub newest_header: Option<Header>,
     /// The highest sequence number, without the stray segments of another backup at the end.
     own_last: u64,
+    /// The segments that were read to find the chains.
+    heads: BTreeMap<u64, Head>,
     /// Oldest first.
     pub chains: Vec<Chain>,
 }
@@ -66,6 +68,11 @@ pub(crate) struct Head {
     pub header: Header,
 }
 
+/// The segments that an earlier catalog has read, with the snapshots of their timeline at that
+/// time. Many are in packs, where one header costs a download of megabytes.
+#[derive(Default)]
+pub(crate) struct KnownHeads(BTreeMap<u32, (BTreeSet<SnapshotId>, BTreeMap<u64, Head>)>);
+
 /// Snapshots, and the unbroken log that follows them.
 #[derive(Debug)]
 pub(crate) struct Chain {
@@ -91,6 +98,15 @@ impl Catalog {
         archive: &Archive,
         unusable: &[ObjectError],
     ) -> Result<Catalog, Error> {
+        Catalog::reload(archive, unusable, &KnownHeads::default()).await
+    }
+
+    /// Like [`Catalog::load_without`], but does not read the `known` segments again.
+    pub(crate) async fn reload(
+        archive: &Archive,
+        unusable: &[ObjectError],
+        known: &KnownHeads,
+    ) -> Result<Catalog, Error> {
         let mut catalog = Catalog::default();
         archive.list(&mut |name| catalog.add(name)).await?;
         // A listing may omit a segment whose metadata is corrupt, but its name is still taken.
@@ -100,10 +116,23 @@ impl Catalog {
         unusable.iter().for_each(|error| catalog.exclude(error));
         for (number, timeline) in &mut catalog.timelines {
             let problems = &mut catalog.problems;
-            let heads = BTreeMap::new();
-            Survey { archive, number: *number, timeline, problems, heads }.run().await?;
+            // Other snapshots may be those of another log, as after a late mount.
+            let known = known.0.get(number).filter(|known| known.0 == timeline.manifests);
+            let known = known.map(|(_, heads)| heads);
+            Survey { archive, number: *number, timeline, problems, known }.run().await?;
         }
         Ok(catalog)
+    }
+
+    /// The segments that were read, except for the last one of the timeline `checked`. That one
+    /// shows whether the log was replaced.
+    pub(crate) fn known_heads(&self, checked: u32) -> KnownHeads {
+        let known = self.timelines.iter().map(|(number, timeline)| {
+            let mut heads = timeline.heads.clone();
+            heads.retain(|sequence, _| *number != checked || Some(*sequence) != timeline.log.last());
+            (*number, (timeline.manifests.clone(), heads))
+        });
+        KnownHeads(known.collect())
     }
 
     fn add(&mut self, text: &str) {
@@ -213,8 +242,7 @@ struct Survey<'a> {
     number: u32,
     timeline: &'a mut Timeline,
     problems: &'a mut BTreeMap<Name, Defect>,
-    /// The segments read so far.
-    heads: BTreeMap<u64, Head>,
+    known: Option<&'a BTreeMap<u64, Head>>,
 }
 
 impl Survey<'_> {
@@ -235,8 +263,8 @@ impl Survey<'_> {
         }
         let last = self.timeline.log.last().unwrap_or(0);
         let is_own = |head: &Head| head.header.timeline_id == self.timeline.id;
-        let is_stray = self.heads.get(&last).is_some_and(|head| !is_own(head));
-        let newest = self.heads.into_values().rfind(is_own);
+        let is_stray = self.timeline.heads.get(&last).is_some_and(|head| !is_own(head));
+        let newest = self.timeline.heads.values().rfind(|head| is_own(head)).cloned();
         self.timeline.own_last = newest.as_ref().filter(|_| is_stray).map_or(last, |h| h.sequence);
         self.timeline.newest_header = newest.map(|head| head.header);
         Ok(())
@@ -335,21 +363,27 @@ impl Survey<'_> {
         if self.problems.contains_key(&Name::Segment(timeline, sequence)) {
             return Ok(None);
         }
-        while !self.heads.contains_key(&sequence) && self.timeline.log.holder(sequence).is_some() {
+        while !self.timeline.heads.contains_key(&sequence)
+            && self.timeline.log.holder(sequence).is_some()
+        {
+            if let Some(known) = self.known.and_then(|known| known.get(&sequence)) {
+                self.timeline.heads.insert(sequence, known.clone());
+                break;
+            }
             let read = LogReader::new(self.archive, &self.timeline.log).read(sequence).await;
             let pack = match &read {
                 Err(Error::Object(error)) => Extent::of(error.name).filter(|e| e.len() > 1),
                 _ => None,
             };
             if let Some((segment, digest)) = self.usable(read)? {
-                self.heads
-                    .insert(sequence, Head { timeline, sequence, digest, header: segment.header });
+                let head = Head { timeline, sequence, digest, header: segment.header };
+                self.timeline.heads.insert(sequence, head);
             } else if !pack.is_some_and(|pack| self.timeline.log.unusable.insert(pack)) {
                 // Only a damaged pack has an alternative: its parts.
                 break;
             }
         }
-        Ok(self.heads.get(&sequence).cloned())
+        Ok(self.timeline.heads.get(&sequence).cloned())
     }
 
     async fn own_head(&mut self, sequence: u64) -> Result<Option<Head>, Error> {

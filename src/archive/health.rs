@@ -6,7 +6,7 @@ use std::pin::pin;
 use futures_util::StreamExt as _;
 
 use crate::archive::{Archive, Snapshot};
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, KnownHeads};
 use crate::error::{Error, ObjectError};
 use crate::format::{Defect, Name};
 use crate::log::LogReader;
@@ -58,12 +58,14 @@ pub(crate) struct Checker {
     rereads: usize,
     /// The last segment that was read after it.
     cursor: Option<Cursor>,
+    /// The segments that the last check has read for its catalog, if it succeeded.
+    known: KnownHeads,
 }
 
 impl Checker {
     /// Makes the next check read the log again, and the unusable objects, which may be repaired.
     pub fn forget(&mut self) {
-        self.cursor = None;
+        (self.cursor, self.known) = Default::default();
         self.unusable.clear();
     }
 
@@ -77,7 +79,8 @@ impl Checker {
         self.unusable.drain(..self.unusable.len().saturating_sub(UNUSABLE_MAX));
         let mut plans = 1;
         loop {
-            let catalog = Catalog::load_without(archive, &self.unusable).await?;
+            let known = std::mem::take(&mut self.known);
+            let catalog = Catalog::reload(archive, &self.unusable, &known).await?;
             let plan = catalog.plan(archive, Selection::new(Target::Latest, timeline)).await?;
             match self.read(archive, &plan).await {
                 Ok(()) => {
@@ -88,6 +91,7 @@ impl Checker {
                         snapshot: snapshot.point(),
                         problems: catalog.problems(),
                     };
+                    self.known = catalog.known_heads(snapshot.timeline);
                     return Ok(Checked { health, snapshot, catalog });
                 }
                 Err(Error::Object(error)) if plans < PLANS_MAX => self.unusable.push(error),

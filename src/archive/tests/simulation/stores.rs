@@ -374,3 +374,26 @@ fn only_the_writer_of_the_log_applies_its_retention() {
     let log = world.sim.log.borrow().clone();
     assert!(log.iter().any(|line| line.contains("deleted expired") && line.contains("retention")));
 }
+
+#[test]
+fn idle_check_reads_no_old_segment_again() {
+    for has_gap in [false, true] {
+        let (world, process) = followed(World::add_stable_keys);
+        if has_gap {
+            world.cluster.fail(5000);
+            (0..10).for_each(|_| world.cluster.database.borrow_mut().write(&world.sim));
+            world.compact(world.revision());
+        }
+        world.write_for(80_000);
+        world.sim.run(300_000);
+        assert_eq!(world.ranges().len(), 1 + usize::from(has_gap));
+        assert!(world.names().iter().any(|name| name.contains("/packs/")));
+        world.store.reads.take();
+        world.sim.run(600_000);
+        let mut reads = world.store.reads.take();
+        reads.retain(|name| !name.contains("/snapshots/"));
+        let last = world.names().into_iter().rfind(|name| name.contains("/log/"));
+        assert_eq!(Vec::from_iter(reads), Vec::from_iter(last));
+        assert!(process.follower.status().is_restorable);
+    }
+}
