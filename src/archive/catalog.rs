@@ -48,6 +48,10 @@ impl Timeline {
         self.newest_header.as_ref().map_or(&[], |header| &header.predecessors)
     }
 
+    pub fn has_clock_jump(&self) -> bool {
+        self.newest_header.as_ref().is_some_and(|header| header.clock.number > 0)
+    }
+
     /// Whether an entry of another timeline refers to this one.
     pub fn is_named_by(&self, entry: &Predecessor) -> bool {
         let is_same = match entry.timeline_id {

@@ -46,6 +46,7 @@ pub struct History {
     point: Point,
     uncertain_since: Option<Timestamp>,
     precedes_clock_jump: bool,
+    follows_clock_jump: bool,
     unproven_predecessor: Option<u32>,
 }
 
@@ -112,6 +113,12 @@ impl History {
         self.precedes_clock_jump
     }
 
+    /// Whether the target is a time before which the follower's clock jumped, within the retained
+    /// history. That clock may have been wrong since.
+    pub fn follows_clock_jump(&self) -> bool {
+        self.follows_clock_jump
+    }
+
     /// If no timeline was selected, and the chosen one may be of another cluster than the one
     /// before it: the number of that one.
     pub fn unproven_predecessor(&self) -> Option<u32> {
@@ -144,6 +151,7 @@ impl History {
             point: plan.snapshot.point(),
             uncertain_since: plan.timing.and_then(|timing| timing.uncertain_since),
             precedes_clock_jump: plan.timing.is_some_and(|timing| timing.precedes_jump),
+            follows_clock_jump: plan.timing.is_some_and(|timing| timing.follows_jump),
             unproven_predecessor: None,
         };
         if plan.revision != manifest.revision {

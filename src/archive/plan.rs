@@ -162,6 +162,7 @@ impl Catalog {
         let mut clear = timing::choose(&found);
         if let Some(clear) = &mut clear {
             clear.precedes_jump |= self.has_jump_after(clear.timeline);
+            clear.follows_jump |= self.has_jump_before(clear.timeline);
         }
         if clear.is_some() || found.is_empty() {
             return Ok(clear);
@@ -177,8 +178,15 @@ impl Catalog {
         let current = self.current_timelines();
         self.timelines.iter().any(|(number, other)| {
             (*number > timeline || (*number < timeline && current.contains(number)))
-                && other.newest_header.as_ref().is_some_and(|header| header.clock.number > 0)
+                && other.has_clock_jump()
         })
+    }
+
+    /// Whether a timeline still has its beginning, and the clock jumped on the one before it.
+    fn has_jump_before(&self, timeline: u32) -> bool {
+        let previous = self.timelines.range(..timeline).next_back();
+        previous.is_some_and(|(_, previous)| previous.has_clock_jump())
+            && self.timelines[&timeline].log.holder(1).is_some()
     }
 
     fn unrestorable(&self, target: Target, chains: &[&Chain]) -> Error {

@@ -12,8 +12,8 @@ use crate::format::{Digest, Header, Name, Segment};
 use crate::log::LogReader;
 use crate::point::Timestamp;
 
-/// Next to a jump, a clock is trusted once it has run this long. A time service corrects a wrong
-/// clock sooner.
+/// Next to a jump, a clock is preferred once it has run this long. A time service usually corrects
+/// a wrong clock sooner.
 const SETTLED_MS: u64 = 5 * 60_000;
 /// A log that ends this far in the reader's future was written with another clock.
 const FUTURE_MS_MAX: u64 = 60_000;
@@ -40,6 +40,9 @@ pub(crate) struct Candidate {
     pub uncertain_since: Option<Timestamp>,
     /// Whether the clock jumped later, so that it may have been wrong all along.
     pub precedes_jump: bool,
+    /// Whether the clock had jumped, so that it may have been wrong since. A correction need not
+    /// show: across a restart it looks like downtime, and it may be yet to come.
+    pub follows_jump: bool,
     trust: Trust,
 }
 
@@ -66,6 +69,7 @@ pub(crate) async fn candidates(
         revision: revision.max(chain.range.first.revision),
         uncertain_since: None,
         precedes_jump: false,
+        follows_jump: false,
         trust,
     };
     let Some(mut end) = chain.end.clone() else {
@@ -96,7 +100,11 @@ pub(crate) async fn candidates(
                 manifests().filter(|m| (m.clock_period, m.time_ms) <= (period.number, time.0));
             let revision = earlier.map(|manifest| manifest.revision).fold(logged, i64::max);
             let trust = trust(&end.header, end_ms, precedes_jump, time);
-            found.push(Candidate { uncertain_since, precedes_jump, ..candidate(revision, trust) });
+            // A clock that has outlasted the retention period is taken for right.
+            let follows_jump =
+                period.number > 0 && timeline.log.holder(period.first_segment.max(1)).is_some();
+            let plain = candidate(revision, trust);
+            found.push(Candidate { uncertain_since, precedes_jump, follows_jump, ..plain });
         } else if next_start.is_some_and(|next| (end_ms..next).contains(&time.0)) {
             found.push(candidate(end.header.last_revision, Trust::Transient));
         }

@@ -20,9 +20,12 @@ pub fn chosen(history: &History, target: Target) -> String {
              out, because their times are unknown; select them by number."
         );
     }
-    if history.precedes_clock_jump() {
-        text += "\nWarning: the clock of `follow` jumped later, and may have been wrong at this \
-                 time. Check the revision with `diff`.";
+    if history.precedes_clock_jump() || history.follows_clock_jump() {
+        let when = if history.precedes_clock_jump() { "later" } else { "earlier" };
+        text += &format!(
+            "\nWarning: the clock of `follow` jumped {when}, and may have been wrong at this time. \
+             Check the revision with `diff`."
+        );
     }
     if let Some(other) = history.unproven_predecessor() {
         text += &format!(

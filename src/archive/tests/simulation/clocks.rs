@@ -117,3 +117,39 @@ fn jump_around_a_restore_is_reported_for_the_old_timeline() {
         assert!(history.precedes_clock_jump(), "{skew_ms} {delay_ms} {restarts}");
     }
 }
+
+#[test]
+fn time_of_a_clock_that_fell_behind_gets_a_warning_without_a_visible_correction() {
+    // The error of the clock, and whether a restart corrects it.
+    for (skew_ms, is_corrected) in [(-120_000, true), (-20_000, true), (-120_000, false)] {
+        let (world, mut process) = followed(|_| {});
+        world.cluster.poll_ms_max.set(400);
+        world.load(1000..4000);
+        set_clock(&world, &mut process, skew_ms, true);
+        world.sim.run(4 * MINUTE_MS);
+        let (time, revision) = (world.sim.now(), world.revision());
+        world.sim.run(4 * MINUTE_MS);
+        if is_corrected {
+            set_clock(&world, &mut process, 0, true);
+            world.sim.run(MINUTE_MS);
+        }
+        let history = world.history(Target::Time(time), None).unwrap();
+        assert!(history.point().revision > revision && history.follows_clock_jump());
+    }
+}
+
+#[test]
+fn warning_about_a_jump_ends_when_the_jump_expires() {
+    let (world, mut process) = followed(|world| {
+        world.options.snapshot_interval = Duration::from_secs(60);
+        world.options.retention = Duration::from_secs(240);
+    });
+    world.cluster.poll_ms_max.set(400);
+    world.load(500..1000);
+    set_clock(&world, &mut process, -5000, false);
+    for is_reported in [true, false] {
+        world.sim.run(7 * MINUTE_MS);
+        let time = Target::Time(Timestamp(world.sim.now().0 - 30_000));
+        assert_eq!(world.history(time, None).unwrap().follows_clock_jump(), is_reported);
+    }
+}

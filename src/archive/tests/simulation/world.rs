@@ -283,7 +283,9 @@ impl World {
             false => self.sim.now().0 - self.sim.draw(0..self.sim.now_ms()),
         });
         match self.history(Target::Time(time), Some(range.timeline)) {
-            Ok(history) if history.precedes_clock_jump() => assert!(!is_clock_right),
+            Ok(history) if history.precedes_clock_jump() || history.follows_clock_jump() => {
+                assert!(!is_clock_right);
+            }
             Ok(history) if history.uncertain_since().is_none() => {
                 self.assert_state_at(&history, time);
             }
