@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
+use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use norn_mvcc::KeyValue;
 use norn_proto::etcdserverpb as pb;
 use norn_proto::mvccpb::Event;
 use norn_proto::mvccpb::event::EventType;
+use prost::Message as _;
 
 use crate::format::put_change;
 use crate::ports::{ClusterError, Host, WatchStream};
@@ -26,6 +28,9 @@ const DOUBLINGS_MAX: u32 = 5;
 pub(crate) const LOOKUPS_MAX: usize = 100_000;
 /// A revision is held in memory as a whole. A larger one is skipped, which leaves a gap.
 pub(crate) const REVISION_BYTES_MAX: usize = 256 << 20;
+/// The events that are held while nothing consumes them. Then the watch is closed. It is more than
+/// the flow-control windows of a connection would hold.
+const READ_AHEAD_BYTES_MAX: usize = 16 << 20;
 
 /// The time after which a silent watch is given up, shared by consecutive watches. It doubles with
 /// each stall, because the member may need longer for a large revision, and would start again with
@@ -69,8 +74,11 @@ pub(crate) enum Item {
     Progress(i64),
 }
 
+/// A watch must be read or dropped. A member that cannot finish sending a response keeps the history
+/// that it needs, and memory.
 pub(crate) struct RevisionReader {
-    watch: Box<dyn WatchStream>,
+    /// The watch, or why it ended during [`Self::read_during`].
+    watch: Result<Box<dyn WatchStream>, ClusterError>,
     ready: VecDeque<Item>,
     /// The revision that the next fragment may continue.
     partial: Option<Transaction>,
@@ -84,7 +92,7 @@ pub(crate) struct RevisionReader {
 impl RevisionReader {
     pub fn new(watch: Box<dyn WatchStream>, stall_timeout: StallTimeout) -> RevisionReader {
         RevisionReader {
-            watch,
+            watch: Ok(watch),
             ready: VecDeque::new(),
             partial: None,
             silences: 0,
@@ -105,11 +113,12 @@ impl RevisionReader {
                 return Ok(item);
             }
             let doublings = self.stall_timeout.doublings.get();
-            match unless(host.sleep(SILENCE), self.watch.next()).await {
+            let watch = self.watch.as_mut().map_err(|error| error.clone())?;
+            match unless(host.sleep(SILENCE), watch.next()).await {
                 Some(response) => self.receive(response?, expected)?,
                 None if self.silences < SILENCES_MIN << doublings => {
                     self.silences += 1;
-                    self.watch.request_progress();
+                    watch.request_progress();
                 }
                 None => {
                     self.stall_timeout.doublings.set(DOUBLINGS_MAX.min(doublings + 1));
@@ -117,6 +126,27 @@ impl RevisionReader {
                 }
             }
         }
+    }
+
+    /// Runs `work`, which may take long, and keeps reading the watch meanwhile.
+    pub async fn read_during<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let read = async {
+            let mut bytes = 0;
+            while let Ok(watch) = &mut self.watch {
+                let received = watch.next().await.and_then(|response| {
+                    bytes += response.encoded_len();
+                    self.receive(response, i64::MAX)
+                });
+                if let Err(error) = received {
+                    self.watch = Err(error);
+                } else if bytes > READ_AHEAD_BYTES_MAX {
+                    let reason = "it was closed, because its events could not be saved yet";
+                    self.watch = Err(ClusterError::Unavailable(reason.to_owned()));
+                }
+            }
+            pending().await
+        };
+        unless(read, work).await.expect("reading does not end")
     }
 
     /// The checksum of `revision`, which is the next one of the watch. It is 0 if the revision has

@@ -6,14 +6,20 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::context::{Context, Session};
-use crate::ports::ClusterError;
+use super::resume;
+use crate::format::Header;
+use crate::identity::Continuity;
+use crate::ports::{ClusterError, Level};
 use crate::revisions::{Item, REVISION_BYTES_MAX, RevisionReader};
-use crate::sync::Shared;
+use crate::sync::{Shared, unless};
 
 /// The time between two linearizable reads. It is the precision of the lower bounds of commit
 /// times, and of the lag.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 const CONCURRENT_LOOKUPS_MAX: usize = 32;
+/// The time for which a full buffer leaves the watch unread. A sound store takes a segment sooner,
+/// so a follower that catches up keeps its watch.
+const UNREAD_MAX: Duration = Duration::from_secs(1);
 
 /// Why a watch ended.
 pub(super) enum Interruption {
@@ -29,8 +35,19 @@ pub(super) async fn watch(
     mut reader: RevisionReader,
 ) -> Interruption {
     loop {
-        // This is the backpressure of a slow store. The cluster keeps the history meanwhile.
-        session.wait(|session| session.buffer.bytes() < cx.options.buffer_bytes).await;
+        let has_space = session.wait(|session| session.buffer.bytes() < cx.options.buffer_bytes);
+        let timeout = async {
+            if !cx.has_upload_failed.get() {
+                cx.host().sleep(UNREAD_MAX).await;
+            }
+        };
+        if unless(timeout, has_space).await.is_none() {
+            drop(reader);
+            reader = match reopen(cx, session).await {
+                Ok(reader) => reader,
+                Err(error) => return Interruption::Failed(error),
+            };
+        }
         let expected = session.read().buffer.expected_revision();
         let item = match reader.next(cx.host(), expected).await {
             Ok(item) => item,
@@ -56,6 +73,22 @@ pub(super) async fn watch(
     }
 }
 
+/// Waits for the store to take half of the buffer, and watches again if the cluster still has the
+/// buffer's history. The session goes on meanwhile, or a slow link would never complete a snapshot.
+async fn reopen(cx: &Context, session: &Shared<Session>) -> Result<RevisionReader, ClusterError> {
+    cx.host().log(Level::Warning, "the buffer is full: the watch is closed until it drains", &[]);
+    session.wait(|session| session.buffer.bytes() <= cx.options.buffer_bytes / 2).await;
+    let log = session.read().buffer.header().clone();
+    // The buffer has the lookups of its leases. Without a steady time, the header would pass for
+    // one of release 0.1.0.
+    let steady_ms = cx.clock.steady_ms(cx.host());
+    let log = Header { leases_revision: log.last_revision, steady_ms, ..log };
+    match resume::compare(cx, &log, cx.position().await?).await? {
+        Continuity::Unbroken(reader) => Ok(reader),
+        _ => Err(ClusterError::Unavailable("the cluster was compacted or replaced".to_owned())),
+    }
+}
+
 /// Reads the cluster's revision periodically. A member that is cut off looks like an idle cluster
 /// to a watch, but fails these reads.
 pub(super) async fn confirm(cx: &Context, session: &Shared<Session>) -> Interruption {
@@ -64,7 +97,8 @@ pub(super) async fn confirm(cx: &Context, session: &Shared<Session>) -> Interrup
         let log = session.read().buffer.header().clone();
         let step = async {
             let position = cx.position().await?;
-            if position.cluster_id != log.cluster_id || position.revision < log.last_revision {
+            let known = log.last_revision.max(previous.unwrap_or(0));
+            if position.cluster_id != log.cluster_id || position.revision < known {
                 return Ok(false);
             }
             cx.observe_clock(session);

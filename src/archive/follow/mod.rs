@@ -1,6 +1,6 @@
 //! Follows a cluster, and appends its history to an archive.
 //!
-//! A *session* lasts as long as one watch. It begins with a comparison of the cluster and the log
+//! A *session* lasts until its watch fails. It begins with a comparison of the cluster and the log
 //! (`resume`), and then runs these concurrently:
 //!
 //! ```text

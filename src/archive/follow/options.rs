@@ -22,7 +22,7 @@ pub struct FollowOptions {
     pub retention: Duration,
     /// The size from which a segment is full. A revision is never split, and may exceed it.
     pub segment_bytes: usize,
-    /// The size of unsaved changes at which the follower stops reading its watch.
+    /// The size of unsaved changes at which the follower closes its watch.
     pub buffer_bytes: usize,
     /// The size of a snapshot's chunks.
     pub chunk_bytes: usize,

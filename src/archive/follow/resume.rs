@@ -50,8 +50,8 @@ pub(super) async fn start(cx: &Context, known: Option<&LogEnd>) -> Result<Start,
     let position = cx.position().await?;
     // Only a listing shows the predecessors that release 0.1.0 did not record.
     if let Some(known) = known.filter(|known| !known.head.header.is_of_first_release())
-        && let Continuity::Unbroken(reader) = compare(cx, &known.head, position).await?
-        && !lineage::is_own_log_contradicted(cx, &known.head).await?
+        && let Continuity::Unbroken(mut reader) = compare(cx, &known.head.header, position).await?
+        && !reader.read_during(lineage::is_own_log_contradicted(cx, &known.head)).await?
     {
         let end = LogEnd { head: known.head.clone(), ..*known };
         return match end.is_blocked {
@@ -67,14 +67,18 @@ pub(super) async fn start(cx: &Context, known: Option<&LogEnd>) -> Result<Start,
     Ok(start)
 }
 
-async fn compare(cx: &Context, head: &Head, now: Position) -> Result<Continuity, ClusterError> {
+pub(super) async fn compare(
+    cx: &Context,
+    log: &Header,
+    now: Position,
+) -> Result<Continuity, ClusterError> {
     // A restore of the last revision has the log's history, but may be a trial. It must neither
     // write into the original's timeline, nor delete from it. The offset that release 0.1.0
     // recorded is no upper bound.
-    if !head.header.is_of_first_release() && was_restored_since(cx.source(), &head.header).await? {
+    if !log.is_of_first_release() && was_restored_since(cx.source(), log).await? {
         return Ok(Continuity::Diverged);
     }
-    compare_log(cx.source(), &head.header, now.cluster_id, now.revision).await
+    compare_log(cx.source(), log, now.cluster_id, now.revision).await
 }
 
 /// Finds the timeline that the cluster continues, or begins a new one.
@@ -101,12 +105,18 @@ async fn from_store(cx: &Context, catalog: &Catalog) -> Result<Start, Error> {
     // The timeline of a trial restore may be a prefix of the real one, so the longest comes first.
     timelines.sort_by_key(|t| Reverse(t.head.as_ref().map(|head| head.header.last_revision)));
     for (timeline, head) in timelines.iter().filter_map(|t| Some((t, t.head.as_ref()?))) {
-        let continuity = match compare(cx, head, position).await? {
-            Continuity::Unbroken(_) if lineage::is_contradicted(cx, timeline).await? => {
-                Continuity::Diverged
+        let continuity = match compare(cx, &head.header, position).await? {
+            Continuity::Unbroken(mut reader) => {
+                match reader.read_during(lineage::is_contradicted(cx, timeline)).await? {
+                    true => Continuity::Diverged,
+                    false => Continuity::Unbroken(reader),
+                }
             }
-            Continuity::Matching(reader) if lineage::has_same_keys(cx, head).await? => {
-                Continuity::Unbroken(reader)
+            Continuity::Matching(mut reader) => {
+                match reader.read_during(lineage::has_same_keys(cx, head)).await? {
+                    true => Continuity::Unbroken(reader),
+                    false => Continuity::Unproven,
+                }
             }
             other => other,
         };
@@ -162,17 +172,19 @@ async fn compare_keys(cx: &Context, timeline: &Timeline, now: Position) -> Resul
         None => None,
     };
     // The watch comes first. If the cluster is replaced during the comparison, the watch ends.
-    let start = match &timeline.head {
+    let mut start = match &timeline.head {
         Some(head) => Some(new_run(cx, LogEnd::found(cx, head.clone())).await?),
         None => None,
     };
-    let is_proven = match history {
-        Some(history) => match lineage::compare(cx, history, 0).await? {
-            Some(agreement) if agreement.contradicting > 0 => return Ok(Relation::Other),
-            agreement => agreement.is_some_and(Agreement::is_same_cluster),
-        },
-        None => false,
+    let agreement = match (history.map(|history| lineage::compare(cx, history, 0)), &mut start) {
+        (Some(comparison), Some(start)) => start.reader.read_during(comparison).await?,
+        (Some(comparison), None) => comparison.await?,
+        (None, _) => None,
     };
+    if agreement.is_some_and(|agreement| agreement.contradicting > 0) {
+        return Ok(Relation::Other);
+    }
+    let is_proven = agreement.is_some_and(Agreement::is_same_cluster);
     // A timeline without any snapshot has nothing that another cluster could displace.
     Ok(match start.filter(|_| is_proven || timeline.manifests.is_empty()) {
         Some(mut start) => {

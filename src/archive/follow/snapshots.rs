@@ -203,7 +203,8 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
 }
 
 /// Waits until the log has `revision`, and the watch has delivered more than `deliveries`. A watch
-/// that outlives a response proves that the response did not come from a restored cluster.
+/// that outlives a response proves that the response did not come from a restored cluster. So does
+/// the comparison before a watch that was closed for a full buffer is opened again.
 async fn wait_for_log(session: &Shared<Session>, deliveries: u64, revision: i64) {
     let has_revision = |head: &Head| head.header.last_revision >= revision;
     session

@@ -3,7 +3,7 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
 use norn_archive::ports::{Cluster, ClusterError, ClusterFuture, SnapshotStream, WatchStream};
@@ -35,6 +35,8 @@ pub struct Members {
     pub poll_ms_max: Cell<u64>,
     /// The time for which each new watch is silent, as while a member prepares a large response.
     pub silence_ms: Cell<u64>,
+    /// For each open watch, the time at which it was last read.
+    watches: RefCell<Vec<Weak<Cell<u64>>>>,
     pub endpoints: OnceCell<Vec<(String, Box<dyn Cluster>)>>,
 }
 
@@ -65,12 +67,19 @@ impl SimCluster {
             response_keys_max: Cell::new(usize::MAX),
             poll_ms_max: Cell::new(80),
             silence_ms: Cell::new(0),
+            watches: RefCell::default(),
             endpoints: OnceCell::new(),
         }))
     }
 
     pub fn is_down(&self) -> bool {
         self.sim.now_ms() < self.down_until.get()
+    }
+
+    /// The longest time for which an open watch has not been read.
+    pub fn unread_ms(&self) -> u64 {
+        let read_ms = self.watches.borrow().iter().filter_map(Weak::upgrade).map(|at| at.get()).min();
+        read_ms.map_or(0, |read_ms| self.sim.now_ms() - read_ms)
     }
 
     /// Breaks all streams, and refuses requests for `ms`.
@@ -212,7 +221,10 @@ impl Cluster for SimCluster {
     }
 
     fn watch(&self, start_revision: i64) -> Box<dyn WatchStream> {
+        let read_ms = Rc::new(Cell::new(self.sim.now_ms()));
+        self.watches.borrow_mut().push(Rc::downgrade(&read_ms));
         Box::new(Watch {
+            read_ms,
             cluster: self.clone(),
             connection: self.connection.get(),
             opened: self.sim.now_ms(),
@@ -251,6 +263,7 @@ struct Watch {
     cluster: SimCluster,
     connection: u64,
     opened: u64,
+    read_ms: Rc<Cell<u64>>,
     next_revision: i64,
     wants_progress: bool,
     responses: VecDeque<pb::WatchResponse>,
@@ -311,6 +324,7 @@ impl WatchStream for Watch {
     fn next(&mut self) -> ClusterFuture<'_, pb::WatchResponse> {
         Box::pin(async {
             loop {
+                self.read_ms.set(self.cluster.sim.now_ms());
                 self.cluster.sim.delay(1..self.cluster.poll_ms_max.get()).await;
                 self.cluster.check(self.connection)?;
                 if self.responses.is_empty() {

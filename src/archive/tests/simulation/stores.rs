@@ -397,3 +397,52 @@ fn idle_check_reads_no_old_segment_again() {
         assert!(process.follower.status().is_restorable);
     }
 }
+
+/// Runs under load, and checks that no watch is left open without being read.
+fn assert_watches_are_read(world: &World, seconds: u64) {
+    let load = world.load(10..40);
+    for _ in 0..seconds {
+        world.sim.run(1000);
+        assert!(world.cluster.unread_ms() < 1500, "a watch is not read");
+    }
+    world.sim.kill(load);
+}
+
+#[test]
+fn watch_is_closed_while_the_store_is_down_or_hung() {
+    for is_hung in [false, true] {
+        let (world, process) = followed(|_| {});
+        let until = if is_hung { &world.store.hung_until } else { &world.store.down_until };
+        until.set(world.sim.now_ms() + 20_000);
+        assert_watches_are_read(&world, 25);
+        assert!(world.has_logged("the buffer is full"));
+        world.sim.run(10_000);
+        world.assert_caught_up(None);
+        let status = process.follower.status();
+        assert_eq!((status.gaps, status.snapshots, status.cluster_failures), (0, 1, 0));
+    }
+}
+
+#[test]
+fn watch_is_read_while_a_start_waits_for_the_store() {
+    let (world, process) = followed(|_| {});
+    world.sim.kill(process.task);
+    world.store.withheld.replace(world.names().into_iter().find(|name| name.ends_with("/000000")));
+    world.follow();
+    assert_watches_are_read(&world, 10);
+    world.store.withheld.take();
+    world.sim.run(10_000);
+    world.assert_caught_up(None);
+}
+
+#[test]
+fn restore_of_the_cluster_behind_a_closed_watch_begins_a_timeline() {
+    let (mut world, _) = followed(World::add_stable_keys);
+    world.store.down_until.set(world.sim.now_ms() + 30_000);
+    assert_watches_are_read(&world, 20);
+    assert!(world.has_logged("the buffer is full"));
+    world.restore_cluster(world.revision(), 0, false);
+    world.write_for(30_000);
+    assert_eq!(world.ranges().last().unwrap().timeline, 2);
+    world.assert_caught_up(Some(2));
+}
