@@ -142,13 +142,21 @@ impl History {
     }
 
     /// The rows for the `attached` leases, and how many have no known TTL. One that was read after
-    /// the snapshot replaces the snapshot's, because a lease ID may be granted again.
+    /// the snapshot replaces the snapshot's, because a lease ID may be granted again. Further rows
+    /// clear the remaining TTLs of lease checkpoints: the log does not have the later renewals.
     fn new_leases(
         &self,
         database: &Database<'_>,
         mut attached: BTreeSet<i64>,
     ) -> Result<(Rows, usize), Error> {
-        database.scan(LEASE_BUCKET, &mut |key, _| {
+        let mut rows = Rows::new();
+        database.scan(LEASE_BUCKET, &mut |key, value| {
+            let lease = leasepb::Lease::decode(&value[..])
+                .map_err(|error| Error::Snapshot(format!("a lease is invalid: {error}")))?;
+            if lease.remaining_ttl != 0 {
+                let renewed = leasepb::Lease { remaining_ttl: 0, ..lease };
+                rows.insert(key.to_vec(), renewed.encode_to_vec());
+            }
             if let Ok(id) = key[..].try_into().map(i64::from_be_bytes)
                 && !self.leases.contains_key(&id)
             {
@@ -162,7 +170,8 @@ impl History {
             (id.to_be_bytes().to_vec(), lease.encode_to_vec())
         };
         let unknown = attached.iter().filter(|id| !self.leases.contains_key(id)).count();
-        Ok((attached.iter().map(row).collect(), unknown))
+        rows.extend(attached.iter().map(row));
+        Ok((rows, unknown))
     }
 
     /// The checksum needs a second pass, because bbolt's first pages are written last.

@@ -182,7 +182,9 @@ impl Database {
         writer.bucket(b"lease").unwrap();
         let leases = self.leases.iter().map(|(id, ttl)| (id.to_be_bytes(), (*id, *ttl)));
         for (key, (id, ttl)) in leases.collect::<BTreeMap<_, _>>() {
-            writer.put(&key, &Lease { id, ttl, remaining_ttl: 0 }.encode_to_vec()).unwrap();
+            // Half of the leases have a checkpoint.
+            let lease = Lease { id, ttl, remaining_ttl: ttl % 2 };
+            writer.put(&key, &lease.encode_to_vec()).unwrap();
         }
         writer.bucket(b"meta").unwrap();
         if self.store.compacted() > 0 {

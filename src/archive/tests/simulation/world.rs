@@ -336,6 +336,7 @@ impl From<&History> for Restored {
             (revision, (is_tombstone, record))
         });
         let leases = rows(b"lease").map(|(_, row)| Lease::decode(row).unwrap());
+        assert!(leases.clone().all(|lease| lease.remaining_ttl == 0), "a lease lacks its full TTL");
         assert_eq!(rows(b"alarm").count(), 0);
         let mut compactions = rows(b"meta").map(|(_, value)| Revision::from_bytes(&value).unwrap());
         assert!(compactions.all(|(revision, _)| revision.main == summary.compacted));
