@@ -36,6 +36,7 @@ mod history;
 mod identity;
 mod log;
 mod merge;
+mod paging;
 mod plan;
 mod point;
 pub mod ports;

@@ -17,10 +17,9 @@ use pb::response_op::Response;
 use crate::diff::{Difference, KeySet};
 use crate::error::Error;
 use crate::filter::KeyFilter;
+use crate::paging::Pager;
 use crate::ports::{Cluster, ClusterError, Host};
 
-/// Keys in one read of the cluster.
-const PAGE_KEYS: i64 = 500;
 /// Limits of one transaction: half of the default `--max-txn-ops`, since nested operations count
 /// too, and a third of the default `--max-request-bytes`.
 const BATCH_KEYS_MAX: usize = 64;
@@ -167,22 +166,26 @@ async fn read_keys(
 ) -> Result<(KeySet, pb::ResponseHeader), Error> {
     let (mut set, mut header) = (KeySet::default(), pb::ResponseHeader::default());
     let mut ranges = filter.ranges();
+    let mut pager = Pager::new(cluster);
     while let Some((key, range_end)) = ranges.pop() {
         let request = pb::RangeRequest {
             key,
             range_end: range_end.clone(),
-            limit: PAGE_KEYS,
             revision: revision.unwrap_or(0),
             ..Default::default()
         };
-        let page = cluster.range(request).await.map_err(|error| match (error, revision) {
+        let page = pager.read(request).await.map_err(|error| match (error, revision) {
             (ClusterError::Compacted, Some(revision)) => Error::PlanCompacted(revision),
             (error, _) => error.into(),
         })?;
         header = page.header.unwrap_or_default();
         header.revision = *revision.get_or_insert(header.revision);
         let next = page.kvs.last().filter(|_| page.more).map(|kv| [&kv.key[..], &[0]].concat());
-        ranges.extend(next.map(|next| (next.into(), range_end)));
+        match next {
+            Some(next) => ranges.push((next.into(), range_end)),
+            // Another range may have much larger values.
+            None => pager = Pager::new(cluster),
+        }
         for kv in page.kvs.iter().filter(|kv| filter.contains(&kv.key)) {
             // A slice would keep the whole page in memory, with the keys that are not selected.
             set.insert(KeyValue {

@@ -22,6 +22,9 @@ use crate::times;
 
 /// No key file is longer. The limit guards against a path such as `/dev/urandom`.
 const KEY_FILE_BYTES_MAX: u64 = 4096;
+/// The default of `--max-recv-bytes`, which limits the memory for one response. A larger one is
+/// requested again: that of a watch in fragments, and a page with fewer keys.
+const RESPONSE_BYTES_MAX: usize = 128 << 20;
 
 pub struct Arguments {
     pub line: CommandLine,
@@ -155,12 +158,11 @@ impl Arguments {
         Key::parse(&content).map(Some).map_err(|error| self.invalid(FLAG, error))
     }
 
-    /// `response_bytes_max` is the default of `--max-recv-bytes`.
-    pub async fn cluster(&self, response_bytes_max: usize) -> CommandResult<RealCluster> {
+    pub async fn cluster(&self) -> CommandResult<RealCluster> {
         let failed = |error| CommandError::new(exit::BAD_CONNECTION, error);
         let mut config = Config::from_line(&self.line)?;
         if !self.line.is_set("max-recv-bytes") {
-            config.receive_bytes_max = response_bytes_max;
+            config.receive_bytes_max = RESPONSE_BYTES_MAX;
         }
         let client = config.options().client().map_err(failed)?;
         // Wrong credentials are fatal. Later requests report, or outlast, an unreachable cluster.

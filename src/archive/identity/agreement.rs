@@ -9,13 +9,12 @@ use norn_proto::etcdserverpb as pb;
 use crate::error::Error;
 use crate::filter::KeyFilter;
 use crate::history::{History, decode_record};
+use crate::paging::Pager;
 use crate::ports::{Cluster, ClusterError};
 
 /// Keys of the history that are held in memory: about 80 MB with the names of Kubernetes. Each
 /// further batch costs another scan of the history.
 const BATCH_KEYS_MAX: usize = 500_000;
-/// Keys in one read of the cluster. Fewer are requested if their values make the read fail.
-const PAGE_KEYS_MAX: usize = 512;
 /// The `range_end` that has no limit, which is also the lowest key.
 const UNBOUNDED: Bytes = Bytes::from_static(&[0]);
 
@@ -128,31 +127,18 @@ impl History {
         agreement: &mut Agreement,
     ) -> Result<(), ClusterError> {
         let last = self.point().revision;
-        let (mut next, mut limit) = (Some(start), PAGE_KEYS_MAX);
+        let (mut next, mut pager) = (Some(start), Pager::new(cluster));
         while let Some(key) = next.clone() {
             // A member counts all keys of the range for each page, so the range is kept short.
-            let page_end = keys.range(key.clone()..).nth(limit).map(|(key, _)| key.clone());
+            let page_end = keys.range(key.clone()..).nth(pager.limit()).map(|(key, _)| key.clone());
             let range_end = page_end.clone().or(end.clone()).unwrap_or(UNBOUNDED);
-            let request = pb::RangeRequest {
-                key,
-                range_end,
-                limit: limit as i64,
-                revision,
-                ..Default::default()
-            };
-            let page = match cluster.range(request).await {
-                Err(ClusterError::TooLarge(_) | ClusterError::Unavailable(_)) if limit > 1 => {
-                    limit = limit.div_ceil(8);
-                    continue;
-                }
-                other => other?,
-            };
+            let request = pb::RangeRequest { key, range_end, revision, ..Default::default() };
+            let page = pager.read(request).await?;
             for kv in page.kvs.iter().filter(|kv| kv.create_revision <= last) {
                 let live = Version::new(kv.create_revision, kv.mod_revision, &kv.value);
                 agreement.count(keys.remove(&kv.key), live, last);
             }
             next = page.kvs.last().filter(|_| page.more).map(|kv| successor(&kv.key)).or(page_end);
-            limit = PAGE_KEYS_MAX.min(limit + 1);
         }
         agreement.changed += keys.len();
         Ok(())

@@ -129,7 +129,13 @@ impl History {
         let mut has_log = false;
         // Every cluster begins with an empty revision 1.
         if let Some(head) = head.filter(|head| head.header.last_revision > 1) {
-            match compare_log(source, &head.header, current.cluster_id, current.revision).await? {
+            let compare = || compare_log(source, &head.header, current.cluster_id, current.revision);
+            // After a response that is too large, the next watch asks for fragments.
+            let continuity = match compare().await {
+                Err(ClusterError::TooLarge(_)) => compare().await,
+                other => other,
+            };
+            match continuity? {
                 Continuity::Unbroken(_) => has_log = true,
                 Continuity::Diverged => return Ok(false),
                 Continuity::Matching(_) | Continuity::Unproven => {}

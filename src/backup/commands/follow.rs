@@ -16,9 +16,6 @@ use crate::store::Access;
 
 /// The time for saving the buffer after a signal. It is below the 30 s that Kubernetes allows.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
-/// Limits the memory for one response of a watch that catches up. A larger one is requested again,
-/// in fragments.
-const RESPONSE_BYTES_MAX: usize = 128 << 20;
 
 pub async fn run(args: &Arguments) -> CommandResult {
     let mut options = FollowOptions::default();
@@ -32,7 +29,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
     // Every snapshot needs one, so the problem should show now.
     host.temporary_file().map_err(|error| failure(format!("{error}: set TMPDIR")))?;
     let follower =
-        Follower::new(archive, Rc::new(args.cluster(RESPONSE_BYTES_MAX).await?), options);
+        Follower::new(archive, Rc::new(args.cluster().await?), options);
     let mut terminate = signal(SignalKind::terminate()).map_err(failure)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failure)?;
     let stop = async {

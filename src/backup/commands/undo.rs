@@ -24,7 +24,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
         false => ExpiredLeases::Skip,
     };
     let (archive, host) = args.archive(Access::Read)?;
-    let cluster = args.cluster(i32::MAX as usize).await?;
+    let cluster = args.cluster().await?;
     let history = History::load(&archive, selection).await.map_err(failure)?;
     let wanted = history.keys_in(&keys.filter).map_err(failure)?;
     let plan = UndoPlan::for_keys(&cluster, &keys.filter, wanted, resume, expired_leases).await;

@@ -31,6 +31,8 @@ pub struct Members {
     pub refuses_hashes: Cell<bool>,
     /// A read of more keys fails, as one of large values does.
     pub response_keys_max: Cell<usize>,
+    /// The most bytes of values in a response to a read.
+    pub largest_response: Cell<usize>,
     /// The longest time between two responses of a watch.
     pub poll_ms_max: Cell<u64>,
     /// The time for which each new watch is silent, as while a member prepares a large response.
@@ -65,6 +67,7 @@ impl SimCluster {
             refuses_snapshots: Cell::new(false),
             refuses_hashes: Cell::new(false),
             response_keys_max: Cell::new(usize::MAX),
+            largest_response: Cell::new(0),
             poll_ms_max: Cell::new(80),
             silence_ms: Cell::new(0),
             watches: RefCell::default(),
@@ -160,6 +163,10 @@ impl Cluster for SimCluster {
             at if at > database.store.current() => Err(future_revision()),
             at if at > 0 && at < database.store.compacted() => Err(ClusterError::Compacted),
             _ => Some(read(database, &request))
+                .inspect(|response| {
+                    let bytes = response.kvs.iter().map(|kv| kv.value.len()).sum();
+                    self.largest_response.set(self.largest_response.get().max(bytes));
+                })
                 .filter(|response| response.kvs.len() <= self.response_keys_max.get())
                 .ok_or(ClusterError::TooLarge("message larger than max".to_owned())),
         })

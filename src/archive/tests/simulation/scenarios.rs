@@ -486,3 +486,17 @@ fn unusable_last_segment_does_not_stop_the_backup() {
     world.assert_caught_up(Some(2));
     world.ranges().into_iter().for_each(|range| world.check_range(range));
 }
+
+#[test]
+fn undo_reads_large_values_in_short_pages() {
+    let (world, process) = followed(World::add_stable_keys);
+    let history = world.history(Target::Latest, None).unwrap();
+    world.sim.kill(process.task);
+    let value = bytes::Bytes::from(vec![7; 1 << 20]);
+    for n in 0..20 {
+        let key = format!("large/{n}").into();
+        world.cluster.database.borrow_mut().apply(&world.sim, key, Some((value.clone(), 0)));
+    }
+    assert!(world.undo(history, norn_archive::KeyFilter::default().prefix(b"large/")));
+    assert!((1 << 20..=4 << 20).contains(&world.cluster.largest_response.get()));
+}
