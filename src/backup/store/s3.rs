@@ -11,12 +11,14 @@ use norn_archive::ports::{ObjectStore, StoreFuture};
 use norn_trust::TrustStore;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::client::{HttpError, HttpErrorKind};
+use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::path::Path;
 use object_store::{Error, ObjectStore as _, ObjectStoreExt as _};
 use object_store::{PutMode, RetryConfig};
 
 use super::error::OpenError;
-use super::transport::Connector;
+use super::listing::Marker;
+use super::transport::{Connector, is_on};
 use crate::times::parse_duration;
 
 /// Retries within one request. They are few and short, because the archive retries whole
@@ -26,10 +28,14 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The S3 error codes with which servers reject `If-None-Match` as a bad request.
 const REJECTIONS: [&str; 4] =
     ["NotImplemented", "NotSupported", "InvalidArgument", "InvalidRequest"];
+/// The library's default.
+const DEFAULT_REGION: &str = "us-east-1";
 
 pub struct Bucket {
     client: AmazonS3,
     prefix: Path,
+    /// The region for which requests are signed. `None`: they are not signed.
+    region: Option<String>,
 }
 
 impl Bucket {
@@ -63,7 +69,33 @@ impl Bucket {
             }
         }
         let prefix = Path::parse(prefix)?;
-        Ok(Bucket { client: builder.build().map_err(|error| describe(&error))?, prefix })
+        let is_signed = !builder.get_config_value(&Key::SkipSignature).is_some_and(|on| is_on(&on));
+        let region = builder.get_config_value(&Key::Region).unwrap_or(DEFAULT_REGION.to_owned());
+        let client = builder.build().map_err(|error| describe(&error))?;
+        Ok(Bucket { client, prefix, region: is_signed.then_some(region) })
+    }
+
+    /// The options for the page that a continuation token names.
+    async fn next_page(&self, token: &str) -> Result<PaginatedListOptions, Error> {
+        let mut options = PaginatedListOptions::default();
+        let Some(key) = Marker::key_in(token) else {
+            return Ok(PaginatedListOptions { page_token: Some(token.to_owned()), ..options });
+        };
+        let credential = match self.region {
+            Some(_) => Some(self.client.credentials().get_credential().await?),
+            None => None,
+        };
+        let region = self.region.clone().unwrap_or_default();
+        options.extensions.insert(Marker { encoded_key: key.to_owned(), credential, region });
+        Ok(options)
+    }
+
+    /// Whether a listing has this object. It comes first among the keys with its name as a prefix.
+    async fn is_listed(&self, path: &Path) -> io::Result<bool> {
+        let options = PaginatedListOptions { max_keys: Some(1), ..Default::default() };
+        let page = self.client.list_paginated(Some(path.as_ref()), options).await;
+        let objects = page.map_err(|error| describe(&error))?.result.objects;
+        Ok(objects.iter().any(|object| object.location == *path))
     }
 
     fn path(&self, name: &str) -> Path {
@@ -179,8 +211,13 @@ impl ObjectStore for Bucket {
 
     fn read<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<Bytes>> {
         Box::pin(async move {
-            let object = match self.client.get(&self.path(name)).await {
+            let path = self.path(name);
+            let object = match self.client.get(&path).await {
                 Err(Error::NotFound { .. }) => return Ok(None),
+                // Older Ceph, and AWS under some policies, deny the read of a missing object.
+                Err(Error::PermissionDenied { .. }) if !self.is_listed(&path).await? => {
+                    return Ok(None);
+                }
                 other => other.map_err(|error| describe(&error))?,
             };
             let mut content = Vec::with_capacity(OBJECT_BYTES_MAX.min(object.meta.size as usize));
@@ -196,21 +233,36 @@ impl ObjectStore for Bucket {
 
     fn list<'a>(&'a self, visit: &'a mut dyn FnMut(&str)) -> StoreFuture<'a, ()> {
         Box::pin(async move {
-            let mut objects = self.client.list(Some(&self.prefix));
-            while let Some(object) = objects.next().await {
-                let location = object.map_err(|error| describe(&error))?.location;
-                if let Some(name) = location.as_ref().strip_prefix(self.prefix.as_ref()) {
-                    visit(name.trim_start_matches('/'));
+            let prefix = Some(format!("{}/", self.prefix)).filter(|prefix| prefix != "/");
+            let (mut options, mut previous) = (PaginatedListOptions::default(), None);
+            loop {
+                let page = self.client.list_paginated(prefix.as_deref(), options).await;
+                let page = page.map_err(|error| describe(&error))?;
+                for object in page.result.objects {
+                    if let Some(name) = object.location.as_ref().strip_prefix(self.prefix.as_ref()) {
+                        visit(name.trim_start_matches('/'));
+                    }
                 }
+                let Some(token) = page.page_token.filter(|token| !token.is_empty()) else {
+                    return Ok(());
+                };
+                options = self.next_page(&token).await.map_err(|error| describe(&error))?;
+                if Marker::key_in(&token).is_some() && previous.as_ref() == Some(&token) {
+                    return Err(io::Error::other(
+                        "the store repeats the first page: use one that supports ListObjectsV2",
+                    ));
+                }
+                previous = Some(token);
             }
-            Ok(())
         })
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> StoreFuture<'a, ()> {
         Box::pin(async move {
-            match self.client.delete(&self.path(name)).await {
+            let path = self.path(name);
+            match self.client.delete(&path).await {
                 Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
+                Err(Error::PermissionDenied { .. }) if !self.is_listed(&path).await? => Ok(()),
                 Err(error) => Err(describe(&error)),
             }
         })

@@ -15,7 +15,7 @@ use object_store::client::{HttpRequest, HttpResponse, HttpResponseBody, HttpServ
 use object_store::{ClientConfigKey, ClientOptions};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::listing::escape_foreign_keys;
+use super::listing::{Marker, adapt_page};
 use crate::times::parse_duration;
 
 /// The time without progress after which a request is abandoned. One lost packet must not hold up
@@ -57,10 +57,7 @@ impl Connector {
         options: &ClientOptions,
     ) -> Result<reqwest::Client, Box<dyn std::error::Error + Send + Sync>> {
         let value = |key| options.get_config_value(&key);
-        let is_on = |key| {
-            let text = value(key).unwrap_or_default().to_lowercase();
-            matches!(text.as_str(), "1" | "true" | "on" | "yes" | "y")
-        };
+        let is_on = |key| value(key).is_some_and(|text| is_on(&text));
         let is_verified = !is_on(ClientConfigKey::AllowInvalidCertificates);
         let verifier = CertVerifier::new(is_verified.then(|| self.trust_store.clone()), None);
         let tls = rustls::ClientConfig::builder_with_provider(Arc::new(norn_trust::provider()))
@@ -88,6 +85,11 @@ impl Connector {
     }
 }
 
+/// Whether the library takes the value of an option for true.
+pub fn is_on(value: &str) -> bool {
+    matches!(value.to_lowercase().as_str(), "1" | "true" | "on" | "yes" | "y")
+}
+
 #[derive(Debug)]
 struct Transport {
     client: reqwest::Client,
@@ -97,7 +99,10 @@ struct Transport {
 
 #[async_trait::async_trait]
 impl HttpService for Transport {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        if let Some(marker) = request.extensions_mut().remove::<Marker>() {
+            marker.apply(&mut request)?;
+        }
         let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type="));
         let (mut parts, body) = http::Response::from(self.send(request).await?).into_parts();
         let pieces = stream::try_unfold(body.into_data_stream(), async |mut body| {
@@ -116,7 +121,7 @@ impl HttpService for Transport {
             page.extend_from_slice(&piece?);
         }
         parts.headers.remove(CONTENT_LENGTH);
-        let page = Full::new(Bytes::from(escape_foreign_keys(&String::from_utf8_lossy(&page))));
+        let page = Full::new(Bytes::from(adapt_page(&String::from_utf8_lossy(&page))));
         Ok(HttpResponse::from_parts(parts, HttpResponseBody::new(page.map_err(|e| match e {}))))
     }
 }
