@@ -4,13 +4,12 @@ use std::cell::RefCell;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use norn_archive::Timestamp;
 use norn_archive::ports::{Host, Level, LocalBoxFuture, RandomAccessFile};
-use norn_command::temporary::{Temporary, uninterrupted};
 use norn_ctl::progress::Progress;
 use rand::RngCore as _;
 
@@ -96,22 +95,4 @@ impl RandomAccessFile for LocalFile {
         self.file.read_exact_at(&mut bytes, offset).map_err(|error| self.describe(&error))?;
         Ok(bytes.into())
     }
-}
-
-/// The directory that holds `path`.
-pub fn parent_dir(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
-/// Renames a temporary file, unless `path` exists.
-pub fn install(temporary: &Temporary, path: &Path) -> io::Result<()> {
-    let mut source = tempfile::TempPath::try_from_path(temporary.path())?;
-    // `temporary` owns the file.
-    source.disable_cleanup(true);
-    uninterrupted(|| source.persist_noclobber(path)).map_err(|failure| failure.error)
-}
-
-/// Makes the entries of a directory durable.
-pub fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
 }

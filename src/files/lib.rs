@@ -154,13 +154,9 @@ impl LayeredReader {
         if !upper.exists() {
             let lower =
                 self.path(file).ok_or_else(|| DiskError::NotFound { file: file.clone() })?;
-            let copy = || -> io::Result<()> {
-                // Unlike `fs::copy`, this does not keep the mode, which may be read-only.
-                let mut upper = entries::create_file(&self.make_parent(file)?)?;
-                io::copy(&mut File::open(lower)?, &mut upper)?;
-                Ok(())
-            };
-            copy().map_err(|error| to_disk_error(file, "copy", &error))?;
+            self.make_parent(file)
+                .and_then(|upper| entries::copy(&lower, &upper))
+                .map_err(|error| to_disk_error(file, "copy", &error))?;
             self.lock_state().open.remove(file);
         }
         OpenOptions::new()
@@ -268,13 +264,13 @@ impl LayeredReader {
                 }
                 let mut moved = Vec::new();
                 self.copy_up(from, &mut moved)?;
+                // The handles are closed first: a share renames no directory with an open file.
+                let mut state = self.lock_state();
+                state.open.retain(|name, _| !is_within(name, from) && !is_within(name, to));
                 self.make_parent(to)
                     .and_then(|path| entries::rename(&self.upper(from), &path))
                     .map_err(|error| to_disk_error(from, "rename", &error))?;
-                let mut state = self.lock_state();
                 state.whiteouts.extend(moved);
-                // Close handles of files in a renamed directory, too.
-                state.open.retain(|name, _| !is_within(name, from) && !is_within(name, to));
                 Ok(())
             }
             DiskOp::Remove { file } => {

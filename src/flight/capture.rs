@@ -7,6 +7,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt as _};
 use std::path::{Path, PathBuf};
 
+use norn_files::entries::{self, link_or_copy};
 use norn_storage::FileName;
 
 /// The subdirectory of a part that holds the captured data directory.
@@ -42,7 +43,7 @@ impl MemberDirs {
         let grows = |name: &str| is_growing(name, &file_names(&revisions).unwrap_or_default());
         capture_files(&revisions, &kept.join("rev"), |from, to| {
             let name = from.file_name().unwrap_or_default().to_string_lossy();
-            if grows(&name) { fs::copy(from, to) } else { link_or_copy(from, to) }
+            if grows(&name) { entries::copy(from, to) } else { link_or_copy(from, to) }
         })
     }
 
@@ -57,12 +58,10 @@ impl MemberDirs {
         for subdir in ["snap", "rev"] {
             let from = self.data_dir.join("member").join(subdir);
             capture_changing_files(&from, &kept.join(subdir), &mut |from, to| {
-                let linked = fs::hard_link(from, to);
-                if linked.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::NotFound) {
+                if !entries::try_link(from, to)? {
                     deferred.files.push((File::open(from)?, to.to_owned()));
-                    return Ok(());
                 }
-                linked
+                Ok(())
             })?;
         }
         Ok(deferred)
@@ -120,8 +119,8 @@ impl DeferredCopies {
         let all = file_names(&self.revisions)?;
         for name in all.iter().filter(|name| is_growing(name, &all)) {
             let (file, copy) = (self.revisions.join(name), self.revisions.join("copy"));
-            fs::copy(&file, &copy)?;
-            fs::rename(copy, file)?;
+            entries::copy(&file, &copy)?;
+            entries::rename(&copy, &file)?;
         }
         Ok(())
     }
@@ -142,7 +141,7 @@ fn is_growing(name: &str, all: &[String]) -> bool {
 fn capture_files(
     from: &Path,
     to: &Path,
-    keep: impl Fn(&Path, &Path) -> io::Result<u64>,
+    keep: impl Fn(&Path, &Path) -> io::Result<()>,
 ) -> io::Result<()> {
     if !from.exists() {
         return Ok(());
@@ -189,7 +188,7 @@ fn capture_changing_files(
 }
 
 /// Copies a file sparsely. An unused segment is mostly zeros.
-fn copy_sparse(from: &Path, to: &Path) -> io::Result<u64> {
+fn copy_sparse(from: &Path, to: &Path) -> io::Result<()> {
     let (from, to) = (File::open(from)?, File::create(to)?);
     let len = from.metadata()?.len();
     let (mut buffer, mut at) = (vec![0; 64 << 10], 0);
@@ -203,8 +202,7 @@ fn copy_sparse(from: &Path, to: &Path) -> io::Result<u64> {
         }
         at += count as u64;
     }
-    to.set_len(len)?;
-    Ok(len)
+    to.set_len(len)
 }
 
 /// The length of the prefix of a WAL file that identifies its member.
@@ -219,12 +217,4 @@ fn create_wal_stub(from: &Path, to: &Path) -> io::Result<()> {
     from.read_exact_at(&mut head, 0)?;
     to.write_all_at(&head, 0)?;
     to.set_len(len)
-}
-
-/// Makes a hard link, or a copy where links are not possible.
-fn link_or_copy(from: &Path, to: &Path) -> io::Result<u64> {
-    match fs::hard_link(from, to) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => fs::copy(from, to),
-        result => result.map(|()| 0),
-    }
 }

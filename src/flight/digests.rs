@@ -7,6 +7,7 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use bytes::Bytes;
+use norn_files::entries;
 use norn_node::{Credentials, Method, NodeInput};
 use norn_proto::etcdserverpb as pb;
 use norn_raft::{Entry, Message};
@@ -31,13 +32,13 @@ impl Redactor {
         if !file.exists() {
             let mut secret = [0; SECRET_BYTES];
             rustix::rand::getrandom(&mut secret, rustix::rand::GetRandomFlags::empty())?;
-            let mut mine = tempfile::NamedTempFile::new_in(file.parent().unwrap_or(file))?;
+            let mut mine = tempfile::NamedTempFile::new_in(entries::parent(file))?;
             mine.write_all(&secret)?;
             // Another member may have created the file first, in which case its secret is used.
-            if let Err(failure) = mine.persist_noclobber(file)
-                && failure.error.kind() != io::ErrorKind::AlreadyExists
+            if let Err(error) = entries::rename_no_replace(mine.path(), file)
+                && error.kind() != io::ErrorKind::AlreadyExists
             {
-                return Err(failure.error);
+                return Err(error);
             }
         }
         Ok(Redactor { secret: fs::read(file)? })

@@ -13,6 +13,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use norn_files::entries;
 use norn_node::{Config, HostEvent, Node, NodeInput, Reader, Time};
 use norn_words::{Codec as _, Image};
 
@@ -411,6 +412,6 @@ fn write_image(image: Image, files: DeferredCopies, part: &Path, file: File) -> 
         out.write_all(chunk)
     })?;
     out.flush()?;
-    fs::rename(part.join(UNFINISHED_IMAGE_FILE), part.join(IMAGE_FILE))?;
+    entries::rename(&part.join(UNFINISHED_IMAGE_FILE), &part.join(IMAGE_FILE))?;
     Ok(bytes)
 }

@@ -7,11 +7,12 @@ use std::path::Path;
 use norn_archive::History;
 use norn_command::exit::CommandResult;
 use norn_command::temporary::{self, Temporary};
+use norn_files::entries;
 use norn_go as go;
 
 use super::print;
 use crate::arguments::{Arguments, failure};
-use crate::host::{self, LocalFile, install, parent_dir, sync_dir};
+use crate::host::{self, LocalFile};
 use crate::store::Access;
 
 /// The unfinished output is named after this. It is the same for all outputs, so that any restore
@@ -22,7 +23,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
     let selection = args.selection("to")?;
     let compact_revision = args.positive("compact-revision")?;
     let name = args.required("output")?;
-    let (output, dir) = (Path::new(name), parent_dir(Path::new(name)));
+    let (output, dir) = (Path::new(name), entries::parent(Path::new(name)));
     let invalid = |error: io::Error| match error.kind() {
         ErrorKind::AlreadyExists => args.invalid("output", "it exists, and is never overwritten"),
         _ => args.invalid("output", error),
@@ -44,8 +45,9 @@ pub async fn run(args: &Arguments) -> CommandResult {
     let file = LocalFile { file, description: name.to_owned() };
     let summary = history.write_snapshot(&file, compact_revision).map_err(failure)?;
     file.file.sync_all().map_err(invalid)?;
-    install(&partial, output).map_err(invalid)?;
-    sync_dir(dir).map_err(invalid)?;
+    temporary::uninterrupted(|| entries::rename_no_replace(partial.path(), output))
+        .map_err(invalid)?;
+    entries::sync_dir(dir).map_err(invalid)?;
     host.end_progress();
 
     println!("Restored {}", print::chosen(&history, selection.target));

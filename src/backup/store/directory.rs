@@ -1,9 +1,8 @@
 //! A directory as an object store. Operations run on other threads, so that an fsync does not delay
 //! the watch.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,9 +10,8 @@ use bytes::Bytes;
 use norn_archive::format::{Name, OBJECT_BYTES_MAX};
 use norn_archive::ports::{ObjectStore, StoreFuture};
 use norn_command::temporary::Temporary;
+use norn_files::entries;
 use walkdir::WalkDir;
-
-use crate::host::{install, parent_dir, sync_dir};
 
 /// An object is written under a name with this prefix in the root, and then renamed. The next
 /// upload removes those of killed processes.
@@ -30,7 +28,7 @@ pub struct Directory {
 impl Directory {
     pub fn open(root: PathBuf, is_writable: bool) -> io::Result<Directory> {
         if is_writable {
-            create_dir(&root)?;
+            entries::create_dir_durably(&root)?;
         }
         for entry in fs::read_dir(&root)?.flatten().filter(|_| is_writable) {
             let age = entry.metadata().and_then(|file| file.modified()).map(|time| time.elapsed());
@@ -58,6 +56,7 @@ impl Directory {
                             ErrorKind::TimedOut
                         }
                         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => ErrorKind::StorageFull,
+                        ErrorKind::Unsupported => ErrorKind::Unsupported,
                         _ => ErrorKind::Other,
                     };
                     io::Error::new(kind, format!("{}: {error}", root.display()))
@@ -71,21 +70,11 @@ impl Directory {
 
 impl ObjectStore for Directory {
     fn create<'a>(&'a self, name: &'a str, content: Bytes) -> StoreFuture<'a, bool> {
-        self.spawn(name, move |root, path| {
-            // This comes first: if the root is gone, as after an unmount, it is not created again.
-            let upload = Temporary::file_beside(&root.join(UPLOAD_PREFIX))?;
-            upload.as_file().write_all(&content)?;
-            upload.as_file().sync_all()?;
-            create_dir(parent_dir(path))?;
-            let is_created = match install(&upload, path) {
-                Ok(()) => true,
-                Err(error) if error.kind() == ErrorKind::AlreadyExists => false,
-                Err(error) => return Err(error),
-            };
-            // An existing object may be from an attempt that failed before this sync.
-            sync_dir(parent_dir(path))?;
-            Ok(is_created)
-        })
+        self.spawn(name, move |root, path| write(root, path, &content, entries::rename_exclusive))
+    }
+
+    fn overwrite<'a>(&'a self, name: &'a str, content: Bytes) -> StoreFuture<'a, ()> {
+        self.spawn(name, move |root, path| write(root, path, &content, entries::rename).map(drop))
     }
 
     fn read<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Option<Bytes>> {
@@ -115,6 +104,32 @@ impl ObjectStore for Directory {
             Ok(())
         })
     }
+}
+
+/// Writes an object durably, and puts it in place with `rename`. Returns `false` if the name is
+/// taken.
+fn write(
+    root: &Path,
+    path: &Path,
+    content: &[u8],
+    rename: fn(&Path, &Path) -> io::Result<()>,
+) -> io::Result<bool> {
+    // This comes first: if the root is gone, as after an unmount, it is not created again.
+    let upload = Temporary::file_beside(&root.join(UPLOAD_PREFIX))?;
+    upload.as_file().write_all(content)?;
+    upload.as_file().sync_all()?;
+    let dir = entries::parent(path);
+    if !dir.is_dir() {
+        entries::create_dir_durably(dir)?;
+    }
+    let is_created = match rename(upload.path(), path) {
+        Ok(()) => true,
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => false,
+        Err(error) => return Err(error),
+    };
+    // An existing object may be from an attempt that failed before this sync.
+    entries::sync_dir(dir)?;
+    Ok(is_created)
 }
 
 fn list_files(root: &Path) -> io::Result<Vec<String>> {
@@ -151,20 +166,6 @@ fn list_files(root: &Path) -> io::Result<Vec<String>> {
 fn is_foreign(root: &Path, path: &Path) -> bool {
     let top = path.strip_prefix(root).ok().and_then(|path| path.iter().next());
     top.is_some_and(|top| !top.to_string_lossy().starts_with("timeline-"))
-}
-
-/// Durably creates a directory and its parents, which only their owner may read.
-fn create_dir(dir: &Path) -> io::Result<()> {
-    if dir.is_dir() {
-        return Ok(());
-    }
-    if dir != parent_dir(dir) {
-        create_dir(parent_dir(dir))?;
-    }
-    match DirBuilder::new().mode(0o700).create(dir) {
-        Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
-        _ => sync_dir(parent_dir(dir)),
-    }
 }
 
 fn is_not_found(error: &io::Error) -> bool {

@@ -2,13 +2,14 @@
 //! renamed.
 
 use std::fs::File;
-use std::io::{ErrorKind, Read as _, Seek as _, Write as _};
+use std::io::{Read as _, Seek as _, Write as _};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use norn_command::exit::{self, CommandError, CommandResult, bad_args};
 use norn_command::log;
 use norn_command::temporary::{self, Temporary};
+use norn_files::entries;
 use norn_go as go;
 use sha2::{Digest as _, Sha256};
 
@@ -52,10 +53,10 @@ pub async fn save(c: &Context) -> CommandResult {
         .map_err(|_| interrupted("context deadline exceeded"))??;
     let size = verify(file).map_err(interrupted)?;
     file.sync_all().map_err(interrupted)?;
-    std::fs::rename(&part, path)
+    entries::rename(partial.path(), Path::new(path))
         .map_err(|e| interrupted(format!("could not rename {part} to {path} ({e})")))?;
     drop(partial);
-    sync_directory(path).map_err(interrupted)?;
+    entries::sync_dir(entries::parent(Path::new(path))).map_err(interrupted)?;
     let (size, took) = (go::format_size(size), go::format_duration(start.elapsed()));
     log::line(
         "info",
@@ -125,23 +126,6 @@ fn verify(mut file: &File) -> Result<u64, VerifyError> {
         return Err(VerifyError::WrongChecksum);
     }
     Ok(size)
-}
-
-fn sync_directory(path: &str) -> std::io::Result<()> {
-    let parent =
-        Path::new(path).parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    match File::open(parent).and_then(|dir| dir.sync_all()) {
-        // The directory may be write-only, or on a file system that cannot sync directories.
-        Err(error)
-            if matches!(
-                error.kind(),
-                ErrorKind::PermissionDenied | ErrorKind::InvalidInput | ErrorKind::Unsupported
-            ) =>
-        {
-            Ok(())
-        }
-        synced => synced,
-    }
 }
 
 #[cfg(test)]

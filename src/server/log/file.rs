@@ -123,7 +123,7 @@ impl LogFile {
 
     fn rotate(&mut self) -> io::Result<()> {
         let old = self.rotated_name();
-        std::fs::rename(&self.path, &old)?;
+        norn_files::entries::rename(&self.path, &old)?;
         let rotation = self.rotation.clone();
         *self = LogFile::open_with_mode(&self.path, rotation.clone(), self.mode)?;
         let (Some(rotation), path) = (rotation, self.path.clone()) else { return Ok(()) };

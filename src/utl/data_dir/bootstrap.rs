@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use norn_command::temporary::{self, Temporary};
+use norn_files::entries::{self, parent};
 use norn_node::{Member, Members, cluster_id};
 use norn_proto::etcdserverpb as pb;
 use norn_raft::{
@@ -22,7 +23,7 @@ use prost::Message as _;
 use crate::bbolt::{self, BucketEdit, Database, DatabaseError};
 use crate::files::FileError;
 use crate::files::ownership::Owner;
-use crate::files::replace::{parent, rename_no_replace, sync_dir};
+use crate::files::replace::{rename_no_replace, sync_dir};
 use crate::layered_disk::{DataDirPaths, LayeredDisk};
 
 /// Why the data directory of a new member cannot be created.
@@ -286,7 +287,7 @@ fn execute_ops(disk: &mut LayeredDisk, ops: &[DiskOp]) -> Result<(), BootstrapEr
 
 /// Creates a directory that only its owner can read, as the servers do.
 fn create_private_dir(dir: &Path) -> Result<(), FileError> {
-    norn_files::entries::create_dir(dir).map_err(FileError::at(dir))
+    entries::create_dir(dir).map_err(FileError::at(dir))
 }
 
 /// Renames a file or directory, and syncs the directory that contains it.
@@ -294,7 +295,7 @@ fn create_private_dir(dir: &Path) -> Result<(), FileError> {
 /// # Errors
 /// The rename failed. The message names both paths.
 pub fn rename(from: &Path, to: &Path) -> Result<(), FileError> {
-    std::fs::rename(from, to).map_err(|source| FileError::Rename {
+    entries::rename(from, to).map_err(|source| FileError::Rename {
         from: from.to_owned(),
         to: to.to_owned(),
         source,

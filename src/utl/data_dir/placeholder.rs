@@ -5,10 +5,10 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
+use norn_files::entries::parent;
 use norn_storage::placeholder::TEXT;
 
 use super::MemberError;
-use crate::files::replace;
 
 /// Whether `path`, at which a database is expected, is a placeholder of either form.
 pub(crate) fn is_placeholder(path: &Path) -> bool {
@@ -28,10 +28,10 @@ pub(crate) fn resolve(path: &Path) -> Result<PathBuf, MemberError> {
         return Ok(path.to_owned());
     }
     let data_dir = |path: PathBuf| {
-        let member = replace::parent(replace::parent(&path));
+        let member = parent(parent(&path));
         // A copy of the snap directory alone has no data.
         let has_data = ["rev", "wal"].iter().any(|name| member.join(name).exists());
-        (path.ends_with("member/snap/db") && has_data).then(|| replace::parent(member).to_owned())
+        (path.ends_with("member/snap/db") && has_data).then(|| parent(member).to_owned())
     };
     match data_dir(path.to_owned()).or_else(|| data_dir(path.canonicalize().ok()?)) {
         Some(data_dir) => Ok(data_dir),

@@ -1,8 +1,10 @@
 //! Ownership of the files that root writes for a server. They are private, so a server running as
 //! another user cannot open them unless they are chowned to that user.
 
-use std::os::unix::fs::{MetadataExt as _, lchown};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+
+use norn_files::entries;
 
 use super::FileError;
 use crate::layered_disk::DataDirPaths;
@@ -46,13 +48,8 @@ impl Owner {
 
     /// Chowns `path` only, not its contents.
     pub(crate) fn chown(self, path: &Path) -> Result<(), FileError> {
-        match lchown(path, Some(self.uid), Some(self.gid)) {
-            // Root may lack the capability. `report` then prints the command.
-            Err(error) if error.kind() != std::io::ErrorKind::PermissionDenied => {
-                Err(FileError::during("chown", path)(error))
-            }
-            _ => Ok(()),
-        }
+        // If this has no effect, `log_ownership` prints the command.
+        entries::set_owner(path, self.uid, self.gid).map_err(FileError::during("chown", path))
     }
 }
 

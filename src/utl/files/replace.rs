@@ -4,9 +4,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use norn_command::temporary::Temporary;
-use norn_files::entries;
-use rustix::fs::{CWD, RenameFlags, renameat_with};
-use rustix::io::Errno;
+use norn_files::entries::{self, parent};
 
 use super::FileError;
 use super::ownership::Owner;
@@ -15,34 +13,17 @@ use super::ownership::Owner;
 /// the data, so a command that runs in a loop must fail before it fills the disk.
 const KEPT_MAX: u32 = 10;
 
-/// The directory that holds `path`.
-pub(crate) fn parent(path: &Path) -> &Path {
-    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
 /// Creates an empty file on the same file system as `path`, so that it can be renamed.
 pub(crate) fn temporary_beside(path: &Path) -> Result<Temporary, FileError> {
     Temporary::file_beside(path).map_err(FileError::at(parent(path)))
 }
 
-/// Whether an error of `renameat2` means that the kernel or the file system lacks the flag.
-pub(crate) fn is_flag_unsupported(error: Errno) -> bool {
-    matches!(error, Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP)
-}
-
 /// Renames a file or directory, unless `to` exists, and syncs the directory.
 pub(crate) fn rename_no_replace(from: &Path, to: &Path) -> Result<(), FileError> {
-    let renamed = match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
-        Err(error) if is_flag_unsupported(error) => match to.symlink_metadata() {
-            Ok(_) => Err(Errno::EXIST),
-            Err(_) => rustix::fs::rename(from, to),
-        },
-        other => other,
-    };
-    renamed.map_err(|error| FileError::Rename {
+    entries::rename_no_replace(from, to).map_err(|source| FileError::Rename {
         from: from.to_owned(),
         to: to.to_owned(),
-        source: error.into(),
+        source,
     })?;
     sync_dir(parent(to))
 }
@@ -78,7 +59,7 @@ pub(crate) fn replace_file<E: From<FileError>>(
     }
     // If the last copy cannot be removed, the next step reports it.
     let _ = std::fs::remove_file(&kept);
-    if std::fs::hard_link(path, &kept).is_err() {
+    if !entries::try_link(path, &kept).unwrap_or(false) {
         copy_new(path, &kept).map_err(|error| FileError::Backup {
             path: path.to_owned(),
             backup: kept.clone(),
@@ -86,7 +67,7 @@ pub(crate) fn replace_file<E: From<FileError>>(
         })?;
     }
     sync_dir(parent(path))?;
-    std::fs::rename(new.path(), path).map_err(FileError::at(path))?;
+    entries::rename(new.path(), path).map_err(FileError::at(path))?;
     sync_dir(parent(path))?;
     Ok(kept)
 }

@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{CWD, RenameFlags, renameat_with};
+use norn_files::entries;
 
 use super::error::RecoveryError;
 use crate::files::FileError;
-use crate::files::replace::{is_flag_unsupported, rename_no_replace, sync_dir, unused_backup_path};
+use crate::files::replace::{rename_no_replace, sync_dir, unused_backup_path};
 
 /// Replaces the old member by the new one. Returns the path where the old one is kept.
 ///
@@ -20,11 +20,12 @@ pub fn replace_member(data_dir: &Path, new: &Path) -> Result<PathBuf, RecoveryEr
     rename_no_replace(&new_member, &kept)?;
     // Exchange the two atomically, so that a member always exists. A server that found none would
     // bootstrap an empty cluster.
-    if let Err(error) = renameat_with(CWD, &kept, CWD, &member, RenameFlags::EXCHANGE) {
+    let exchanged = entries::try_exchange(&kept, &member);
+    if !matches!(exchanged, Ok(true)) {
         rename_no_replace(&kept, &new_member)?;
-        if !is_flag_unsupported(error) {
+        if let Err(source) = exchanged {
             // For example a mount point, or a directory in a lower layer of an overlay.
-            return Err(RecoveryError::NotRenamable { member, source: error.into() });
+            return Err(RecoveryError::NotRenamable { member, source });
         }
         rename_no_replace(&member, &kept)?;
         rename_no_replace(&new_member, &member)

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use norn_command::exit::CommandResult;
 use norn_command::flags::CommandLine;
+use norn_files::entries;
 
 use super::error::SalvageError;
 use super::salvaged::{AuthLossPolicy, SalvagedData};
@@ -58,7 +59,7 @@ fn check_output(output: &Path, place: &DataDirPaths) -> Result<(), SalvageError>
     if output.symlink_metadata().is_ok() {
         return Err(SalvageError::OutputExists { output: output.to_owned() });
     }
-    let Ok(dir) = replace::parent(output).canonicalize() else { return Ok(()) };
+    let Ok(dir) = entries::parent(output).canonicalize() else { return Ok(()) };
     let mut inputs = place.wal_dir.iter().chain([&place.data_dir]);
     match inputs.any(|input| input.canonicalize().is_ok_and(|input| dir.starts_with(input))) {
         true => Err(SalvageError::OutputInDataDir { output: output.to_owned() }),

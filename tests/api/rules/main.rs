@@ -2,6 +2,7 @@
 
 mod architecture;
 mod compat;
+mod file_operations;
 mod string_errors;
 mod style;
 

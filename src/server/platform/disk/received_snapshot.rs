@@ -170,7 +170,7 @@ impl Writer {
 
     fn rename(&mut self) -> io::Result<()> {
         let from = self.open()?.1.clone();
-        fs::rename(from, &self.target)
+        entries::rename(&from, &self.target)
     }
 
     fn remove(&mut self) {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use norn_files::lock::Presence;
-use norn_files::{LayeredDisk, to_disk_error};
+use norn_files::{LayeredDisk, entries, to_disk_error};
 use norn_storage::scrub::{ScrubError, ScrubTarget};
 use norn_storage::{Disk, DiskError, DiskRead, FileName, quarantine};
 use rustix::fs::{Advice, Mode, OFlags};
@@ -88,14 +88,13 @@ pub(crate) async fn preserve(
         // A link needs no space, and no read of a sector that may be unreadable. The identity file
         // is the only one that is replaced in place.
         let (from, copy) = (paths.path(&file), paths.path(&to));
-        if file.base() == norn_storage::identity::FILE || std::fs::hard_link(&from, &copy).is_err()
-        {
-            std::fs::copy(from, &copy).map_err(|error| {
-                // A partial copy may have taken the last free space.
-                let _ = std::fs::remove_file(&copy);
-                to_disk_error(&file, "copy", &error)
-            })?;
-        }
+        let is_identity = file.base() == norn_storage::identity::FILE;
+        let keep = if is_identity { entries::copy } else { entries::link_or_copy };
+        keep(&from, &copy).map_err(|error| {
+            // A partial copy may have taken the last free space.
+            let _ = std::fs::remove_file(&copy);
+            to_disk_error(&file, "copy", &error)
+        })?;
         Ok(to)
     })
     .await?

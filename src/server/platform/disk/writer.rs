@@ -14,7 +14,7 @@ use std::time::Instant;
 use norn_files::entries;
 use norn_files::lock::DirectoryLock;
 use norn_storage::{DiskBatch, DiskError, DiskOp, DiskQueue, FileName};
-use rustix::io::{Errno, retry_on_intr};
+use rustix::io::retry_on_intr;
 
 use super::{SharedDisk, cpu_yield, lock_error, to_disk_error};
 
@@ -232,7 +232,7 @@ impl FileWriter {
             DiskOp::SetLen { file, len } => {
                 self.handle(file)?.set_len(*len).map_err(|error| to_disk_error(file, "cut", &error))
             }
-            DiskOp::Reserve { file, len } => reserve(self.handle(file)?, *len)
+            DiskOp::Reserve { file, len } => entries::reserve(self.handle(file)?, *len)
                 .map_err(|error| to_disk_error(file, "reserve", &error)),
             DiskOp::Sync { file } => {
                 if self.root.no_sync {
@@ -335,19 +335,6 @@ pub(crate) fn start_writeback(file: &File, at: u64, bytes: usize) {
     // The call is only advice. If the system ignores it, the next sync writes everything.
     // `sync_file_range` would be more explicit, but needs `unsafe` code.
     let _ = rustix::fs::fadvise(file, at, len, rustix::fs::Advice::DontNeed);
-}
-
-/// Preallocates a file. If the file system does not, it only extends the file, and the space is
-/// allocated when data is written.
-fn reserve(file: &File, len: u64) -> io::Result<()> {
-    match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, len) {
-        // An interrupted call is not repeated: tmpfs starts over each time, so under a profiler's
-        // signals it would never finish.
-        Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::INTR) => {
-            if file.metadata()?.len() < len { file.set_len(len) } else { Ok(()) }
-        }
-        reserved => Ok(reserved?),
-    }
 }
 
 /// The error of a failed sync. This includes a full disk: the data of this sync may be lost,
