@@ -112,12 +112,22 @@ async fn cluster_with_lagging_member() -> Cluster {
 /// An overlay file system does not rename a directory of its lower layer.
 #[tokio::test]
 async fn a_snapshot_replaces_a_store_that_cannot_be_renamed() {
+    install_snapshot_although_renames_fail("EXDEV").await;
+}
+
+/// An SMB share does not rename a directory in which any process has a file open.
+#[tokio::test]
+async fn a_snapshot_replaces_a_store_that_is_in_use_on_a_share() {
+    install_snapshot_although_renames_fail("EACCES").await;
+}
+
+async fn install_snapshot_although_renames_fail(error: &str) {
     if !has_strace() {
         return;
     }
     let cluster = cluster_with_lagging_member().await;
     let store = cluster.servers[0].data_dir().join("member/rev");
-    let (trace, inject) = (format!("--trace={RENAME}"), format!("--inject={RENAME}:error=EXDEV"));
+    let (trace, inject) = (format!("--trace={RENAME}"), format!("--inject={RENAME}:error={error}"));
     let mut traced =
         Traced::launch(&cluster.servers[0], &["-P", path_str(&store), &trace, &inject]);
     traced.wait_serving().await;
@@ -134,15 +144,17 @@ async fn a_member_starts_with_a_partly_moved_store() {
     let (data_dir, image) = (server.data_dir(), files::DirImage::read(&server.data_dir()));
     let dir = |name: &str| data_dir.join(Path::new("member").join(name));
     let names = files::list(&dir("rev"));
-    for moved in 1..=names.len() {
+    // The old store has lost its first files, or the new one still lacks its last ones.
+    let old = (1..=names.len()).map(|count| ("rev.old", &names[..count]));
+    for (other, moved) in old.chain((1..names.len()).map(|count| ("rev.next", &names[count..]))) {
         image.write(&data_dir);
-        fs::create_dir(dir("rev.old")).unwrap();
-        for name in &names[..moved] {
-            fs::rename(dir("rev").join(name), dir("rev.old").join(name)).unwrap();
+        fs::create_dir(dir(other)).unwrap();
+        for name in moved {
+            fs::rename(dir("rev").join(name), dir(other).join(name)).unwrap();
         }
         server.launch();
         server.wait_ready();
-        assert_eq!(server.client().range(get("k")).await.unwrap().count, 1, "{moved}");
+        assert_eq!(server.client().range(get("k")).await.unwrap().count, 1, "{moved:?}");
         server.kill();
     }
 }

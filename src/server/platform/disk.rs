@@ -68,6 +68,8 @@ pub struct FileReader {
 pub struct FileDisk {
     root: Arc<SharedDisk>,
     writer: FileWriter,
+    /// The writers of the worker threads, each of which is locked during a batch.
+    worker_writers: Vec<Arc<Mutex<FileWriter>>>,
     lock: Arc<DirectoryLock>,
     log: Option<mpsc::Sender<DiskBatch>>,
     bulk: Option<mpsc::Sender<DiskBatch>>,
@@ -105,17 +107,18 @@ impl FileDisk {
             metrics,
         });
         let (done_in, done) = mpsc::channel();
-        let mut workers = Vec::new();
+        let (mut workers, mut worker_writers) = (Vec::new(), Vec::new());
         let mut start = |name: &str, yields_cpu: bool| {
             let (batches_in, batches) = mpsc::channel::<DiskBatch>();
             let (done, wake) = (done_in.clone(), wake.clone());
-            let mut writer = FileWriter::new(Arc::clone(&root), Arc::clone(&lock));
+            let writer = Arc::new(Mutex::new(FileWriter::new(Arc::clone(&root), Arc::clone(&lock))));
+            worker_writers.push(Arc::clone(&writer));
             let work = supervise_thread(move || {
                 if yields_cpu {
                     cpu_yield::enable();
                 }
                 for batch in batches {
-                    let (ran, result) = writer.run_batch(&batch);
+                    let (ran, result) = writer.lock().expect("no other holder of this lock panics").run_batch(&batch);
                     if done.send(Completion { id: batch.id, ran, result }).is_err() {
                         return;
                     }
@@ -131,7 +134,7 @@ impl FileDisk {
         let log = Some(start("norn-log", false)?);
         let bulk = Some(start("norn-bulk", true)?);
         let writer = FileWriter::new(Arc::clone(&root), Arc::clone(&lock));
-        Ok(FileDisk { root, writer, lock, log, bulk, done, workers })
+        Ok(FileDisk { root, writer, worker_writers, lock, log, bulk, done, workers })
     }
 
     pub fn reader(&self) -> FileReader {
@@ -281,6 +284,11 @@ impl DiskRead for FileDisk {
 impl Disk for FileDisk {
     fn execute(&mut self, op: &DiskOp) -> Result<(), DiskError> {
         cpu_yield::if_due();
+        // A rename makes their handles stale anyway, and on a share they could prevent it.
+        if matches!(op, DiskOp::Rename { .. }) {
+            let idle = self.worker_writers.iter().filter_map(|writer| writer.try_lock().ok());
+            idle.for_each(|mut writer| writer.close_all());
+        }
         self.writer.run(op)
     }
 

@@ -248,6 +248,10 @@ impl FileWriter {
             DiskOp::Rename { from, to } => {
                 let source = self.root.paths.path(from);
                 let target = self.root.paths.path(to);
+                // An SMB share renames no directory in which a file is open.
+                let inside = format!("{from}/");
+                self.root.close_readers_under(&inside);
+                self.files.retain(|name, _| !name.as_str().starts_with(&inside));
                 match entries::rename(&source, &target) {
                     // The file was renamed before, by a batch that is submitted again.
                     Err(error) if error.kind() == io::ErrorKind::NotFound && target.exists() => {}
@@ -285,7 +289,7 @@ impl FileWriter {
         }
     }
 
-    /// Moves handles to the new name of their file, or of the directory that contains it.
+    /// Moves the write handle of a renamed file, and closes the readers of both names.
     fn move_handles(&mut self, from: &FileName, to: &FileName) {
         self.root.close_reader(from);
         self.root.close_reader(to);
@@ -293,16 +297,8 @@ impl FileWriter {
         if let Some(handle) = self.files.remove(from) {
             self.files.insert(to.clone(), handle);
         }
-        let prefix = format!("{from}/");
-        self.root.close_readers_under(&prefix);
-        let inside: Vec<FileName> =
-            self.files.keys().filter(|name| name.as_str().starts_with(&prefix)).cloned().collect();
-        for name in inside {
-            if let Some(handle) = self.files.remove(&name) {
-                let rest = &name.as_str()[prefix.len()..];
-                self.files.insert(FileName::new(format!("{to}/{rest}")), handle);
-            }
-        }
+        // A reader may have opened a file in the directory again before it was renamed.
+        self.root.close_readers_under(&format!("{from}/"));
     }
 
     fn handle(&mut self, name: &FileName) -> Result<&File, DiskError> {
@@ -478,6 +474,25 @@ mod tests {
         disk.submit(DiskBatch { id: BatchId(2), queue: DiskQueue::Bulk, ops });
         assert_eq!(wait(&disk).result, Ok(()));
         assert_eq!(disk.read_at(&file, 0, 100).unwrap(), &b"newer"[..]);
+    }
+
+    /// On an SMB share, such a file would prevent the atomic rename.
+    #[test]
+    fn no_thread_keeps_a_file_open_in_a_renamed_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut disk = open(dir.path());
+        let (from, to) = (name("member/rev"), name("member/rev.old"));
+        disk.execute(&DiskOp::MakeDir { dir: from.clone() }).unwrap();
+        disk.execute(&DiskOp::Create { file: name("member/rev/a") }).unwrap();
+        let ops = vec![DiskOp::Create { file: name("member/rev/b") }];
+        disk.submit(DiskBatch { id: BatchId(1), queue: DiskQueue::Bulk, ops });
+        assert_eq!(wait(&disk).result, Ok(()));
+        disk.read_at(&name("member/rev/a"), 0, 1).unwrap();
+        disk.execute(&DiskOp::Rename { from, to }).unwrap();
+        let renamed = dir.path().canonicalize().unwrap().join("member/rev.old");
+        let descriptors = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+        let mut open = descriptors.filter_map(|entry| entry.path().read_link().ok());
+        assert_eq!(open.find(|path| path.starts_with(&renamed)), None);
     }
 
     #[test]
