@@ -7,6 +7,7 @@ mod du;
 pub mod endpoint;
 mod endpoint_version;
 pub mod kv;
+mod leader;
 pub mod lease;
 pub mod lock;
 pub mod maintenance;

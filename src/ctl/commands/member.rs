@@ -8,6 +8,7 @@ use norn_proto::etcdserverpb as pb;
 
 pub(crate) use self::replace::replace;
 use super::kv::is_serializable;
+use super::leader::client_of_leader;
 use crate::connect::{CallFailure, Client};
 use crate::context::Context;
 use crate::print::{Format, Reply};
@@ -132,6 +133,12 @@ pub async fn promote(c: &Context) -> CommandResult {
     let id = member_id(c)?;
     let client = c.client().await?;
     let request = pb::MemberPromoteRequest { id };
-    let reply = client.call(&method::MEMBER_PROMOTE, &request).await?;
+    let has_user = c.config.user.is_some() || !c.config.token.is_empty();
+    let reply = if has_user || !c.config.tls.cert.is_empty() {
+        let leader = client_of_leader(&client, &c.config).await;
+        leader.call(&method::MEMBER_PROMOTE, &request).await.map_err(CallFailure::from)?
+    } else {
+        client.call(&method::MEMBER_PROMOTE, &request).await?
+    };
     c.printer.print(&Reply::MemberPromote(id, &reply))
 }

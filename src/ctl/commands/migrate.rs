@@ -14,8 +14,10 @@ use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 use tokio::net::TcpStream;
 
+use super::leader::client_of_leader;
 use crate::connect::{CallFailure, Client};
 use crate::context::Context;
+use norn_client::EtcdError;
 use norn_client::method::{self, Idempotency};
 
 /// Interval between polls during a slow step.
@@ -176,6 +178,11 @@ fn needs_old_member(members_before: usize) -> bool {
     let members = members_before + 1;
     let majority = members / 2 + 1;
     members_before < majority
+}
+
+/// Whether the user may not make a request, so that no retry would help.
+fn is_denied(failure: &CallFailure) -> bool {
+    matches!(failure.0.etcd_error(), Some(EtcdError::PermissionDenied | EtcdError::UserEmpty))
 }
 
 fn short_id(id: u64) -> String {
@@ -380,6 +387,11 @@ impl Migration<'_> {
         loop {
             match attempt().await {
                 Ok(found) => return Ok(found),
+                Err(StepError::Call(failure)) if is_denied(&failure) => {
+                    return failed(format!(
+                        "{what} failed: {failure}: use a --user or --cert with the role root"
+                    ));
+                }
                 Err(error) if start.elapsed() > self.step_timeout => {
                     return failed(format!("{what} took too long (--wait): {error}"));
                 }
@@ -430,8 +442,12 @@ impl Migration<'_> {
     async fn promote(&self, id: u64) -> CommandResult {
         let request = pb::MemberPromoteRequest { id };
         self.retry("copying the data", async || {
-            let reply = self.client.call(&method::MEMBER_PROMOTE, &request);
-            reply.await.map(drop).map_err(StepError::Call)
+            let leader = client_of_leader(&self.client, &self.c.config).await;
+            match leader.call(&method::MEMBER_PROMOTE, &request).await {
+                // An earlier attempt has succeeded without a response.
+                Err(error) if error.etcd_error() == Some(EtcdError::MemberNotLearner) => Ok(()),
+                reply => reply.map(drop).map_err(|error| StepError::Call(error.into())),
+            }
         })
         .await
     }

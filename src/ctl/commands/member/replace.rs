@@ -17,6 +17,8 @@ use norn_proto::etcdserverpb as pb;
 
 use self::plan::{Plan, RECOVER_HINT, ReplaceArgs, Replacement, label, same_urls};
 use self::probe::Probes;
+use crate::commands::leader::client_of_leader;
+use crate::connect::Config;
 use crate::context::Context;
 
 /// Backoff between the attempts of a step. Most rejections last a few seconds, but the wait for the
@@ -53,7 +55,7 @@ pub(crate) async fn replace(c: &Context) -> CommandResult {
     );
     // Printed before the removal, after which the cluster no longer has the name and peer URLs.
     println!("{resume}");
-    let steps = ReplacementSteps { client, probes, timeout: c.line.duration("wait") };
+    let steps = ReplacementSteps { client, config: c.config.clone(), timeout: c.line.duration("wait") };
     let old_id = replacement.remove.as_ref().map(|old| old.id).or(request.removed_id());
     // The argument of a resumed run may be the learner instead.
     let old_id = old_id.filter(|id| !members.iter().any(|m| m.id == *id && m.is_learner));
@@ -164,7 +166,7 @@ impl From<Error> for StepError {
 struct ReplacementSteps {
     /// A client of the running voters.
     client: Client,
-    probes: Probes,
+    config: Config,
     /// Timeout of each step.
     timeout: Duration,
 }
@@ -264,13 +266,7 @@ impl ReplacementSteps {
                 learner.name
             )));
         }
-        // A follower would forward the request, but without a JWT or a certificate's user.
-        let leader = self.probes.endpoints_of(self.client.status().await?.leader);
-        let leader = if leader.is_empty() {
-            self.client.clone()
-        } else {
-            self.client.with_endpoints(leader)?
-        };
+        let leader = client_of_leader(&self.client, &self.config).await;
         let committed = leader.call(&method::STATUS, &pb::StatusRequest {}).await?.raft_index;
         self.check_applied(&learner, committed).await?;
         leader.promote_member(id).await?;
