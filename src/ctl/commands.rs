@@ -6,6 +6,7 @@ pub mod check;
 mod du;
 pub mod endpoint;
 mod endpoint_version;
+mod import;
 pub mod kv;
 mod leader;
 pub mod lease;
@@ -38,6 +39,7 @@ pub async fn run(context: Context) -> CommandResult {
         ["put"] => kv::put(c).await,
         ["del"] => kv::del(c).await,
         ["du"] => du::du(c).await,
+        ["import"] => import::import(c).await,
         ["compaction"] => kv::compaction(c).await,
         ["txn"] => txn::txn(c).await,
         ["watch"] => watch::watch(c).await,

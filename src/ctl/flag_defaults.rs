@@ -222,6 +222,20 @@ pub static COMMANDS: &[CommandSpec] = &[
         ),
     ),
     top_level(UTILITY, leaf_command("help", "[command]", "Help about any command", &[])),
+    top_level(
+        KEYS,
+        leaf_command(
+            "import",
+            "[options] <file, or - for stdin>",
+            "Creates the keys that get --write-out=json has printed, unless they exist",
+            &[flag(
+                "detach-expired-leases",
+                Bool,
+                "false",
+                "create a key without its lease if that has expired, instead of skipping it",
+            )],
+        ),
+    ),
     command_group(
         KEYS,
         "lease",

@@ -1,0 +1,165 @@
+//! `import`: creates the keys that `get --write-out=json` has printed. With a `get` at an earlier
+//! revision, it brings back deleted keys. It never overwrites a key, so it can be repeated.
+
+use std::io::Read as _;
+
+use base64::Engine as _;
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use norn_client::method::{self, Idempotency};
+use norn_client::{Client, Code, EtcdError};
+use norn_command::exit::{CommandResult, bad_args, failed};
+use norn_go as go;
+use norn_proto::etcdserverpb as pb;
+use pb::compare::{CompareResult, CompareTarget, TargetUnion};
+use serde_json::Value;
+
+use crate::connect::CallFailure;
+use crate::context::Context;
+
+/// Each key has its own transaction, which no limit on operations rejects. This many are in flight,
+/// so that they share an fsync and still leave the cluster to its other clients.
+const CONCURRENT_WRITES_MAX: usize = 32;
+
+#[derive(Debug, thiserror::Error)]
+enum InputError {
+    #[error(transparent)]
+    Read(#[from] std::io::Error),
+    #[error("{0}: expected the output of `get --write-out=json`")]
+    Syntax(#[from] serde_json::Error),
+    #[error("it is not the output of `get --write-out=json`")]
+    NoResponse,
+    #[error("entry {index} of \"kvs\" has no valid \"{field}\"")]
+    Field { index: usize, field: &'static str },
+    #[error("it lacks some keys of its range: repeat the `get` without --limit")]
+    Truncated,
+}
+
+enum Outcome {
+    Created,
+    Exists,
+    LeaseExpired,
+    TooLarge,
+}
+
+pub(super) async fn import(c: &Context) -> CommandResult {
+    let [path] = &c.line.args[..] else {
+        return bad_args("import needs one argument: a file from `get --write-out=json`, or -");
+    };
+    let puts = read(path).or_else(|error| bad_args(format!("{path}: {error}")))?;
+    let (client, detaches) = (c.client().await?, c.line.bool("detach-expired-leases"));
+    let write = async |put: &pb::PutRequest| {
+        let outcome = match create(&client, put.clone()).await {
+            Ok(Outcome::LeaseExpired) if detaches => {
+                create(&client, pb::PutRequest { lease: 0, ..put.clone() }).await
+            }
+            other => other,
+        };
+        (go::quote(&put.key), outcome)
+    };
+    let mut writes = stream::iter(&puts).map(write).buffered(CONCURRENT_WRITES_MAX);
+    let (mut created, mut existing) = (0, 0);
+    while let Some((key, outcome)) = writes.next().await {
+        match outcome {
+            Ok(Outcome::Created) => created += 1,
+            Ok(Outcome::Exists) => existing += 1,
+            Ok(Outcome::LeaseExpired) => {
+                println!("Skipped {key}: its lease has expired (see --detach-expired-leases)");
+            }
+            Ok(Outcome::TooLarge) => println!("Skipped {key}: it exceeds --max-request-bytes"),
+            Err(failure) => {
+                let cause = failure.with_cause();
+                return failed(format!("cannot create {key}: {cause}. The command can be repeated"));
+            }
+        }
+    }
+    println!("Keys created: {created}. Left alone, because they exist: {existing}.");
+    match puts.len() - created - existing {
+        0 => Ok(()),
+        skipped => failed(format!("keys skipped: {skipped}")),
+    }
+}
+
+fn read(path: &str) -> Result<Vec<pb::PutRequest>, InputError> {
+    if path != "-" {
+        return parse(&std::fs::read(path)?);
+    }
+    let mut text = Vec::new();
+    std::io::stdin().read_to_end(&mut text)?;
+    parse(&text)
+}
+
+fn parse(text: &[u8]) -> Result<Vec<pb::PutRequest>, InputError> {
+    let response: Value = serde_json::from_slice(text)?;
+    if response["more"] == true {
+        return Err(InputError::Truncated);
+    }
+    // The output omits empty fields, also an empty list of keys.
+    let kvs = match &response["kvs"] {
+        Value::Array(kvs) => &kvs[..],
+        Value::Null if response["header"].is_object() => &[],
+        _ => return Err(InputError::NoResponse),
+    };
+    let bytes = |value: &Value| {
+        base64::prelude::BASE64_STANDARD.decode(value.as_str()?).ok().map(Bytes::from)
+    };
+    let put = |(index, kv): (usize, &Value)| {
+        let invalid = |field| InputError::Field { index, field };
+        let key = bytes(&kv["key"]).filter(|key| !key.is_empty()).ok_or(invalid("key"))?;
+        let value = kv.get("value").map_or(Some(Bytes::new()), bytes).ok_or(invalid("value"))?;
+        let lease = kv.get("lease").map_or(Some(0), Value::as_i64).ok_or(invalid("lease"))?;
+        Ok(pb::PutRequest { key, value, lease, ..Default::default() })
+    };
+    kvs.iter().enumerate().map(put).collect()
+}
+
+async fn create(client: &Client, put: pb::PutRequest) -> Result<Outcome, CallFailure> {
+    let is_absent = pb::Compare {
+        key: put.key.clone(),
+        result: CompareResult::Equal.into(),
+        target: CompareTarget::Create.into(),
+        target_union: Some(TargetUnion::CreateRevision(0)),
+        ..Default::default()
+    };
+    let put = pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) };
+    let request = pb::TxnRequest { compare: vec![is_absent], success: vec![put], failure: vec![] };
+    match client.call(&method::TXN.with_idempotency(Idempotency::Harmless), &request).await {
+        Ok(response) if response.succeeded => Ok(Outcome::Created),
+        Ok(_) => Ok(Outcome::Exists),
+        Err(error) => {
+            let failure = CallFailure::from(error);
+            match failure.0.etcd_error() {
+                Some(EtcdError::LeaseNotFound) => Ok(Outcome::LeaseExpired),
+                Some(EtcdError::RequestTooLarge) => Ok(Outcome::TooLarge),
+                None if failure.0.code == Code::ResourceExhausted
+                    && failure.0.message.contains("larger than max") =>
+                {
+                    Ok(Outcome::TooLarge)
+                }
+                _ => Err(failure),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_complete_response_is_accepted() {
+        assert_eq!(parse(br#"{"header":{}}"#).unwrap(), []);
+        let puts = parse(br#"{"kvs":[{"key":"YQ==","lease":7587883611384958469}]}"#).unwrap();
+        assert_eq!((&puts[0].key[..], puts[0].lease), (&b"a"[..], 7_587_883_611_384_958_469));
+        for (text, problem) in [
+            ("", "expected the output of"),
+            ("[]", "not the output of"),
+            (r#"{"kvs":[{"key":"YQ=="}],"more":true}"#, "without --limit"),
+            (r#"{"kvs":[{"value":"YQ=="}]}"#, "entry 0 of \"kvs\" has no valid \"key\""),
+            (r#"{"kvs":[{"key":"YQ==","value":"?"}]}"#, "no valid \"value\""),
+        ] {
+            let error = parse(text.as_bytes()).unwrap_err().to_string();
+            assert!(error.contains(problem), "{text}: {error}");
+        }
+    }
+}
