@@ -496,10 +496,12 @@ impl CliSpec {
                 path.join(" ")
             ));
         }
-        out.push_str(&format!(
-            "Use \"{} options\" for a list of global command-line options (applies to all commands).\n",
-            self.program
-        ));
+        if self.commands.iter().any(|command| command.name == "options") {
+            out.push_str(&format!(
+                "Use \"{} options\" for a list of global command-line options (applies to all commands).\n",
+                self.program
+            ));
+        }
         out
     }
 

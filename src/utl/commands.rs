@@ -44,6 +44,10 @@ pub fn run(context: &Context) -> CommandResult {
         ["recover"] => crate::recovery::run(&context.line),
         ["salvage"] => crate::salvage::run(&context.line),
         ["completion"] => completion::run(&context.grammar, &context.line),
+        ["options"] => {
+            print!("{}", context.grammar.global_options_help());
+            Ok(())
+        }
         ["version"] => {
             let program = &context.grammar.program;
             println!("{program} version: {VERSION}\nAPI version: {API_VERSION}");

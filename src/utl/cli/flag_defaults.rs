@@ -81,6 +81,7 @@ pub static COMMANDS: &[CommandSpec] = &[
             ),
         ],
     ),
+    command("options", "", "Shows the global options", &[]),
     command(
         "recover",
         "<data directory or snapshot>...",
