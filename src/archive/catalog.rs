@@ -133,7 +133,8 @@ impl Catalog {
     pub(crate) fn known_heads(&self, checked: u32) -> KnownHeads {
         let known = self.timelines.iter().map(|(number, timeline)| {
             let mut heads = timeline.heads.clone();
-            heads.retain(|sequence, _| *number != checked || Some(*sequence) != timeline.log.last());
+            heads
+                .retain(|sequence, _| *number != checked || Some(*sequence) != timeline.log.last());
             (*number, (timeline.manifests.clone(), heads))
         });
         KnownHeads(known.collect())

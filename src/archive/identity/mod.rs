@@ -129,7 +129,8 @@ impl History {
         let mut has_log = false;
         // Every cluster begins with an empty revision 1.
         if let Some(head) = head.filter(|head| head.header.last_revision > 1) {
-            let compare = || compare_log(source, &head.header, current.cluster_id, current.revision);
+            let compare =
+                || compare_log(source, &head.header, current.cluster_id, current.revision);
             // After a response that is too large, the next watch asks for fragments.
             let continuity = match compare().await {
                 Err(ClusterError::TooLarge(_)) => compare().await,

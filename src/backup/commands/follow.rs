@@ -28,8 +28,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
     let (archive, host) = args.archive(Access::Write)?;
     // Every snapshot needs one, so the problem should show now.
     host.temporary_file().map_err(|error| failure(format!("{error}: set TMPDIR")))?;
-    let follower =
-        Follower::new(archive, Rc::new(args.cluster().await?), options);
+    let follower = Follower::new(archive, Rc::new(args.cluster().await?), options);
     let mut terminate = signal(SignalKind::terminate()).map_err(failure)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failure)?;
     let stop = async {

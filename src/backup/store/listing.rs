@@ -31,7 +31,8 @@ impl Marker {
         let uri = format!("{}&marker={}", request.uri(), self.encoded_key).parse::<http::Uri>();
         *request.uri_mut() = uri.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
         let Some(credential) = &self.credential else { return Ok(()) };
-        let signed = AwsAuthorizer::new(credential, "s3", &self.region).try_authorize(request, None);
+        let signed =
+            AwsAuthorizer::new(credential, "s3", &self.region).try_authorize(request, None);
         signed.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))
     }
 }

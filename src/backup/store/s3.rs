@@ -239,7 +239,8 @@ impl ObjectStore for Bucket {
                 let page = self.client.list_paginated(prefix.as_deref(), options).await;
                 let page = page.map_err(|error| describe(&error))?;
                 for object in page.result.objects {
-                    if let Some(name) = object.location.as_ref().strip_prefix(self.prefix.as_ref()) {
+                    if let Some(name) = object.location.as_ref().strip_prefix(self.prefix.as_ref())
+                    {
                         visit(name.trim_start_matches('/'));
                     }
                 }

@@ -7,7 +7,7 @@ use base64::Engine as _;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use norn_client::method::{self, Idempotency};
-use norn_client::{Client, Code, EtcdError};
+use norn_client::{Client, EtcdError};
 use norn_command::exit::{CommandResult, bad_args, failed};
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
@@ -20,6 +20,8 @@ use crate::context::Context;
 /// Each key has its own transaction, which no limit on operations rejects. This many are in flight,
 /// so that they share an fsync and still leave the cluster to its other clients.
 const CONCURRENT_WRITES_MAX: usize = 32;
+/// Parts of the errors for `--max-request-bytes` and for gRPC's message size.
+const TOO_LARGE: [&str; 2] = ["request is too large", "larger than max"];
 
 #[derive(Debug, thiserror::Error)]
 enum InputError {
@@ -69,7 +71,9 @@ pub(super) async fn import(c: &Context) -> CommandResult {
             Ok(Outcome::TooLarge) => println!("Skipped {key}: it exceeds --max-request-bytes"),
             Err(failure) => {
                 let cause = failure.with_cause();
-                return failed(format!("cannot create {key}: {cause}. The command can be repeated"));
+                return failed(format!(
+                    "cannot create {key}: {cause}. The command can be repeated"
+                ));
             }
         }
     }
@@ -130,10 +134,7 @@ async fn create(client: &Client, put: pb::PutRequest) -> Result<Outcome, CallFai
             let failure = CallFailure::from(error);
             match failure.0.etcd_error() {
                 Some(EtcdError::LeaseNotFound) => Ok(Outcome::LeaseExpired),
-                Some(EtcdError::RequestTooLarge) => Ok(Outcome::TooLarge),
-                None if failure.0.code == Code::ResourceExhausted
-                    && failure.0.message.contains("larger than max") =>
-                {
+                _ if TOO_LARGE.iter().any(|phrase| failure.0.message.contains(phrase)) => {
                     Ok(Outcome::TooLarge)
                 }
                 _ => Err(failure),

@@ -23,6 +23,9 @@ use norn_client::method::{self, Idempotency};
 /// Interval between polls during a slow step.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The error for the promotion of a voter.
+const NOT_LEARNER: &str = "etcdserver: can only promote a learner member";
+
 /// Why an attempt of a step has failed. Only the last one is reported.
 #[derive(Debug, thiserror::Error)]
 enum StepError {
@@ -445,7 +448,11 @@ impl Migration<'_> {
             let leader = client_of_leader(&self.client, &self.c.config).await;
             match leader.call(&method::MEMBER_PROMOTE, &request).await {
                 // An earlier attempt has succeeded without a response.
-                Err(error) if error.etcd_error() == Some(EtcdError::MemberNotLearner) => Ok(()),
+                Err(error)
+                    if error.status().is_some_and(|status| status.message == NOT_LEARNER) =>
+                {
+                    Ok(())
+                }
                 reply => reply.map(drop).map_err(|error| StepError::Call(error.into())),
             }
         })

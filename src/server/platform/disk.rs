@@ -111,14 +111,18 @@ impl FileDisk {
         let mut start = |name: &str, yields_cpu: bool| {
             let (batches_in, batches) = mpsc::channel::<DiskBatch>();
             let (done, wake) = (done_in.clone(), wake.clone());
-            let writer = Arc::new(Mutex::new(FileWriter::new(Arc::clone(&root), Arc::clone(&lock))));
+            let writer =
+                Arc::new(Mutex::new(FileWriter::new(Arc::clone(&root), Arc::clone(&lock))));
             worker_writers.push(Arc::clone(&writer));
             let work = supervise_thread(move || {
                 if yields_cpu {
                     cpu_yield::enable();
                 }
                 for batch in batches {
-                    let (ran, result) = writer.lock().expect("no other holder of this lock panics").run_batch(&batch);
+                    let (ran, result) = writer
+                        .lock()
+                        .expect("no other holder of this lock panics")
+                        .run_batch(&batch);
                     if done.send(Completion { id: batch.id, ran, result }).is_err() {
                         return;
                     }

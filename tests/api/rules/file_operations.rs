@@ -22,7 +22,8 @@ fn programs_use_the_file_operations_of_norn_files() {
         }
         let lines = text.lines().take_while(|line| *line != "#[cfg(test)]");
         for (index, line) in lines.enumerate() {
-            if !line.trim_start().starts_with("//") && CALLS.iter().any(|call| line.contains(call)) {
+            if !line.trim_start().starts_with("//") && CALLS.iter().any(|call| line.contains(call))
+            {
                 found.push(format!("{}:{}", path.display(), index + 1));
             }
         }

@@ -81,7 +81,8 @@ impl SimCluster {
 
     /// The longest time for which an open watch has not been read.
     pub fn unread_ms(&self) -> u64 {
-        let read_ms = self.watches.borrow().iter().filter_map(Weak::upgrade).map(|at| at.get()).min();
+        let read_ms =
+            self.watches.borrow().iter().filter_map(Weak::upgrade).map(|at| at.get()).min();
         read_ms.map_or(0, |read_ms| self.sim.now_ms() - read_ms)
     }
 

@@ -55,7 +55,8 @@ pub(crate) async fn replace(c: &Context) -> CommandResult {
     );
     // Printed before the removal, after which the cluster no longer has the name and peer URLs.
     println!("{resume}");
-    let steps = ReplacementSteps { client, config: c.config.clone(), timeout: c.line.duration("wait") };
+    let steps =
+        ReplacementSteps { client, config: c.config.clone(), timeout: c.line.duration("wait") };
     let old_id = replacement.remove.as_ref().map(|old| old.id).or(request.removed_id());
     // The argument of a resumed run may be the learner instead.
     let old_id = old_id.filter(|id| !members.iter().any(|m| m.id == *id && m.is_learner));
