@@ -13,6 +13,9 @@ use crate::store::Access;
 
 /// Keys of each list that are shown before the prompt. `--dry-run` shows all.
 const SHOWN_MAX: usize = 50;
+/// The keys of Kubernetes Services. Their node ports are allocated in one key for all namespaces,
+/// which cannot be put back without freeing the ports of newer Services.
+const SERVICES: &[u8] = b"/registry/services/specs/";
 
 pub async fn run(args: &Arguments) -> CommandResult {
     let (selection, resume) = (args.selection("to")?, args.positive("resume")?);
@@ -91,6 +94,13 @@ fn show(plan: &UndoPlan, expired_leases: ExpiredLeases, shown_max: usize) {
     show_lines(plan.steps.iter().map(|step| print::difference(step, false)), shown_max);
     if plan.steps.iter().any(|step| step.after.as_ref().is_some_and(|kv| kv.lease != 0)) {
         println!("A key with a lease is attached to it again, and expires with it.");
+    }
+    if plan.steps.iter().any(|step| step.after.is_some() && step.key.starts_with(SERVICES)) {
+        println!(
+            "Warning: this puts back Kubernetes Services, but not the allocation of their node ports \
+             and cluster IPs. Restart one kube-apiserver before another Service is created, and \
+             check that no two share a node port or an IP."
+        );
     }
     let heading = match expired_leases {
         ExpiredLeases::Detach => "Their lease has expired. They get none, and never expire:",

@@ -194,3 +194,18 @@ fn undo_works_for_a_user_who_may_read_only_its_prefix() {
     let output = backup.run("undo --prefix=app/ --to=latest --yes --user=app:secret").ok();
     assert!(output.contains("Keys put back: 1 of 1."), "{output}");
 }
+
+#[test]
+fn undo_of_a_kubernetes_service_warns_about_its_node_port() {
+    let server = start(server_path());
+    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    kv.put("/registry/pods/blog/web", "pod");
+    let good = kv.put("/registry/services/specs/shop/web", "service");
+    let follower = backup.follow("");
+    follower.wait_saved(good);
+    follower.wait_saved(kv.delete_prefix("/registry/"));
+    for (namespace, warns) in [("shop", true), ("blog", false)] {
+        let output = backup.run(&format!("undo --namespace={namespace} --to={good} --yes")).ok();
+        assert_eq!(output.contains("node port"), warns, "{output}");
+    }
+}
