@@ -140,7 +140,7 @@ fn format_1_stays_readable() {
     }
 }
 
-/// Starts the cluster of a fixture again. Release 0.1.0 has written it from a member with the
+/// Starts the cluster of a fixture again. It was written from a member with the
 /// default name, token and peer URL, so a restore with the defaults has its ID.
 fn revive(backup: &mut Backup, point: &str) -> Server {
     let mut server = start(server_path());
@@ -171,6 +171,39 @@ fn archive_of_the_first_release_is_restored_verified_and_continued() {
     follower.stop();
     assert!(backup.run("verify").ok().contains("3 to 6"));
     assert_eq!(backup.hash("--to=latest"), kv.hash(6));
+}
+
+/// Release 0.2.0 has written this one, with merged segments and two snapshots. The file beside it
+/// has the HashKV that the member reported for each revision.
+#[test]
+fn archive_of_release_0_2_is_restored_verified_and_continued() {
+    let mut backup = crate::errors::fixture("release-0.2.0");
+    assert!(backup.path("backup/timeline-1/packs/00000000/000000000001-000000000032").exists());
+    let verified = backup.run("verify").ok();
+    let counts = "Intact segments: 49. Replayed snapshots: 2. Matching hashes: 7.";
+    assert!(verified.contains("2 to 43") && verified.contains(counts), "{verified}");
+    for line in include_str!("../format-1/release-0.2.0.hashes").lines() {
+        let (revision, hash) = line.split_once(' ').unwrap();
+        assert_eq!(backup.hash(&format!("--to={revision}")).to_string(), hash, "{revision}");
+    }
+
+    // The lease of this revision is only in the merged segments, and the user in the snapshot.
+    let server = revive(&mut backup, "--to=30");
+    let kv = Kv::new(&server.client_address());
+    let request = pb::LeaseTimeToLiveRequest { id: 0x694d_f89d_87c0_542b, keys: true };
+    let lease = kv.wait(kv.client.call(&method::LEASE_TIME_TO_LIVE, &request)).unwrap();
+    assert_eq!((lease.granted_ttl, lease.keys), (100_000, vec![req::bytes("session")]));
+    let request = pb::AuthUserGetRequest { name: "reader".to_owned() };
+    assert_eq!(kv.wait(kv.client.call(&method::USER_GET, &request)).unwrap().roles, ["readers"]);
+
+    let server = revive(&mut backup, "--to=latest");
+    let kv = Kv::new(&server.client_address());
+    let follower = backup.follow("");
+    follower.wait_saved(kv.put("later", "1"));
+    follower.wait_for("restorable", 1.0);
+    follower.stop();
+    backup.run("verify").ok();
+    assert_eq!(backup.hash("--to=latest"), kv.hash(44));
 }
 
 /// Either may be the real one: the second is of a restore, which may have been a trial.
