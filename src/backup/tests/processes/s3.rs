@@ -176,8 +176,9 @@ fn disabled_metadata_service_is_not_asked() {
     assert_eq!(mock.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
 }
 
-/// A bucket in memory that rejects `If-None-Match`, and has a key that is not a path. It refuses
-/// the next `failures` reads.
+/// A bucket in memory that rejects `If-None-Match`, denies the read of a missing object, lists in
+/// pages of two without ListObjectsV2, and has a key that is not a path. It refuses the next
+/// `failures` reads.
 fn serve_odd_bucket(
     stream: impl io::Read + io::Write,
     objects: &Mutex<BTreeMap<String, Vec<u8>>>,
@@ -199,12 +200,17 @@ fn serve_odd_bucket(
         (503, Vec::new())
     } else if path.contains("list-type") {
         let rest = "<Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified>";
-        let keys = objects.keys().map(String::as_str).chain(["a//b"]);
-        let rows: String =
-            keys.map(|key| format!("<Contents><Key>{key}</Key>{rest}</Contents>")).collect();
-        (200, format!("<ListBucketResult>{rows}</ListBucketResult>").into_bytes())
+        let query = reqwest::Url::parse(&format!("http://store/{path}")).unwrap();
+        let query: BTreeMap<_, _> = query.query_pairs().collect();
+        let [prefix, marker] = ["prefix", "marker"].map(|name| query.get(name).map_or("", |v| v));
+        let keys = ["a//b"].into_iter().chain(objects.keys().map(String::as_str));
+        let mut keys = keys.filter(|key| key.starts_with(prefix) && *key > marker);
+        let row = |key| format!("<Contents><Key>{key}</Key>{rest}</Contents>");
+        let rows: String = keys.by_ref().take(2).map(row).collect();
+        let end = format!("<IsTruncated>{}</IsTruncated>", keys.next().is_some());
+        (200, format!("<ListBucketResult>{rows}{end}</ListBucketResult>").into_bytes())
     } else {
-        objects.get(path).map_or((404, Vec::new()), |object| (200, object.clone()))
+        objects.get(path).map_or((403, Vec::new()), |object| (200, object.clone()))
     };
     let headers = "etag: \"0\"\r\nconnection: close\r\n\r\n";
     let head = format!("HTTP/1.1 {status} \r\ncontent-length: {}\r\n{headers}", body.len());
@@ -213,7 +219,7 @@ fn serve_odd_bucket(
 }
 
 #[test]
-fn self_signed_store_without_conditions_takes_a_backup() {
+fn self_signed_store_without_conditions_or_list_v2_takes_a_backup() {
     let server = Server::start();
     let (kv, mut backup) =
         (Kv::new(&server.client_address()), Backup::new(&server.client_address()));

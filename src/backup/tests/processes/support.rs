@@ -85,13 +85,15 @@ pub struct Backup {
     pub target: String,
     /// The whole environment. Nothing is inherited, so no command can find credentials of a cloud.
     pub env: Vec<(&'static str, String)>,
+    /// A program and its arguments, which run each command.
+    pub wrapper: Vec<String>,
 }
 
 impl Backup {
     pub fn new(endpoints: &str) -> Backup {
         let dir = tempfile::Builder::new().prefix("norn-test-").tempdir().unwrap();
         let env = vec![("ETCDCTL_ENDPOINTS", endpoints.to_owned())];
-        Backup { dir, target: "backup".to_owned(), env }
+        Backup { dir, target: "backup".to_owned(), env, wrapper: Vec::new() }
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
@@ -100,8 +102,9 @@ impl Backup {
 
     /// `line` is the command and its flags, separated by spaces.
     pub fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(PROGRAM);
-        command.args(line.split(' ')).arg(&self.target).current_dir(self.dir.path());
+        let mut words = self.wrapper.iter().map(String::as_str).chain([PROGRAM]);
+        let mut command = Command::new(words.next().unwrap());
+        command.args(words).args(line.split(' ')).arg(&self.target).current_dir(self.dir.path());
         command.env_clear().envs(self.env.iter().cloned());
         command
     }
