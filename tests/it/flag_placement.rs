@@ -110,3 +110,24 @@ fn nornutl_accepts_flags_where_etcdutl_does() {
     assert!(has_line(&lines, "snapshot --timeout 1s restore --help"));
     assert_same_placement(&etcdutl, &norn_utl::cli::flag_defaults::cli_spec("etcdutl"), &lines);
 }
+
+#[test]
+fn help_of_each_program_leads_to_its_global_flags() {
+    use norn_tests::command::{nornbackup_path, nornbench_path, nornctl_path, nornutl_path};
+    for (program, command, flag) in [
+        (nornctl_path(), "get", "--write-out"),
+        (nornutl_path(), "hashkv", "--write-out"),
+        (nornbackup_path(), "follow", "--endpoints"),
+        (nornbench_path(), "put", "--endpoints"),
+    ] {
+        let output = |args: &[&str]| {
+            let mut command = std::process::Command::new(program);
+            norn_tests::command::run(command.args(args), std::time::Duration::from_secs(30)).ok()
+        };
+        let mut help = output(&[command, "--help"]);
+        if help.contains(" options\" for a list") {
+            help = output(&["options"]);
+        }
+        assert!(help.contains(flag), "{}: {help}", program.display());
+    }
+}

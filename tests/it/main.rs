@@ -60,6 +60,7 @@ mod lease_fairness;
 mod limits;
 mod load;
 mod log_lines;
+mod logins;
 mod long_commands;
 mod malformed_messages;
 mod manual;
