@@ -138,10 +138,22 @@ impl Archive {
         }
     }
 
+    /// Deletes an object. One that can be neither deleted nor read stays: no reader can use it,
+    /// and it must not keep the objects after it from being deleted.
     pub(crate) async fn delete(&self, name: Name) -> Result<(), Error> {
-        self.unreadable.borrow_mut().remove(&name);
-        let name = name.to_string();
-        self.retry(("delete", &name), async || self.store.delete(&name).await).await
+        let text = name.to_string();
+        let Err(error) =
+            self.retry(("delete", &text), async || self.store.delete(&text).await).await
+        else {
+            self.unreadable.borrow_mut().remove(&name);
+            return Ok(());
+        };
+        if !matches!(self.read_sealed(name).await, Err(Error::Object(_))) {
+            return Err(error);
+        }
+        let message = "an unreadable object cannot be deleted: remove it from the target";
+        self.host.log(Level::Warning, message, &[("error", &error.to_string())]);
+        Ok(())
     }
 
     /// A name may be visited more than once.

@@ -74,8 +74,8 @@ pub(crate) enum Item {
     Progress(i64),
 }
 
-/// A watch must be read or dropped. A member that cannot finish sending a response keeps the history
-/// that it needs, and memory.
+/// A watch must be read or dropped. A member that cannot finish sending a response holds memory,
+/// and the history that the response needs.
 pub(crate) struct RevisionReader {
     /// The watch, or why it ended during [`Self::read_during`].
     watch: Result<Box<dyn WatchStream>, ClusterError>,

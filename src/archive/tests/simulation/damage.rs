@@ -7,7 +7,7 @@ use bytes::Bytes;
 use norn_archive::format::{self, Name};
 use norn_archive::{Error, History, Selection, Target};
 
-use crate::scenarios::followed;
+use crate::scenarios::{followed, with_short_retention};
 use crate::world::{Restored, World};
 
 /// A backup with two snapshots. All seeds give similar names.
@@ -182,4 +182,16 @@ fn restore_outlasts_the_throttling_of_one_object() {
         store.unreadable.take();
     });
     assert_eq!(load_latest(&world).unwrap().point().revision, world.revision());
+}
+
+#[test]
+fn retention_passes_objects_that_can_be_neither_read_nor_deleted() {
+    let (world, process) = followed(with_short_retention);
+    let old = world.names();
+    let first = |part| old.iter().find(|name| name.contains(part)).unwrap().clone();
+    let stuck = [first("/log/"), first("/manifest")];
+    world.store.unreadable.replace(stuck.clone().map(|name| (name, ErrorKind::Other)).into());
+    world.write_for(60_000);
+    assert_eq!(Vec::from_iter(world.names().into_iter().filter(|name| old.contains(name))), stuck);
+    assert!(process.follower.status().is_restorable);
 }

@@ -38,7 +38,7 @@ pub struct SimStore {
     busy_until: Cell<u64>,
     /// An object whose downloads hang.
     pub withheld: RefCell<Option<String>>,
-    /// Objects whose reads fail, each with the kind of its error.
+    /// Objects whose reads and deletions fail, each with the kind of its error.
     pub unreadable: RefCell<BTreeMap<String, io::ErrorKind>>,
     /// Objects that listings omit.
     pub unlisted: RefCell<BTreeSet<String>>,
@@ -168,7 +168,7 @@ impl ObjectStore for SimStore {
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> StoreFuture<'a, ()> {
-        if self.refuses_deletes.get() {
+        if self.refuses_deletes.get() || self.unreadable.borrow().contains_key(name) {
             return Box::pin(async { Err(io::Error::other("the object is locked")) });
         }
         let name = name.to_owned();
