@@ -5,7 +5,7 @@
 //!   periodically: the whole node ──> its own thread ──> node.image, with which a later part can begin
 //! ```
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};

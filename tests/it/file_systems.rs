@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use norn_tests::command::{nornutl_path, run};
 use norn_tests::poll::until_async;
 use norn_tests::req::{get, put};
 use norn_tests::{Cluster, Server, ServerSetup, files, skip};
@@ -157,4 +158,25 @@ async fn a_member_starts_with_a_partly_moved_store() {
         assert_eq!(server.client().range(get("k")).await.unwrap().count, 1, "{moved:?}");
         server.kill();
     }
+}
+
+/// `recover` holds the lock file in the directory that it replaces.
+#[tokio::test]
+async fn recover_replaces_a_member_on_a_share() {
+    if !has_strace() {
+        return;
+    }
+    let mut server = Server::start_with(ServerSetup::single_member());
+    server.client().put(put("k", "v")).await.unwrap();
+    server.terminate();
+    let (data_dir, trace) = (server.data_dir(), server.dir().join("trace"));
+    let mut command = Command::new("strace");
+    command.args(["-f", "-o"]).arg(&trace).arg("-P").arg(data_dir.join("member"));
+    command.args([format!("--trace={RENAME}"), format!("--inject={RENAME}:error=EACCES")]);
+    run(command.arg(nornutl_path()).args(["recover", "--yes"]).arg(&data_dir), TIMEOUT).ok();
+    assert!(fs::read_to_string(trace).unwrap().contains("INJECTED"));
+    assert!(data_dir.join("member.before-recovery-1/wal").is_dir());
+    server.launch();
+    server.wait_ready();
+    assert_eq!(server.client().range(get("k")).await.unwrap().count, 1);
 }

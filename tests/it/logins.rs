@@ -30,7 +30,7 @@ const SHORT: &[(&str, &str)] = &[
     ("nornctl compaction 2", "compacted revision 2"),
     ("nornctl defrag --cluster", "Finished defragmenting"),
     ("nornctl scrub --cluster", "Finished scrubbing"),
-    ("nornctl top --cluster --count 1 --interval 100ms", "CLIENT"),
+    ("nornctl top --cluster --count 1 --interval 100ms", "MEMBER"),
     ("nornctl snapshot save saved.db", "Snapshot saved"),
     ("nornctl alarm list", ""),
     ("nornctl alarm disarm", ""),
@@ -74,7 +74,11 @@ const LONG: &[(&str, &str, &str)] = &[
         "mirror/",
     ),
     ("nornbackup follow backup", "nornbackup status backup", "Healthy"),
-    ("nornctl check datascale --prefix /scale/ > scaled", "cat scaled", "Start data scale check"),
+    (
+        "nornctl check datascale --prefix /scale/",
+        "nornctl get --prefix /scale/ --keys-only --limit 1",
+        "/scale/",
+    ),
 ];
 
 /// The commands that [`changes_members`] runs.

@@ -1,6 +1,6 @@
-//! Adapts S3 listings to the library. It fails a whole listing for one key that is not a clean path,
-//! such as `a//b`. And it knows only ListObjectsV2: a store with only the first version ignores
-//! the request for it, and its first page would pass for the whole listing.
+//! Adapts S3 listings to the library. It fails a whole listing for one key that is not a clean
+//! path, such as `a//b`. And it knows only ListObjectsV2: a store with only the first version
+//! ignores the request for it, and its first page would pass for the whole listing.
 
 use std::sync::Arc;
 
