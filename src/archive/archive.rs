@@ -1,7 +1,7 @@
 //! Typed access to the objects of an archive.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::cell::{Cell, RefCell, RefMut};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
 use std::time::Duration;
@@ -35,6 +35,12 @@ const CONTROL_READS: u32 = 4;
 const CONTROLS_MAX: usize = 2;
 /// Maximum number of unreadable objects that are remembered. Others get their retries again.
 const UNREADABLE_MAX: usize = 1000;
+/// For this long, an unreadable object is not requested again. Every pass of a follower would wait
+/// for its retries.
+const UNREADABLE_TIME: Duration = Duration::from_secs(300);
+
+/// The objects that were found unreadable, each with that time and the store's error.
+type Unreadable = BTreeMap<Name, (Duration, String)>;
 
 /// A backup in an object store.
 pub struct Archive {
@@ -46,8 +52,7 @@ pub struct Archive {
     accepts_conditions: Cell<Option<bool>>,
     /// Objects of the last listing, whose reads tell an outage from one unreadable object.
     controls: RefCell<Vec<Name>>,
-    /// The objects that were unreadable at their last read.
-    pub(crate) unreadable: RefCell<BTreeSet<Name>>,
+    unreadable: RefCell<Unreadable>,
 }
 
 /// A snapshot whose manifest has been read.
@@ -181,51 +186,42 @@ impl Archive {
     /// # Errors
     /// [`Error::Object`] if only this object is unreadable, and otherwise [`Error::Store`].
     pub(crate) async fn read_sealed(&self, name: Name) -> Result<Option<Bytes>, Error> {
-        let is_known = self.unreadable.borrow().contains(&name);
-        if is_known && let Some(result) = self.read_with_controls(name, 1).await {
-            return result;
+        let unreadable = |cause| Err(ObjectError::new(name, Defect::Unreadable(cause)).into());
+        if let Some((_, cause)) = self.unreadable().get(&name) {
+            return unreadable(cause.clone());
         }
         let text = name.to_string();
-        match self.retry(("read", &text), async || self.store.read(&text).await).await {
-            Err(error) => self.read_with_controls(name, CONTROL_READS).await.unwrap_or(Err(error)),
-            read => read,
-        }
-    }
-
-    /// Reads an object up to `attempts` times, and another one after each failure. Errors do not
-    /// tell the cause: MinIO reports both corruption and overload as 503. `None`: the store fails
-    /// the other objects too.
-    async fn read_with_controls(
-        &self,
-        name: Name,
-        mut attempts: u32,
-    ) -> Option<Result<Option<Bytes>, Error>> {
-        loop {
-            let error = match self.store.read(&name.to_string()).await {
-                Ok(object) => {
-                    self.unreadable.borrow_mut().remove(&name);
-                    return Some(Ok(object));
-                }
-                Err(error) => error,
+        let error = match self.retry(("read", &text), async || self.store.read(&text).await).await {
+            Err(error) => error,
+            read => return read,
+        };
+        // The error does not tell the cause: MinIO reports both corruption and overload as 503.
+        let mut cause = String::new();
+        for _ in 0..CONTROL_READS {
+            cause = match self.store.read(&text).await {
+                Ok(object) => return Ok(object),
+                Err(cause) => cause.to_string(),
             };
             if !self.serves_other_than(name).await {
-                return None;
-            }
-            attempts -= 1;
-            if attempts == 0 {
-                let mut unreadable = self.unreadable.borrow_mut();
-                if unreadable.len() < UNREADABLE_MAX {
-                    unreadable.insert(name);
-                }
-                let defect = Defect::Unreadable(error.to_string());
-                return Some(Err(ObjectError::new(name, defect).into()));
+                return Err(error);
             }
         }
+        if self.unreadable().len() < UNREADABLE_MAX {
+            self.unreadable().insert(name, (self.host.monotonic(), cause.clone()));
+        }
+        unreadable(cause)
+    }
+
+    /// The objects that were recently found unreadable.
+    pub(crate) fn unreadable(&self) -> RefMut<'_, Unreadable> {
+        let mut unreadable = self.unreadable.borrow_mut();
+        unreadable.retain(|_, (since, _)| self.host.monotonic() - *since < UNREADABLE_TIME);
+        unreadable
     }
 
     async fn serves_other_than(&self, name: Name) -> bool {
         let mut controls = self.controls.borrow().clone();
-        controls.retain(|other| *other != name && !self.unreadable.borrow().contains(other));
+        controls.retain(|other| *other != name && !self.unreadable().contains_key(other));
         for control in controls {
             if matches!(self.store.read(&control.to_string()).await, Ok(Some(_))) {
                 return true;

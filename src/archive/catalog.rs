@@ -114,9 +114,9 @@ impl Catalog {
         let mut catalog = Catalog::default();
         archive.list(&mut |name| catalog.add(name)).await?;
         // A listing may omit a segment whose metadata is corrupt, but its name is still taken.
-        let unreadable = archive.unreadable.borrow().clone();
-        let segments = unreadable.iter().filter(|name| matches!(name, Name::Segment(..)));
-        segments.for_each(|name| catalog.add(&name.to_string()));
+        for name in archive.unreadable().keys().filter(|name| matches!(name, Name::Segment(..))) {
+            catalog.add(&name.to_string());
+        }
         unusable.iter().for_each(|error| catalog.exclude(error));
         for (number, timeline) in &mut catalog.timelines {
             let problems = &mut catalog.problems;

@@ -144,7 +144,7 @@ impl RevisionReader {
                     self.watch = Err(ClusterError::Unavailable(reason.to_owned()));
                 }
             }
-            pending().await
+            pending::<()>().await;
         };
         unless(read, work).await.expect("reading does not end")
     }

@@ -152,8 +152,8 @@ impl Secured {
 
     fn client(&self, endpoint: &str) -> norn_client::Client {
         let file = |name| self.page.dir().join(name).display().to_string();
-        let tls = Tls::new().ca_file(&file("ca.crt"));
-        let tls = tls.certificate(&file("root.pem"), &file("root.key"));
+        let tls = Tls::new().ca_file(file("ca.crt"));
+        let tls = tls.certificate(file("root.pem"), file("root.key"));
         Options::new(endpoint).tls(tls).client().unwrap()
     }
 
