@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use norn_go::urls;
+
 use crate::error::Error;
 
 /// The transport address of an endpoint.
@@ -21,14 +23,13 @@ pub(crate) struct Address {
     pub target: DialTarget,
     /// `None`: the endpoint has no scheme. TLS is used if the client has TLS options.
     pub wants_tls: Option<bool>,
+    authority: String,
 }
 
 impl Address {
     pub fn parse(text: &str) -> Address {
-        let (scheme, rest) = match text.split_once("://") {
-            Some((scheme, rest)) => (scheme, rest),
-            None => text.strip_prefix("unix:").map_or(("", text), |path| ("unix", path)),
-        };
+        let unix = || text.split_once(':').filter(|(scheme, _)| ["unix", "unixs"].contains(scheme));
+        let (scheme, rest) = text.split_once("://").or_else(unix).unwrap_or(("", text));
         let (is_unix, wants_tls) = match scheme.to_ascii_lowercase().as_str() {
             "http" => (false, Some(false)),
             "https" => (false, Some(true)),
@@ -36,21 +37,26 @@ impl Address {
             "unixs" => (true, Some(true)),
             _ => (false, None),
         };
-        let place = if is_unix {
-            DialTarget::Unix(rest.trim_end_matches('/').into())
+        let (target, authority) = if is_unix {
+            (DialTarget::Unix(rest.trim_end_matches('/').into()), "localhost".to_owned())
         } else {
-            // As in etcd's client, the path of a URL is ignored.
-            DialTarget::Tcp(rest.split_once('/').map_or(rest, |(host, _)| host).to_owned())
+            // As in etcd's client, only the host and port of a URL count.
+            let address = match scheme {
+                "" => rest.split_once('/').map_or(rest, |(address, _)| address).to_owned(),
+                _ => urls::socket_address(text),
+            };
+            let authority = match address.strip_prefix(':') {
+                Some(port) => format!("localhost:{port}"),
+                None => urls::without_zone(&address),
+            };
+            (DialTarget::Tcp(address), authority)
         };
-        Address { text: text.to_owned(), target: place, wants_tls }
+        Address { text: text.to_owned(), target, wants_tls, authority }
     }
 
     /// Host and port for the header `:authority`.
     pub fn authority(&self) -> &str {
-        match &self.target {
-            DialTarget::Tcp(address) => address,
-            DialTarget::Unix(_) => "localhost",
-        }
+        &self.authority
     }
 
     /// The name that the server's certificate must have.
@@ -142,7 +148,12 @@ mod tests {
             ("http://a:1/", tcp("a:1"), Some(false), "a"),
             ("HTTPS://a:1/v3", tcp("a:1"), Some(true), "a"),
             ("https://[::1]:2379", tcp("[::1]:2379"), Some(true), "::1"),
+            (":2379", tcp(":2379"), None, "localhost"),
+            ("http://u@a:1?q", tcp("a:1"), Some(false), "a"),
+            ("[fe80::1%25]:1", tcp("[fe80::1%25]:1"), None, "fe80::1"),
+            ("http://[fe80::1%25eth0]:1", tcp("[fe80::1%eth0]:1"), Some(false), "fe80::1"),
             ("unix:/run/etcd", DialTarget::Unix("/run/etcd".into()), Some(false), "localhost"),
+            ("unixs:etcd:1", DialTarget::Unix("etcd:1".into()), Some(true), "localhost"),
             ("unixs:///run/etcd", DialTarget::Unix("/run/etcd".into()), Some(true), "localhost"),
         ];
         for (text, place, wants_tls, host) in cases {

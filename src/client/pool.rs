@@ -41,7 +41,7 @@ impl Dialer {
     ) -> io::Result<Box<dyn AsyncStream>> {
         let tls = self.tls.as_ref().filter(|_| self.uses_tls(address));
         let stream = match (&address.target, &self.proxy) {
-            (DialTarget::Tcp(to), Some(proxy)) if proxy.applies_to(to) => {
+            (DialTarget::Tcp(to), Some(proxy)) if proxy.applies_to(address.authority()) => {
                 let mut stream =
                     self.runtime.connect(DialTarget::Tcp(proxy.address.clone())).await?;
                 proxy.tunnel(&mut *stream, to).await?;

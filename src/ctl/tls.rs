@@ -58,5 +58,6 @@ pub(crate) async fn secure(
     let Some(tls) = tls else { return Ok(Box::new(socket)) };
     // Certificates name hosts without ports.
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    Ok(Box::new(tls.connect(host.trim_matches(['[', ']']), socket, &["h2"]).await?))
+    let host = norn_go::urls::without_zone(host.trim_matches(['[', ']']));
+    Ok(Box::new(tls.connect(&host, socket, &["h2"]).await?))
 }

@@ -1,27 +1,33 @@
-//! Dials servers by name, with Happy Eyeballs and TCP keepalive.
+//! Dials and listens as Go's `net` package does: its address forms, Happy Eyeballs, dual-stack
+//! wildcards and TCP keepalive.
 
 mod compat;
 pub mod happy_eyeballs;
 pub mod keep_alive;
+mod listen;
+mod resolve;
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 
-use tokio::net::{TcpSocket, TcpStream, lookup_host};
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::sleep;
 
 use self::keep_alive::KeepAlive;
+pub use self::listen::listen;
+pub use self::resolve::canonical;
+use self::resolve::resolve_destination;
 
 #[doc(hidden)]
 pub use compat::*;
 
 /// Connects to `host:port`, using the first of the host's addresses that accepts. The name is
-/// resolved by the system resolver.
+/// resolved by the system resolver. An empty host or a wildcard stands for this machine.
 ///
 /// # Errors
 /// The name does not resolve, or all addresses fail.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
-    connect_any(lookup_host(address).await?.collect()).await
+    connect_any(resolve_destination(address).await?).await
 }
 
 async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
@@ -38,8 +44,8 @@ async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
 /// # Errors
 /// The name has no address of the same family (IPv4 or IPv6), or all addresses fail.
 pub async fn connect_from(local: IpAddr, address: &str) -> io::Result<TcpStream> {
-    let addresses = lookup_host(address).await?.filter(|to| to.is_ipv4() == local.is_ipv4());
-    let addresses: Vec<SocketAddr> = addresses.collect();
+    let mut addresses = resolve_destination(address).await?;
+    addresses.retain(|to| to.is_ipv4() == local.is_ipv4());
     if addresses.is_empty() {
         let text = format!("{address} cannot be reached from {local}");
         return Err(io::Error::new(ErrorKind::AddrNotAvailable, text));

@@ -42,6 +42,20 @@ pub fn address(url: &str) -> &str {
     authority.rsplit_once('@').map_or(authority, |(_, address)| address)
 }
 
+/// [`address`] in the form for a socket. In a URL, the `%` before an IPv6 zone is escaped.
+pub fn socket_address(url: &str) -> String {
+    address(url).replacen("%25", "%", 1)
+}
+
+/// A host or `host:port` without its IPv6 zone. A zone names an interface of this machine, so it
+/// means nothing in a certificate or a `Host` header.
+pub fn without_zone(address: &str) -> String {
+    match address.split_once('%') {
+        Some((ip, rest)) => format!("{ip}{}", rest.find(']').map_or("", |end| &rest[end..])),
+        None => address.to_owned(),
+    }
+}
+
 /// Percent-decodes a path. Returns `None` if a `%` is not followed by two hexadecimal digits.
 pub fn percent_decode(path: &str) -> Option<String> {
     let mut out = Vec::with_capacity(path.len());
@@ -86,14 +100,13 @@ pub fn parse_cluster(text: &str) -> Result<BTreeMap<String, Vec<String>>, Cluste
         let Some((name, url)) = pair.split_once('=') else {
             return Err(ClusterError::Entry { entry: pair.to_owned() });
         };
-        validate(url)?;
-        if cluster.values().flatten().any(|other| other == url) {
-            return Err(ClusterError::DuplicateUrl {
-                cluster: text.to_owned(),
-                url: url.to_owned(),
-            });
+        validate(url.trim())?;
+        // A member's ID is derived from this text.
+        let url = normalize(url.trim());
+        if cluster.values().flatten().any(|other| *other == url) {
+            return Err(ClusterError::DuplicateUrl { cluster: text.to_owned(), url });
         }
-        cluster.entry(name.to_owned()).or_default().push(url.to_owned());
+        cluster.entry(name.to_owned()).or_default().push(url);
     }
     for urls in cluster.values_mut() {
         urls.sort();
@@ -270,6 +283,9 @@ mod tests {
         assert_eq!(address("http://u@[::1]:1?x"), "[::1]:1");
         assert_eq!(host("http://u@[::1]:1?x"), "::1");
         assert_eq!(host("http://:1"), "");
+        assert_eq!(socket_address("http://[fe80::1%25eth0]:1"), "[fe80::1%eth0]:1");
+        assert_eq!(without_zone("[fe80::1%eth0]:1"), "[fe80::1]:1");
+        assert_eq!(without_zone(host("http://[fe80::1%25eth0]:1")), "fe80::1");
         assert_eq!(host("unix://a:1"), "a:1");
         assert_eq!(socket_path("unix://a:1"), Some("a:1"));
         assert_eq!(socket_path("unix:///tmp/a:1"), Some("/tmp/a:1"));

@@ -204,7 +204,8 @@ fn snapshot_restore(line: &CommandLine) -> CommandResult {
     };
     let wal_dir = Some(line.text("wal-dir")).filter(|dir| !dir.is_empty()).map(PathBuf::from);
     let place = DataDirPaths { data_dir, wal_dir };
-    let urls: Vec<String> = line.list("initial-advertise-peer-urls");
+    let urls = line.list("initial-advertise-peer-urls");
+    let urls: Vec<String> = urls.iter().map(|url| go::urls::normalize(url)).collect();
     check_own_urls(name, &urls, cluster.get(name))?;
     bootstrap::check_empty(&place).map_err(command_error)?;
     let source = open_to_restore(line, from)?;

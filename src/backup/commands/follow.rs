@@ -57,10 +57,8 @@ async fn listen(args: &Arguments) -> CommandResult<Option<TcpListener>> {
     const FLAG: &str = "listen-metrics";
     let address = args.line.text(FLAG);
     let address = address.strip_prefix("http://").unwrap_or(address);
-    let address = match address.strip_prefix(':') {
-        _ if address.is_empty() => return Ok(None),
-        Some(port) => format!("0.0.0.0:{port}"),
-        None => address.to_owned(),
-    };
-    TcpListener::bind(address).await.map(Some).map_err(|error| args.invalid(FLAG, error))
+    if address.is_empty() {
+        return Ok(None);
+    }
+    norn_dial::listen(address, false).await.map(Some).map_err(|error| args.invalid(FLAG, error))
 }

@@ -16,7 +16,7 @@ use crate::connections::links::LinkFaults;
 use crate::connections::tls::{self, MaybeTlsStream, PeerTlsConnector};
 use crate::platform::runtime::net::Stream;
 use crate::platform::runtime::{self, task, time};
-use norn_go::urls::{address, host, socket_path};
+use norn_go::urls::{address, host, socket_address, socket_path, without_zone};
 
 #[doc(hidden)]
 pub use crate::compat::in_connections_dialer::*;
@@ -73,12 +73,12 @@ impl Dialer {
                 return Stream::connect_unix(path).await.map(MaybeTlsStream::plain);
             }
             let stream = match self.local {
-                Some(local) => Stream::connect_from(local, address(url)).await?,
-                None => Stream::connect(address(url)).await?,
+                Some(local) => Stream::connect_from(local, &socket_address(url)).await?,
+                None => Stream::connect(&socket_address(url)).await?,
             };
             stream.set_nodelay(true)?;
             match tls::is_tls_url(url) {
-                true => self.tls.connect(host(url), stream).await,
+                true => self.tls.connect(&without_zone(host(url)), stream).await,
                 false => Ok(MaybeTlsStream::plain(stream)),
             }
         };
@@ -145,5 +145,5 @@ pub(crate) async fn exchange_on(
 }
 
 pub fn request(method: &str, url: &str, path: &str) -> http::request::Builder {
-    Request::builder().method(method).uri(path).header("Host", address(url))
+    Request::builder().method(method).uri(path).header("Host", without_zone(address(url)))
 }

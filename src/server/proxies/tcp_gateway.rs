@@ -11,6 +11,7 @@ use norn_go::urls;
 use crate::config::flags::{Flag, FlagKind, flag};
 use crate::listener::ListenError;
 use crate::log::{Log, Value};
+use crate::platform::open_files;
 use crate::platform::runtime::io::copy_bidirectional;
 use crate::platform::runtime::net::{Listener, Stream};
 use crate::platform::runtime::{self, task, time};
@@ -79,7 +80,7 @@ impl Options {
 /// The address of an endpoint, which may be a URL.
 fn address(endpoint: &str) -> String {
     match endpoint.contains("://") {
-        true => urls::address(endpoint).to_owned(),
+        true => urls::socket_address(endpoint),
         false => endpoint.to_owned(),
     }
 }
@@ -184,6 +185,7 @@ pub fn run(args: &[String]) -> i32 {
     let about = "Forwards TCP connections to the members of a cluster";
     command_flags::run(("gateway", about), FLAGS, args, |flags| {
         let options = Options::from_flags(&flags)?;
+        open_files::raise_limit();
         let log = Log::open("info", "json", "default", None)?;
         log.run_non_blocking(|| runtime::block_on(forward_connections(options, log.clone())))
             .map_err(ErrorKind::Runtime)?

@@ -116,7 +116,8 @@ impl ClientListeners {
             log.info(text, &[("traffic", traffic.into()), ("address", address.into())]);
         }
 
-        addresses.into_iter().map(|(address, _)| address).collect()
+        // A container may have dual-stack sockets but no IPv6 address to dial them from.
+        addresses.into_iter().map(|(address, _)| address.replace("[::]:", "0.0.0.0:")).collect()
     }
 }
 
@@ -161,10 +162,22 @@ async fn open_listeners(
         if is_shared && url.starts_with("http:") {
             continue;
         }
+        if is_covered_by_wildcard(url, urls) {
+            continue;
+        }
         let listener = ListenerContext::bind_with_reuse(url, kind, options, reuses_port).await?;
         listeners.push(ListenerContext { takes_plain_text: is_shared, ..listener });
     }
     Ok(listeners)
+}
+
+/// Whether this is an IPv6 URL beside `0.0.0.0` with the same scheme and port. Both cannot be
+/// bound, but Norn 0.2 needed both to serve IPv4 and IPv6.
+fn is_covered_by_wildcard(url: &str, urls: &[String]) -> bool {
+    let parts = url.split_once("://[").zip(url.rsplit_once("]:"));
+    parts.is_some_and(|((scheme, _), (_, port))| {
+        port != "0" && urls.contains(&format!("{scheme}://0.0.0.0:{port}"))
+    })
 }
 
 /// A client listener's address, and the log message that announces it.

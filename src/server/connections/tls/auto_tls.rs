@@ -14,7 +14,7 @@ use super::Options;
 use super::error::SetupError;
 use crate::log::Log;
 use crate::platform::runtime::time;
-use norn_go::urls::host;
+use norn_go::urls::{host, without_zone};
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -67,7 +67,7 @@ fn generate_certificate(
     urls: &[String],
     years: u64,
 ) -> io::Result<()> {
-    let mut hosts: Vec<String> = urls.iter().map(|url| host(url).to_owned()).collect();
+    let mut hosts: Vec<String> = urls.iter().map(|url| without_zone(host(url))).collect();
     hosts.retain(|host| !host.is_empty() && !host.contains('/'));
     hosts.sort();
     hosts.dedup();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use norn_client::{Client, Error, Member};
 use norn_go::urls;
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 
 use super::plan::Liveness;
 
@@ -85,7 +85,7 @@ fn active_peers(metrics: &str) -> impl Iterator<Item = u64> {
 async fn is_listening(member: &Member, timeout: Duration) -> bool {
     let accepts = async |url: &String| match urls::socket_path(url) {
         Some(path) => UnixStream::connect(path).await.is_ok(),
-        None => TcpStream::connect(urls::address(url)).await.is_ok(),
+        None => norn_dial::connect(&urls::socket_address(url)).await.is_ok(),
     };
     let urls = member.client_urls.iter().chain(&member.peer_urls);
     let results = join_all(urls.map(|url| tokio::time::timeout(timeout, accepts(url)))).await;

@@ -5,16 +5,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use norn_dial::keep_alive::KeepAlive;
-use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
 use crate::platform::runtime::either::Either;
 
 #[doc(hidden)]
 pub use super::compat::in_machine_runtime_real_net::*;
-
-/// The listen backlog. The system's own limit applies if it is lower.
-const BACKLOG: u32 = 4096;
 
 /// A socket that accepts connections.
 #[derive(Debug)]
@@ -45,18 +41,7 @@ impl Listener {
     /// Binds an address. With `reuse_port`, other processes may listen on it too, and the kernel
     /// balances connections between them.
     pub async fn bind_with_reuse(address: &str, reuse_port: bool) -> io::Result<Listener> {
-        // A name may have several addresses, and `localhost` may be ::1 first. We take the first
-        // IPv4 address, like Go, so that all machines do the same.
-        let found: Vec<SocketAddr> = tokio::net::lookup_host(address).await?.collect();
-        let first = found.iter().find(|address| address.is_ipv4()).or(found.first());
-        let first = first.ok_or(ErrorKind::AddrNotAvailable)?;
-        let socket = if first.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-        // The port of a process that has just ended can be used at once.
-        socket.set_reuseaddr(true)?;
-        socket.set_reuseport(reuse_port)?;
-        KeepAlive::ACCEPTED.set(&socket)?;
-        socket.bind(*first)?;
-        socket.listen(BACKLOG).map(Listener::Tcp)
+        norn_dial::listen(address, reuse_port).await.map(Listener::Tcp)
     }
 
     /// Binds a Unix socket. A file at this path is replaced: a killed process may have left its
@@ -143,7 +128,7 @@ impl Stream {
     /// Address of the other side. `None`: it is a Unix socket.
     pub fn remote_address(&self) -> Option<SocketAddr> {
         match self {
-            Either::One(stream) => stream.peer_addr().ok(),
+            Either::One(stream) => stream.peer_addr().ok().map(norn_dial::canonical),
             Either::Other(_) => None,
         }
     }
@@ -151,7 +136,7 @@ impl Stream {
     /// Address of this side. `None`: it is a Unix socket.
     pub fn local_address(&self) -> Option<SocketAddr> {
         match self {
-            Either::One(stream) => stream.local_addr().ok(),
+            Either::One(stream) => stream.local_addr().ok().map(norn_dial::canonical),
             Either::Other(_) => None,
         }
     }
