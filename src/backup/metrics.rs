@@ -44,8 +44,10 @@ async fn respond(socket: TcpStream, follower: &Follower) {
             .body(Full::new(Bytes::from(body)));
         Ok::<_, Infallible>(response.expect("the header is valid"))
     });
-    let connection =
-        http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(socket), service);
+    let mut builder = http1::Builder::new();
+    // A probe through `nc` closes its sending side after the request.
+    builder.keep_alive(false).half_close(true);
+    let connection = builder.serve_connection(TokioIo::new(socket), service);
     // A failed scrape is the scraper's to report.
     let _ = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await;
 }

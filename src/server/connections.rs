@@ -9,6 +9,7 @@ pub(crate) mod grpc_frames;
 pub(crate) mod grpc_head;
 pub mod grpc_methods;
 pub mod grpc_timeout;
+pub(crate) mod half_close;
 pub mod http2_driver;
 pub mod http2_link;
 pub mod http2_stream;

@@ -19,6 +19,7 @@ use crate::client_api::http::own_chunks::{AllowsOwnChunks, SharedStream};
 use crate::client_api::http::{routes, websocket};
 use crate::client_api::http2;
 use crate::config::MemberConfig;
+use crate::connections::half_close::HalfCloseStream;
 use crate::connections::tls::{self, Acceptor, MaybeTlsStream, TlsPeerIdentity};
 use crate::connections::traffic::{ListenerKind, RemoteAddress};
 use crate::event_loop::Core;
@@ -29,7 +30,7 @@ use crate::platform::runtime::sync::watch;
 use crate::platform::runtime::time::HyperTimer;
 use crate::platform::runtime::write_buffer::WriteBuffer;
 use crate::platform::runtime::{self, task, time};
-use norn_go::urls::{address, socket_path};
+use norn_go::urls::{address, socket_address, socket_path};
 
 /// The first bytes of an HTTP/2 connection. No other request begins like them.
 pub(crate) const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -123,14 +124,15 @@ async fn bind(url: &str, reuse_port: bool) -> Result<Listener, ListenError> {
     if let Some(path) = socket_path(url) {
         return Listener::bind_socket_file(path).map_err(ListenError::Unix);
     }
-    let target = address(url);
-    let port = target.rsplit_once(':').map_or("", |(_, port)| port);
-    if port.parse::<u16>().is_err() {
+    let address = socket_address(url);
+    let port = address.rsplit_once(':').map_or("", |(_, port)| port);
+    if !port.is_empty() && port.parse::<u16>().is_err() {
         return Err(ListenError::InvalidPort { port: port.to_owned() });
     }
-    Listener::bind_with_reuse(target, reuse_port).await.map_err(|source| match source.kind() {
-        io::ErrorKind::AddrInUse => ListenError::AddressInUse { address: target.to_owned() },
-        _ => ListenError::Tcp { address: target.to_owned(), source },
+    let bound = Listener::bind_with_reuse(&address, reuse_port).await;
+    bound.map_err(|source| match source.kind() {
+        io::ErrorKind::AddrInUse => ListenError::AddressInUse { address },
+        _ => ListenError::Tcp { address, source },
     })
 }
 
@@ -292,9 +294,10 @@ async fn serve_http1(
     // The WebSocket call that the connection becomes when HTTP has ended.
     let upgrade = Rc::new(RefCell::new(None));
     let (node, kept) = (Rc::clone(&core), Rc::clone(&upgrade));
-    let stream = SharedStream::new(stream);
-    let shared = stream.clone();
+    let shared = SharedStream::new(stream);
+    let (stream, probes) = HalfCloseStream::new(shared.clone());
     let service = service_fn(move |mut request: Request<Incoming>| {
+        let probe = probes.begin(&request);
         // HTTP/1.0 has no chunks.
         if request.version() == Version::HTTP_11 {
             request.extensions_mut().insert(AllowsOwnChunks);
@@ -314,6 +317,7 @@ async fn serve_http1(
                 _ => routes::serve_request(core, &config, request).await,
             };
             *upgrade.borrow_mut() = response.extensions_mut().remove::<websocket::UpgradedCall>();
+            drop(probe);
             Ok::<_, Infallible>(stream.respond(response))
         })
     });
@@ -332,7 +336,7 @@ async fn serve_http1(
         }
     };
     let parts = served.into_parts();
-    let mut stream = parts.io.into_inner();
+    let mut stream = parts.io.into_inner().into_inner();
     let call = upgrade.borrow_mut().take();
     match call {
         Some(call) if ended.is_ok() => {

@@ -104,6 +104,8 @@ async fn serve_connection(
         let mut builder = http1::Builder::new();
         builder.timer(HyperTimer::new()).header_read_timeout(HEADER_TIMEOUT);
         builder.title_case_headers(true);
+        // Probes may close their sending side. No page is a stream that a disconnect must end.
+        builder.half_close(true);
         // Errors at the end of a connection concern only its client.
         let _ = Box::pin(builder.serve_connection(TokioIo::new(stream), service)).await;
     };
