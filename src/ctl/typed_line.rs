@@ -31,10 +31,11 @@ pub fn decode_to_utf8(input: &mut dyn BufRead) -> io::Result<Box<dyn BufRead + '
 }
 
 /// Splits a line into words. Each is in double quotes with escapes, in single quotes without, or
-/// bare. [`norn_go::bytes`] returns the bytes of a word. `None`: a quote is not closed.
+/// bare. Only ASCII whitespace separates words: a key may contain a no-break space.
+/// [`norn_go::unescape_bytes`] returns the bytes of a word. `None`: a quote is not closed.
 pub fn split_words(line: &str) -> Option<Vec<String>> {
     let mut out = Vec::new();
-    let mut rest = line.trim_start();
+    let mut rest = line.trim_ascii_start();
     while let Some(first) = rest.chars().next() {
         let word = match first {
             '"' => {
@@ -48,14 +49,14 @@ pub fn split_words(line: &str) -> Option<Vec<String>> {
                 go::escape_bytes(word.as_bytes())
             }
             _ => {
-                let end = rest.find(char::is_whitespace).unwrap_or(rest.len());
+                let end = rest.find(|c: char| c.is_ascii_whitespace()).unwrap_or(rest.len());
                 let (word, after) = rest.split_at(end);
                 rest = after;
                 go::escape_bytes(word.as_bytes())
             }
         };
         out.push(word);
-        rest = rest.trim_start();
+        rest = rest.trim_ascii_start();
     }
     Some(out)
 }

@@ -115,19 +115,26 @@ fn parse_compare(line: &str) -> CommandResult<pb::Compare> {
     })
 }
 
+/// Splits a comparison as Go's `Sscanf` does: unlike in a request, any Unicode whitespace separates
+/// the parts, and text after the quoted value is ignored.
 fn split_compare(line: &str) -> Option<(&str, Vec<u8>, &str, Vec<u8>)> {
     let (target, rest) = line.split_once('(')?;
-    let (quoted, rest) = quoted_prefix(rest)?;
-    let rest = rest.strip_prefix(')')?.trim_start();
-    let (op, value) = rest.split_once(' ')?;
-    let value = value.trim();
-    let value = match quoted_prefix(value) {
-        Some((value, "")) => value,
+    let (key, rest) = string_literal(rest.trim_start())?;
+    let (op, value) = rest.strip_prefix(')')?.trim_start().split_once(char::is_whitespace)?;
+    let value = match value.trim() {
+        quoted if quoted.starts_with(['"', '`']) => string_literal(quoted)?.0,
         // A number needs no quotes.
-        None if !value.starts_with('"') && !value.is_empty() => value.as_bytes().to_vec(),
-        _ => return None,
+        bare => bare.as_bytes().to_vec(),
     };
-    Some((target.trim(), quoted, op, value))
+    Some((target.trim(), key, op, value))
+}
+
+/// Reads a string in double quotes, or a raw one in backquotes. Also returns the rest of the text.
+fn string_literal(text: &str) -> Option<(Vec<u8>, &str)> {
+    match text.strip_prefix('`') {
+        Some(raw) => raw.split_once('`').map(|(raw, rest)| (raw.into(), rest)),
+        None => quoted_prefix(text),
+    }
 }
 
 /// The parts of a comparison that could be read, for the error message.

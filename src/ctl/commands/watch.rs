@@ -179,7 +179,7 @@ async fn interactive(c: &Context) -> CommandResult {
                 let Ok(Some(line)) = line else {
                     return Err(CommandError::new(exit::INVALID_INPUT, "error reading watch request line: EOF"));
                 };
-                match parse_interactive_command(line.trim())? {
+                match parse_interactive_command(line.trim_ascii())? {
                     InteractiveCommand::Watch(watch_args) => {
                         let WatchArgs { request, command } = *watch_args;
                         let watch = open_watch(&client, request).await;
