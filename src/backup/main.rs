@@ -30,7 +30,7 @@ fn run(program: &str, args: &[String]) -> CommandResult {
         print!("{}", completion::candidates(&spec, rest));
         return Ok(());
     }
-    let env = go::utf8_env_vars(spec.env_prefix).or_else(exit::bad_args)?;
+    let env = spec.env_vars()?;
     let line = match spec.parse(args, &env)? {
         ParseOutcome::Run(line) => line,
         ParseOutcome::Help(text) => {

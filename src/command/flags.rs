@@ -22,7 +22,7 @@ pub enum FlagKind {
     Int,
     Text,
     Time,
-    /// A comma-separated list. Repeating the flag appends to it.
+    /// A list in CSV format. Repeating the flag appends to it.
     List,
 }
 
@@ -173,12 +173,16 @@ impl CommandLine {
         }
         let name = flag.name;
         self.occurrences.push((name, value.to_owned()));
+        let value = match flag.kind {
+            FlagKind::List => go::parse_list(value)?.join(","),
+            _ => value.to_owned(),
+        };
         match self.values.get_mut(name) {
             Some(old) if flag.kind == FlagKind::List => {
                 old.push(',');
-                old.push_str(value);
+                old.push_str(&value);
             }
-            _ => drop(self.values.insert(name, value.to_owned())),
+            _ => drop(self.values.insert(name, value)),
         }
         Ok(())
     }
@@ -330,9 +334,25 @@ impl CliSpec {
         if names.is_empty() { names } else { format!("\n\nDid you mean this?\n{names}") }
     }
 
+    /// The environment variables with this program's prefix, for [`parse`](Self::parse).
+    ///
+    /// # Errors
+    /// The variable of a flag is not UTF-8.
+    pub fn env_vars(&self) -> CommandResult<Vec<(String, String)>> {
+        go::env_vars(self.env_prefix, |name| self.has_variable(name)).or_else(exit::bad_args)
+    }
+
+    fn variable(&self, flag: &Flag) -> String {
+        format!("{}{}", self.env_prefix, flag.name.to_ascii_uppercase().replace('-', "_"))
+    }
+
+    fn has_variable(&self, name: &str) -> bool {
+        self.globals.iter().any(|flag| self.variable(flag) == name)
+    }
+
     fn apply_env(&self, line: &mut CommandLine, env: &[(String, String)]) -> CommandResult {
         for flag in self.globals {
-            let name = format!("{}{}", self.env_prefix, flag.name.to_uppercase().replace('-', "_"));
+            let name = self.variable(flag);
             let Some((_, value)) = env.iter().find(|(n, _)| *n == name) else { continue };
             if line.is_set(flag.name) {
                 log::line(
@@ -352,18 +372,14 @@ impl CliSpec {
                 })?;
             }
         }
-        for (name, value) in env.iter().filter(|(n, _)| n.starts_with(self.env_prefix)) {
-            let bare = name[self.env_prefix.len()..].to_lowercase().replace('_', "-");
+        for (name, _) in env {
+            let Some(bare) = name.strip_prefix(self.env_prefix) else { continue };
             let of_watch =
-                line.path == ["watch"] && matches!(&*bare, "watch-key" | "watch-range-end");
-            if !of_watch && !self.globals.iter().any(|f| f.name == bare) {
-                let pair = format!("{name}={value}");
-                log::line(
-                    "warn",
-                    "",
-                    "unrecognized environment variable",
-                    &[("environment-variable", &pair)],
-                );
+                line.path == ["watch"] && matches!(bare, "WATCH_KEY" | "WATCH_RANGE_END");
+            if !of_watch && !self.has_variable(name) {
+                // Without its value: a misspelt variable may hold a password.
+                let fields = [("environment-variable", name.as_str())];
+                log::line("warn", "", "unrecognized environment variable", &fields);
             }
         }
         Ok(())

@@ -30,6 +30,7 @@ pub fn run_with(
     start: impl FnOnce(&str, &[String]) -> CommandResult,
 ) -> ! {
     go::exit_on_print_failure();
+    go::ignore_unused_signals();
     let (called, words) = words.split_first().map_or(("", &[][..]), |(name, rest)| (name, rest));
     let is_etcds = Path::new(called).file_name().is_some_and(|called| called == name_in_etcd);
     let program = if is_etcds { name_in_etcd } else { name };

@@ -36,9 +36,7 @@ fn run_command(program: &str, args: &[String]) -> CommandResult {
         print!("{}", completion::candidates(&grammar, rest));
         return Ok(());
     }
-    let env = go::utf8_env_vars("ETCDCTL_")
-        .map_err(|e| CommandError::new(norn_command::exit::BAD_ARGS, e))?;
-    let parsed = grammar.parse(args, &env);
+    let parsed = grammar.parse(args, &grammar.env_vars()?);
     if !matches!(parsed, Ok(ParseOutcome::Run(_))) {
         moved_commands::reject(&grammar, args)?;
     }
@@ -50,6 +48,12 @@ fn run_command(program: &str, args: &[String]) -> CommandResult {
         ParseOutcome::Run(line) => line,
     };
     line.require_utf8(BINARY_ARG_COMMANDS.contains(&&line.path[..]))?;
+    match line.path[..] {
+        ["lock" | "elect"] => go::exit_on_signals_as_init(go::Handled::Shutdown),
+        // It removes its temporary file first.
+        ["snapshot", "save"] => {}
+        _ => go::exit_on_signals_as_init(go::Handled::None),
+    }
     let printer = Printer::new(line.text("write-out"), line.bool("hex"))?;
     if line.bool("debug") {
         for flag in grammar.globals {

@@ -13,7 +13,8 @@ use crate::quote;
 pub enum NotUtf8Error {
     #[error("argument {index} is not UTF-8 text: {}", quote(.value.as_bytes()))]
     Argument { index: usize, value: OsString },
-    #[error("{name} is not UTF-8 text: {}", quote(.value.as_bytes()))]
+    /// The message omits the value, which may be a secret.
+    #[error("{name} is not UTF-8 text")]
     Variable { name: String, value: OsString },
 }
 
@@ -82,11 +83,24 @@ fn to_utf8_args(words: impl Iterator<Item = OsString>) -> Result<Vec<String>, No
 /// # Errors
 /// A value is not UTF-8. The message names the first such variable.
 pub fn utf8_env_vars(prefix: &str) -> Result<Vec<(String, String)>, NotUtf8Error> {
-    filter_vars(prefix, std::env::vars_os())
+    env_vars(prefix, |_| true)
+}
+
+/// Like [`utf8_env_vars`], but only the variables that the program uses must be UTF-8. In the
+/// others, invalid bytes are replaced.
+///
+/// # Errors
+/// The value of a used variable is not UTF-8. The message names the first such variable.
+pub fn env_vars(
+    prefix: &str,
+    is_used: impl Fn(&str) -> bool,
+) -> Result<Vec<(String, String)>, NotUtf8Error> {
+    filter_vars(prefix, is_used, std::env::vars_os())
 }
 
 fn filter_vars(
     prefix: &str,
+    is_used: impl Fn(&str) -> bool,
     variables: impl Iterator<Item = (OsString, OsString)>,
 ) -> Result<Vec<(String, String)>, NotUtf8Error> {
     let own = variables.filter_map(|(name, value)| {
@@ -95,7 +109,8 @@ fn filter_vars(
     });
     let text = |(name, value): (String, OsString)| match value.into_string() {
         Ok(value) => Ok((name, value)),
-        Err(value) => Err(NotUtf8Error::Variable { name, value }),
+        Err(value) if is_used(&name) => Err(NotUtf8Error::Variable { name, value }),
+        Err(value) => Ok((name, value.to_string_lossy().into_owned())),
     };
     own.map(text).collect()
 }
@@ -124,10 +139,11 @@ mod tests {
         assert_eq!(error.to_string(), r#"argument 2 is not UTF-8 text: "caf\xe9""#);
 
         let variables = || vec![("MAIL".into(), latin()), ("ETCD_NAME".into(), "é".into())];
-        let read = filter_vars("ETCD_", variables().into_iter());
+        let read = filter_vars("ETCD_", |_| true, variables().into_iter());
         assert_eq!(read, Ok(vec![("ETCD_NAME".into(), "é".into())]));
         let broken = variables().into_iter().chain([("ETCD_DATA_DIR".into(), latin())]);
-        let error = filter_vars("ETCD_", broken).unwrap_err();
-        assert_eq!(error.to_string(), r#"ETCD_DATA_DIR is not UTF-8 text: "caf\xe9""#);
+        let error = filter_vars("ETCD_", |_| true, broken.clone()).unwrap_err();
+        assert_eq!(error.to_string(), "ETCD_DATA_DIR is not UTF-8 text");
+        assert_eq!(filter_vars("ETCD_", |_| false, broken).unwrap()[1].1, "caf\u{fffd}");
     }
 }

@@ -5,6 +5,7 @@ mod args;
 mod broken_pipe;
 mod compat;
 mod durations;
+mod lists;
 mod numbers;
 mod quoting;
 mod signals;
@@ -13,15 +14,17 @@ mod timestamps;
 pub mod urls;
 
 pub use args::{
-    NotUtf8Error, escape_bytes, escaped_arguments, unescape_bytes, utf8_arguments, utf8_env_vars,
+    NotUtf8Error, env_vars, escape_bytes, escaped_arguments, unescape_bytes, utf8_arguments,
+    utf8_env_vars,
 };
 pub use broken_pipe::{exit_on_broken_pipe, exit_on_print_failure, exit_with_sigpipe_status};
 pub use durations::{DurationError, format_duration, parse_duration_ns, parse_unsigned_duration};
+pub use lists::{ListError, parse_list};
 pub use numbers::{
     ParseError, parse_boolean, parse_int, parse_int_radix, parse_uint, parse_uint_radix,
 };
 pub use quoting::{json_string, quote, quote_byte, unquote};
-pub use signals::signal_name;
+pub use signals::{Handled, exit_on_signals_as_init, ignore_unused_signals, signal_name};
 pub use sizes::format_size;
 pub use timestamps::timestamp;
 

@@ -4,12 +4,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use norn_go::{parse_boolean, parse_duration_ns, parse_int, parse_uint, parse_unsigned_duration};
+use norn_go::{
+    parse_boolean, parse_duration_ns, parse_int, parse_list, parse_uint, parse_unsigned_duration,
+};
 
 use super::error::{FlagError, ProxyError, ValueError};
 use crate::config::flags::{Flag, FlagKind, nearest_of};
 
-/// Flags whose values add up if they are repeated.
+/// Flags in CSV format, whose values add up if they are repeated.
 const LISTS: [&str; 2] = ["endpoints", "listen-cipher-suites"];
 
 /// A command's flag values, with defaults for those not given.
@@ -54,6 +56,7 @@ impl CommandFlags {
                     Some(ValueError::Number)
                 }
                 FlagKind::Uint if parse_uint(&value).is_none() => Some(ValueError::Number),
+                _ if LISTS.contains(&name) => parse_list(&value).err().map(ValueError::List),
                 _ => None,
             };
             if let Some(source) = problem {
@@ -77,9 +80,10 @@ impl CommandFlags {
         self.str(name).to_owned()
     }
 
-    /// Parses a comma-separated list, trimming whitespace and dropping empty items.
+    /// The items of a list, without whitespace around them and without empty ones.
     pub fn list(&self, name: &str) -> Vec<String> {
-        let parts = self.str(name).split(',').map(str::trim);
+        let items = parse_list(self.str(name)).unwrap_or_default();
+        let parts = items.iter().flat_map(|item| item.split(',')).map(str::trim);
         parts.filter(|part| !part.is_empty()).map(str::to_owned).collect()
     }
 
@@ -145,6 +149,7 @@ pub fn run(
             return 0;
         }
     }
+    norn_go::exit_on_signals_as_init(norn_go::Handled::None);
     let flags = CommandFlags::parse(table, &flag_text);
     match flags.map_err(ProxyError::from).and_then(serve) {
         Ok(()) => 0,

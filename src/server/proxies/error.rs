@@ -84,6 +84,8 @@ pub(crate) enum ValueError {
     Bool(norn_go::ParseError),
     #[error(transparent)]
     Duration(norn_go::DurationError),
+    #[error(transparent)]
+    List(norn_go::ListError),
     #[error("not a number")]
     Number,
 }

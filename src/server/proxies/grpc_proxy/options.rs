@@ -98,7 +98,8 @@ impl Options {
     /// Flags contradict each other, or a certificate file cannot be used.
     pub fn from_flags(flags: &CommandFlags) -> Result<Options, FlagError> {
         let (prefix, ttl_s) = (flags.string("resolver-prefix"), flags.str("resolver-ttl"));
-        let ttl_s: i64 = ttl_s.parse().map_err(|_| FlagError::ResolverTtl(ttl_s.to_string()))?;
+        let ttl_s =
+            norn_go::parse_int(ttl_s).ok_or_else(|| FlagError::ResolverTtl(ttl_s.to_string()))?;
         let advertised = flags.string("advertise-client-url");
         let resolver = match (prefix.is_empty(), ttl_s) {
             (true, ..1) => None,
