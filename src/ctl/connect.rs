@@ -261,8 +261,9 @@ impl Client {
         let target = format!("etcd-endpoints://{self:p}/{bare}");
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         eprintln!(
-            "{{\"level\":\"warn\",\"ts\":\"{}\",\"logger\":\"etcd-client\",\"caller\":\"ctl/connect.rs\",\"msg\":\"retrying of unary invoker failed\",\"target\":{},\"method\":\"{path}\",\"attempt\":0,\"error\":{}}}",
+            "{{\"level\":\"warn\",\"ts\":\"{}\",\"logger\":\"etcd-client\",\"caller\":\"ctl/connect.rs:{}\",\"msg\":\"retrying of unary invoker failed\",\"target\":{},\"method\":\"{path}\",\"attempt\":0,\"error\":{}}}",
             go::timestamp(now),
+            line!(),
             log_string(&target),
             log_string(&status.to_string()),
         );

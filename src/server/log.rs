@@ -8,6 +8,7 @@ pub(crate) mod throttle;
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::panic::Location;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -18,7 +19,7 @@ use tracing_subscriber::Registry;
 use tracing_subscriber::layer::SubscriberExt as _;
 
 use self::file::{LogFile, Rotation};
-use self::lines::{LineWriter, LogLayer, Output, TARGET, quoted};
+use self::lines::{LineWriter, LogLayer, Output, TARGET, caller, quoted};
 use self::sampler::Sampler;
 use crate::platform::runtime::time;
 
@@ -228,18 +229,22 @@ impl Log {
         level >= self.threshold
     }
 
+    #[track_caller]
     pub fn info(&self, text: &str, fields: &[(&str, Value<'_>)]) {
         self.line(Level::Info, None, text, fields);
     }
 
+    #[track_caller]
     pub fn warn(&self, text: &str, fields: &[(&str, Value<'_>)]) {
         self.line(Level::Warn, None, text, fields);
     }
 
+    #[track_caller]
     pub fn error(&self, text: &str, fields: &[(&str, Value<'_>)]) {
         self.line(Level::Error, None, text, fields);
     }
 
+    #[track_caller]
     pub fn line(
         &self,
         level: Level,
@@ -273,14 +278,16 @@ pub(crate) struct AdmittedLine<'a> {
 }
 
 impl AdmittedLine<'_> {
+    #[track_caller]
     pub(crate) fn write(self, logger: Option<&str>, fields: &[(&str, Value<'_>)]) {
         let AdmittedLine { log, level, text } = self;
         let (name, fields) = (level.name(), JsonFields(fields));
+        let caller = caller(Location::caller());
         // The macro makes one `event!` for each level, because `tracing` fixes the level of an
         // `event!` at compile time.
         macro_rules! emit {
             ($level:ident) => {
-                event!(target: TARGET, tracing::Level::$level, level = name, logger, fields = %fields, "{text}")
+                event!(target: TARGET, tracing::Level::$level, level = name, logger, caller = %caller, fields = %fields, "{text}")
             };
         }
         with_default(&log.lines, || match level {

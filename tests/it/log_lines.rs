@@ -30,6 +30,17 @@ async fn log_tells_whether_a_member_belongs_to_its_cluster() {
     assert!(!is_established(&third));
 }
 
+#[test]
+fn caller_is_the_place_that_logs() {
+    let mut server = Server::start();
+    let line: Value = serde_json::from_str(&server.wait_log("configuring peer listeners")).unwrap();
+    let (file, number) = line["caller"].as_str().unwrap().split_once(':').unwrap();
+    let source = format!("{}/../src/server/{file}", env!("CARGO_MANIFEST_DIR"));
+    let source = std::fs::read_to_string(source).unwrap();
+    let statement = source.lines().nth(number.parse::<usize>().unwrap() - 1).unwrap();
+    assert!(statement.contains("configuring peer listeners"), "{line}: {statement}");
+}
+
 #[tokio::test]
 async fn small_snapshot_count_causes_a_logged_snapshot() {
     let setup =

@@ -2,6 +2,7 @@
 
 use std::fmt::{Debug, Write as _};
 use std::io::Write as _;
+use std::panic::Location;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use tracing::field::{Field, Visit};
@@ -73,6 +74,7 @@ impl LineWriter {
             let line = self.format(FieldVisitor {
                 level: "warn".to_owned(),
                 logger: None,
+                caller: caller(Location::caller()),
                 text: "log lines were dropped because the output was blocked".to_owned(),
                 fields: format!(",\"count\":{count}"),
             });
@@ -81,17 +83,17 @@ impl LineWriter {
     }
 
     fn format(&self, event: FieldVisitor) -> Line {
-        let FieldVisitor { level, logger, text, fields } = event;
+        let FieldVisitor { level, logger, caller, text, fields } = event;
         let ts = norn_go::timestamp(runtime::time::unix());
         let line = if self.is_console {
             let fields = fields.strip_prefix(',').map_or(String::new(), |f| format!("\t{{{f}}}"));
-            format!("{ts}\t{level}\tserver/norn.rs:1\t{text}{fields}\n")
+            format!("{ts}\t{level}\t{caller}\t{text}{fields}\n")
         } else {
             let logger =
                 logger.map_or(String::new(), |name| format!("\"logger\":{},", quoted(&name)));
             let text = quoted(&text);
             format!(
-                "{{\"level\":\"{level}\",\"ts\":\"{ts}\",{logger}\"caller\":\"server/norn.rs:1\",\"msg\":{text}{fields}}}\n"
+                "{{\"level\":\"{level}\",\"ts\":\"{ts}\",{logger}\"caller\":\"{caller}\",\"msg\":{text}{fields}}}\n"
             )
         };
         Line { level, text: line }
@@ -133,6 +135,7 @@ fn priority(level: &str) -> &'static str {
 struct FieldVisitor {
     level: String,
     logger: Option<String>,
+    caller: String,
     text: String,
     fields: String,
 }
@@ -149,6 +152,7 @@ impl Visit for FieldVisitor {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         let into = match field.name() {
             "message" => &mut self.text,
+            "caller" => &mut self.caller,
             "fields" => &mut self.fields,
             _ => return,
         };
@@ -174,6 +178,13 @@ impl<S: Subscriber> Layer<S> for LogLayer {
             None => self.writer.write(&line.level, line.text.as_bytes()),
         }
     }
+}
+
+/// A place in the source as etcd's logger shows it: the last directory, the file and the line.
+pub(super) fn caller(location: &Location<'_>) -> String {
+    let file = location.file();
+    let start = file.rmatch_indices('/').nth(1).map_or(0, |(slash, _)| slash + 1);
+    format!("{}:{}", &file[start..], location.line())
 }
 
 pub fn quoted(text: &str) -> String {
