@@ -335,6 +335,21 @@ impl MemberConfig {
         for name in jwt::unknown_options(values.text("auth-token")) {
             warn(&format!("unknown JWT options: --auth-token has no option {name:?}"));
         }
+        // As in etcd, these values are accepted, although they do not do what they say.
+        if !matches!(values.text("metrics"), "" | "basic" | "extensive") {
+            warn("--metrics is neither basic nor extensive: using basic");
+        }
+        if matches!(self.auto_compaction, AutoCompaction::Revision { .. })
+            && values.text("auto-compaction-retention").parse::<i64>().is_err()
+        {
+            warn(
+                "--auto-compaction-retention is a duration, so each of its nanoseconds counts as \
+                 a revision: set --auto-compaction-mode=periodic, or a number of revisions",
+            );
+        }
+        if u64::from(self.bcrypt_cost) != values.uint("bcrypt-cost") {
+            warn("--bcrypt-cost is not between 4 and 31: using 10");
+        }
         if values.is_set("max-snapshots") {
             warn("--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.");
         }
@@ -450,7 +465,7 @@ fn check_times(values: &FlagValues) -> Result<(u64, u32), ConfigError> {
 fn auto_compaction(values: &FlagValues) -> Result<AutoCompaction, ConfigError> {
     let text = values.text("auto-compaction-retention");
     let is_periodic = matches!(values.text("auto-compaction-mode"), "periodic" | "");
-    let number: Option<u64> = text.parse().ok();
+    let number = text.parse().ok().and_then(|number: i64| u64::try_from(number).ok());
     let ns = match number {
         Some(n) => n.cast_signed(),
         None if text.is_empty() => 0,
@@ -517,6 +532,9 @@ mod tests {
         let config = at(&["--name=m1", "--listen-peer-urls=http://0.0.0.0:2380", explicit]);
         assert_eq!(config.advertise_peer_urls, ["http://me:2380"]);
         assert_eq!(at(&["--name=m1"]).advertise_peer_urls, ["http://localhost:2380"]);
+        let file = file::read("listen-client-urls: http://0.0.0.0:1").unwrap();
+        let config = MemberConfig::from_flags_with_host(&file, Some([10, 1, 2, 3].into()));
+        assert_eq!(config.unwrap().advertise_client_urls, ["http://10.1.2.3:1"]);
     }
 
     #[test]

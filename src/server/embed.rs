@@ -31,6 +31,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use crate::config::file::{self, ConfigFileError};
 use crate::config::flags::{self, FlagsError};
 use crate::config::{ConfigError, MemberConfig};
 use crate::connections::links::LinkFaults;
@@ -79,10 +80,16 @@ impl Server {
     /// Starts a server with the flags of `nornd`. Environment variables are not read.
     ///
     /// # Errors
-    /// A flag is invalid, or the log cannot be opened.
+    /// A flag or the configuration file is invalid, or the log cannot be opened.
     pub fn start_with_flags(flags: impl IntoIterator<Item = String>) -> Result<Server, StartError> {
         let flags: Vec<String> = flags.into_iter().collect();
-        let values = flags::parse(&flags, [])?;
+        let mut values = flags::parse(&flags, [])?;
+        if !values.text("config-file").is_empty() {
+            values = file::load(values.text("config-file"), &values).map_err(|error| {
+                let (ConfigFileError::Verify(text) | ConfigFileError::Line(text)) = error;
+                FlagsError::Verify(text)
+            })?;
+        }
         let text = |name| values.text(name);
         let rotation = values.bool("enable-log-rotation").then(|| text("log-rotation-config-json"));
         let log = Log::open(text("log-level"), text("log-format"), text("log-outputs"), rotation)?;

@@ -20,8 +20,9 @@ fn main() {
     // In this order, so that a closed pipe is recognized before it counts as a panic.
     panic_hook::install();
     go::exit_on_broken_pipe();
+    go::ignore_unused_signals();
     disable_huge_pages();
-    let started = go::utf8_arguments().and_then(|args| Ok((args, go::utf8_env_vars("ETCD_")?)));
+    let started = go::utf8_arguments().and_then(|args| Ok((args, flags::environment()?)));
     let end = match started {
         Ok((args, variables)) => run(&args, variables),
         Err(error) => {
@@ -55,6 +56,7 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> ProcessExit {
             _ => {}
         }
     }
+    go::exit_on_signals_as_init(go::Handled::Shutdown);
     let values = match flags::parse_args(&all[1..], variables) {
         Ok(values) => values,
         Err(ParseArgsError::Invalid(FlagsError::Usage(text))) => return usage_error(&text, None),

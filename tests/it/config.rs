@@ -28,7 +28,7 @@ async fn config_file_overrides_flags_and_env() {
         let path = server.dir().join("etcd.yml");
         let rest = "proxy: 'off'\nno-such-key: [1]\nlog-outputs: [stderr]\nclient-transport-security:\n  cert-file:\n";
         std::fs::write(&path, flags_to_yaml(&server.arguments()) + rest).unwrap();
-        // With a configuration file, all other flags and environment variables are ignored.
+        // With a configuration file, etcd's other flags and variables are ignored.
         server.setup = ServerSetup { name: "from-flags".to_owned(), ..ServerSetup::default() };
         if is_variable {
             server
@@ -97,6 +97,7 @@ fn invalid_config_file_exits_1_and_names_the_field() {
         // Copied from a web page.
         ("name:\u{a0}a", "an ordinary space after each colon".to_owned()),
         ("election-timeout: 50", "should be at least as 5 times as".to_owned()),
+        ("auto-compaction-mode: Periodic", "auto-compaction-mode: must be periodic or revision".to_owned()),
         ("feature-gates: Foo=true", "unrecognized feature gate: Foo".to_owned()),
     ] {
         std::fs::write(&path, yaml).unwrap();

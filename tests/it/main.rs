@@ -96,6 +96,7 @@ mod rollback;
 mod rotation;
 mod salvage;
 mod scrub;
+mod setting_sources;
 mod skips;
 mod space_reuse;
 mod takeover;

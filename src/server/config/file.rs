@@ -1,6 +1,6 @@
 //! The configuration file: YAML with the names of the flags as keys, and a few sections. It
-//! replaces all flags and environment variables. Unknown keys are skipped, as in etcd, but with a
-//! warning.
+//! replaces etcd's flags and environment variables, but not Norn's own. Unknown keys are skipped,
+//! as in etcd, but with a warning.
 
 mod ignored_keys;
 mod sections;
@@ -12,9 +12,9 @@ use serde_json::{Map, Value};
 
 use self::ignored_keys::IgnoredKey;
 use self::sections::{find_key, find_section};
-use super::flags::{DeprecatedFlag, Flag, FlagKind, FlagValues, KnownFlag, find};
+use super::flags::value::{self, ValueError};
+use super::flags::{DeprecatedFlag, FLAGS, Flag, FlagKind, FlagValues, KnownFlag};
 use super::size;
-use norn_go::urls as url;
 
 #[doc(hidden)]
 pub use crate::compat::in_config_file::*;
@@ -48,9 +48,6 @@ const LISTS: &[&str] = &[
 /// Fields that etcd reads into a struct of their own. Its error messages name that struct.
 const READ_AS_TEXT: &[&str] = &["cors", "host-whitelist", "feature-gates"];
 
-/// Flags that still apply when a file is used.
-const FLAGS_KEPT_WITH_FILE: &[&str] = &["raft-read-timeout", "raft-write-timeout"];
-
 /// Flags that are a number of bytes. Unlike `--memory-budget`, they take no unit.
 const BYTE_COUNTS: &[&str] =
     &["quota-backend-bytes", "max-request-bytes", "flight-recorder-max-bytes"];
@@ -58,11 +55,12 @@ const BYTE_COUNTS: &[&str] =
 /// Maximum number of warnings about ignored keys. A file with more is not a configuration file.
 const IGNORED_KEYS_MAX: usize = 100;
 
-/// Loads the file at `path`, and adds the few flags that still apply. Each ignored key becomes a
+/// Loads the file at `path`, and adds Norn's own settings from `flags`. Each ignored key becomes a
 /// warning in [`FlagValues::notes`].
 ///
 /// # Errors
-/// The file is missing or larger than [`FILE_BYTES_MAX`], or [`read`] refuses it.
+/// The file is missing or larger than [`FILE_BYTES_MAX`], [`read`] refuses it, or it contradicts
+/// one of Norn's own settings in `flags`.
 pub fn load(path: &str, flags: &FlagValues) -> Result<FlagValues, ConfigFileError> {
     let failed = |error: std::io::Error| {
         ConfigFileError::Verify(format!("open {path}: {}", go_io_error(&error)))
@@ -77,10 +75,20 @@ pub fn load(path: &str, flags: &FlagValues) -> Result<FlagValues, ConfigFileErro
         let text = "ignoring a key of the configuration file";
         values.notes.push(("warn", text, "reason", format!("{path}: {key}")));
     }
-    for flag in FLAGS_KEPT_WITH_FILE.iter().filter_map(|name| find(name)) {
-        if flags.is_set(flag.name) {
-            values.set(flag, flags.text(flag.name).to_owned());
+    values.notes.extend(flags.notes.iter().cloned());
+    for flag in FLAGS.iter().filter(|flag| flag.is_norn_only()) {
+        let (name, beside) = (flag.name, flags.text(flag.name));
+        if !flags.is_set(name) || beside.is_empty() {
+            continue;
         }
+        let in_file = values.text(name);
+        if values.is_set(name) && !in_file.is_empty() && in_file != beside {
+            return Err(ConfigFileError::Verify(format!(
+                "{name} is {in_file:?} in {path}, but {beside:?} as a flag or an environment \
+                 variable: remove one of them"
+            )));
+        }
+        values.set(flag, beside.to_owned());
     }
     Ok(values)
 }
@@ -250,7 +258,8 @@ fn set_flag(
         |what: String| Err(type_mismatch(&what, &format!("struct field {path}"), go_type(flag)));
     let text = match (value, flag.kind) {
         (Value::Null, _) => return Ok(()),
-        (Value::String(text), _) if text.is_empty() && flag.name == "initial-cluster-state" => {
+        // Templates write this for a setting that is not set.
+        (Value::String(text), FlagKind::Enum(_) | FlagKind::Urls) if text.is_empty() => {
             return Ok(());
         }
         (Value::Array(parts), _)
@@ -303,7 +312,7 @@ fn set_flag(
         }
         (other, _) => return wrong(kind_of(other).to_owned()),
     };
-    check(flag, &text)?;
+    value::check(flag, &text).map_err(|error| invalid_value(flag, &text, &error))?;
     known.set(values, text);
     Ok(())
 }
@@ -316,37 +325,19 @@ fn as_integer(number: &serde_json::Number) -> Option<i64> {
     (float.abs() <= (1_u64 << 53) as f64).then_some(float as i64)
 }
 
-fn check(flag: &Flag, text: &str) -> Result<(), ConfigFileError> {
-    let mut urls = text.split(',').map(str::trim).filter(|url| !url.is_empty());
-    let checked = match flag.kind {
-        FlagKind::Urls => urls.try_for_each(url::validate).map_err(|error| error.to_string()),
-        FlagKind::Origins => urls
-            .filter(|url| *url != "*")
-            .try_for_each(url::validate)
-            .map_err(|error| error.to_string()),
-        FlagKind::Enum(allowed)
-            if !allowed.contains(&text) && flag.name == "max-cluster-version" =>
-        {
-            Err(format!("invalid value {text:?}: must be 3.5, 3.6 or 3.7"))
+/// Words an error as etcd does where it has the check.
+fn invalid_value(flag: &Flag, text: &str, error: &ValueError) -> ConfigFileError {
+    let name = flag.name;
+    match error {
+        ValueError::Url(_) => {
+            ConfigFileError::Line(format!("unexpected error setting up {name}: {error}"))
         }
-        FlagKind::Enum(allowed)
-            if !allowed.contains(&text) && flag.name == "initial-cluster-state" =>
-        {
-            return Err(ConfigFileError::Verify(format!("unexpected clusterState {text:?}")));
+        ValueError::Gates(_) => ConfigFileError::Verify(error.to_string()),
+        _ if name == "initial-cluster-state" => {
+            ConfigFileError::Verify(format!("unexpected clusterState {text:?}"))
         }
-        _ if flag.name == "memory-budget" => super::memory_budget::parse(text)
-            .map(drop)
-            .map_err(|error| format!("invalid value {text:?}: {error}")),
-        _ if flag.name == "feature-gates" => {
-            return super::flags::parse_feature_gates(text)
-                .map(drop)
-                .map_err(|error| ConfigFileError::Verify(error.to_string()));
-        }
-        _ => Ok(()),
-    };
-    checked.map_err(|error: String| {
-        ConfigFileError::Line(format!("unexpected error setting up {}: {error}", flag.name))
-    })
+        _ => ConfigFileError::Verify(format!("invalid value {text:?} for {name}: {error}")),
+    }
 }
 
 /// The error for a size such as `8GiB`. It is not accepted, because the file would then fail on

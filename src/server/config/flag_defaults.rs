@@ -28,6 +28,14 @@ pub struct Flag {
     pub help: &'static str,
 }
 
+impl Flag {
+    /// Whether etcd lacks this flag. Such a flag also applies beside a configuration file, which
+    /// may then stay one that etcd reads.
+    pub(super) fn is_norn_only(&self) -> bool {
+        self.help.starts_with("Norn only:")
+    }
+}
+
 pub(crate) const fn flag(
     name: &'static str,
     kind: FlagKind,
@@ -607,7 +615,7 @@ pub const FLAGS: &[Flag] = &[
         "config-file",
         FlagKind::Text,
         "",
-        "YAML configuration file; all other flags and environment variables are then ignored.",
+        "YAML configuration file; other flags and environment variables are then ignored, except those that only Norn has.",
     ),
     flag("version", FlagKind::Bool, "false", "Print the version and exit."),
 ];

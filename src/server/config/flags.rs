@@ -4,6 +4,8 @@
 //! are consistent.
 
 mod deprecated;
+pub(super) mod value;
+mod variables;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,11 +13,12 @@ use std::time::Duration;
 use norn_go::{parse_boolean, parse_duration_ns, parse_int, parse_uint, quote};
 
 pub(super) use self::deprecated::DeprecatedFlag;
+use self::value::{check, split_urls};
+pub use self::variables::environment;
 use super::error::GateError;
 use super::flag_defaults::IGNORED;
 pub(crate) use super::flag_defaults::flag;
 pub use super::flag_defaults::{FLAGS, Flag, FlagKind, GATES};
-use super::memory_budget::{self, BudgetError};
 use norn_go::urls as url;
 
 #[doc(hidden)]
@@ -94,6 +97,11 @@ impl FlagValues {
         &self.deprecation_warnings
     }
 
+    /// Warns of a flag or a variable that has no effect because there is a configuration file.
+    fn note_ignored_beside_file(&mut self, name: String) {
+        self.notes.push(("warn", "ignoring a setting beside the configuration file", "name", name));
+    }
+
     pub fn is_set(&self, name: &str) -> bool {
         self.explicit.contains_key(name)
     }
@@ -125,8 +133,13 @@ impl FlagValues {
         self.duration(name).as_millis() as u64
     }
 
+    /// A list of URLs. An empty one stands for the default, as in etcd.
     pub fn urls(&self, name: &str) -> Vec<String> {
-        split_urls(self.text(name)).iter().map(|url| url::normalize(url)).collect()
+        let mut urls = split_urls(self.text(name));
+        if urls.is_empty() {
+            urls = split_urls(find(name).map_or("", |flag| flag.default));
+        }
+        urls.iter().map(|url| url::normalize(url)).collect()
     }
 }
 
@@ -239,15 +252,14 @@ pub fn parse_args(
     let mut values = FlagValues::default();
     let mut rest = args.iter();
     while let Some(arg) = rest.next() {
-        if arg == "--" && rest.len() == 0 {
-            break;
-        }
-        let Some(body) = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')) else {
-            return Err(ParseArgsError::Invalid(FlagsError::Verify(format!(
-                "\"{arg}\" is not a valid flag"
-            ))));
+        let body = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-'));
+        let Some(body) = body.filter(|body| !body.is_empty()) else {
+            // `--` ends the flags, and nothing may follow them.
+            let Some(word) = (if arg == "--" { rest.next() } else { Some(arg) }) else { break };
+            let text = format!("{} is not a valid flag", quote(word.as_bytes()));
+            return Err(ParseArgsError::Invalid(FlagsError::Verify(text)));
         };
-        if body.is_empty() || body.starts_with('-') || body.starts_with('=') {
+        if body.starts_with('-') || body.starts_with('=') {
             return Err(ParseArgsError::Invalid(FlagsError::Usage(format!(
                 "bad flag syntax: {arg}"
             ))));
@@ -290,104 +302,21 @@ pub fn parse_args(
         }
         known.set(&mut values, value);
     }
-    let mut env: Vec<(String, String)> =
-        env.into_iter().filter(|(name, _)| name.starts_with("ETCD_")).collect();
-    env.sort();
-    // A configuration file replaces all other variables.
-    let file = env.iter().find(|(name, value)| name == "ETCD_CONFIG_FILE" && !value.is_empty());
-    if let (false, Some((_, path)), Some(flag)) =
-        (values.is_set("config-file"), file, find("config-file"))
-    {
-        values.set(flag, path.clone());
-    }
-    if !values.text("config-file").is_empty() {
+    if values.bool("version") {
         return Ok(values);
     }
-    for (variable, value) in env {
-        read_variable(&mut values, &variable, value).map_err(ParseArgsError::Invalid)?;
+    let given: Vec<&str> = values.explicit.keys().copied().collect();
+    variables::read(&mut values, env.into_iter().collect()).map_err(ParseArgsError::Invalid)?;
+    if values.text("config-file").is_empty() {
+        values.apply_deprecated();
+        return Ok(values);
     }
-    values.apply_deprecated();
-    Ok(values)
-}
-
-fn read_variable(values: &mut FlagValues, variable: &str, value: String) -> Result<(), FlagsError> {
-    let name = variable["ETCD_".len()..].to_lowercase().replace('_', "-");
-    let known = KnownFlag::find(&name, DeprecatedFlag::find_with_successor);
-    let Some(known) = known.filter(|_| name != "version") else {
-        let text = "unrecognized environment variable";
-        let pair = format!("{variable}={value}");
-        values.notes.push(("warn", text, "environment-variable", pair));
-        return Ok(());
-    };
-    let flag = known.flag();
-    if values.is_set(flag.name) {
-        return Err(FlagsError::Conflict(variable.to_owned()));
-    }
-    if value.is_empty() {
-        let text = "unrecognized environment variable";
-        values.notes.push(("warn", text, "environment-variable", format!("{variable}=")));
-        return Ok(());
-    }
-    if let Err(reason) = check(flag, &value) {
-        let quoted = quote(value.as_bytes());
-        return Err(FlagsError::Verify(format!("invalid value {quoted} for {variable}: {reason}")));
-    }
-    let text = "recognized and used environment variable";
-    values.notes.push(("info", text, "variable-name", variable.to_owned()));
-    known.set(values, value);
-    Ok(())
-}
-
-/// Why the value of a flag is rejected.
-#[derive(Debug, thiserror::Error)]
-enum ValueError {
-    #[error("parse error")]
-    Malformed,
-    #[error("invalid value \"{0}\"")]
-    NotAllowed(String),
-    #[error("must be 3.5, 3.6 or 3.7")]
-    ClusterVersion,
-    #[error(transparent)]
-    Budget(#[from] BudgetError),
-    #[error(transparent)]
-    Gates(#[from] GateError),
-    #[error(transparent)]
-    Url(#[from] url::UrlError),
-}
-
-fn check(flag: &Flag, value: &str) -> Result<(), ValueError> {
-    if flag.name == "feature-gates" {
-        return Ok(parse_feature_gates(value).map(drop)?);
-    }
-
-    match flag.kind {
-        FlagKind::Text if flag.name == "memory-budget" => {
-            Ok(memory_budget::parse(value).map(drop)?)
+    for name in given {
+        if name != "config-file" && !find(name).is_some_and(Flag::is_norn_only) {
+            values.note_ignored_beside_file(format!("--{name}"));
         }
-        FlagKind::Text => Ok(()),
-        FlagKind::Bool => parse_boolean(value).map(drop).map_err(|_| ValueError::Malformed),
-        FlagKind::Uint => parse_uint(value).map(drop).ok_or(ValueError::Malformed),
-        FlagKind::Int => parse_int(value).map(drop).ok_or(ValueError::Malformed),
-        FlagKind::Duration => parse_duration_ns(value).map(drop).ok_or(ValueError::Malformed),
-        FlagKind::Enum(allowed) if allowed.contains(&value) => Ok(()),
-        FlagKind::Enum(_) if flag.name == "max-cluster-version" => Err(ValueError::ClusterVersion),
-        FlagKind::Enum(_) => Err(ValueError::NotAllowed(value.to_owned())),
-        FlagKind::Urls | FlagKind::Origins if value.is_empty() => Ok(()),
-        FlagKind::Urls => split_urls(value).iter().try_for_each(|url| Ok(url::validate(url)?)),
-        FlagKind::Origins => split_urls(value)
-            .iter()
-            .filter(|url| *url != "*")
-            .try_for_each(|url| Ok(url::validate(url)?)),
     }
-}
-
-/// Splits a list of URLs, and sorts it, because its order has no meaning.
-fn split_urls(text: &str) -> Vec<String> {
-    let parts = text.split(',').map(str::trim).filter(|url| !url.is_empty());
-    let mut urls: Vec<String> = parts.map(str::to_owned).collect();
-    urls.sort();
-    urls.dedup();
-    urls
+    Ok(values)
 }
 
 pub fn parse_feature_gates(text: &str) -> Result<BTreeMap<String, bool>, GateError> {

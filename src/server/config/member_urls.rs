@@ -46,20 +46,21 @@ impl MemberUrls {
                 return Err(ConfigError::MetricsUrlWithoutCertificate);
             }
         }
-        let mut advertise_peer_urls = values.urls("initial-advertise-peer-urls");
-        let mut is_detected = false;
-        if let (Some(machine), false) = (machine, values.is_set("initial-advertise-peer-urls"))
-            && let Some(port) = wildcard_port(&listen_peer_urls)
-        {
-            advertise_peer_urls = vec![format!("http://{}", SocketAddr::new(machine, port))];
-            is_detected = true;
-        }
+        let detect = |flag: &str, listen_urls: &[String]| {
+            let machine = machine.filter(|_| !values.is_set(flag))?;
+            Some(vec![format!("http://{}", SocketAddr::new(machine, wildcard_port(listen_urls)?))])
+        };
+        let detected = detect("initial-advertise-peer-urls", &listen_peer_urls);
+        let is_detected = detected.is_some();
+        let advertise_peer_urls =
+            detected.unwrap_or_else(|| values.urls("initial-advertise-peer-urls"));
         for url in &advertise_peer_urls {
             if host(url).is_empty() {
                 return Err(ConfigError::PeerUrlWithoutHost { url: url.clone() });
             }
         }
-        let advertise_client_urls = values.urls("advertise-client-urls");
+        let advertise_client_urls = detect("advertise-client-urls", &listen_client_urls)
+            .unwrap_or_else(|| values.urls("advertise-client-urls"));
         for url in &advertise_client_urls {
             if host(url).is_empty() {
                 return Err(ConfigError::ClientUrlWithoutHost { url: url.clone() });

@@ -100,7 +100,7 @@ pub fn start_fields(config: &MemberConfig) -> Vec<(&'static str, FieldValue)> {
 fn field_value(flags: &FlagValues, name: &str, form: FieldFormat) -> FieldValue {
     match form {
         FieldFormat::Text => FieldValue::Text(flags.text(name).to_owned()),
-        FieldFormat::Number => FieldValue::Number(flags.text(name).parse().unwrap_or(0)),
+        FieldFormat::Number => FieldValue::Number(flags.int(name)),
         FieldFormat::Bool => FieldValue::Bool(flags.bool(name)),
         FieldFormat::List => FieldValue::List(flags.list(name)),
         FieldFormat::Duration => FieldValue::Text(format_duration(flags.duration(name))),

@@ -1,0 +1,98 @@
+//! Settings from environment variables. No value of a variable is logged: an unknown one may be a
+//! password for another program.
+
+use norn_go::{NotUtf8Error, quote};
+
+use super::{DeprecatedFlag, FlagValues, FlagsError, KnownFlag, find, value};
+
+const PREFIX: &str = "ETCD_";
+
+/// With `no`, Bitnami's image refuses to start without authentication.
+const ALLOW_NO_AUTH: &str = "ALLOW_NONE_AUTHENTICATION";
+/// With one of these, the start script of Bitnami's image enables authentication.
+const ROOT_PASSWORDS: &[&str] = &["ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"];
+
+const FIELD: &str = "environment-variable";
+
+/// The variables of this process that concern the server, for [`parse_args`](super::parse_args).
+///
+/// # Errors
+/// The variable of a flag is not UTF-8.
+pub fn environment() -> Result<Vec<(String, String)>, NotUtf8Error> {
+    let mut variables = norn_go::env_vars(PREFIX, |name| flag_of(name).is_some())?;
+    variables.extend(norn_go::env_vars(ALLOW_NO_AUTH, |_| false)?);
+    Ok(variables)
+}
+
+/// Adds the variables to the values of the command line. Beside a configuration file, only those of
+/// Norn's own flags count.
+pub(super) fn read(
+    values: &mut FlagValues,
+    mut variables: Vec<(String, String)>,
+) -> Result<(), FlagsError> {
+    variables.sort();
+    let file = variables.iter().find(|(name, path)| name == "ETCD_CONFIG_FILE" && !path.is_empty());
+    if let (Some((_, path)), Some(flag)) = (file, find("config-file"))
+        && values.text(flag.name).is_empty()
+    {
+        values.set(flag, path.clone());
+    }
+    let has_file = !values.text("config-file").is_empty();
+    for (name, value) in variables {
+        match flag_of(&name) {
+            Some(known) if !has_file || known.flag().is_norn_only() => {
+                read_one(values, known, name, value)?;
+            }
+            Some(known) if value.is_empty() || known.flag().name == "config-file" => {}
+            Some(_) => values.note_ignored_beside_file(name),
+            None if asks_for_authentication(&name, &value) => {
+                let text = "this environment variable does not enable authentication in Norn: \
+                            unless it is enabled already, run `nornctl user add root` and \
+                            `nornctl auth enable`";
+                values.notes.push(("warn", text, FIELD, name));
+            }
+            None if name.starts_with(PREFIX) => note_unrecognized(values, name),
+            None => {}
+        }
+    }
+    Ok(())
+}
+
+/// The flag of a variable. As in etcd, only the spelling in upper case with underscores counts.
+fn flag_of(variable: &str) -> Option<KnownFlag> {
+    let is_spelt = |name: &&str| !name.contains(|c: char| c == '-' || c.is_ascii_lowercase());
+    let name = variable.strip_prefix(PREFIX).filter(is_spelt)?;
+    let name = name.to_ascii_lowercase().replace('_', "-");
+    KnownFlag::find(&name, DeprecatedFlag::find_with_successor).filter(|_| name != "version")
+}
+
+fn asks_for_authentication(name: &str, value: &str) -> bool {
+    let is_no = ["no", "false", "0"].iter().any(|no| value.eq_ignore_ascii_case(no));
+    (ROOT_PASSWORDS.contains(&name) && !value.is_empty()) || (name == ALLOW_NO_AUTH && is_no)
+}
+
+fn note_unrecognized(values: &mut FlagValues, name: String) {
+    values.notes.push(("warn", "unrecognized environment variable", FIELD, name));
+}
+
+fn read_one(
+    values: &mut FlagValues,
+    known: KnownFlag,
+    name: String,
+    value: String,
+) -> Result<(), FlagsError> {
+    if values.is_set(known.flag().name) {
+        return Err(FlagsError::Conflict(name));
+    }
+    if value.is_empty() {
+        note_unrecognized(values, name);
+        return Ok(());
+    }
+    if let Err(reason) = value::check(known.flag(), &value) {
+        let quoted = quote(value.as_bytes());
+        return Err(FlagsError::Verify(format!("invalid value {quoted} for {name}: {reason}")));
+    }
+    values.notes.push(("info", "recognized and used environment variable", "variable-name", name));
+    known.set(values, value);
+    Ok(())
+}
