@@ -23,9 +23,14 @@ impl Drop for Forwarder {
 impl Forwarder {
     /// Starts a forwarder. `command` is the program, with flags that name the members.
     pub fn start(command: &mut Command) -> Forwarder {
+        Forwarder::start_on(command, "127.0.0.1")
+    }
+
+    /// Like [`start`](Self::start), with this host in `--listen-addr`.
+    pub fn start_on(command: &mut Command, host: &str) -> Forwarder {
         let port = Port::reserve().expect("a free port");
         let mut child = command
-            .arg(format!("--listen-addr={}", port.address()))
+            .arg(format!("--listen-addr={host}:{}", port.number))
             .stderr(Stdio::piped())
             .spawn()
             .expect("the forwarder starts");
@@ -40,6 +45,10 @@ impl Forwarder {
         // The output must be read, because a full pipe would block the forwarder.
         std::thread::spawn(move || lines.for_each(drop));
         Forwarder { child, port }
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.child.id()
     }
 
     /// `None` while the process runs.
