@@ -10,7 +10,6 @@ use norn_mvcc::KeyValue;
 use norn_proto::etcdserverpb as pb;
 use norn_proto::mvccpb::Event;
 use norn_proto::mvccpb::event::EventType;
-use prost::Message as _;
 
 use crate::format::put_change;
 use crate::ports::{ClusterError, Host, WatchStream};
@@ -28,8 +27,8 @@ const DOUBLINGS_MAX: u32 = 5;
 pub(crate) const LOOKUPS_MAX: usize = 100_000;
 /// A revision is held in memory as a whole. A larger one is skipped, which leaves a gap.
 pub(crate) const REVISION_BYTES_MAX: usize = 256 << 20;
-/// The events that are held while nothing consumes them. Then the watch is closed. It is more than
-/// the flow-control windows of a connection would hold.
+/// The complete revisions that are held while nothing consumes them. Then the watch is closed. It
+/// is more than the flow-control windows of a connection would hold.
 const READ_AHEAD_BYTES_MAX: usize = 16 << 20;
 
 /// The time after which a silent watch is given up, shared by consecutive watches. It doubles with
@@ -72,6 +71,15 @@ pub(crate) enum Item {
     Transaction(Transaction),
     /// The watch has delivered everything up to this revision.
     Progress(i64),
+}
+
+impl Item {
+    fn bytes(&self) -> usize {
+        match self {
+            Item::Transaction(transaction) => size_of::<Item>() + transaction.changes.len(),
+            Item::Progress(_) => size_of::<Item>(),
+        }
+    }
 }
 
 /// A watch must be read or dropped. A member that cannot finish sending a response holds memory,
@@ -128,15 +136,16 @@ impl RevisionReader {
         }
     }
 
-    /// Runs `work`, which may take long, and keeps reading the watch meanwhile.
+    /// Runs `work`, which waits for the store, and keeps reading the watch meanwhile. Only complete
+    /// revisions count against the limit, so that every watch makes progress.
     pub async fn read_during<T>(&mut self, work: impl Future<Output = T>) -> T {
         let read = async {
             let mut bytes = 0;
             while let Ok(watch) = &mut self.watch {
-                let received = watch.next().await.and_then(|response| {
-                    bytes += response.encoded_len();
-                    self.receive(response, i64::MAX)
-                });
+                let counted = self.ready.len();
+                let received = watch.next().await;
+                let received = received.and_then(|response| self.receive(response, i64::MAX));
+                bytes += self.ready.range(counted..).map(Item::bytes).sum::<usize>();
                 if let Err(error) = received {
                     self.watch = Err(error);
                 } else if bytes > READ_AHEAD_BYTES_MAX {
@@ -232,6 +241,49 @@ impl RevisionReader {
         if transaction.changes.len() > REVISION_BYTES_MAX {
             (transaction.changes, transaction.attachments) = Default::default();
             transaction.is_too_large = true;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+    use crate::ports::ClusterFuture;
+
+    /// Endless revisions of `fragments` MiB each.
+    struct Fragments {
+        fragments: i64,
+        sent: i64,
+    }
+
+    impl WatchStream for Fragments {
+        fn next(&mut self) -> ClusterFuture<'_, pb::WatchResponse> {
+            let kv = norn_proto::mvccpb::KeyValue {
+                key: self.sent.to_string().into(),
+                value: vec![0; 1 << 20].into(),
+                mod_revision: 2 + self.sent / self.fragments,
+                ..Default::default()
+            };
+            self.sent += 1;
+            let events = vec![Event { kv: Some(kv), ..Default::default() }];
+            let fragment = self.sent % self.fragments != 0;
+            Box::pin(
+                async move { Ok(pb::WatchResponse { events, fragment, ..Default::default() }) },
+            )
+        }
+
+        fn request_progress(&mut self) {}
+    }
+
+    #[test]
+    fn read_ahead_ends_with_a_complete_revision() {
+        for (fragments, revisions) in [(1, 16), (20, 1)] {
+            let watch = Box::new(Fragments { fragments, sent: 0 });
+            let mut reader = RevisionReader::new(watch, StallTimeout::default());
+            assert_eq!(reader.read_during(pending::<()>()).now_or_never(), None);
+            assert_eq!((reader.ready.len(), reader.watch.is_err()), (revisions, true));
         }
     }
 }

@@ -59,9 +59,10 @@ pub(crate) async fn compare_log(
         }
     }
     // This follows the watch's first response, so it is of the cluster that the watch reads.
+    // The watch waits for it: closing the watch would cost another hash, which holds history too.
     let hash = log.hash.filter(|hash| hash.compact_revision.max(1) == compacted.max(1));
     let has_same_hash = match hash {
-        Some(hash) => reader.read_during(has_hash(source, hash)).await?,
+        Some(hash) => has_hash(source, hash).await?,
         None => None,
     };
     // The revision after `--bump-revision` has no changes, and so equals that of any restore.
