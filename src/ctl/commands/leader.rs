@@ -22,8 +22,8 @@ async fn find(client: &Client, config: &Config) -> Option<Client> {
     let request = pb::MemberListRequest { linearizable: false };
     let members = client.call(&method::MEMBER_LIST, &request).await.ok()?.members;
     let advertised = members.into_iter().find(|member| member.id == leader)?.client_ur_ls;
-    // Credentials that were given for TLS must not be sent without it.
-    let is_allowed = |url: &&String| config.tls.is_empty() || !url.starts_with("http://");
+    let has_tls_options = !config.tls.is_empty() || !config.insecure_transport;
+    let is_allowed = |url: &&String| may_dial(url, client.endpoints(), has_tls_options);
     let urls: BTreeSet<&String> =
         advertised.iter().filter(is_allowed).chain(client.endpoints()).collect();
     let probe = async |url: &String| {
@@ -34,6 +34,35 @@ async fn find(client: &Client, config: &Config) -> Option<Client> {
     loop {
         if let Some(found) = probes.next().await? {
             return Some(found);
+        }
+    }
+}
+
+/// Credentials that were given for TLS must not be sent without it.
+fn may_dial(advertised: &str, endpoints: &[String], has_tls_options: bool) -> bool {
+    let is_tls = |url: &str| {
+        let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
+        scheme.eq_ignore_ascii_case("https") || scheme.eq_ignore_ascii_case("unixs")
+    };
+    is_tls(advertised) || !(has_tls_options || endpoints.iter().any(|url| is_tls(url)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plaintext_is_dialled_only_by_a_client_without_tls() {
+        for (endpoint, has_tls_options, expected) in [
+            ("http://a:1", false, true),
+            ("a:1", false, true),
+            ("a:1", true, false),
+            ("https://a:1", false, false),
+            ("unixs:a", false, false),
+        ] {
+            let endpoints = [endpoint.to_owned()];
+            assert_eq!(may_dial("http://b:1", &endpoints, has_tls_options), expected, "{endpoint}");
+            assert!(may_dial("https://b:1", &endpoints, has_tls_options));
         }
     }
 }
