@@ -228,12 +228,15 @@ pub static COMMANDS: &[CommandSpec] = &[
             "import",
             "[options] <file, or - for stdin>",
             "Creates the keys that get --write-out=json has printed, unless they exist",
-            &[flag(
-                "detach-expired-leases",
-                Bool,
-                "false",
-                "create a key without its lease if that has expired, instead of skipping it",
-            )],
+            &[
+                flag(
+                    "detach-expired-leases",
+                    Bool,
+                    "false",
+                    "create a key without its lease if that has expired, instead of skipping it",
+                ),
+                flag("empty-values", Bool, "false", "accept a file in which all values are empty"),
+            ],
         ),
     ),
     command_group(

@@ -342,6 +342,8 @@ fn runbook_brings_back_deleted_keys_with_a_certificate() {
         "Skipped \"/app/expired\": its lease has expired (see --detach-expired-leases)\n\
          Keys created: 3. Left alone, because they exist: 1.\n"
     );
+    let keys_only = "nornctl get --prefix /app/ --rev 6 --keys-only -w json | nornctl import -";
+    assert!(secured.sh(&format!("{keys_only} 2>&1 || true")).contains("all values are empty"));
     let again = secured.sh("nornctl import --detach-expired-leases - < deleted.json");
     assert_eq!(again, "Keys created: 1. Left alone, because they exist: 4.\n");
     let state = |flags| secured.sh(&format!("nornctl get --prefix /app/ --hex {flags}"));

@@ -29,8 +29,12 @@ enum InputError {
     Read(#[from] std::io::Error),
     #[error("{0}: expected the output of `get --write-out=json`")]
     Syntax(#[from] serde_json::Error),
-    #[error("it is not the output of `get --write-out=json`")]
-    NoResponse,
+    #[error("it has no \"kvs\": expected the output of a `get --write-out=json` that found keys")]
+    NoKeys,
+    #[error(
+        "all values are empty, as after `get --keys-only`. Add --empty-values if that is right"
+    )]
+    NoValues,
     #[error("entry {index} of \"kvs\" has no valid \"{field}\"")]
     Field { index: usize, field: &'static str },
     #[error("it lacks some keys of its range: repeat the `get` without --limit")]
@@ -49,6 +53,10 @@ pub(super) async fn import(c: &Context) -> CommandResult {
         return bad_args("import needs one argument: a file from `get --write-out=json`, or -");
     };
     let puts = read(path).or_else(|error| bad_args(format!("{path}: {error}")))?;
+    // A second import could not correct them, because it leaves existing keys alone.
+    if puts.iter().all(|put| put.value.is_empty()) && !c.line.bool("empty-values") {
+        return bad_args(format!("{path}: {}", InputError::NoValues));
+    }
     let (client, detaches) = (c.client().await?, c.line.bool("detach-expired-leases"));
     let write = async |put: &pb::PutRequest| {
         let outcome = match create(&client, put.clone()).await {
@@ -98,12 +106,7 @@ fn parse(text: &[u8]) -> Result<Vec<pb::PutRequest>, InputError> {
     if response["more"] == true {
         return Err(InputError::Truncated);
     }
-    // The output omits empty fields, also an empty list of keys.
-    let kvs = match &response["kvs"] {
-        Value::Array(kvs) => &kvs[..],
-        Value::Null if response["header"].is_object() => &[],
-        _ => return Err(InputError::NoResponse),
-    };
+    let kvs = response["kvs"].as_array().ok_or(InputError::NoKeys)?;
     let bytes = |value: &Value| {
         base64::prelude::BASE64_STANDARD.decode(value.as_str()?).ok().map(Bytes::from)
     };
@@ -149,12 +152,12 @@ mod tests {
 
     #[test]
     fn only_a_complete_response_is_accepted() {
-        assert_eq!(parse(br#"{"header":{}}"#).unwrap(), []);
         let puts = parse(br#"{"kvs":[{"key":"YQ==","lease":7587883611384958469}]}"#).unwrap();
         assert_eq!((&puts[0].key[..], puts[0].lease), (&b"a"[..], 7_587_883_611_384_958_469));
         for (text, problem) in [
             ("", "expected the output of"),
-            ("[]", "not the output of"),
+            ("[]", "no \"kvs\""),
+            (r#"{"header":{},"prev_kvs":[{"key":"YQ=="}]}"#, "no \"kvs\""),
             (r#"{"kvs":[{"key":"YQ=="}],"more":true}"#, "without --limit"),
             (r#"{"kvs":[{"value":"YQ=="}]}"#, "entry 0 of \"kvs\" has no valid \"key\""),
             (r#"{"kvs":[{"key":"YQ==","value":"?"}]}"#, "no valid \"value\""),

@@ -122,7 +122,13 @@ fn split_compare(line: &str) -> Option<(&str, Vec<u8>, &str, Vec<u8>)> {
     let (key, rest) = string_literal(rest.trim_start())?;
     let (op, value) = rest.strip_prefix(')')?.trim_start().split_once(char::is_whitespace)?;
     let value = match value.trim() {
-        quoted if quoted.starts_with(['"', '`']) => string_literal(quoted)?.0,
+        quoted if quoted.starts_with(['"', '`']) => {
+            let (value, rest) = string_literal(quoted)?;
+            if !rest.is_empty() {
+                eprintln!("Warning: ignoring {rest:?}: a line has only one comparison");
+            }
+            value
+        }
         // A number needs no quotes.
         bare => bare.as_bytes().to_vec(),
     };
