@@ -152,6 +152,21 @@ fn beside_a_file_norns_settings_apply_and_etcds_are_reported() {
     assert!(own.contains(&"max-cluster-version") && own.contains(&"audit-log"), "{own:?}");
 }
 
+#[test]
+fn another_spelling_of_a_value_is_no_conflict() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("etcd.yml");
+    let budget = settings().find(|flag| flag.name == "memory-budget").unwrap();
+    std::fs::write(&path, yaml(budget, "1GiB")).unwrap();
+    assert!(beside_file(&path, budget, "1073741824").iter().all(Option::is_some));
+}
+
+#[test]
+fn a_variable_that_only_norn_reads_applies_with_a_warning() {
+    let values = flags::parse(&[], [("ETCD_data-dir".to_owned(), "d".to_owned())]).unwrap();
+    assert_eq!((values.text("data-dir"), values.notes[0].0), ("d", "warn"));
+}
+
 /// Moves the flags of a server into a file, and returns the flag that names it.
 fn write_config_file(server: &Server) -> String {
     let path = server.dir().join("etcd.yml");

@@ -82,7 +82,7 @@ pub fn load(path: &str, flags: &FlagValues) -> Result<FlagValues, ConfigFileErro
             continue;
         }
         let in_file = values.text(name);
-        if values.is_set(name) && !in_file.is_empty() && in_file != beside {
+        if values.is_set(name) && !in_file.is_empty() && !value::is_same(flag, in_file, beside) {
             return Err(ConfigFileError::Verify(format!(
                 "{name} is {in_file:?} in {path}, but {beside:?} as a flag or an environment \
                  variable: remove one of them"

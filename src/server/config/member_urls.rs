@@ -47,7 +47,8 @@ impl MemberUrls {
             }
         }
         let detect = |flag: &str, listen_urls: &[String]| {
-            let machine = machine.filter(|_| !values.is_set(flag))?;
+            let machine =
+                machine.filter(|_| !values.is_set(flag) || values.text(flag).is_empty())?;
             Some(vec![format!("http://{}", SocketAddr::new(machine, wildcard_port(listen_urls)?))])
         };
         let detected = detect("initial-advertise-peer-urls", &listen_peer_urls);

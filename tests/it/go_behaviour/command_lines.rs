@@ -27,7 +27,6 @@ fn arguments_and_variables_of_a_member_are_parsed_as_in_go() {
         (&["--version", "ETCD_MAX_TXN_OPS=x"], "exit status: 0"),
         (&["ETCD_MAX_TXN_OPS=x"], "exit status: 1"),
         (&["ETCD_MAX_TXN_OPS="], "serves"),
-        (&["ETCD_max_txn_ops=x", "ETCD_MAX-TXN-OPS=x"], "serves"),
         (&["--initial-cluster=n1= HTTP://127.0.0.1:PEER,"], "serves"),
     ];
     for programs in Programs::both() {

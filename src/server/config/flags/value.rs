@@ -52,6 +52,20 @@ pub(in crate::config) fn check(flag: &Flag, value: &str) -> Result<(), ValueErro
     }
 }
 
+/// Whether two valid values mean the same, as `1GiB` and `1073741824` do.
+pub(in crate::config) fn is_same(flag: &Flag, a: &str, b: &str) -> bool {
+    match flag.kind {
+        FlagKind::Bool => parse_boolean(a).ok() == parse_boolean(b).ok(),
+        FlagKind::Uint => parse_uint(a) == parse_uint(b),
+        FlagKind::Int => parse_int(a) == parse_int(b),
+        FlagKind::Duration => parse_duration_ns(a) == parse_duration_ns(b),
+        _ if flag.name == "memory-budget" => {
+            memory_budget::parse(a).ok() == memory_budget::parse(b).ok()
+        }
+        _ => a == b,
+    }
+}
+
 /// Splits a list of URLs, and sorts it, because its order has no meaning.
 pub(super) fn split_urls(text: &str) -> Vec<String> {
     let parts = text.split(',').map(str::trim).filter(|url| !url.is_empty());

@@ -58,11 +58,10 @@ pub(super) fn read(
     Ok(())
 }
 
-/// The flag of a variable. As in etcd, only the spelling in upper case with underscores counts.
+/// The flag of a variable. Norn 0.2 accepted any case and `-`, which etcd does not. Ignoring them
+/// now could start a member on another data directory.
 fn flag_of(variable: &str) -> Option<KnownFlag> {
-    let is_spelt = |name: &&str| !name.contains(|c: char| c == '-' || c.is_ascii_lowercase());
-    let name = variable.strip_prefix(PREFIX).filter(is_spelt)?;
-    let name = name.to_ascii_lowercase().replace('_', "-");
+    let name = variable.strip_prefix(PREFIX)?.to_ascii_lowercase().replace('_', "-");
     KnownFlag::find(&name, DeprecatedFlag::find_with_successor).filter(|_| name != "version")
 }
 
@@ -91,6 +90,10 @@ fn read_one(
     if let Err(reason) = value::check(known.flag(), &value) {
         let quoted = quote(value.as_bytes());
         return Err(FlagsError::Verify(format!("invalid value {quoted} for {name}: {reason}")));
+    }
+    if name.contains(|c: char| c == '-' || c.is_ascii_lowercase()) {
+        let text = "etcd would ignore this environment variable: write it in upper case, with _";
+        values.notes.push(("warn", text, FIELD, name.clone()));
     }
     values.notes.push(("info", "recognized and used environment variable", "variable-name", name));
     known.set(values, value);
