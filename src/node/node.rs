@@ -399,7 +399,7 @@ impl<R: Reader> Node<R> {
             peer.is_lost = false;
         }
         self.failover.observe(turn, &mut log.raft, &message);
-        self.health.followers.observe(&message);
+        self.health.observe(turn, &message);
         self.outbox.observe(turn.now, &message);
         turn.journal.observe(turn.now, turn.config.election_ms(), log.raft.last_index(), &message);
         let is_backlog_full = log.is_apply_backlog_full(turn, state.applied);

@@ -17,7 +17,7 @@ mod space;
 pub(crate) use condition::{Condition, Report};
 pub(crate) use disk::DiskMonitor;
 
-use norn_raft::{Index, NodeId, RawNode};
+use norn_raft::{Index, Message, MessageKind, NodeId, RawNode};
 
 use self::followers::Followers;
 use self::policy::Leader;
@@ -48,6 +48,8 @@ pub(crate) struct Health {
     pub(crate) condition: Condition,
     /// Whether part of an append has arrived since the last heartbeat response.
     pub(crate) is_receiving: bool,
+    /// The last member that asked for a vote, and until when that is reported to the leader.
+    solicited: Option<(NodeId, Time)>,
     next_resignation: Time,
     probation_until: Time,
     doublings: u32,
@@ -61,6 +63,15 @@ pub(crate) struct Health {
 impl Health {
     pub(crate) fn campaigns_last(&self) -> bool {
         policy::campaigns_last(self.condition)
+    }
+
+    pub(crate) fn observe(&mut self, turn: &Turn, message: &Message) {
+        self.followers.observe(message);
+        if matches!(message.kind, MessageKind::PreVote | MessageKind::Vote) {
+            // A voter without a leader repeats its request within two election timeouts.
+            let until = turn.now + 2 * turn.config.election_ms() + turn.config.tick_ms;
+            self.solicited = Some((message.from, until));
+        }
     }
 
     /// Another member may have the space. If none has, they must not keep passing the leadership.
@@ -97,6 +108,10 @@ impl Health {
             condition: Some(self.condition),
             lacks_space: self.disk.lacks_space(turn),
             is_out_of_space: self.space.is_out(),
+            has_slow_writes: self.disk.has_slow_writes(turn),
+            is_solicited: self
+                .solicited
+                .is_some_and(|(by, until)| by != log.raft.leader() && turn.now < until),
             is_busy,
         }
     }
@@ -230,9 +245,16 @@ impl Health {
         } else {
             self.disk.is_slow(turn).then_some(Reason::DiskSlow)
         };
-        let is_on_probation = turn.now < self.probation_until;
-        let is_blocked = self.disk.is_blocked(turn) || self.is_wal_full(turn, log);
-        Leader { id: log.raft.id(), fault, is_out_of_space, is_blocked, is_on_probation }
+        let (disk, is_wal_full) = (&self.disk, self.is_wal_full(turn, log));
+        let votes_late = fault == Some(Reason::DiskStalled) && disk.has_slow_writes(turn);
+        Leader {
+            id: log.raft.id(),
+            fault,
+            is_out_of_space,
+            is_blocked: disk.is_blocked(turn) || is_wal_full || votes_late,
+            has_timed_out: disk.has_timed_out(turn) || is_wal_full,
+            is_on_probation: turn.now < self.probation_until,
+        }
     }
 }
 

@@ -27,6 +27,10 @@ pub(crate) struct Report {
     pub(super) lacks_space: bool,
     /// Whether it is about to be unable to make writes durable.
     pub(super) is_out_of_space: bool,
+    /// Whether its WAL writes take so long that an election would time out before its vote.
+    pub(super) has_slow_writes: bool,
+    /// Whether a voter has just asked for its vote. That one runs, and is cut off from the leader.
+    pub(super) is_solicited: bool,
     /// Whether it is receiving or writing entries, which delays its acknowledgement.
     pub(crate) is_busy: bool,
 }
@@ -34,6 +38,8 @@ pub(crate) struct Report {
 /// The condition is the lowest byte, and these flags follow it.
 const LACKS_SPACE: u64 = 1 << 8;
 const OUT_OF_SPACE: u64 = 1 << 9;
+const SLOW_WRITES: u64 = 1 << 10;
+const SOLICITED: u64 = 1 << 11;
 
 impl Report {
     pub(crate) fn read(message: &Message) -> Option<Report> {
@@ -43,13 +49,18 @@ impl Report {
             condition: all.find(|condition| *condition as u64 == message.reject_hint.0 & 0xff),
             lacks_space: message.reject_hint.0 & LACKS_SPACE != 0,
             is_out_of_space: message.reject_hint.0 & OUT_OF_SPACE != 0,
+            has_slow_writes: message.reject_hint.0 & SLOW_WRITES != 0,
+            is_solicited: message.reject_hint.0 & SOLICITED != 0,
             is_busy: message.index != Index::ZERO,
         })
     }
 
     pub(crate) fn write_to(self, response: &mut Message) {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
-        let flags = flag(self.lacks_space, LACKS_SPACE) | flag(self.is_out_of_space, OUT_OF_SPACE);
+        let flags = flag(self.lacks_space, LACKS_SPACE)
+            | flag(self.is_out_of_space, OUT_OF_SPACE)
+            | flag(self.has_slow_writes, SLOW_WRITES)
+            | flag(self.is_solicited, SOLICITED);
         response.reject_hint =
             Index(self.condition.map_or(0, |condition| condition as u64) | flags);
         response.index = Index(self.is_busy.into());

@@ -24,6 +24,9 @@ const BULK_STALL_TIMEOUTS: u32 = 5;
 /// Ticks within which the leader learns of a follower's stall that began together with its own: one
 /// for the phase of their ticks, and two for a heartbeat and its response.
 const REPORT_DELAY_TICKS: u32 = 3;
+/// Election timeouts after which a WAL write has outlasted the timeout of its requests, so that the
+/// disk is of no use even if the write returns.
+const REQUEST_TIMEOUTS: u32 = 7;
 /// Election timeouts between two log lines about one stall.
 const LOG_EVERY_TIMEOUTS: u32 = 10;
 /// A write is slow if it takes this many times as long as the other members need to commit the
@@ -43,6 +46,8 @@ pub(crate) struct DiskMonitor {
     /// When a write last failed for lack of space that no optional file was to blame for.
     no_space_at: Option<Time>,
     wal: WriteTimer,
+    /// Until when a WAL write that was too slow for an election is remembered.
+    slow_write_until: Time,
     bulk: WriteTimer,
     /// The ticks of `bulk` once they count as a stall, and 0 before.
     bulk_stall_ticks: u32,
@@ -125,6 +130,15 @@ impl DiskMonitor {
         self.blocked_ticks >= timeout || self.stall_ticks() >= timeout + REPORT_DELAY_TICKS
     }
 
+    pub(super) fn has_timed_out(&self, turn: &Turn) -> bool {
+        self.wal.ticks >= turn.config.election_ticks.saturating_mul(REQUEST_TIMEOUTS)
+    }
+
+    /// An election takes two WAL writes in a row: the candidate's, and then a voter's.
+    pub(super) fn has_slow_writes(&self, turn: &Turn) -> bool {
+        turn.now < self.slow_write_until
+    }
+
     /// Whether the member could not persist a vote now.
     pub(super) fn is_blocked(&self, turn: &Turn) -> bool {
         self.blocked_ticks > 1 || self.wal.ticks >= turn.config.election_ticks.max(2)
@@ -160,6 +174,9 @@ impl DiskMonitor {
         self.blocked_ticks = if is_blocked { self.blocked_ticks.saturating_add(1) } else { 0 };
         self.applied = applied;
         let expiry_ms = SLOW_EXPIRY_TIMEOUTS * turn.config.election_ms();
+        if self.wal.ticks >= (turn.config.election_ticks / 2).max(2) {
+            self.slow_write_until = turn.now + expiry_ms;
+        }
         if self.timed.is_none() && turn.now.since(self.slow_writes.2) > expiry_ms {
             self.slow_writes = Default::default();
         }

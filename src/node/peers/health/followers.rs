@@ -72,6 +72,8 @@ impl Followers {
                 condition: report.map(|report| report.condition.unwrap_or_default()),
                 reports: known.report.condition.is_some(),
                 is_out_of_space: report.is_some_and(|report| report.is_out_of_space),
+                has_slow_writes: report.is_some_and(|report| report.has_slow_writes),
+                is_solicited: report.is_some_and(|report| report.is_solicited),
                 matched: progress.matched,
                 is_caught_up: progress.matched >= self.committed.1,
                 is_starved: known.starved_ticks > timeout,

@@ -20,6 +20,8 @@ pub(super) struct Leader {
     pub(super) is_out_of_space: bool,
     /// Whether its writes do not complete, so that it cannot vote.
     pub(super) is_blocked: bool,
+    /// Whether its writes complete for no client, so that no leader would be no worse.
+    pub(super) has_timed_out: bool,
     /// Whether it has resigned recently, and leads again.
     pub(super) is_on_probation: bool,
 }
@@ -34,6 +36,8 @@ pub(super) struct Voter {
     /// Whether it has reported a condition in this term, which etcd does not.
     pub(super) reports: bool,
     pub(super) is_out_of_space: bool,
+    pub(super) has_slow_writes: bool,
+    pub(super) is_solicited: bool,
     pub(super) matched: Index,
     pub(super) is_caught_up: bool,
     /// Whether it has reported for an election timeout that the entries it lacks are not arriving.
@@ -82,16 +86,8 @@ pub(super) fn resignation(leader: &Leader, voters: &[Voter]) -> Option<(Reason, 
     let are_appends_lost = electors().filter(|voter| !voter.is_starved).count() + 1 < needed
         && electors().any(|voter| voter.is_starved);
     let fault = if are_appends_lost { Reason::AppendsLost } else { leader.fault? };
-    // Its heartbeats keep the others from electing a leader. Those that it cannot reach may reach
-    // each other, and may have the entries that the rest lacks.
     if leader.is_blocked && matches!(fault, Reason::DiskStalled | Reason::DiskFull) {
-        let is_better = |voter: &&Voter| {
-            voter.condition != Some(Condition::Stalled)
-                && !(fault == Reason::DiskFull && voter.is_out_of_space)
-        };
-        let may_elect = voters.iter().filter(is_better).count() >= needed;
-        let successor = best(leader.id, electors().filter(is_better)).filter(|_| may_elect);
-        return Some((fault, successor?));
+        return Some((fault, successor_of_blocked(leader, voters)?));
     }
     // A leader whose appends are lost has the longest log, and votes for no other.
     let can_vote = !leader.is_blocked && !are_appends_lost;
@@ -108,6 +104,23 @@ pub(super) fn resignation(leader: &Leader, voters: &[Voter]) -> Option<(Reason, 
     let may_guess = are_appends_lost && !leader.is_on_probation;
     let fit = electors().filter(|v| (v.is_caught_up || may_guess) && v.condition <= Some(worst));
     Some((fault, best(leader.id, fit)?))
+}
+
+/// The heartbeats of a blocked leader keep the others from electing one. But its write may only be
+/// slow, and an election that needs a slow vote never ends. So it resigns if the others can elect a
+/// leader by themselves, or if nothing is lost by trying.
+fn successor_of_blocked(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
+    let can_vote = |voter: &&Voter| {
+        voter.condition != Some(Condition::Stalled)
+            && !(leader.fault == Some(Reason::DiskFull) && voter.is_out_of_space)
+            && (!voter.has_slow_writes || leader.has_timed_out)
+    };
+    let responding = || voters.iter().filter(can_vote).filter(|voter| voter.condition.is_some());
+    let (all, heard) = (voters.iter().filter(can_vote).count(), responding().count());
+    // A voter that the leader cannot reach may reach the others.
+    let is_solicited = responding().any(|voter| voter.is_solicited);
+    let count = if leader.has_timed_out { all } else { all.min(heard + usize::from(is_solicited)) };
+    best(leader.id, responding()).filter(|_| count >= quorum(voters.len() + 1))
 }
 
 /// A leader that stops hands over to any member that can lead, because it is better than none.

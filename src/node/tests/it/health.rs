@@ -375,6 +375,7 @@ fn hung_leader_resigns_although_a_follower_waits_for_its_snapshot() {
 fn hung_leader_resigns_although_it_is_cut_off_from_a_follower() {
     let (mut world, leader, followers) = cluster(3, |_| {});
     cut_link(&mut world, leader, followers[1]);
+    world.run(ELECTION_MS);
     assert!(time_failover(&mut world, leader, followers[0]) < 2 * ELECTION_MS);
 }
 
@@ -396,6 +397,40 @@ fn idle_leader_resigns_if_the_snapshot_for_a_follower_hangs() {
     world.run(8 * ELECTION_MS);
     assert!(world.node(sound).is_leader());
     assert_eq!(world.get(lagging, "k").as_deref(), Some("v"));
+}
+
+/// Writes for 20 s while each of the disks completes its writes only at the given interval.
+fn assert_slow_disks_cause_no_election(world: &mut TestCluster, leader: u64, slow: &[(u64, u64)]) {
+    let before = term(world, leader);
+    slow.iter().for_each(|(id, _)| world.disks[id].defer(true));
+    for ms in (100..20_000).step_by(100) {
+        world.start_call(leader, Method::Put, &put_request("k", "v"));
+        world.run(100);
+        for (id, _) in slow.iter().filter(|(_, interval_ms)| ms % interval_ms == 0) {
+            world.disks[id].defer(false);
+            world.disks[id].defer(true);
+        }
+    }
+    assert_eq!((world.leader(), term(world, leader)), (Some(leader), before));
+}
+
+#[test]
+fn slow_leader_stays_if_an_election_would_need_its_vote() {
+    for interval_ms in [1_500, 2_500, 6_000] {
+        let (mut world, leader, followers) = cluster(3, |_| {});
+        world.crash(followers[1], 0);
+        assert_slow_disks_cause_no_election(&mut world, leader, &[(leader, interval_ms)]);
+    }
+}
+
+#[test]
+fn slow_leader_stays_if_the_other_disks_are_slow_out_of_phase() {
+    for intervals_ms in [[1_500, 1_600, 1_700], [3_000, 1_500, 1_500]] {
+        let (mut world, leader, followers) = cluster(3, |_| {});
+        let ids = [leader, followers[0], followers[1]];
+        let slow: Vec<_> = ids.into_iter().zip(intervals_ms).collect();
+        assert_slow_disks_cause_no_election(&mut world, leader, &slow);
+    }
 }
 
 #[test]

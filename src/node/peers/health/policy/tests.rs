@@ -3,13 +3,13 @@ use super::*;
 
 /// The leader has ID 1, and the voters follow. Each is a letter: healthy, slow, out of space (`f`),
 /// full but writing (`w`), repairing, stalled (`x`), silent (`?`), disconnected (`-`), lagging
-/// (`l`), starved (`v`), or etcd (`e`).
+/// (`l`), starved (`v`), etcd (`e`), with slow writes (`d`), or asked for its vote (`q`).
 fn voters(letters: &str) -> Vec<Voter> {
     let voter = |(letter, id)| Voter {
         id: NodeId(id),
         is_connected: letter != '-',
         condition: match letter {
-            'h' | 'l' | 'v' | 'e' => Some(Condition::Healthy),
+            'h' | 'l' | 'v' | 'e' | 'd' | 'q' => Some(Condition::Healthy),
             's' => Some(Condition::Slow),
             'f' | 'w' => Some(Condition::Full),
             'r' => Some(Condition::Repairing),
@@ -18,6 +18,8 @@ fn voters(letters: &str) -> Vec<Voter> {
         },
         reports: letter != 'e',
         is_out_of_space: letter == 'f',
+        has_slow_writes: letter == 'd',
+        is_solicited: letter == 'q',
         matched: Index(if letter == 'l' { 5 } else { 9 }),
         is_caught_up: !matches!(letter, 'l' | 'v'),
         is_starved: letter == 'v',
@@ -27,7 +29,14 @@ fn voters(letters: &str) -> Vec<Voter> {
 
 fn leader(fault: Option<Reason>) -> Leader {
     let (is_out_of_space, is_blocked) = (fault == Some(DiskFull), fault == Some(DiskStalled));
-    Leader { id: NodeId(1), fault, is_out_of_space, is_blocked, is_on_probation: false }
+    Leader {
+        id: NodeId(1),
+        fault,
+        is_out_of_space,
+        is_blocked,
+        has_timed_out: false,
+        is_on_probation: false,
+    }
 }
 
 #[test]
@@ -54,9 +63,12 @@ fn leader_resigns_only_for_a_better_member_that_can_be_elected() {
         (Some(DiskStalled), "ff", Some((DiskStalled, 2))),
         (Some(DiskStalled), "", None),
         (Some(DiskStalled), "h", None),
-        (Some(DiskStalled), "h-", Some((DiskStalled, 2))),
+        (Some(DiskStalled), "h-", None),
+        (Some(DiskStalled), "q-", Some((DiskStalled, 2))),
+        (Some(DiskStalled), "dd", None),
+        (Some(DiskStalled), "qd", None),
         (Some(DiskStalled), "lh", Some((DiskStalled, 3))),
-        (Some(DiskStalled), "?l", Some((DiskStalled, 3))),
+        (Some(DiskStalled), "?l", None),
         (Some(DiskStalled), "hx", None),
         (Some(DiskStalled), "hxx-", None),
         (Some(DiskStalled), "rr", Some((DiskStalled, 2))),
@@ -68,9 +80,18 @@ fn leader_resigns_only_for_a_better_member_that_can_be_elected() {
 
 #[test]
 fn leader_whose_wal_is_full_resigns_unless_the_others_are_out_of_space_too() {
-    let leader = Leader { is_blocked: true, ..leader(Some(DiskFull)) };
+    let leader = Leader { is_blocked: true, has_timed_out: true, ..leader(Some(DiskFull)) };
     for (others, expected) in [("l?", Some(2)), ("ww", Some(2)), ("hf", None), ("h", None)] {
         assert_eq!(resignation(&leader, &voters(others)).map(|(_, id)| id.0), expected, "{others}");
+    }
+}
+
+#[test]
+fn stalled_leader_risks_an_election_only_if_it_is_of_no_use() {
+    let timed_out = Leader { has_timed_out: true, ..leader(Some(DiskStalled)) };
+    for (others, expected) in [("dd", true), ("h-", true), ("hx", false)] {
+        assert_eq!(resignation(&leader(Some(DiskStalled)), &voters(others)), None, "{others}");
+        assert_eq!(resignation(&timed_out, &voters(others)).is_some(), expected, "{others}");
     }
 }
 
