@@ -145,7 +145,7 @@ impl<R: Reader> Node<R> {
             NodeInput::DataLost { reason } => turn.fail_with_data_loss(&reason),
             NodeInput::FreeSpace { bytes } => {
                 self.tasks.reclaim.set_free_space(state, bytes);
-                self.health.space.on_free_space(turn.now, log, state, bytes);
+                self.health.space.on_free_space(turn, log, state, bytes);
             }
             NodeInput::TransferLeadership => {
                 self.health.on_shutdown(turn, &mut log.raft, liveness);
@@ -444,6 +444,11 @@ impl<R: Reader> Node<R> {
     /// only if a write fails without them.
     fn handle_full_disk(&mut self, has_freed_spare: bool) {
         let Node { turn, log, state, snapshots, health, tasks, .. } = self;
+        let store = &state.backend.log;
+        let has_garbage = store.size_in_use() < store.size_on_disk() / 4 * 3;
+        let can_reclaim =
+            tasks.reclaim.waiting_count() > 0 || (health.space.is_out() && has_garbage);
+        let has_freed_spare = has_freed_spare || (can_reclaim && log.release_wal_space(turn));
         if collector::give_way(turn, &mut log.work, state, has_freed_spare) {
             health.disk.on_no_space_for_copy(turn);
             return self.act_on_health();
@@ -454,9 +459,6 @@ impl<R: Reader> Node<R> {
             health.disk.on_spare_released(turn);
         } else if lacked_space || !is_exporting {
             health.disk.on_no_space(turn);
-            if tasks.reclaim.waiting_count() > 0 {
-                log.purge_for_defragmentation(turn);
-            }
         }
         if !lacked_space && exports.retry_for_member() {
             // It may be needed for a quorum, so it gets the space of the spare WAL segment.

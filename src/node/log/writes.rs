@@ -425,6 +425,16 @@ impl Log {
         let mut ops = Vec::new();
         let save = Save { entries: &[], state: Some(state), snapshot: None, sync: false };
         self.wal.append(&save, &mut ops);
+        self.start_unsynced_write(turn, ops, Some(state));
+    }
+
+    /// Starts a WAL write that no response waits for.
+    fn start_unsynced_write(
+        &mut self,
+        turn: &mut Turn,
+        ops: Vec<DiskOp>,
+        state: Option<WalHardState>,
+    ) {
         let batch = self.work.new_batch(DiskQueue::Log, ops);
         turn.out.disk.push(batch.clone());
         self.work.log = Some(LogWrite {
@@ -432,7 +442,7 @@ impl Log {
             is_synced: false,
             appends: Vec::new(),
             recorded: None,
-            state: Some(state),
+            state,
             mark: self.wal.mark(),
             retry_at: None,
             has_lacked_space: false,
@@ -475,7 +485,9 @@ impl Log {
                 (write.retry_at, write.has_lacked_space) = (Some(turn.now + RETRY_MS), true);
                 self.work.log = Some(write);
                 // A step of the preallocation that is in flight is about to fail, or to end.
-                let has_freed_spare = self.work.is_preparing_spare || self.remove_spare_segment();
+                let has_freed_spare = self.work.is_preparing_spare
+                    || self.remove_spare_segment()
+                    || self.work.is_removing_from(&turn.config.wal_dir);
                 return Some(WriteOutcome::DiskFull { has_freed_spare });
             }
             // After a failed sync the content of the disk is unknown: going on could lose
@@ -579,14 +591,16 @@ impl Log {
         has_spare
     }
 
-    /// Gives a defragmentation that waits for space the WAL segments which only `--max-wals` keeps.
-    pub(crate) fn purge_for_defragmentation(&mut self, turn: &Turn) {
+    /// The store must write what it holds in memory before it can free anything. It gets the WAL's
+    /// preallocated space, and the segments which only `--max-wals` keeps. Returns false if there
+    /// are none.
+    pub(crate) fn release_wal_space(&mut self, turn: &mut Turn) -> bool {
         let WriteQueues { bulk: Some(failed), next_bulk, install: None, .. } = &mut self.work
         else {
-            return;
+            return false;
         };
         if failed.retry_at.is_none() {
-            return;
+            return false;
         }
         // Earlier purges go first, or a crash could leave a gap between the segments.
         let dir = &turn.config.wal_dir;
@@ -599,7 +613,16 @@ impl Log {
         ops.extend(next_bulk.ops.extract_if(.., is_of_wal));
         self.wal.purge(turn.config.wals_max.min(1), &mut ops);
         ops.extend(self.wal.discard_spare().into_iter().map(|file| DiskOp::Remove { file }));
-        failed.batch.ops.splice(..0, ops);
+        let has_files = ops.iter().any(|op| matches!(op, DiskOp::Remove { .. }));
+        failed.batch.ops.splice(..0, ops.drain(..));
+        if self.work.log.is_none() {
+            self.wal.shrink_tail(&mut ops);
+        }
+        if ops.is_empty() {
+            return has_files;
+        }
+        self.start_unsynced_write(turn, ops, None);
+        true
     }
 
     fn retry_writes(&mut self, turn: &mut Turn) {
@@ -790,6 +813,12 @@ impl WriteQueues {
     /// The bulk batch that the disk is writing.
     pub(crate) fn bulk_batch(&self) -> Option<BatchId> {
         self.bulk.as_ref().filter(|write| write.retry_at.is_none()).map(|write| write.batch.id)
+    }
+
+    /// Whether the next attempt of the bulk batch begins by removing a file of `dir`.
+    pub(crate) fn is_removing_from(&self, dir: &FileName) -> bool {
+        let first = self.bulk.as_ref().and_then(|write| write.batch.ops.first());
+        matches!(first, Some(DiskOp::Remove { file }) if file.parent() == *dir)
     }
 
     /// The remaining operations of the bulk batch that waits for space.

@@ -144,7 +144,9 @@ impl Health {
         let had_alarm = std::mem::replace(&mut self.has_alarm, state.alarms.has_no_space());
         if had_alarm && !self.has_alarm {
             self.disk.on_space_freed();
-            self.space = SpaceMonitor::default();
+            if self.space.is_out() {
+                self.space = SpaceMonitor::default();
+            }
             self.next_alarm = turn.now + turn.config.election_ms();
         }
         self.check_space(turn, log, state);

@@ -571,6 +571,14 @@ impl Wal {
         in_tail + in_spare + segment_bytes * u64::from(self.recycled.is_some())
     }
 
+    /// Gives up the preallocated rest of the tail, which then grows with each append. The
+    /// operations must be ordered with those of [`Wal::append`].
+    pub fn shrink_tail(&mut self, ops: &mut Vec<DiskOp>) {
+        if std::mem::take(&mut self.is_tail_allocated) {
+            ops.push(DiskOp::SetLen { file: self.tail(), len: self.offset });
+        }
+    }
+
     /// The metadata that every segment repeats.
     pub fn metadata(&self) -> &Bytes {
         &self.metadata

@@ -2,7 +2,8 @@
 //!
 //! A write is durable once it is in the WAL, whose space is preallocated. So a full disk does not
 //! stop a member at once: what the store cannot write stays in memory. The member is out of space
-//! when the WAL or that memory is about to run out.
+//! when that memory is about to run out, or the space that is free or preallocated. The unwritten
+//! data counts against that space: no deletion frees anything before it is written.
 
 use crate::log::Log;
 use crate::state::State;
@@ -24,7 +25,7 @@ pub(crate) struct SpaceMonitor {
 #[derive(Clone, Copy, Debug, norn_words::Codec)]
 struct Measurement {
     at: Time,
-    /// Bytes that were free or preallocated.
+    /// Bytes that were free or preallocated, and not needed for unwritten data.
     usable: u64,
     store_bytes: u64,
 }
@@ -32,14 +33,20 @@ struct Measurement {
 impl SpaceMonitor {
     pub(crate) fn on_free_space<R: Reader>(
         &mut self,
-        now: Time,
+        turn: &Turn,
         log: &Log,
         state: &State<R>,
         free: u64,
     ) {
+        // The space of a spare segment that awaits its removal is neither free nor preallocated.
+        if log.work.is_removing_from(&turn.config.wal_dir) {
+            self.measurement.iter_mut().for_each(|last| last.at = turn.now);
+            return;
+        }
         let usable = free.saturating_add(log.wal.preallocated_bytes());
-        let store_bytes = state.backend.log.size_on_disk();
-        self.measurement = Some(Measurement { at: now, usable, store_bytes });
+        let usable = usable.saturating_sub(state.backend.unwritten_bytes() as u64);
+        let store_bytes = state.backend.log.size_in_use();
+        self.measurement = Some(Measurement { at: turn.now, usable, store_bytes });
     }
 
     pub(crate) fn is_out(&self) -> bool {
@@ -55,25 +62,29 @@ impl SpaceMonitor {
         state: &State<R>,
         lacks_space: bool,
     ) -> bool {
+        // The store is about to change its size without any write.
+        self.measurement.take_if(|_| log.work.install.is_some());
         let reserve = turn.config.wal_segment_bytes / RESERVE_DIVISOR;
-        let has_reserve = log.wal.preallocated_bytes() >= reserve;
-        let is_out = if lacks_space {
+        // A write that fails is found too late for the alarm's entry, so the space is estimated.
+        // The margin keeps a spare segment that is being preallocated from ending the alarm.
+        let needed = if self.is_out { 2 * reserve } else { reserve };
+        let is_used_up = self.usable_bytes(turn, state).is_some_and(|bytes| bytes < needed);
+        // Another process may have taken the space since the measurement.
+        let is_at_limit = || {
+            let unwritten = state.backend.unwritten_bytes();
             // At its limit nothing is applied any more, not even the alarm.
-            let unwritten_max = turn.config.limits.unwritten_bytes / 4 * 3;
-            !has_reserve
+            unwritten >= turn.config.limits.unwritten_bytes / 4 * 3
+                || log.wal.preallocated_bytes() < reserve + unwritten as u64
                 || log.work.wal_waits_for_space()
-                || state.backend.unwritten_bytes() >= unwritten_max
-        } else {
-            // The next write that fails may be the WAL's, and no alarm could follow it.
-            !has_reserve && self.usable_bytes(turn, state).is_some_and(|bytes| bytes < reserve)
         };
+        let is_out = is_used_up || (lacks_space && is_at_limit());
         !std::mem::replace(&mut self.is_out, is_out) && is_out
     }
 
     fn usable_bytes<R: Reader>(&self, turn: &Turn, state: &State<R>) -> Option<u64> {
         let last = self.measurement.filter(|it| turn.now.since(it.at) < MEASUREMENT_VALID_MS)?;
         // Whatever the store has gained since, the WAL has too.
-        let growth = state.backend.log.size_on_disk().saturating_sub(last.store_bytes);
+        let growth = state.backend.log.size_in_use().saturating_sub(last.store_bytes);
         Some(last.usable.saturating_sub(2 * growth))
     }
 }

@@ -117,11 +117,12 @@ fn write_until_refused(world: &mut TestCluster, id: u64) -> usize {
 }
 
 #[test]
-fn full_disk_stops_no_write_that_fits_into_the_wal() {
+fn full_disk_stops_no_write_while_the_wal_has_room() {
     let (mut world, id, _) = cluster(1, |config| config.wal_segment_bytes = 1 << 20);
     fill_disk(&world, id);
     let count = write_until_refused(&mut world, id);
-    assert!(count > 85, "{count} writes");
+    // The store needs the other half of the WAL's segment to recover.
+    assert!(count > 40, "{count} writes");
     // Refused writes take no space, so deletions keep working.
     (0..50).for_each(|key| assert_eq!(try_write(&mut world, id, key), Err(Error::NoSpace)));
     let delete = pb::DeleteRangeRequest { key: "k0".into(), ..Default::default() };
@@ -152,10 +153,13 @@ fn spare_segment_that_does_not_fit_raises_no_alarm() {
 
 #[test]
 fn member_that_has_filled_its_disk_recovers_by_deleting() {
-    for limit in (0..8).map(|step| 9_000_000 + step * 170_000) {
+    // The disk fills at every position in a segment, with and without segments to purge.
+    let limits = [2_900_000, 9_000_000].map(|least| (0..8).map(move |step| least + step * 170_000));
+    for (limit, defragments) in limits.into_iter().flatten().zip([true, false].into_iter().cycle())
+    {
         let (mut world, id, _) = cluster(1, |config| {
             (config.wal_segment_bytes, config.revlog_segment_bytes) = (1 << 20, 1 << 20);
-            config.snapshot_count = 10;
+            config.snapshot_count = if limit < 9_000_000 { 10_000 } else { 10 };
         });
         world.disks[&id].limit_bytes(Some(limit));
         write_until_refused(&mut world, id);
@@ -166,9 +170,11 @@ fn member_that_has_filled_its_disk_recovers_by_deleting() {
         let revision = deleted.header.unwrap().revision;
         let compaction = pb::CompactionRequest { revision, physical: false };
         world.call::<pb::CompactionResponse>(id, Method::Compact, &compaction).unwrap();
-        world.call::<pb::DefragmentResponse>(id, Method::Defragment, &()).unwrap();
+        if defragments {
+            world.call::<pb::DefragmentResponse>(id, Method::Defragment, &()).unwrap();
+        }
         world.run(6 * ELECTION_MS);
-        for key in 0..100 {
+        for key in 0..20 {
             try_write(&mut world, id, key).unwrap();
         }
     }

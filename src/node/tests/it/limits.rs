@@ -294,7 +294,10 @@ fn defragment(world: &mut TestCluster, id: u64) -> Result<pb::DefragmentResponse
 
 #[test]
 fn copy_that_does_not_fit_fails_the_defragmentation_and_nothing_else() {
-    let mut world = TestCluster::new(1, |config| config.wal_segment_bytes = 1 << 20);
+    // The WAL has little space to give up.
+    let mut world = TestCluster::new(1, |config| {
+        (config.wal_segment_bytes, config.wals_max) = (200_000, 0);
+    });
     let id = leave_dead_records(&mut world, (0..120).map(|n| n % 100));
     let disk = world.disks[&id].clone();
     disk.limit_bytes(Some(disk.used_bytes() + 2_500_000));
