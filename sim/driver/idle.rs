@@ -79,8 +79,10 @@ fn leftover_files(disk: &MemDisk, history: &FileHistory, applied: u64) -> Vec<St
             |name: &String| name.strip_suffix(suffix)?.split_once('-').map(|n| n.1.to_owned());
         names.iter().filter_map(|name| u64::from_str_radix(&index(name)?, 16).ok()).collect()
     };
+    // A segment of overwritten entries may have a higher index than its successors. As in etcd, it
+    // keeps them until a checkpoint has passed it.
     let count_old = |names: &[String], suffix: &str| {
-        indexes(names, suffix).into_iter().filter(|index| *index < history.checkpoint).count()
+        indexes(names, suffix).into_iter().take_while(|index| *index < history.checkpoint).count()
     };
     let (snapshots, segments) = (count_old(&snap, ".snap"), count_old(&wal, ".wal"));
     let database_index = |name: &str| u64::from_str_radix(name.strip_suffix(".snap.db")?, 16).ok();
