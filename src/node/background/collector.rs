@@ -20,6 +20,8 @@ pub(crate) struct GarbageCollector {
     pub(crate) is_writing: bool,
     /// Whether there is more to collect after the last step.
     pub(crate) has_more: bool,
+    /// Whether a write has lacked space during the current copy.
+    has_lacked_space: bool,
     pace: Pacer,
 }
 
@@ -37,6 +39,11 @@ impl GarbageCollector {
         self.is_writing = false;
     }
 
+    /// Records a write that has lacked space. Returns whether the current copy has had its retry.
+    pub(crate) fn on_no_space(&mut self, is_copying: bool) -> bool {
+        std::mem::replace(&mut self.has_lacked_space, is_copying) && is_copying
+    }
+
     /// Runs one step if it is due. Returns whether there was nothing to collect.
     pub(super) fn step<R: Reader>(
         &mut self,
@@ -49,6 +56,7 @@ impl GarbageCollector {
         if self.is_writing || !is_exclusive || due > turn.now {
             return false;
         }
+        self.has_lacked_space &= state.backend.log.is_gc_copying();
         let progress = state.backend.log.collect_garbage(COLLECT_BYTES.get(), work.next_bulk.ops());
         let is_idle = matches!(progress, Ok(GcProgress::Idle));
         match progress {
