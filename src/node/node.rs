@@ -448,8 +448,9 @@ impl<R: Reader> Node<R> {
         let has_garbage = store.size_in_use() < store.size_on_disk() / 4 * 3;
         let can_reclaim =
             tasks.reclaim.waiting_count() > 0 || (health.space.is_out() && has_garbage);
-        let has_retried = tasks.collector.on_no_space(store.is_gc_copying());
-        let has_freed_wal = can_reclaim && !has_retried && log.release_wal_space(turn);
+        let is_copying = store.is_gc_copying();
+        let has_retried = tasks.collector.on_no_space(is_copying);
+        let has_freed_wal = can_reclaim && !has_retried && log.release_wal_space(turn, is_copying);
         let has_freed_spare = has_freed_spare || has_freed_wal;
         if collector::give_way(turn, &mut log.work, state, has_freed_spare) {
             health.disk.on_no_space_for_copy(turn);

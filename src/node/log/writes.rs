@@ -487,7 +487,7 @@ impl Log {
                 // A step of the preallocation that is in flight is about to fail, or to end.
                 let has_freed_spare = self.work.is_preparing_spare
                     || self.remove_spare_segment()
-                    || self.work.is_removing_from(&turn.config.wal_dir);
+                    || self.work.is_removing();
                 return Some(WriteOutcome::DiskFull { has_freed_spare });
             }
             // After a failed sync the content of the disk is unknown: going on could lose
@@ -592,9 +592,9 @@ impl Log {
     }
 
     /// The store must write what it holds in memory before it can free anything. It gets the WAL's
-    /// preallocated space, and the segments which only `--max-wals` keeps. Returns false if there
-    /// are none.
-    pub(crate) fn release_wal_space(&mut self, turn: &mut Turn) -> bool {
+    /// spare segment and those which only `--max-wals` keeps. Unless the space is for an optional
+    /// copy, it also gets the tail's preallocation. Returns false if there is nothing to give.
+    pub(crate) fn release_wal_space(&mut self, turn: &mut Turn, is_for_copy: bool) -> bool {
         let WriteQueues { bulk: Some(failed), next_bulk, install: None, .. } = &mut self.work
         else {
             return false;
@@ -615,7 +615,7 @@ impl Log {
         ops.extend(self.wal.discard_spare().into_iter().map(|file| DiskOp::Remove { file }));
         let has_files = ops.iter().any(|op| matches!(op, DiskOp::Remove { .. }));
         failed.batch.ops.splice(..0, ops.drain(..));
-        if self.work.log.is_none() {
+        if self.work.log.is_none() && !is_for_copy {
             self.wal.shrink_tail(&mut ops);
         }
         if ops.is_empty() {
@@ -815,10 +815,10 @@ impl WriteQueues {
         self.bulk.as_ref().filter(|write| write.retry_at.is_none()).map(|write| write.batch.id)
     }
 
-    /// Whether the next attempt of the bulk batch begins by removing a file of `dir`.
-    pub(crate) fn is_removing_from(&self, dir: &FileName) -> bool {
+    /// Whether the next attempt of the bulk batch begins by removing a file.
+    pub(crate) fn is_removing(&self) -> bool {
         let first = self.bulk.as_ref().and_then(|write| write.batch.ops.first());
-        matches!(first, Some(DiskOp::Remove { file }) if file.parent() == *dir)
+        matches!(first, Some(DiskOp::Remove { .. }))
     }
 
     /// The remaining operations of the bulk batch that waits for space.

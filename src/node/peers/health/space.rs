@@ -38,8 +38,8 @@ impl SpaceMonitor {
         state: &State<R>,
         free: u64,
     ) {
-        // The space of a spare segment that awaits its removal is neither free nor preallocated.
-        if log.work.is_removing_from(&turn.config.wal_dir) {
+        // The space of a file that awaits its removal is neither free nor preallocated.
+        if log.work.is_removing() {
             self.measurement.iter_mut().for_each(|last| last.at = turn.now);
             return;
         }
