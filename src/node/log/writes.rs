@@ -16,6 +16,8 @@
 //! machines off. A member that lost the commit index in a power failure would then wait for their
 //! votes forever. So that commit index is synced before the response is sent.
 
+mod no_space;
+
 use std::collections::VecDeque;
 
 use bytes::Bytes;
@@ -27,7 +29,6 @@ use norn_storage::snap_file::{self, SnapName};
 use norn_storage::wal::{Save, WalEntry, WalHardState, WalMark, WalSnapshot};
 use norn_storage::{BatchId, Completion, DiskBatch, DiskError, DiskOp, DiskQueue, FileName};
 
-use crate::config::layout::EXPORT_PREFIX;
 use crate::ids::CallId;
 use crate::log::Log;
 use crate::turn::Turn;
@@ -571,96 +572,6 @@ impl Log {
             }
         }
     }
-
-    /// Frees the spare WAL segment, complete or not. `left` holds the remaining operations.
-    /// Returns false if there is none.
-    fn release_spare_segment(&mut self, left: &mut Vec<DiskOp>) -> bool {
-        let spares: Vec<FileName> = self.wal.discard_spare();
-        left.retain(|op| op.file().is_none_or(|file| !spares.contains(file)));
-        left.splice(..0, spares.iter().cloned().map(|file| DiskOp::Remove { file }));
-        !spares.is_empty()
-    }
-
-    /// Frees the spare WAL segment with the next bulk batch. Returns false if there is none.
-    fn remove_spare_segment(&mut self) -> bool {
-        let spares = self.wal.discard_spare();
-        let has_spare = !spares.is_empty();
-        for file in spares {
-            self.work.next_bulk.add(DiskOp::Remove { file }, BulkPart::Other);
-        }
-        has_spare
-    }
-
-    /// The store must write what it holds in memory before it can free anything. It gets the WAL's
-    /// spare segment and those which only `--max-wals` keeps. Unless the space is for an optional
-    /// copy, it also gets the tail's preallocation. Returns false if there is nothing to give.
-    pub(crate) fn release_wal_space(&mut self, turn: &mut Turn, is_for_copy: bool) -> bool {
-        let WriteQueues { bulk: Some(failed), next_bulk, install: None, .. } = &mut self.work
-        else {
-            return false;
-        };
-        if failed.retry_at.is_none() {
-            return false;
-        }
-        // Earlier purges go first, or a crash could leave a gap between the segments.
-        let dir = &turn.config.wal_dir;
-        let is_of_wal = |op: &mut DiskOp| match op {
-            DiskOp::SyncDir { dir: synced } => synced == dir,
-            DiskOp::Rename { from: file, .. } | DiskOp::Remove { file } => file.parent() == *dir,
-            _ => false,
-        };
-        let mut ops: Vec<DiskOp> = failed.batch.ops.extract_if(.., is_of_wal).collect();
-        ops.extend(next_bulk.ops.extract_if(.., is_of_wal));
-        self.wal.purge(turn.config.wals_max.min(1), &mut ops);
-        ops.extend(self.wal.discard_spare().into_iter().map(|file| DiskOp::Remove { file }));
-        let has_files = ops.iter().any(|op| matches!(op, DiskOp::Remove { .. }));
-        failed.batch.ops.splice(..0, ops.drain(..));
-        if self.work.log.is_none() && !is_for_copy {
-            self.wal.shrink_tail(&mut ops);
-        }
-        if ops.is_empty() {
-            return has_files;
-        }
-        self.start_unsynced_write(turn, ops, None);
-        true
-    }
-
-    fn retry_writes(&mut self, turn: &mut Turn) {
-        let now = turn.now;
-        let due = |at: &mut Option<Time>| at.take_if(|at| *at <= now).is_some();
-        let mut again = Vec::new();
-        if let Some(write) = &mut self.work.log
-            && due(&mut write.retry_at)
-        {
-            self.work.next_batch += 1;
-            write.batch.id = BatchId(self.work.next_batch);
-            again.push(write.batch.clone());
-        }
-        if let Some(write) = &mut self.work.bulk
-            && due(&mut write.retry_at)
-        {
-            remove_exports_first(&mut write.batch.ops, &mut self.work.next_bulk.ops);
-            self.work.next_batch += 1;
-            write.batch.id = BatchId(self.work.next_batch);
-            again.push(write.batch.clone());
-        }
-        turn.out.disk.extend(again);
-    }
-}
-
-/// Moves the removals of exported databases to the front of a batch that has failed for lack of
-/// space, and drops the other operations on those files. Otherwise the batch would wait for space
-/// that only the next one frees.
-fn remove_exports_first(failed: &mut Vec<DiskOp>, next: &mut Vec<DiskOp>) {
-    let removed_export = |op: &DiskOp| match op {
-        DiskOp::Remove { file } if file.base().starts_with(EXPORT_PREFIX) => Some(file.clone()),
-        _ => None,
-    };
-    let files: Vec<FileName> = failed.iter().chain(&*next).filter_map(removed_export).collect();
-    let is_kept = |op: &DiskOp| op.file().is_none_or(|file| !files.contains(file));
-    failed.retain(is_kept);
-    next.retain(is_kept);
-    failed.splice(..0, files.into_iter().map(|file| DiskOp::Remove { file }));
 }
 
 /// The raft append messages for one write, and the WAL records that they produce.
