@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_node::{LogOrigin, Member, Members, Node, NodeInput, SERVER_VERSION, Start};
+use norn_node::{LogOrigin, Member, Members, Node, NodeInput, SERVER_VERSION, Start, cluster_id};
 
 pub(crate) use self::error::BootstrapError;
 use crate::config::MemberConfig;
@@ -55,12 +55,12 @@ pub async fn choose_start(
 }
 
 fn new_cluster_start(config: &MemberConfig) -> Start {
-    let members = config
-        .initial_cluster
-        .iter()
-        .map(|(name, urls)| Member::new(name, urls.clone(), &config.token, None))
-        .collect();
-    Start::New { members, token: config.token.clone() }
+    Start::New { members: initial_members(config), token: config.token.clone() }
+}
+
+fn initial_members(config: &MemberConfig) -> Vec<Member> {
+    let listed = config.initial_cluster.iter();
+    listed.map(|(name, urls)| Member::new(name, urls.clone(), &config.token, None)).collect()
 }
 
 /// Checks that the entry of this member in `--initial-cluster` has the URLs that it advertises.
@@ -126,6 +126,8 @@ enum PeerKnowledge {
     /// A running cluster has added a member with our URLs under a different ID. Holds that
     /// cluster's members.
     AddedToCluster(Vec<Member>),
+    /// The peer belongs to a cluster that has run, and that has no member with our ID or URLs.
+    NotAMember { cluster: u64, members: Vec<Member> },
 }
 
 /// Asks the member at `url` whether the member `id` has run before.
@@ -142,9 +144,14 @@ async fn query_peer(
     let is_awaited = |member: &Member| !has_run(member) && sorted(&member.peer_urls) == sorted(own);
     // The list of a cluster that has never run is only its members' flags, which may be wrong.
     let was_added = members.iter().any(has_run) && members.iter().any(is_awaited);
+    let has_url = |url: &str| members.iter().any(|m| m.peer_urls.iter().any(|it| it == url));
+    // An address that has passed to a stranger is not among that cluster's URLs.
+    let is_outsider =
+        members.iter().any(has_run) && has_url(url) && !own.iter().any(|url| has_url(url));
     match members.iter().find(|member| member.id == id) {
         Some(member) if has_run(member) => PeerKnowledge::AlreadyStarted { cluster },
         None if was_added => PeerKnowledge::AddedToCluster(members),
+        None if is_outsider => PeerKnowledge::NotAMember { cluster, members },
         _ => PeerKnowledge::NeverStarted { cluster, members },
     }
 }
@@ -180,23 +187,31 @@ fn joining_flags(config: &MemberConfig, members: &[Member]) -> String {
     format!("--initial-cluster-state=existing --initial-cluster={}", entries.join(","))
 }
 
+fn other_cluster_error(config: &MemberConfig, url: &str, members: &[Member]) -> BootstrapError {
+    BootstrapError::OtherCluster { url: url.to_owned(), hint: join_hint(config, members) }
+}
+
 /// Refuses to bootstrap if another initial member knows that this member has run before, which
-/// means that it has lost its disk.
+/// means that it has lost its disk, or if that member already has a cluster.
 async fn check_not_bootstrapped(
     config: &MemberConfig,
     dialer: &Dialer,
 ) -> Result<(), BootstrapError> {
     let own = own_urls(config)?;
     let id = Member::new(&config.name, own.clone(), &config.token, None).id;
+    let ours = cluster_id(initial_members(config).iter().map(|member| member.id));
     for url in other_urls(config) {
         match query_peer(dialer, &url, id, own, PRECHECK_TIMEOUT).await {
+            PeerKnowledge::NotAMember { cluster, members } if cluster != ours => {
+                return Err(other_cluster_error(config, &url, &members));
+            }
             PeerKnowledge::AlreadyStarted { .. } => {
                 return Err(lost_data_error(id, config));
             }
             PeerKnowledge::AddedToCluster(members) => {
                 return Err(must_join_error(config, &members));
             }
-            PeerKnowledge::Unavailable | PeerKnowledge::NeverStarted { .. } => {}
+            _ => {}
         }
     }
     Ok(())
@@ -243,7 +258,10 @@ async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, reported:
         let Some(url) = urls.iter().nth(attempt % urls.len().max(1)) else { return };
         let known = query_peer(&core.transport.dialer, url, own, own_urls, MEMBERS_TIMEOUT).await;
         let input = match known {
-            PeerKnowledge::NeverStarted { cluster, members } if is_ours(cluster) => {
+            PeerKnowledge::NeverStarted { cluster, members }
+            | PeerKnowledge::NotAMember { cluster, members }
+                if is_ours(cluster) =>
+            {
                 for member in members {
                     reported.borrow_mut().entry(member.id).or_default().extend(member.peer_urls);
                 }
@@ -260,6 +278,10 @@ async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, reported:
                 NodeInput::BootstrapRejected {
                     reason: must_join_error(&config, &members).to_string(),
                 }
+            }
+            PeerKnowledge::NotAMember { members, .. } if origin != LogOrigin::Restore => {
+                let reason = other_cluster_error(&config, url, &members).to_string();
+                NodeInput::BootstrapRejected { reason }
             }
             // A member of an earlier cluster at this URL knows nothing about this member's votes.
             _ => {

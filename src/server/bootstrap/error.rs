@@ -49,6 +49,13 @@ pub(crate) enum BootstrapError {
          (--data-dir={data_dir} now) and {flags}"
     )]
     MustJoin { data_dir: PathBuf, flags: String },
+    /// A longer `--initial-cluster` would start a second cluster beside the first.
+    #[error(
+        "--initial-cluster lists {url}, which already belongs to a cluster, so this member must \
+         not bootstrap another. To replace that cluster, stop its members first. To join it, set \
+         --initial-cluster-state=auto on all members, or do it by hand. {hint}"
+    )]
+    OtherCluster { url: String, hint: String },
     /// The member was restored, and its cluster ID is also that of a member with other data.
     #[error(
         "member {id:x} has already been bootstrapped, according to the member at {url}, which has \
