@@ -363,7 +363,8 @@ impl<R: Reader> Node<R> {
         assert!(config.compact_records > 0, "compact_records must be positive");
         let (scanned_bytes, image) = (restored.scanned_bytes, restored.image);
         let image_refused = restored.image_refused.clone();
-        let Identity { id, cluster_id, raft, wal, saved: _, evidence, wants_checkpoint } = identity;
+        let Identity { id, cluster_id, log_id, raft, wal, saved: _, evidence, wants_checkpoint } =
+            identity;
         let received = ReceivedDatabases::find(&reader, &config);
         let (backend, committed) = (Backend::new(log, reader), raft.committed());
         let images = IndexImages::new(scanned_bytes, image);
@@ -386,7 +387,7 @@ impl<R: Reader> Node<R> {
             turn: Turn::new(config, id, now),
             has_pending_ready: false,
         };
-        node.tasks.checkpoints.is_wanted = wants_checkpoint;
+        (node.state.log_id, node.tasks.checkpoints.is_wanted) = (log_id, wants_checkpoint);
         let Node { turn, log, state, liveness, .. } = &mut node;
         turn.emit(NodeEvent::MembersChanged);
         for (text, fields) in notes {

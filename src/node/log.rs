@@ -2,12 +2,15 @@
 
 pub(crate) mod writes;
 
-use norn_raft::{Index, Message, MessageKind, RawNode, SafetyViolation, StepError};
+use norn_raft::{Index, Message, MessageKind, RawNode, SafetyViolation, StepError, Term};
 use norn_storage::wal::{Wal, WalSnapshot};
 
 use crate::log::writes::WriteQueues;
 use crate::turn::Turn;
 use crate::turn::dropped::DropReason;
+
+/// The term of bootstrap entries and of a restored snapshot. Every leader has a later one.
+pub(crate) const BOOTSTRAP_TERM: Term = Term(1);
 
 /// The raft log and everything that makes it durable.
 pub(crate) struct Log {

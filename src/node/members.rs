@@ -112,7 +112,7 @@ fn go_json<T: Serialize>(value: &T) -> String {
     json.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026")
 }
 
-fn id_from_digest(digest: &[u8]) -> u64 {
+pub(crate) fn id_from_digest(digest: &[u8]) -> u64 {
     u64::from_be_bytes(digest[..8].try_into().expect("a digest is longer than eight bytes"))
 }
 

@@ -28,7 +28,7 @@ use crate::log::Log;
 use crate::log::writes::{BulkPart, WriteOutcome};
 use crate::members::Member;
 use crate::peers::failover::{self, Failover};
-use crate::peers::filter::{PeerFilter, needs_bootstrap_check};
+use crate::peers::filter::{PeerFilter, needs_bootstrap_check, stop_after_mixing_logs};
 use crate::peers::health::Health;
 use crate::peers::liveness::PeerLiveness;
 use crate::peers::outbox::Outbox;
@@ -125,8 +125,9 @@ impl<R: Reader> Node<R> {
                 self.snapshots.exports.on_transfer_ended(NodeId(to), turn.now, ok);
                 log.raft.report_snapshot(NodeId(to), ok);
             }
-            NodeInput::SnapshotReceived { message, file } => {
+            NodeInput::SnapshotReceived { mut message, file } => {
                 let is_admitted = self.peer_filter.admits(turn, &log.raft, state, &message);
+                message.vote = NodeId::NONE;
                 self.snapshots.received.receive(turn, log, message, file, is_admitted);
             }
             NodeInput::ExportDone { file } => export::remove_export_file(&mut log.work, &file),
@@ -167,6 +168,9 @@ impl<R: Reader> Node<R> {
         self.has_pending_ready = true;
         let mut ready = std::mem::take(&mut self.turn.out);
         assert!(ready.disk.len() <= 2, "{} batches for two queues", ready.disk.len());
+        for message in &mut ready.messages {
+            self.state.log_id.stamp(&self.log.raft, message);
+        }
         ready.deadline = self.deadline();
         Some((ready, Ticket(())))
     }
@@ -339,11 +343,13 @@ impl<R: Reader> Node<R> {
                     log.work.appends.push_back(message);
                 }
                 MessageKind::StorageApply => {
+                    state.log_id.update(&log.raft);
                     log.work.applies.push_back(message);
                     self.apply_committed();
                 }
                 MessageKind::Snap => {
                     let to = message.to;
+                    state.log_id.stamp(&log.raft, &mut message);
                     if !self.health.followers.lacks_space(to)
                         && self.snapshots.exports.enqueue_for_member(turn.now, message)
                     {
@@ -389,11 +395,13 @@ impl<R: Reader> Node<R> {
         calls.transfers.leader_changed(turn, leader);
     }
 
-    fn handle_peer_message(&mut self, message: Message) {
+    fn handle_peer_message(&mut self, mut message: Message) {
         let Node { turn, log, state, liveness, .. } = self;
+        state.log_id.update(&log.raft);
         if !self.peer_filter.admits(turn, &log.raft, state, &message) {
             return;
         }
+        let (kind, stamp) = (message.kind, std::mem::take(&mut message.vote));
         // The peer may reach this member in ways that do not count as a connection.
         if let Some(peer) = liveness.peers.get_mut(&message.from) {
             peer.is_lost = false;
@@ -413,6 +421,9 @@ impl<R: Reader> Node<R> {
             return self.calls.forwarded.enqueue(turn, message);
         }
         log.step_peer(turn, message);
+        if state.log_id.update(&log.raft) && state.log_id.conflicts(&log.raft, kind, stamp) {
+            stop_after_mixing_logs(turn, &log.raft);
+        }
     }
 
     /// Handles the completion of a disk batch.

@@ -6,9 +6,9 @@ pub(crate) mod buckets;
 mod downgrade;
 pub(crate) mod index_image;
 pub(crate) mod lessor;
+pub(crate) mod log_id;
 pub(crate) mod restored;
 
-use bytes::Bytes;
 use norn_mvcc::Store;
 use norn_raft::{ConfState, Index, NodeId, Snapshot, Term};
 
@@ -20,6 +20,7 @@ use crate::log::writes::WriteQueues;
 use crate::members::Members;
 use crate::state::alarms::Alarms;
 use crate::state::lessor::Lessor;
+use crate::state::log_id::LogId;
 use crate::state::restored::RestoredState;
 use crate::turn::Turn;
 
@@ -27,6 +28,7 @@ use crate::turn::Turn;
 pub(crate) struct State<R> {
     pub(crate) id: NodeId,
     pub(crate) cluster_id: u64,
+    pub(crate) log_id: LogId,
     pub(crate) backend: Backend<R>,
     pub(crate) store: Store,
     pub(crate) lessor: Lessor,
@@ -53,6 +55,7 @@ impl<R: Reader> State<R> {
         State {
             id,
             cluster_id,
+            log_id: LogId::default(),
             applied: Index(backend.log.applied_index()),
             applied_term: Term(backend.log.term()),
             backend,
@@ -116,8 +119,9 @@ impl<R: Reader> State<R> {
     /// A raft snapshot of the current state. Its data is the v2 store tree, the old form of the
     /// membership, for etcd 3.6 members.
     pub(crate) fn snapshot(&self, conf_state: ConfState) -> Snapshot {
-        let data = Bytes::from(self.members.v2_store_json(self.cluster_version.as_deref()));
-        Snapshot { data, index: self.applied, term: self.applied_term, conf_state }
+        let mut json = self.members.v2_store_json(self.cluster_version.as_deref());
+        self.log_id.add_to_snapshot_data(&mut json);
+        Snapshot { data: json.into(), index: self.applied, term: self.applied_term, conf_state }
     }
 }
 

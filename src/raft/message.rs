@@ -194,7 +194,8 @@ pub struct Message {
     pub commit: Index,
     /// The snapshot of a `Snap` or `StorageAppend`.
     pub snapshot: Option<Box<Snapshot>>,
-    /// Only in `StorageAppend`: the vote to make durable, with `term` and `commit`.
+    /// In `StorageAppend`: the vote to make durable, with `term` and `commit`. Raft ignores it in
+    /// other messages.
     pub vote: NodeId,
     /// In a response: the request was rejected.
     pub reject: bool,

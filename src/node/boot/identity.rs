@@ -7,22 +7,26 @@ use norn_raft::{
     Term, codec,
 };
 use norn_storage::Disk;
+use norn_storage::snap_file::SnapName;
 use norn_storage::wal::{Replay, Wal, WalEntry, WalHardState, WalPosition};
 use prost::Message;
 
 use super::force_new_cluster::Survivor;
 use super::plan::Owner;
 use super::replay_check::{Checkpoint, gather_evidence};
+use super::takeover::read_snapshot;
 use crate::config::{Config, Start};
 use crate::error::boot::BootError;
 use crate::members::learner_limit::LearnerEvidence;
 use crate::members::recorded::Note;
 use crate::members::{Member, Members, cluster_id};
+use crate::state::log_id::LogId;
 
 /// Ids of a node and its cluster, with its raft and its write-ahead log.
 pub(super) struct Identity {
     pub(super) id: u64,
     pub(super) cluster_id: u64,
+    pub(super) log_id: LogId,
     pub(super) raft: RawNode,
     pub(super) wal: Wal,
     pub(super) saved: WalHardState,
@@ -69,8 +73,8 @@ pub(super) fn create_identity<D: Disk>(
         Start::Join { members, .. } => LearnerEvidence::at_join(members),
         _ => LearnerEvidence::default(),
     };
-    let saved = WalHardState::default();
-    Ok(Identity { id, cluster_id, raft, wal, saved, evidence, wants_checkpoint: false })
+    let (log_id, saved) = (LogId::default(), WalHardState::default());
+    Ok(Identity { id, cluster_id, log_id, raft, wal, saved, evidence, wants_checkpoint: false })
 }
 
 /// A WAL that was opened, with its content after the snapshot `start`.
@@ -148,7 +152,12 @@ pub(super) fn restart<D: Disk>(
             .collect();
         raft.bootstrap(peers).map_err(|error| BootError(error.to_string()))?;
     }
-    Ok(Identity { id, cluster_id, raft, wal, saved, evidence, wants_checkpoint })
+    // A start does not depend on this file, so an unreadable one only leaves the log ID unknown.
+    let file = SnapName { term: start.term, index: start.index }.file(&config.snap_dir);
+    let data = read_snapshot(disk, &file).ok().flatten().unwrap_or_default().data;
+    let mut log_id = LogId::from_snapshot_data(&data);
+    log_id.update(&raft);
+    Ok(Identity { id, cluster_id, log_id, raft, wal, saved, evidence, wants_checkpoint })
 }
 
 pub(super) fn decode_entries(entries: &[WalEntry]) -> Result<Vec<Entry>, BootError> {

@@ -8,10 +8,8 @@ use super::takeover::{read_recorded_membership, read_snapshot};
 use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;
+use crate::log::BOOTSTRAP_TERM;
 use crate::snapshot::import::DatabaseSummary;
-
-/// The term of a cluster's initial entries. Its first leader has a later one.
-const INITIAL_TERM: u64 = 1;
 
 /// The revision log beside the database. With one, Norn may have run past the database.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,15 +40,15 @@ pub(super) fn is_own<R: Reader>(
     // A restore's `.snap` file says more than its database, in which `etcdctl` 3.4 leaves the term
     // and the members of the old cluster.
     let snap_file = |term, index| SnapName { term, index }.file(&config.snap_dir);
-    let restore = read_snapshot(reader, &snap_file(INITIAL_TERM, database.index))?;
+    let restore = read_snapshot(reader, &snap_file(BOOTSTRAP_TERM.0, database.index))?;
     let is_member = match &restore {
         Some(restore) => restore.conf_state.voters.contains(&NodeId(id)),
         None => members.is_empty() || knows(id),
     };
     // Only a restore leaves keys in the initial term. Any other WAL than the one that it has
     // written would apply old entries to them.
-    if database.revisions > 0 && (restore.is_some() || database.term == INITIAL_TERM) {
-        let is_restored_wal = start.term == INITIAL_TERM
+    if database.revisions > 0 && (restore.is_some() || database.term == BOOTSTRAP_TERM.0) {
+        let is_restored_wal = start.term == BOOTSTRAP_TERM.0
             && (restore.is_none() || reader.len(&snap_file(start.term, start.index))?.is_some());
         let is_replayed = log.last_index() > database.index && store != StoreFinding::Intact;
         return Ok(is_member && (is_restored_wal || !is_replayed));

@@ -81,6 +81,7 @@ impl<R: Reader> Node<R> {
         let mut image = Image::default();
         image.push(config);
         image.push(&(*id, *cluster_id, *now));
+        image.push(&state.log_id);
         image.push(&(*next_tick, *last_tick, *doubt));
         image.push_deferred(raft.clone());
         image.push(wal);
@@ -141,6 +142,7 @@ impl<R: Reader> Node<R> {
         let from = &mut from;
         let config: crate::Config = Codec::take(from)?;
         let (id, cluster_id, now) = Codec::take(from)?;
+        let log_id = Codec::take(from)?;
         let (next_tick, last_tick, doubt) = Codec::take(from)?;
         let raft = Codec::take(from)?;
         let wal = Codec::take(from)?;
@@ -208,6 +210,7 @@ impl<R: Reader> Node<R> {
             state: State {
                 id,
                 cluster_id,
+                log_id,
                 backend,
                 store,
                 lessor,

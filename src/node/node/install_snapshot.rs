@@ -45,6 +45,7 @@ impl<R: Reader> Node<R> {
         snapshots.exports.restart(&mut log.work);
         self.calls.hashes.restart();
         state.replace(revisions, new);
+        state.log_id.inherit(&install.snapshot.data);
         membership.serve_clients(turn, state);
         self.watchers.reset();
         log.work.recreate_identity();

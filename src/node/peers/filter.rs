@@ -5,15 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use norn_raft::{EntryKind, Index, Message, MessageKind, NodeId, RawNode, Term};
+use norn_raft::{EntryKind, Index, Message, MessageKind, NodeId, RawNode};
 
 use crate::Reader;
+use crate::log::BOOTSTRAP_TERM;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::turn::dropped::DropReason;
-
-/// The term of bootstrap entries and of a restored snapshot. Every leader has a later one.
-const BOOTSTRAP_TERM: Term = Term(1);
 
 #[derive(Debug, norn_words::Codec)]
 pub(crate) struct PeerFilter {
@@ -38,7 +36,9 @@ impl PeerFilter {
         message: &Message,
     ) -> bool {
         let from = message.from;
-        let reason = if state.members.is_removed(from.0) {
+        let reason = if state.log_id.conflicts(raft, message.kind, message.vote) {
+            DropReason::OtherLog
+        } else if state.members.is_removed(from.0) {
             DropReason::Removed
         } else if !self.confirmations.contains(&from) && needs_bootstrap_check(turn, raft) {
             DropReason::Unconfirmed
@@ -110,4 +110,15 @@ fn stop_if_superseded(turn: &mut Turn, raft: &RawNode, message: &Message) {
             leader = message.from,
         ));
     }
+}
+
+/// Raft has taken uncommitted entries of this log for those of a leader with another log ID,
+/// because their indexes and terms are equal.
+pub(crate) fn stop_after_mixing_logs(turn: &mut Turn, raft: &RawNode) {
+    turn.fail_with_data_loss(&format!(
+        "member {id} has already been bootstrapped: its log has another origin than that of its \
+         leader. It has probably lost its data, and started a second cluster with the same ID. \
+         Replace the member (nornctl member replace {id})",
+        id = raft.id(),
+    ));
 }

@@ -18,6 +18,7 @@ pub(crate) enum DropReason {
     ApplyBacklog,
     ProposalBacklog,
     SnapshotBacklog,
+    OtherLog,
 }
 
 impl DropReason {
@@ -35,6 +36,11 @@ impl DropReason {
             DropReason::ApplyBacklog => "too many entries wait to be applied",
             DropReason::ProposalBacklog => "too many proposals wait for a leader, or for too long",
             DropReason::SnapshotBacklog => "too many snapshots wait to be installed",
+            DropReason::OtherLog => {
+                "the sender's log has another origin, although its cluster ID is the same: members \
+                 that lost their data, or were restored, have started a second cluster. Decide \
+                 which side's data to keep, and replace the members of the other"
+            }
         }
     }
 }

@@ -106,6 +106,8 @@ impl StreamKind {
 struct AppendPosition {
     term: u64,
     index: u64,
+    /// The sender's log ID, which continuations do not repeat. etcd sends none.
+    vote: NodeId,
 }
 
 #[derive(Clone, Debug)]
@@ -125,7 +127,8 @@ impl Encoder {
         }
         let is_continuation = message.index.0 == self.at.index
             && message.log_term.0 == self.at.term
-            && message.term.0 == self.at.term;
+            && message.term.0 == self.at.term
+            && message.vote == self.at.vote;
         if is_continuation {
             let header = out.reserve(9);
             header.put_u8(1);
@@ -148,7 +151,7 @@ impl Encoder {
 
 fn position_after(message: &Message) -> AppendPosition {
     let index = message.entries.last().map_or(message.index.0, |entry| entry.index.0);
-    AppendPosition { term: message.term.0, index }
+    AppendPosition { term: message.term.0, index, vote: message.vote }
 }
 
 fn put_message(message: &Message, out: &mut ChunkedBuffer) {
@@ -293,6 +296,7 @@ impl Decoder {
             index: Index(self.at.index),
             entries,
             commit: Index(commit),
+            vote: self.at.vote,
             ..Message::default()
         };
         self.at.index = last;

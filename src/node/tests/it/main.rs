@@ -8,6 +8,7 @@ mod health;
 mod identity;
 mod large_responses;
 mod limits;
+mod log_id;
 mod old_contract;
 mod repair;
 mod replacement;

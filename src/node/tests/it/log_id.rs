@@ -1,0 +1,121 @@
+//! Logs with different origins under one cluster ID, as after two of three members have lost their
+//! disks and bootstrapped again.
+
+use norn_node::{Config, NodeEvent};
+use norn_storage::MemDisk;
+
+use crate::world::TestCluster;
+
+fn with_short_log(config: &mut Config) {
+    (config.snapshot_count, config.checkpoint_interval_ms) = (5, 0);
+    (config.memory_entries, config.catch_up_entries) = (5, 5);
+}
+
+fn write_keys(world: &mut TestCluster, prefix: &str, count: usize) {
+    let leader = world.run_until_serving();
+    for number in 0..count {
+        world.put(leader, &format!("{prefix}{number}"), "v");
+        world.run(20);
+    }
+}
+
+/// Stops all members, and bootstraps all but `survivor` again.
+fn start_second_log(world: &mut TestCluster, survivor: u64) {
+    let ids = Vec::from_iter(world.nodes.keys().copied());
+    ids.iter().for_each(|id| world.crash(*id, 1));
+    world.deliver_all();
+    for id in ids.into_iter().filter(|id| *id != survivor) {
+        world.disks.insert(id, MemDisk::new());
+        world.start(id);
+    }
+}
+
+fn assert_kept_apart(world: &mut TestCluster, survivor: u64) {
+    let leader = world.leader().unwrap();
+    world.start(survivor);
+    world.run(10_000);
+    assert!(!world.node(survivor).has_leader());
+    assert_eq!(world.get(leader, "new0").as_deref(), Some("v"));
+    assert_eq!(world.get(leader, "old0"), None);
+    for (id, node) in &world.nodes {
+        let names_cause = |event: &NodeEvent| format!("{event:?}").contains("another origin");
+        assert!(node.outputs.events.iter().any(names_cause), "{id:x}");
+    }
+}
+
+#[test]
+fn survivor_and_second_log_stay_apart_whichever_is_longer_or_compacted() {
+    for tune in [|_: &mut Config| {}, with_short_log] {
+        for (old, new) in [(3, 3), (3, 40), (40, 3)] {
+            let mut world = TestCluster::new(3, tune);
+            write_keys(&mut world, "old", old);
+            let survivor = world.leader().unwrap();
+            start_second_log(&mut world, survivor);
+            write_keys(&mut world, "new", new);
+            assert_kept_apart(&mut world, survivor);
+        }
+    }
+}
+
+#[test]
+fn log_id_arrives_with_a_snapshot_and_survives_a_restart() {
+    let mut world = TestCluster::new(3, with_short_log);
+    let late = *world.nodes.keys().next().unwrap();
+    world.crash(late, 1);
+    write_keys(&mut world, "old", 40);
+    world.start(late);
+    world.run(5_000);
+    assert!(format!("{:?}", world.nodes[&late].outputs.events).contains("applied snapshot"));
+    start_second_log(&mut world, late);
+    write_keys(&mut world, "new", 3);
+    assert_kept_apart(&mut world, late);
+}
+
+/// The survivor returns at each step of the second bootstrap. A member may stop, but two that have
+/// applied different requests never follow the same leader.
+#[test]
+fn survivor_that_returns_during_the_second_bootstrap_shares_no_leader() {
+    for messages in 0..60 {
+        let mut world = TestCluster::new(3, |_| {});
+        write_keys(&mut world, "old", 1);
+        let survivor = world.leader().unwrap();
+        start_second_log(&mut world, survivor);
+        let ids = Vec::from_iter(world.nodes.keys().copied());
+        let mut left = messages;
+        while left > 0 {
+            world.now = world.now + 10;
+            ids.iter().for_each(|id| world.input(*id, norn_node::NodeInput::Wake));
+            while left > 0 && world.deliver() {
+                left -= usize::from(world.leader().is_some());
+            }
+        }
+        world.start(survivor);
+        world.nodes.values_mut().for_each(|node| node.outputs.may_fail = true);
+        world.run(10_000);
+        let running = world.nodes.keys().map(|id| world.node(*id)).filter(|it| !it.has_failed());
+        let followers = running.filter(|node| node.has_leader());
+        let first_requests = followers.filter_map(|node| {
+            let mut entries = (4..).map_while(|at| node.raft().entry(norn_raft::Index(at)));
+            entries.find(|entry| !entry.data.is_empty()).map(|entry| entry.data.clone())
+        });
+        let origins = std::collections::BTreeSet::from_iter(first_requests);
+        assert!(origins.len() <= 1, "after {messages} messages: {origins:?}");
+    }
+}
+
+#[test]
+fn first_request_that_is_never_committed_is_overwritten() {
+    let mut world = TestCluster::new(3, |_| {});
+    let ids = Vec::from_iter(world.nodes.keys().copied());
+    world.black_holes.extend(&ids);
+    world.run_until("a leader with a request", |world| {
+        world.leader().is_some_and(|id| world.node(id).raft().last_index().0 > 4)
+    });
+    let first = world.leader().unwrap();
+    world.blocked_links.extend(ids.iter().flat_map(|id| [(first, *id), (*id, first)]));
+    world.black_holes.clear();
+    world.run(5_000);
+    world.blocked_links.clear();
+    world.run_until_serving();
+    world.put(first, "k", "v");
+}
