@@ -16,6 +16,7 @@ mod replay_check;
 mod store;
 mod survey;
 mod takeover;
+mod unused;
 
 use norn_raft::{Config as RaftConfig, Index, NodeId, Snapshot, Term, codec};
 use norn_storage::identity::Identity as StoreIdentity;

@@ -161,6 +161,25 @@ pub enum NodeInput {
     WatchPreviews {
         stream: StreamId,
     },
+    /// Proposes the change that [`crate::Node::join_step`] returns, if there is one.
+    Join(JoinRequest),
+}
+
+/// A member's request to join. Before the host passes it to the node, it must have dialled the
+/// URLs, found this ID there, and then completed a [`crate::Method::Barrier`].
+#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
+#[non_exhaustive]
+pub struct JoinRequest {
+    pub id: u64,
+    pub peer_urls: Vec<String>,
+    /// The leader's commit index when the request arrived. A learner must hold it to be promoted.
+    pub commit: u64,
+}
+
+impl JoinRequest {
+    pub fn new(id: u64, peer_urls: Vec<String>, commit: u64) -> JoinRequest {
+        JoinRequest { id, peer_urls, commit }
+    }
 }
 
 /// The work that a node hands to its host, to be done in field order, followed by

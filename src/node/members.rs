@@ -3,6 +3,7 @@
 //! Members are described by the same JSON in two places: the context of `ConfChange` entries, and
 //! the tables of the revision log. Ids of removed members are never reused.
 
+pub(crate) mod generated_id;
 pub(crate) mod learner_limit;
 pub(crate) mod recorded;
 pub(crate) mod v2_store;
@@ -107,7 +108,7 @@ impl ChangeContext {
 }
 
 /// JSON with the three escapes that Go adds.
-fn go_json<T: Serialize>(value: &T) -> String {
+pub(crate) fn go_json<T: Serialize>(value: &T) -> String {
     let json = serde_json::to_string(value).expect("plain data has a JSON form");
     json.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026")
 }

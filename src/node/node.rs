@@ -34,7 +34,7 @@ use crate::peers::liveness::PeerLiveness;
 use crate::peers::outbox::Outbox;
 use crate::reads::ReadQueue;
 use crate::reads::long::LongRanges;
-use crate::reconfiguration::Membership;
+use crate::reconfiguration::{Membership, join};
 use crate::snapshot::{Snapshots, export};
 use crate::state::State;
 use crate::state::alarms::AlarmCause;
@@ -147,6 +147,12 @@ impl<R: Reader> Node<R> {
             NodeInput::FreeSpace { bytes } => {
                 self.tasks.reclaim.set_free_space(state, bytes);
                 self.health.space.on_free_space(turn, log, state, bytes);
+            }
+            NodeInput::Join(request) => {
+                let leader = join::Leader::of(turn, &log.raft, state, liveness);
+                if let Ok(step) = leader.decide(&request) {
+                    join::propose(turn, &mut log.raft, request, step);
+                }
             }
             NodeInput::TransferLeadership => {
                 self.health.on_shutdown(turn, &mut log.raft, liveness);
@@ -404,7 +410,7 @@ impl<R: Reader> Node<R> {
         let (kind, stamp) = (message.kind, std::mem::take(&mut message.vote));
         // The peer may reach this member in ways that do not count as a connection.
         if let Some(peer) = liveness.peers.get_mut(&message.from) {
-            peer.is_lost = false;
+            (peer.is_lost, peer.heard_at) = (false, Some(turn.now));
         }
         self.failover.observe(turn, &mut log.raft, &message);
         self.health.observe(turn, &message);

@@ -3,6 +3,7 @@
 
 pub(crate) mod changes;
 pub(crate) mod downgrade;
+pub(crate) mod join;
 pub(crate) mod publish;
 pub(crate) mod version;
 

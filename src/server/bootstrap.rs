@@ -1,6 +1,7 @@
 //! Cluster bootstrap: starts a member either as an initial member of a new cluster or by joining an
 //! existing one.
 
+pub(crate) mod auto;
 pub(crate) mod discovery;
 mod error;
 mod registry_client;
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use norn_node::{LogOrigin, Member, Members, Node, NodeInput, SERVER_VERSION, Start, cluster_id};
 
+use self::auto::Applicant;
 pub(crate) use self::error::BootstrapError;
 use crate::config::MemberConfig;
 use crate::connections::dialer::Dialer;
@@ -41,10 +43,15 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 pub async fn choose_start(
     config: &MemberConfig,
     dialer: &Dialer,
+    applicant: Option<&Applicant>,
     is_initialized: bool,
 ) -> Result<(Start, Vec<Member>), BootstrapError> {
     if is_initialized {
         return Ok((new_cluster_start(config), Vec::new()));
+    }
+    if let Some(applicant) = applicant {
+        check_initial_cluster(config).await?;
+        return Ok(applicant.find_cluster(dialer).await);
     }
     if !config.is_new_cluster {
         return join(config, dialer).await;

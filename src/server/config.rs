@@ -8,6 +8,7 @@ pub mod file;
 pub mod flag_defaults;
 pub mod flags;
 pub mod gates;
+mod listed_member;
 mod member_urls;
 mod memory_budget;
 pub mod removed_flags;
@@ -30,6 +31,7 @@ pub use self::error::{ConfigError, GateError};
 use self::flag_defaults::NO_EFFECT;
 use self::flags::FlagValues;
 use self::gates::Gates;
+pub(crate) use self::listed_member::AutoMode;
 use self::member_urls::MemberUrls;
 use self::tracing_flags::TracingConfig;
 use crate::connections::tls;
@@ -178,6 +180,7 @@ impl MemberConfig {
         machine: Option<IpAddr>,
     ) -> Result<MemberConfig, ConfigError> {
         check_logging(values)?;
+        let values = &listed_member::with_defaults(values, listed_member::host_name)?;
         let name = values.text("name").to_owned();
         let (urls, client_tls) = MemberUrls::from_flags(values, machine)?;
         let (tick_ms, election_ticks) = check_times(values)?;
@@ -305,6 +308,11 @@ impl MemberConfig {
         };
         config.add_warnings(values);
         Ok(config)
+    }
+
+    /// `None` unless `--initial-cluster-state` is `auto` or `join`.
+    pub(crate) fn auto_mode(&self) -> Option<AutoMode> {
+        AutoMode::read(&self.flags)
     }
 
     /// The limit on memory that is held for clients, in bytes.

@@ -63,6 +63,7 @@ use crate::platform::runtime::{self, task};
 use crate::telemetry::metrics::{DiskMetrics, GrpcMetrics, HealthMetrics, TurnMetrics};
 use crate::telemetry::slow_log::SlowLog;
 use crate::telemetry::spans::RequestTracer;
+use crate::telemetry::wait_status::WaitStatus;
 
 pub(crate) use self::repairs::Repairs;
 pub use self::responder::UnaryResponder;
@@ -118,6 +119,8 @@ pub struct Core {
     pub(crate) tls_monitor: TlsMonitor,
     tls_errors: LogThrottle,
     diagnostics: attribution::Diagnostics,
+    /// Unset with `--initial-cluster-state=new` or `existing`.
+    pub(crate) wait_status: OnceCell<Rc<WaitStatus>>,
 }
 
 impl Core {
@@ -164,6 +167,7 @@ impl Core {
             tls_monitor: TlsMonitor::default(),
             tls_errors: LogThrottle::default(),
             diagnostics: attribution::Diagnostics::default(),
+            wait_status: OnceCell::new(),
         })
     }
 

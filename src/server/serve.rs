@@ -10,6 +10,7 @@ mod shutdown;
 mod start_log;
 mod startup;
 pub(crate) mod systemd;
+mod waiting;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use self::listeners::Listeners;
 use self::owner::EmbedderLink;
 use self::shutdown::ShutdownTrigger;
 use self::startup::OpenedMember;
+use crate::bootstrap::auto::Applicant;
 use crate::config::MemberConfig;
 use crate::log::{Level, Log};
 use crate::platform::disk::DiskMetrics;
@@ -47,6 +49,10 @@ enum RunOutcome {
     Exit(ProcessExit),
     /// The store is damaged, and the next start repairs it.
     Restart,
+    /// The member's first cluster can never have a leader, and the next start is that of an empty
+    /// member.
+    StartOver,
+    Removed,
 }
 
 /// State that survives an in-process restart.
@@ -54,6 +60,7 @@ enum RunOutcome {
 struct ProcessState {
     disk_metrics: Arc<DiskMetrics>,
     has_restarted: bool,
+    is_removed: bool,
     /// Kept so that a signal that arrives between two runs is not lost.
     signals: Option<ShutdownSignals>,
 }
@@ -71,6 +78,10 @@ pub fn run_member(mut config: MemberConfig, log: Log) -> ProcessExit {
         ));
         match ran.map_err(ServeError::Runtime).flatten() {
             Ok(RunOutcome::Exit(end)) => return end,
+            Ok(RunOutcome::StartOver) => {}
+            // A supervisor would restart it forever.
+            Ok(RunOutcome::Removed) if config.auto_mode().is_some() => process.is_removed = true,
+            Ok(RunOutcome::Removed) => return ProcessExit::Code(0),
             Ok(RunOutcome::Restart)
                 if process.disk_metrics.repair.record_restart() <= REPAIR_RESTARTS_MAX =>
             {
@@ -101,7 +112,8 @@ pub(crate) fn run_embedded(config: MemberConfig, log: Log, owner: EmbedderLink) 
         }
     });
     match served.map_err(ServeError::Runtime).flatten() {
-        Ok(RunOutcome::Exit(_)) => {}
+        Ok(RunOutcome::Exit(_) | RunOutcome::Removed) => {}
+        Ok(RunOutcome::StartOver) => owner.report_failure(RunError::StartOverRequired),
         Ok(RunOutcome::Restart) => owner.report_failure(RunError::RestartRequired),
         Err(error) => {
             fatal(&log, &error);
@@ -115,6 +127,8 @@ pub(crate) fn run_embedded(config: MemberConfig, log: Log, owner: EmbedderLink) 
 pub async fn serve_member(config: Rc<MemberConfig>, log: Rc<Log>) -> ProcessExit {
     match run_once(config, Rc::clone(&log), None, &mut ProcessState::default()).await {
         Ok(RunOutcome::Exit(end)) => end,
+        Ok(RunOutcome::Removed) => ProcessExit::Code(0),
+        Ok(RunOutcome::StartOver) => ProcessExit::Code(1),
         Ok(RunOutcome::Restart) => {
             let error = RunError::RestartRequired.to_string();
             log.line(Level::Fatal, None, "server stopped", &[("error", (&error).into())]);
@@ -158,10 +172,17 @@ async fn run_once(
         dialer = dialer.with_links(Arc::clone(&owner.links));
     }
 
-    let opening =
-        OpenedMember::open(config, &log, dialer, Arc::clone(&process.disk_metrics), started);
+    let applicant = Applicant::new(&config, &log);
+    let opening = async {
+        if let Some(applicant) = applicant.as_ref().filter(|_| process.is_removed) {
+            match shutdown::report_removal(&applicant.status).await {}
+        }
+        let metrics = Arc::clone(&process.disk_metrics);
+        OpenedMember::open(config, &log, dialer, applicant.clone(), metrics, started).await
+    };
     let member = runtime::select! {
         member = opening => member?,
+        never = waiting::serve(listeners.all(), &tls.client, applicant.as_deref(), &log) => match never {},
         _ = trigger.requested() => return Ok(CANCELLED),
     };
     let OpenedMember { core, config, .. } = &member;
@@ -171,8 +192,10 @@ async fn run_once(
     let (stop, stopped) = watch::channel(false);
     let client_listeners = listeners.serve_peers(core, config, stopped);
 
+    let clients = client_listeners.listeners.iter();
     let reached = runtime::select! {
         reached = member.wait_until_ready() => reached,
+        never = waiting::serve(clients, &tls.client, applicant.as_deref(), &log) => match never {},
         _ = trigger.requested() => {
             core.close();
             return Ok(CANCELLED);

@@ -7,3 +7,4 @@ pub mod metrics;
 pub(crate) mod slow_log;
 pub(crate) mod spans;
 pub(crate) mod summary;
+pub(crate) mod wait_status;

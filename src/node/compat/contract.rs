@@ -75,6 +75,7 @@ impl Input {
         Some(match input {
             NodeInput::DataLost { .. }
             | NodeInput::FreeSpace { .. }
+            | NodeInput::Join(_)
             | NodeInput::WatchPreviews { .. } => return None,
             NodeInput::PeerDown { peer } => Input::peer_down(peer),
             NodeInput::PartialAppend { peer } => Input::partial_append(peer),

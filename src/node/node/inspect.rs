@@ -11,11 +11,12 @@ use crate::encoding::wire::Header;
 use crate::members::Members;
 use crate::peers::filter::{LogOrigin, log_origin, needs_bootstrap_check};
 use crate::peers::health::Condition;
+use crate::reconfiguration::join::{JoinRefusal, JoinStep, Leader};
 use crate::reconfiguration::publish::members_in_log;
 use crate::state::lessor::Lessor;
 use crate::turn::counters::Counters;
 use crate::watch::watchers::Watchers;
-use crate::{Config, Credentials, Error, JournalEvent, Node, Reader, Time};
+use crate::{Config, Credentials, Error, JoinRequest, JournalEvent, Node, Reader, Time};
 
 /// Accessors that do not affect the node's behaviour.
 impl<R: Reader> Node<R> {
@@ -84,6 +85,19 @@ impl<R: Reader> Node<R> {
     /// `None` once a leader has written to the log.
     pub fn log_origin(&self) -> Option<LogOrigin> {
         log_origin(&self.log.raft)
+    }
+
+    /// What [`crate::NodeInput::Join`] would do now.
+    ///
+    /// # Errors
+    /// It would change nothing.
+    pub fn join_step(&self, request: &JoinRequest) -> Result<JoinStep, JoinRefusal> {
+        Leader::of(&self.turn, &self.log.raft, &self.state, &self.liveness).decide(request)
+    }
+
+    /// Number of members that were replaced since startup, because they had lost their data.
+    pub fn member_replacements(&self) -> u64 {
+        self.membership.changes.replacements
     }
 
     /// Whether a client request arrived recently.

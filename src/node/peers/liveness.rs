@@ -58,6 +58,8 @@ pub(crate) struct PeerInfo {
     pub(crate) version: Option<(u64, u64)>,
     /// Whether the connection was lost and nothing has been received from the peer since.
     pub(crate) is_lost: bool,
+    /// When its last message arrived.
+    pub(crate) heard_at: Option<Time>,
 }
 
 impl PeerLiveness {
@@ -159,6 +161,15 @@ impl PeerLiveness {
     /// Whether the connection to a peer was lost, and nothing has been received from it since.
     pub(crate) fn is_lost(&self, id: NodeId) -> bool {
         self.peers.get(&id).is_some_and(|peer| peer.is_lost)
+    }
+
+    /// Whether a peer is connected, or has responded to one of the last few heartbeats in another
+    /// way. It can reach this member even if its own URL leads elsewhere.
+    pub(crate) fn shows_life(&self, turn: &Turn, id: NodeId) -> bool {
+        let is_recent = |at| turn.now.since(at) < turn.config.election_ms() / 2;
+        self.peers.get(&id).is_some_and(|peer| {
+            peer.active_since.is_some() || (!peer.is_lost && peer.heard_at.is_some_and(is_recent))
+        })
     }
 
     /// Whether proposals can be submitted to raft now, to be appended or forwarded to the leader.

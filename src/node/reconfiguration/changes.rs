@@ -18,9 +18,11 @@ use crate::members::learner_limit::{LearnerEvidence, context_with_limit};
 use crate::members::{ChangeContext, Member, Members, is_peer_url, quorum};
 use crate::peers::liveness::PeerLiveness;
 use crate::peers::outbox::Outbox;
+use crate::reconfiguration::join::Replacement;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::turn::dispatch::{Dispatch, ReadKind};
+use crate::turn::journal::JournalEvent;
 use crate::{Error, Reader, Time};
 
 /// Minimum age of a connection for a member to count as connected in the reconfiguration check.
@@ -37,11 +39,13 @@ pub(crate) struct PendingChanges {
     /// Changes submitted to a leader, by request id: the call and its start time.
     proposed: BTreeMap<u64, (CallId, Time)>,
     evidence: LearnerEvidence,
+    /// Number of replacements that were applied, other than in a replay.
+    pub(crate) replacements: u64,
 }
 
 impl PendingChanges {
     pub(crate) fn new(evidence: LearnerEvidence) -> PendingChanges {
-        PendingChanges { held: Vec::new(), proposed: BTreeMap::new(), evidence }
+        PendingChanges { held: Vec::new(), proposed: BTreeMap::new(), evidence, replacements: 0 }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -278,6 +282,10 @@ impl PendingChanges {
         }
         if result.is_ok() {
             record_member_change(turn, state, liveness, change, &context);
+            if let Ok(replacement) = serde_json::from_slice(&change.context) {
+                self.replacements += u64::from(applied > state.replay_until);
+                report_replacement(turn, applied, replacement);
+            }
             let votes = state.members.member(id).is_some_and(|member| !member.is_learner);
             let raft = log.raft.conf_state();
             let agrees = raft.voters.contains(&change.node_id) == votes;
@@ -366,6 +374,18 @@ fn record_member_change<R: Reader>(
     if is_self {
         turn.emit(NodeEvent::Removed);
     }
+}
+
+fn report_replacement(turn: &mut Turn, index: Index, replacement: Replacement) {
+    let Replacement { predecessor: Member { id, peer_urls, .. }, successor } = replacement;
+    let fields = vec![
+        ("member-id", format!("{id:x}")),
+        ("new-member-id", format!("{successor:x}")),
+        ("peer-urls", peer_urls.join(",")),
+        ("index", index.to_string()),
+    ];
+    turn.warn("replacing a member that has started with an empty data directory", fields);
+    turn.journal.record(JournalEvent::MemberReplaced { index: index.0, id, successor, peer_urls });
 }
 
 /// The response to a membership change. `added` is the id of the member that it added.

@@ -23,6 +23,8 @@ pub enum JournalEvent {
     Proposed { token: CallId, request_id: u64 },
     /// A command of any member was applied.
     Applied(Box<AppliedCommand>),
+    /// The entry `index` has removed the member `id`, because `successor` is empty and has its URLs.
+    MemberReplaced { index: u64, id: u64, successor: u64, peer_urls: Vec<String> },
 }
 
 #[derive(Clone, Debug)]
@@ -94,16 +96,20 @@ impl Journal {
         }
     }
 
+    pub(crate) fn record(&mut self, event: JournalEvent) {
+        if self.is_enabled {
+            self.events.push(event);
+        }
+    }
+
     pub(crate) fn record_call(&mut self, token: CallId, method: Method) {
-        if self.is_enabled && method.is_administrative() {
-            self.events.push(JournalEvent::Started { token });
+        if method.is_administrative() {
+            self.record(JournalEvent::Started { token });
         }
     }
 
     pub(crate) fn record_proposal(&mut self, token: CallId, request_id: u64) {
-        if self.is_enabled {
-            self.events.push(JournalEvent::Proposed { token, request_id });
-        }
+        self.record(JournalEvent::Proposed { token, request_id });
     }
 
     /// `proposal` is the call of this member's pending proposal for the command, if it has one.

@@ -66,6 +66,13 @@ pub enum ConfigError {
          \"discovery-endpoints\" or \"discovery-srv\""
     )]
     ConflictingDiscovery,
+    #[error("--initial-cluster-state=auto and join need --initial-cluster, not discovery")]
+    AutoWithDiscovery,
+    #[error(
+        "no single entry of --initial-cluster has the host name {host_name:?} as its name or in \
+         its URL; add one, or set --name"
+    )]
+    HostNotListed { host_name: String },
     #[error("both --discovery-token and --discovery-endpoints must be set")]
     IncompleteDiscovery,
     #[error("--discovery-endpoints must not contain empty endpoints")]

@@ -45,7 +45,7 @@ pub(crate) const fn flag(
     Flag { name, kind, default, help }
 }
 
-const STATES: &[&str] = &["new", "existing"];
+const STATES: &[&str] = &["new", "existing", "auto", "join"];
 const FALLBACKS: &[&str] = &["exit", "proxy"];
 const DEPRECATIONS: &[&str] =
     &["", "not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"];
@@ -207,7 +207,7 @@ pub const FLAGS: &[Flag] = &[
         "initial-cluster-state",
         FlagKind::Enum(STATES),
         "new",
-        "`new` to bootstrap the cluster, `existing` to join it.",
+        "On an empty data directory: `auto` bootstraps or joins, `join` only joins; `new` and `existing` are etcd's.",
     ),
     flag(
         "initial-cluster-token",

@@ -96,7 +96,7 @@ impl MemberUrls {
     }
 }
 
-fn check_bindable(url: &str) -> Result<(), ConfigError> {
+pub(super) fn check_bindable(url: &str) -> Result<(), ConfigError> {
     if url.starts_with("unix") {
         return Ok(());
     }

@@ -60,6 +60,9 @@ impl Core {
                     recorded.extend(applied.token.filter(|_| applied.result.is_err()));
                     records.extend(log.describe_applied(*applied, node.members()));
                 }
+                JournalEvent::MemberReplaced { index, id, successor, peer_urls } => {
+                    records.push(log.describe_replacement(index, (id, successor), &peer_urls));
+                }
                 _ => {}
             }
         }
@@ -86,7 +89,7 @@ impl Core {
         }
     }
 
-    /// Records a request on the peer port that gives out keys and values.
+    /// Records a request on the peer port that gives out keys and values, or leads to that.
     pub(crate) fn audit_download(&self, download: &PeerDownload, result: &str, is_rejected: bool) {
         if let Some(Auditing { log, .. }) = &*self.diagnostics.auditing.borrow() {
             log.write(vec![Record { result: result.to_owned(), is_rejected, ..download.record() }]);

@@ -14,6 +14,12 @@ impl MetricsProvider for Core {
         drop(family);
         self.clients.write_metrics(page);
         self.write_audit_metrics(page);
+        page.counter(
+            "norn_member_replacements_total",
+            "Members that were replaced because they had started with an empty data directory.",
+            self.with_node(|node| node.member_replacements()),
+        );
+        self.wait_status.get().inspect(|status| status.write_metrics(page));
         let files = self.tls_monitor.statuses();
         certificates::write(page, &files);
         // An alert on these metrics needs the reason in the log, also without a handshake.

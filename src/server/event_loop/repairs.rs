@@ -1,9 +1,10 @@
 //! The parts of scrub and repair that access the node and its disk.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use norn_files::lock::Presence;
-use norn_node::Error;
+use norn_node::{BootError, Error, Inspection};
 use norn_storage::DiskError;
 use norn_storage::scrub::ScrubTarget;
 
@@ -26,6 +27,8 @@ pub(crate) struct Repairs {
     pub(crate) restart: Notify,
     /// Triggers an immediate scrub.
     pub(crate) scrub_now: Notify,
+    /// Whether the node was stopped in order to start over with a new ID.
+    pub(crate) starts_over: Cell<bool>,
 }
 
 impl Default for Repairs {
@@ -36,6 +39,7 @@ impl Default for Repairs {
             transfers: Arc::new(Semaphore::new(TRANSFERS_MAX)),
             restart: Notify::new(),
             scrub_now: Notify::new(),
+            starts_over: Cell::new(false),
         }
     }
 }
@@ -62,6 +66,14 @@ impl Core {
 
     pub(crate) fn presence(&self) -> impl Future<Output = Presence> + use<> {
         disk::presence(&self.disk.borrow())
+    }
+
+    /// Moves the member's files to quarantine, unless a leader has written to its log. The server
+    /// must be closed.
+    pub(crate) fn quarantine_if_unused(&self) -> Result<(), BootError> {
+        let config = self.with_node(|node| node.config().clone());
+        let inspection = Inspection::new(self.reader(), &config)?;
+        inspection.quarantine_if_unused(&mut *self.disk.borrow_mut(), &config)
     }
 
     /// Writes markers for the next start. The server must be closed. `is_suspect` means that a

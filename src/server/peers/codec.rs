@@ -394,7 +394,7 @@ mod tests {
         large.entries[7].data = Bytes::from(vec![8; 3 * CHUNK_BYTES.get()]);
         for (kind, first) in [(StreamKind::MsgApp, 12), (StreamKind::Message, 0)] {
             let mut encoder = Encoder::new(kind);
-            encoder.at = AppendPosition { term: 3, index: first };
+            encoder.at = AppendPosition { term: 3, index: first, vote: NodeId::NONE };
             let chunks = encoded(&mut encoder, &large);
             if kind == StreamKind::MsgApp {
                 let sizes: Vec<usize> = chunks.iter().map(Bytes::len).collect();
@@ -405,7 +405,7 @@ mod tests {
                 assert!(like_others > 25 && like_others + 3 >= sizes.len(), "{sizes:?}");
             }
             let mut decoder = Decoder::new(kind, 1, 2);
-            decoder.at = AppendPosition { term: 3, index: first };
+            decoder.at = AppendPosition { term: 3, index: first, vote: NodeId::NONE };
             for chunk in chunks {
                 assert_eq!(
                     decoder.next_message(),

@@ -87,6 +87,9 @@ const SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of snapshots that are received at once. A leader sends one at a time, but each of
 /// its attempts leaves a blocked thread behind while this member's disk hangs.
 const SNAPSHOT_RECEPTIONS_MAX: usize = 8;
+/// Maximum number of requests to join that are checked at once, each with a connection of its own.
+/// No cluster has that many members to add.
+const JOIN_REQUESTS_MAX: usize = 8;
 /// Maximum number of bytes read from the error body when a member rejects a request.
 const ERROR_BODY_BYTES_MAX: usize = 1 << 10;
 /// Oldest cluster version that we can talk to.
@@ -157,6 +160,8 @@ pub struct Transport {
     pub(super) pool: ConnectionPool,
     /// A permit for each snapshot that is being received.
     pub(crate) snapshot_receptions: Semaphore,
+    /// A permit for each request to join that is being checked.
+    pub(crate) join_requests: Semaphore,
     id: Cell<u64>,
     cluster_id: Cell<u64>,
     /// The local member's peer URLs, sent to peers so that they can reach it.
@@ -185,6 +190,7 @@ impl Transport {
             dialer,
             pool: ConnectionPool::default(),
             snapshot_receptions: Semaphore::new(SNAPSHOT_RECEPTIONS_MAX),
+            join_requests: Semaphore::new(JOIN_REQUESTS_MAX),
             id: Cell::new(0),
             cluster_id: Cell::new(0),
             urls,

@@ -66,6 +66,8 @@ pub enum RunError {
     Halted { reason: String },
     #[error("the store is damaged; start the member again, and it repairs itself")]
     RestartRequired,
+    #[error("the bootstrap was interrupted; start the member again, and it starts over")]
+    StartOverRequired,
     #[error("the member has been permanently removed from the cluster")]
     Removed,
     /// The server has ended, and any reason was returned by an earlier call.

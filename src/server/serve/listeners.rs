@@ -63,6 +63,10 @@ impl Listeners {
         Ok((Listeners { peers, metrics, clients }, TlsSetup { peer, client }, dialer))
     }
 
+    pub(super) fn all(&self) -> impl Iterator<Item = &ListenerContext> {
+        self.peers.iter().chain(&self.metrics).chain(&self.clients)
+    }
+
     /// Accepts peers and scrapes until `stopped` is true. Clients must wait until the member has
     /// joined the cluster.
     pub(super) fn serve_peers(
@@ -93,7 +97,7 @@ impl Listeners {
 
 pub(super) struct ClientListeners {
     acceptor: Acceptor,
-    listeners: Vec<ListenerContext>,
+    pub(super) listeners: Vec<ListenerContext>,
     connections_max: usize,
 }
 

@@ -6,13 +6,12 @@ use crate::config::MemberConfig;
 use crate::platform::runtime::time::{self, Instant};
 use crate::platform::runtime::{self};
 
-/// Builds the node's configuration, except for [`Config::start`].
+/// Builds the node's configuration, except for [`Config::start`] and its bootstrap check.
 pub(super) fn node_config(config: &MemberConfig, started: Instant) -> Config {
     let zero = time::unix().saturating_sub(started.elapsed());
     let first_url = config.advertise_peer_urls.first().map_or("", |url| url.as_str());
     let (defaults, budget) = (Config::new(&config.name, first_url), config.memory_budget_bytes());
     runtime::adjust_config(Config {
-        asks_founders: true,
         force_new_cluster: config.force_new_cluster,
         peer_urls: config.advertise_peer_urls.clone(),
         client_urls: config.advertise_client_urls.clone(),

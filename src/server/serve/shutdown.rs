@@ -1,5 +1,6 @@
 //! Stops a member: on request, after a failure or its removal, or to repair its store.
 
+use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use crate::platform::runtime::signal::ShutdownSignals;
 use crate::platform::runtime::sync::watch;
 use crate::platform::runtime::{self, time};
 use crate::serve::owner::EmbedderLink;
+use crate::telemetry::wait_status::WaitStatus;
 
 /// How long shutdown waits for another member to take over leadership.
 const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_millis(1_000);
@@ -27,6 +29,9 @@ const LINGER: Duration = Duration::from_millis(200);
 /// Added to etcd's advice to remove the data directory, which is not enough on its own: with its
 /// original flags, the member would come back as the one that was removed.
 const REJOIN_HINT: &str = "to join again it must be added (nornctl member add), and started with an empty data-dir and --initial-cluster-state=existing";
+
+/// Interval at which a removed member repeats its status. The log throttles it.
+const REMOVED_STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What may ask a member to stop: the program that embeds it, or else a signal.
 pub(super) struct ShutdownTrigger<'a> {
@@ -94,8 +99,11 @@ pub(super) async fn run_until_stopped(
 /// Closes a server that has failed or was removed, and writes the markers for the next start.
 pub(super) fn close_after_failure(core: &Core, exit: RunOutcome) -> RunOutcome {
     core.close();
-    let Err(error) = core.write_restart_markers(false) else { return exit };
-    let error = error.to_string();
+    let error = match (core.write_restart_markers(false), &exit) {
+        (Ok(()), RunOutcome::StartOver) => core.quarantine_if_unused().err().map(|e| e.to_string()),
+        (written, _) => written.err().map(|error| error.to_string()),
+    };
+    let Some(error) = error else { return exit };
     core.log.line(
         Level::Fatal,
         None,
@@ -117,11 +125,18 @@ pub(super) fn outcome_for_phase(
         Phase::Removed => {
             log.error("server error", &[("error", (&RunError::Removed.to_string()).into())]);
             log.warn("data-dir used by this member must be removed", &[]);
-            log.warn(REJOIN_HINT, &[]);
+            if core.wait_status.get().is_none() {
+                log.warn(REJOIN_HINT, &[]);
+            }
             if let Some(owner) = owner {
                 owner.report_failure(RunError::Removed);
             }
-            Some(RunOutcome::Exit(ProcessExit::Code(0)))
+            Some(RunOutcome::Removed)
+        }
+        Phase::Failed(_) if core.repairs.starts_over.get() => {
+            let text = "the other members lost their data before there was a leader; starting over with a new member ID";
+            log.warn(text, &[]);
+            Some(RunOutcome::StartOver)
         }
         Phase::Failed(_) if damage.is_some() => {
             core.disk_metrics.repair.record_damage();
@@ -139,6 +154,17 @@ pub(super) fn outcome_for_phase(
             Some(RunOutcome::Exit(ProcessExit::Code(1)))
         }
         Phase::Starting | Phase::Serving => None,
+    }
+}
+
+/// Keeps saying that the member was removed.
+pub(super) async fn report_removal(status: &WaitStatus) -> Infallible {
+    loop {
+        status.set(
+            "this member was removed from the cluster. Stop it, or restart it with an empty data \
+             directory to join again",
+        );
+        time::sleep(REMOVED_STATUS_INTERVAL).await;
     }
 }
 

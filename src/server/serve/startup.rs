@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use norn_node::{Config, Host, Node, RepairSource, Time};
+use norn_node::{Config, Host, Node, RepairSource, Time, is_generated_member_id};
 use norn_storage::{DiskError, placeholder};
 
 use super::error::ServeError;
@@ -12,6 +12,7 @@ use super::listeners::TlsSetup;
 use super::node_config::node_config;
 use super::start_log::log_start;
 use super::{data_dir, flight};
+use crate::bootstrap::auto::Applicant;
 use crate::bootstrap::discovery::DiscoveryError;
 use crate::bootstrap::{self, discovery};
 use crate::config::MemberConfig;
@@ -41,6 +42,7 @@ pub(super) struct OpenedMember {
     is_initialized: bool,
     /// Where the store was rebuilt from, if it was.
     repair: Option<RepairSource>,
+    applicant: Option<Rc<Applicant>>,
 }
 
 impl OpenedMember {
@@ -48,6 +50,7 @@ impl OpenedMember {
         config: Rc<MemberConfig>,
         log: &Rc<Log>,
         dialer: Dialer,
+        applicant: Option<Rc<Applicant>>,
         disk_metrics: Arc<DiskMetrics>,
         started: Instant,
     ) -> Result<OpenedMember, ServeError> {
@@ -57,13 +60,24 @@ impl OpenedMember {
             data_dir::open(&config, log, &disk_metrics, move || waker.notify_one()).await?;
         let base = node_config(&config, started);
         let startup = Startup { config: &config, node_config: &base, dialer: &dialer, log };
-        let inspection = startup.inspect(&mut disk, &wake).await?;
+        let mut inspection = startup.inspect(&mut disk, &wake).await?;
+        // Its flags cannot recreate the entries that such a member has failed to write.
+        if applicant.is_some() && inspection.is_blank() {
+            let moved = inspection.quarantine_if_unused(&mut disk, &base);
+            moved.map_err(|error| startup.with_directories(error))?;
+            inspection = startup.inspect(&mut disk, &wake).await?;
+        }
         let (is_initialized, repair) = (inspection.ids().is_some(), inspection.repair_source());
         let config = with_initial_cluster(&config, log, is_initialized).await?;
-        let (start, remotes) = bootstrap::choose_start(&config, &dialer, is_initialized).await?;
+        let (start, remotes) =
+            bootstrap::choose_start(&config, &dialer, applicant.as_deref(), is_initialized).await?;
         log_start(&config, log, is_initialized);
 
-        let (node_config, now) = (Config { start, ..base.clone() }, Time::from_ms(1));
+        // A generated ID has never had another directory, so no peer needs to confirm that.
+        let has_generated_id =
+            inspection.ids().map_or(applicant.is_some(), |(id, _)| is_generated_member_id(id));
+        let node_config = Config { start, asks_founders: !has_generated_id, ..base.clone() };
+        let now = Time::from_ms(1);
         let recorder = flight::start_recorder(&config, &node_config, now, started, log)?;
         let opened = inspection.open(&mut disk, node_config, now);
         let node = opened.map_err(|error| startup.with_directories(error))?;
@@ -93,7 +107,10 @@ impl OpenedMember {
         if let Some(recorder) = recorder {
             core.start_recording(recorder);
         }
-        Ok(OpenedMember { core, config, is_initialized, repair })
+        if let Some(applicant) = &applicant {
+            core.wait_status.get_or_init(|| Rc::clone(&applicant.status));
+        }
+        Ok(OpenedMember { core, config, is_initialized, repair, applicant })
     }
 
     /// Starts the event loop, and what must be there before its first turn.
@@ -130,7 +147,7 @@ impl OpenedMember {
         &self,
         has_restarted: bool,
     ) -> Result<(), InitialCheckError> {
-        let OpenedMember { core, config, is_initialized, repair } = self;
+        let OpenedMember { core, config, is_initialized, repair, .. } = self;
         if *is_initialized && config.gates.is_on("InitialCorruptCheck") {
             corruption_alarms::check_before_serving(core).await?;
         }
@@ -154,8 +171,22 @@ impl OpenedMember {
     /// Returns the phase in which the member begins to serve clients, or has ended.
     pub(super) async fn wait_until_ready(&self) -> Phase {
         let OpenedMember { core, config, repair, .. } = self;
+        // A task, because it outlives this call with `--serve-without-leader`.
+        let voting = self.applicant.clone().map(|applicant| {
+            let core = Rc::clone(core);
+            task::spawn_local(async move { applicant.wait_until_voting(&core).await })
+        });
+        let started = async {
+            let reached = wait_until_started(core, *repair).await;
+            let (Some(voting), mut phase) = (voting, core.phase()) else { return reached };
+            runtime::select! {
+                _ = voting => {}
+                _ = phase.wait_for(|phase| *phase != Phase::Serving) => {}
+            }
+            phase.borrow().clone()
+        };
         runtime::select! {
-            reached = wait_until_started(core, *repair) => reached,
+            reached = started => reached,
             () = wait_until_committed_applied(core), if config.serves_without_leader => {
                 let text = "serving clients without a leader: local data can be read and saved, but writes are not possible";
                 core.log.warn(text, &[]);

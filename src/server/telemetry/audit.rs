@@ -159,6 +159,25 @@ impl AuditLog {
         Some(record)
     }
 
+    /// The record of the entry `index`, which has removed a member in favour of its successor.
+    pub(crate) fn describe_replacement(
+        &self,
+        index: u64,
+        (id, successor): (u64, u64),
+        peer_urls: &[String],
+    ) -> Record {
+        let mut fields = vec![
+            ("id", Field::Id(id)),
+            ("new_id", Field::Id(successor)),
+            ("peer_urls", Field::text(peer_urls.join(","))),
+            ("index", Field::Number(index.cast_signed())),
+        ];
+        if index <= self.replayed_until {
+            fields.push(("note", Field::text("replayed at startup")));
+        }
+        Record { operation: "MemberReplace", fields, result: "ok".to_owned(), ..Record::default() }
+    }
+
     /// Queues records. It never blocks.
     pub(crate) fn write(&self, mut records: Vec<Record>) {
         let now = crate::platform::runtime::time::unix();

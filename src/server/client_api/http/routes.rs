@@ -285,6 +285,12 @@ async fn serve_probe(
             }
         }
     }
+    if let Some(line) = core.wait_status.get().and_then(|status| status.probe_line())
+        && failed
+        && kind == "readyz"
+    {
+        lines.push_str(&line);
+    }
     let mut response = if failed {
         core.log.error("Health check error", &[("output", (&lines).into())]);
         page(503, PLAIN, lines + "\n")

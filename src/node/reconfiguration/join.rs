@@ -1,0 +1,194 @@
+//! The leader's decision about a member that asks to join (`--initial-cluster-state=auto`).
+//!
+//! ```text
+//!   remove the predecessor, if there is one ──> add a learner ──> promote it
+//! ```
+//!
+//! Each request causes at most one step, which follows from the current members. The leader keeps
+//! no plan, so a crash, an election or a repeated request needs no recovery.
+//!
+//! No step costs the quorum. The host has just confirmed one with a ReadIndex round. A removed
+//! member was not part of it, and a promoted one adds a vote where the quorum grows by at most one.
+
+use std::fmt;
+
+use norn_raft::{ConfChange, ConfChangeKind, NodeId, RawNode};
+use serde::{Deserialize, Serialize};
+
+use crate::Reader;
+use crate::input::JoinRequest;
+use crate::members::generated_id::is_generated_member_id;
+use crate::members::learner_limit::context_with_limit;
+use crate::members::{ChangeContext, Member, Members, go_json};
+use crate::peers::liveness::PeerLiveness;
+use crate::state::State;
+use crate::turn::Turn;
+
+/// More voters slow down every write, and tolerate failures that no longer happen.
+const VOTERS_MAX: usize = 7;
+
+/// The membership change that a [`JoinRequest`] causes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JoinStep {
+    /// Removes the member that had the URL before.
+    Remove {
+        id: u64,
+    },
+    AddLearner,
+    Promote,
+}
+
+/// Why a [`JoinRequest`] causes no change now. The message is for the member that waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JoinRefusal {
+    /// This member is not an established leader, or another change is in progress.
+    Busy,
+    Downgrading,
+    Removed,
+    AlreadyVotes,
+    /// Another member has the URL, and is connected to the leader.
+    UrlInUse {
+        id: u64,
+    },
+    /// The URL is that of a learner which an operator has added.
+    ManualLearner {
+        id: u64,
+    },
+    TooManyVoters,
+    TooManyLearners,
+    Lagging,
+}
+
+impl fmt::Display for JoinRefusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            JoinRefusal::Busy => write!(f, "an election or a membership change is in progress"),
+            JoinRefusal::Downgrading => {
+                write!(f, "a downgrade is enabled; finish it, or run nornctl downgrade cancel")
+            }
+            JoinRefusal::Removed => write!(f, "this member was removed"),
+            JoinRefusal::AlreadyVotes => write!(f, "this member already votes"),
+            JoinRefusal::UrlInUse { id } => {
+                write!(f, "member {id:x} has the same peer URL, and is still connected; stop it")
+            }
+            JoinRefusal::ManualLearner { id } => write!(
+                f,
+                "the learner {id:x} with the same peer URL was added by hand; start it with \
+                 --initial-cluster-state=existing, or run nornctl member remove {id:x}"
+            ),
+            JoinRefusal::TooManyVoters => {
+                write!(f, "the cluster has {VOTERS_MAX} voters; remove one (nornctl member remove)")
+            }
+            JoinRefusal::TooManyLearners => write!(
+                f,
+                "the cluster has as many learners as --max-learners allows; unless they are \
+                 joining, remove one or raise the limit"
+            ),
+            JoinRefusal::Lagging => write!(f, "this member is still catching up"),
+        }
+    }
+}
+
+impl std::error::Error for JoinRefusal {}
+
+/// What the decision needs to know about the leader.
+pub(crate) struct Leader<'a> {
+    members: &'a Members,
+    can_change: bool,
+    is_downgrading: bool,
+    learners_max: usize,
+    /// The members that are connected, with the last index that each is known to hold.
+    connected: Vec<(u64, u64)>,
+}
+
+impl<'a> Leader<'a> {
+    pub(crate) fn of<R: Reader>(
+        turn: &Turn,
+        raft: &RawNode,
+        state: &'a State<R>,
+        liveness: &PeerLiveness,
+    ) -> Leader<'a> {
+        let is_connected = |id| id == raft.id() || liveness.shows_life(turn, id);
+        let connected = raft.progress().filter(|(id, _)| is_connected(*id));
+        Leader {
+            members: &state.members,
+            can_change: raft.is_leader()
+                && raft.has_committed_in_term()
+                && raft.pending_conf_index() <= raft.applied()
+                && liveness.can_propose(raft),
+            is_downgrading: state.downgrade_target().is_some(),
+            learners_max: turn.config.learners_max,
+            connected: connected.map(|(id, progress)| (id.0, progress.matched.0)).collect(),
+        }
+    }
+
+    /// The decision: a pure function of the leader's state and the request.
+    pub(crate) fn decide(&self, request: &JoinRequest) -> Result<JoinStep, JoinRefusal> {
+        let matched = |id| self.connected.iter().find(|it| it.0 == id).map(|it| it.1);
+        let has_url = |m: &&Member| m.peer_urls.iter().any(|url| request.peer_urls.contains(url));
+        let own = self.members.member(request.id);
+        // The member itself, or its predecessor.
+        let holder = own.or_else(|| self.members.iter().find(has_url));
+        // Limits are checked first, so that no member is removed for one that cannot be added.
+        let others = self.members.iter().filter(|member| Some(*member) != holder);
+        let (learners, voters): (Vec<_>, Vec<_>) = others.partition(|member| member.is_learner);
+        match holder {
+            _ if !self.can_change => Err(JoinRefusal::Busy),
+            _ if self.is_downgrading => Err(JoinRefusal::Downgrading),
+            _ if self.members.is_removed(request.id) => Err(JoinRefusal::Removed),
+            _ if own.is_some_and(|own| !own.is_learner) => Err(JoinRefusal::AlreadyVotes),
+            Some(&Member { id, is_learner: true, .. }) if !is_generated_member_id(id) => {
+                Err(JoinRefusal::ManualLearner { id })
+            }
+            _ if voters.len() >= VOTERS_MAX => Err(JoinRefusal::TooManyVoters),
+            _ if own.is_some() => match matched(request.id) {
+                Some(matched) if matched >= request.commit => Ok(JoinStep::Promote),
+                _ => Err(JoinRefusal::Lagging),
+            },
+            _ if learners.len() >= self.learners_max => Err(JoinRefusal::TooManyLearners),
+            Some(&Member { id, .. }) if matched(id).is_some() => Err(JoinRefusal::UrlInUse { id }),
+            Some(&Member { id, .. }) => Ok(JoinStep::Remove { id }),
+            None => Ok(JoinStep::AddLearner),
+        }
+    }
+}
+
+/// The context of an entry that removes a predecessor. etcd ignores it, and every Norn member
+/// reports the replacement when it applies the entry.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Replacement {
+    #[serde(flatten)]
+    pub(crate) predecessor: Member,
+    #[serde(rename = "replacedBy")]
+    pub(crate) successor: u64,
+}
+
+/// Proposes a step at once. A queued change could be forwarded to a later leader, for which the
+/// decision may not hold.
+pub(crate) fn propose(turn: &mut Turn, raft: &mut RawNode, request: JoinRequest, step: JoinStep) {
+    let JoinRequest { id, peer_urls, .. } = request;
+    let (kind, node_id, context) = match step {
+        JoinStep::Remove { id: old } => {
+            let predecessor = Member { id: old, peer_urls, ..Member::default() };
+            (ConfChangeKind::RemoveNode, old, go_json(&Replacement { predecessor, successor: id }))
+        }
+        JoinStep::AddLearner => {
+            let member = Member { id, peer_urls, is_learner: true, ..Member::default() };
+            let context = ChangeContext { member, is_promote: false };
+            let context = context_with_limit(context, turn.config.learners_max);
+            (ConfChangeKind::AddLearnerNode, id, context)
+        }
+        JoinStep::Promote => {
+            let member = Member { id, ..Member::default() };
+            (ConfChangeKind::AddNode, id, ChangeContext { member, is_promote: true }.to_json())
+        }
+    };
+    let (node_id, context) = (NodeId(node_id), context.into());
+    // If the proposal is dropped, the member asks again.
+    let _ = raft.propose_conf_change(ConfChange { id: turn.ids.next(), kind, node_id, context });
+}
+
+#[cfg(test)]
+mod tests;

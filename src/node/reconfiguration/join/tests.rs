@@ -1,0 +1,88 @@
+//! The leader's decision, as a table.
+
+use super::JoinRefusal::*;
+use super::JoinStep::*;
+use super::*;
+use crate::generate_member_id;
+
+/// The commit index when a request arrives.
+const COMMIT: u64 = 10_000_000;
+
+fn id(name: char) -> u64 {
+    match name {
+        // Added by hand.
+        'm' => 77,
+        name => generate_member_id(u64::from(name) << 32),
+    }
+}
+
+/// Each word of `members` is a name and the letter of its host, followed by flags: `L` for a
+/// learner, `-` if disconnected, `<` if it lacks one entry, `!` if removed.
+fn decide(members: &str, request: &str, change: fn(&mut Leader)) -> Result<JoinStep, JoinRefusal> {
+    let member = |word: &str| Member {
+        id: id(word.chars().next().unwrap()),
+        peer_urls: vec![format!("http://{}:2380", &word[1..2])],
+        is_learner: word.contains('L'),
+        // Equal names must not matter.
+        name: "n".to_owned(),
+        ..Member::default()
+    };
+    let (removed, words): (Vec<_>, Vec<_>) = members.split(' ').partition(|it| it.contains('!'));
+    let removed = removed.into_iter().map(|word| member(word).id).collect();
+    let connected = words.iter().filter(|word| !word.contains('-'));
+    let mut leader = Leader {
+        members: &Members::new(words.iter().map(|word| member(word)), removed),
+        can_change: true,
+        is_downgrading: false,
+        learners_max: 1,
+        connected: connected.map(|w| (member(w).id, COMMIT - u64::from(w.contains('<')))).collect(),
+    };
+    change(&mut leader);
+    let Member { id, peer_urls, .. } = member(request);
+    leader.decide(&JoinRequest::new(id, peer_urls, COMMIT))
+}
+
+#[test]
+fn step_follows_from_the_members() {
+    for (members, request, expected) in [
+        // Growth.
+        ("aA", "xX", Ok(AddLearner)),
+        ("aA bB cC-", "xX", Ok(AddLearner)),
+        ("aA xXL", "xX", Ok(Promote)),
+        ("aA xXL<", "xX", Err(Lagging)),
+        ("aA xXL-", "xX", Err(Lagging)),
+        ("aA xX", "xX", Err(AlreadyVotes)),
+        ("aA xX!", "xX", Err(Removed)),
+        // Replacement.
+        ("aA bB cC-", "xC", Ok(Remove { id: id('c') })),
+        ("aA bB cC", "xC", Err(UrlInUse { id: id('c') })),
+        ("aA bB cC", "xA", Err(UrlInUse { id: id('a') })),
+        ("aA bB cC!", "xC", Ok(AddLearner)),
+        ("aA bB cCL-", "xC", Ok(Remove { id: id('c') })),
+        ("aA bB mC-", "xC", Ok(Remove { id: id('m') })),
+        // Learners that were added by hand.
+        ("aA mML", "mM", Err(ManualLearner { id: id('m') })),
+        ("aA mML-", "xM", Err(ManualLearner { id: id('m') })),
+        // Limits.
+        ("aA yYL", "xX", Err(TooManyLearners)),
+        ("aA bB cC- yYL", "xC", Err(TooManyLearners)),
+        ("aA yYL xXL", "xX", Ok(Promote)),
+        ("aA bB cC dD eE fF", "xX", Ok(AddLearner)),
+        ("aA bB cC dD eE fF gG", "xX", Err(TooManyVoters)),
+        ("aA bB cC dD eE fF gG xXL", "xX", Err(TooManyVoters)),
+        ("aA bB cC dD eE fF gG-", "xG", Ok(Remove { id: id('g') })),
+        ("aA bB cC dD eE fF gG- hH", "xG", Err(TooManyVoters)),
+    ] {
+        assert_eq!(decide(members, request, |_| {}), expected, "{request} joins {members}");
+        assert_eq!(decide(members, request, |it| it.can_change = false), Err(Busy));
+        assert_eq!(decide(members, request, |it| it.is_downgrading = true), Err(Downgrading));
+    }
+}
+
+#[test]
+fn earlier_versions_read_the_context_of_a_replacement() {
+    let predecessor = Member { id: 1, peer_urls: vec!["http://a:1".into()], ..Member::default() };
+    let json = go_json(&Replacement { predecessor, successor: u64::MAX });
+    assert_eq!(ChangeContext::read(json.as_bytes()).unwrap().member.id, 1);
+    assert_eq!(serde_json::from_str::<Replacement>(&json).unwrap().successor, u64::MAX);
+}

@@ -1,0 +1,176 @@
+//! A member's decisions: pure functions of what the other listed members have reported. A member
+//! that does not respond proves nothing, so it can only make this one wait.
+
+use std::collections::BTreeMap;
+
+use norn_node::{Member, cluster_id, quorum};
+
+use super::protocol::{Cluster, Directory, MemberList, PeerError, Report};
+
+/// The responses of the other listed members, by name.
+pub(super) type Round = BTreeMap<String, Result<Report, PeerError>>;
+
+/// A server with an empty data directory.
+pub(super) struct EmptyMember<'a> {
+    pub(super) name: &'a str,
+    pub(super) id: u64,
+    pub(super) list: &'a MemberList,
+    pub(super) may_bootstrap: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Decision {
+    /// All are empty. If the next round has the same IDs, they were all empty at one instant.
+    Confirm(Vec<Member>),
+    /// Start as one of these initial members.
+    Bootstrap(Vec<Member>),
+    /// Start as a learner of this cluster.
+    Join(Cluster),
+    /// Ask the leader at these URLs to be added.
+    Ask(Vec<String>),
+    /// The ID can no longer be used.
+    GenerateId,
+    Wait(Wait),
+}
+
+/// What a member waits for, and what the operator can do.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Wait {
+    #[error("a bootstrap needs all listed members, and these do not respond: {0}. Start them")]
+    Missing(String),
+    #[error("{0} has another --initial-cluster or --initial-cluster-state; make them equal")]
+    OtherFlags(String),
+    #[error("all listed members are empty, and {0} is about to bootstrap the cluster")]
+    Bootstrapper(String),
+    #[error(
+        "no listed member has data ({0}), and --initial-cluster-state=join never bootstraps. Start \
+         the members that have data, restore a backup, or set auto to start an empty cluster"
+    )]
+    NoCluster(String),
+    #[error(
+        "the cluster has no leader ({0}). Start the members that have data. If most of them are \
+         lost, run nornutl recover on one that is left, and the empty members will join it"
+    )]
+    NoLeader(String),
+    #[error(
+        "the listed members belong to several clusters ({0}); stop those that have the wrong data"
+    )]
+    SeveralClusters(String),
+    #[error(
+        "the leader is registered as {1}, but listed as {2}. Correct --initial-cluster, or run \
+         nornctl member update {0:x} --peer-urls={2}"
+    )]
+    Unregistered(u64, String, String),
+}
+
+/// Decides for an empty member. `confirming` is the previous decision, if that was
+/// [`Decision::Confirm`].
+pub(super) fn decide(own: &EmptyMember, round: &Round, confirming: Option<&[Member]>) -> Decision {
+    let clusters = || round.values().flatten().filter_map(Report::cluster);
+    let mut is_listed_as_voter = false;
+    for cluster in clusters() {
+        let ids = cluster.members.iter().map(|member| member.id);
+        match cluster.members.iter().find(|member| member.id == own.id) {
+            Some(member) if member.is_learner => return Decision::Join(cluster.clone()),
+            Some(_) if cluster_id(ids) == cluster.id => {
+                let initial = |m: &Member| Member { client_urls: Vec::new(), ..m.clone() };
+                return Decision::Bootstrap(cluster.members.iter().map(initial).collect());
+            }
+            member => is_listed_as_voter |= member.is_some(),
+        }
+    }
+    // The initial members have changed. A voter that learned them one entry at a time could take
+    // the first few for all, so it is replaced instead.
+    if is_listed_as_voter {
+        return Decision::GenerateId;
+    }
+    if clusters().next().is_none() {
+        return decide_without_cluster(own, round, confirming);
+    }
+    let led = || clusters().filter_map(|cluster| Some((cluster, leader_of(cluster)?)));
+    match led().max_by_key(|(cluster, _)| cluster.term) {
+        None => Decision::Wait(Wait::NoLeader(describe(round))),
+        Some((newest, _)) if led().any(|(cluster, _)| cluster.id != newest.id) => {
+            Decision::Wait(Wait::SeveralClusters(describe(round)))
+        }
+        Some((_, Member { id, peer_urls, .. })) => {
+            let entry = round.iter().find(|(_, it)| it.as_ref().is_ok_and(|it| it.id == *id));
+            match entry.map(|(name, _)| &own.list[name]) {
+                // Then this member would not find its predecessor by URL either.
+                Some(listed) if !listed.iter().any(|url| peer_urls.contains(url)) => {
+                    Decision::Wait(Wait::Unregistered(*id, peer_urls.join(","), listed.join(",")))
+                }
+                _ => Decision::Ask(peer_urls.clone()),
+            }
+        }
+    }
+}
+
+fn leader_of(cluster: &Cluster) -> Option<&Member> {
+    cluster.members.iter().find(|member| member.id == cluster.leader)
+}
+
+fn decide_without_cluster(
+    own: &EmptyMember,
+    round: &Round,
+    confirming: Option<&[Member]>,
+) -> Decision {
+    if !own.may_bootstrap {
+        return Decision::Wait(Wait::NoCluster(describe(round)));
+    }
+    let missing = Vec::from_iter(round.iter().filter(|(_, response)| response.is_err()));
+    if !missing.is_empty() {
+        return Decision::Wait(Wait::Missing(describe(missing)));
+    }
+    let same_flags = Directory::Empty { list: own.list.clone(), may_bootstrap: true };
+    let mut members = Vec::new();
+    for (name, peer_urls) in own.list {
+        let id = match round.get(name) {
+            Some(Ok(report)) if report.directory == same_flags => report.id,
+            None if name == own.name => own.id,
+            _ => return Decision::Wait(Wait::OtherFlags(name.clone())),
+        };
+        let (name, peer_urls) = (name.clone(), peer_urls.clone());
+        members.push(Member { id, name, peer_urls, ..Member::default() });
+    }
+    match &members[0].name {
+        first if first != own.name => Decision::Wait(Wait::Bootstrapper(first.clone())),
+        _ if confirming == Some(&members) => Decision::Bootstrap(members),
+        _ => Decision::Confirm(members),
+    }
+}
+
+/// Whether a member of `own` must start over: no leader has written to it or its peers, and so many
+/// voters have lost their directories that none can be elected any more.
+pub(super) fn must_start_over(own: &Cluster, list: &MemberList, round: &Round) -> bool {
+    let is_ours = |cluster: &&Cluster| cluster.id == own.id;
+    let peers = round.values().flatten().filter_map(Report::cluster).filter(is_ours);
+    let is_lost = |voter: &&Member| {
+        let name = list.iter().find(|(_, urls)| **urls == voter.peer_urls).map(|(name, _)| name);
+        name.and_then(|name| round.get(name)?.as_ref().ok()).is_some_and(|report| {
+            report.id != voter.id || report.cluster().is_some_and(|cluster| cluster.id != own.id)
+        })
+    };
+    let (voters, lost) = (own.members.len(), own.members.iter().filter(is_lost).count());
+    !peers.chain([own]).any(|cluster| cluster.is_used)
+        && round.values().all(Result::is_ok)
+        && voters - lost < quorum(voters)
+}
+
+/// The state of each member, for the operator.
+pub(super) fn describe<'a>(
+    round: impl IntoIterator<Item = (&'a String, &'a Result<Report, PeerError>)>,
+) -> String {
+    let describe = |(name, response): (_, &Result<Report, _>)| match response {
+        Ok(report) => match report.cluster() {
+            Some(cluster) => format!("{name} is in cluster {:x}", cluster.id),
+            None => format!("{name} is empty"),
+        },
+        Err(error) => format!("{name} at {error}"),
+    };
+    let members = Vec::from_iter(round.into_iter().map(describe));
+    if members.is_empty() { "no other member is listed".to_owned() } else { members.join("; ") }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,139 @@
+//! A member's decisions, as tables. The list is `a`, `b` and `c`, with the IDs 1, 2 and 3.
+
+use super::*;
+
+fn member(name: &str, id: u64) -> Member {
+    let peer_urls = vec![format!("http://{name}:2380")];
+    Member { id, name: name.to_owned(), peer_urls, ..Member::default() }
+}
+
+fn members(ids: [u64; 3]) -> Vec<Member> {
+    ["a", "b", "c"].into_iter().zip(ids).map(|(name, id)| member(name, id)).collect()
+}
+
+fn list() -> MemberList {
+    members([0; 3]).into_iter().map(|member| (member.name, member.peer_urls)).collect()
+}
+
+type Response = Result<Report, PeerError>;
+
+fn silent() -> Response {
+    Err(PeerError { url: "url".to_owned(), cause: "refused".to_owned() })
+}
+
+fn empty(id: u64) -> Response {
+    Ok(Report { id, directory: Directory::Empty { list: list(), may_bootstrap: true } })
+}
+
+/// A cluster that still has its initial members.
+fn cluster(ids: [u64; 3], leader: u64) -> Cluster {
+    Cluster { id: cluster_id(ids), members: members(ids), leader, term: 2, is_used: leader != 0 }
+}
+
+fn initialized(id: u64, cluster: Cluster) -> Response {
+    Ok(Report { id, directory: Directory::Initialized(cluster) })
+}
+
+fn round(own: &str, responses: [Response; 2]) -> Round {
+    list().into_keys().filter(|name| name != own).zip(responses).collect()
+}
+
+fn decide_as(name: &str, responses: [Response; 2], confirming: Option<[u64; 3]>) -> Decision {
+    let id = members([1, 2, 3]).iter().find(|member| member.name == name).unwrap().id;
+    let own = EmptyMember { name, id, list: &list(), may_bootstrap: true };
+    decide(&own, &round(name, responses), confirming.map(members).as_deref())
+}
+
+#[test]
+fn bootstrap_needs_two_equal_rounds_of_all_members() {
+    use Decision::{Bootstrap, Confirm};
+    let all = Some([1, 2, 3]);
+    let other = |list, may_bootstrap| {
+        Ok(Report { id: 3, directory: Directory::Empty { list, may_bootstrap } })
+    };
+    let wait = Decision::Wait;
+    for (name, responses, confirming, expected) in [
+        ("a", [empty(2), empty(3)], None, Confirm(members([1, 2, 3]))),
+        ("a", [empty(2), empty(3)], all, Bootstrap(members([1, 2, 3]))),
+        ("a", [empty(2), empty(9)], all, Confirm(members([1, 2, 9]))),
+        ("a", [empty(2), empty(3)], Some([9, 2, 3]), Confirm(members([1, 2, 3]))),
+        ("a", [empty(2), silent()], all, wait(Wait::Missing("c at url: refused".into()))),
+        ("a", [empty(2), other(list(), false)], all, wait(Wait::OtherFlags("c".into()))),
+        ("a", [empty(2), other([].into(), true)], all, wait(Wait::OtherFlags("c".into()))),
+        ("b", [empty(1), empty(3)], all, wait(Wait::Bootstrapper("a".into()))),
+    ] {
+        assert_eq!(decide_as(name, responses.clone(), confirming), expected, "{responses:?}");
+    }
+}
+
+#[test]
+fn join_mode_never_bootstraps() {
+    let own = EmptyMember { name: "a", id: 1, list: &list(), may_bootstrap: false };
+    let decision = decide(&own, &round("a", [empty(2), empty(3)]), Some(&members([1, 2, 3])));
+    assert_eq!(decision, Decision::Wait(Wait::NoCluster("b is empty; c is empty".into())));
+}
+
+#[test]
+fn empty_member_starts_only_under_its_own_id() {
+    let ask = |name| Decision::Ask(member(name, 0).peer_urls);
+    let (ours, theirs) = (cluster([1, 2, 3], 0), cluster([1, 2, 9], 2));
+    let mut published = cluster([1, 2, 3], 1);
+    published.members[0].client_urls.push("http://a:2379".into());
+    let changed = Cluster { members: members([1, 8, 3]), ..cluster([1, 2, 3], 1) };
+    let mut learner = Cluster { members: members([1, 2, 3]), ..theirs.clone() };
+    learner.members[2].is_learner = true;
+    let newer = Cluster { leader: 1, term: 3, ..theirs.clone() };
+    for (a, b, expected) in [
+        (&ours, None, Decision::Bootstrap(members([1, 2, 3]))),
+        (&published, None, Decision::Bootstrap(members([1, 2, 3]))),
+        (&changed, None, Decision::GenerateId),
+        (&changed, Some(&ours), Decision::Bootstrap(members([1, 2, 3]))),
+        (&theirs, Some(&learner), Decision::Join(learner.clone())),
+        (&theirs, None, ask("b")),
+        (&newer, Some(&theirs), ask("a")),
+        // The survivor of an earlier cluster does not keep a member from a restored one.
+        (&cluster([7, 8, 9], 0), Some(&theirs), ask("b")),
+    ] {
+        let b = b.map_or_else(silent, |b| initialized(2, b.clone()));
+        assert_eq!(decide_as("c", [initialized(1, a.clone()), b], None), expected, "{a:?}");
+    }
+}
+
+#[test]
+fn empty_member_waits_beside_any_data() {
+    let lost = [initialized(2, cluster([7, 2, 9], 0)), empty(3)];
+    let decision = decide_as("a", lost, Some([1, 2, 3]));
+    assert!(matches!(decision, Decision::Wait(Wait::NoLeader(_))), "{decision:?}");
+    let two = [initialized(2, cluster([7, 2, 9], 2)), initialized(3, cluster([7, 8, 3], 3))];
+    let decision = decide_as("a", two, None);
+    assert!(matches!(decision, Decision::Wait(Wait::SeveralClusters(_))), "{decision:?}");
+}
+
+#[test]
+fn leader_that_was_restored_with_another_url_is_not_asked() {
+    let restored = Cluster { members: vec![member("localhost", 2)], ..cluster([7, 2, 9], 2) };
+    let decision = decide_as("a", [initialized(2, restored), empty(3)], None);
+    let (registered, listed) = ("http://localhost:2380".into(), "http://b:2380".into());
+    assert_eq!(decision, Decision::Wait(Wait::Unregistered(2, registered, listed)));
+}
+
+#[test]
+fn only_an_unused_member_without_a_possible_quorum_starts_over() {
+    let (unused, used) = (cluster([1, 2, 3], 0), cluster([1, 2, 3], 1));
+    let other = cluster([7, 8, 9], 8);
+    let learner = Cluster { members: Vec::new(), ..unused.clone() };
+    for (own, responses, expected) in [
+        (&unused, [empty(8), empty(9)], true),
+        (&unused, [initialized(8, other.clone()), initialized(9, other)], true),
+        (&unused, [empty(8), silent()], false),
+        (&unused, [empty(8), empty(3)], false),
+        (&unused, [empty(8), initialized(3, unused.clone())], false),
+        (&unused, [initialized(8, used.clone()), initialized(9, used.clone())], false),
+        (&used, [empty(8), empty(9)], false),
+        (&learner, [empty(8), empty(9)], true),
+        (&learner, [empty(8), initialized(3, used.clone())], false),
+    ] {
+        let round = round("a", responses);
+        assert_eq!(must_start_over(own, &list(), &round), expected, "{own:?} {round:?}");
+    }
+}

@@ -1,0 +1,125 @@
+//! How a running member responds to [queries and requests to join](super::protocol).
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use norn_node::{
+    JoinRefusal, JoinRequest, JoinStep, LogOrigin, Method, NodeInput, is_peer_url, parse_version,
+};
+
+use super::protocol::{
+    self, Cluster, Directory, JOIN_PATH, Join, QUERY_PATH, Query, Refusal, Report,
+};
+use crate::config::MemberConfig;
+use crate::connections::reply::Body;
+use crate::event_loop::Core;
+use crate::platform::runtime::time::{self, Instant};
+use crate::telemetry::audit::PeerDownload;
+
+/// Interval at which the leader checks whether a learner has caught up.
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// A learner must catch up within this time, as it must with every later entry.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(crate) fn is_request(request: &Request<Incoming>) -> bool {
+    request.method() == http::Method::POST
+        && [QUERY_PATH, JOIN_PATH].contains(&request.uri().path())
+}
+
+pub(crate) async fn serve(
+    core: &Core,
+    config: &MemberConfig,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    match request.uri().path() {
+        QUERY_PATH => protocol::respond(report(core, config, request).await),
+        _ => protocol::respond(admit(core, config, request).await),
+    }
+}
+
+pub(super) fn own_cluster(core: &Core) -> Cluster {
+    core.with_node(|node| Cluster {
+        id: node.cluster_id(),
+        members: node.members().iter().cloned().collect(),
+        leader: node.raft().leader().0,
+        term: node.raft().term().0,
+        is_used: node.log_origin() != Some(LogOrigin::Bootstrap) || node.store().current() > 1,
+    })
+}
+
+async fn report(
+    core: &Core,
+    config: &MemberConfig,
+    request: Request<Incoming>,
+) -> Result<Report, Refusal> {
+    protocol::read::<Query>(request).await?.check(config)?;
+    Ok(Report { id: core.transport.id(), directory: Directory::Initialized(own_cluster(core)) })
+}
+
+/// Verifies a request to join, and has the node take the next step. Returns whether the sender's ID
+/// was removed.
+async fn admit(
+    core: &Core,
+    config: &MemberConfig,
+    request: Request<Incoming>,
+) -> Result<bool, Refusal> {
+    let extensions = request.extensions().clone();
+    let join: Join = protocol::read(request).await?;
+    check_sender(core, config, &join)?;
+    let _permit = core.transport.join_requests.try_acquire().map_err(|_| Refusal::Overloaded)?;
+    let commit = core.with_node(|node| node.raft().committed().0);
+    let request = JoinRequest::new(join.id, join.peer_urls, commit);
+    let (began, step) = (Instant::now(), || core.with_node(|node| node.join_step(&request)));
+    while step() == Err(JoinRefusal::Lagging) && began.elapsed() < CATCH_UP_TIMEOUT {
+        time::sleep(CATCH_UP_POLL_INTERVAL).await;
+    }
+    if step().is_ok() {
+        call_back(core, config, &request).await?;
+        core.call(Method::Barrier, Bytes::new()).await.map_err(Refusal::NoQuorum)?;
+    }
+    let result = match step() {
+        Err(JoinRefusal::Removed) => return Ok(true),
+        Err(JoinRefusal::AlreadyVotes) => return Ok(false),
+        Err(refusal) => return Err(Refusal::Leader(refusal)),
+        Ok(JoinStep::Promote) => "promoting",
+        Ok(JoinStep::AddLearner) => "adding",
+        Ok(_) => "replacing",
+    };
+    core.audit_download(
+        &PeerDownload::new("MemberJoin", &extensions, Some(join.id)),
+        result,
+        false,
+    );
+    core.enqueue(NodeInput::Join(request));
+    Ok(false)
+}
+
+fn check_sender(core: &Core, config: &MemberConfig, join: &Join) -> Result<(), Refusal> {
+    match core.with_node(|node| node.cluster_version().map(str::to_owned)) {
+        _ if join.token != config.token => Err(Refusal::Token),
+        _ if config.auto_mode().is_none() => Err(Refusal::Manual),
+        _ if join.peer_urls.is_empty() || !join.peer_urls.iter().all(|url| is_peer_url(url)) => {
+            Err(Refusal::Malformed)
+        }
+        Some(version) if parse_version(&version) > parse_version(&join.version) => {
+            Err(Refusal::Version(version))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Dials the sender's URLs. The request may be late, or come from a server that no longer has them.
+async fn call_back(core: &Core, config: &MemberConfig, join: &JoinRequest) -> Result<(), Refusal> {
+    for url in &join.peer_urls {
+        let urls = std::slice::from_ref(url);
+        let report = protocol::query(&core.transport.dialer, config, urls, None).await;
+        let report = report.map_err(Refusal::CallBack)?;
+        let is_foreign = report.cluster().is_some_and(|it| it.id != core.transport.cluster_id());
+        if report.id != join.id || is_foreign {
+            return Err(Refusal::OtherServer(url.clone()));
+        }
+    }
+    Ok(())
+}

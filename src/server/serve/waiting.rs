@@ -1,0 +1,97 @@
+//! Serves the ports of a member with `--initial-cluster-state=auto` or `join` while it waits. It is
+//! live but not ready, and closes gRPC connections, so that clients use the other members.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, future, stream};
+use http::{Request, Response};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+
+use crate::bootstrap::auto::Applicant;
+use crate::connections::reply::{Body, PLAIN, page};
+use crate::connections::tls::{self, Acceptor, MaybeTlsStream};
+use crate::connections::traffic::ListenerKind;
+use crate::formats::prometheus::MetricsPage;
+use crate::listener::{ACCEPT_RETRY, ListenerContext};
+use crate::log::Log;
+use crate::platform::runtime::net::Stream;
+use crate::platform::runtime::time;
+use crate::telemetry::metrics;
+
+/// Connections per listener. Each carries one short request, and further ones wait in the backlog.
+const CONNECTIONS_MAX: usize = 32;
+/// Time for a handshake, a request and its response.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Runs until it is dropped, which leaves the listeners open.
+pub(super) async fn serve<'a>(
+    listeners: impl Iterator<Item = &'a ListenerContext>,
+    client_tls: &tls::Options,
+    applicant: Option<&Applicant>,
+    log: &Log,
+) -> Infallible {
+    if let Some(applicant) = applicant {
+        // It does not offer HTTP/2, which probes would prefer.
+        let for_probes = Acceptor::from_options(client_tls, ListenerKind::HttpOnly).ok();
+        let serve = async |context: &ListenerContext| {
+            let acceptor = match (&context.tls, context.serves) {
+                (Some(_), ListenerKind::GrpcAndHttp) => {
+                    for_probes.as_ref().or(context.tls.as_ref())
+                }
+                (own, _) => own.as_ref(),
+            };
+            let accepted = stream::repeat(()).then(|()| context.listener.accept());
+            let serve = |accepted| async move {
+                let Ok(stream) = accepted else { return time::sleep(ACCEPT_RETRY).await };
+                let served = serve_connection(stream, context, acceptor, applicant, log);
+                let _ = time::timeout(CONNECTION_TIMEOUT, served).await;
+            };
+            accepted.for_each_concurrent(CONNECTIONS_MAX, serve).await;
+        };
+        future::join_all(listeners.map(serve)).await;
+    }
+    future::pending().await
+}
+
+async fn serve_connection(
+    stream: Stream,
+    context: &ListenerContext,
+    acceptor: Option<&Acceptor>,
+    applicant: &Applicant,
+    log: &Log,
+) -> Option<()> {
+    let _ = stream.set_nodelay(true);
+    let stream = match acceptor {
+        Some(tls) if !context.takes_plain_text || stream.begins_with_tls().await => {
+            tls.accept(stream, log).await?.0
+        }
+        _ => MaybeTlsStream::plain(stream),
+    };
+    let service = service_fn(|request: Request<Incoming>| async move {
+        Ok::<_, Infallible>(match context.serves {
+            ListenerKind::Peers => applicant.respond(request).await,
+            _ => status_page(request.uri().path(), applicant),
+        })
+    });
+    let mut builder = http1::Builder::new();
+    builder.keep_alive(false).half_close(true).title_case_headers(true);
+    builder.serve_connection(TokioIo::new(stream), service).await.ok()
+}
+
+fn status_page(path: &str, applicant: &Applicant) -> Response<Body> {
+    match path {
+        "/livez" | "/livez/serializable_read" => page(200, PLAIN, "ok\n"),
+        "/health" => page(503, PLAIN, "{\"health\":\"false\",\"reason\":\"RAFT NO LEADER\"}\n"),
+        "/metrics" => {
+            let mut text = MetricsPage::default();
+            applicant.status.write_metrics(&mut text);
+            metrics::write_process(&mut text);
+            page(200, "text/plain; version=0.0.4; charset=utf-8", text.finish())
+        }
+        _ => page(503, PLAIN, applicant.status.probe_line().unwrap_or_default()),
+    }
+}
