@@ -190,10 +190,11 @@ impl<R: Reader> Node<R> {
 
     /// The order of a turn: calls, proposals, raft and its log, reads, messages, background tasks.
     fn take_turn(&mut self) {
-        self.tick();
         if self.health.check_space(&self.turn, &self.log, &self.state) {
             self.act_on_health();
+            self.health.report_now(&mut self.turn, &self.log, self.state.applied);
         }
+        self.tick();
         self.retry_early_calls();
         self.finish_ended_calls();
         self.campaign_if_sole_voter();
@@ -263,7 +264,7 @@ impl<R: Reader> Node<R> {
             let cause = AlarmCause { is_disk_full: true };
             raise_no_space(turn, state, &mut self.calls.proposals, member, cause);
         }
-        if let Some(member) = health.alarm_to_disarm(&log.raft, state, liveness) {
+        if let Some(member) = health.alarm_to_disarm(turn, log, state, liveness) {
             disarm_no_space(turn, state, &mut self.calls.proposals, member);
         }
         if let Some(fault) = health.resign_if_unfit(turn, log, liveness) {
@@ -413,7 +414,7 @@ impl<R: Reader> Node<R> {
             (peer.is_lost, peer.heard_at) = (false, Some(turn.now));
         }
         self.failover.observe(turn, &mut log.raft, &message);
-        self.health.observe(turn, &message);
+        let is_out_of_space = self.health.observe(turn, &message);
         self.outbox.observe(turn.now, &message);
         turn.journal.observe(turn.now, turn.config.election_ms(), log.raft.last_index(), &message);
         let is_backlog_full = log.is_apply_backlog_full(turn, state.applied);
@@ -429,6 +430,8 @@ impl<R: Reader> Node<R> {
         log.step_peer(turn, message);
         if state.log_id.update(&log.raft) && state.log_id.conflicts(&log.raft, kind, stamp) {
             stop_after_mixing_logs(turn, &log.raft);
+        } else if is_out_of_space {
+            self.act_on_health();
         }
     }
 

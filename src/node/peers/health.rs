@@ -65,13 +65,14 @@ impl Health {
         policy::campaigns_last(self.condition)
     }
 
-    pub(crate) fn observe(&mut self, turn: &Turn, message: &Message) {
-        self.followers.observe(message);
+    /// Returns whether a follower has just run out of space.
+    pub(crate) fn observe(&mut self, turn: &Turn, message: &Message) -> bool {
         if matches!(message.kind, MessageKind::PreVote | MessageKind::Vote) {
             // A voter without a leader repeats its request within two election timeouts.
             let until = turn.now + 2 * turn.config.election_ms() + turn.config.tick_ms;
             self.solicited = Some((message.from, until));
         }
+        self.followers.observe(message)
     }
 
     /// Another member may have the space. If none has, they must not keep passing the leadership.
@@ -108,11 +109,23 @@ impl Health {
             condition: Some(self.condition),
             lacks_space: self.disk.lacks_space(turn),
             is_out_of_space: self.space.is_out(),
+            is_low_on_space: self.space.is_low(),
             has_slow_writes: self.disk.has_slow_writes(turn),
             is_solicited: self
                 .solicited
                 .is_some_and(|(by, until)| by != log.raft.leader() && turn.now < until),
             is_busy,
+        }
+    }
+
+    /// Sends the leader a report without waiting for its next heartbeat.
+    pub(crate) fn report_now(&mut self, turn: &mut Turn, log: &Log, applied: Index) {
+        let (from, to, term) = (log.raft.id(), log.raft.leader(), log.raft.term());
+        if log.has_leader() && to != from {
+            let mut message =
+                Message { from, term, ..Message::new(MessageKind::HeartbeatResp, to) };
+            self.report(turn, log, applied).write_to(&mut message);
+            turn.out.messages.push(message);
         }
     }
 
@@ -175,15 +188,17 @@ impl Health {
     /// full disk, and accepts writes again once a quorum has space.
     pub(crate) fn alarm_to_disarm<R: Reader>(
         &self,
-        raft: &RawNode,
+        turn: &Turn,
+        log: &Log,
         state: &State<R>,
         liveness: &PeerLiveness,
     ) -> Option<NodeId> {
+        let raft = &log.raft;
         let member = state.alarms.of_full_disks(&state.backend)?;
         // A new leader may not have applied the last change of the alarm yet.
         let is_current = raft.is_leader() && state.applied_term == raft.term();
         let voters = self.followers.voters(raft, liveness);
-        (is_current && policy::quorum_has_space(self.space.is_out(), &voters)).then_some(member)
+        (is_current && policy::quorum_has_space(&self.leader(turn, log), &voters)).then_some(member)
     }
 
     /// Gives up the leadership if the policy says so. Returns the reason.
@@ -253,6 +268,7 @@ impl Health {
             id: log.raft.id(),
             fault,
             is_out_of_space,
+            is_low_on_space: self.space.is_low(),
             is_blocked: disk.is_blocked(turn) || is_wal_full || votes_late,
             has_timed_out: disk.has_timed_out(turn) || is_wal_full,
             is_on_probation: turn.now < self.probation_until,

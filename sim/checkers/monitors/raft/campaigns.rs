@@ -3,7 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use norn_raft::MessageKind::{HeartbeatResp, PreVote, PreVoteResp, TimeoutNow, Vote, VoteResp};
+use norn_raft::MessageKind::{
+    Heartbeat, HeartbeatResp, PreVote, PreVoteResp, TimeoutNow, Vote, VoteResp,
+};
 use norn_raft::{Message, MessageKind, NodeId, Role, Term};
 
 use super::{Moment, TICK_SLACK, Turn};
@@ -46,7 +48,10 @@ impl Monitor {
         );
         if turn.traffic.may_campaign_early || !is_same_term || raft.leader() != before.leader {
             self.heard = None;
-        } else if turn.sent(HeartbeatResp).any(|response| response.to == raft.leader()) {
+        } else if turn.sent(HeartbeatResp).any(|response| response.to == raft.leader())
+            // A member that runs out of space sends one unasked.
+            && turn.received(Heartbeat).any(|heartbeat| heartbeat.term == raft.term())
+        {
             self.heard = Some(turn.at);
         }
         self.check_progress(turn)?;

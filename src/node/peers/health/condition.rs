@@ -27,6 +27,8 @@ pub(crate) struct Report {
     pub(super) lacks_space: bool,
     /// Whether it is about to be unable to make writes durable.
     pub(super) is_out_of_space: bool,
+    /// Whether it will be soon.
+    pub(super) is_low_on_space: bool,
     /// Whether its WAL writes take so long that an election would time out before its vote.
     pub(super) has_slow_writes: bool,
     /// Whether a voter has just asked for its vote. That one runs, and is cut off from the leader.
@@ -40,6 +42,7 @@ const LACKS_SPACE: u64 = 1 << 8;
 const OUT_OF_SPACE: u64 = 1 << 9;
 const SLOW_WRITES: u64 = 1 << 10;
 const SOLICITED: u64 = 1 << 11;
+const LOW_ON_SPACE: u64 = 1 << 12;
 
 impl Report {
     pub(crate) fn read(message: &Message) -> Option<Report> {
@@ -49,6 +52,7 @@ impl Report {
             condition: all.find(|condition| *condition as u64 == message.reject_hint.0 & 0xff),
             lacks_space: message.reject_hint.0 & LACKS_SPACE != 0,
             is_out_of_space: message.reject_hint.0 & OUT_OF_SPACE != 0,
+            is_low_on_space: message.reject_hint.0 & LOW_ON_SPACE != 0,
             has_slow_writes: message.reject_hint.0 & SLOW_WRITES != 0,
             is_solicited: message.reject_hint.0 & SOLICITED != 0,
             is_busy: message.index != Index::ZERO,
@@ -59,6 +63,7 @@ impl Report {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         let flags = flag(self.lacks_space, LACKS_SPACE)
             | flag(self.is_out_of_space, OUT_OF_SPACE)
+            | flag(self.is_low_on_space, LOW_ON_SPACE)
             | flag(self.has_slow_writes, SLOW_WRITES)
             | flag(self.is_solicited, SOLICITED);
         response.reject_hint =

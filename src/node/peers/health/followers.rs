@@ -27,15 +27,19 @@ struct Follower {
 }
 
 impl Followers {
-    pub(crate) fn observe(&mut self, message: &Message) {
+    /// Returns whether the sender has just run out of space.
+    pub(crate) fn observe(&mut self, message: &Message) -> bool {
         if let Some(report) = Report::read(message).filter(|_| message.term == self.term)
             && let Some(voter) = self.voters.get_mut(&message.from)
         {
+            let was_out = voter.report.is_out_of_space;
             (voter.report, voter.silent_ticks) = (report, Some(0));
             if report.is_busy || report.condition.is_none() {
                 voter.starved_ticks = 0;
             }
+            return report.is_out_of_space && !was_out;
         }
+        false
     }
 
     pub(crate) fn lacks_space(&self, id: NodeId) -> bool {
@@ -72,6 +76,7 @@ impl Followers {
                 condition: report.map(|report| report.condition.unwrap_or_default()),
                 reports: known.report.condition.is_some(),
                 is_out_of_space: report.is_some_and(|report| report.is_out_of_space),
+                is_low_on_space: report.is_some_and(|report| report.is_low_on_space),
                 has_slow_writes: report.is_some_and(|report| report.has_slow_writes),
                 is_solicited: report.is_some_and(|report| report.is_solicited),
                 matched: progress.matched,

@@ -18,6 +18,7 @@ pub(super) struct Leader {
     /// What is wrong with its disk now.
     pub(super) fault: Option<Reason>,
     pub(super) is_out_of_space: bool,
+    pub(super) is_low_on_space: bool,
     /// Whether its writes do not complete, so that it cannot vote.
     pub(super) is_blocked: bool,
     /// Whether its writes complete for no client, so that no leader would be no worse.
@@ -36,6 +37,7 @@ pub(super) struct Voter {
     /// Whether it has reported a condition in this term, which etcd does not.
     pub(super) reports: bool,
     pub(super) is_out_of_space: bool,
+    pub(super) is_low_on_space: bool,
     pub(super) has_slow_writes: bool,
     pub(super) is_solicited: bool,
     pub(super) matched: Index,
@@ -58,24 +60,27 @@ pub(super) fn is_hung(stall_ticks: u32, election_ticks: u32) -> bool {
     stall_ticks >= election_ticks.saturating_mul(REJECT_AFTER_TIMEOUTS)
 }
 
-/// The member for which NOSPACE is raised. The alarm refuses writes that would otherwise time out,
-/// which they only do if every quorum has a member that is out of space.
+/// The member for which NOSPACE is raised: one that is out of space, if every quorum has a member
+/// that is or soon will be. The few writes that are still possible would cost the first its
+/// reserve, without which it could not receive the deletions.
 pub(super) fn no_space(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
     // Such a member may lead next, and would not disarm the alarm.
     if voters.iter().any(|voter| !voter.reports) {
         return None;
     }
-    let others = voters.iter().filter(|voter| voter.is_out_of_space);
-    let own = leader.is_out_of_space.then_some(leader.id);
-    let full: Vec<NodeId> = own.into_iter().chain(others.map(|voter| voter.id)).collect();
-    let count = voters.len() + 1;
-    full.first().copied().filter(|_| count - full.len() < quorum(count))
+    let others = voters.iter().filter(|voter| voter.is_out_of_space).map(|voter| voter.id);
+    let full = leader.is_out_of_space.then_some(leader.id).into_iter().chain(others).next();
+    let spacious = voters.iter().filter(|v| !v.is_out_of_space && !v.is_low_on_space).count()
+        + usize::from(!leader.is_out_of_space && !leader.is_low_on_space);
+    full.filter(|_| spacious < quorum(voters.len() + 1))
 }
 
-/// Whether some quorum responds, and has no member that is out of space.
-pub(super) fn quorum_has_space(is_leader_out: bool, voters: &[Voter]) -> bool {
+/// Whether some quorum responds and has no member that is out of space, and NOSPACE would not be
+/// raised again.
+pub(super) fn quorum_has_space(leader: &Leader, voters: &[Voter]) -> bool {
     let others = voters.iter().filter(|voter| voter.condition.is_some() && !voter.is_out_of_space);
-    others.count() + usize::from(!is_leader_out) >= quorum(voters.len() + 1)
+    others.count() + usize::from(!leader.is_out_of_space) >= quorum(voters.len() + 1)
+        && no_space(leader, voters).is_none()
 }
 
 /// Why the leader resigns, and for whom. It does so only for a member in a better condition that

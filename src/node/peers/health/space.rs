@@ -20,6 +20,7 @@ const MEASUREMENT_VALID_MS: u64 = 5_000;
 pub(crate) struct SpaceMonitor {
     measurement: Option<Measurement>,
     is_out: bool,
+    is_low: bool,
 }
 
 #[derive(Clone, Copy, Debug, norn_words::Codec)]
@@ -53,6 +54,11 @@ impl SpaceMonitor {
         self.is_out
     }
 
+    /// Whether less than one WAL segment is left. etcd would exit when it needs the next.
+    pub(crate) fn is_low(&self) -> bool {
+        self.is_low
+    }
+
     /// `lacks_space`: a required write has just failed. Returns whether the member has run out of
     /// space since the last call.
     pub(crate) fn update<R: Reader>(
@@ -67,8 +73,11 @@ impl SpaceMonitor {
         let reserve = turn.config.wal_segment_bytes / RESERVE_DIVISOR;
         // A write that fails is found too late for the alarm's entry, so the space is estimated.
         // The margin keeps a spare segment that is being preallocated from ending the alarm.
-        let needed = if self.is_out { 2 * reserve } else { reserve };
-        let is_used_up = self.usable_bytes(turn, state).is_some_and(|bytes| bytes < needed);
+        let usable = self.usable_bytes(turn, state).unwrap_or(u64::MAX);
+        let is_below = |limit, was_below| usable < limit + if was_below { reserve } else { 0 };
+        // After a restart, only the alarm remembers.
+        let is_used_up = is_below(reserve, self.is_out || state.alarms.has_no_space());
+        self.is_low = is_below(turn.config.wal_segment_bytes, self.is_low);
         // Another process may have taken the space since the measurement.
         let is_at_limit = || {
             let unwritten = state.backend.unwritten_bytes();

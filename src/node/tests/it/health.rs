@@ -116,6 +116,41 @@ fn write_until_refused(world: &mut TestCluster, id: u64) -> usize {
     count
 }
 
+/// The disks have this many times 100 kB free, the leader's first. No heartbeat passes during the
+/// writes, as under heavy load.
+#[test]
+fn alarm_comes_while_every_member_can_still_receive_deletions() {
+    for free in [[20, 20, 20], [40, 20, 20], [24, 20, 24], [20, 24, 40]] {
+        let (mut world, leader, followers) = cluster(3, |it| it.wal_segment_bytes = 1 << 20);
+        let ids = [leader, followers[0], followers[1]];
+        world.run(5_000);
+        for (id, free) in ids.into_iter().zip(free) {
+            world.disks[&id].limit_bytes(Some(world.disks[&id].used_bytes() + free * 100_000));
+        }
+        let refusal = (0..1_000).find_map(|key| {
+            for id in ids {
+                let bytes = world.disks[&id].free_bytes().unwrap();
+                world.input(id, NodeInput::FreeSpace { bytes });
+            }
+            if key % 40 == 0 {
+                world.run(100);
+            }
+            let (put, via) = (put_request(&format!("k{key}"), &"v".repeat(10_000)), leader);
+            let call = world.start_call(via, Method::Put, &put);
+            world.deliver_all();
+            world.wait_for_response::<pb::PutResponse>(via, call).err()
+        });
+        assert_eq!(refusal, Some(Error::NoSpace), "{free:?}");
+        let (key, range_end) = ("k".into(), "l".into());
+        let delete = pb::DeleteRangeRequest { key, range_end, ..Default::default() };
+        let via = world.leader().unwrap();
+        world.call::<pb::DeleteRangeResponse>(via, Method::DeleteRange, &delete).unwrap();
+        world.run(ELECTION_MS);
+        let revisions = ids.map(|id| world.node(id).store().current());
+        assert_eq!(revisions, [revisions[0]; 3], "{free:?}");
+    }
+}
+
 #[test]
 fn full_disk_stops_no_write_while_the_wal_has_room() {
     let (mut world, id, _) = cluster(1, |config| config.wal_segment_bytes = 1 << 20);

@@ -3,13 +3,14 @@ use super::*;
 
 /// The leader has ID 1, and the voters follow. Each is a letter: healthy, slow, out of space (`f`),
 /// full but writing (`w`), repairing, stalled (`x`), silent (`?`), disconnected (`-`), lagging
-/// (`l`), starved (`v`), etcd (`e`), with slow writes (`d`), or asked for its vote (`q`).
+/// (`l`), starved (`v`), etcd (`e`), with slow writes (`d`), asked for its vote (`q`), or nearly
+/// out of space (`n`).
 fn voters(letters: &str) -> Vec<Voter> {
     let voter = |(letter, id)| Voter {
         id: NodeId(id),
         is_connected: letter != '-',
         condition: match letter {
-            'h' | 'l' | 'v' | 'e' | 'd' | 'q' => Some(Condition::Healthy),
+            'h' | 'n' | 'l' | 'v' | 'e' | 'd' | 'q' => Some(Condition::Healthy),
             's' => Some(Condition::Slow),
             'f' | 'w' => Some(Condition::Full),
             'r' => Some(Condition::Repairing),
@@ -18,6 +19,7 @@ fn voters(letters: &str) -> Vec<Voter> {
         },
         reports: letter != 'e',
         is_out_of_space: letter == 'f',
+        is_low_on_space: letter == 'n',
         has_slow_writes: letter == 'd',
         is_solicited: letter == 'q',
         matched: Index(if letter == 'l' { 5 } else { 9 }),
@@ -33,6 +35,7 @@ fn leader(fault: Option<Reason>) -> Leader {
         id: NodeId(1),
         fault,
         is_out_of_space,
+        is_low_on_space: false,
         is_blocked,
         has_timed_out: false,
         is_on_probation: false,
@@ -118,6 +121,10 @@ fn no_space_is_raised_only_if_every_quorum_has_a_full_disk() {
         (true, "hf", Some(1)),
         (false, "ff", Some(2)),
         (true, "fe", None),
+        (false, "nn", None),
+        (true, "hn", Some(1)),
+        (false, "nf", Some(3)),
+        (true, "nhhh", None),
         (true, "fh--", None),
         (false, "hfff", Some(3)),
     ] {
@@ -137,8 +144,11 @@ fn no_space_ends_only_if_a_quorum_is_known_to_have_space() {
         (false, "f-", false),
         (false, "ff", false),
         (true, "hf", false),
+        (false, "nn", true),
+        (false, "nf", false),
     ] {
-        assert_eq!(quorum_has_space(is_out, &voters(others)), expected, "{is_out}, {others}");
+        let leader = leader(is_out.then_some(DiskFull));
+        assert_eq!(quorum_has_space(&leader, &voters(others)), expected, "{is_out}, {others}");
     }
 }
 
