@@ -410,7 +410,10 @@ impl<R: Reader> Node<R> {
         }
         let (kind, stamp) = (message.kind, std::mem::take(&mut message.vote));
         // The peer may reach this member in ways that do not count as a connection.
-        if let Some(peer) = liveness.peers.get_mut(&message.from) {
+        if liveness.peers.contains_key(&message.from)
+            || state.members.member(message.from.0).is_some()
+        {
+            let peer = liveness.peers.entry(message.from).or_default();
             (peer.is_lost, peer.heard_at) = (false, Some(turn.now));
         }
         self.failover.observe(turn, &mut log.raft, &message);

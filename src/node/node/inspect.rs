@@ -306,6 +306,14 @@ impl<R: Reader> Node<R> {
         self.log.has_leader()
     }
 
+    /// The leader, if it is this member or was heard within an election timeout. A learner never
+    /// campaigns, so it would remember its last leader forever.
+    pub fn live_leader(&self) -> Option<u64> {
+        let (turn, leader) = (&self.turn, self.log.raft.leader());
+        let is_live = self.liveness.has_heard(turn, leader, turn.config.election_ms());
+        (is_live || self.is_leader()).then_some(leader.0)
+    }
+
     pub fn is_leader(&self) -> bool {
         self.log.raft.is_leader()
     }

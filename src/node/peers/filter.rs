@@ -36,9 +36,7 @@ impl PeerFilter {
         message: &Message,
     ) -> bool {
         let from = message.from;
-        let reason = if state.log_id.conflicts(raft, message.kind, message.vote) {
-            DropReason::OtherLog
-        } else if state.members.is_removed(from.0) {
+        let reason = if state.members.is_removed(from.0) {
             DropReason::Removed
         } else if !self.confirmations.contains(&from) && needs_bootstrap_check(turn, raft) {
             DropReason::Unconfirmed
@@ -48,6 +46,8 @@ impl PeerFilter {
                 stop_if_superseded(turn, raft, message);
             }
             DropReason::NeverAdded
+        } else if state.log_id.conflicts(raft, message.kind, message.vote) {
+            DropReason::OtherLog
         } else {
             return true;
         };

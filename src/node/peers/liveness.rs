@@ -166,10 +166,14 @@ impl PeerLiveness {
     /// Whether a peer is connected, or has responded to one of the last few heartbeats in another
     /// way. It can reach this member even if its own URL leads elsewhere.
     pub(crate) fn shows_life(&self, turn: &Turn, id: NodeId) -> bool {
-        let is_recent = |at| turn.now.since(at) < turn.config.election_ms() / 2;
-        self.peers.get(&id).is_some_and(|peer| {
-            peer.active_since.is_some() || (!peer.is_lost && peer.heard_at.is_some_and(is_recent))
-        })
+        self.active_since(id).is_some() || self.has_heard(turn, id, turn.config.election_ms() / 2)
+    }
+
+    /// Whether a message from the peer has arrived within this time, and its connection has not
+    /// been lost since.
+    pub(crate) fn has_heard(&self, turn: &Turn, id: NodeId, within_ms: u64) -> bool {
+        let heard_at = self.peers.get(&id).filter(|peer| !peer.is_lost).and_then(|it| it.heard_at);
+        heard_at.is_some_and(|at| turn.now.since(at) < within_ms)
     }
 
     /// Whether proposals can be submitted to raft now, to be appended or forwarded to the leader.

@@ -26,7 +26,7 @@ use norn_node::{
 };
 
 use self::decision::{Decision, EmptyMember, Round, Wait};
-use self::protocol::{Directory, JOIN_PATH, Join, PeerError, Query, Refusal, Report};
+use self::protocol::{Directory, JOIN_PATH, Join, PeerError, QUERY_PATH, Query, Refusal, Report};
 use crate::config::{AutoMode, MemberConfig};
 use crate::connections::dialer::Dialer;
 use crate::connections::reply::Body;
@@ -78,6 +78,9 @@ impl Applicant {
 
     /// Responds on the peer port until the node is open.
     pub(crate) async fn respond(&self, request: Request<Incoming>) -> Response<Body> {
+        if request.uri().path() != QUERY_PATH {
+            return protocol::respond(Err::<(), _>(Refusal::NotRunning));
+        }
         let query = protocol::read::<Query>(request).await;
         protocol::respond(query.and_then(|query| {
             query.check(&self.config)?;

@@ -3,6 +3,7 @@
 use super::Core;
 use crate::formats::prometheus::MetricsPage;
 use crate::telemetry::metrics::{MetricSources, MetricsProvider, certificates};
+use crate::telemetry::wait_status::WaitStatus;
 
 impl MetricsProvider for Core {
     fn write_more(&self, page: &mut MetricsPage) {
@@ -19,7 +20,7 @@ impl MetricsProvider for Core {
             "Members that were replaced because they had started with an empty data directory.",
             self.with_node(|node| node.member_replacements()),
         );
-        self.wait_status.get().inspect(|status| status.write_metrics(page));
+        WaitStatus::write_metrics(self.wait_status.get().map(|status| &**status), page);
         let files = self.tls_monitor.statuses();
         certificates::write(page, &files);
         // An alert on these metrics needs the reason in the log, also without a handshake.

@@ -358,6 +358,8 @@ mod tests {
             append(3, 3, 15, 0, 15),
             append(4, 3, 15, 1, 15),
             append(4, 4, 16, 1, 16),
+            Message { vote: NodeId(7), ..append(4, 4, 17, 1, 17) },
+            Message { vote: NodeId(7), ..append(4, 4, 18, 1, 18) },
         ];
         for (kind, messages) in
             [(StreamKind::MsgApp, appends), (StreamKind::Message, vec![heartbeat; 3])]

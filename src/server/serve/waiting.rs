@@ -21,6 +21,7 @@ use crate::log::Log;
 use crate::platform::runtime::net::Stream;
 use crate::platform::runtime::time;
 use crate::telemetry::metrics;
+use crate::telemetry::wait_status::WaitStatus;
 
 /// Connections per listener. Each carries one short request, and further ones wait in the backlog.
 const CONNECTIONS_MAX: usize = 32;
@@ -88,7 +89,7 @@ fn status_page(path: &str, applicant: &Applicant) -> Response<Body> {
         "/health" => page(503, PLAIN, "{\"health\":\"false\",\"reason\":\"RAFT NO LEADER\"}\n"),
         "/metrics" => {
             let mut text = MetricsPage::default();
-            applicant.status.write_metrics(&mut text);
+            WaitStatus::write_metrics(Some(&applicant.status), &mut text);
             metrics::write_process(&mut text);
             page(200, "text/plain; version=0.0.4; charset=utf-8", text.finish())
         }

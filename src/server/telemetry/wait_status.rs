@@ -1,7 +1,7 @@
 //! What a member with `--initial-cluster-state=auto` or `join` is waiting for, for its log, its
 //! probes and its metrics.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt::Display;
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,27 +11,38 @@ use crate::log::Log;
 use crate::log::throttle::LogThrottle;
 use crate::platform::runtime::time::Instant;
 
-/// Every start waits briefly, which is not worth a warning.
-const QUIET_TIME: Duration = Duration::from_secs(1);
+/// Every start passes through a few short waits. One is logged when it has lasted longer than an
+/// election, or when they have taken long together.
+const QUIET_TIME: Duration = Duration::from_secs(2);
+const TOTAL_QUIET_TIME: Duration = Duration::from_secs(10);
 
 pub(crate) struct WaitStatus {
     log: Rc<Log>,
     /// `None` once the member votes and serves clients.
     reason: RefCell<Option<String>>,
     started: Instant,
+    /// When the reason last changed in more than its details.
+    changed: Cell<Instant>,
     throttle: LogThrottle,
 }
 
 impl WaitStatus {
     pub(crate) fn new(log: Rc<Log>) -> WaitStatus {
         let reason = RefCell::new(Some("opening the data directory".to_owned()));
-        WaitStatus { log, reason, started: Instant::now(), throttle: LogThrottle::default() }
+        let (started, throttle) = (Instant::now(), LogThrottle::default());
+        WaitStatus { log, reason, started, changed: started.into(), throttle }
     }
 
     /// Records why the member waits, and logs it unless it has just done so.
     pub(crate) fn set(&self, reason: impl Display) {
         let reason = reason.to_string();
-        if self.started.elapsed() >= QUIET_TIME && self.throttle.count("", &reason).is_some() {
+        let topic = |text: &str| text.split([':', '(']).next().map(str::to_owned);
+        if self.reason.borrow().as_deref().and_then(topic) != topic(&reason) {
+            self.changed.set(Instant::now());
+        }
+        let is_long = self.changed.get().elapsed() >= QUIET_TIME
+            || self.started.elapsed() >= TOTAL_QUIET_TIME;
+        if is_long && self.throttle.count("", &reason).is_some() {
             self.log.warn("waiting to serve", &[("reason", (&reason).into())]);
         }
         self.reason.replace(Some(reason));
@@ -46,9 +57,11 @@ impl WaitStatus {
         self.reason.borrow().as_ref().map(|reason| format!("[-]membership failed: {reason}\n"))
     }
 
-    pub(crate) fn write_metrics(&self, page: &mut MetricsPage) {
+    /// A member without a status never waits.
+    pub(crate) fn write_metrics(status: Option<&WaitStatus>, page: &mut MetricsPage) {
+        let is_waiting = status.is_some_and(|status| status.reason.borrow().is_some());
         let help =
             "Whether this member waits to bootstrap, to join or for a quorum, or was removed.";
-        page.gauge("norn_member_waiting", help, self.reason.borrow().is_some().into());
+        page.gauge("norn_member_waiting", help, is_waiting.into());
     }
 }

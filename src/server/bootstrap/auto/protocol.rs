@@ -86,7 +86,7 @@ pub(super) enum Refusal {
     Token,
     #[error("it leads to the member at {0}; check DNS and --initial-cluster")]
     OtherUrl(String),
-    #[error("it is opening its data directory, or was removed")]
+    #[error("it is not a running member: it is starting, or was removed")]
     NotRunning,
     #[error("it admits no members; restart it with --initial-cluster-state=auto or join")]
     Manual,

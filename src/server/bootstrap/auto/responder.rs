@@ -43,7 +43,7 @@ pub(super) fn own_cluster(core: &Core) -> Cluster {
     core.with_node(|node| Cluster {
         id: node.cluster_id(),
         members: node.members().iter().cloned().collect(),
-        leader: node.raft().leader().0,
+        leader: node.live_leader().unwrap_or(0),
         term: node.raft().term().0,
         is_used: node.log_origin() != Some(LogOrigin::Bootstrap) || node.store().current() > 1,
     })
