@@ -11,6 +11,7 @@
 
 mod address_changes;
 mod addresses;
+mod auto;
 mod backups;
 mod calls;
 mod cert_rotation;

@@ -11,8 +11,8 @@ use super::events::{DrivenCluster, run_until};
 use super::fault::{self, ClusterFault};
 use super::state::{State, WALL_CLOCK_START, add_exact_machine};
 use super::{
-    clients, components, disaster_recovery, library, members, prober, proxy, quiet_log, recordings,
-    scenarios, versions, watchers,
+    auto, clients, components, disaster_recovery, library, members, prober, proxy, quiet_log,
+    recordings, scenarios, versions, watchers,
 };
 use crate::checkers::invariants::convergence::{self, ClusterStatus};
 use crate::checkers::invariants::linearizable::SearchStats;
@@ -70,6 +70,10 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
     std::mem::forget(runtime);
     if !state.has_failed() && !state.options.less.off.contains(&COMPONENTS) {
         let result = components::check_service(&state.options, &mut state.trace.borrow_mut());
+        result.unwrap_or_else(|failure| state.fail(failure));
+    }
+    if !state.has_failed() && auto::is_part_of(&state.options) {
+        let result = auto::check(&state.options, &mut state.trace.borrow_mut());
         result.unwrap_or_else(|failure| state.fail(failure));
     }
     if !state.has_failed()

@@ -15,7 +15,9 @@ use norn_server::platform::runtime::simulated::{self as world, Environment, Host
 use tokio::sync::Notify;
 
 use super::{channel, members};
+use crate::core_tier::panics;
 use crate::rng::Rng;
+use crate::run_plan::options::Options;
 
 /// Typical network and disk latency within one data centre, in microseconds.
 const LINK_US: u64 = 200;
@@ -24,6 +26,29 @@ const DISK_US: u64 = 1_000;
 const RESEND_US: u64 = 100_000;
 /// Lines kept of each member's log. Later lines are dropped.
 const LINES_MAX: usize = 10_000;
+/// That of the main thread, which runs the seed's cluster.
+const STACK_BYTES: usize = 8 << 20;
+
+/// Runs a simulation beside the seed's own, which needs another thread. The error is the message
+/// of a panic.
+pub(super) fn run_world<T: Send, F: Future<Output = T>>(
+    options: &Options,
+    simulate: impl FnOnce() -> F + Send,
+) -> Result<T, String> {
+    let run = || {
+        let config = madsim::Config::default();
+        let runtime = madsim::runtime::Runtime::with_seed_and_config(options.seed, config);
+        let _knobs = options.randomize_knobs();
+        let result = panics::catch(|| runtime.block_on(simulate()));
+        // Leftover tasks must not run, not even their destructors.
+        std::mem::forget(runtime);
+        result
+    };
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+        thread.spawn_scoped(scope, run).expect("a thread").join().expect("panics are caught")
+    })
+}
 
 /// Starts a member of a cluster on these machines.
 pub fn start_member(member: Host, machines: Range<Host>) {

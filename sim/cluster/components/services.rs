@@ -23,7 +23,6 @@ use super::Check;
 use crate::cluster::channel::{CLIENT_PORT, CallError, Channel, Rpc};
 use crate::cluster::standalone::{self, Observations, SeededEnvironment};
 use crate::cluster::state::add_exact_machine;
-use crate::core_tier::panics;
 use crate::rng::Rng;
 use crate::run_plan::options::Options;
 
@@ -36,8 +35,6 @@ const CLIENT: usize = 3;
 const SETTLING_TIME: Duration = Duration::from_millis(700);
 const TURN_US: u64 = 1_000;
 const EPISODE_TIMEOUT: Duration = Duration::from_secs(900);
-/// That of the main thread, which runs the seed's cluster.
-const STACK_BYTES: usize = 8 << 20;
 
 #[derive(Clone, Copy)]
 pub(super) enum Service {
@@ -66,24 +63,12 @@ impl Setup {
     }
 }
 
-/// Runs an episode in a world of its own, which needs its own thread.
+/// Runs an episode in a world of its own.
 pub(super) fn run(service: Service, options: &Options, rng: Rng, steps: &mut Vec<String>) -> Check {
     let noted = Arc::default();
-    let episode = || {
-        let config = madsim::Config::default();
-        let runtime = madsim::runtime::Runtime::with_seed_and_config(options.seed, config);
-        let _knobs = options.randomize_knobs();
-        let result = panics::catch(|| runtime.block_on(simulate(service, rng, Arc::clone(&noted))));
-        // Leftover tasks must not run, not even their destructors.
-        std::mem::forget(runtime);
-        result?
-    };
-    let result = std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
-        thread.spawn_scoped(scope, episode).expect("a thread").join().expect("panics are caught")
-    });
+    let result = standalone::run_world(options, || simulate(service, rng, Arc::clone(&noted)));
     steps.append(&mut noted.lock().expect("no panic while it is locked"));
-    result
+    result?
 }
 
 async fn simulate(service: Service, mut rng: Rng, steps: Arc<Mutex<Vec<String>>>) -> Check {

@@ -73,6 +73,11 @@ pub trait Environment {
     fn link_buffer(&mut self, _from: Host, _to: Host) -> Option<usize> {
         None
     }
+    /// Looks up a host name for a machine. Returns how long that takes, and the machine that the
+    /// record names, if there is one.
+    fn resolve(&mut self, _from: Host, _name: &str) -> (Duration, Option<Host>) {
+        (Duration::ZERO, None)
+    }
     /// Time from the repair of a link until held data is retransmitted.
     fn resend_delay(&mut self) -> Duration;
     /// Time that a batch takes on the disk.

@@ -24,7 +24,7 @@ use madsim::task::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 pub use super::address::address;
-use super::address::host_at;
+use super::address::{host_at, lookup};
 use super::connection::{Connection, Direction, Segment, Side, wake};
 use super::corruption::Corruption;
 use super::time::WakeTimer;
@@ -289,9 +289,7 @@ impl Stream {
     /// # Errors
     /// The address has no listener.
     pub async fn connect(target: &str) -> io::Result<Stream> {
-        let to: SocketAddr = target
-            .parse()
-            .map_err(|_| io::Error::new(ErrorKind::InvalidInput, "not an address"))?;
+        let to = lookup(target).await?;
         let host = host_at(to).ok_or(ErrorKind::HostUnreachable)?;
         let own = current_host().unwrap_or(SIMULATOR_HOST);
         let from = SocketAddr::new(address(own.min(1 << 16)), 0);
@@ -531,7 +529,7 @@ impl AsyncWrite for Stream {
 
 impl crate::platform::runtime::write_buffer::CorkableStream for Stream {}
 
-/// `None`: simulated machines have no names.
+/// `None`: simulated names have no reverse records.
 pub async fn reverse_lookup(_: IpAddr) -> Option<String> {
     None
 }

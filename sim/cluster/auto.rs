@@ -1,0 +1,101 @@
+//! Members that manage themselves (`--initial-cluster-state=auto` and `join`), in a world of their
+//! own that resembles Kubernetes: pods with volumes and names, and a controller without mercy.
+//!
+//! ```text
+//!   controller ── restarts, wipes, resizes ──> pods <── lookups ── dns
+//!                                               │
+//!                        monitors <── every decision      operator: once the faults have ended
+//! ```
+
+mod controller;
+mod deployment;
+mod dns;
+mod environment;
+mod monitors;
+mod operator;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use madsim::task::spawn_local;
+use madsim::time::sleep;
+use norn_node::Method;
+use norn_proto::etcdserverpb as pb;
+use norn_server::platform::runtime::simulated as world;
+
+use self::deployment::{Deployment, deployment};
+use self::environment::SeededEnvironment;
+use super::standalone;
+use crate::event_log::history::{CheckResult, Failure};
+use crate::event_log::trace::Trace;
+use crate::rng::Rng;
+use crate::run_plan::options::Options;
+use crate::run_plan::reductions::{CLUSTER, COMPONENTS};
+use crate::workload;
+
+/// One seed in so many has this world too, which costs about as much as its cluster.
+const SEED_INTERVAL: u64 = 4;
+/// Steps before a failure that its report shows.
+const REPORTED_STEPS: usize = 150;
+/// Typical pause between two writes, in microseconds.
+const WRITE_PAUSE_US: u64 = 60_000;
+
+/// With `--less off=cluster,components`, every seed has this world and nothing else.
+pub(super) fn is_part_of(options: &Options) -> bool {
+    let is_alone = [CLUSTER, COMPONENTS].iter().all(|part| options.less.off.contains(part));
+    is_alone || options.seed.is_multiple_of(SEED_INTERVAL)
+}
+
+/// Runs the world of a seed. Call it outside of a simulation.
+pub(super) fn check(options: &Options, trace: &mut Trace) -> CheckResult {
+    let rng = options.rng_for("auto");
+    let (steps, failure) = standalone::run_world(options, || simulate(rng))
+        .map_err(|message| Failure::new("A member never panics.", message))?;
+    steps.iter().for_each(|step| trace.fold_bytes(step.as_bytes()));
+    let Some(Failure { promise, detail, .. }) = failure else { return Ok(()) };
+    let last = steps[steps.len().saturating_sub(REPORTED_STEPS)..].join("\n");
+    Err(Failure::new(promise, format!("{detail}\nafter:\n{last}")))
+}
+
+async fn simulate(mut rng: Rng) -> (Vec<String>, Option<Failure>) {
+    let deployment = Deployment::begin(rng.fork(1));
+    world::begin(Box::new(SeededEnvironment::new(Rc::clone(&deployment), &mut rng)));
+    spawn_local(Rc::clone(&deployment).supervise());
+    let run = async {
+        controller::install(&deployment, &mut rng).await;
+        for tenant in 0..deployment.tenants.borrow().len() {
+            spawn_local(write_keys(tenant, rng.fork(2)));
+        }
+        controller::run(&deployment, &mut rng).await;
+        let tenants = deployment.tenants.borrow().len();
+        for tenant in 0..tenants {
+            operator::converge(&deployment, tenant).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = deployment.failed.notified() => {}
+        () = run => {}
+    }
+    (deployment.steps.take(), deployment.failure.take())
+}
+
+/// Writes new keys to any pod of a tenant, and records which cluster has acknowledged each.
+async fn write_keys(tenant: usize, mut rng: Rng) {
+    let deployment = deployment();
+    for number in 0_u64.. {
+        sleep(Duration::from_micros(rng.heavy_tailed(WRITE_PAUSE_US))).await;
+        let pods = deployment.hosts(|pod| pod.tenant == tenant && pod.status.is_some());
+        if pods.is_empty() {
+            continue;
+        }
+        let (host, deployment) = (*rng.pick(&pods), Rc::clone(&deployment));
+        spawn_local(async move {
+            let put = workload::put(&format!("k{number}").into(), &"v".into(), 0);
+            let response = operator::call::<pb::PutResponse>(host, Method::Put, &put).await;
+            if let Some(header) = response.and_then(|response| response.header) {
+                deployment.acknowledged.borrow_mut().push((header.cluster_id, put.key));
+            }
+        });
+    }
+}

@@ -1,0 +1,215 @@
+//! The controller: it creates the tenants, and then restarts, wipes and resizes them at any step.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use madsim::task::spawn_local;
+use madsim::time::{sleep, timeout};
+use norn_server::platform::runtime::simulated::{self as world, CrashKind, Host};
+
+use super::deployment::{Deployment, Entry, Spec, Tenant, VOTERS_MAX};
+use super::operator;
+use crate::rng::Rng;
+
+const ACTIONS_MAX: u64 = 14;
+/// Typical time between two actions, and of a restart, in microseconds.
+const ACTION_PAUSE_US: u64 = 1_500_000;
+const DOWN_US: u64 = 200_000;
+/// Longest pause or partition, in microseconds.
+const OUTAGE_US_MAX: u64 = 3_000_000;
+
+#[derive(Clone, Copy, Debug)]
+enum Action {
+    Crash,
+    /// A crash at one of the next few syncs, and then one during startup.
+    CrashInWrite,
+    Terminate,
+    Reschedule,
+    Wipe,
+    WipeAll,
+    /// The old process keeps running, as on a node that has lost contact with the controller.
+    WipeAndLeaveRunning,
+    Grow,
+    /// Removes the member, and shortens the list.
+    Shrink,
+    /// Only shortens the list.
+    Unlist,
+    /// The same name, on an empty volume with another URL.
+    Move,
+    SwitchToJoin,
+    Partition,
+    Pause,
+}
+
+const ACTIONS: [Action; 18] = {
+    use Action::*;
+    [
+        Crash,
+        Crash,
+        CrashInWrite,
+        Terminate,
+        Reschedule,
+        Wipe,
+        Wipe,
+        Wipe,
+        WipeAll,
+        WipeAndLeaveRunning,
+        Grow,
+        Grow,
+        Shrink,
+        Unlist,
+        Move,
+        SwitchToJoin,
+        Partition,
+        Pause,
+    ]
+};
+
+/// Creates the tenants. Some begin with `new`, and adopt `auto` as their pods are recreated.
+pub(super) async fn install(deployment: &Deployment, rng: &mut Rng) {
+    let state = *rng.pick(&["auto", "auto", "auto", "auto", "new"]);
+    for tenant in 0..*rng.pick(&[1, 1, 2]) {
+        let (spec, records) = (Spec { list: Vec::new(), state }, Default::default());
+        deployment.tenants.borrow_mut().push(Tenant { spec, records, has_left_processes: false });
+        let sizes: &[usize] = if tenant == 0 { &[1, 2, 3, 3, 3, 3, 5] } else { &[1, 3] };
+        grow(deployment, tenant, *rng.pick(sizes), rng);
+    }
+    let has_data = |host: &Host| deployment.volume(&deployment.pod(*host)).is_used;
+    while state == "new" && !deployment.hosts(|_| true).iter().all(has_data) {
+        sleep(Duration::from_millis(100)).await;
+    }
+    deployment.tenants.borrow_mut().iter_mut().for_each(|tenant| tenant.spec.state = "auto");
+}
+
+/// Lengthens the list, and starts the new pods. The others keep their flags.
+fn grow(deployment: &Deployment, tenant: usize, count: usize, rng: &mut Rng) {
+    let mut added = Vec::new();
+    {
+        let Tenant { spec, records, .. } = &mut deployment.tenants.borrow_mut()[tenant];
+        for number in (records.len()..).take(count.min(VOTERS_MAX - spec.list.len())) {
+            added.push(Entry { name: format!("n{number}"), host_name: format!("h{number}") });
+        }
+        spec.list.extend(added.iter().cloned());
+    }
+    for entry in added {
+        deployment.start_after(deployment.create(tenant, entry), down_time(rng));
+    }
+}
+
+fn down_time(rng: &mut Rng) -> Duration {
+    Duration::from_micros(rng.heavy_tailed(DOWN_US))
+}
+
+/// Runs the fault phase, and ends all faults.
+pub(super) async fn run(deployment: &Rc<Deployment>, rng: &mut Rng) {
+    // Each seed has only some of the actions, so that the rare ones meet.
+    let mut actions = Vec::from_iter(ACTIONS.into_iter().filter(|_| rng.chance_permille(500)));
+    actions.push(Action::Wipe);
+    let burst_permille = *rng.pick(&[100, 500, 800]);
+    for _ in 0..rng.between(1, ACTIONS_MAX) {
+        let pause = Duration::from_micros(rng.heavy_tailed(ACTION_PAUSE_US));
+        let (last, progress) = &deployment.last_progress;
+        if rng.chance_permille(burst_permille) {
+            let _ = timeout(pause, progress.notified()).await;
+            let typical_us = *rng.pick(&[100, 5_000, 200_000]);
+            sleep(Duration::from_micros(rng.heavy_tailed(typical_us))).await;
+        } else {
+            sleep(pause).await;
+        }
+        let tenants = deployment.tenants.borrow().len();
+        let listed = Vec::from_iter((0..tenants).flat_map(|tenant| deployment.listed(tenant)));
+        let is_aimed = rng.chance_permille(400) && listed.contains(&last.get());
+        let host = if is_aimed { last.get() } else { *rng.pick(&listed) };
+        act(deployment, *rng.pick(&actions), host, rng);
+    }
+    sleep(Duration::from_micros(rng.heavy_tailed(2 * ACTION_PAUSE_US))).await;
+    heal(deployment);
+}
+
+fn act(deployment: &Rc<Deployment>, action: Action, host: Host, rng: &mut Rng) {
+    deployment.note(host, format!("{action:?}"));
+    let (pod, kind) = (deployment.pod(host), *rng.pick(&[CrashKind::Process, CrashKind::Power]));
+    let (tenant, listed) = (pod.tenant, deployment.listed(pod.tenant));
+    let edit = |change: &dyn Fn(&mut Tenant)| change(&mut deployment.tenants.borrow_mut()[tenant]);
+    let outage = Duration::from_micros(rng.below(OUTAGE_US_MAX));
+    let mut start = |host| deployment.start_after(host, down_time(rng));
+    match action {
+        Action::Crash => {
+            deployment.kill(host, kind);
+            start(host);
+        }
+        Action::CrashInWrite => world::disk_of(host).freeze_at_sync(rng.between(1, 20)),
+        Action::Terminate => world::terminate(host),
+        Action::Reschedule => start(deployment.recreate(host, kind, true)),
+        Action::Wipe => start(deployment.recreate(host, kind, false)),
+        Action::WipeAll => {
+            listed.iter().for_each(|it| start(deployment.recreate(*it, kind, false)))
+        }
+        Action::WipeAndLeaveRunning => {
+            edit(&|tenant| tenant.has_left_processes = true);
+            deployment.pods.borrow_mut()[host].is_current = false;
+            start(deployment.create(tenant, pod.entry));
+        }
+        Action::Grow => grow(deployment, tenant, rng.between(1, 2) as usize, rng),
+        Action::Shrink | Action::Unlist if listed.len() == 1 => {}
+        Action::Shrink | Action::Unlist => {
+            edit(&|tenant| tenant.spec.list.retain(|entry| *entry != pod.entry));
+            if let (Action::Shrink, Some(status)) = (action, pod.status) {
+                spawn_local(operator::remove(*rng.pick(&listed), status.id));
+            }
+        }
+        Action::Move => {
+            deployment.delete(host, kind);
+            let host_name = format!("h{}", deployment.tenants.borrow()[tenant].records.len());
+            let moved = Entry { host_name, ..pod.entry.clone() };
+            edit(&|tenant| {
+                let old = tenant.spec.list.iter_mut().filter(|entry| **entry == pod.entry);
+                old.for_each(|entry| *entry = moved.clone());
+            });
+            start(deployment.create(tenant, moved));
+        }
+        Action::SwitchToJoin => edit(&|tenant| tenant.spec.state = "join"),
+        Action::Partition => {
+            let others = deployment.hosts(|_| true).into_iter();
+            let links = others.flat_map(|other| [(host, other), (other, host)]);
+            world::cut(links.filter(|_| rng.chance_permille(700)).collect::<Vec<_>>());
+            after(outage, world::heal_links);
+        }
+        Action::Pause => {
+            world::pause(host);
+            after(outage, move || world::resume(host));
+        }
+    }
+}
+
+fn after(delay: Duration, action: impl FnOnce() + 'static) {
+    spawn_local(async move {
+        sleep(delay).await;
+        action();
+    });
+}
+
+/// Deletes the processes that were left running, and gives every listed pod the current flags.
+fn heal(deployment: &Deployment) {
+    deployment.is_healed.set(true);
+    world::heal_links();
+    for host in deployment.hosts(|pod| !pod.is_current) {
+        deployment.delete(host, CrashKind::Process);
+    }
+    let tenants = deployment.tenants.borrow().len();
+    for host in (0..tenants).flat_map(|tenant| deployment.listed(tenant)) {
+        let pod = deployment.pod(host);
+        if pod.spec != deployment.spec(pod.tenant) {
+            deployment.recreate(host, CrashKind::Process, true);
+        }
+    }
+    // An unlisted member may lead, and then has to admit the listed ones.
+    for host in deployment.hosts(|pod| pod.spec.state == "new") {
+        deployment.kill(host, CrashKind::Process);
+        deployment.pods.borrow_mut()[host].spec.state = "join";
+    }
+    for host in deployment.hosts(|_| true) {
+        world::resume(host);
+        deployment.start(host);
+    }
+}

@@ -1,0 +1,309 @@
+//! Tenants, their pods and volumes, and the supervisor that restarts processes.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use madsim::task::spawn_local;
+use madsim::time::sleep;
+use norn_node::Members;
+use norn_server::platform::runtime::simulated::{self as world, CrashKind, Host};
+use norn_server::serve::ProcessExit;
+use tokio::sync::Notify;
+
+use crate::cluster::members::run_nornd;
+use crate::cluster::state::add_exact_machine;
+use crate::event_log::history::Failure;
+use crate::rng::Rng;
+
+/// The most voters that members grow to by themselves.
+pub(super) const VOTERS_MAX: usize = 7;
+const RESTART_DELAY: Duration = Duration::from_millis(100);
+
+/// An entry of `--initial-cluster`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Entry {
+    pub(super) name: String,
+    pub(super) host_name: String,
+}
+
+impl Entry {
+    pub(super) fn url(&self) -> String {
+        format!("http://{}:2380", self.host_name)
+    }
+}
+
+/// The flags that all pods of a tenant have, from their next recreation on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Spec {
+    pub(super) list: Vec<Entry>,
+    pub(super) state: &'static str,
+}
+
+/// A cluster's owner. All tenants use the same names, and differ only in their tokens.
+pub(super) struct Tenant {
+    pub(super) spec: Spec,
+    /// The machines that each host name has had. The last is current.
+    pub(super) records: BTreeMap<String, Vec<Host>>,
+    /// Whether a process went on running after its pod was recreated.
+    pub(super) has_left_processes: bool,
+}
+
+/// A data directory.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Volume {
+    /// Cluster ID and member ID.
+    pub(super) identity: Option<(u64, u64)>,
+    /// Whether it has applied an entry of a leader.
+    pub(super) is_used: bool,
+    pub(super) last_index: u64,
+}
+
+/// A node after its last turn.
+#[derive(Clone, Debug)]
+pub(super) struct Status {
+    pub(super) cluster: u64,
+    pub(super) id: u64,
+    pub(super) is_leader: bool,
+    pub(super) has_leader: bool,
+    pub(super) has_leaders_entries: bool,
+    pub(super) has_pending_change: bool,
+    pub(super) members: Members,
+}
+
+/// What runs on one machine. Its index is that of the machine.
+#[derive(Clone, Debug)]
+pub(super) struct Pod {
+    pub(super) tenant: usize,
+    pub(super) entry: Entry,
+    pub(super) spec: Spec,
+    pub(super) volume: usize,
+    /// Whether the supervisor keeps its process running.
+    pub(super) is_wanted: bool,
+    /// Whether no other pod has taken its name.
+    pub(super) is_current: bool,
+    pub(super) was_removed: bool,
+    /// Whether its process has a reason to exit with an error.
+    pub(super) may_fail: bool,
+    pub(super) forces_new_cluster: bool,
+    pub(super) status: Option<Status>,
+    /// Incremented at every start and every kill.
+    pub(super) incarnation: u64,
+    pub(super) killed_at: Duration,
+}
+
+pub(super) struct Deployment {
+    pub(super) tenants: RefCell<Vec<Tenant>>,
+    pub(super) pods: RefCell<Vec<Pod>>,
+    pub(super) volumes: RefCell<Vec<Volume>>,
+    /// Keys, each with the cluster that has acknowledged it.
+    pub(super) acknowledged: RefCell<Vec<(u64, Bytes)>>,
+    /// Members that the operator has asked to remove.
+    pub(super) removals: RefCell<Vec<u64>>,
+    /// The newest applied index of each cluster, and its members then.
+    pub(super) newest_members: RefCell<BTreeMap<u64, (u64, Members)>>,
+    /// The last pod that took a step towards voting, and a notification of each such step.
+    pub(super) last_progress: (Cell<Host>, Notify),
+    pub(super) is_healed: Cell<bool>,
+    pub(super) steps: RefCell<Vec<String>>,
+    pub(super) failure: RefCell<Option<Failure>>,
+    pub(super) failed: Notify,
+    exits: (RefCell<Vec<(Host, u64, ProcessExit)>>, Notify),
+    /// Flags of all pods, which the seed varies.
+    flags: Vec<String>,
+    rng: RefCell<Rng>,
+}
+
+thread_local! {
+    static DEPLOYMENT: RefCell<Option<Rc<Deployment>>> = const { RefCell::new(None) };
+}
+
+pub(super) fn deployment() -> Rc<Deployment> {
+    DEPLOYMENT.with_borrow(Option::clone).expect("a run is in progress")
+}
+
+impl Deployment {
+    pub(super) fn begin(mut rng: Rng) -> Rc<Deployment> {
+        let mut flags = vec![format!("--max-learners={}", rng.pick(&[1, 1, 2]))];
+        if rng.chance_permille(400) {
+            flags.extend(["--snapshot-count=20", "--snapshot-catchup-entries=10"].map(Into::into));
+        }
+        let deployment = Rc::new(Deployment {
+            tenants: RefCell::default(),
+            pods: RefCell::default(),
+            volumes: RefCell::default(),
+            acknowledged: RefCell::default(),
+            removals: RefCell::default(),
+            newest_members: RefCell::default(),
+            last_progress: Default::default(),
+            is_healed: Cell::new(false),
+            steps: RefCell::default(),
+            failure: RefCell::default(),
+            failed: Notify::new(),
+            exits: Default::default(),
+            flags,
+            rng: RefCell::new(rng),
+        });
+        DEPLOYMENT.set(Some(Rc::clone(&deployment)));
+        deployment
+    }
+
+    pub(super) fn note(&self, host: Host, step: impl std::fmt::Display) {
+        let (pod, at) = (&self.pods.borrow()[host], world::now().as_secs_f64());
+        let step = format!("{at:.3} {}.t{}@{host}: {step}", pod.entry.host_name, pod.tenant);
+        if self.failure.borrow().is_none() {
+            self.steps.borrow_mut().push(step);
+        }
+    }
+
+    pub(super) fn fail(&self, invariant: &'static str, detail: String) {
+        self.failure.borrow_mut().get_or_insert(Failure::new(invariant, detail));
+        self.failed.notify_one();
+    }
+
+    pub(super) fn pod(&self, host: Host) -> Pod {
+        self.pods.borrow()[host].clone()
+    }
+
+    pub(super) fn spec(&self, tenant: usize) -> Spec {
+        self.tenants.borrow()[tenant].spec.clone()
+    }
+
+    pub(super) fn volume(&self, pod: &Pod) -> Volume {
+        self.volumes.borrow()[pod.volume].clone()
+    }
+
+    /// The wanted pods that satisfy a condition.
+    pub(super) fn hosts(&self, condition: impl Fn(&Pod) -> bool) -> Vec<Host> {
+        let pods = self.pods.borrow();
+        (0..pods.len()).filter(|host| pods[*host].is_wanted && condition(&pods[*host])).collect()
+    }
+
+    /// The current pods of a tenant's list.
+    pub(super) fn listed(&self, tenant: usize) -> Vec<Host> {
+        let list = self.spec(tenant).list;
+        self.hosts(|pod| pod.tenant == tenant && pod.is_current && list.contains(&pod.entry))
+    }
+
+    /// Creates a pod with an empty volume on a new machine, and points its name there.
+    pub(super) fn create(&self, tenant: usize, entry: Entry) -> Host {
+        let (host, spec) = (add_exact_machine(), self.spec(tenant));
+        let records = &mut self.tenants.borrow_mut()[tenant].records;
+        records.entry(entry.host_name.clone()).or_default().push(host);
+        let mut volumes = self.volumes.borrow_mut();
+        volumes.push(Volume::default());
+        self.pods.borrow_mut().push(Pod {
+            tenant,
+            entry,
+            spec,
+            volume: volumes.len() - 1,
+            is_wanted: true,
+            is_current: true,
+            was_removed: false,
+            may_fail: false,
+            forces_new_cluster: false,
+            status: None,
+            incarnation: 0,
+            killed_at: Duration::ZERO,
+        });
+        host
+    }
+
+    /// Kills a pod's process, and does not start it again.
+    pub(super) fn delete(&self, host: Host, kind: CrashKind) {
+        self.kill(host, kind);
+        self.pods.borrow_mut()[host].is_wanted = false;
+    }
+
+    /// Replaces a pod with one that has the current flags. Returns its machine.
+    pub(super) fn recreate(&self, host: Host, kind: CrashKind, keeps_volume: bool) -> Host {
+        self.delete(host, kind);
+        let old = self.pod(host);
+        let new = self.create(old.tenant, old.entry);
+        if keeps_volume {
+            world::install_disk(new, world::disk_of(host));
+            self.pods.borrow_mut()[new].volume = old.volume;
+        }
+        let volume = if keeps_volume { "its" } else { "an empty" };
+        self.note(host, format!("recreated @{new} with {volume} volume, after {kind:?}"));
+        new
+    }
+
+    pub(super) fn kill(&self, host: Host, kind: CrashKind) {
+        let seed = self.rng.borrow_mut().next();
+        // A frozen disk is one that has lost power.
+        let kind = if world::disk_of(host).is_frozen() { CrashKind::Power } else { kind };
+        let pod = &mut self.pods.borrow_mut()[host];
+        if world::is_running(host) {
+            pod.killed_at = world::now();
+        }
+        world::kill(host, kind, seed);
+        (pod.status, pod.may_fail, pod.incarnation) = (None, false, pod.incarnation + 1);
+    }
+
+    pub(super) fn start_after(&self, host: Host, delay: Duration) {
+        spawn_local(async move {
+            sleep(delay).await;
+            deployment().start(host);
+        });
+    }
+
+    pub(super) fn start(&self, host: Host) {
+        let pod = self.pod(host);
+        if world::is_running(host) || !pod.is_wanted || pod.was_removed {
+            return;
+        }
+        self.note(host, format!("start, {} of {}", pod.spec.state, pod.spec.list.len()));
+        let list = pod.spec.list.iter().map(|entry| format!("{}={}", entry.name, entry.url()));
+        let mut args = vec![
+            format!("--name={}", pod.entry.name),
+            "--listen-client-urls=http://0.0.0.0:2379".to_owned(),
+            format!("--initial-cluster={}", Vec::from_iter(list).join(",")),
+            format!("--initial-cluster-state={}", pod.spec.state),
+            format!("--initial-cluster-token=t{}", pod.tenant),
+            format!("--force-new-cluster={}", pod.forces_new_cluster),
+        ];
+        args.extend(self.flags.iter().cloned());
+        if pod.spec.state == "new" {
+            args.push("--listen-peer-urls=http://0.0.0.0:2380".to_owned());
+            args.push(format!("--initial-advertise-peer-urls={}", pod.entry.url()));
+            args.push(format!("--advertise-client-urls=http://{}:2379", pod.entry.host_name));
+        }
+        let incarnation = pod.incarnation + 1;
+        self.pods.borrow_mut()[host] = Pod { incarnation, forces_new_cluster: false, ..pod };
+        world::start(host, "pod", move || async move {
+            let exit = run_nornd(args).await.expect("the harness' own command line");
+            let (exits, notify) = &deployment().exits;
+            exits.borrow_mut().push((host, incarnation, exit));
+            notify.notify_one();
+        });
+    }
+
+    /// Restarts processes that exit. A real server that was removed stays idle instead of exiting.
+    pub(super) async fn supervise(self: Rc<Self>) {
+        loop {
+            self.exits.1.notified().await;
+            for (host, incarnation, exit) in self.exits.0.take() {
+                let pod = self.pod(host);
+                if pod.incarnation != incarnation {
+                    continue;
+                }
+                self.note(host, format!("exit: {exit:?}"));
+                // With `new`, a wrong record makes a member refuse to bootstrap.
+                let may_fail =
+                    pod.may_fail || pod.spec.state == "new" || world::disk_of(host).is_frozen();
+                if exit == ProcessExit::Code(1) && !may_fail {
+                    self.fail(
+                        "A member that manages itself waits, and never exits.",
+                        format!("@{host}"),
+                    );
+                }
+                self.kill(host, CrashKind::Process);
+                self.pods.borrow_mut()[host].was_removed = exit == ProcessExit::Code(0);
+                self.start_after(host, RESTART_DELAY);
+            }
+        }
+    }
+}

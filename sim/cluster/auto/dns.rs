@@ -1,0 +1,63 @@
+//! Name resolution with late, stale, missing and reassigned records.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use norn_server::platform::runtime::simulated::{self as world, Host};
+
+use super::deployment::Deployment;
+use crate::rng::Rng;
+
+const LOOKUP_US: u64 = 300;
+/// Just below the dial timeout, so that a late response still counts.
+const LATE_US_MAX: u64 = 1_900_000;
+
+pub(super) struct Dns {
+    rng: Rng,
+    wrong_permille: u64,
+    late_permille: u64,
+    ttl_us_max: u64,
+    /// The record that each machine has for a name, and when it expires.
+    cache: BTreeMap<(Host, String), (Option<Host>, Duration)>,
+}
+
+impl Dns {
+    pub(super) fn new(mut rng: Rng) -> Dns {
+        Dns {
+            wrong_permille: *rng.pick(&[0, 50, 300]),
+            late_permille: *rng.pick(&[0, 20, 300]),
+            ttl_us_max: *rng.pick(&[1, 300_000, 3_000_000]),
+            rng,
+            cache: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn resolve(
+        &mut self,
+        deployment: &Deployment,
+        from: Host,
+        name: &str,
+    ) -> (Duration, Option<Host>) {
+        let (rng, pods) = (&mut self.rng, deployment.pods.borrow());
+        let tenants = deployment.tenants.borrow();
+        let history = tenants[pods[from].tenant].records.get(name).map_or(&[][..], Vec::as_slice);
+        let (current, quick) = (history.last().copied(), rng.heavy_tailed(LOOKUP_US));
+        if deployment.is_healed.get() {
+            return (Duration::from_micros(quick), current);
+        }
+        let (record, expiry) = self.cache.entry((from, name.to_owned())).or_default();
+        if *expiry <= world::now() {
+            *expiry = world::now() + Duration::from_micros(rng.below(self.ttl_us_max));
+            *record = match rng.chance_permille(self.wrong_permille).then(|| rng.below(4)) {
+                None => current,
+                Some(0) => None,
+                // Another tenant's pod of the same name.
+                Some(1) => rng.pick(&tenants).records.get(name).and_then(|it| it.last().copied()),
+                Some(2) if !history.is_empty() => Some(*rng.pick(history)),
+                Some(_) => Some(rng.below(pods.len() as u64) as Host),
+            };
+        }
+        let is_late = rng.chance_permille(self.late_permille);
+        (Duration::from_micros(if is_late { rng.below(LATE_US_MAX) } else { quick }), *record)
+    }
+}

@@ -1,0 +1,147 @@
+//! Draws the delays of the pods' machines, and passes what they do to the monitors.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use norn_node::{Config, Node, NodeInput};
+use norn_raft::{EntryKind, Index, Message};
+use norn_server::platform::runtime::disk::Reader;
+use norn_server::platform::runtime::simulated::{Environment, Host};
+
+use super::deployment::{Deployment, Status};
+use super::dns::Dns;
+use super::monitors::Monitors;
+use crate::rng::{Rng, mix};
+
+/// Typical latencies, in microseconds. One machine in four has the slow disk.
+const LINK_US: [u64; 3] = [200, 200, 20_000];
+const DISK_US: u64 = 1_000;
+const SLOW_DISK_US: u64 = 60_000;
+const RESEND_US: u64 = 100_000;
+/// Small files, which are cheap to simulate.
+const SEGMENT_BYTES: u64 = 64 << 10;
+
+/// Log messages of the steps towards voting. The controller aims at the moments after them.
+const PROGRESS: [&str; 8] = [
+    "generated a member ID",
+    "starting local member",
+    "became leader",
+    "removed member",
+    "added member",
+    "promoted a learner",
+    "saved database snapshot",
+    "starting over",
+];
+
+pub(super) struct SeededEnvironment {
+    deployment: Rc<Deployment>,
+    rng: Rng,
+    link_us: u64,
+    /// Selects the machines with slow disks.
+    salt: u64,
+    dns: Dns,
+    monitors: Monitors,
+}
+
+impl SeededEnvironment {
+    pub(super) fn new(deployment: Rc<Deployment>, rng: &mut Rng) -> SeededEnvironment {
+        SeededEnvironment {
+            monitors: Monitors::new(Rc::clone(&deployment)),
+            deployment,
+            link_us: *rng.pick(&LINK_US),
+            salt: rng.next(),
+            dns: Dns::new(rng.fork(3)),
+            rng: rng.fork(4),
+        }
+    }
+}
+
+impl Environment for SeededEnvironment {
+    fn link_delay(&mut self, _: Host, _: Host) -> Duration {
+        let typical = if self.deployment.is_healed.get() { LINK_US[0] } else { self.link_us };
+        Duration::from_micros(self.rng.heavy_tailed(typical))
+    }
+
+    fn resolve(&mut self, from: Host, name: &str) -> (Duration, Option<Host>) {
+        let (delay, record) = self.dns.resolve(&self.deployment, from, name);
+        record.inspect(|to| self.monitors.on_lookup(from, name, *to));
+        (delay, record)
+    }
+
+    fn resend_delay(&mut self) -> Duration {
+        Duration::from_micros(self.rng.heavy_tailed(RESEND_US))
+    }
+
+    fn disk_delay(&mut self, host: Host) -> Duration {
+        let is_slow = mix(self.salt ^ host as u64).is_multiple_of(4);
+        let is_slow = is_slow && !self.deployment.is_healed.get();
+        Duration::from_micros(self.rng.heavy_tailed(if is_slow { SLOW_DISK_US } else { DISK_US }))
+    }
+
+    fn seed(&mut self, _: Host) -> u64 {
+        self.rng.next()
+    }
+
+    fn shape(&mut self, config: Config) -> Config {
+        Config {
+            wal_segment_bytes: SEGMENT_BYTES,
+            wal_spare_pieces: 2,
+            revlog_segment_bytes: SEGMENT_BYTES,
+            ..config
+        }
+    }
+
+    fn on_inputs(&mut self, host: Host, inputs: &[NodeInput]) {
+        inputs.iter().for_each(|input| self.monitors.on_input(host, input));
+    }
+
+    fn turned(&mut self, host: Host, node: &Node<Reader>) {
+        self.monitors.on_turn(host, node);
+        let raft = node.raft();
+        let mut unapplied = (node.applied() + 1..).map_while(|index| raft.entry(Index(index)));
+        self.deployment.pods.borrow_mut()[host].status = Some(Status {
+            cluster: node.cluster_id(),
+            id: node.id(),
+            is_leader: node.is_leader(),
+            has_leader: node.has_leader()
+                && !raft.is_learner()
+                && node.members().member(node.id()).is_some(),
+            has_leaders_entries: node.log_origin().is_none(),
+            has_pending_change: unapplied.any(|entry| entry.kind != EntryKind::Normal),
+            members: node.members().clone(),
+        });
+        let mut newest = self.deployment.newest_members.borrow_mut();
+        let (applied, members) = newest.entry(node.cluster_id()).or_default();
+        if node.applied() > *applied {
+            (*applied, *members) = (node.applied(), node.members().clone());
+        }
+    }
+
+    fn said(&mut self, host: Host, line: &str) {
+        let fields: serde_json::Value = serde_json::from_str(line).expect("the log is JSON");
+        let field = |name: &str| fields[name].as_str().unwrap_or_default();
+        let is_progress = PROGRESS.iter().any(|step| field("msg").contains(step));
+        if is_progress || field("msg") == "waiting to serve" || field("level") == "fatal" {
+            let details = ["msg", "local-member-id", "member-id", "reason", "error"].map(field);
+            self.deployment.note(host, details.join(" "));
+        }
+        if is_progress {
+            self.deployment.last_progress.0.set(host);
+            self.deployment.last_progress.1.notify_waiters();
+        }
+        if field("msg").contains("starting over") {
+            self.deployment.pods.borrow_mut()[host].may_fail = true;
+        }
+        if field("msg").contains("generated a member ID") {
+            let id = u64::from_str_radix(field("local-member-id"), 16).expect("a member ID");
+            self.monitors.on_generated(host, id);
+        }
+    }
+
+    // The node's own next write ends the process, and connections are not corrupted here.
+    fn disk_stopped(&mut self, _: Host) {}
+    fn carried(&mut self, _: Host, _: Host, _: &[u8]) {}
+    fn spoilt(&mut self, _: Host, _: Host) {}
+    fn swallowed(&mut self, _: Host, _: Host) {}
+    fn sends(&mut self, _: Host, _: &[Message]) {}
+}
