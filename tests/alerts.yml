@@ -55,3 +55,20 @@ tests:
           - {labels: '{alertname="NornBackupLags",job="was-ahead"}', value: 1}
           - {labels: '{alertname="NornBackupIsNotRestorable",job="stuck"}', value: 1}
           - {labels: '{alertname="NornBackupHasNoRecentSnapshot",job="stuck"}', value: 1}
+
+  - name: one member is replaced, and one waits
+    interval: 1m
+    input_series:
+      - {series: 'norn_member_replacements_total{job="replaced",instance="a"}', values: 0x100 1x20}
+      - {series: 'norn_member_replacements_total{job="restarted",instance="a"}', values: _x110 1x10}
+      - {series: 'process_start_time_seconds{job="restarted",instance="a"}', values: _x110 6600x10}
+      - {series: 'norn_member_replacements_total{job="long-ago",instance="a"}', values: 0x10 1x110}
+      - {series: 'norn_member_waiting{job="waiting"}', values: 1x120}
+      - {series: 'norn_member_waiting{job="joining"}', values: 0x115 1x5}
+    promql_expr_test:
+      - eval_time: 2h
+        expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="NornMemberReplaced",job="replaced"}', value: 1}
+          - {labels: '{alertname="NornMemberReplaced",job="restarted"}', value: 1}
+          - {labels: '{alertname="NornMemberWaiting",job="waiting"}', value: 1}

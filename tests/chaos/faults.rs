@@ -99,6 +99,6 @@ impl FaultInjector {
 }
 
 /// A pause between faults. It waits for no condition.
-async fn pause(milliseconds: i64) {
+pub async fn pause(milliseconds: i64) {
     tokio::time::sleep(Duration::from_millis(milliseconds.unsigned_abs())).await;
 }

@@ -3,11 +3,13 @@
 //!
 //! ```text
 //! norn-chaos --server /path/to/nornd --seconds 60 --seed 1 --clients 16 [--wipe]
+//! norn-chaos --server /path/to/nornd --auto-wipes 200 --seed 1 --clients 4
 //! norn-chaos --server /path/to/nornd --rounds 100 --seed 1 --clients 4
 //! norn-chaos --server /path/to/nornd --etcd /path/to/etcd --seeds 1..101 --jobs 4
 //! ```
 //!
-//! With `--rounds`, the faults are damaged files instead ([`corruption`]). With `--etcd`, each seed
+//! With `--auto-wipes`, members replace themselves and the cluster grows ([`auto`]). With
+//! `--rounds`, the faults are damaged files instead ([`corruption`]). With `--etcd`, each seed
 //! draws a schedule of faults and procedures, which runs on both servers ([`compare`]).
 //!
 //! Checks ([`check`]):
@@ -20,6 +22,7 @@
 //! The seed, which is printed, determines the faults ([`faults`]), but not their interleaving with
 //! the work of the processes.
 
+mod auto;
 mod check;
 mod clients;
 mod compare;
@@ -52,11 +55,13 @@ struct Options {
     seed: u64,
     clients: usize,
     wipe: bool,
+    /// Wipes of members with `--initial-cluster-state=auto`. 0: other faults instead.
+    auto_wipes: usize,
     /// More flags for the servers.
     flags: Vec<String>,
 }
 
-const USAGE: &str = "usage: norn-chaos [--server PATH] [--seconds N [--wipe] | --rounds N [--megabytes N]] [--seed S] [--clients N] [--flag --SERVER-FLAG=V]...
+const USAGE: &str = "usage: norn-chaos [--server PATH] [--seconds N [--wipe] | --auto-wipes N | --rounds N [--megabytes N]] [--seed S] [--clients N] [--flag --SERVER-FLAG=V]...
        norn-chaos [--server PATH] --etcd PATH [--seeds A..B] [--jobs N] [--upgrade-from PATH] [--verbose] [--flag --SERVER-FLAG=V]...";
 const MEMBERS: usize = 3;
 
@@ -66,6 +71,7 @@ fn main() -> ExitCode {
         Mode::BesideEtcd(options) => return compare::main(&options),
     };
     let length = match options.rounds {
+        0 if options.auto_wipes > 0 => format!("{} wipes with auto", options.auto_wipes),
         0 => format!("{} s", options.seconds),
         rounds => format!("{rounds} rounds of corruption"),
     };
@@ -85,22 +91,33 @@ async fn run(options: &Options) -> Vec<String> {
         setup.flags.extend(corruption::FLAGS.map(str::to_owned));
     }
     setup.flags.extend(options.flags.iter().cloned());
-    let mut cluster = Cluster::start_with(MEMBERS, &setup);
+    let rng = Rng::new(options.seed);
+    let (auto, mut cluster, urls) = if options.auto_wipes > 0 {
+        let (faults, cluster, urls) = auto::AutoFaults::start(Rng::new(options.seed), setup);
+        (Some(faults), cluster, urls)
+    } else {
+        let cluster = Cluster::start_with(MEMBERS, &setup);
+        let urls = cluster.urls();
+        (None, cluster, urls)
+    };
     let (first, pause) = match options.rounds {
         0 => (1, Duration::ZERO),
         rounds => {
             (corruption::preload(&cluster, rounds, options.megabytes).await, corruption::PAUSE)
         }
     };
-    let urls = cluster.urls();
     let stop = Arc::new(AtomicBool::new(false));
     let clients: Vec<_> = (0..options.clients)
         .map(|n| tokio::spawn(clients::run(n, urls.clone(), pause, Arc::clone(&stop))))
         .collect();
 
     let start = Instant::now();
-    let rng = Rng::new(options.seed);
-    let (summary, mut problems) = if options.rounds > 0 {
+    let (summary, mut problems) = if let Some(mut faults) = auto {
+        while faults.wipes() < options.auto_wipes {
+            faults.inject_next(&mut cluster).await;
+        }
+        (faults.summary(), Vec::new())
+    } else if options.rounds > 0 {
         let problem = corruption::run(&mut cluster, rng, options.rounds).await.err();
         (format!("{} rounds", options.rounds), Vec::from_iter(problem))
     } else {
@@ -162,6 +179,7 @@ fn parse_options(args: &mut CommandLine) -> Result<Mode, UsageError> {
         megabytes: args.number("--megabytes", 0)?,
         seed: args.number("--seed", 1)?,
         clients: args.number("--clients", 16)?,
+        auto_wipes: args.number("--auto-wipes", 0)?,
         wipe: args.flag("--wipe"),
         server: program::server(args)?,
     }))

@@ -1,4 +1,5 @@
-//! Members that are started with kubeadm's flags, which list only those that joined earlier.
+//! Members that have lost their data, or whose flags list other members than the cluster has, as
+//! kubeadm's do.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -34,14 +35,14 @@ async fn grow_cluster() -> Cluster {
     Cluster { servers }
 }
 
-async fn save_snapshot(server: &Server) -> PathBuf {
+pub async fn save_snapshot(server: &Server) -> PathBuf {
     let parts = server.client().snapshot().await.unwrap();
     let backup = server.dir().join("backup.db");
     std::fs::write(&backup, Vec::from_iter(parts.into_iter().flat_map(|part| part.blob))).unwrap();
     backup
 }
 
-fn restore(server: &mut Server, backup: &Path, members: &str) {
+pub fn restore(server: &mut Server, backup: &Path, members: &str) {
     server.wipe();
     let mut restore = Command::new(nornutl_path());
     restore.args(["snapshot", "restore"]).arg(backup);
@@ -63,6 +64,31 @@ async fn first_member_stops_for_good_if_it_returns_with_an_empty_disk() {
     assert!(first.try_start().unwrap_err().reason.contains("must not vote again"));
     let read = until_async("a read", TIMEOUT, async || other.range(get("k")).await.ok()).await;
     assert_eq!(read.kvs[0].value, "saved");
+}
+
+#[tokio::test]
+async fn survivor_stays_apart_from_a_majority_that_has_bootstrapped_again() {
+    let mut cluster = Cluster::start(3);
+    cluster.servers[0].client().put(put("k", "old")).await.unwrap();
+    cluster.servers.iter_mut().for_each(Server::kill);
+    let mut survivor = cluster.servers.remove(0);
+    cluster.servers.iter_mut().for_each(Server::wipe);
+    crate::tls::start_all(&mut cluster);
+    cluster.servers[0].client().put(put("k", "new")).await.unwrap();
+    survivor.launch();
+    survivor.wait_log("the sender's log has another origin");
+    cluster.servers[0].wait_log("the sender's log has another origin");
+    assert_eq!(cluster.servers[1].client().range(get("k")).await.unwrap().kvs[0].value, "new");
+    assert!(!survivor.lines().iter().any(|line| line.contains("ready to serve")));
+}
+
+#[test]
+fn longer_list_does_not_bootstrap_beside_a_running_cluster() {
+    let second = Server::prepare(ServerSetup { name: "n2".into(), ..ServerSetup::default() });
+    let mut servers = [Server::start(), second];
+    servers[1].setup.initial_cluster = Some(initial_cluster(&servers));
+    let reason = servers[1].try_start().unwrap_err().reason;
+    assert!(reason.contains("already belongs to a cluster"), "{reason}");
 }
 
 #[tokio::test]

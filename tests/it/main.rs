@@ -4,6 +4,7 @@ mod addresses;
 mod audit_log;
 mod auth;
 mod authorization_matrix;
+mod auto_membership;
 mod availability;
 mod bench;
 mod bench_availability;

@@ -1,4 +1,4 @@
-//! A cluster whose members all have new addresses, recovered as `docs/cluster.md` describes.
+//! A cluster whose members all have new addresses, recovered as the manual describes.
 
 use std::time::Duration;
 
