@@ -30,6 +30,23 @@ groups:
           summary: "{{ $labels.job }}: only {{ $value }} members report metrics"
           description: "The cluster has more members than Prometheus can scrape. Start the missing member, or replace it."
 
+      - alert: NornMemberWaiting
+        expr: norn_member_waiting > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} waits to bootstrap, to join or for a quorum, or was removed"
+          description: "Its log and its /readyz say whom it waits for, and what to do."
+
+      - alert: NornMemberReplaced
+        expr: max by (job) (increase(norn_member_replacements_total[1h]) > 0 or (norn_member_replacements_total > 0 and on (job, instance) time() - process_start_time_seconds < 3600))
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: a member has started with an empty data directory, and has replaced its predecessor"
+          description: "The members' logs name it. If no disk was replaced, check that its volume is mounted: a majority that loses its data stops the cluster."
+
       - alert: NornMemberCutOff
         # A removed member's series stays at 0, so the rule is restricted to known peers.
         expr: etcd_network_active_peers == 0 and on (job, instance, Local, Remote) etcd_network_known_peers > 0
