@@ -58,6 +58,7 @@ pub(super) struct Volume {
     pub(super) identity: Option<(u64, u64)>,
     /// Whether it has applied an entry of a leader.
     pub(super) is_used: bool,
+    /// The last entry that is durable.
     pub(super) last_index: u64,
 }
 
@@ -275,10 +276,13 @@ impl Deployment {
         self.pods.borrow_mut()[host] = Pod { incarnation, forces_new_cluster: false, ..pod };
         world::start(host, "pod", move || async move {
             let exit = run_nornd(args).await.expect("the harness' own command line");
-            let (exits, notify) = &deployment().exits;
-            exits.borrow_mut().push((host, incarnation, exit));
-            notify.notify_one();
+            deployment().on_exit(host, incarnation, exit);
         });
+    }
+
+    pub(super) fn on_exit(&self, host: Host, incarnation: u64, exit: ProcessExit) {
+        self.exits.0.borrow_mut().push((host, incarnation, exit));
+        self.exits.1.notify_one();
     }
 
     /// Restarts processes that exit. A real server that was removed stays idle instead of exiting.

@@ -8,6 +8,8 @@ use norn_raft::{EntryKind, Index, Message};
 use norn_server::platform::runtime::disk::Reader;
 use norn_server::platform::runtime::simulated::{Environment, Host};
 
+use norn_server::serve::ProcessExit;
+
 use super::deployment::{Deployment, Status};
 use super::dns::Dns;
 use super::monitors::Monitors;
@@ -138,8 +140,12 @@ impl Environment for SeededEnvironment {
         }
     }
 
-    // The node's own next write ends the process, and connections are not corrupted here.
-    fn disk_stopped(&mut self, _: Host) {}
+    fn disk_stopped(&mut self, host: Host) {
+        let incarnation = self.deployment.pods.borrow()[host].incarnation;
+        self.deployment.on_exit(host, incarnation, ProcessExit::Code(1));
+    }
+
+    // Connections are not corrupted here.
     fn carried(&mut self, _: Host, _: Host, _: &[u8]) {}
     fn spoilt(&mut self, _: Host, _: Host) {}
     fn swallowed(&mut self, _: Host, _: Host) {}

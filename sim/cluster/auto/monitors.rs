@@ -132,7 +132,7 @@ impl Monitors {
         {
             let volume = &mut self.deployment.volumes.borrow_mut()[volume];
             volume.is_used |= node.applied_term() > 1;
-            volume.last_index = volume.last_index.max(last);
+            volume.last_index = volume.last_index.max(raft.first_unstable().prev().0);
         }
         let process = self.process(host);
         process.commits.entry(raft.committed().0).or_insert_with(now);

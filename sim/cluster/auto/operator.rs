@@ -86,6 +86,7 @@ async fn has_converged(deployment: &Deployment, listed: &[Host], cluster: u64) -
     for host in listed {
         let Some(pb::RangeResponse { header, kvs, .. }) = call(*host, Method::Range, &all).await
         else {
+            deployment.note(*host, "votes, but serves no read");
             return false;
         };
         let keys = BTreeSet::from_iter(kvs.iter().map(|pair| &pair.key));

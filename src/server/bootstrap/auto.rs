@@ -26,7 +26,9 @@ use norn_node::{
 };
 
 use self::decision::{Decision, EmptyMember, Round, Wait};
-use self::protocol::{Directory, JOIN_PATH, Join, PeerError, QUERY_PATH, Query, Refusal, Report};
+use self::protocol::{
+    Directory, JOIN_PATH, Join, PeerError, QUERY_PATH, Query, Refusal, Report, Sender,
+};
 use crate::config::{AutoMode, MemberConfig};
 use crate::connections::dialer::Dialer;
 use crate::connections::reply::Body;
@@ -85,7 +87,7 @@ impl Applicant {
         protocol::respond(query.and_then(|query| {
             query.check(&self.config)?;
             let mut id = self.id.get().ok_or(Refusal::NotRunning)?;
-            if let Some(claimant) = query.claimed_by {
+            if let Sender { id: claimant, claims: true } = query.sender {
                 // Two servers with the first name must not both count this one towards a quorum.
                 if self.claimed_by.get().is_some_and(|earlier| earlier != claimant) {
                     id = self.generate_id();
@@ -102,12 +104,13 @@ impl Applicant {
     pub(crate) async fn find_cluster(&self, dialer: &Dialer) -> (Start, Vec<Member>) {
         let MemberConfig { name, initial_cluster: list, token, .. } = &*self.config;
         let (mut confirming, mut backoff) = (None::<Vec<Member>>, INITIAL_BACKOFF);
-        let first_id = self.generate_id();
         loop {
-            let round =
-                self.query_all(dialer, self.id.get().filter(|_| confirming.is_some())).await;
+            let id = self.id.get().unwrap_or_else(|| self.generate_id());
+            let round = self.query_all(dialer, Sender { id, claims: confirming.is_some() }).await;
             // A claim may have changed the ID during the round.
-            let id = self.id.get().unwrap_or(first_id);
+            if self.id.get() != Some(id) {
+                continue;
+            }
             let own = EmptyMember { name, id, list, may_bootstrap: self.may_bootstrap() };
             match decision::decide(&own, &round, confirming.take().as_deref()) {
                 Decision::Bootstrap(members) => {
@@ -120,13 +123,13 @@ impl Applicant {
                     return (Start::Join { cluster_id, member_id: id, members }, cluster.members);
                 }
                 Decision::Confirm(members) => {
-                    (confirming, backoff) = (Some(members), INITIAL_BACKOFF)
+                    (confirming, backoff) = (Some(members), INITIAL_BACKOFF);
                 }
-                Decision::Ask(leader) => match self.ask(dialer, &leader, id, &list[name]).await {
-                    Some(true) => _ = self.generate_id(),
-                    Some(false) => backoff = INITIAL_BACKOFF,
-                    None => {}
-                },
+                Decision::Ask(leader) => {
+                    if self.ask(dialer, &leader, id, &list[name]).await {
+                        backoff = INITIAL_BACKOFF;
+                    }
+                }
                 Decision::GenerateId => _ = self.generate_id(),
                 Decision::Wait(reason) => self.status.set(reason),
             }
@@ -139,7 +142,7 @@ impl Applicant {
         let (id, dialer) = (core.transport.id(), &core.transport.dialer);
         let (mut phase, mut backoff) = (core.phase(), INITIAL_BACKOFF);
         loop {
-            let cluster = responder::own_cluster(core);
+            let cluster = responder::own_cluster(core, id);
             let member = |id| cluster.members.iter().find(|member| member.id == id);
             let is_serving = *phase.borrow_and_update() == Phase::Serving;
             let step = async {
@@ -165,8 +168,14 @@ impl Applicant {
     }
 
     async fn wait_for_leader(&self, core: &Core) {
-        let round = self.query_all(&core.transport.dialer, None).await;
-        let cluster = responder::own_cluster(core);
+        let id = core.transport.id();
+        let round = self.query_all(&core.transport.dialer, Sender { id, claims: false }).await;
+        let cluster = responder::own_cluster(core, id);
+        // Raft's peers would tell it, but it knows none until it has received their entries.
+        let mut peers = round.values().flatten().filter_map(Report::cluster);
+        if peers.any(|peer| peer.id == cluster.id && peer.has_removed_sender) {
+            return core.mark_removed();
+        }
         // An initial member has no members yet until its first write is complete.
         let has_applied = core.with_node(|node| node.applied() >= node.raft().committed().0);
         if has_applied && decision::must_start_over(&cluster, &self.config.initial_cluster, &round)
@@ -178,14 +187,14 @@ impl Applicant {
         }
     }
 
-    async fn query_all(&self, dialer: &Dialer, claimed_by: Option<u64>) -> Round {
+    async fn query_all(&self, dialer: &Dialer, sender: Sender) -> Round {
         let config = &*self.config;
         let others = || config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
         let late = |urls: &[String]| PeerError { url: urls.join(","), cause: "no response".into() };
         let mut round =
             Round::from_iter(others().map(|(name, urls)| (name.clone(), Err(late(urls)))));
         let mut pending = FuturesUnordered::from_iter(others().map(async |(name, urls)| {
-            (name.clone(), protocol::query(dialer, config, urls, claimed_by).await)
+            (name.clone(), protocol::query(dialer, config, urls, sender).await)
         }));
         let leads = |report: &Report| report.cluster().is_some_and(|it| it.leader == report.id);
         loop {
@@ -198,26 +207,20 @@ impl Applicant {
         }
     }
 
-    /// Asks the leader for the next step. Returns whether `id` was removed, or `None` if refused.
-    async fn ask(
-        &self,
-        dialer: &Dialer,
-        leader: &[String],
-        id: u64,
-        own: &[String],
-    ) -> Option<bool> {
+    /// Asks the leader for the next step. Returns whether it has agreed.
+    async fn ask(&self, dialer: &Dialer, leader: &[String], id: u64, own: &[String]) -> bool {
         let join = |_: &str| Join {
             id,
             peer_urls: own.to_vec(),
             token: self.config.token.clone(),
             version: SERVER_VERSION.to_owned(),
         };
-        let response = protocol::post(dialer, leader, JOIN_PATH, join).await;
+        let response: Result<(), _> = protocol::post(dialer, leader, JOIN_PATH, join).await;
         match &response {
-            Ok(_) => self.status.set("the leader is admitting this member"),
+            Ok(()) => self.status.set("the leader is admitting this member"),
             Err(error) => self.status.set(format!("cannot join through the leader at {error}")),
         }
-        response.ok()
+        response.is_ok()
     }
 }
 

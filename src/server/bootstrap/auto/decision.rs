@@ -67,6 +67,9 @@ pub(super) enum Wait {
 /// [`Decision::Confirm`].
 pub(super) fn decide(own: &EmptyMember, round: &Round, confirming: Option<&[Member]>) -> Decision {
     let clusters = || round.values().flatten().filter_map(Report::cluster);
+    if clusters().any(|cluster| cluster.has_removed_sender) {
+        return Decision::GenerateId;
+    }
     let mut is_listed_as_voter = false;
     for cluster in clusters() {
         let ids = cluster.members.iter().map(|member| member.id);

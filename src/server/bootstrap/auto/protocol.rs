@@ -17,7 +17,7 @@ use crate::connections::reply::{Body, JSON, PLAIN, page};
 
 /// Takes a [`Query`], and returns a [`Report`].
 pub(super) const QUERY_PATH: &str = "/norn/member";
-/// Takes a [`Join`], and returns whether the sender must generate another ID.
+/// Takes a [`Join`].
 pub(super) const JOIN_PATH: &str = "/norn/join";
 /// A request has a token and a few URLs.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -30,8 +30,14 @@ pub(super) struct Query {
     /// The URL that was dialled. A stale DNS record may have led to another member.
     pub(super) url: String,
     pub(super) token: String,
-    /// The sender's ID, if it is about to bootstrap a cluster with the receiver in it.
-    pub(super) claimed_by: Option<u64>,
+    pub(super) sender: Sender,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+pub(super) struct Sender {
+    pub(super) id: u64,
+    /// Whether it is about to bootstrap a cluster with the receiver in it.
+    pub(super) claims: bool,
 }
 
 /// What a server says about itself.
@@ -57,6 +63,7 @@ pub(super) struct Cluster {
     pub(super) term: u64,
     /// Whether the member's log is a leader's or a restored one, and so may hold data.
     pub(super) is_used: bool,
+    pub(super) has_removed_sender: bool,
 }
 
 impl Report {
@@ -169,8 +176,8 @@ pub(super) async fn query(
     dialer: &Dialer,
     config: &MemberConfig,
     urls: &[String],
-    claimed_by: Option<u64>,
+    sender: Sender,
 ) -> Result<Report, PeerError> {
-    let query = |url: &str| Query { url: url.to_owned(), token: config.token.clone(), claimed_by };
+    let query = |url: &str| Query { url: url.to_owned(), token: config.token.clone(), sender };
     post(dialer, urls, QUERY_PATH, query).await
 }

@@ -10,7 +10,7 @@ use norn_node::{
 };
 
 use super::protocol::{
-    self, Cluster, Directory, JOIN_PATH, Join, QUERY_PATH, Query, Refusal, Report,
+    self, Cluster, Directory, JOIN_PATH, Join, QUERY_PATH, Query, Refusal, Report, Sender,
 };
 use crate::config::MemberConfig;
 use crate::connections::reply::Body;
@@ -39,13 +39,14 @@ pub(crate) async fn serve(
     }
 }
 
-pub(super) fn own_cluster(core: &Core) -> Cluster {
+pub(super) fn own_cluster(core: &Core, sender: u64) -> Cluster {
     core.with_node(|node| Cluster {
         id: node.cluster_id(),
         members: node.members().iter().cloned().collect(),
         leader: node.live_leader().unwrap_or(0),
         term: node.raft().term().0,
         is_used: node.log_origin() != Some(LogOrigin::Bootstrap) || node.store().current() > 1,
+        has_removed_sender: node.members().is_removed(sender),
     })
 }
 
@@ -54,17 +55,18 @@ async fn report(
     config: &MemberConfig,
     request: Request<Incoming>,
 ) -> Result<Report, Refusal> {
-    protocol::read::<Query>(request).await?.check(config)?;
-    Ok(Report { id: core.transport.id(), directory: Directory::Initialized(own_cluster(core)) })
+    let query: Query = protocol::read(request).await?;
+    query.check(config)?;
+    let cluster = own_cluster(core, query.sender.id);
+    Ok(Report { id: core.transport.id(), directory: Directory::Initialized(cluster) })
 }
 
-/// Verifies a request to join, and has the node take the next step. Returns whether the sender's ID
-/// was removed.
+/// Verifies a request to join, and has the node take the next step.
 async fn admit(
     core: &Core,
     config: &MemberConfig,
     request: Request<Incoming>,
-) -> Result<bool, Refusal> {
+) -> Result<(), Refusal> {
     let extensions = request.extensions().clone();
     let join: Join = protocol::read(request).await?;
     check_sender(core, config, &join)?;
@@ -80,8 +82,7 @@ async fn admit(
         core.call(Method::Barrier, Bytes::new()).await.map_err(Refusal::NoQuorum)?;
     }
     let result = match step() {
-        Err(JoinRefusal::Removed) => return Ok(true),
-        Err(JoinRefusal::AlreadyVotes) => return Ok(false),
+        Err(JoinRefusal::AlreadyVotes) => return Ok(()),
         Err(refusal) => return Err(Refusal::Leader(refusal)),
         Ok(JoinStep::Promote) => "promoting",
         Ok(JoinStep::AddLearner) => "adding",
@@ -93,7 +94,7 @@ async fn admit(
         false,
     );
     core.enqueue(NodeInput::Join(request));
-    Ok(false)
+    Ok(())
 }
 
 fn check_sender(core: &Core, config: &MemberConfig, join: &Join) -> Result<(), Refusal> {
@@ -112,9 +113,10 @@ fn check_sender(core: &Core, config: &MemberConfig, join: &Join) -> Result<(), R
 
 /// Dials the sender's URLs. The request may be late, or come from a server that no longer has them.
 async fn call_back(core: &Core, config: &MemberConfig, join: &JoinRequest) -> Result<(), Refusal> {
+    let sender = Sender { id: core.transport.id(), claims: false };
     for url in &join.peer_urls {
         let urls = std::slice::from_ref(url);
-        let report = protocol::query(&core.transport.dialer, config, urls, None).await;
+        let report = protocol::query(&core.transport.dialer, config, urls, sender).await;
         let report = report.map_err(Refusal::CallBack)?;
         let is_foreign = report.cluster().is_some_and(|it| it.id != core.transport.cluster_id());
         if report.id != join.id || is_foreign {

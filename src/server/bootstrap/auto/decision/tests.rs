@@ -27,7 +27,8 @@ fn empty(id: u64) -> Response {
 
 /// A cluster that still has its initial members.
 fn cluster(ids: [u64; 3], leader: u64) -> Cluster {
-    Cluster { id: cluster_id(ids), members: members(ids), leader, term: 2, is_used: leader != 0 }
+    let (id, members, is_used) = (cluster_id(ids), members(ids), leader != 0);
+    Cluster { id, members, leader, term: 2, is_used, has_removed_sender: false }
 }
 
 fn initialized(id: u64, cluster: Cluster) -> Response {
@@ -82,6 +83,7 @@ fn empty_member_starts_only_under_its_own_id() {
     let changed = Cluster { members: members([1, 8, 3]), ..cluster([1, 2, 3], 1) };
     let mut learner = Cluster { members: members([1, 2, 3]), ..theirs.clone() };
     learner.members[2].is_learner = true;
+    let removed = Cluster { has_removed_sender: true, ..theirs.clone() };
     let newer = Cluster { leader: 1, term: 3, ..theirs.clone() };
     for (a, b, expected) in [
         (&ours, None, Decision::Bootstrap(members([1, 2, 3]))),
@@ -89,6 +91,7 @@ fn empty_member_starts_only_under_its_own_id() {
         (&changed, None, Decision::GenerateId),
         (&changed, Some(&ours), Decision::Bootstrap(members([1, 2, 3]))),
         (&theirs, Some(&learner), Decision::Join(learner.clone())),
+        (&learner, Some(&removed), Decision::GenerateId),
         (&theirs, None, ask("b")),
         (&newer, Some(&theirs), ask("a")),
         // The survivor of an earlier cluster does not keep a member from a restored one.
