@@ -133,8 +133,6 @@ enum PeerKnowledge {
     /// A running cluster has added a member with our URLs under a different ID. Holds that
     /// cluster's members.
     AddedToCluster(Vec<Member>),
-    /// The peer belongs to a cluster that has run, and that has no member with our ID or URLs.
-    NotAMember { cluster: u64, members: Vec<Member> },
 }
 
 /// Asks the member at `url` whether the member `id` has run before.
@@ -151,14 +149,9 @@ async fn query_peer(
     let is_awaited = |member: &Member| !has_run(member) && sorted(&member.peer_urls) == sorted(own);
     // The list of a cluster that has never run is only its members' flags, which may be wrong.
     let was_added = members.iter().any(has_run) && members.iter().any(is_awaited);
-    let has_url = |url: &str| members.iter().any(|m| m.peer_urls.iter().any(|it| it == url));
-    // An address that has passed to a stranger is not among that cluster's URLs.
-    let is_outsider =
-        members.iter().any(has_run) && has_url(url) && !own.iter().any(|url| has_url(url));
     match members.iter().find(|member| member.id == id) {
         Some(member) if has_run(member) => PeerKnowledge::AlreadyStarted { cluster },
         None if was_added => PeerKnowledge::AddedToCluster(members),
-        None if is_outsider => PeerKnowledge::NotAMember { cluster, members },
         _ => PeerKnowledge::NeverStarted { cluster, members },
     }
 }
@@ -194,8 +187,23 @@ fn joining_flags(config: &MemberConfig, members: &[Member]) -> String {
     format!("--initial-cluster-state=existing --initial-cluster={}", entries.join(","))
 }
 
-fn other_cluster_error(config: &MemberConfig, url: &str, members: &[Member]) -> BootstrapError {
-    BootstrapError::OtherCluster { url: url.to_owned(), hint: join_hint(config, members) }
+/// Refuses to bootstrap beside the listed member at `url`, which has another cluster with these
+/// members. A new token shows that the operator means to replace that cluster.
+async fn check_other_cluster(
+    config: &MemberConfig,
+    dialer: &Dialer,
+    url: &String,
+    members: &[Member],
+) -> Result<(), BootstrapError> {
+    // The address may have passed to a stranger.
+    let is_listed_there = |member: &Member| {
+        let listed = config.initial_cluster.get(&member.name).into_iter().flatten();
+        has_run(member) && listed.chain(&member.peer_urls).any(|other| other == url)
+    };
+    match members.iter().any(is_listed_there) && auto::has_same_token(dialer, config, url).await {
+        true => Err(BootstrapError::OtherCluster { url: url.clone() }),
+        false => Ok(()),
+    }
 }
 
 /// Refuses to bootstrap if another initial member knows that this member has run before, which
@@ -209,8 +217,8 @@ async fn check_not_bootstrapped(
     let ours = cluster_id(initial_members(config).iter().map(|member| member.id));
     for url in other_urls(config) {
         match query_peer(dialer, &url, id, own, PRECHECK_TIMEOUT).await {
-            PeerKnowledge::NotAMember { cluster, members } if cluster != ours => {
-                return Err(other_cluster_error(config, &url, &members));
+            PeerKnowledge::NeverStarted { cluster, members } if cluster != ours => {
+                check_other_cluster(config, dialer, &url, &members).await?;
             }
             PeerKnowledge::AlreadyStarted { .. } => {
                 return Err(lost_data_error(id, config));
@@ -265,10 +273,7 @@ async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, reported:
         let Some(url) = urls.iter().nth(attempt % urls.len().max(1)) else { return };
         let known = query_peer(&core.transport.dialer, url, own, own_urls, MEMBERS_TIMEOUT).await;
         let input = match known {
-            PeerKnowledge::NeverStarted { cluster, members }
-            | PeerKnowledge::NotAMember { cluster, members }
-                if is_ours(cluster) =>
-            {
+            PeerKnowledge::NeverStarted { cluster, members } if is_ours(cluster) => {
                 for member in members {
                     reported.borrow_mut().entry(member.id).or_default().extend(member.peer_urls);
                 }
@@ -286,14 +291,19 @@ async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, reported:
                     reason: must_join_error(&config, &members).to_string(),
                 }
             }
-            PeerKnowledge::NotAMember { members, .. } if origin != LogOrigin::Restore => {
-                let reason = other_cluster_error(&config, url, &members).to_string();
-                NodeInput::BootstrapRejected { reason }
-            }
-            // A member of an earlier cluster at this URL knows nothing about this member's votes.
-            _ => {
-                time::sleep(RETRY_DELAY).await;
-                continue;
+            known => {
+                let check = match known {
+                    PeerKnowledge::NeverStarted { members, .. } if origin != LogOrigin::Restore => {
+                        check_other_cluster(&config, &core.transport.dialer, url, &members).await
+                    }
+                    _ => Ok(()),
+                };
+                // A member of an earlier cluster at this URL knows nothing about our votes.
+                let Err(error) = check else {
+                    time::sleep(RETRY_DELAY).await;
+                    continue;
+                };
+                NodeInput::BootstrapRejected { reason: error.to_string() }
             }
         };
         return core.enqueue(input);

@@ -92,6 +92,19 @@ fn longer_list_does_not_bootstrap_beside_a_running_cluster() {
 }
 
 #[tokio::test]
+async fn added_members_that_lose_their_disks_do_not_bootstrap_beside_the_first() {
+    let mut cluster = grow_cluster().await;
+    let members = initial_cluster(&cluster.servers);
+    cluster.servers[1..].iter_mut().for_each(Server::kill);
+    for server in &mut cluster.servers[1..] {
+        server.wipe();
+        (server.setup.initial_cluster, server.setup.existing) = (Some(members.clone()), false);
+        let reason = server.try_start().unwrap_err().reason;
+        assert!(reason.contains("already belongs to a cluster"), "{reason}");
+    }
+}
+
+#[tokio::test]
 async fn any_two_restored_members_serve_beside_an_old_one() {
     for survivor in 0..3 {
         let mut cluster = grow_cluster().await;

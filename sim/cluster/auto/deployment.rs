@@ -295,9 +295,7 @@ impl Deployment {
                     continue;
                 }
                 self.note(host, format!("exit: {exit:?}"));
-                // With `new`, a wrong record makes a member refuse to bootstrap.
-                let may_fail =
-                    pod.may_fail || pod.spec.state == "new" || world::disk_of(host).is_frozen();
+                let may_fail = pod.may_fail || world::disk_of(host).is_frozen();
                 if exit == ProcessExit::Code(1) && !may_fail {
                     self.fail(
                         "A member that manages itself waits, and never exits.",

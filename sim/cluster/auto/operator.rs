@@ -16,6 +16,8 @@ use crate::cluster::channel::{Channel, Rpc};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// With the smallest knobs, reading all keys takes seconds.
+const RANGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// After this long without a leader, the operator concludes that the majority is lost.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(12);
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(90);
@@ -31,7 +33,10 @@ pub(super) async fn call<R: Message + Default>(
 ) -> Option<R> {
     let call =
         async { Channel::open(host, CALL_TIMEOUT).await?.request(Rpc::of(method), request).await };
-    timeout(CALL_TIMEOUT, call).await.ok()?.ok()
+    timeout(if method == Method::Range { RANGE_TIMEOUT } else { CALL_TIMEOUT }, call)
+        .await
+        .ok()?
+        .ok()
 }
 
 /// `nornctl member remove`.

@@ -25,7 +25,8 @@ use norn_node::{
     Member, NodeInput, SERVER_VERSION, Start, generate_member_id, is_generated_member_id,
 };
 
-use self::decision::{Decision, EmptyMember, Round, Wait};
+use self::decision::{Decision, EmptyMember, Round};
+pub(super) use self::protocol::has_same_token;
 use self::protocol::{
     Directory, JOIN_PATH, Join, PeerError, QUERY_PATH, Query, Refusal, Report, Sender,
 };
@@ -103,6 +104,7 @@ impl Applicant {
     /// that it must reach before its log contains them.
     pub(crate) async fn find_cluster(&self, dialer: &Dialer) -> (Start, Vec<Member>) {
         let MemberConfig { name, initial_cluster: list, token, .. } = &*self.config;
+        self.status.set("querying the listed members");
         let (mut confirming, mut backoff) = (None::<Vec<Member>>, INITIAL_BACKOFF);
         loop {
             let id = self.id.get().unwrap_or_else(|| self.generate_id());
@@ -183,7 +185,7 @@ impl Applicant {
             core.repairs.starts_over.set(true);
             core.enqueue(NodeInput::Fail { reason: "starting over".to_owned() });
         } else if cluster.leader == 0 {
-            self.status.set(Wait::NoLeader(decision::describe(&round)));
+            self.status.set(decision::explain_no_leader(&cluster, &round));
         }
     }
 

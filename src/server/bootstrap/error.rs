@@ -49,13 +49,14 @@ pub(crate) enum BootstrapError {
          (--data-dir={data_dir} now) and {flags}"
     )]
     MustJoin { data_dir: PathBuf, flags: String },
-    /// A longer `--initial-cluster` would start a second cluster beside the first.
+    /// A longer list, or members that have lost their data, would start a second cluster.
     #[error(
         "--initial-cluster lists {url}, which already belongs to a cluster, so this member must \
-         not bootstrap another. To replace that cluster, stop its members first. To join it, set \
-         --initial-cluster-state=auto on all members, or do it by hand. {hint}"
+         not bootstrap another. To join that cluster, set --initial-cluster-state=auto on all \
+         members, or run nornctl member add or member replace. To discard it, stop its members, \
+         or choose a new --initial-cluster-token"
     )]
-    OtherCluster { url: String, hint: String },
+    OtherCluster { url: String },
     /// The member was restored, and its cluster ID is also that of a member with other data.
     #[error(
         "member {id:x} has already been bootstrapped, according to the member at {url}, which has \

@@ -36,7 +36,9 @@ pub(super) enum Decision {
 /// What a member waits for, and what the operator can do.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Wait {
-    #[error("a bootstrap needs all listed members, and these do not respond: {0}. Start them")]
+    #[error(
+        "a bootstrap needs every listed member to report that it is empty, and these do not: {0}"
+    )]
     Missing(String),
     #[error("{0} has another --initial-cluster or --initial-cluster-state; make them equal")]
     OtherFlags(String),
@@ -56,6 +58,17 @@ pub(super) enum Wait {
         "the listed members belong to several clusters ({0}); stop those that have the wrong data"
     )]
     SeveralClusters(String),
+    #[error(
+        "other members have a leader ({1}), but this member of cluster {0:x} has none. Check the \
+         network and this log. If its data is from another cluster, restart it with an empty data \
+         directory"
+    )]
+    CutOff(u64, String),
+    #[error(
+        "member {0:x} has this member's name, but the URL {1}. Correct --initial-cluster, or run \
+         nornctl member remove {0:x} if the member has moved"
+    )]
+    NameInUse(u64, String),
     #[error(
         "the leader is registered as {1}, but listed as {2}. Correct --initial-cluster, or run \
          nornctl member update {0:x} --peer-urls={2}"
@@ -96,21 +109,46 @@ pub(super) fn decide(own: &EmptyMember, round: &Round, confirming: Option<&[Memb
         Some((newest, _)) if led().any(|(cluster, _)| cluster.id != newest.id) => {
             Decision::Wait(Wait::SeveralClusters(describe(round)))
         }
-        Some((_, Member { id, peer_urls, .. })) => {
-            let entry = round.iter().find(|(_, it)| it.as_ref().is_ok_and(|it| it.id == *id));
-            match entry.map(|(name, _)| &own.list[name]) {
-                // Then this member would not find its predecessor by URL either.
-                Some(listed) if !listed.iter().any(|url| peer_urls.contains(url)) => {
-                    Decision::Wait(Wait::Unregistered(*id, peer_urls.join(","), listed.join(",")))
-                }
-                _ => Decision::Ask(peer_urls.clone()),
-            }
-        }
+        Some((cluster, leader)) => match check_urls(own, round, cluster, leader) {
+            Ok(()) => Decision::Ask(leader.peer_urls.clone()),
+            Err(reason) => Decision::Wait(reason),
+        },
     }
 }
 
 fn leader_of(cluster: &Cluster) -> Option<&Member> {
     cluster.members.iter().find(|member| member.id == cluster.leader)
+}
+
+/// Checks that the list and the cluster agree on URLs. Otherwise this member could be added beside
+/// its predecessor, and leave the cluster with a voter that never returns.
+fn check_urls(
+    own: &EmptyMember,
+    round: &Round,
+    cluster: &Cluster,
+    leader: &Member,
+) -> Result<(), Wait> {
+    let is_at = |member: &Member, name: &str| {
+        own.list[name].iter().any(|url| member.peer_urls.contains(url))
+    };
+    let is_new_url = !cluster.members.iter().any(|member| is_at(member, own.name));
+    if let Some(other) = cluster.members.iter().find(|it| is_new_url && it.name == own.name) {
+        return Err(Wait::NameInUse(other.id, other.peer_urls.join(",")));
+    }
+    match round.iter().find(|(_, response)| response.as_ref().is_ok_and(|it| it.id == leader.id)) {
+        Some((name, _)) if !is_at(leader, name) => {
+            Err(Wait::Unregistered(leader.id, leader.peer_urls.join(","), own.list[name].join(",")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Why a member of `own` has no leader.
+pub(super) fn explain_no_leader(own: &Cluster, round: &Round) -> Wait {
+    match round.values().flatten().filter_map(Report::cluster).any(|it| it.leader != 0) {
+        true => Wait::CutOff(own.id, describe(round)),
+        false => Wait::NoLeader(describe(round)),
+    }
 }
 
 fn decide_without_cluster(

@@ -1,5 +1,5 @@
 //! The two requests on the peer port by which members find their cluster. Both are POSTs of JSON.
-//! A refusal is status 409 with a text for the operator.
+//! A refusal has a text for the operator, and status 401 for another token or else 409.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::config::MemberConfig;
-use crate::connections::dialer::{self, Dialer};
+use crate::connections::dialer::{self, DialError, Dialer};
 use crate::connections::reply::{Body, JSON, PLAIN, page};
 
 /// Takes a [`Query`], and returns a [`Report`].
@@ -122,11 +122,14 @@ pub(super) struct PeerError {
 impl Query {
     /// Checks that the query is meant for a server with this configuration.
     pub(super) fn check(&self, config: &MemberConfig) -> Result<(), Refusal> {
+        if self.token != config.token {
+            return Err(Refusal::Token);
+        }
         let listed = config.initial_cluster.get(&config.name).into_iter().flatten();
         if !listed.chain(&config.advertise_peer_urls).any(|url| *url == self.url) {
             return Err(Refusal::OtherUrl(config.advertise_peer_urls.join(",")));
         }
-        if self.token == config.token { Ok(()) } else { Err(Refusal::Token) }
+        Ok(())
     }
 }
 
@@ -139,12 +142,29 @@ pub(super) async fn read<T: DeserializeOwned>(request: Request<Incoming>) -> Res
 pub(super) fn respond(result: Result<impl Serialize, Refusal>) -> Response<Body> {
     match result {
         Ok(value) => page(200, JSON, to_json(&value)),
+        Err(refusal @ Refusal::Token) => page(401, PLAIN, refusal.to_string()),
         Err(refusal) => page(409, PLAIN, refusal.to_string()),
     }
 }
 
 fn to_json(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).expect("plain data has a JSON form").into()
+}
+
+async fn exchange(
+    dialer: &Dialer,
+    url: &str,
+    path: &str,
+    body: &impl Serialize,
+) -> Result<(u16, Bytes, u64), DialError> {
+    dialer.exchange(url, dialer::request("POST", url, path).body(Full::new(to_json(body)))?).await
+}
+
+/// Whether the server at `url` is known to have this member's token.
+pub(crate) async fn has_same_token(dialer: &Dialer, config: &MemberConfig, url: &str) -> bool {
+    let sender = Sender { id: 0, claims: false };
+    let query = Query { url: url.to_owned(), token: config.token.clone(), sender };
+    matches!(exchange(dialer, url, QUERY_PATH, &query).await, Ok((200 | 409, ..)))
 }
 
 /// Sends a request to each URL of a member in turn, until one has a result.
@@ -156,13 +176,12 @@ pub(super) async fn post<Q: Serialize, R: DeserializeOwned>(
 ) -> Result<R, PeerError> {
     let mut error = PeerError { url: String::new(), cause: "the member has no URL".to_owned() };
     for url in urls {
-        let request = dialer::request("POST", url, path).body(Full::new(to_json(&body(url))));
-        let cause = match async { dialer.exchange(url, request?).await }.await {
+        let cause = match exchange(dialer, url, path, &body(url)).await {
             Ok((200, body, _)) => match serde_json::from_slice(&body) {
                 Ok(response) => return Ok(response),
                 Err(error) => error.to_string(),
             },
-            Ok((409, text, _)) => String::from_utf8_lossy(&text).into_owned(),
+            Ok((401 | 409, text, _)) => String::from_utf8_lossy(&text).into_owned(),
             Ok((404, ..)) => "it runs etcd or Norn 0.2, which admit no members".to_owned(),
             Ok((status, ..)) => format!("status {status}"),
             Err(error) => error.to_string(),

@@ -121,6 +121,14 @@ fn leader_that_was_restored_with_another_url_is_not_asked() {
 }
 
 #[test]
+fn member_with_the_same_name_and_another_url_is_neither_replaced_nor_joined() {
+    let mut cluster = cluster([7, 2, 9], 2);
+    cluster.members[0].peer_urls = vec!["http://10.0.0.1:2380".into()];
+    let decision = decide_as("a", [initialized(2, cluster), silent()], None);
+    assert_eq!(decision, Decision::Wait(Wait::NameInUse(7, "http://10.0.0.1:2380".into())));
+}
+
+#[test]
 fn only_an_unused_member_without_a_possible_quorum_starts_over() {
     let (unused, used) = (cluster([1, 2, 3], 0), cluster([1, 2, 3], 1));
     let other = cluster([7, 8, 9], 8);
