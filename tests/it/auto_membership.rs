@@ -106,12 +106,16 @@ async fn name_and_urls_follow_from_the_host_name() {
     let host_name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap();
     let mut server = prepare(1).servers.remove(0);
     server.setup.omitted.push("--name".into());
-    server.setup.initial_cluster = Some(format!("other-host={}", server.peer_port.url()));
-    assert!(server.try_start().unwrap_err().reason.contains("or set --name"));
+    let other = format!("other-host={}", server.peer_port.url());
+    server.setup.initial_cluster = Some(other.clone());
+    assert!(server.try_start().unwrap_err().reason.contains("or --name one of its names"));
     server.setup.initial_cluster = Some(format!("{}={}", host_name.trim(), server.peer_port.url()));
     server.try_start().unwrap();
     let member = server.client().member_list().await.unwrap().members.remove(0);
     assert_eq!((&*member.name, member.client_ur_ls), (host_name.trim(), vec![server.client_url()]));
+    // With data, it no longer needs its entry.
+    server.setup.initial_cluster = Some(other);
+    server.crash_and_restart();
 }
 
 #[tokio::test]
@@ -205,7 +209,7 @@ async fn after_losing_all_volumes_join_serves_nothing_and_auto_starts_another_cl
     std::fs::rename(kept, old.data_dir()).unwrap();
     old.launch();
     old.wait_log("cluster ID mismatch");
-    wait_for_reason(old, "the cluster has no leader (n1 is in cluster");
+    wait_for_reason(old, "other members have a leader (n1 is in cluster");
 }
 
 #[tokio::test]

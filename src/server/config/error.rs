@@ -68,11 +68,8 @@ pub enum ConfigError {
     ConflictingDiscovery,
     #[error("--initial-cluster-state=auto and join need --initial-cluster, not discovery")]
     AutoWithDiscovery,
-    #[error(
-        "no single entry of --initial-cluster has the host name {host_name:?} as its name or in \
-         its URL; add one, or set --name"
-    )]
-    HostNotListed { host_name: String },
+    #[error("several entries of --initial-cluster match the host name {host_name:?}; set --name")]
+    AmbiguousHostName { host_name: String },
     #[error("both --discovery-token and --discovery-endpoints must be set")]
     IncompleteDiscovery,
     #[error("--discovery-endpoints must not contain empty endpoints")]

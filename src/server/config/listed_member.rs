@@ -33,7 +33,7 @@ pub(super) fn host_name() -> String {
 /// Returns the flags with those defaults.
 pub(super) fn with_defaults(
     given: &FlagValues,
-    host_name: impl FnOnce() -> String,
+    host_name: impl Fn() -> String,
 ) -> Result<FlagValues, ConfigError> {
     let mut values = given.clone();
     let is_given = |name| given.is_set(name) && !given.text(name).is_empty();
@@ -52,8 +52,10 @@ pub(super) fn with_defaults(
         true => given.text("name").to_owned(),
         false => find_name(Vec::from_iter(&list), host_name())?,
     };
-    // A member with data starts even if a shorter list omits it.
-    let Some(peer_urls) = list.get(&name) else { return Ok(values) };
+    // A member with data starts even if a shorter list omits it. Its entry was probably like the
+    // others.
+    let guess = || Some(vec![with_host(list.values().flatten().next()?, &host_name())]);
+    let Some(peer_urls) = list.get(&name).cloned().or_else(guess) else { return Ok(values) };
     let mut set_default = |flag: &str, value: Vec<String>| {
         if let Some(flag) = flags::find(flag).filter(|flag| !is_given(flag.name)) {
             values.set(flag, value.join(","));
@@ -69,18 +71,21 @@ pub(super) fn with_defaults(
     Ok(values)
 }
 
-/// The entry whose name or host is the host name. If there is none, domains are ignored.
+/// The entry whose name or host is the host name. If there is none, domains are ignored. If there
+/// still is none, it is the name of an unlisted member.
 fn find_name(list: Vec<(&String, &Vec<String>)>, host_name: String) -> Result<String, ConfigError> {
     let first_label: fn(&str) -> &str = |name| name.split('.').next().unwrap_or(name);
     for part in [|name: &str| name.trim_end_matches('.'), first_label] as [fn(&str) -> &str; 2] {
         let is_own = |name: &str| part(name).eq_ignore_ascii_case(part(&host_name));
         let is_own_host = |url: &String| host(url).parse::<IpAddr>().is_err() && is_own(host(url));
         let own = list.iter().filter(|(name, urls)| is_own(name) || urls.iter().any(is_own_host));
-        if let [(name, _)] = Vec::from_iter(own)[..] {
-            return Ok((*name).clone());
+        match Vec::from_iter(own)[..] {
+            [] => {}
+            [(name, _)] => return Ok((*name).clone()),
+            _ => return Err(ConfigError::AmbiguousHostName { host_name }),
         }
     }
-    Err(ConfigError::HostNotListed { host_name })
+    Ok(first_label(&host_name).to_owned())
 }
 
 fn with_host(url: &str, host: &str) -> String {
@@ -133,9 +138,9 @@ mod tests {
             ("B.example.com", "a=http://10.0.0.1:1,b=http://10.0.0.2:1", "b "),
             ("db-1", "a=http://db-0.db.svc:1,b=http://db-1.db.svc:1", "b "),
             ("db.west", "a=http://db.east:1,b=http://db.west.:1", "b "),
-            ("db", "a=http://db.east:1,b=http://db.west:1", "no single entry"),
-            ("db-1", "a=http://db-10:1", "no single entry"),
-            ("10", "a=http://10.0.0.1:1", "no single entry"),
+            ("db", "a=http://db.east:1,b=http://db.west:1", "several entries"),
+            ("db-1", "a=http://db-10:1", "db-1 http://0.0.0.0:1 http://db-1:1"),
+            ("10", "a=http://10.0.0.1:1", "10 "),
             ("a", "a=http://a:1,b=http://b:1 --name=b", "b "),
             ("a", "a=http://a:1 --name=unlisted", "unlisted "),
         ] {

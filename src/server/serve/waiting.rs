@@ -18,13 +18,12 @@ use crate::connections::traffic::ListenerKind;
 use crate::formats::prometheus::MetricsPage;
 use crate::listener::{ACCEPT_RETRY, ListenerContext};
 use crate::log::Log;
+use crate::platform::open_files::FdBudget;
 use crate::platform::runtime::net::Stream;
 use crate::platform::runtime::time;
 use crate::telemetry::metrics;
 use crate::telemetry::wait_status::WaitStatus;
 
-/// Connections per listener. Each carries one short request, and further ones wait in the backlog.
-const CONNECTIONS_MAX: usize = 32;
 /// Time for a handshake, a request and its response.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -36,6 +35,9 @@ pub(super) async fn serve<'a>(
     log: &Log,
 ) -> Infallible {
     if let Some(applicant) = applicant {
+        let listeners = Vec::from_iter(listeners);
+        // Further connections wait in the backlog.
+        let connections_max = FdBudget::current().clients.div_ceil(listeners.len().max(1));
         // It does not offer HTTP/2, which probes would prefer.
         let for_probes = Acceptor::from_options(client_tls, ListenerKind::HttpOnly).ok();
         let serve = async |context: &ListenerContext| {
@@ -51,9 +53,9 @@ pub(super) async fn serve<'a>(
                 let served = serve_connection(stream, context, acceptor, applicant, log);
                 let _ = time::timeout(CONNECTION_TIMEOUT, served).await;
             };
-            accepted.for_each_concurrent(CONNECTIONS_MAX, serve).await;
+            accepted.for_each_concurrent(connections_max, serve).await;
         };
-        future::join_all(listeners.map(serve)).await;
+        future::join_all(listeners.into_iter().map(serve)).await;
     }
     future::pending().await
 }
