@@ -81,6 +81,8 @@ impl Step {
 /// The steps in which `subject` did worse than `reference`.
 pub fn differences(subject: &[Step], reference: &[Step]) -> Vec<Difference> {
     let mut found = Vec::new();
+    // A leader may resign for its slow disk just as that step ends.
+    let mut is_election_due = false;
     for (ours, theirs) in subject.iter().zip(reference) {
         assert_eq!(ours.name, theirs.name, "the schedule alone determines the steps");
         let limit = theirs.outage + ELECTION_TIMEOUT + ours.allowance();
@@ -88,10 +90,13 @@ pub fn differences(subject: &[Step], reference: &[Step]) -> Vec<Difference> {
             let (step, subject, reference) = (ours.name.clone(), ours.outage, theirs.outage);
             found.push(Difference::Outage { step, subject, reference, limit });
         }
-        if ours.elections > theirs.elections && !ours.has_leader_fault() {
+        if ours.elections > theirs.elections + u32::from(is_election_due)
+            && !ours.has_leader_fault()
+        {
             let (step, subject, reference) = (ours.name.clone(), ours.elections, theirs.elections);
             found.push(Difference::Elections { step, subject, reference });
         }
+        is_election_due = ours.impact == Impact::LeaderFault && ours.elections == 0;
     }
     found
 }
@@ -174,6 +179,16 @@ mod tests {
         }
         assert!(passes(&step(Impact::None, 0, 1), &step(Impact::None, 0, 1)));
         assert!(!passes(&step(Impact::None, 0, 2), &step(Impact::None, 0, 1)));
+    }
+
+    /// Schedule 8820.
+    #[test]
+    fn one_election_may_follow_a_fault_of_the_leader_late() {
+        let reference = [step(Impact::LeaderFault, 0, 0), Step::default()];
+        for (during, after, is_allowed) in [(0, 1, true), (1, 1, false), (0, 2, false)] {
+            let subject = [step(Impact::LeaderFault, 0, during), step(Impact::None, 0, after)];
+            assert_eq!(differences(&subject, &reference).is_empty(), is_allowed, "{subject:?}");
+        }
     }
 
     #[test]
