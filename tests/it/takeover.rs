@@ -153,18 +153,15 @@ async fn majority_that_lost_a_committed_write_is_detected() {
     });
 }
 
-/// Both members have entries with the same terms and indexes, but different values. Only their data
-/// shows the divergence.
+/// Both members have entries with the same origin, terms and indexes, but different values. Only
+/// their data shows the divergence.
 #[tokio::test]
 async fn divergent_data_at_same_revision_is_reported() {
-    let mut cluster = Cluster::start(1);
-    let mut second = Server::prepare(ServerSetup { name: "n2".into(), ..ServerSetup::default() });
-    cluster.servers[0].kill();
-    cluster.servers[0].wipe();
-    let members = format!("{},n2={}", initial_cluster(&cluster.servers), second.peer_port.url());
-    cluster.servers[0].setup.initial_cluster = Some(members.clone());
-    second.setup.initial_cluster = Some(members);
-    cluster.servers.push(second);
+    let mut cluster = Cluster::start(2);
+    for server in &mut cluster.servers {
+        server.kill();
+        copy_dir(&server.data_dir(), &server.dir().join("common"));
+    }
     let kept = cluster.servers[1].dir().join("kept");
     let mut shapes = Vec::new();
     // Repeat until two runs end with the same term and index, which vary with the elections.
@@ -206,6 +203,7 @@ async fn divergent_data_at_same_revision_is_reported() {
         shapes.push(slot);
         for server in &mut cluster.servers {
             server.wipe();
+            copy_dir(&server.dir().join("common"), &server.data_dir());
         }
     }
     panic!("no two of these logs have the same term and index: {shapes:?}");

@@ -6,15 +6,14 @@ use norn_raft::{
     Entry, EntryKind, HardState, Index, LogLevel, MemStorage, NodeId, Peer, RawNode, Snapshot,
     Term, codec,
 };
-use norn_storage::Disk;
-use norn_storage::snap_file::SnapName;
+use norn_storage::snap_file::{self, SnapName};
 use norn_storage::wal::{Replay, Wal, WalEntry, WalHardState, WalPosition};
+use norn_storage::{Disk, DiskRead, FileName};
 use prost::Message;
 
 use super::force_new_cluster::Survivor;
 use super::plan::Owner;
 use super::replay_check::{Checkpoint, gather_evidence};
-use super::takeover::read_snapshot;
 use crate::config::{Config, Start};
 use crate::error::boot::BootError;
 use crate::members::learner_limit::LearnerEvidence;
@@ -158,6 +157,18 @@ pub(super) fn restart<D: Disk>(
     let mut log_id = LogId::from_snapshot_data(&data);
     log_id.update(&raft);
     Ok(Identity { id, cluster_id, log_id, raft, wal, saved, evidence, wants_checkpoint })
+}
+
+/// Reads a snapshot file. `None` if it is missing or corrupt. The WAL's snapshot record has the
+/// member ids too.
+pub(super) fn read_snapshot<D: DiskRead>(
+    disk: &D,
+    file: &FileName,
+) -> Result<Option<Snapshot>, BootError> {
+    let Some(len) = disk.len(file)? else { return Ok(None) };
+    let body = disk.read_at(file, 0, usize::try_from(len).unwrap_or(usize::MAX))?;
+    let snapshot = snap_file::decode(file, &body).ok();
+    Ok(snapshot.and_then(|bytes| codec::decode_snapshot(bytes).ok()))
 }
 
 pub(super) fn decode_entries(entries: &[WalEntry]) -> Result<Vec<Entry>, BootError> {

@@ -3,8 +3,9 @@
 use norn_raft::NodeId;
 use norn_storage::snap_file::SnapName;
 
+use super::identity::read_snapshot;
 use super::log_on_disk::LogOnDisk;
-use super::takeover::{read_recorded_membership, read_snapshot};
+use super::takeover::read_recorded_membership;
 use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;

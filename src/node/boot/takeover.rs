@@ -2,10 +2,10 @@
 //! over, and identifies the peers of a member whose store is lost.
 
 use norn_raft::{Index, Snapshot, Term, codec};
-use norn_storage::snap_file::{self, SnapName};
-use norn_storage::{DiskRead, FileName};
+use norn_storage::DiskRead;
+use norn_storage::snap_file::SnapName;
 
-use super::identity::decode_entries;
+use super::identity::{decode_entries, read_snapshot};
 use super::log_on_disk::LogOnDisk;
 use crate::config::Config;
 use crate::error::boot::BootError;
@@ -31,16 +31,4 @@ pub(super) fn read_recorded_membership<D: DiskRead>(
     let entries = &log.wal.replay().entries;
     let count = entries.partition_point(|entry| entry.index <= applied);
     Ok(RecordedMembership { snapshot, entries: decode_entries(&entries[..count])? })
-}
-
-/// Reads a snapshot file. `None` if it is missing or corrupt. The WAL's snapshot record has the
-/// member ids too.
-pub(super) fn read_snapshot<D: DiskRead>(
-    disk: &D,
-    file: &FileName,
-) -> Result<Option<Snapshot>, BootError> {
-    let Some(len) = disk.len(file)? else { return Ok(None) };
-    let body = disk.read_at(file, 0, usize::try_from(len).unwrap_or(usize::MAX))?;
-    let snapshot = snap_file::decode(file, &body).ok();
-    Ok(snapshot.and_then(|bytes| codec::decode_snapshot(bytes).ok()))
 }

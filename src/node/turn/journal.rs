@@ -23,7 +23,7 @@ pub enum JournalEvent {
     Proposed { token: CallId, request_id: u64 },
     /// A command of any member was applied.
     Applied(Box<AppliedCommand>),
-    /// The entry `index` has removed the member `id`, because `successor` is empty and has its URLs.
+    /// The entry `index` has removed the member `id`, because the empty `successor` has its URLs.
     MemberReplaced { index: u64, id: u64, successor: u64, peer_urls: Vec<String> },
 }
 
