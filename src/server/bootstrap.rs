@@ -187,20 +187,23 @@ fn joining_flags(config: &MemberConfig, members: &[Member]) -> String {
     format!("--initial-cluster-state=existing --initial-cluster={}", entries.join(","))
 }
 
-/// Refuses to bootstrap beside the listed member at `url`, which has another cluster with these
-/// members. A new token shows that the operator means to replace that cluster.
+/// Refuses to bootstrap beside the listed member at `url`, which has another cluster with this ID
+/// and these members. A new token shows that the operator means to replace that cluster.
 async fn check_other_cluster(
     config: &MemberConfig,
     dialer: &Dialer,
     url: &String,
+    cluster: u64,
     members: &[Member],
 ) -> Result<(), BootstrapError> {
-    // The address may have passed to a stranger.
+    // The address may have passed to a stranger, even between the two requests.
     let is_listed_there = |member: &Member| {
         let listed = config.initial_cluster.get(&member.name).into_iter().flatten();
         has_run(member) && listed.chain(&member.peer_urls).any(|other| other == url)
     };
-    match members.iter().any(is_listed_there) && auto::has_same_token(dialer, config, url).await {
+    let is_conflict = members.iter().any(is_listed_there)
+        && auto::cluster_with_same_token(dialer, config, url).await == Some(cluster);
+    match is_conflict {
         true => Err(BootstrapError::OtherCluster { url: url.clone() }),
         false => Ok(()),
     }
@@ -218,7 +221,7 @@ async fn check_not_bootstrapped(
     for url in other_urls(config) {
         match query_peer(dialer, &url, id, own, PRECHECK_TIMEOUT).await {
             PeerKnowledge::NeverStarted { cluster, members } if cluster != ours => {
-                check_other_cluster(config, dialer, &url, &members).await?;
+                check_other_cluster(config, dialer, &url, cluster, &members).await?;
             }
             PeerKnowledge::AlreadyStarted { .. } => {
                 return Err(lost_data_error(id, config));
@@ -293,8 +296,11 @@ async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, reported:
             }
             known => {
                 let check = match known {
-                    PeerKnowledge::NeverStarted { members, .. } if origin != LogOrigin::Restore => {
-                        check_other_cluster(&config, &core.transport.dialer, url, &members).await
+                    PeerKnowledge::NeverStarted { cluster, members }
+                        if origin != LogOrigin::Restore =>
+                    {
+                        let dialer = &core.transport.dialer;
+                        check_other_cluster(&config, dialer, url, cluster, &members).await
                     }
                     _ => Ok(()),
                 };

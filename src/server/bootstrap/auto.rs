@@ -26,7 +26,7 @@ use norn_node::{
 };
 
 use self::decision::{Decision, EmptyMember, Round};
-pub(super) use self::protocol::has_same_token;
+pub(super) use self::protocol::cluster_with_same_token;
 use self::protocol::{
     Directory, JOIN_PATH, Join, PeerError, QUERY_PATH, Query, Refusal, Report, Sender,
 };

@@ -160,11 +160,18 @@ async fn exchange(
     dialer.exchange(url, dialer::request("POST", url, path).body(Full::new(to_json(body)))?).await
 }
 
-/// Whether the server at `url` is known to have this member's token.
-pub(crate) async fn has_same_token(dialer: &Dialer, config: &MemberConfig, url: &str) -> bool {
+/// The cluster ID of the server at `url`, if that server is known to have this member's token.
+pub(crate) async fn cluster_with_same_token(
+    dialer: &Dialer,
+    config: &MemberConfig,
+    url: &str,
+) -> Option<u64> {
     let sender = Sender { id: 0, claims: false };
     let query = Query { url: url.to_owned(), token: config.token.clone(), sender };
-    matches!(exchange(dialer, url, QUERY_PATH, &query).await, Ok((200 | 409, ..)))
+    match exchange(dialer, url, QUERY_PATH, &query).await {
+        Ok((200 | 409, _, cluster)) => Some(cluster),
+        _ => None,
+    }
 }
 
 /// Sends a request to each URL of a member in turn, until one has a result.

@@ -13,8 +13,10 @@ use super::protocol::{
     self, Cluster, Directory, JOIN_PATH, Join, QUERY_PATH, Query, Refusal, Report, Sender,
 };
 use crate::config::MemberConfig;
+use crate::connections::dialer::CLUSTER_ID;
 use crate::connections::reply::Body;
 use crate::event_loop::Core;
+use crate::peers::transport::hex_header;
 use crate::platform::runtime::time::{self, Instant};
 use crate::telemetry::audit::PeerDownload;
 
@@ -33,10 +35,12 @@ pub(crate) async fn serve(
     config: &MemberConfig,
     request: Request<Incoming>,
 ) -> Response<Body> {
-    match request.uri().path() {
+    let mut response = match request.uri().path() {
         QUERY_PATH => protocol::respond(report(core, config, request).await),
         _ => protocol::respond(admit(core, config, request).await),
-    }
+    };
+    response.headers_mut().insert(CLUSTER_ID, hex_header(core.transport.cluster_id()));
+    response
 }
 
 pub(super) fn own_cluster(core: &Core, sender: u64) -> Cluster {
