@@ -3,6 +3,7 @@
 mod data_dir;
 pub(crate) mod error;
 mod flight;
+mod initial_auth;
 mod listeners;
 mod node_config;
 pub(crate) mod owner;
@@ -194,7 +195,7 @@ async fn run_once(
 
     let clients = client_listeners.listeners.iter();
     let reached = runtime::select! {
-        reached = member.wait_until_ready() => reached,
+        reached = member.wait_until_ready() => reached?,
         never = waiting::serve(clients, &tls.client, applicant.as_deref(), &log) => match never {},
         _ = trigger.requested() => {
             core.close();

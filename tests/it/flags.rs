@@ -153,6 +153,7 @@ const FLAGS: &[(&str, FlagEvidence)] = &[
     ("serve-without-leader", In("flags.rs")),
     ("connection-threads", In("threads.rs")),
     ("memory-budget", In("memory_budget.rs")),
+    ("initial-root-password-file", In("initial_auth.rs")),
     ("audit-log", In("audit_log.rs")),
     ("audit-log-rotation-config-json", In("audit_log.rs")),
     ("flight-recorder", In("flight.rs")),

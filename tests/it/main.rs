@@ -52,6 +52,7 @@ mod http;
 mod http2_limits;
 mod http_stalls;
 mod identity;
+mod initial_auth;
 mod invalid_input;
 mod ipv6;
 mod keepalive;

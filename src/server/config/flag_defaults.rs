@@ -581,6 +581,12 @@ pub const FLAGS: &[Flag] = &[
         "Norn only: maximum number of threads for client connection I/O (0: one per available CPU).",
     ),
     flag(
+        "initial-root-password-file",
+        FlagKind::Text,
+        "",
+        "Norn only: enables authentication before any client is served. The file has the password for the user root, unless that user exists.",
+    ),
+    flag(
         "audit-log",
         FlagKind::Text,
         "",

@@ -8,6 +8,7 @@ use std::time::Duration;
 use norn_flight::RecordError;
 use norn_storage::{ACCESS_REMEDY, DiskError};
 
+use super::initial_auth::PasswordFileError;
 use crate::bootstrap::BootstrapError;
 use crate::bootstrap::discovery::DiscoveryError;
 use crate::connections::tls;
@@ -48,6 +49,8 @@ pub(super) enum ServeError {
     Audit(#[from] AuditError),
     #[error(transparent)]
     InitialCheck(#[from] InitialCheckError),
+    #[error(transparent)]
+    PasswordFile(#[from] PasswordFileError),
     #[error(transparent)]
     RestartMarkers(DiskError),
 }

@@ -11,7 +11,7 @@ use super::error::ServeError;
 use super::listeners::TlsSetup;
 use super::node_config::node_config;
 use super::start_log::log_start;
-use super::{data_dir, flight};
+use super::{data_dir, flight, initial_auth};
 use crate::bootstrap::auto::Applicant;
 use crate::bootstrap::discovery::DiscoveryError;
 use crate::bootstrap::{self, discovery};
@@ -169,7 +169,17 @@ impl OpenedMember {
     }
 
     /// Returns the phase in which the member begins to serve clients, or has ended.
-    pub(super) async fn wait_until_ready(&self) -> Phase {
+    pub(super) async fn wait_until_ready(&self) -> Result<Phase, ServeError> {
+        self.wait_until_caught_up().await;
+        let mut phase = self.core.phase();
+        runtime::select! {
+            enabled = initial_auth::enable(&self.core, &self.config) => enabled?,
+            _ = phase.wait_for(|phase| matches!(phase, Phase::Removed | Phase::Failed(_))) => {}
+        }
+        Ok(self.core.phase().borrow().clone())
+    }
+
+    async fn wait_until_caught_up(&self) {
         let OpenedMember { core, config, repair, .. } = self;
         // A task, because it outlives this call with `--serve-without-leader`.
         let voting = self.applicant.clone().map(|applicant| {
@@ -177,20 +187,18 @@ impl OpenedMember {
             task::spawn_local(async move { applicant.wait_until_voting(&core).await })
         });
         let started = async {
-            let reached = wait_until_started(core, *repair).await;
-            let (Some(voting), mut phase) = (voting, core.phase()) else { return reached };
+            wait_until_started(core, *repair).await;
+            let (Some(voting), mut phase) = (voting, core.phase()) else { return };
             runtime::select! {
                 _ = voting => {}
                 _ = phase.wait_for(|phase| *phase != Phase::Serving) => {}
             }
-            phase.borrow().clone()
         };
         runtime::select! {
-            reached = started => reached,
+            () = started => {}
             () = wait_until_committed_applied(core), if config.serves_without_leader => {
                 let text = "serving clients without a leader: local data can be read and saved, but writes are not possible";
                 core.log.warn(text, &[]);
-                core.phase().borrow().clone()
             }
         }
     }
@@ -236,8 +244,8 @@ fn log_identity(log: &Log, node: &Node<Reader>, is_initialized: bool) {
     );
 }
 
-/// Returns the phase that follows startup. A store that was rebuilt from the WAL is verified first.
-async fn wait_until_started(core: &Rc<Core>, repair: Option<RepairSource>) -> Phase {
+/// Waits for the phase that follows startup. A store that was rebuilt from the WAL is verified first.
+async fn wait_until_started(core: &Rc<Core>, repair: Option<RepairSource>) {
     // These waits cannot fail, because `core` owns the sender.
     let mut phase = core.phase();
     let _ = phase.wait_for(|phase| *phase != Phase::Starting).await;
@@ -251,7 +259,6 @@ async fn wait_until_started(core: &Rc<Core>, repair: Option<RepairSource>) -> Ph
         () = verified => {}
         _ = phase.wait_for(|phase| *phase != Phase::Serving) => {}
     }
-    phase.borrow().clone()
 }
 
 /// Completes when this member has applied all entries that it knows to be committed.

@@ -17,7 +17,7 @@ use crate::formats::jwt::Claims;
 use crate::platform::runtime::{self, time};
 
 /// Maximum password length. bcrypt would ignore any further bytes.
-const PASSWORD_BYTES_MAX: usize = 72;
+pub(crate) const PASSWORD_BYTES_MAX: usize = 72;
 const TOKEN_LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
 fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
@@ -97,7 +97,7 @@ fn attach_jwt(core: &Core, user: String, revision: u64, reply: Bytes) -> Result<
 }
 
 /// Hashes a password into the form used in the log: the bcrypt string in base64.
-async fn hash(core: &Rc<Core>, password: String) -> Result<String, Status> {
+pub(crate) async fn hash(core: &Rc<Core>, password: String) -> Result<String, Status> {
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(Status::new(Code::Unknown, "bcrypt: password length exceeds 72 bytes"));
     }

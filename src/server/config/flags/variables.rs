@@ -47,8 +47,7 @@ pub(super) fn read(
             Some(_) => values.note_ignored_beside_file(name),
             None if asks_for_authentication(&name, &value) => {
                 let text = "this environment variable does not enable authentication in Norn: \
-                            unless it is enabled already, run `nornctl user add root` and \
-                            `nornctl auth enable`";
+                            unless it is enabled already, set --initial-root-password-file";
                 values.notes.push(("warn", text, FIELD, name));
             }
             None if name.starts_with(PREFIX) => note_unrecognized(values, name),

@@ -1,0 +1,98 @@
+//! `--initial-root-password-file`: enables authentication before a member serves its first client.
+//!
+//! It takes the steps that an operator would, as ordinary entries. Each is idempotent and none
+//! changes a password, so all members may take them at once, and a crash may interrupt them.
+
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+use norn_node::{AuthCall, Error, Method, Node};
+use norn_proto::etcdserverpb as pb;
+use prost::Message;
+
+use crate::client_api::auth::passwords::{self, PASSWORD_BYTES_MAX};
+use crate::config::MemberConfig;
+use crate::connections::reply::Status;
+use crate::event_loop::Core;
+use crate::platform::runtime::time;
+
+const FLAG: &str = "initial-root-password-file";
+/// The name of the user, and of its role.
+const ROOT: &str = "root";
+/// A step fails when the leader changes, so this is about a heartbeat interval.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+#[derive(Debug, thiserror::Error)]
+#[error("--{FLAG} {path}: {problem}")]
+pub(super) struct PasswordFileError {
+    path: PathBuf,
+    problem: Problem,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Problem {
+    #[error("{0}; name a readable text file")]
+    Unreadable(#[from] io::Error),
+    #[error("it must have one line, with a password of 1 to {PASSWORD_BYTES_MAX} bytes")]
+    Malformed,
+    #[error("{}", .0.message)]
+    Hash(Status),
+}
+
+/// Completes once this member has applied the entry that enables authentication, or at once
+/// without the flag. The file is read only if it is needed, so it may be deleted afterwards.
+pub(super) async fn enable(
+    core: &Rc<Core>,
+    config: &MemberConfig,
+) -> Result<(), PasswordFileError> {
+    let path = Path::new(config.flags.text(FLAG));
+    let is_done = || path.as_os_str().is_empty() || core.with_node(Node::is_auth_enabled);
+    if is_done() {
+        return Ok(());
+    }
+    let hashed = async { passwords::hash(core, read_password(path)?).await.map_err(Problem::Hash) };
+    let hashed =
+        hashed.await.map_err(|problem| PasswordFileError { path: path.into(), problem })?;
+    let mut last_error = None;
+    while !is_done() {
+        let Err(error) = take_steps(core, &hashed).await else { continue };
+        if !is_done() && last_error.as_ref() != Some(&error) {
+            let text = "cannot enable authentication yet, and serves no client until then";
+            core.log.warn(text, &[("error", (&error.to_string()).into())]);
+        }
+        last_error = Some(error);
+        time::sleep(RETRY_DELAY).await;
+    }
+    Ok(())
+}
+
+fn read_password(path: &Path) -> Result<String, Problem> {
+    let mut text = String::new();
+    // More than any valid file has, even with its line ending.
+    File::open(path)?.take(2 * PASSWORD_BYTES_MAX as u64).read_to_string(&mut text)?;
+    match Vec::from_iter(text.lines())[..] {
+        [line] if (1..=PASSWORD_BYTES_MAX).contains(&line.len()) => Ok(line.to_owned()),
+        _ => Err(Problem::Malformed),
+    }
+}
+
+async fn take_steps(core: &Core, hashed_password: &str) -> Result<(), Error> {
+    let (name, hashed_password) = (ROOT.to_owned(), hashed_password.to_owned());
+    let user = pb::AuthUserAddRequest { name: name.clone(), hashed_password, ..Default::default() };
+    let grant = pb::AuthUserGrantRoleRequest { user: name.clone(), role: name.clone() };
+    for (call, request) in [
+        (AuthCall::UserAdd, user.encode_to_vec()),
+        (AuthCall::RoleAdd, pb::AuthRoleAddRequest { name }.encode_to_vec()),
+        (AuthCall::UserGrantRole, grant.encode_to_vec()),
+        (AuthCall::Enable, Vec::new()),
+    ] {
+        match core.call(Method::Auth(call), request.into()).await {
+            Ok(_) | Err(Error::UserAlreadyExist | Error::RoleAlreadyExist) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
