@@ -153,6 +153,18 @@ impl DirectoryLock {
         Ok(())
     }
 
+    /// Like [`refresh`](Self::refresh), after the server has renamed `from`. If that was the locked
+    /// segment, the server has given it up, and may create another with the same name.
+    ///
+    /// # Errors
+    /// Another process is writing to the directory.
+    pub fn refresh_after_rename(&self, from: &Path) -> Result<(), LockError> {
+        let mut etcd_locks = self.etcd_locks.lock().expect("no holder of this lock panics");
+        etcd_locks.segment.take_if(|(path, _)| path.starts_with(from));
+        drop(etcd_locks);
+        self.refresh()
+    }
+
     /// A writable handle of the locked segment, if it was opened at `path`.
     pub fn segment_at(&self, path: &Path) -> Option<File> {
         let etcd_locks = self.etcd_locks.lock().expect("no holder of this lock panics");
@@ -359,6 +371,22 @@ mod tests {
         drop(etcd);
         assert!(DirectoryLock::for_server(paths).is_ok());
         assert_eq!(std::fs::read(&database).unwrap(), b"data");
+    }
+
+    #[test]
+    fn segment_that_the_server_has_renamed_is_not_missed() {
+        let (dir, paths) = temp_member_dir();
+        let log = |name: &str| dir.path().join("member/wal").join(name);
+        std::fs::write(log("1.wal"), "").unwrap();
+        std::fs::write(log("0.tmp"), "").unwrap();
+        let server = DirectoryLock::for_server(paths).unwrap();
+        for (from, to) in [("1.wal", "1.wal.broken"), ("0.tmp", "1.wal")] {
+            std::fs::rename(log(from), log(to)).unwrap();
+            server.refresh_after_rename(&log(from)).unwrap();
+            assert_eq!(server.presence(), Presence::Intact);
+        }
+        std::fs::remove_file(log("1.wal")).unwrap();
+        assert_eq!(server.presence(), Presence::SegmentGone);
     }
 
     #[test]

@@ -258,7 +258,7 @@ impl FileWriter {
                     result => result.map_err(|error| to_disk_error(from, "rename", &error))?,
                 }
                 self.move_handles(from, to);
-                self.lock.refresh().map_err(lock_error)
+                self.lock.refresh_after_rename(&source).map_err(lock_error)
             }
             DiskOp::Remove { file } => {
                 self.files.remove(file);
