@@ -134,7 +134,7 @@ impl Wal {
     }
 
     /// Opens the WAL for appending and replays the entries after `start`. A torn tail is backed up
-    /// and truncated.
+    /// if there is space, and truncated.
     pub fn open(
         disk: &mut impl Disk,
         dir: FileName,
@@ -151,16 +151,21 @@ impl Wal {
         inspected: InspectedWal,
         opts: WalOptions,
     ) -> Result<(Wal, Replay), WalError> {
-        let InspectedWal { dir, segments, first, tail, last_index, replay, .. } = inspected;
+        let InspectedWal { dir, segments, first, tail, last_index, mut replay, .. } = inspected;
         for name in disk.list(&dir)?.iter().filter(|name| is_spare(name)) {
             disk.execute(&DiskOp::Remove { file: dir.join(name) })?;
         }
-        if let Some(repair) = &replay.repaired {
+        if let Some(repair) = &mut replay.repaired {
             let mut ops = Vec::new();
             let copy = quarantine::reserve_wal_copy(disk, &repair.file, &mut ops)?;
             assert_eq!(copy, repair.copy, "name of the copy of a torn segment");
             ops.iter().try_for_each(|op| disk.execute(op))?;
-            quarantine::copy(disk, &repair.file, 0, &copy)?;
+            match quarantine::copy(disk, &repair.file, 0, &copy) {
+                // A full disk tears writes, and the member must run to make space. Nothing that
+                // is cut off was acknowledged.
+                Err(DiskError::NoSpace { .. }) => repair.copy = FileName::new(""),
+                other => other?,
+            }
         }
         let mut encoder = Encoder::new(tail.crc);
         encoder.last_frame_bytes = tail.last_frame_bytes;

@@ -183,7 +183,7 @@ pub struct Repair {
     pub file: FileName,
     /// End of the last whole record.
     pub offset: u64,
-    /// Copy of the file as it was.
+    /// Copy of the file as it was. The name is empty if the copy did not fit.
     pub copy: FileName,
     /// Why the record counts as torn.
     pub reason: &'static str,

@@ -173,8 +173,8 @@ fn missing_segment_is_reported_as_a_gap() {
     assert_eq!(opened.err(), Some(WalError::Gap { dir: dir(), before: 0, after: 2 }));
 }
 
-#[test]
-fn torn_tail_is_backed_up_and_truncated() {
+/// A WAL whose second entry is torn.
+fn disk_with_torn_tail() -> MemDisk {
     let mut disk = fresh_disk();
     let mut wal = Wal::create(&mut disk, dir(), Bytes::from_static(b"meta"), OPTS).unwrap();
     let mut ops = Vec::new();
@@ -184,8 +184,24 @@ fn torn_tail_is_backed_up_and_truncated() {
         wal.append(&save, &mut ops);
     }
     execute_ops(&mut disk, &ops).unwrap();
-    let file = first_file();
-    execute_ops(&mut disk, &[DiskOp::Zero { file: file.clone(), offset: 700, len: 400 }]).unwrap();
+    execute_ops(&mut disk, &[DiskOp::Zero { file: first_file(), offset: 700, len: 400 }]).unwrap();
+    disk
+}
+
+#[test]
+fn torn_tail_is_truncated_without_a_copy_on_a_full_disk() {
+    for free in [0, 1000] {
+        let mut disk = disk_with_torn_tail();
+        disk.limit_bytes(Some(disk.used_bytes() + free));
+        let (_, replay) = Wal::open(&mut disk, dir(), START, OPTS).unwrap();
+        assert_eq!((replay.entries.len(), replay.repaired.unwrap().copy.as_str()), (1, ""));
+        assert_eq!(disk.list(&dir()).unwrap(), [first_file().base()]);
+    }
+}
+
+#[test]
+fn torn_tail_is_backed_up_and_truncated() {
+    let (mut disk, file) = (disk_with_torn_tail(), first_file());
     let read = Wal::read_only(&disk, &dir(), START).unwrap();
     assert_eq!(read.entries.len(), 1);
     let (_, replay) = Wal::open(&mut disk, dir(), START, OPTS).unwrap();
