@@ -61,7 +61,11 @@ pub(super) fn with_defaults(
             values.set(flag, value.join(","));
         }
     };
-    let mut listen_urls = Vec::from_iter(peer_urls.iter().map(|url| bindable(url)));
+    let wanted = Vec::from_iter(peer_urls.iter().map(|url| bindable(url)));
+    // A port that is bound on all addresses cannot be bound on one of them too.
+    let widest = |url: &String| Some(with_host(url, "0.0.0.0")).filter(|all| wanted.contains(all));
+    let mut listen_urls =
+        Vec::from_iter(wanted.iter().map(|url| widest(url).unwrap_or(url.clone())));
     listen_urls.sort();
     listen_urls.dedup();
     set_default("listen-peer-urls", listen_urls);
@@ -152,6 +156,10 @@ mod tests {
     #[test]
     fn urls_default_to_those_of_the_entry() {
         for (flags, urls) in [
+            (
+                "a=http://10.0.0.1:1,a=http://a:1",
+                "http://0.0.0.0:1 http://10.0.0.1:1,http://a:1 http://localhost:2379",
+            ),
             ("a=https://a:1", "https://0.0.0.0:1 https://a:1 http://localhost:2379"),
             ("a=http://10.0.0.1:1", "http://10.0.0.1:1 http://10.0.0.1:1 http://localhost:2379"),
             (
