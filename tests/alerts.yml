@@ -72,3 +72,25 @@ tests:
           - {labels: '{alertname="NornMemberReplaced",job="replaced"}', value: 1}
           - {labels: '{alertname="NornMemberReplaced",job="restarted"}', value: 1}
           - {labels: '{alertname="NornMemberWaiting",job="waiting"}', value: 1}
+
+  - name: a mismatch outlasts a change of the leader, and ends with the replacement
+    interval: 1m
+    input_series:
+      - {series: 'norn_hash_mismatches{job="etcd",instance="a"}', values: 1x5 0x40}
+      - {series: 'norn_hash_mismatches{job="etcd",instance="b"}', values: 0x8 1x5 0x30}
+    promql_expr_test:
+      - eval_time: 7m
+        expr: count by (alertname) (ALERTS{alertstate="firing"})
+        exp_samples: [{labels: '{alertname="NornDataDiffers"}', value: 1}]
+      - {eval_time: 30m, expr: ALERTS, exp_samples: []}
+
+  - name: the memory budget is exhausted once, for good, and only slows clients down
+    interval: 1m
+    input_series:
+      - {series: 'norn_memory_budget_backpressure_total{instance="once",action="close"}', values: 0x20 5x20}
+      - {series: 'norn_memory_budget_backpressure_total{instance="for good",action="reject"}', values: 0+1x40}
+      - {series: 'norn_memory_budget_backpressure_total{instance="slow",action="wait"}', values: 0+1x40}
+    promql_expr_test:
+      - eval_time: 29m
+        expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        exp_samples: [{labels: '{alertname="NornMemoryBudgetExhausted",instance="for good"}', value: 1}]

@@ -47,6 +47,15 @@ groups:
           summary: "{{ $labels.job }}: a member has started with an empty data directory, and has replaced its predecessor"
           description: "The members' logs name it. If no disk was replaced, check that its volume is mounted: a majority that loses its data stops the cluster."
 
+      - alert: NornDataDiffers
+        # Only the leader compares, and a new one needs some time to repeat the comparison.
+        expr: max by (job) (max_over_time(norn_hash_mismatches[10m])) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }}: members hold different data at the same revision"
+          description: "Clients get different results from different members. The leader's log names the member. Keep a copy of its directory, and replace it."
+
       - alert: NornMemberCutOff
         # A removed member's series stays at 0, so the rule is restricted to known peers.
         expr: etcd_network_active_peers == 0 and on (job, instance, Local, Remote) etcd_network_known_peers > 0
@@ -106,6 +115,15 @@ groups:
           summary: "{{ $labels.instance }}: p99 latency of {{ $labels.type }} requests is {{ $value | humanizeDuration }}"
           description: "Check the member's WAL fsync latency and CPU usage."
 
+      - alert: NornMemoryBudgetExhausted
+        expr: sum by (job, instance) (increase(norn_memory_budget_backpressure_total{action=~"reject|close"}[10m])) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} keeps rejecting or disconnecting clients for lack of memory"
+          description: "Its log names the clients. Limit them, or raise --memory-budget."
+
       - alert: NornHeartbeatsLate
         expr: increase(etcd_server_heartbeat_send_failures_total[15m]) > 3
         for: 5m
@@ -132,7 +150,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }}: a disk write or fsync has been stalled for {{ $value | humanizeDuration }}"
-          description: "The member serves no writes or linearizable reads until the disk responds. Check the disk, or replace the member."
+          description: "The member serves no writes or linearizable reads until the disk responds. Check whether the disk is full or has failed."
 
       - alert: NornDiskDamageRepaired
         expr: |

@@ -197,6 +197,16 @@ async fn divergent_data_at_same_revision_is_reported() {
                 lines.find(|line| line.contains("members hold different data"))
             });
             assert!(found.await.contains("\"level\":\"error\""));
+            until_async("the metric", TIMEOUT, async || {
+                let page = |server: &Server| {
+                    norn_tests::http::get(&server.client_address(), "/metrics").text()
+                };
+                let counts = |page: String| {
+                    [1, 2].iter().any(|n| page.contains(&format!("\nnorn_hash_mismatches {n}\n")))
+                };
+                cluster.servers.iter().map(page).any(counts).then_some(())
+            })
+            .await;
             return;
         }
         copy_dir(&cluster.servers[1].data_dir(), &kept.join(&slot));

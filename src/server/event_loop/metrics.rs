@@ -20,6 +20,11 @@ impl MetricsProvider for Core {
             "Members that were replaced because they had started with an empty data directory.",
             self.with_node(|node| node.member_replacements()),
         );
+        page.gauge(
+            "norn_hash_mismatches",
+            "Members whose data differed from this leader's when they were last compared.",
+            self.repairs.hash_mismatches.get() as f64,
+        );
         WaitStatus::write_metrics(self.wait_status.get().map(|status| &**status), page);
         let files = self.tls_monitor.statuses();
         certificates::write(page, &files);

@@ -29,6 +29,8 @@ pub(crate) struct Repairs {
     pub(crate) scrub_now: Notify,
     /// Whether the node was stopped in order to start over with a new ID.
     pub(crate) starts_over: Cell<bool>,
+    /// Members whose data differed from this leader's when they were last compared.
+    pub(crate) hash_mismatches: Cell<usize>,
 }
 
 impl Default for Repairs {
@@ -40,6 +42,7 @@ impl Default for Repairs {
             restart: Notify::new(),
             scrub_now: Notify::new(),
             starts_over: Cell::new(false),
+            hash_mismatches: Cell::new(0),
         }
     }
 }

@@ -36,16 +36,20 @@ const SAME_HASH_SINCE: (u64, u64) = (3, 6);
 struct LastComparison {
     at: Time,
     revision: i64,
+    differs: bool,
 }
 
 /// Runs the check for the lifetime of the server, whenever this member is the leader.
 pub async fn run(core: Rc<Core>) {
-    let mut compared = BTreeMap::new();
+    let mut compared = BTreeMap::<u64, LastComparison>::new();
     let mut compacted = (0, core.now());
     loop {
         time::sleep(POLL_INTERVAL).await;
-        if !core.with_node(|node| node.is_leader()) {
-            compared.clear();
+        let is_leader = core.with_node(|node| node.is_leader());
+        let is_member = |id| core.with_node(|node| node.members().member(id).is_some());
+        compared.retain(|id, _| is_leader && is_member(*id));
+        core.repairs.hash_mismatches.set(compared.values().filter(|last| last.differs).count());
+        if !is_leader {
             continue;
         }
         let known = core.with_node(|node| node.store().compacted());
@@ -55,12 +59,12 @@ pub async fn run(core: Rc<Core>) {
         let Some((revision, since)) = pick_revision(&core, compacted) else { continue };
         for (id, urls) in connected_members(&core, since) {
             let active = core.with_node(|node| node.active_since(id)).unwrap_or_default();
-            let is_known = compared.get(&id).is_some_and(|last: &LastComparison| {
+            let is_known = compared.get(&id).is_some_and(|last| {
                 let is_recent = core.now().since(last.at) < COMPARE_INTERVAL_MS;
                 last.at > active && (is_recent || last.revision == revision)
             });
-            if !is_known && compare(&core, id, &urls, revision).await.is_some() {
-                compared.insert(id, LastComparison { at: core.now(), revision });
+            if !is_known && let Some(differs) = compare(&core, id, &urls, revision).await {
+                compared.insert(id, LastComparison { at: core.now(), revision, differs });
             }
         }
     }
@@ -125,15 +129,16 @@ fn connected_members(core: &Core, since: Time) -> Vec<(u64, Vec<String>)> {
     })
 }
 
-/// Compares hashes with one member and logs a mismatch. Returns `None` if no comparable hash was
-/// obtained.
-async fn compare(core: &Rc<Core>, id: u64, urls: &[String], revision: i64) -> Option<()> {
+/// Compares hashes with one member and logs a mismatch. Returns whether there is one, or `None` if
+/// no comparable hash was obtained.
+async fn compare(core: &Rc<Core>, id: u64, urls: &[String], revision: i64) -> Option<bool> {
     let theirs = data_hash::fetch_from_member(core, urls, revision).await.ok()?;
     let ours = data_hash::local_hash(core, revision).await.ok()?;
     if ours.compacted != theirs.compacted {
         return None;
     }
-    if ours.conflicts_with(&theirs) {
+    let differs = ours.conflicts_with(&theirs);
+    if differs {
         let own = format!("{:x}", core.transport.id());
         let fields = [
             ("revision", Value::Number(revision)),
@@ -147,5 +152,5 @@ async fn compare(core: &Rc<Core>, id: u64, urls: &[String], revision: i64) -> Op
         let text = "corrupt: members hold different data at the same revision";
         core.log.line(Level::Error, None, text, &fields);
     }
-    Some(())
+    Some(differs)
 }
