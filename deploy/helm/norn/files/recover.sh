@@ -1,0 +1,25 @@
+# Carries out a request that an operator has left on the volume, once, before the member starts. A value in the chart could be forgotten, and
+# would then start a second cluster when this member next loses its volume.
+#
+#   recover      makes this member's data a new cluster
+#   restore.db   makes this snapshot a new cluster, if this member has no data
+#
+# A request that fails is renamed, and the member starts as it was: the operator needs a running container to try again.
+set -u
+cd /var/lib/norn || exit
+finish() {
+  if [ "$2" = 0 ]; then rm "$1"; else mv "$1" "$1.failed"; fi
+}
+if [ -e recover ]; then
+  nornutl recover --yes data
+  finish recover $?
+elif [ -e restore.db ]; then
+  # rmdir fails for anything but the empty directories of a waiting member.
+  if [ -e data ] && ! find data -depth -type d -exec rmdir {} +; then
+    echo "restore.db is not restored, because this member has data. Delete the claims of all members first." >&2
+    finish restore.db 1
+  else
+    nornutl recover --yes restore.db --data-dir data --name "$POD_NAME" --initial-advertise-peer-urls "$PEER_URL"
+    finish restore.db $?
+  fi
+fi

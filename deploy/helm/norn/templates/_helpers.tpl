@@ -1,0 +1,98 @@
+{{/* The longest suffix must fit into a DNS label, and a StatefulSet's name into a label value with its revision hash. */}}
+{{- define "norn.name" -}}
+{{- $derived := contains "norn" .Release.Name | ternary .Release.Name (printf "%s-norn" .Release.Name) -}}
+{{- .Values.fullnameOverride | default $derived | trunc 45 | trimSuffix "-" -}}
+{{- end -}}
+
+{{- define "norn.selector" -}}
+app.kubernetes.io/name: norn
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
+{{- define "norn.memberSelector" -}}
+{{ include "norn.selector" . }}
+app.kubernetes.io/component: member
+{{- end -}}
+
+{{- define "norn.labels" -}}
+{{ include "norn.selector" . }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end -}}
+
+{{/* The metadata of an object. Takes the root context and a suffix for the name. */}}
+{{- define "norn.metadata" -}}
+{{- $root := first . -}}
+name: {{ include "norn.name" $root }}{{ last . }}
+namespace: {{ $root.Release.Namespace | quote }}
+labels:
+  {{- include "norn.labels" $root | nindent 2 }}
+{{- end -}}
+
+{{- define "norn.image" -}}
+{{- $repository := required "image.repository is not set: build the image from deploy/Containerfile, push it, and name it here" .Values.image.repository -}}
+image: {{ printf "%s:%s" $repository (include "norn.text" (.Values.image.tag | default .Chart.AppVersion)) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{- end -}}
+
+{{/* Helm reads a number in a file as a float, and would print a large one with an exponent. */}}
+{{- define "norn.text" -}}
+{{ kindIs "float64" . | ternary (int64 .) . }}
+{{- end -}}
+
+{{- define "norn.flags" -}}
+{{- range $name, $value := . }}
+- {{ printf "--%s=%s" $name (include "norn.text" $value) | quote }}
+{{- end }}
+{{- end -}}
+
+{{- define "norn.serviceHost" -}}
+{{ include "norn.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{/* A member's host name is its pod's name in this domain. */}}
+{{- define "norn.memberDomain" -}}
+{{ include "norn.name" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{- define "norn.clientScheme" -}}{{ .Values.tls.client.enabled | ternary "https" "http" }}{{- end -}}
+{{- define "norn.peerScheme" -}}{{ .Values.tls.peer.enabled | ternary "https" "http" }}{{- end -}}
+
+{{- define "norn.passwordSecret" -}}
+{{ .Values.auth.existingSecret | default (printf "%s-root" (include "norn.name" .)) }}
+{{- end -}}
+
+{{/* Takes the root context, and `client` or `peer`. */}}
+{{- define "norn.tlsSecret" -}}
+{{- $root := first . -}}
+{{ (get $root.Values.tls (last .)).existingSecret | default (printf "%s-%s-tls" (include "norn.name" $root) (last .)) }}
+{{- end -}}
+
+{{/* The variables with which nornctl and nornbackup log in as root. */}}
+{{- define "norn.clientEnvironment" -}}
+{{- if .Values.tls.client.enabled }}
+- {name: ETCDCTL_CACERT, value: /etc/norn/client/ca.crt}
+{{- if .Values.tls.client.requireCertificate }}
+- {name: ETCDCTL_CERT, value: /etc/norn/client/tls.crt}
+- {name: ETCDCTL_KEY, value: /etc/norn/client/tls.key}
+{{- end }}
+{{- end }}
+{{- if .Values.auth.enabled }}
+- {name: ETCDCTL_USER, value: root}
+- name: ETCDCTL_PASSWORD
+  valueFrom:
+    secretKeyRef: {name: {{ include "norn.passwordSecret" . | quote }}, key: {{ .Values.auth.existingSecretKey | quote }}}
+{{- end }}
+{{- end -}}
+
+{{/* What the pods of the members and of the backup have in common. */}}
+{{- define "norn.podSettings" -}}
+automountServiceAccountToken: false
+# A Service named `etcd` would set ETCD_* variables.
+enableServiceLinks: false
+securityContext: {{ toJson .Values.podSecurityContext }}
+{{- range $name := list "imagePullSecrets" "priorityClassName" "nodeSelector" "tolerations" }}
+{{- with get $.Values $name }}
+{{ $name }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end -}}

@@ -1,0 +1,87 @@
+{{- $name := include "norn.name" . }}
+{{- $members := printf "*.%s" (include "norn.memberDomain" .) }}
+{{- $service := printf "%s.%s" $name .Release.Namespace }}
+{{- $forClients := list $members $name $service (printf "%s.svc" $service) (include "norn.serviceHost" .) "localhost" }}
+{{- $dnsNames := dict "client" (concat $forClients .Values.tls.client.extraDnsNames) "peer" (list $members) }}
+{{- /* Ten years: nothing renews a generated certificate but `helm upgrade`. */}}
+{{- $days := 3650 }}
+{{- range $kind, $names := $dnsNames }}
+{{- $settings := get $.Values.tls $kind }}
+{{- if and $settings.enabled (not $settings.existingSecret) }}
+{{- $ca := printf "%s-%s-ca" $name $kind }}
+{{- $commonName := printf "%s-%s" $name $kind }}
+{{- if $.Values.tls.certManager.enabled }}
+---
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  {{- include "norn.metadata" (list $ (printf "-%s-self-signed" $kind)) | nindent 2 }}
+spec:
+  selfSigned: {}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  {{- include "norn.metadata" (list $ (printf "-%s-ca" $kind)) | nindent 2 }}
+spec:
+  isCA: true
+  commonName: {{ $ca }}
+  secretName: {{ $ca }}
+  duration: {{ mul $days 24 }}h
+  # With the same key, certificates from before and after a renewal verify each other.
+  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Never}
+  issuerRef: {name: {{ $name }}-{{ $kind }}-self-signed}
+---
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  {{- include "norn.metadata" (list $ (printf "-%s-ca" $kind)) | nindent 2 }}
+spec:
+  ca: {secretName: {{ $ca }}}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  {{- include "norn.metadata" (list $ (printf "-%s" $kind)) | nindent 2 }}
+spec:
+  commonName: {{ $commonName }}
+  dnsNames: {{ toJson $names }}
+  usages: [digital signature, server auth, client auth]
+  secretName: {{ include "norn.tlsSecret" (list $ $kind) }}
+  privateKey: {algorithm: ECDSA, size: 256}
+  issuerRef: {name: {{ $ca }}}
+{{- else }}
+{{- $authority := dict }}
+{{- with (lookup "v1" "Secret" $.Release.Namespace $ca).data }}
+{{- $authority = buildCustomCert (get . "tls.crt") (get . "tls.key") }}
+{{- else }}
+{{- $authority = genCA $ca $days }}
+{{- end }}
+{{- $certificate := genSignedCert $commonName nil $names $days $authority }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  {{- include "norn.metadata" (list $ (printf "-%s-ca" $kind)) | nindent 2 }}
+  # Clients keep trusting it after a reinstallation.
+  annotations: {helm.sh/resource-policy: keep}
+type: kubernetes.io/tls
+# As for the password: a render without `lookup` must fail.
+immutable: true
+data:
+  tls.crt: {{ b64enc $authority.Cert }}
+  tls.key: {{ b64enc $authority.Key }}
+---
+# Every upgrade issues a new certificate, which the members load without a restart.
+apiVersion: v1
+kind: Secret
+metadata:
+  {{- include "norn.metadata" (list $ (printf "-%s-tls" $kind)) | nindent 2 }}
+type: kubernetes.io/tls
+data:
+  ca.crt: {{ b64enc $authority.Cert }}
+  tls.crt: {{ b64enc $certificate.Cert }}
+  tls.key: {{ b64enc $certificate.Key }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,20 @@
+{{- $name := include "norn.name" . }}
+{{- /* Both are empty under `helm template`, which GitOps tools may use. */}}
+{{- $members := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $previous := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-membership" $name) }}
+{{- if and (gt (dig "spec" "replicas" 0 $members | int) (int .Values.replicas)) (not .Values.allowScaleDown) }}
+{{- fail "fewer replicas remove no member, and can cost the quorum: run `nornctl member remove` for the last members, then set allowScaleDown=true" }}
+{{- end }}
+{{- $hasRun := or (dig "status" "readyReplicas" 0 $members) (eq (dig "data" "state" "" $previous) "join") }}
+{{- $list := list }}
+{{- range until (int .Values.replicas) }}
+{{- $list = append $list (printf "%s-%d=%s://%s-%d.%s:2380" $name . (include "norn.peerScheme" $) $name . (include "norn.memberDomain" $)) }}
+{{- end }}
+# Only a member with an empty volume needs these settings. They are not in the pod template, so that a change restarts no pod.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "norn.metadata" (list . "-membership") | nindent 2 }}
+data:
+  state: {{ .Values.initialClusterState | default (empty $hasRun | ternary "auto" "join") }}
+  members: {{ join "," $list | quote }}

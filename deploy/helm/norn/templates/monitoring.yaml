@@ -1,0 +1,36 @@
+{{- $metadata := include "norn.metadata" (list . "") | fromYaml | merge (dict "labels" (deepCopy .Values.monitoring.labels)) }}
+{{- if .Values.monitoring.podMonitor }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata: {{ toJson $metadata }}
+spec:
+  selector:
+    matchLabels: {{ include "norn.selector" . | fromYaml | toJson }}
+  podMetricsEndpoints:
+    - port: metrics
+      relabelings:
+        # The rules assume one job for a cluster's members, and one for its backup.
+        - sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_component]
+          targetLabel: job
+          replacement: {{ .Release.Namespace }}/{{ include "norn.name" . }}/$1
+        # Unlike its address, a member's name survives a restart.
+        - sourceLabels: [__meta_kubernetes_pod_name]
+          targetLabel: instance
+{{- end }}
+{{- if .Values.monitoring.rules }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata: {{ toJson $metadata }}
+spec:
+  {{- .Files.Get "files/alerts.yml" | nindent 2 }}
+{{- end }}
+{{- if .Values.monitoring.dashboard }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {{ merge (dict "name" (printf "%s-dashboard" $metadata.name) "labels" (dict "grafana_dashboard" "1")) $metadata | toJson }}
+data:
+  norn.json: {{ .Files.Get "files/dashboard.json" | toJson }}
+{{- end }}

@@ -1,0 +1,14 @@
+{{- if and .Values.auth.enabled (not .Values.auth.existingSecret) }}
+{{- $key := .Values.auth.existingSecretKey }}
+{{- $previous := lookup "v1" "Secret" .Release.Namespace (include "norn.passwordSecret" .) }}
+apiVersion: v1
+kind: Secret
+metadata:
+  {{- include "norn.metadata" (list . "-root") | nindent 2 }}
+  # The claims outlive the release, and their data has this password.
+  annotations: {helm.sh/resource-policy: keep}
+# A tool that renders the chart without `lookup` generates another password each time. It must fail, and not overwrite the only copy.
+immutable: true
+data:
+  {{ quote $key }}: {{ dig "data" $key (randAlphaNum 32 | b64enc) $previous | quote }}
+{{- end }}

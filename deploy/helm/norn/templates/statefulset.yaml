@@ -1,0 +1,147 @@
+{{- $name := include "norn.name" . }}
+{{- $host := printf "$(POD_NAME).%s" (include "norn.memberDomain" .) }}
+{{- $scheme := include "norn.clientScheme" . }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "norn.metadata" (list . "") | nindent 2 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ $name }}-headless
+  # No member is ready before a quorum runs.
+  podManagementPolicy: Parallel
+  # Lets clients reconnect to a restarted member before the next one stops.
+  minReadySeconds: 5
+  selector:
+    matchLabels:
+      {{- include "norn.memberSelector" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- merge (include "norn.memberSelector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      annotations:
+        {{- merge (dict "kubectl.kubernetes.io/default-container" "norn") .Values.podAnnotations | toYaml | nindent 8 }}
+    spec:
+      {{- include "norn.podSettings" . | nindent 6 }}
+      {{- with .Values.affinity }}
+      affinity: {{ toJson . }}
+      {{- end }}
+      topologySpreadConstraints:
+        {{- with .Values.topologySpreadConstraints }}
+        {{- toYaml . | nindent 8 }}
+        {{- else }}
+        {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
+        - topologyKey: {{ . }}
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              {{- include "norn.memberSelector" $ | nindent 14 }}
+        {{- end }}
+        {{- end }}
+      initContainers:
+        - name: recover
+          {{- include "norn.image" . | nindent 10 }}
+          command:
+            - sh
+            - -c
+            - {{ .Files.Get "files/recover.sh" | toYaml | indent 12 | trim }}
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: PEER_URL, value: "{{ include "norn.peerScheme" . }}://{{ $host }}:2380"}
+          resources: {{ toJson .Values.resources }}
+          securityContext: {{ toJson .Values.securityContext }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/norn}
+      containers:
+        - name: norn
+          {{- include "norn.image" . | nindent 10 }}
+          command: [nornd]
+          args:
+            - --name=$(POD_NAME)
+            - --data-dir=/var/lib/norn/data
+            - --initial-cluster-token={{ .Release.Namespace }}/{{ $name }}
+            - --listen-client-urls={{ $scheme }}://0.0.0.0:2379
+            - --listen-metrics-urls=http://0.0.0.0:2381
+            {{- if .Values.tls.client.enabled }}
+            - --cert-file=/etc/norn/client/tls.crt
+            - --key-file=/etc/norn/client/tls.key
+            {{- if .Values.tls.client.requireCertificate }}
+            - --trusted-ca-file=/etc/norn/client/ca.crt
+            - --client-cert-auth
+            {{- end }}
+            {{- end }}
+            {{- if .Values.tls.peer.enabled }}
+            - --peer-cert-file=/etc/norn/peer/tls.crt
+            - --peer-key-file=/etc/norn/peer/tls.key
+            - --peer-trusted-ca-file=/etc/norn/peer/ca.crt
+            - --peer-client-cert-auth
+            # A pod's address changes, and its reverse DNS record lags. Only members have a certificate of the peer CA.
+            - --peer-skip-client-san-verification
+            {{- end }}
+            {{- if .Values.auth.enabled }}
+            - --initial-root-password-file=/etc/norn/root/password
+            {{- end }}
+            {{- include "norn.flags" .Values.flags | trim | nindent 12 }}
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: ETCD_INITIAL_CLUSTER, valueFrom: {configMapKeyRef: {name: {{ $name }}-membership, key: members}}}
+            - {name: ETCD_INITIAL_CLUSTER_STATE, valueFrom: {configMapKeyRef: {name: {{ $name }}-membership, key: state}}}
+            - {name: ETCDCTL_ENDPOINTS, value: "{{ $scheme }}://{{ $host }}:2379"}
+            {{- include "norn.clientEnvironment" . | trim | nindent 12 }}
+          ports:
+            - {name: client, containerPort: 2379}
+            - {name: peer, containerPort: 2380}
+            - {name: metrics, containerPort: 2381}
+          # A restart does not help a member that waits for others, and /livez passes for it.
+          livenessProbe: {httpGet: {path: /livez, port: metrics}, periodSeconds: 10, timeoutSeconds: 10, failureThreshold: 8}
+          readinessProbe: {httpGet: {path: /readyz, port: metrics}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 3}
+          # An hour, to open or repair a large store.
+          startupProbe: {httpGet: {path: /livez, port: metrics}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 1800}
+          resources: {{ toJson .Values.resources }}
+          securityContext: {{ toJson .Values.securityContext }}
+          terminationMessagePolicy: FallbackToLogsOnError
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/norn}
+            {{- range $kind := list "client" "peer" }}
+            {{- if (get $.Values.tls $kind).enabled }}
+            - {name: {{ $kind }}-tls, mountPath: /etc/norn/{{ $kind }}, readOnly: true}
+            {{- end }}
+            {{- end }}
+            {{- if .Values.auth.enabled }}
+            - {name: root, mountPath: /etc/norn/root, readOnly: true}
+            {{- end }}
+      volumes:
+        {{- range $kind := list "client" "peer" }}
+        {{- if (get $.Values.tls $kind).enabled }}
+        - {name: {{ $kind }}-tls, secret: {secretName: {{ include "norn.tlsSecret" (list $ $kind) | quote }}}}
+        {{- end }}
+        {{- end }}
+        {{- if .Values.auth.enabled }}
+        - name: root
+          secret:
+            secretName: {{ include "norn.passwordSecret" . | quote }}
+            items: [{key: {{ .Values.auth.existingSecretKey | quote }}, path: password}]
+        {{- end }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources: {requests: {storage: {{ quote .Values.persistence.size }}}}
+{{- if gt (int .Values.replicas) 2 }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  {{- include "norn.metadata" (list . "") | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      {{- include "norn.memberSelector" . | nindent 6 }}
+{{- end }}

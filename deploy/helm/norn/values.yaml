@@ -1,0 +1,115 @@
+# The manual's page is docs/helm.md.
+
+image:
+  # Required. Build the image from deploy/Containerfile.
+  repository: ""
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Raise it to add members. Before you lower it, remove the members, and set allowScaleDown.
+replicas: 3
+allowScaleDown: false
+
+# What the members do if all their volumes are empty. `auto` starts a new cluster, and `join` waits for a restore. The default is `auto`, and
+# `join` from the first `helm upgrade` that finds a ready member. A change restarts no pod.
+initialClusterState: ""
+
+# The name of the StatefulSet, and the prefix of all other names. It cannot change. The default is derived from the release's name.
+fullnameOverride: ""
+clusterDomain: cluster.local
+
+auth:
+  enabled: true
+  # A secret with root's password. Without one, the chart generates it.
+  existingSecret: ""
+  existingSecretKey: password
+
+# An existing secret has tls.crt, tls.key and ca.crt. Without one, cert-manager or else the chart issues the certificate. Clients and peers
+# have separate CAs.
+tls:
+  client:
+    enabled: true
+    existingSecret: ""
+    # Accepts only clients with a certificate of the CA in ca.crt.
+    requireCertificate: false
+    # More names for the issued certificate, such as that of a load balancer.
+    extraDnsNames: []
+  peer:
+    enabled: true
+    existingSecret: ""
+  certManager:
+    enabled: false
+
+persistence:
+  # The default is the cluster's default class.
+  storageClass: ""
+  size: 8Gi
+
+# A quarter of the memory limit is the budget for clients. See docs/sizing.md.
+resources:
+  requests: {cpu: 100m, memory: 512Mi}
+  limits: {memory: 2Gi}
+
+# Flags of nornd, without the dashes.
+flags:
+  auto-compaction-mode: periodic
+  auto-compaction-retention: 1h
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+networkPolicy:
+  enabled: true
+  # Who may connect to the client port, as NetworkPolicyPeers. The default is the pods of the release's namespace.
+  clients:
+    - podSelector: {}
+  # Who may connect to the metrics ports.
+  metrics:
+    - namespaceSelector: {}
+
+backup:
+  # s3://BUCKET/PREFIX, or /backup with an existingClaim. Empty: no backup.
+  target: ""
+  existingClaim: ""
+  # A secret with variables such as AWS_ACCESS_KEY_ID.
+  environmentSecret: ""
+  # A secret with backup.key, which encrypts the backup. Keep a copy outside this cluster.
+  keySecret: ""
+  # Flags of `nornbackup follow`, without the dashes.
+  flags:
+    retention: 7d
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+
+monitoring:
+  # Objects for the Prometheus Operator. The rules cover all releases, so enable them in only one.
+  podMonitor: false
+  rules: false
+  # A ConfigMap for Grafana's sidecar.
+  dashboard: false
+  labels: {}
+
+podLabels: {}
+podAnnotations: {}
+priorityClassName: ""
+nodeSelector: {}
+tolerations: []
+# Members prefer different nodes and zones. These replace that preference.
+affinity: {}
+topologySpreadConstraints: []
+
+# Where the platform assigns the IDs, as OpenShift does, set them to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 100
+  runAsGroup: 101
+  fsGroup: 101
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+securityContext:
+  readOnlyRootFilesystem: true
+  allowPrivilegeEscalation: false
+  capabilities: {drop: [ALL]}
