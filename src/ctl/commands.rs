@@ -6,11 +6,13 @@ pub mod check;
 mod du;
 pub mod endpoint;
 mod endpoint_version;
+mod hierarchy;
 mod import;
 pub mod kv;
 mod leader;
 pub mod lease;
 pub mod lock;
+mod ls;
 pub mod maintenance;
 pub mod member;
 pub mod migrate;
@@ -38,6 +40,7 @@ pub async fn run(context: Context) -> CommandResult {
         ["get"] => kv::get(c).await,
         ["put"] => kv::put(c).await,
         ["del"] => kv::del(c).await,
+        ["ls"] => ls::ls(c).await,
         ["du"] => du::du(c).await,
         ["import"] => import::import(c).await,
         ["compaction"] => kv::compaction(c).await,

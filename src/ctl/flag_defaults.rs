@@ -356,6 +356,15 @@ pub static COMMANDS: &[CommandSpec] = &[
         ],
     ),
     top_level(
+        KEYS,
+        leaf_command(
+            "ls",
+            "[prefix]",
+            "Lists the keys and directories one level below a prefix",
+            &[flag("rev", Int, "0", "revision to list; 0: the current one")],
+        ),
+    ),
+    top_level(
         CLUSTER,
         leaf_command(
             "du",

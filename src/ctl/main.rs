@@ -11,10 +11,11 @@ use norn_ctl::print::Printer;
 use norn_go as go;
 
 /// Commands whose arguments are keys and values, and so may be any bytes.
-const BINARY_ARG_COMMANDS: [&[&str]; 9] = [
+const BINARY_ARG_COMMANDS: [&[&str]; 10] = [
     &["get"],
     &["put"],
     &["del"],
+    &["ls"],
     &["du"],
     &["watch"],
     &["lock"],

@@ -3,16 +3,16 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use bytes::Bytes;
 use norn_client::{Code, method};
 use norn_command::exit::{CommandResult, bad_args, failed};
 use norn_command::table;
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 
+use super::hierarchy::{Entry, prefix_range};
 use crate::connect::{CallFailure, Client, Config};
 use crate::context::Context;
-use crate::print::{Format, prefix_end};
+use crate::print::Format;
 
 /// The size that a page aims at. Its number of keys starts small, because values may be large.
 const PAGE_BYTES: u64 = 4 << 20;
@@ -43,9 +43,7 @@ struct Summary {
 
 impl Summary {
     fn add(&mut self, key: &[u8], bytes: u64) {
-        // A separator right after the prefix starts a name, and does not end one.
-        let ends = (self.prefix_len + 1..key.len()).filter(|at| key[*at] == b'/');
-        let group = ends.map(|at| &key[..=at]).nth(self.depth - 1).unwrap_or(key);
+        let group = Entry::of(key, self.prefix_len, self.depth).name;
         if self.current.as_ref().is_some_and(|current| current.prefix.0 != group) {
             self.finish_group();
         }
@@ -101,12 +99,11 @@ pub(super) async fn du(c: &Context) -> CommandResult {
 async fn scan(c: &Context, prefix: &[u8], summary: &mut Summary) -> CommandResult {
     let receive_bytes_max = c.config.receive_bytes_max.min(PAGE_BYTES_MAX);
     let mut client = Client::new(&Config { receive_bytes_max, ..c.config.clone() }).await?;
-    let range_end = Bytes::from(if prefix.is_empty() { vec![0] } else { prefix_end(prefix) });
-    let mut key = if prefix.is_empty() { vec![0] } else { prefix.to_vec() };
+    let pb::RangeRequest { mut key, range_end, .. } = prefix_range(prefix);
     let mut limit = PAGE_KEYS_FIRST;
     loop {
         let request = pb::RangeRequest {
-            key: key.clone().into(),
+            key: key.clone(),
             range_end: range_end.clone(),
             limit: limit.cast_signed(),
             ..Default::default()
@@ -136,7 +133,7 @@ async fn scan(c: &Context, prefix: &[u8], summary: &mut Summary) -> CommandResul
             summary.add(&kv.key, (kv.key.len() + kv.value.len()) as u64);
         }
         let Some(last) = page.kvs.last().filter(|_| page.more) else { return Ok(()) };
-        key = [&last.key[..], &[0]].concat();
+        key = [&last.key[..], &[0]].concat().into();
         let fitting = limit * PAGE_BYTES / (summary.total.bytes - before).max(1);
         limit = fitting.clamp(1, PAGE_KEYS_MAX.min(4 * limit));
     }
