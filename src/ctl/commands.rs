@@ -15,6 +15,7 @@ pub mod lock;
 mod ls;
 pub mod maintenance;
 pub mod member;
+mod metrics;
 pub mod migrate;
 pub mod mirror;
 mod scrub;

@@ -8,6 +8,7 @@ use norn_command::exit::{CommandError, CommandResult, bad_args, failed};
 use norn_command::table;
 
 use super::endpoint::endpoints;
+use super::metrics::{Build, Metrics};
 use crate::connect::Client;
 use crate::context::Context;
 use crate::print::Format;
@@ -26,13 +27,6 @@ enum BuildError {
     Fetch(std::io::Error),
     #[error("its metrics name no version; if it is a proxy, pass a member in --endpoints")]
     NoVersion,
-}
-
-struct Build {
-    server: &'static str,
-    version: String,
-    /// Empty for etcd, whose metrics have none.
-    commit: String,
 }
 
 pub(super) async fn version(c: &Context) -> CommandResult {
@@ -61,23 +55,7 @@ async fn fetch_build(c: &Context, endpoint: &str) -> Result<Build, BuildError> {
         ConnectionRefused | HostUnreachable | NetworkUnreachable => BuildError::Unreachable(error),
         _ => BuildError::Fetch(error),
     })?;
-    if let Some(version) = label(&page, "norn_build_info", "version") {
-        let commit = label(&page, "norn_build_info", "commit").unwrap_or_default();
-        return Ok(Build { server: "Norn", version, commit });
-    }
-    let version = label(&page, "etcd_server_version", "server_version");
-    Ok(Build {
-        server: "etcd",
-        version: version.ok_or(BuildError::NoVersion)?,
-        commit: String::new(),
-    })
-}
-
-/// The value of a label in the first sample of a metric. Versions and commits have no commas.
-fn label(page: &str, metric: &str, name: &str) -> Option<String> {
-    let sample = page.lines().find_map(|line| line.strip_prefix(metric)?.strip_prefix('{'))?;
-    let mut pairs = sample.split_once('}')?.0.split(',').filter_map(|pair| pair.split_once('='));
-    pairs.find(|(key, _)| *key == name).map(|(_, value)| value.trim_matches('"').to_owned())
+    Metrics::parse(&page).build().ok_or(BuildError::NoVersion)
 }
 
 fn render(format: Format, rows: &[Vec<String>]) -> String {

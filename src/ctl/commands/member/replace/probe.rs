@@ -9,6 +9,7 @@ use norn_go::urls;
 use tokio::net::UnixStream;
 
 use super::plan::Liveness;
+use crate::commands::metrics::Metrics;
 
 pub(super) struct Probes {
     pub liveness: BTreeMap<u64, Liveness>,
@@ -59,7 +60,8 @@ impl Probes {
             tokio::time::timeout(dial_timeout, client.http_get("/metrics")).await.ok()?.ok()
         };
         let pages = join_all(probes.endpoints.iter().map(|(_, url)| metrics(url))).await;
-        for id in pages.iter().flatten().flat_map(|page| active_peers(page)) {
+        let pages = Vec::from_iter(pages.iter().flatten().map(|page| Metrics::parse(page)));
+        for id in pages.iter().flat_map(Metrics::active_peers) {
             if let Some(liveness @ Liveness::Down) = probes.liveness.get_mut(&id) {
                 *liveness = Liveness::Connected;
             }
@@ -73,14 +75,6 @@ impl Probes {
     }
 }
 
-/// The IDs of the peers that a member is connected to, from its metrics.
-fn active_peers(metrics: &str) -> impl Iterator<Item = u64> {
-    metrics.lines().filter_map(|line| {
-        let labels = line.strip_prefix("etcd_network_active_peers{")?.strip_suffix("\"} 1")?;
-        u64::from_str_radix(labels.split_once("Remote=\"")?.1, 16).ok()
-    })
-}
-
 /// Whether any client or peer URL of the member accepts a connection.
 async fn is_listening(member: &Member, timeout: Duration) -> bool {
     let accepts = async |url: &String| match urls::socket_path(url) {
@@ -90,17 +84,4 @@ async fn is_listening(member: &Member, timeout: Duration) -> bool {
     let urls = member.client_urls.iter().chain(&member.peer_urls);
     let results = join_all(urls.map(|url| tokio::time::timeout(timeout, accepts(url)))).await;
     results.contains(&Ok(true))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_connected_peers_are_active() {
-        let metrics = "etcd_network_active_peers{Local=\"a\",Remote=\"b\"} 0\n\
-                       etcd_network_active_peers{Local=\"a\",Remote=\"c\"} 1\n\
-                       etcd_network_known_peers{Local=\"a\",Remote=\"d\"} 1\n";
-        assert_eq!(active_peers(metrics).collect::<Vec<_>>(), [0xc]);
-    }
 }
