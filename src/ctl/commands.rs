@@ -3,6 +3,7 @@
 pub mod alarm;
 pub mod auth;
 pub mod check;
+mod diagnose;
 mod du;
 pub mod endpoint;
 mod endpoint_version;
@@ -66,6 +67,7 @@ pub async fn run(context: Context) -> CommandResult {
         ["alarm", "disarm"] => alarm::disarm(c).await,
         ["defrag"] => maintenance::defrag(c).await,
         ["scrub"] => scrub::scrub(c).await,
+        ["diagnose"] => diagnose::diagnose(c).await,
         ["top"] => top::top(c).await,
         ["move-leader"] => maintenance::move_leader(c).await,
         ["downgrade", action] => maintenance::downgrade(c, action).await,

@@ -87,6 +87,11 @@ impl Config {
         })
     }
 
+    /// Whether endpoints without a scheme use TLS.
+    pub(crate) fn prefers_tls(&self) -> bool {
+        !self.tls.is_empty() || !self.insecure_transport
+    }
+
     /// The options of a client with these settings.
     pub fn options(&self) -> Options {
         // Zero disables the pings of an idle connection.
@@ -97,7 +102,7 @@ impl Config {
             .dial_timeout(self.dial_timeout.max(DIAL_TIMEOUT_MIN))
             .keep_alive(idle, self.keepalive_timeout)
             .message_limits(self.send_bytes_max, self.receive_bytes_max);
-        if !self.tls.is_empty() || !self.insecure_transport {
+        if self.prefers_tls() {
             options = options.tls(self.tls.options());
         }
         match &self.user {

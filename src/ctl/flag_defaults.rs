@@ -367,6 +367,15 @@ pub static COMMANDS: &[CommandSpec] = &[
     top_level(
         CLUSTER,
         leaf_command(
+            "diagnose",
+            "",
+            "Checks all members of the cluster, and names a remedy for each problem",
+            &[flag("html", Text, "", "also write the report to this file, as a page with charts")],
+        ),
+    ),
+    top_level(
+        CLUSTER,
+        leaf_command(
             "du",
             "[prefix]",
             "Shows the number of keys and their size, by prefix",

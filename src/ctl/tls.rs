@@ -56,8 +56,11 @@ pub(crate) async fn secure(
     tls: Option<&Tls>,
 ) -> io::Result<Box<dyn Socket>> {
     let Some(tls) = tls else { return Ok(Box::new(socket)) };
-    // Certificates name hosts without ports.
+    Ok(Box::new(tls.connect(&server_name(address), socket, &["h2"]).await?))
+}
+
+/// The name that the certificate at a host and port must have.
+pub(crate) fn server_name(address: &str) -> String {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let host = norn_go::urls::without_zone(host.trim_matches(['[', ']']));
-    Ok(Box::new(tls.connect(&host, socket, &["h2"]).await?))
+    norn_go::urls::without_zone(host.trim_matches(['[', ']']))
 }

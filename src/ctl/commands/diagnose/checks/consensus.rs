@@ -1,0 +1,94 @@
+//! Whether the members have a leader, keep up with it, and hold the same data.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use norn_go::format_duration;
+
+use super::{each_member, labels};
+use crate::commands::diagnose::observed::{Cluster, Member, Unavailable};
+use crate::commands::diagnose::problems;
+use crate::commands::diagnose::report::Outcome;
+use crate::commands::diagnose::report::Severity::{Critical, Warning};
+
+/// A rolling restart of five members causes this many, with the first election.
+const LEADER_CHANGES_MAX: f64 = 6.0;
+/// The counter is never reset, so it is also compared with the member's uptime.
+const LEADER_CHANGES_PER_HOUR_MAX: f64 = 1.0;
+/// A healthy member applies an entry long before the second sample. The margin is for a burst.
+const LAG_ENTRIES_MAX: u64 = 1_000;
+
+pub(super) fn leader(cluster: &Cluster, out: &mut Outcome) {
+    let (mut led, mut leaderless) = (Vec::new(), Vec::new());
+    each_member(cluster, out, |member, _| {
+        if member.second.has_leader()? { &mut led } else { &mut leaderless }.push(member);
+        Ok(())
+    });
+    let voters = cluster.members.iter().filter(|member| member.is_voter()).count();
+    let serving = cluster.serving().filter(|member| member.is_voter()).count();
+    let quorum = voters / 2 + 1;
+    if led.is_empty() && voters > 0 && serving < quorum {
+        let summary = format!(
+            "there is no leader: a quorum is {quorum} of {voters} voters, and {serving} can vote"
+        );
+        out.find(Critical, &problems::NO_QUORUM, summary);
+    } else if !leaderless.is_empty() {
+        let summary = format!("no leader is known to {}", labels(leaderless));
+        out.find(Critical, &problems::NO_LEADER, summary);
+    }
+
+    let mut most: Option<(f64, f64, &Member)> = None;
+    each_member(cluster, out, |member, _| {
+        let changes = member.second.metric("etcd_server_leader_changes_seen_total")?;
+        if changes > most.map_or(LEADER_CHANGES_MAX, |(most, ..)| most) {
+            let started = member.second.metric("process_start_time_seconds")?;
+            let hours = (cluster.time.as_secs_f64() - started).max(0.0) / 3600.0;
+            if changes > hours * LEADER_CHANGES_PER_HOUR_MAX {
+                most = Some((changes, hours, member));
+            }
+        }
+        Ok(())
+    });
+    if let Some((changes, hours, member)) = most {
+        let uptime = format_duration(Duration::from_secs((hours * 3600.0) as u64));
+        let summary = format!("{} has seen {changes} leader changes in {uptime}", member.label());
+        out.find(Warning, &problems::ELECTIONS, summary);
+    }
+}
+
+pub(super) fn lag(cluster: &Cluster, out: &mut Outcome) {
+    each_member(cluster, out, |member, out| {
+        let lag = cluster.lag(member)?;
+        if lag > LAG_ENTRIES_MAX {
+            let summary = format!("{} has not applied {lag} committed entries", member.label());
+            out.find(Warning, &problems::LAG, summary);
+        }
+        Ok(())
+    });
+}
+
+pub(super) fn hashes(cluster: &Cluster, out: &mut Outcome) {
+    let mut comparable: BTreeMap<_, BTreeMap<u32, Vec<&Member>>> = BTreeMap::new();
+    each_member(cluster, out, |member, _| {
+        let hash = member.hash.as_ref().map_err(Clone::clone)?;
+        // A hash covers the history since the last compaction, and its input changed in etcd 3.6.
+        let version = &member.second.status()?.version;
+        let is_old = version.starts_with("3.4.") || version.starts_with("3.5.");
+        let group = comparable.entry((hash.compact_revision.max(0), is_old)).or_default();
+        group.entry(hash.hash).or_default().push(member);
+        Ok(())
+    });
+    let is_split = comparable.len() > 1;
+    for group in comparable.into_values() {
+        let members = Vec::from_iter(group.values().flatten().copied());
+        if group.len() > 1 {
+            let each = group.iter().map(|(hash, all)| format!("{hash} on {}", labels(all.clone())));
+            let each = Vec::from_iter(each).join("; ");
+            let summary = format!("the hashes at one revision differ: {each}");
+            out.find(Critical, &problems::HASHES, summary);
+        } else if is_split || members.len() == 1 {
+            let reason = "the others have no hash, or another compacted revision or version";
+            members.into_iter().for_each(|m| out.skip(Some(m), &Unavailable::new(reason)));
+        }
+    }
+}

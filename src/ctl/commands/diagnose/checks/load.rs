@@ -1,0 +1,82 @@
+//! Clients and prefixes that take a large part of a member's capacity.
+
+use norn_go::{format_size, quote};
+use norn_proto::nornpb::TopResponse;
+
+use super::each_member;
+use crate::commands::diagnose::observed::{Cluster, Unavailable};
+use crate::commands::diagnose::problems;
+use crate::commands::diagnose::report::Outcome;
+use crate::commands::diagnose::report::Severity::Warning;
+
+/// A member serves requests on one thread, so a host that takes this part of a core delays others.
+const HOST_COST_PERCENT_MAX: u64 = 25;
+/// The cost is estimated for a fast core, so a flood of small requests can saturate a throttled
+/// member at a few percent. This is ten times the lease renewals of 5,000 Kubernetes nodes.
+const HOST_REQUESTS_PER_SECOND_MAX: u64 = 5_000;
+/// A client multiplexes its calls, and kube-apiserver opens a few hundred connections at most.
+const HOST_CONNECTIONS_MAX: u64 = 1_000;
+/// With as much history as data, a prefix of this size exceeds the quota.
+const PREFIX_QUOTA_PERCENT_MAX: u64 = 50;
+
+pub(super) fn clients(cluster: &Cluster, out: &mut Outcome) {
+    each_member(cluster, out, |member, out| {
+        let load = member.load.as_ref().map_err(Clone::clone)?;
+        let (name, micros) = (member.label(), load.duration_us.max(1));
+        for host in &load.hosts {
+            let address = String::from_utf8_lossy(&host.name);
+            let percent = host.cost_ns / 10 / micros;
+            let rate = host.requests.saturating_mul(1_000_000) / micros;
+            if percent >= HOST_COST_PERCENT_MAX || rate > HOST_REQUESTS_PER_SECOND_MAX {
+                let summary = format!(
+                    "host {address} takes {percent}% of a core of {name} with {rate} requests/s{}",
+                    heaviest(load)
+                );
+                out.find(Warning, &problems::HEAVY_CLIENT, summary);
+            } else if host.connections_open > HOST_CONNECTIONS_MAX {
+                let open = host.connections_open;
+                let summary = format!("host {address} has {open} connections to {name}");
+                out.find(Warning, &problems::HEAVY_CLIENT, summary);
+            }
+        }
+        Ok(())
+    });
+}
+
+fn heaviest(load: &TopResponse) -> String {
+    let lists = [("client", &load.clients), ("user", &load.users), ("prefix", &load.prefixes)];
+    let first = lists.into_iter().filter_map(|(kind, rows)| {
+        let row = rows.first().filter(|row| !row.name.is_empty())?;
+        Some(format!("; heaviest {kind}: {}", quote(&row.name)))
+    });
+    first.collect()
+}
+
+pub(super) fn prefixes(cluster: &Cluster, out: &mut Outcome) {
+    let prefixes = match &cluster.prefixes {
+        Ok(prefixes) => prefixes,
+        Err(reason) => return out.skip(None, reason),
+    };
+    if prefixes.unexamined > 0 {
+        let keys = prefixes.unexamined;
+        let reason = format!("the survey ended {keys} keys before the last; run `nornctl du`");
+        out.skip(None, &Unavailable(reason));
+    }
+    let limits = cluster.serving().filter_map(|member| {
+        Some((member.second.quota().ok()?, member.second.size_in_use().ok()?))
+    });
+    let Some((quota, in_use)) = limits.min() else {
+        return out.skip(None, &Unavailable::new("no member reports a quota"));
+    };
+    for prefix in &prefixes.groups {
+        // The first keys may be larger than the others.
+        let bytes = prefix.bytes.min(in_use);
+        let percent = bytes.saturating_mul(100) / quota;
+        if percent >= PREFIX_QUOTA_PERCENT_MAX {
+            let (name, keys, size) = (quote(&prefix.name), prefix.keys, format_size(bytes));
+            let summary =
+                format!("{name} has {keys} keys in about {size}, {percent}% of the quota");
+            out.find(Warning, &problems::LARGE_PREFIX, summary);
+        }
+    }
+}

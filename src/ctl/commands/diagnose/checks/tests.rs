@@ -1,0 +1,226 @@
+use norn_proto::etcdserverpb as pb;
+
+use super::run;
+use crate::commands::diagnose::fixtures::{Change, NOW, healthy, hide, set, stop};
+use crate::commands::diagnose::observed::{Cluster, Unavailable};
+use crate::commands::diagnose::problems;
+
+const DAY: i64 = 86_400;
+
+/// The second status of n2.
+fn status(cluster: &mut Cluster) -> &mut pb::StatusResponse {
+    cluster.members[1].second.status.as_mut().unwrap()
+}
+
+fn metrics(cluster: &mut Cluster, lines: &str) {
+    set(&mut cluster.members[1], lines);
+}
+
+fn sizes(cluster: &mut Cluster, size: i64, in_use: i64) {
+    (status(cluster).db_size, status(cluster).db_size_in_use) = (size, in_use);
+    metrics(cluster, "etcd_debugging_mvcc_keys_total 50");
+}
+
+fn fsyncs(cluster: &mut Cluster, slow: u32) {
+    let all = 1_000 + slow;
+    metrics(cluster, &format!("etcd_disk_wal_fsync_duration_seconds_bucket{{le=\"+Inf\"}} {all}"));
+}
+
+fn old_fsyncs(cluster: &mut Cluster, slow: u32) {
+    fsyncs(cluster, slow);
+    cluster.members[1].first = cluster.members[1].second.clone();
+}
+
+fn lose_two_volumes(cluster: &mut Cluster) {
+    for at in [0, 2] {
+        stop(cluster, at);
+        cluster.members[at].unready = Ok(vec!["membership failed: no leader at n2".to_owned()]);
+    }
+    status(cluster).leader = 0;
+}
+
+/// Each change, with the start of each finding that it must cause.
+const CASES: &[(Change, &[&str])] = &[
+    (|c| stop(c, 2), &["critical member-down n3 does not respond at http://n3:1: connection ref"]),
+    (|c| hide(&mut c.members[2]), &["warning endpoint-unreachable n3"]),
+    (|c| c.members[2].endpoint.clear(), &["warning member-unstarted n3"]),
+    (
+        lose_two_volumes,
+        &[
+            "critical member-waiting n1 serves no clients: no leader at n2",
+            "critical member-waiting n3",
+            "critical no-quorum there is no leader: a quorum is 2 of 3 voters, and 1 can vote",
+        ],
+    ),
+    (|c| c.members[1].unready = Ok(vec!["x failed".into()]), &["warning member-unready n2"]),
+    (
+        |c| {
+            c.members[1].first.status.as_mut().unwrap().header.as_mut().unwrap().cluster_id = 0xd;
+            c.members[1].hash.as_mut().unwrap().hash = 8;
+        },
+        &["critical foreign-member http://n2:1 belongs to cluster d, not c"],
+    ),
+    (
+        |c| metrics(c, "etcd_network_active_peers{Remote=\"3\"} 0"),
+        &["warning peers-disconnected n2 has no peer connection to n3"],
+    ),
+    (|c| status(c).leader = 0, &["critical no-leader no leader is known to n2"]),
+    (
+        |c| {
+            c.members[1].second.status = Err(Unavailable::new("cannot log in"));
+            metrics(c, "etcd_server_has_leader 0");
+        },
+        &["critical no-leader"],
+    ),
+    (|c| metrics(c, "etcd_server_leader_changes_seen_total 7"), &["warning frequent-elections n2"]),
+    (|c| metrics(c, "etcd_server_leader_changes_seen_total 7\nprocess_start_time_seconds 0"), &[]),
+    (|c| status(c).raft_applied_index = 3_999, &["warning member-lags n2 has not applied 1001"]),
+    (|c| (status(c).raft_index, status(c).raft_applied_index) = (90_000, 90_000), &[]),
+    (
+        |c| metrics(c, "norn_build_info{version=\"2.0\"} 1"),
+        &["warning mixed-versions the members differ: Norn 1.0 c on n1, n3; Norn 2.0 on n2"],
+    ),
+    (
+        |c| {
+            let target_version = "3.6".to_owned();
+            status(c).downgrade_info = Some(pb::DowngradeInfo { enabled: true, target_version });
+        },
+        &["warning downgrade-enabled"],
+    ),
+    (
+        |c| status(c).errors = vec!["memberID:3  alarm:NOSPACE ".into()],
+        &["critical alarm-nospace the NOSPACE alarm of n3"],
+    ),
+    (
+        |c| {
+            c.members[1].second.status = Err(Unavailable::new("permission denied"));
+            metrics(c, "etcd_debugging_server_alarms{alarm_type=\"CORRUPT\",server_id=\"f\"} 1");
+        },
+        &["critical alarm-corrupt the CORRUPT alarm of member f"],
+    ),
+    (|c| sizes(c, 799, 799), &[]),
+    (|c| sizes(c, 800, 800), &["warning quota-nearly-used the database of n2 takes 80%"]),
+    (|c| sizes(c, 800, 100), &["warning needs-defrag"]),
+    (|c| status(c).db_size_in_use = 500, &["warning history-not-compacted"]),
+    (
+        |c| metrics(c, "etcd_debugging_mvcc_current_revision 2e+05"),
+        &["warning history-not-compacted the store retains 200000 revisions for 10 keys"],
+    ),
+    (|c| old_fsyncs(c, 9), &[]),
+    (|c| old_fsyncs(c, 20), &["warning disk-slow 20 of 1020 WAL fsyncs of n2"]),
+    (|c| fsyncs(c, 1), &[]),
+    (|c| fsyncs(c, 3), &["warning disk-slow 3 of 3 WAL fsyncs of n2 took more than 128 ms just"]),
+    (|c| metrics(c, "norn_disk_stall_seconds 4"), &["critical disk-stalled"]),
+    (|c| metrics(c, "norn_disk_unrepaired_files 1"), &["critical disk-damaged"]),
+    (|c| c.members[1].certificate_expiry = Ok(Some(NOW + 14 * DAY)), &[]),
+    (
+        |c| c.members[1].certificate_expiry = Ok(Some(NOW + 3 * DAY)),
+        &["warning certificate-expiry a certificate of n2 expires in 3 d"],
+    ),
+    (
+        |c| metrics(c, "norn_tls_certificate_expiry_timestamp_seconds{file=\"p\",flag=\"f\"} 5"),
+        &["critical certificate-expiry a certificate of n2 has expired (--f=p)"],
+    ),
+    (
+        |c| {
+            hide(&mut c.members[1]);
+            c.members[1].certificate_expiry = Err(Unavailable::new("certificate has expired"));
+        },
+        &["critical certificate-expiry the TLS handshake", "warning endpoint-unreachable"],
+    ),
+    (
+        |c| metrics(c, "norn_tls_reload_failed{file=\"p\",flag=\"f\"} 1"),
+        &["warning tls-file-unusable n2 cannot load --f=p"],
+    ),
+    (
+        |c| c.members[1].hash.as_mut().unwrap().hash = 8,
+        &["critical hashes-differ the hashes at one revision differ: 7 on n1, n3; 8 on n2"],
+    ),
+    (
+        |c| c.members[1].load.as_mut().unwrap().hosts[0].cost_ns = 300_000_000,
+        &["warning heavy-client host 10.0.0.9 takes 30% of a core of n2"],
+    ),
+    (|c| c.members[1].load.as_mut().unwrap().hosts[0].requests = 5_000, &[]),
+    (
+        |c| c.members[1].load.as_mut().unwrap().hosts[0].requests = 5_001,
+        &["warning heavy-client host 10.0.0.9 takes 0% of a core of n2 with 5001 requests/s"],
+    ),
+    (
+        |c| c.members[1].load.as_mut().unwrap().hosts[0].connections_open = 1_001,
+        &["warning heavy-client host 10.0.0.9 has 1001 connections"],
+    ),
+    (|c| c.prefixes.as_mut().unwrap().groups[0].bytes = 600, &[]),
+    (
+        |c| {
+            c.members.truncate(2);
+            c.members[0].second.status.as_mut().unwrap().db_size_quota = 2_000;
+            sizes(c, 700, 700);
+            c.prefixes.as_mut().unwrap().groups[0].bytes = 600;
+        },
+        &["warning large-prefix \"/a/\" has 10 keys in about 600 B, 60% of the quota"],
+    ),
+];
+
+#[test]
+fn healthy_cluster_passes_every_check() {
+    for outcome in run(&healthy()).0 {
+        assert_eq!(outcome.status(), "passed", "{outcome:?}");
+    }
+}
+
+#[test]
+fn each_change_causes_exactly_its_findings() {
+    for (number, (change, wanted)) in CASES.iter().enumerate() {
+        let mut cluster = healthy();
+        change(&mut cluster);
+        let found = Vec::from_iter(run(&cluster).findings().iter().map(|(_, finding)| {
+            format!("{} {} {}", finding.severity.name(), finding.problem.code, finding.summary)
+        }));
+        let is_match = found.len() == wanted.len()
+            && found.iter().zip(*wanted).all(|(found, wanted)| found.starts_with(wanted));
+        assert!(is_match, "case {number}: found {found:#?}, wanted {wanted:#?}");
+    }
+}
+
+#[test]
+fn every_problem_has_a_case() {
+    for problem in problems::ALL {
+        let mut wanted = CASES.iter().flat_map(|(_, wanted)| *wanted);
+        assert!(wanted.any(|line| line.contains(problem.code)), "{}", problem.code);
+    }
+}
+
+#[test]
+fn check_that_could_not_run_has_not_passed() {
+    let cases: [(Change, &[&str]); 6] = [
+        (|c| c.members[1].load = Err(Unavailable::new("etcd")), &["clients"]),
+        (|c| c.members[1].certificate_expiry = Ok(None), &["certificates"]),
+        (|c| c.prefixes = Err(Unavailable::new("permission denied")), &["prefixes"]),
+        (|c| c.prefixes.as_mut().unwrap().unexamined = 1, &["prefixes"]),
+        (
+            |c| {
+                let hash = c.members[1].hash.as_mut().unwrap();
+                (hash.hash, hash.compact_revision) = (8, 3);
+            },
+            &["hashes"],
+        ),
+        (
+            |c| c.members[1].second.metrics = Err(Unavailable::new("another port")),
+            &["members", "leader", "versions", "compaction", "disk"],
+        ),
+    ];
+    for (change, wanted) in cases {
+        let mut cluster = healthy();
+        change(&mut cluster);
+        let report = run(&cluster);
+        let others = report.0.iter().filter(|outcome| outcome.status() != "passed");
+        assert_eq!(Vec::from_iter(others.map(|outcome| outcome.check)), wanted);
+        assert_eq!(report.severity(), None);
+    }
+}
+
+#[test]
+fn nothing_passes_without_the_member_list() {
+    let cluster = Cluster { listing: Err(Unavailable::new("permission denied")), ..healthy() };
+    assert!(run(&cluster).0.iter().all(|outcome| outcome.status() == "skipped"));
+}

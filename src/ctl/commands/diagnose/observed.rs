@@ -1,0 +1,259 @@
+//! What was observed of a cluster, as plain data.
+
+use std::time::Duration;
+
+use norn_proto::etcdserverpb as pb;
+use norn_proto::nornpb::TopResponse;
+
+use crate::commands::metrics::Metrics;
+
+/// Why something could not be observed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Unavailable(pub String);
+
+impl Unavailable {
+    pub fn new(reason: impl ToString) -> Unavailable {
+        Unavailable(reason.to_string())
+    }
+}
+
+pub(super) type Observed<T> = Result<T, Unavailable>;
+
+fn borrow<T>(observed: &Observed<T>) -> Observed<&T> {
+    observed.as_ref().map_err(Clone::clone)
+}
+
+pub(super) struct Cluster {
+    /// Since the Unix epoch, by this machine's clock.
+    pub time: Duration,
+    pub listing: Observed<pb::MemberListResponse>,
+    /// The listed members, and then the endpoints that belong to none of them.
+    pub members: Vec<Member>,
+    pub prefixes: Observed<Prefixes>,
+}
+
+#[derive(Clone)]
+pub(super) struct Member {
+    pub listed: Option<pb::Member>,
+    /// Empty if the member has never started.
+    pub endpoint: String,
+    /// All first samples are complete before any second one begins.
+    pub first: Sample,
+    pub second: Sample,
+    /// The checks that fail in `/readyz`, such as `membership failed: ...`.
+    pub unready: Observed<Vec<String>>,
+    /// When the certificate chain of the endpoint expires, in Unix time. `None`: it has no TLS.
+    pub certificate_expiry: Observed<Option<i64>>,
+    pub load: Observed<TopResponse>,
+    pub hash: Observed<pb::HashKvResponse>,
+}
+
+/// A status needs a login, which needs a quorum, and metrics may be on another port. So a figure
+/// that both have comes from whichever is available.
+#[derive(Clone)]
+pub(super) struct Sample {
+    pub status: Observed<pb::StatusResponse>,
+    pub metrics: Observed<Metrics>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Prefixes {
+    /// Largest first.
+    pub groups: Vec<Prefix>,
+    /// The number of keys that the survey did not reach.
+    pub unexamined: u64,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Prefix {
+    pub name: Vec<u8>,
+    pub keys: u64,
+    /// Estimated from its first keys.
+    pub bytes: u64,
+}
+
+impl Sample {
+    pub fn unavailable(reason: &Unavailable) -> Sample {
+        Sample { status: Err(reason.clone()), metrics: Err(reason.clone()) }
+    }
+
+    pub fn responds(&self) -> bool {
+        self.status.is_ok() || self.metrics.is_ok()
+    }
+
+    pub fn status(&self) -> Observed<&pb::StatusResponse> {
+        borrow(&self.status)
+    }
+
+    pub fn metrics(&self) -> Observed<&Metrics> {
+        borrow(&self.metrics)
+    }
+
+    pub fn metric(&self, name: &str) -> Observed<f64> {
+        self.metrics()?.value(name).ok_or_else(|| Unavailable(format!("its metrics lack {name}")))
+    }
+
+    fn figure(&self, field: fn(&pb::StatusResponse) -> u64, metric: &str) -> Observed<u64> {
+        self.status().map(field).or_else(|_| Ok(self.metric(metric)? as u64))
+    }
+
+    pub fn header(&self) -> Option<pb::ResponseHeader> {
+        self.status.as_ref().ok()?.header
+    }
+
+    pub fn id(&self) -> Option<u64> {
+        let exported = || self.metrics().ok()?.series("etcd_server_id").next()?.id("server_id");
+        self.header().map(|header| header.member_id).or_else(exported)
+    }
+
+    pub fn has_leader(&self) -> Observed<bool> {
+        Ok(self.figure(|status| status.leader, "etcd_server_has_leader")? != 0)
+    }
+
+    pub fn is_leader(&self) -> bool {
+        let leads = |status: &pb::StatusResponse| {
+            status.header.is_some_and(|header| header.member_id == status.leader).into()
+        };
+        self.figure(leads, "etcd_server_is_leader") == Ok(1)
+    }
+
+    pub fn committed(&self) -> Observed<u64> {
+        self.figure(|status| status.raft_index, "etcd_server_proposals_committed_total")
+    }
+
+    pub fn applied(&self) -> Observed<u64> {
+        self.figure(|status| status.raft_applied_index, "etcd_server_proposals_applied_total")
+    }
+
+    pub fn size(&self) -> Observed<u64> {
+        self.figure(|status| status.db_size as u64, "etcd_mvcc_db_total_size_in_bytes")
+    }
+
+    pub fn size_in_use(&self) -> Observed<u64> {
+        self.figure(
+            |status| status.db_size_in_use as u64,
+            "etcd_mvcc_db_total_size_in_use_in_bytes",
+        )
+    }
+
+    pub fn quota(&self) -> Observed<u64> {
+        // The status of etcd 3.5 has no quota.
+        let quota = match self.status().map(|status| status.db_size_quota) {
+            Ok(quota) if quota != 0 => quota,
+            _ => self.metric("etcd_server_quota_backend_bytes")? as i64,
+        };
+        let positive = u64::try_from(quota).ok().filter(|quota| *quota > 0);
+        positive.ok_or_else(|| Unavailable::new("it has no quota"))
+    }
+
+    /// The WAL's fsyncs since the start: upper bounds in seconds, with cumulative counts.
+    pub fn fsyncs(&self) -> Observed<Vec<(f64, f64)>> {
+        let buckets = self.metrics()?.series("etcd_disk_wal_fsync_duration_seconds_bucket");
+        let buckets = buckets.filter_map(|b| Some((b.label("le")?.parse().ok()?, b.value)));
+        let buckets = Some(Vec::from_iter(buckets)).filter(|buckets| !buckets.is_empty());
+        buckets.ok_or_else(|| Unavailable::new("its metrics lack the fsync durations"))
+    }
+
+    /// The server and its version, such as `etcd 3.5.21`.
+    pub fn build(&self) -> Observed<String> {
+        let build = self.metrics()?.build();
+        let build = build.ok_or_else(|| Unavailable::new("its metrics name no version"))?;
+        Ok(format!("{} {} {}", build.server, build.version, build.commit).trim_end().to_owned())
+    }
+}
+
+impl Member {
+    /// A member of which nothing has been observed, for this reason.
+    pub fn unobserved(endpoint: &str, reason: &Unavailable) -> Member {
+        Member {
+            listed: None,
+            endpoint: endpoint.to_owned(),
+            first: Sample::unavailable(reason),
+            second: Sample::unavailable(reason),
+            unready: Err(reason.clone()),
+            certificate_expiry: Err(reason.clone()),
+            load: Err(reason.clone()),
+            hash: Err(reason.clone()),
+        }
+    }
+
+    pub fn id(&self) -> Option<u64> {
+        self.listed.as_ref().map(|listed| listed.id).or_else(|| self.first.id())
+    }
+
+    /// Its name, or else its ID if it is listed, or else its endpoint.
+    pub fn label(&self) -> String {
+        match &self.listed {
+            Some(listed) if listed.name.is_empty() => format!("{:x}", listed.id),
+            Some(listed) => listed.name.clone(),
+            None => self.endpoint.clone(),
+        }
+    }
+
+    pub fn is_voter(&self) -> bool {
+        self.listed.as_ref().is_some_and(|listed| !listed.is_learner)
+    }
+
+    pub fn responds(&self) -> bool {
+        self.second.responds() || self.waits_for().is_some()
+    }
+
+    /// Why a member with automatic membership serves no clients.
+    pub fn waits_for(&self) -> Option<&str> {
+        self.unready.iter().flatten().find_map(|line| line.strip_prefix("membership failed: "))
+    }
+
+    pub fn role(&self) -> &'static str {
+        match &self.listed {
+            _ if self.endpoint.is_empty() => "unstarted",
+            _ if self.waits_for().is_some() => "waiting",
+            _ if !self.responds() => "unreachable",
+            _ if self.second.is_leader() => "leader",
+            _ if self.second.has_leader() == Ok(false) => "leaderless",
+            Some(listed) if listed.is_learner => "learner",
+            None if self.second.status().is_ok_and(|status| status.is_learner) => "learner",
+            _ => "follower",
+        }
+    }
+
+    pub fn is_connected_to(&self, peer: &Member) -> Observed<bool> {
+        Ok(self.second.metrics()?.active_peers().any(|id| Some(id) == peer.id()))
+    }
+}
+
+impl Cluster {
+    pub fn id(&self) -> Option<u64> {
+        Some(self.listing.as_ref().ok()?.header?.cluster_id)
+    }
+
+    /// The ID of the member's cluster, if that is not this one.
+    pub fn foreign_id(&self, member: &Member) -> Option<u64> {
+        let (theirs, ours) = (member.first.header()?.cluster_id, self.id()?);
+        (theirs != ours).then_some(theirs)
+    }
+
+    /// Fails unless the figures of this member describe this cluster.
+    pub fn ensure_serving(&self, member: &Member) -> Observed<()> {
+        let reason = match member {
+            _ if member.endpoint.is_empty() => "it has never started",
+            _ if member.waits_for().is_some() => "it waits to serve",
+            _ if !member.responds() => "it does not respond",
+            _ if self.foreign_id(member).is_some() => "it belongs to another cluster",
+            _ => return Ok(()),
+        };
+        Err(Unavailable::new(reason))
+    }
+
+    pub fn serving(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| self.ensure_serving(member).is_ok())
+    }
+
+    /// The number of entries that were committed at the first sample, and that the member had not
+    /// applied at the second. Writes between the samples therefore never count as lag.
+    pub fn lag(&self, member: &Member) -> Observed<u64> {
+        self.ensure_serving(member)?;
+        let committed = self.serving().filter_map(|other| other.first.committed().ok()).max();
+        Ok(committed.unwrap_or(0).saturating_sub(member.second.applied()?))
+    }
+}

@@ -1,0 +1,103 @@
+//! The problems that the checks can find, each with its remedy and its section of the manual.
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Problem {
+    /// Scripts match it, so it must not change.
+    pub code: &'static str,
+    pub runbook: &'static str,
+    pub remedy: &'static str,
+}
+
+macro_rules! problems {
+    ($($name:ident: $code:literal, $runbook:literal, $remedy:literal;)*) => {
+        $(pub(super) const $name: Problem =
+            Problem { code: $code, runbook: concat!("docs/", $runbook), remedy: $remedy };)*
+        #[cfg(test)]
+        pub(super) const ALL: &[Problem] = &[$($name),*];
+    };
+}
+
+problems! {
+    MEMBER_DOWN: "member-down", "runbooks.md#a-member-is-down",
+        "Start the member, and read the end of its log. If its data is lost, replace it.";
+    UNREACHABLE: "endpoint-unreachable", "runbooks.md#a-member-is-down",
+        "Check the address, the TLS flags, firewalls, and that the process is running.";
+    UNSTARTED: "member-unstarted", "manual-membership.md#add-a-member",
+        "Start the member, or remove it with `nornctl member remove`.";
+    WAITING: "member-waiting", "runbooks.md#members-wait",
+        "Start the members that it waits for, and check that their volumes are mounted.";
+    UNREADY: "member-unready", "failover.md#member-health",
+        "Read the member's log, and check its disk and its connection to the leader.";
+    FOREIGN: "foreign-member", "runbooks.md#endpoints-of-different-clusters",
+        "Correct --endpoints. If the server should be a member, stop it and save its data first.";
+    DISCONNECTED: "peers-disconnected", "runbooks.md#there-is-no-leader",
+        "Check the peer URLs, firewalls and peer certificates between these members.";
+    NO_QUORUM: "no-quorum", "backup.md#recover-from-quorum-loss",
+        "Start the missing voters with their data. If it is lost, run `nornutl recover`.";
+    NO_LEADER: "no-leader", "runbooks.md#there-is-no-leader",
+        "Check that a majority of the voters runs, and that they reach each other's peer URLs.";
+    ELECTIONS: "frequent-elections", "runbooks.md#writes-are-slow",
+        "Check the disks, CPU limits and network of the members.";
+    LAG: "member-lags", "runbooks.md#a-member-lags",
+        "Check the member's disk, CPU and connection to the leader.";
+    VERSIONS: "mixed-versions", "cluster.md#rolling-upgrade",
+        "Finish the upgrade or the migration, so that all members run the same build.";
+    DOWNGRADE: "downgrade-enabled", "cluster.md#downgrade",
+        "Finish the downgrade, or run `nornctl downgrade cancel`.";
+    NOSPACE: "alarm-nospace", "configuration.md#recover-from-nospace",
+        "Free space on full disks. At the quota, delete keys, compact, defragment and disarm.";
+    CORRUPT: "alarm-corrupt", "backup.md#data-inconsistency",
+        "Keep a copy of the member's directory, replace the member, and disarm the alarm.";
+    QUOTA: "quota-nearly-used", "runbooks.md#find-what-fills-the-database",
+        "Delete keys and compact, or raise --quota-backend-bytes.";
+    FRAGMENTED: "needs-defrag", "configuration.md#recover-from-nospace",
+        "Run `nornctl defrag` on one member at a time.";
+    HISTORY: "history-not-compacted", "configuration.md#compaction-and-checkpoints",
+        "Run `nornctl compaction`, and set or shorten --auto-compaction-retention.";
+    SLOW_DISK: "disk-slow", "runbooks.md#writes-are-slow",
+        "Move the data directory to a faster disk, or other workloads off this one.";
+    STALLED_DISK: "disk-stalled", "data-safety.md#disk-stalls-and-fsync-failures",
+        "Check the disk's health and free space, and the kernel log.";
+    DAMAGE: "disk-damaged", "runbooks.md#check-for-corruption",
+        "Check the disk's health, and replace the member.";
+    EXPIRY: "certificate-expiry", "security.md#certificate-rotation",
+        "Issue a new certificate, and replace the file.";
+    TLS_FILE: "tls-file-unusable", "security.md#certificate-rotation",
+        "Repair the file before the member restarts. Its log has the error.";
+    HASHES: "hashes-differ", "backup.md#data-inconsistency",
+        "Keep a copy of the directory of the member that differs, and replace that member.";
+    HEAVY_CLIENT: "heavy-client", "runbooks.md#find-a-heavy-client",
+        "Confirm it with `nornctl top --cluster`, then stop or fix the client.";
+    LARGE_PREFIX: "large-prefix", "runbooks.md#find-what-fills-the-database",
+        "Measure it with `nornctl du`, then delete keys or raise --quota-backend-bytes.";
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(page: &str) -> String {
+        let path = format!("{}/../../{page}", env!("CARGO_MANIFEST_DIR"));
+        std::fs::read_to_string(path).unwrap()
+    }
+
+    #[test]
+    fn every_runbook_exists() {
+        for problem in ALL {
+            let (page, anchor) = problem.runbook.split_once('#').unwrap();
+            let is_linked = |line: &str| {
+                let heading = line.strip_prefix("##").map(|rest| rest.trim_matches(['#', ' ']));
+                heading.is_some_and(|heading| heading.to_lowercase().replace(' ', "-") == anchor)
+            };
+            assert!(read(page).lines().any(is_linked), "{}", problem.runbook);
+        }
+    }
+
+    #[test]
+    fn manual_lists_every_code() {
+        let page = read("docs/diagnose.md");
+        for problem in ALL {
+            assert!(page.contains(&format!("`{}`", problem.code)), "{}", problem.code);
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! The results of the checks.
+
+use super::observed::{Member, Unavailable};
+use super::problems::Problem;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Severity {
+    Warning,
+    Critical,
+}
+
+impl Severity {
+    pub fn name(self) -> &'static str {
+        match self {
+            Severity::Warning => "warning",
+            Severity::Critical => "critical",
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Finding {
+    pub severity: Severity,
+    pub problem: &'static Problem,
+    pub summary: String,
+}
+
+/// A part of a check that could not run.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Skip {
+    /// Empty if it is not about single members.
+    pub members: Vec<String>,
+    pub reason: String,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Outcome {
+    pub check: &'static str,
+    pub findings: Vec<Finding>,
+    pub skips: Vec<Skip>,
+}
+
+impl Outcome {
+    pub fn find(&mut self, severity: Severity, problem: &'static Problem, summary: String) {
+        self.findings.push(Finding { severity, problem, summary: printable(&summary) });
+    }
+
+    pub fn skip(&mut self, member: Option<&Member>, reason: &Unavailable) {
+        let reason = printable(&reason.0);
+        let label = member.map(|member| printable(&member.label()));
+        match self.skips.iter_mut().find(|skip| skip.reason == reason) {
+            Some(skip) => skip.members.extend(label.filter(|label| !skip.members.contains(label))),
+            None => self.skips.push(Skip { members: label.into_iter().collect(), reason }),
+        }
+    }
+
+    /// A check has passed only if all of it ran.
+    pub fn status(&self) -> &'static str {
+        match self.findings.iter().map(|finding| finding.severity).max() {
+            Some(severity) => severity.name(),
+            None if self.skips.is_empty() => "passed",
+            None => "skipped",
+        }
+    }
+}
+
+pub(super) struct Report(pub Vec<Outcome>);
+
+impl Report {
+    /// The findings with their checks, the most severe first.
+    pub fn findings(&self) -> Vec<(&'static str, &Finding)> {
+        let each = self.0.iter().flat_map(|o| o.findings.iter().map(|finding| (o.check, finding)));
+        let mut findings = Vec::from_iter(each);
+        findings.sort_by_key(|(_, finding)| std::cmp::Reverse(finding.severity));
+        findings
+    }
+
+    pub fn severity(&self) -> Option<Severity> {
+        self.findings().first().map(|(_, finding)| finding.severity)
+    }
+
+    /// The result in one line.
+    pub fn summary(&self) -> String {
+        let findings = self.findings();
+        let critical = findings.iter().filter(|(_, f)| f.severity == Severity::Critical).count();
+        let found = match findings.len() {
+            0 => "No problems found.".to_owned(),
+            all => format!("Problems: {all}, of which critical: {critical}."),
+        };
+        let count = |status| self.0.iter().filter(|outcome| outcome.status() == status).count();
+        let (passed, skipped) = (count("passed"), count("skipped"));
+        format!("{found} Of {} checks, {passed} passed, {skipped} skipped.", self.0.len())
+    }
+}
+
+impl Skip {
+    /// The members and the reason.
+    pub fn describe(&self) -> String {
+        match self.members.is_empty() {
+            true => self.reason.clone(),
+            false => format!("{}: {}", self.members.join(", "), self.reason),
+        }
+    }
+}
+
+/// Escapes control characters. Names and messages come from servers and their clients, and a
+/// terminal would interpret them.
+pub(super) fn printable(text: &str) -> String {
+    let escape = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.into() };
+    text.chars().map(escape).collect()
+}

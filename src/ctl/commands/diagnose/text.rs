@@ -1,0 +1,60 @@
+//! The report for a terminal.
+
+use super::report::{Report, Skip};
+
+pub(super) fn render(report: &Report) -> String {
+    let mut text = String::new();
+    // Findings on several members often share a remedy.
+    for group in report.findings().chunk_by(|(_, a), (_, b)| a.problem == b.problem) {
+        for (check, finding) in group {
+            let severity = finding.severity.name().to_ascii_uppercase();
+            text += &format!("{severity} {check}: {}\n", finding.summary);
+        }
+        let problem = group[0].1.problem;
+        text += &format!("  Remedy:  {}\n  Runbook: {}\n\n", problem.remedy, problem.runbook);
+    }
+    // A member that is down is skipped by most checks.
+    let mut skips: Vec<(&Skip, Vec<&str>)> = Vec::new();
+    for outcome in &report.0 {
+        for skip in &outcome.skips {
+            match skips.iter_mut().find(|(known, _)| *known == skip) {
+                Some((_, checks)) => checks.push(outcome.check),
+                None => skips.push((skip, vec![outcome.check])),
+            }
+        }
+    }
+    for (skip, checks) in skips {
+        text += &format!("Skipped {} ({})\n", checks.join(", "), skip.describe());
+    }
+    let passed = report.0.iter().filter(|outcome| outcome.status() == "passed");
+    let passed = Vec::from_iter(passed.map(|outcome| outcome.check));
+    if !passed.is_empty() {
+        text += &format!("Passed {}\n", passed.join(", "));
+    }
+    text + &report.summary() + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::checks;
+    use super::super::fixtures::{healthy, stop};
+    use super::*;
+
+    #[test]
+    fn finding_has_its_remedy_and_no_control_characters() {
+        let mut cluster = healthy();
+        stop(&mut cluster, 2);
+        cluster.members[2].listed.as_mut().unwrap().name = "\x1b[2J".to_owned();
+        let wanted = "\
+CRITICAL members: \\u{1b}[2J does not respond at http://n3:1: connection refused
+  Remedy:  Start the member, and read the end of its log. If its data is lost, replace it.
+  Runbook: docs/runbooks.md#a-member-is-down
+
+Skipped leader, lag, versions, alarms, quota, compaction, disk, certificates, hashes, clients \
+(\\u{1b}[2J: it does not respond)
+Passed prefixes
+Problems: 1, of which critical: 1. Of 12 checks, 1 passed, 10 skipped.
+";
+        assert_eq!(render(&checks::run(&cluster)), wanted);
+    }
+}
