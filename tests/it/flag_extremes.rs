@@ -267,7 +267,7 @@ fn nornctl_flags_match_etcdctl() {
             "watch" if case.flag == "rev" => &["k1", "--", "false"],
             "watch" => &["k1", "--rev=1", "--", "false"],
             "snapshot save" => &["snapshot.db"],
-            "endpoint hashkv" | "endpoint health" | "defrag" | "du" => &[],
+            "endpoint hashkv" | "endpoint health" | "defrag" | "du" | "ls" => &[],
             "top" if case.flag == "count" => &["--interval=1ms", "unexpected"],
             "top" if case.flag == "interval" => &["--count=1"],
             "top" => &["--count=1", "--interval=1ms"],

@@ -20,6 +20,9 @@ const SHORT: &[(&str, &str)] = &[
     ("nornctl import k.json", "Keys created: 1."),
     ("printf '\\nput t v\\n\\n\\n' | nornctl txn", "SUCCESS"),
     ("nornctl du", "total"),
+    ("nornctl ls", "k\n"),
+    // A busy machine may cause a warning, such as a slow disk.
+    ("nornctl diagnose || test $? = 6", ", 0 skipped."),
     ("nornctl lease grant 600 | cut -d' ' -f2 | tee lease", "\n"),
     ("nornctl put leased v --lease $(cat lease)", "OK"),
     ("nornctl lease timetolive $(cat lease) --keys", "[leased]"),
