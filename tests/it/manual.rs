@@ -242,6 +242,19 @@ async fn alerts_and_dashboard_read_metrics_that_exist() {
 }
 
 #[test]
+fn every_alert_names_a_section_of_the_manual() {
+    for alert in read_doc("monitoring/alerts.yml").split("- alert: ").skip(1) {
+        let runbook = alert.lines().find_map(|line| line.trim().strip_prefix("runbook: docs/"));
+        let (page, anchor) = runbook.and_then(|link| link.split_once('#')).expect(alert);
+        let has_anchor = |line: &str| {
+            let title = line.strip_prefix("##").map(|title| title.trim_start_matches(['#', ' ']));
+            title.is_some_and(|title| title.to_lowercase().replace(' ', "-") == anchor)
+        };
+        assert!(read_doc(page).lines().any(has_anchor), "{alert}");
+    }
+}
+
+#[test]
 fn alerts_fire_when_they_should() {
     if Command::new("promtool").arg("--version").output().is_err() {
         return norn_tests::skip::skip("promtool is missing: run .ci/install");

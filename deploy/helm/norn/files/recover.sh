@@ -14,11 +14,12 @@ if [ -e recover ]; then
   nornutl recover --yes data
   finish recover $?
 elif [ -e restore.db ]; then
-  # rmdir fails for anything but the empty directories of a waiting member.
-  if [ -e data ] && ! find data -depth -type d -exec rmdir {} +; then
+  if ls data/member/wal/*.wal >/dev/null 2>&1; then
     echo "restore.db is not restored, because this member has data. Delete the claims of all members first." >&2
     finish restore.db 1
   else
+    # A waiting member has left its lock file there.
+    [ ! -e data ] || mv data "before-restore-$(date +%s)"
     nornutl recover --yes restore.db --data-dir data --name "$POD_NAME" --initial-advertise-peer-urls "$PEER_URL"
     finish restore.db $?
   fi
