@@ -149,9 +149,9 @@ fn migrating_from_etcd() {
     page.sh("etcdctl --endpoints 10.0.0.1:2379 put k from-etcd");
     page.run("etcdctl --endpoints");
     server.stop();
+    let in_place = page.take("nornd --name n1").replace("...", &n1);
     // It needs a host with systemd, and starts the same command.
     page.take("install -D -m 644 deploy/systemd");
-    let in_place = page.take("nornd --name n1").replace("...", &n1);
     let server = page.spawn(&format!("exec {in_place}")).ready();
     assert_eq!(get(&mut page, 1), "from-etcd\n");
     page.sh("nornctl --endpoints 10.0.0.1:2379 put k from-norn");

@@ -244,7 +244,7 @@ fn log_identity(log: &Log, node: &Node<Reader>, is_initialized: bool) {
     );
 }
 
-/// Waits for the phase that follows startup. A store that was rebuilt from the WAL is verified first.
+/// Waits until startup has ended. A store that was rebuilt from the WAL is verified first.
 async fn wait_until_started(core: &Rc<Core>, repair: Option<RepairSource>) {
     // These waits cannot fail, because `core` owns the sender.
     let mut phase = core.phase();
