@@ -131,7 +131,10 @@ impl Environment for SeededEnvironment {
             self.deployment.last_progress.0.set(host);
             self.deployment.last_progress.1.notify_waiters();
         }
-        if field("msg").contains("starting over") {
+        // With `new`, a member cannot tell a stranger that awaits its URL from its own cluster.
+        let has_strangers = self.deployment.pods.borrow().iter().any(|pod| pod.tenant != 0);
+        let is_misled = has_strangers && field("error").contains("it must join that cluster");
+        if is_misled || field("msg").contains("starting over") {
             self.deployment.pods.borrow_mut()[host].may_fail = true;
         }
         if field("msg").contains("generated a member ID") {
