@@ -124,7 +124,7 @@ fn waiting_members_tell_why() {
     let reason = "serves no clients: the cluster has no leader";
     expect(&urls, CRITICAL, &[reason, reason, "no-quorum"]);
     lose_volumes(&mut cluster.servers[..]);
-    expect(&urls, CRITICAL, &["serves no clients: no listed member has data"; 3]);
+    expect(&urls, CRITICAL, &["serves no clients: no listed member reports data"; 3]);
 }
 
 #[tokio::test]

@@ -45,8 +45,8 @@ pub(super) enum Wait {
     #[error("all listed members are empty, and {0} is about to bootstrap the cluster")]
     Bootstrapper(String),
     #[error(
-        "no listed member has data ({0}), and --initial-cluster-state=join never bootstraps. Start \
-         the members that have data, restore a backup, or set auto to start an empty cluster"
+        "no listed member reports data ({0}), and --initial-cluster-state=join never bootstraps. \
+         Start the members that have data, restore a backup, or set auto to start an empty cluster"
     )]
     NoCluster(String),
     #[error(
