@@ -143,7 +143,7 @@ fn act(deployment: &Rc<Deployment>, action: Action, host: Host, rng: &mut Rng) {
         Action::Reschedule => start(deployment.recreate(host, kind, true)),
         Action::Wipe => start(deployment.recreate(host, kind, false)),
         Action::WipeAll => {
-            listed.iter().for_each(|it| start(deployment.recreate(*it, kind, false)))
+            listed.iter().for_each(|it| start(deployment.recreate(*it, kind, false)));
         }
         Action::WipeAndLeaveRunning => {
             edit(&|tenant| tenant.has_left_processes = true);

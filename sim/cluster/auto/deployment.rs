@@ -95,6 +95,9 @@ pub(super) struct Pod {
     pub(super) killed_at: Duration,
 }
 
+/// The end of a process, with its pod's incarnation.
+type Exit = (Host, u64, ProcessExit);
+
 pub(super) struct Deployment {
     pub(super) tenants: RefCell<Vec<Tenant>>,
     pub(super) pods: RefCell<Vec<Pod>>,
@@ -111,7 +114,7 @@ pub(super) struct Deployment {
     pub(super) steps: RefCell<Vec<String>>,
     pub(super) failure: RefCell<Option<Failure>>,
     pub(super) failed: Notify,
-    exits: (RefCell<Vec<(Host, u64, ProcessExit)>>, Notify),
+    exits: (RefCell<Vec<Exit>>, Notify),
     /// Flags of all pods, which the seed varies.
     flags: Vec<String>,
     rng: RefCell<Rng>,

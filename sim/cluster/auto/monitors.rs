@@ -184,7 +184,8 @@ impl Monitors {
         let may_be_stale = self.deployment.tenants.borrow()[own.tenant].has_left_processes;
         let with_data = self.deployment.hosts(|pod| {
             let is_listed = pod.tenant == own.tenant && own.spec.list.contains(&pod.entry);
-            is_listed && self.deployment.volume(pod).is_used
+            // Another limit: a member whose list omits this one may have bootstrapped meanwhile.
+            is_listed && pod.spec.list.contains(&own.entry) && self.deployment.volume(pod).is_used
         });
         require(may_be_stale || with_data.is_empty(), ONE_CLUSTER, || {
             format!("{with_data:?} have data")
