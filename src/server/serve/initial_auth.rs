@@ -43,7 +43,7 @@ enum Problem {
 }
 
 /// Completes once this member has applied the entry that enables authentication, or at once
-/// without the flag. The file is read only if it is needed, so it may be deleted afterwards.
+/// without the flag. The file is read only if authentication is not enabled yet.
 pub(super) async fn enable(
     core: &Rc<Core>,
     config: &MemberConfig,
