@@ -195,7 +195,10 @@ async fn after_losing_all_volumes_join_serves_nothing_and_auto_starts_another_cl
         set_state(server, "join");
         server.launch();
     }
-    wait_for_reason(&cluster.servers[0], "no listed member reports data (n2 is empty; n3 is empty)");
+    wait_for_reason(
+        &cluster.servers[0],
+        "no listed member reports data (n2 is empty; n3 is empty)",
+    );
 
     cluster.servers.iter_mut().for_each(Server::kill);
     cluster.servers.iter_mut().for_each(|server| set_state(server, "auto"));

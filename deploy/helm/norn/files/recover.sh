@@ -7,6 +7,8 @@
 # A request that fails is renamed, and the member starts as it was: the operator needs a running container to try again.
 set -u
 cd /var/lib/norn || exit
+# The root file system is read-only.
+export TMPDIR=$PWD
 finish() {
   if [ "$2" = 0 ]; then rm "$1"; else mv "$1" "$1.failed"; fi
 }
