@@ -318,9 +318,10 @@ impl<R: Reader> Node<R> {
     /// After a stall, it requests one even without a read. Proposals and lease expiry wait for it,
     /// and in an idle cluster nothing else would start it.
     fn request_read_index(&mut self) {
-        let Node { turn, log, liveness, .. } = self;
-        let must_confirm_leader = liveness.stall_barrier.is_some() && log.has_leader();
-        self.reads.request_read_index(turn, &mut log.raft, must_confirm_leader);
+        let Node { turn, log, liveness, calls, .. } = self;
+        let is_needed = liveness.stall_barrier.is_some() || calls.awaiting_token.needs_read_index();
+        let is_needed = is_needed && log.has_leader();
+        self.reads.request_read_index(turn, &mut log.raft, is_needed);
     }
 
     fn handle_ready(&mut self, mut ready: RaftReady) {
@@ -333,6 +334,7 @@ impl<R: Reader> Node<R> {
         for state in ready.read_states {
             let id = state.context.first_chunk().map_or(0, |id| u64::from_be_bytes(*id));
             self.liveness.on_read_index_confirmed(id);
+            self.calls.awaiting_token.on_read_index_confirmed(&mut self.turn, id, state.index);
             self.reads.confirm_round(&state.context, state.index);
         }
         // A candidate's vote for itself must be durable before it requests other votes. Otherwise

@@ -1,5 +1,8 @@
-//! Calls whose auth token comes from a log entry that this member has not applied yet,
-//! because the client got it from a member that is further ahead.
+//! Calls whose auth token names a log entry that this member has not applied yet.
+//!
+//! Either the client got the token from a member that is further ahead, or from a log that a
+//! restore has replaced. A read index tells them apart: a valid token's entry was committed before
+//! the call arrived. The client must get a rejection before it times out, or it never logs in again.
 
 use bytes::Bytes;
 use norn_raft::Index;
@@ -20,6 +23,9 @@ pub(crate) struct CallAwaitingToken {
     pub(crate) credentials: Credentials,
     pub(crate) index: Index,
     deadline: Time,
+    /// The request id from the call's arrival, until a ReadIndex round with a higher id has shown
+    /// that `index` is committed.
+    unconfirmed_since: Option<u64>,
 }
 
 #[derive(Debug, Default, norn_words::Codec)]
@@ -31,7 +37,7 @@ impl CallsAwaitingToken {
     /// Defers the call if its token is not known yet. Returns whether it was deferred.
     pub(crate) fn defer_if_token_is_unknown<R: Reader>(
         &mut self,
-        turn: &Turn,
+        turn: &mut Turn,
         state: &State<R>,
         token: CallId,
         method: Method,
@@ -49,8 +55,33 @@ impl CallsAwaitingToken {
         }
         let deadline = turn.now + turn.config.request_timeout_ms();
         let (body, credentials) = (body.clone(), turn.credentials.clone());
-        self.waiting.push(CallAwaitingToken { token, method, body, credentials, index, deadline });
+        let unconfirmed_since = Some(turn.ids.next());
+        self.waiting.push(CallAwaitingToken {
+            token,
+            method,
+            body,
+            credentials,
+            index,
+            deadline,
+            unconfirmed_since,
+        });
         Ok(true)
+    }
+
+    pub(crate) fn needs_read_index(&self) -> bool {
+        self.waiting.iter().any(|call| call.unconfirmed_since.is_some())
+    }
+
+    /// Rejects the calls from before the ReadIndex round `id` whose entry is beyond `committed`.
+    pub(crate) fn on_read_index_confirmed(&mut self, turn: &mut Turn, id: u64, committed: Index) {
+        self.waiting.retain_mut(|call| {
+            let is_decided = call.unconfirmed_since.take_if(|since| *since < id).is_some();
+            let is_invalid = is_decided && call.index > committed;
+            if is_invalid {
+                turn.reply(call.token, Err(Error::InvalidAuthToken));
+            }
+            !is_invalid
+        });
     }
 
     /// Removes and returns the calls whose entry is applied or whose deadline has passed.

@@ -26,9 +26,9 @@ impl<R: Reader> Node<R> {
         credentials: Credentials,
     ) {
         self.turn.credentials = credentials;
-        let awaiting = &mut self.calls.awaiting_token;
+        let Node { turn, state, calls, .. } = self;
         let response =
-            match awaiting.defer_if_token_is_unknown(&self.turn, &self.state, token, method, &body)
+            match calls.awaiting_token.defer_if_token_is_unknown(turn, state, token, method, &body)
             {
                 Ok(false) => return self.dispatch_or_hold(token, method, body, None),
                 Ok(true) => Ok(Dispatch::Deferred),

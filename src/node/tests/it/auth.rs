@@ -290,9 +290,22 @@ fn member_waits_for_a_token_from_an_unapplied_entry() {
     assert!(!world.nodes[&late].outputs.replies.contains_key(&pending), "it cannot know yet");
     world.blocked_links.clear();
     assert!(world.wait_for_response::<pb::RangeResponse>(late, pending).is_ok());
-    // A token with an index that is never reached is eventually rejected.
-    world.credentials = Credentials::Token("abcdefghijklmnop.99999999".into());
-    assert_eq!(count_keys(&mut world, late, "b", ""), Err(Error::InvalidAuthToken));
+}
+
+/// After a restore, the log is shorter than the one that issued the clients' tokens.
+#[test]
+fn token_from_beyond_the_log_is_rejected_before_the_client_times_out() {
+    for size in [1, 3] {
+        let (mut world, _) = cluster_with_auth(size, |_| {});
+        world.credentials = Credentials::Token("abcdefghijklmnop.99999999".into());
+        for id in world.nodes.keys().copied().collect::<Vec<_>>() {
+            let pending = world.start_call(id, Method::Put, &put_request("b", "v"));
+            world.run(100);
+            assert!(world.nodes[&id].outputs.replies.contains_key(&pending), "member {id} waits");
+            let response = world.wait_for_response::<pb::PutResponse>(id, pending);
+            assert_eq!(response, Err(Error::InvalidAuthToken));
+        }
+    }
 }
 
 /// The permissions at the time of the proposal do not count.
