@@ -18,6 +18,8 @@ initialClusterState: ""
 
 # The name of the StatefulSet, and the prefix of all other names. It cannot change. The default is derived from the release's name.
 fullnameOverride: ""
+# The selector of a StatefulSet that this chart takes over. See docs/bitnami.md.
+selectorOverride: {}
 clusterDomain: cluster.local
 
 auth:
@@ -39,6 +41,8 @@ tls:
   peer:
     enabled: true
     existingSecret: ""
+    # Each member signs its own certificate, and none is verified. Only for a cluster that has run like this before.
+    selfSigned: false
   certManager:
     enabled: false
 
@@ -56,6 +60,9 @@ resources:
 flags:
   auto-compaction-mode: periodic
   auto-compaction-retention: 1h
+# For files that those flags name.
+extraVolumes: []
+extraVolumeMounts: []
 
 service:
   type: ClusterIP

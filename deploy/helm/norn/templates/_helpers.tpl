@@ -10,8 +10,17 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
 {{- define "norn.memberSelector" -}}
+{{- if .Values.selectorOverride -}}
+{{ toYaml .Values.selectorOverride }}
+{{- else -}}
 {{ include "norn.selector" . }}
 app.kubernetes.io/component: member
+{{- end -}}
+{{- end -}}
+
+{{- define "norn.backupSelector" -}}
+{{ include "norn.selector" . }}
+app.kubernetes.io/component: backup
 {{- end -}}
 
 {{- define "norn.labels" -}}
@@ -86,6 +95,8 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 
 {{/* What the pods of the members and of the backup have in common. */}}
 {{- define "norn.podSettings" -}}
+# Kubernetes keeps the account of a StatefulSet that is taken over unless another is named, and Helm deletes that account.
+serviceAccountName: default
 automountServiceAccountToken: false
 # A Service named `etcd` would set ETCD_* variables.
 enableServiceLinks: false

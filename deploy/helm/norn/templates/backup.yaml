@@ -3,7 +3,7 @@
 {{- if and (hasPrefix "/" .target) (not .existingClaim) }}
 {{- fail "backup.target is a directory: name the claim for /backup in backup.existingClaim" }}
 {{- end }}
-{{- $labels := merge (dict "app.kubernetes.io/component" "backup") (include "norn.selector" $ | fromYaml) }}
+{{- $labels := include "norn.backupSelector" $ | fromYaml }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -1,22 +1,23 @@
 {{- $metadata := include "norn.metadata" (list . "") | fromYaml | merge (dict "labels" (deepCopy .Values.monitoring.labels)) }}
 {{- if .Values.monitoring.podMonitor }}
+{{- range $component := .Values.backup.target | empty | ternary (list "member") (list "member" "backup") }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
-metadata: {{ toJson $metadata }}
+metadata: {{ merge (dict "name" (printf "%s-%s" $metadata.name $component | trimSuffix "-member")) $metadata | toJson }}
 spec:
   selector:
-    matchLabels: {{ include "norn.selector" . | fromYaml | toJson }}
+    matchLabels: {{ include (printf "norn.%sSelector" $component) $ | fromYaml | toJson }}
   podMetricsEndpoints:
     - port: metrics
       relabelings:
         # The rules assume one job for a cluster's members, and one for its backup.
-        - sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_component]
-          targetLabel: job
-          replacement: {{ .Release.Namespace }}/{{ include "norn.name" . }}/$1
+        - targetLabel: job
+          replacement: {{ $.Release.Namespace }}/{{ $metadata.name }}/{{ $component }}
         # Unlike its address, a member's name survives a restart.
         - sourceLabels: [__meta_kubernetes_pod_name]
           targetLabel: instance
+{{- end }}
 {{- end }}
 {{- if .Values.monitoring.rules }}
 ---

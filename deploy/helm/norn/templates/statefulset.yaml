@@ -71,7 +71,9 @@ spec:
             - --client-cert-auth
             {{- end }}
             {{- end }}
-            {{- if .Values.tls.peer.enabled }}
+            {{- if and .Values.tls.peer.enabled .Values.tls.peer.selfSigned }}
+            - --peer-auto-tls
+            {{- else if .Values.tls.peer.enabled }}
             - --peer-cert-file=/etc/norn/peer/tls.crt
             - --peer-key-file=/etc/norn/peer/tls.key
             - --peer-trusted-ca-file=/etc/norn/peer/ca.crt
@@ -111,7 +113,13 @@ spec:
             {{- if .Values.auth.enabled }}
             - {name: root, mountPath: /etc/norn/root, readOnly: true}
             {{- end }}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
       volumes:
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
         {{- range $kind := list "client" "peer" }}
         {{- if (get $.Values.tls $kind).enabled }}
         - {name: {{ $kind }}-tls, secret: {secretName: {{ include "norn.tlsSecret" (list $ $kind) | quote }}}}
