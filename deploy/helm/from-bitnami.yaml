@@ -15,8 +15,8 @@ flags:
   max-cluster-version: "3.5"
   auth-token: jwt,priv-key=/etc/norn/jwt/jwt-token.pem,sign-method=RS256,ttl=10m
   # As in Bitnami's chart, no history is compacted. Without these lines, Norn's keeps an hour.
-  auto-compaction-mode: null
-  auto-compaction-retention: null
+  auto-compaction-mode: ""
+  auto-compaction-retention: ""
 extraVolumes:
   - {name: jwt, secret: {secretName: store-etcd-jwt-token}}
 extraVolumeMounts:

@@ -11,6 +11,8 @@ imagePullSecrets: []
 # Raise it to add members. Before you lower it, remove the members, and set allowScaleDown.
 replicas: 3
 allowScaleDown: false
+# Allows a change that the chart would refuse as unsafe for the running members. Set it for one upgrade only.
+skipChecks: false
 
 # What the members do if all their volumes are empty. `auto` starts a new cluster, and `join` waits for a restore. The default is `auto`, and
 # `join` from the first `helm upgrade` that finds a ready member. A change restarts no pod.
@@ -38,6 +40,7 @@ tls:
     requireCertificate: false
     # More names for the issued certificate, such as that of a load balancer.
     extraDnsNames: []
+  # `enabled`, `selfSigned` and the CA cannot change while the cluster exists.
   peer:
     enabled: true
     existingSecret: ""
@@ -56,7 +59,7 @@ resources:
   requests: {cpu: 100m, memory: 512Mi}
   limits: {memory: 2Gi}
 
-# Flags of nornd, without the dashes.
+# Flags of nornd, without the dashes. An empty string omits one.
 flags:
   auto-compaction-mode: periodic
   auto-compaction-retention: 1h

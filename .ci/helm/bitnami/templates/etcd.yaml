@@ -68,6 +68,6 @@ spec:
           volumeMounts: [{name: data, mountPath: /bitnami/etcd}, {name: token, mountPath: /token}]
       volumes: [{name: token, secret: {secretName: {{ $name }}-jwt-token}}]
   volumeClaimTemplates:
-    - metadata: {name: data}
+    - metadata: {name: data, labels: {tier: storage}}
       spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 8Gi}}}
 {{- end }}

@@ -1,7 +1,7 @@
 {{/* The longest suffix must fit into a DNS label, and a StatefulSet's name into a label value with its revision hash. */}}
 {{- define "norn.name" -}}
 {{- $derived := contains "norn" .Release.Name | ternary .Release.Name (printf "%s-norn" .Release.Name) -}}
-{{- .Values.fullnameOverride | default $derived | trunc 45 | trimSuffix "-" -}}
+{{- .Values.fullnameOverride | default $derived | replace "." "-" | trunc 45 | trimSuffix "-" -}}
 {{- end -}}
 
 {{- define "norn.selector" -}}
@@ -48,10 +48,18 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{ kindIs "float64" . | ternary (int64 .) . }}
 {{- end -}}
 
+{{/* An empty value omits the flag. `--reuse-values` ignores a null. */}}
 {{- define "norn.flags" -}}
 {{- range $name, $value := . }}
+{{- if not (or (kindIs "invalid" $value) (eq (toString $value) "")) }}
 - {{ printf "--%s=%s" $name (include "norn.text" $value) | quote }}
 {{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* Empty under `helm template`, where no lookup finds anything. Helm itself needs the permission to list secrets. */}}
+{{- define "norn.readsCluster" -}}
+{{ if lookup "v1" "Secret" .Release.Namespace "" }}true{{ end }}
 {{- end -}}
 
 {{- define "norn.serviceHost" -}}

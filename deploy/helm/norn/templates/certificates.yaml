@@ -11,6 +11,9 @@
 {{- $ca := printf "%s-%s-ca" $name $kind }}
 {{- $commonName := printf "%s-%s" $name $kind }}
 {{- if $.Values.tls.certManager.enabled }}
+{{- if (lookup "v1" "Secret" $.Release.Namespace $ca).immutable }}
+{{- fail (printf "the members and their clients trust the generated CA in the secret %s: use cert-manager only for a new release" $ca) }}
+{{- end }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Issuer
@@ -78,6 +81,10 @@ kind: Secret
 metadata:
   {{- include "norn.metadata" (list $ (printf "-%s-tls" $kind)) | nindent 2 }}
 type: kubernetes.io/tls
+{{- if not (include "norn.readsCluster" $) }}
+# The next render has another CA, which must not replace the one in use.
+immutable: true
+{{- end }}
 data:
   ca.crt: {{ b64enc $authority.Cert }}
   tls.crt: {{ b64enc $certificate.Cert }}

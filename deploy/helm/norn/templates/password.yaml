@@ -12,3 +12,8 @@ immutable: true
 data:
   {{ quote $key }}: {{ dig "data" $key (randAlphaNum 32 | b64enc) $previous | quote }}
 {{- end }}
+{{- if and .Values.auth.enabled .Values.auth.existingSecret }}
+{{- if dig "data" .Values.auth.existingSecretKey "" (lookup "v1" "Secret" .Release.Namespace .Values.auth.existingSecret) | b64dec | hasSuffix "\n" }}
+{{- fail "the password in auth.existingSecret ends with a newline, which the members drop and their clients keep: create it with --from-literal" }}
+{{- end }}
+{{- end }}

@@ -131,6 +131,10 @@ spec:
             secretName: {{ include "norn.passwordSecret" . | quote }}
             items: [{key: {{ .Values.auth.existingSecretKey | quote }}, path: password}]
         {{- end }}
+  {{- /* They cannot change, and those of another chart may have labels or a selector. */}}
+  {{- with and .Values.selectorOverride (dig "spec" "volumeClaimTemplates" list (lookup "apps/v1" "StatefulSet" .Release.Namespace $name)) }}
+  volumeClaimTemplates: {{ toJson . }}
+  {{- else }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
@@ -141,6 +145,7 @@ spec:
         storageClassName: {{ quote . }}
         {{- end }}
         resources: {requests: {storage: {{ quote .Values.persistence.size }}}}
+  {{- end }}
 {{- if gt (int .Values.replicas) 2 }}
 ---
 apiVersion: policy/v1
