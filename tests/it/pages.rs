@@ -151,7 +151,7 @@ fn migrating_from_etcd() {
     server.stop();
     let in_place = page.take("nornd --name n1").replace("...", &n1);
     // It needs a host with systemd, and starts the same command.
-    page.take("install -D -m 644 deploy/systemd");
+    page.take("install -D -m 644 /usr/share/doc/norn");
     let server = page.spawn(&format!("exec {in_place}")).ready();
     assert_eq!(get(&mut page, 1), "from-etcd\n");
     page.sh("nornctl --endpoints 10.0.0.1:2379 put k from-norn");
@@ -248,7 +248,7 @@ fn kubernetes(installed: &str) {
     let ctl = "nornctl --endpoints=https://127.0.0.1:2379 --cacert=/pki/ca.crt --cert=/pki/healthcheck-client.crt --key=/pki/healthcheck-client.key";
 
     // .ci/package/image runs the build command.
-    page.take(".ci/package/build");
+    page.take("podman build");
     let server = page.spawn(&norn).ready();
     for probe in ["/livez", "/readyz"] {
         assert_eq!(norn_tests::http::get(&metrics, probe).text(), "ok\n");
