@@ -29,7 +29,7 @@ x-member: &member
 services:
   n1:
     <<: *member
-    build: {context: .., dockerfile: deploy/Containerfile}
+    build: {context: .., dockerfile: deploy/Containerfile, args: {PROFILE: release}}
     hostname: n1
     ports: ["127.0.0.1:12379:2379"]
     volumes: ["n1:/var/lib/norn"]

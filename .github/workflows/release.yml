@@ -7,6 +7,10 @@ on:
 permissions:
   contents: read
 
+env:
+  # As in ci.yml.
+  RUSTUP_TOOLCHAIN: "1.95.0"
+
 jobs:
   # Each architecture builds and tests its own packages and image.
   build:
@@ -19,6 +23,7 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - name: Check that the tag is the version of the workspace and of the chart
         run: |
           grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
@@ -50,6 +55,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: EmbarkStudios/cargo-deny-action@v2
         with:
+          rust-version: ${{ env.RUSTUP_TOOLCHAIN }}
           command-arguments: --config .github/deny.toml
       - uses: actions/download-artifact@v4
         with: {path: release, merge-multiple: true}
