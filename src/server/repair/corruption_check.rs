@@ -13,7 +13,7 @@ use bytes::Bytes;
 use norn_node::{Method, NodeInput, Time};
 use norn_storage::REMEDY;
 
-use super::data_hash;
+use super::data_hash::{self, FetchHashError};
 use crate::event_loop::Core;
 use crate::log::{Level, Value};
 use crate::platform::runtime::time;
@@ -104,12 +104,17 @@ pub(crate) async fn verify_rebuilt_store(core: &Rc<Core>) -> bool {
     false
 }
 
+fn is_cheap_to_hash(core: &Core) -> bool {
+    core.with_node(|node| node.db_bytes().1 <= HASHED_BYTES_MAX)
+}
+
 /// Picks a revision that is cheap to compare. Members that have been connected since the returned
 /// time can hash it cheaply too.
 fn pick_revision(core: &Core, (compacted, since): (i64, Time)) -> Option<(i64, Time)> {
+    let is_cheap = is_cheap_to_hash(core);
     core.with_node(|node| {
         let store = node.store();
-        if node.db_bytes().1 <= HASHED_BYTES_MAX {
+        if is_cheap {
             return Some((store.current(), core.now()));
         }
         let is_done = core.now().since(since) >= COMPACTION_SETTLE_MS;
@@ -132,7 +137,15 @@ fn connected_members(core: &Core, since: Time) -> Vec<(u64, Vec<String>)> {
 /// Compares hashes with one member and logs a mismatch. Returns whether there is one, or `None` if
 /// no comparable hash was obtained.
 async fn compare(core: &Rc<Core>, id: u64, urls: &[String], revision: i64) -> Option<bool> {
-    let theirs = data_hash::fetch_from_member(core, urls, revision).await.ok()?;
+    let (theirs, revision) = match data_hash::fetch_from_member(core, urls, revision).await {
+        Ok(theirs) => (theirs, revision),
+        // A member that has lost writes never reaches the leader's revision.
+        Err(FetchHashError::Refused { .. }) if is_cheap_to_hash(core) => {
+            let theirs = data_hash::fetch_from_member(core, urls, 0).await.ok()?;
+            (theirs, theirs.revision)
+        }
+        Err(_) => return None,
+    };
     let ours = data_hash::local_hash(core, revision).await.ok()?;
     if ours.compacted != theirs.compacted {
         return None;
