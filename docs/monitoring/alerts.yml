@@ -85,7 +85,8 @@ groups:
 
       - alert: NornMembersSlowToAnswer
         expr: histogram_quantile(0.99, sum by (job, instance, To, le) (rate(etcd_network_peer_round_trip_time_seconds_bucket[10m]))) > 0.15
-        for: 10m
+        # Probes are rare, so a single slow one is the p99 for a whole window.
+        for: 15m
         labels:
           severity: warning
         annotations:
@@ -158,6 +159,16 @@ groups:
           summary: "{{ $labels.instance }}: p99 WAL fsync latency is {{ $value | humanizeDuration }}"
           description: "Every write waits for an fsync. Move the WAL to a faster or dedicated disk (--wal-dir)."
           runbook: docs/runbooks.md#writes-are-slow
+
+      - alert: NornDiskFull
+        expr: max_over_time(norn_disk_full[1m]) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: the disk is full"
+          description: "The member keeps new data in memory and in its WAL, and will soon stop accepting writes. Free space, or enlarge the disk."
+          runbook: docs/troubleshooting.md#disk-full
 
       - alert: NornDiskStalled
         expr: norn_disk_stall_seconds > 10

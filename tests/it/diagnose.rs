@@ -4,11 +4,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use norn_tests::authority::TestCa;
-use norn_tests::command::{Output, find_tool, nornctl_path, run, server_path};
+use norn_tests::command::{Output, etcdutl, find_tool, nornctl_path, run, server_path};
 use norn_tests::poll::{until, within};
 use norn_tests::req::put;
 use norn_tests::{Cluster, Server, ServerSetup, pb};
 use serde_json::Value;
+
+use crate::identity::{restore_with, save_snapshot};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const WARNING: i32 = 6;
@@ -237,4 +239,39 @@ async fn page_has_names_as_text_and_no_values() {
     let output = nornctl(&url, &format!("{args}/below-a-file"));
     assert_eq!(output.status.code(), Some(1));
     assert!(output.stderr.contains("cannot write") && output.stdout.contains("Passed"));
+}
+
+#[tokio::test]
+async fn member_that_was_restored_from_an_older_snapshot_is_named() {
+    // `nornutl` would give different snapshots different cluster IDs.
+    let Some(etcdutl) = etcdutl() else { return };
+    let mut cluster = Cluster::start_with(3, &norn());
+    let (url, client) = (cluster.servers[0].client_url(), cluster.servers[0].client());
+    let mut snapshots = Vec::new();
+    for server in &cluster.servers[..2] {
+        server.client().put(put(&server.setup.name, "v")).await.unwrap();
+        snapshots.push(save_snapshot(server).await);
+    }
+    let member = |server: &Server| format!("{}={}", server.setup.name, server.peer_port.url());
+    let members = Vec::from_iter(cluster.servers.iter().map(member)).join(",");
+    cluster.servers.iter_mut().for_each(Server::kill);
+    for (server, snapshot) in cluster.servers.iter_mut().zip([1, 1, 0]) {
+        restore_with(&etcdutl, server, &snapshots[snapshot], &members);
+    }
+    // One of the first two must lead, and the leader compares a member when it connects.
+    cluster.servers[..2].iter_mut().for_each(Server::launch);
+    cluster.servers[..2].iter_mut().for_each(Server::wait_ready);
+    cluster.servers[2].launch();
+    expect(&url, CRITICAL, &["hashes-differ: the revisions after log entry"]);
+
+    cluster.servers[2].kill();
+    let write = async || client.put(put("later", "v")).await.ok();
+    norn_tests::poll::until_async("a write", TIMEOUT, write).await;
+    cluster.servers[2].launch();
+    expect(&url, CRITICAL, &["hashes-differ: the hashes at one revision"]);
+    let reports = |server: &Server| {
+        let page = norn_tests::http::get(&server.client_address(), "/metrics").text();
+        page.contains("\nnorn_hash_mismatches 1\n")
+    };
+    until("the metric", TIMEOUT, || cluster.servers[..2].iter().any(reports).then_some(()));
 }

@@ -43,8 +43,12 @@ pub async fn save_snapshot(server: &Server) -> PathBuf {
 }
 
 pub fn restore(server: &mut Server, backup: &Path, members: &str) {
+    restore_with(nornutl_path(), server, backup, members);
+}
+
+pub fn restore_with(tool: &Path, server: &mut Server, backup: &Path, members: &str) {
     server.wipe();
-    let mut restore = Command::new(nornutl_path());
+    let mut restore = Command::new(tool);
     restore.args(["snapshot", "restore"]).arg(backup);
     restore.args(["--name", &server.setup.name, "--initial-cluster", members]);
     restore.args(["--initial-advertise-peer-urls", &server.peer_port.url()]);

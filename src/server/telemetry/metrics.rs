@@ -82,6 +82,11 @@ fn write(sources: &MetricSources<'_>) -> MetricsPage {
     }
     drop(changes);
     page.gauge(
+        "norn_disk_full",
+        "Whether a write waits for free space, or the member is out of space.",
+        sources.node.needs_space_of_exports().into(),
+    );
+    page.gauge(
         "norn_disk_stall_seconds",
         "Time for which the disk has held up a write of the WAL, or committed entries.",
         sources.node.disk_stall_ms() as f64 / 1000.0,

@@ -33,6 +33,8 @@ struct Probe {
     anonymous: Client,
     listing: Observed<pb::MemberListResponse>,
     member: Member,
+    /// Whether a proxy or a load balancer is known to stand before the members.
+    is_indirect: bool,
 }
 
 pub(super) async fn cluster(config: &Config) -> CommandResult<Cluster> {
@@ -42,7 +44,8 @@ pub(super) async fn cluster(config: &Config) -> CommandResult<Cluster> {
     let listing = newest_listing(&probes);
     let listed = listing.as_ref().map_or(&[][..], |listing| &listing.members);
     // The command line may reach a member whose advertised URLs cannot be reached from here.
-    let responses = Vec::from_iter(probes.iter().filter_map(|probe| probe.member.first.header()));
+    let direct = probes.iter().filter(|probe| !probe.is_indirect);
+    let responses = Vec::from_iter(direct.filter_map(|probe| probe.member.first.header()));
     let is_reached = |id| responses.iter().any(|header| header.member_id == id);
     let advertised = listed.iter().filter(|m| !is_reached(m.id)).flat_map(|m| &m.client_ur_ls);
     let untried = advertised.filter(|url| !probes.iter().any(|probe| probe.member.is_at(url)));
@@ -88,7 +91,13 @@ impl Probe {
             join3(grpc, metrics(&anonymous), readiness(config, endpoint)).await;
         member.first = Sample { status, metrics };
         (member.certificate_expiry, member.unready) = (certificate_expiry, unready);
-        Ok(Probe { client, anonymous, listing, member })
+        let is_proxy = listing.as_ref().is_ok_and(lists_proxies);
+        let listing = if is_proxy { Err(Unavailable::new("it is a gRPC proxy")) } else { listing };
+        let is_indirect = is_proxy || member.first.mixes_members();
+        if is_indirect {
+            member.forget_http();
+        }
+        Ok(Probe { client, anonymous, listing, member, is_indirect })
     }
 
     /// Takes the whole window, also if the member cannot measure.
@@ -130,10 +139,26 @@ impl Probe {
         if let Some(unready) = unready {
             self.member.unready = Ok(unready);
         }
+        if self.member.second.mixes_members() {
+            self.member.forget_http();
+        }
     }
 }
 
+/// A gRPC proxy that advertises a URL lists the proxies in place of the members, without IDs.
+fn lists_proxies(listing: &pb::MemberListResponse) -> bool {
+    listing.header.is_none_or(|header| header.cluster_id == 0)
+        || listing.members.iter().any(|member| member.id == 0)
+}
+
 impl Member {
+    /// Each HTTP request has its own connection, which may have reached another member.
+    fn forget_http(&mut self) {
+        let reason = Unavailable::new("its endpoint is a proxy or a load balancer");
+        (self.first.metrics, self.second.metrics) = (Err(reason.clone()), Err(reason.clone()));
+        self.unready = Err(reason);
+    }
+
     fn is_at(&self, url: &str) -> bool {
         let place = |url| urls::socket_path(url).unwrap_or_else(|| urls::address(url));
         place(&self.endpoint) == place(url)
@@ -166,7 +191,9 @@ async fn status(client: &Observed<Client>) -> Observed<pb::StatusResponse> {
 
 async fn metrics(client: &Client) -> Observed<Metrics> {
     let page = client.http_get("/metrics").await;
-    let page = page.map_err(|error| Unavailable(format!("cannot read /metrics: {error}")))?;
+    let page = page.map_err(|error| {
+        Unavailable(format!("cannot read /metrics ({error}); pass any --listen-client-http-urls"))
+    })?;
     let metrics = Metrics::parse(&page);
     match metrics.build() {
         Some(_) => Ok(metrics),
@@ -297,6 +324,15 @@ mod tests {
             "typo:1 typo:1 unreachable",
         ];
         assert_eq!(Vec::from_iter(found), wanted);
+    }
+
+    #[test]
+    fn metrics_of_another_member_are_noticed() {
+        let mut sample = healthy().members.remove(0).first;
+        for (id, is_mixed) in [(1, false), (2, true)] {
+            sample.metrics = Ok(Metrics::parse(&format!("etcd_server_id{{server_id=\"{id}\"}} 1")));
+            assert_eq!(sample.mixes_members(), is_mixed);
+        }
     }
 
     #[test]

@@ -63,7 +63,7 @@ pub(super) fn healthy() -> Cluster {
         time: Duration::from_secs(NOW as u64),
         listing: Ok(pb::MemberListResponse { header: Some(header(1)), members: listed }),
         members,
-        prefixes: Ok(Prefixes { groups, unexamined: 0 }),
+        prefixes: Ok(Prefixes { groups, ..Prefixes::default() }),
     }
 }
 

@@ -63,6 +63,17 @@ pub(super) struct Prefixes {
     pub groups: Vec<Prefix>,
     /// The number of keys that the survey did not reach.
     pub unexamined: u64,
+    /// The sum over the sampled keys of their bytes times their version, and of only their bytes.
+    pub written_bytes: u64,
+    pub sampled_bytes: u64,
+}
+
+impl Prefixes {
+    /// The estimated size of all current values. `None`: the survey is incomplete.
+    pub fn bytes(&self) -> Option<u64> {
+        let sum = self.groups.iter().fold(0, |sum: u64, group| sum.saturating_add(group.bytes));
+        (self.unexamined == 0).then_some(sum)
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -103,8 +114,16 @@ impl Sample {
     }
 
     pub fn id(&self) -> Option<u64> {
-        let exported = || self.metrics().ok()?.series("etcd_server_id").next()?.id("server_id");
-        self.header().map(|header| header.member_id).or_else(exported)
+        self.header().map(|header| header.member_id).or_else(|| self.id_in_metrics())
+    }
+
+    fn id_in_metrics(&self) -> Option<u64> {
+        self.metrics().ok()?.series("etcd_server_id").next()?.id("server_id")
+    }
+
+    /// Whether the status and the metrics come from different members.
+    pub fn mixes_members(&self) -> bool {
+        self.id_in_metrics().is_some_and(|id| Some(id) != self.id())
     }
 
     pub fn has_leader(&self) -> Observed<bool> {

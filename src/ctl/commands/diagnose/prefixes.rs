@@ -32,6 +32,8 @@ pub(super) async fn survey(
         && below.groups.iter().any(|group| group.keys > 1)
     {
         top.groups.splice(at..=at, below.groups);
+        top.written_bytes = top.written_bytes.saturating_add(below.written_bytes);
+        top.sampled_bytes += below.sampled_bytes;
     }
     top.groups.sort_by_key(|group| Reverse(group.bytes));
     Ok(top)
@@ -45,7 +47,7 @@ async fn level(
     let mut request =
         pb::RangeRequest { limit: PAGE_KEYS, serializable: true, ..prefix_range(prefix) };
     let mut groups: Vec<Prefix> = Vec::new();
-    let (mut unread, mut read_bytes) = (0u64, 0);
+    let (mut unread, mut sampled_bytes, mut written_bytes) = (0u64, 0, 0u64);
     for number in 1.. {
         let page = read(request.clone()).await?;
         let count = u64::try_from(page.count).unwrap_or(0);
@@ -54,8 +56,8 @@ async fn level(
             last.bytes = last.bytes.saturating_add(skipped.saturating_mul(last.bytes / last.keys));
             last.keys += skipped;
         }
-        if number > REQUESTS_MAX || read_bytes > READ_BYTES_MAX || !has_time() {
-            return Ok(Prefixes { groups, unexamined: count });
+        if number > REQUESTS_MAX || sampled_bytes > READ_BYTES_MAX || !has_time() {
+            return Ok(Prefixes { groups, unexamined: count, written_bytes, sampled_bytes });
         }
         let mut last = None;
         for kv in &page.kvs {
@@ -66,7 +68,9 @@ async fn level(
             let group = groups.last_mut().expect("the first key has added one");
             let bytes = (kv.key.len() + kv.value.len()) as u64;
             (group.keys, group.bytes) = (group.keys + 1, group.bytes + bytes);
-            read_bytes += bytes;
+            sampled_bytes += bytes;
+            let written = bytes.saturating_mul(kv.version.unsigned_abs());
+            written_bytes = written_bytes.saturating_add(written);
         }
         let Some(last) = last.filter(|_| page.more) else { break };
         unread = count.saturating_sub(page.kvs.len() as u64);
@@ -76,7 +80,7 @@ async fn level(
             request.revision = page.header.unwrap_or_default().revision;
         }
     }
-    Ok(Prefixes { groups, unexamined: 0 })
+    Ok(Prefixes { groups, unexamined: 0, written_bytes, sampled_bytes })
 }
 
 #[cfg(test)]
@@ -108,7 +112,7 @@ mod tests {
             keys,
             bytes: 100 * keys,
         });
-        assert_eq!((found, requests), (Prefixes { groups: groups.into(), unexamined: 0 }, 5));
+        assert_eq!((found.groups, found.unexamined, requests), (groups.into(), 0, 5));
     }
 
     #[test]

@@ -19,7 +19,7 @@ macro_rules! problems {
 
 problems! {
     MEMBER_DOWN: "member-down", "runbooks.md#a-member-is-down",
-        "Start the member, and read the end of its log. If its data is lost, replace it.";
+        "Read the end of its log, and start or restart it. If its data is lost, replace it.";
     UNREACHABLE: "endpoint-unreachable", "runbooks.md#a-member-is-down",
         "Check the address, the TLS flags, firewalls, and that the process is running.";
     UNSTARTED: "member-unstarted", "manual-membership.md#add-a-member",
@@ -37,7 +37,7 @@ problems! {
     NO_LEADER: "no-leader", "runbooks.md#there-is-no-leader",
         "Check that a majority of the voters runs, and that they reach each other's peer URLs.";
     ELECTIONS: "frequent-elections", "runbooks.md#writes-are-slow",
-        "Check the disks, CPU limits and network of the members.";
+        "Unless restarts or move-leader explain them, check the disks, CPU limits and network.";
     LAG: "member-lags", "runbooks.md#a-member-lags",
         "Check the member's disk, CPU and connection to the leader.";
     VERSIONS: "mixed-versions", "cluster.md#rolling-upgrade",
@@ -56,6 +56,8 @@ problems! {
         "Run `nornctl compaction`, and set or shorten --auto-compaction-retention.";
     SLOW_DISK: "disk-slow", "runbooks.md#writes-are-slow",
         "Move the data directory to a faster disk, or other workloads off this one.";
+    FULL_DISK: "disk-full", "troubleshooting.md#disk-full",
+        "Free space on the member's disk, or enlarge it.";
     STALLED_DISK: "disk-stalled", "data-safety.md#disk-stalls-and-fsync-failures",
         "Check the disk's health and free space, and the kernel log.";
     DAMAGE: "disk-damaged", "runbooks.md#check-for-corruption",

@@ -83,12 +83,13 @@ impl Report {
     pub fn summary(&self) -> String {
         let findings = self.findings();
         let critical = findings.iter().filter(|(_, f)| f.severity == Severity::Critical).count();
+        let count = |status| self.0.iter().filter(|outcome| outcome.status() == status).count();
+        let (passed, skipped) = (count("passed"), count("skipped"));
         let found = match findings.len() {
+            0 if passed == 0 => "The cluster could not be examined.".to_owned(),
             0 => "No problems found.".to_owned(),
             all => format!("Problems: {all}, of which critical: {critical}."),
         };
-        let count = |status| self.0.iter().filter(|outcome| outcome.status() == status).count();
-        let (passed, skipped) = (count("passed"), count("skipped"));
         format!("{found} Of {} checks, {passed} passed, {skipped} skipped.", self.0.len())
     }
 }

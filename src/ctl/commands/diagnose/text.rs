@@ -47,7 +47,7 @@ mod tests {
         cluster.members[2].listed.as_mut().unwrap().name = "\x1b[2J".to_owned();
         let wanted = "\
 CRITICAL members: \\u{1b}[2J does not respond at http://n3:1: connection refused
-  Remedy:  Start the member, and read the end of its log. If its data is lost, replace it.
+  Remedy:  Read the end of its log, and start or restart it. If its data is lost, replace it.
   Runbook: docs/runbooks.md#a-member-is-down
 
 Skipped leader, lag, versions, alarms, quota, compaction, disk, certificates, hashes, clients \

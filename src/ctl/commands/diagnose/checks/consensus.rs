@@ -6,7 +6,7 @@ use std::time::Duration;
 use norn_go::format_duration;
 
 use super::{each_member, labels};
-use crate::commands::diagnose::observed::{Cluster, Member, Unavailable};
+use crate::commands::diagnose::observed::{Cluster, Member, Sample, Unavailable};
 use crate::commands::diagnose::problems;
 use crate::commands::diagnose::report::Outcome;
 use crate::commands::diagnose::report::Severity::{Critical, Warning};
@@ -68,6 +68,35 @@ pub(super) fn lag(cluster: &Cluster, out: &mut Outcome) {
 }
 
 pub(super) fn hashes(cluster: &Cluster, out: &mut Outcome) {
+    compare_hashes(cluster, out);
+    if out.findings.is_empty() {
+        compare_revisions(cluster, out);
+    }
+}
+
+/// The same entries must yield the same revision. A hash misses a member that lacks the last ones.
+fn compare_revisions(cluster: &Cluster, out: &mut Outcome) {
+    let position = |sample: &Sample| {
+        let status = sample.status().ok()?;
+        let is_idle = status.raft_applied_index == status.raft_index;
+        is_idle.then_some((status.raft_applied_index, status.header?.revision))
+    };
+    let mut by_index: BTreeMap<u64, BTreeMap<i64, Vec<&Member>>> = BTreeMap::new();
+    // A status is not read atomically, so it counts only if it has not changed.
+    for member in cluster.serving().filter(|m| position(&m.first) == position(&m.second)) {
+        if let Some((index, revision)) = position(&member.second) {
+            by_index.entry(index).or_default().entry(revision).or_default().push(member);
+        }
+    }
+    for (index, revisions) in by_index.into_iter().filter(|(_, revisions)| revisions.len() > 1) {
+        let each = revisions.into_iter().map(|(at, all)| format!("{at} on {}", labels(all)));
+        let each = Vec::from_iter(each).join("; ");
+        let summary = format!("the revisions after log entry {index} differ: {each}");
+        out.find(Critical, &problems::HASHES, summary);
+    }
+}
+
+fn compare_hashes(cluster: &Cluster, out: &mut Outcome) {
     let mut comparable: BTreeMap<_, BTreeMap<u32, Vec<&Member>>> = BTreeMap::new();
     each_member(cluster, out, |member, _| {
         let hash = member.hash.as_ref().map_err(Clone::clone)?;

@@ -68,12 +68,20 @@ pub(super) fn prefixes(cluster: &Cluster, out: &mut Outcome) {
     let Some((quota, in_use)) = limits.min() else {
         return out.skip(None, &Unavailable::new("no member reports a quota"));
     };
+    // The first keys of a prefix may be larger or smaller than the others.
+    let is_too_high = prefixes.groups.iter().any(|prefix| prefix.bytes > in_use + in_use / 10);
+    let is_large = |bytes: u64| bytes.saturating_mul(100) / quota >= PREFIX_QUOTA_PERCENT_MAX;
+    let is_too_low = prefixes.bytes().is_some_and(|bytes| bytes < in_use / 2);
+    if is_large(in_use) && (is_too_high || is_too_low) {
+        let size = format_size(in_use);
+        let reason = format!("the sampled keys do not explain the {size} in use; run `nornctl du`");
+        return out.skip(None, &Unavailable(reason));
+    }
     for prefix in &prefixes.groups {
-        // The first keys may be larger than the others.
         let bytes = prefix.bytes.min(in_use);
-        let percent = bytes.saturating_mul(100) / quota;
-        if percent >= PREFIX_QUOTA_PERCENT_MAX {
+        if is_large(bytes) {
             let (name, keys, size) = (quote(&prefix.name), prefix.keys, format_size(bytes));
+            let percent = bytes.saturating_mul(100) / quota;
             let summary =
                 format!("{name} has {keys} keys in about {size}, {percent}% of the quota");
             out.find(Warning, &problems::LARGE_PREFIX, summary);

@@ -97,7 +97,13 @@ pub(super) fn compaction(cluster: &Cluster, out: &mut Outcome) {
         let in_use = sample.size_in_use()?;
         let is_large = sample.quota().is_ok_and(|q| percent(in_use, q) >= IN_USE_PERCENT_MAX);
         let is_neglected = compacted == 0.0 && retained > UNCOMPACTED_REVISIONS_MAX;
-        let is_history = retained > REVISIONS_PER_KEY_MAX * keys.max(1.0);
+        // Transactions, or a few large keys, make much history in few revisions.
+        let is_rewritten = cluster.prefixes.as_ref().is_ok_and(|found| {
+            found.written_bytes as f64 > REVISIONS_PER_KEY_MAX * found.sampled_bytes as f64
+                && found.bytes().is_some_and(|bytes| bytes < in_use / 2)
+        });
+        let has_many = retained > REVISIONS_PER_KEY_MAX * keys.max(1.0);
+        let is_history = has_many || (is_rewritten && retained > REVISIONS_PER_KEY_MAX);
         // All members have the same history, so one finding is enough.
         if is_history && (is_large || is_neglected) && out.findings.is_empty() {
             let never = if compacted == 0.0 { ", and has never been compacted" } else { "" };
@@ -123,6 +129,9 @@ fn fsync_counts(sample: &Sample) -> Observed<(f64, f64)> {
 pub(super) fn disk(cluster: &Cluster, out: &mut Outcome) {
     each_member(cluster, out, |member, out| {
         let (name, metrics) = (member.label(), member.second.metrics()?);
+        if metrics.value("norn_disk_full").is_some_and(|is_full| is_full > 0.0) {
+            out.find(Critical, &problems::FULL_DISK, format!("the disk of {name} is full"));
+        }
         if let Some(stall) = metrics.value("norn_disk_stall_seconds")
             && stall > STALL_SECONDS_MAX
         {

@@ -106,6 +106,32 @@ const CASES: &[(Change, &[&str])] = &[
         |c| metrics(c, "etcd_debugging_mvcc_current_revision 2e+05"),
         &["warning history-not-compacted the store retains 200000 revisions for 10 keys"],
     ),
+    (
+        |c| {
+            sizes(c, 700, 700);
+            let found = c.prefixes.as_mut().unwrap();
+            (found.written_bytes, found.sampled_bytes) = (850, 50);
+        },
+        &["warning history-not-compacted the store retains 50 revisions for 50 keys"],
+    ),
+    (|c| metrics(c, "norn_disk_full 1"), &["critical disk-full the disk of n2"]),
+    (
+        |c| {
+            status(c).header.as_mut().unwrap().revision = 2;
+            c.members[1].first = c.members[1].second.clone();
+        },
+        &["critical hashes-differ the revisions after log entry 5000 differ: 0 on n1, n3; 2 on n2"],
+    ),
+    (|c| status(c).header.as_mut().unwrap().revision = 2, &[]),
+    (
+        |c| {
+            c.members.truncate(2);
+            c.members[0].second.status.as_mut().unwrap().db_size_quota = 2_000;
+            sizes(c, 700, 700);
+            c.prefixes.as_mut().unwrap().groups[0].bytes = 1_200;
+        },
+        &[],
+    ),
     (|c| old_fsyncs(c, 9), &[]),
     (|c| old_fsyncs(c, 20), &["warning disk-slow 20 of 1020 WAL fsyncs of n2"]),
     (|c| fsyncs(c, 1), &[]),
