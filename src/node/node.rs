@@ -320,8 +320,8 @@ impl<R: Reader> Node<R> {
     fn request_read_index(&mut self) {
         let Node { turn, log, liveness, calls, .. } = self;
         let is_needed = liveness.stall_barrier.is_some() || calls.awaiting_token.needs_read_index();
-        let is_needed = is_needed && log.has_leader();
-        self.reads.request_read_index(turn, &mut log.raft, is_needed);
+        let must_confirm_leader = is_needed && log.has_leader();
+        self.reads.request_read_index(turn, &mut log.raft, must_confirm_leader);
     }
 
     fn handle_ready(&mut self, mut ready: RaftReady) {

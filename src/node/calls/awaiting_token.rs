@@ -2,7 +2,7 @@
 //!
 //! Either the client got the token from a member that is further ahead, or from a log that a
 //! restore has replaced. A read index tells them apart: a valid token's entry was committed before
-//! the call arrived. The client must get a rejection before it times out, or it never logs in again.
+//! the call arrived. A client that times out before its rejection never logs in again.
 
 use bytes::Bytes;
 use norn_raft::Index;
