@@ -41,13 +41,15 @@ pub(crate) const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// in etcd: members have few connections, and a silent one would block the next.
 pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(300);
 const MEMBER_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time after which an HTTP/1 connection is closed if its client reads nothing of a response. It is
-/// short on metrics listeners, whose few permits the probes need, and whose pages are small.
+/// Time after which an HTTP/1 connection without a memory budget is closed if its client reads
+/// nothing of a response. It is short on metrics listeners, whose few permits the probes need, and
+/// whose pages are small.
 pub(crate) const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(300);
 const METRICS_WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Limits for draining the rest of a rejected request: see [`linger`].
-const LINGER: Duration = Duration::from_millis(500);
-const LINGER_BYTES: usize = 256 << 10;
+/// Limits for draining the rest of a rejected request: the longest pause, which is Go's, and the
+/// whole time on a client listener, in which a link of 10 Mbit/s carries 75 MB.
+const LINGER_PAUSE: Duration = Duration::from_millis(500);
+const LINGER: Duration = Duration::from_secs(60);
 
 /// A listener and what its connections need.
 #[derive(Debug)]
@@ -260,12 +262,11 @@ async fn serve_connection(
             stop,
         ));
         let stall_timer = || async {
-            let evicted = async {
-                core.client_at(remote.map(|remote| remote.0)).account.wait_for_eviction().await;
-            };
-            runtime::select! {
-                () = time::sleep(write_stall_timeout(serves)) => {}
-                () = evicted, if serves != ListenerKind::Peers => {}
+            match serves {
+                ListenerKind::Peers => time::sleep(WRITE_STALL_TIMEOUT).await,
+                ListenerKind::Metrics => time::sleep(METRICS_WRITE_STALL_TIMEOUT).await,
+                // A client may pause for as long as nobody needs its memory.
+                _ => core.client_at(remote.map(|at| at.0)).account.wait_for_eviction().await,
             }
         };
         flush.run_with_stall_timer(served, stall_timer).await;
@@ -278,10 +279,6 @@ async fn serve_connection(
 
 fn header_timeout(serves: ListenerKind, is_scarce: bool) -> Duration {
     if serves == ListenerKind::Peers || is_scarce { MEMBER_HEADER_TIMEOUT } else { HEADER_TIMEOUT }
-}
-
-fn write_stall_timeout(serves: ListenerKind) -> Duration {
-    if serves == ListenerKind::Metrics { METRICS_WRITE_STALL_TIMEOUT } else { WRITE_STALL_TIMEOUT }
 }
 
 async fn serve_http1(
@@ -349,24 +346,20 @@ async fn serve_http1(
         _ => {
             let _ = stream.shutdown().await;
             if serves != ListenerKind::Peers && !*stop.borrow() {
-                linger(&mut stream).await;
+                let is_brief = serves == ListenerKind::Metrics || is_scarce;
+                runtime::select! {
+                    () = linger(&mut stream) => {}
+                    () = time::sleep(if is_brief { LINGER_PAUSE } else { LINGER }) => {}
+                    _ = stop.wait_for(|stop| *stop) => {}
+                }
             }
         }
     }
 }
 
 /// Drains what a client still sends after an early rejection. Closing the connection first would
-/// reset it, and the client would lose the response. Go waits as long.
+/// reset it, and the client would lose the response.
 async fn linger(stream: &mut SharedStream<WriteBuffer<MaybeTlsStream>>) {
-    let rest = async {
-        let mut chunk = [0; 4 << 10];
-        let mut left = LINGER_BYTES;
-        while let Ok(count @ 1..) = stream.read(&mut chunk).await {
-            left = left.saturating_sub(count);
-            if left == 0 {
-                return;
-            }
-        }
-    };
-    let _ = time::timeout(LINGER, rest).await;
+    let mut chunk = [0; 4 << 10];
+    while let Ok(Ok(1..)) = time::timeout(LINGER_PAUSE, stream.read(&mut chunk)).await {}
 }

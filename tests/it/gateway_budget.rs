@@ -230,3 +230,12 @@ async fn response_that_fails_after_its_start_is_aborted() {
     }
     assert!(!tail.ends_with(b"\r\n0\r\n\r\n"), "the response has its final chunk");
 }
+
+#[tokio::test]
+async fn client_can_send_all_of_an_oversized_request_and_read_the_error() {
+    let (server, _) = start(0, 0).await;
+    let body = format!(r#"{{"key":"aw==","value":"{}"}}"#, "v".repeat(40_000_000));
+    let mut response = String::new();
+    begin_post(&server, "/v3/kv/put", body.len(), &body).read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 4") && response.contains("large"), "{response}");
+}
