@@ -127,6 +127,8 @@ pub struct Connection {
     awaiting_capacity: Vec<u32>,
     /// Bytes of response data that are buffered in streams.
     buffered_bytes: usize,
+    /// The part of it that belongs to complete responses.
+    finished_bytes: usize,
     output: Output,
 
     events: Vec<StreamEvent>,
@@ -197,6 +199,7 @@ impl Connection {
             blocked: Vec::new(),
             awaiting_capacity: Vec::new(),
             buffered_bytes: 0,
+            finished_bytes: 0,
             output,
             events: Vec::new(),
             keepalive: Keepalive::new(limits.keepalive, now),

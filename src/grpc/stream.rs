@@ -91,6 +91,17 @@ pub struct Stream {
     pub wants_room: bool,
 }
 
+impl Stream {
+    /// Whether the handler has completed the response.
+    pub(crate) fn is_finished(&self) -> bool {
+        !matches!(self.ending, ResponseEnd::NotYet)
+    }
+
+    pub(crate) fn outbound_bytes(&self) -> usize {
+        self.outbound.iter().map(Bytes::len).sum()
+    }
+}
+
 /// Received request data that the handler has not read.
 #[derive(Debug, Default)]
 pub struct RecvBuffer {

@@ -42,6 +42,8 @@ pub struct MemoryUsage {
     /// Unsent responses, up to one frame per stream. Their producers account for larger ones, which
     /// the connection does not copy.
     pub unsent: usize,
+    /// The part of `unsent` that belongs to responses that go on, such as those of watches.
+    pub streaming: usize,
     /// Number of open streams.
     pub stream_count: usize,
 }
@@ -56,10 +58,12 @@ impl Connection {
     pub fn memory_usage(&self) -> MemoryUsage {
         let block = self.block.as_ref().map_or(0, |block| block.bytes.len());
         let copied = self.buffered_bytes.min(self.streams.len() * PAYLOAD_BYTES_MAX);
+        let streaming = copied.saturating_sub(self.finished_bytes);
         MemoryUsage {
             streams: self.stream_bytes + block + self.unread_bytes,
             unread: self.unread_bytes,
             unsent: copied + self.output.len(),
+            streaming,
             stream_count: self.streams.len(),
         }
     }
@@ -121,6 +125,16 @@ impl Connection {
             && let Some(bytes) = stream.receiving.release_ahead(bytes, threshold)
         {
             write_window_update(&mut self.output, id, bytes);
+        }
+    }
+
+    /// Lets the client have `bytes` in flight beyond the connection's window, because their memory
+    /// is reserved. Otherwise large requests would keep the window full, and small ones would wait.
+    pub fn reserve_window(&mut self, bytes: usize) {
+        let more = bytes.saturating_sub(self.recv_window.ahead()).try_into().unwrap_or(u32::MAX);
+        let threshold = self.limits.connection_window / 2;
+        if let Some(bytes) = self.recv_window.release_ahead(more, threshold) {
+            write_window_update(&mut self.output, 0, bytes);
         }
     }
 

@@ -301,7 +301,8 @@ impl Connection {
     pub(super) fn remove_stream(&mut self, id: u32) -> Option<Box<Stream>> {
         let stream = self.streams.remove(&id)?;
         self.unanswered = self.unanswered.saturating_sub(1);
-        self.buffered_bytes -= stream.outbound.iter().map(Bytes::len).sum::<usize>();
+        self.buffered_bytes -= stream.outbound_bytes();
+        self.finished_bytes -= if stream.is_finished() { stream.outbound_bytes() } else { 0 };
         self.stream_bytes -= stream_bytes(&stream.head);
         debug_assert!(
             !self.streams.is_empty() || self.stream_bytes == 0,

@@ -80,6 +80,9 @@ impl Connection {
             let owned = |(name, value): &Field<'_>| {
                 (Bytes::copy_from_slice(name), Bytes::copy_from_slice(value))
             };
+            if !stream.is_finished() {
+                self.finished_bytes += stream.outbound_bytes();
+            }
             stream.ending = match trailers {
                 [] => ResponseEnd::Plain,
                 trailers => ResponseEnd::Trailers(trailers.iter().map(owned).collect()),
@@ -204,6 +207,7 @@ impl Connection {
             stream.sending.consume(len);
             self.send_window.consume(len);
             self.buffered_bytes -= len;
+            self.finished_bytes -= if stream.is_finished() { len } else { 0 };
             self.data_bytes += len as u64;
             if stream.outbound.is_empty() && std::mem::take(&mut stream.wants_room) {
                 self.events.push(StreamEvent::Writable(id));

@@ -297,3 +297,40 @@ fn larger_window_is_acknowledged_before_it_is_used() {
     client.send(SETTINGS, 0, 0, &settings::write(&[(settings::INITIAL_WINDOW_SIZE, 100)]));
     assert!(client.frames()[before..].iter().map(|frame| frame.0).eq([SETTINGS, DATA]));
 }
+
+#[test]
+fn reserved_memory_widens_the_connection_window_once() {
+    let mut client = RawClient::new();
+    let granted = |client: &mut RawClient| -> u32 {
+        let updates = client.frames().into_iter().filter(|f| (f.0, f.2) == (WINDOW_UPDATE, 0));
+        updates.map(|(.., payload)| u32::from_be_bytes(payload.try_into().unwrap())).sum()
+    };
+    let before = granted(&mut client);
+    client.connection.set_backpressure(Backpressure::Throttle);
+    for bytes in [8 << 20, 8 << 20, 0, 3 << 20] {
+        client.connection.reserve_window(bytes);
+        assert_eq!(granted(&mut client) - before, 8 << 20);
+    }
+}
+
+#[test]
+fn unsent_data_of_an_open_response_is_told_from_that_of_a_complete_one() {
+    let mut client = RawClient::new();
+    client.send(SETTINGS, 0, 0, &settings::write(&[(settings::INITIAL_WINDOW_SIZE, 0)]));
+    for id in [1, 3] {
+        client.send(HEADERS, END_HEADERS | END_STREAM, id, REQUEST);
+        client.connection.send_headers(id, 200, &[], false);
+        client.connection.send(id, Bytes::from(vec![0; 1_000 * id as usize]));
+    }
+    client.connection.finish(1, &[]);
+    let usage = |client: &mut RawClient| {
+        client.read();
+        let usage = client.connection.memory_usage();
+        (usage.unsent, usage.streaming)
+    };
+    assert_eq!(usage(&mut client), (4_000, 3_000));
+    client.send(WINDOW_UPDATE, 0, 1, &400_u32.to_be_bytes());
+    assert_eq!(usage(&mut client), (3_600, 3_000));
+    client.connection.reset(1, Reason::Cancel);
+    assert_eq!(usage(&mut client), (3_000, 3_000));
+}

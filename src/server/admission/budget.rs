@@ -146,10 +146,10 @@ impl MemoryBudget {
             || uses.any(|(queued, held)| queued.load(Relaxed) > 0 && held.load(Relaxed) > 0)
     }
 
-    /// Whether so much streamed data is unsent that streams must buffer less. Those that are read
-    /// never hold a sixteenth of the budget together.
+    /// Whether so much streamed data is unsent that streams must buffer less. One stream alone
+    /// never holds an eighth of the budget.
     pub(crate) fn has_many_stalled_streams(&self) -> bool {
-        self.used.of(Use::Streaming) + self.used.of(Use::Events) > self.limit / 16
+        self.used.of(Use::Streaming) + self.used.of(Use::Events) > self.limit / 8
     }
 
     pub(super) fn count(&self, action: Action) {

@@ -35,7 +35,7 @@ impl Account {
     }
 
     fn spare_streams(&self) -> u32 {
-        let bytes = (self.budget.free() / 2).saturating_sub(self.held.of(Use::Streams));
+        let bytes = self.budget.free().saturating_sub(self.held.of(Use::Streams)) / 2;
         u32::try_from(bytes / STREAM_BYTES).unwrap_or(u32::MAX)
     }
 
@@ -54,6 +54,7 @@ pub(crate) struct Meter {
     streams: Charge,
     unread: Charge,
     unsent: Charge,
+    streaming: Charge,
     /// [`Connection::transferred_bytes`] at the last check.
     checked: u64,
     is_at_stream_limit: bool,
@@ -66,6 +67,7 @@ impl Meter {
             streams: account.charge(Use::Streams, 0),
             unread: account.charge(Use::Unread, 0),
             unsent: account.charge(Use::Responses, 0),
+            streaming: account.charge(Use::Events, 0),
             checked: connection.transferred_bytes(),
             is_at_stream_limit: false,
         }
@@ -81,7 +83,8 @@ impl Meter {
         let rounded = |bytes: usize| bytes / GRANULARITY.get() * GRANULARITY.get();
         self.streams.resize(rounded(usage.streams - usage.unread));
         self.unread.resize(rounded(usage.unread));
-        self.unsent.resize(rounded(usage.unsent));
+        self.unsent.resize(rounded(usage.unsent - usage.streaming));
+        self.streaming.resize(rounded(usage.streaming));
         let account = &self.streams.account;
         let (before, share) = (connection.backpressure(), account.budget.share());
         let inbound = [Use::Streams, Use::Unread, Use::Uploads, Use::Requests];
@@ -102,6 +105,7 @@ impl Meter {
             connection.set_backpressure(level);
         }
         connection.allow_window(share / 4);
+        connection.reserve_window(account.held.of(Use::Uploads));
         self.raise_stream_limit(connection, usage.stream_count as u32);
         connection.output().len() > output_before
     }

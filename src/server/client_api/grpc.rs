@@ -281,7 +281,8 @@ async fn serve_in_task(
         }
         Ok(Reply::Stream(body)) => {
             let body = MeteredStream::body(core, call, deadline.limit(body), span);
-            deadline.send(respond, body).await;
+            // This task has the size of the largest call, and a stream may last for months.
+            tokio::task::spawn_local(deadline.send(respond, body));
         }
         Err(status) => UnaryResponder { respond, call }.finish(&core.grpc_metrics, Err(status)),
     }

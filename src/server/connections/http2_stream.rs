@@ -1,5 +1,6 @@
 //! One stream of an HTTP/2 connection: the client's request, and the response.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt;
 use std::future::poll_fn;
@@ -54,10 +55,13 @@ impl Request {
         *request.version_mut() = http::Version::HTTP_2;
         *request.method_mut() = http::Method::from_bytes(self.head.method()).ok()?;
         *request.uri_mut() = http::Uri::try_from(self.head.path()).ok()?;
+        // One byte of HPACK can repeat a field of 4 kB. Repetitions share their text, and so must
+        // their copies.
+        let mut values = BTreeMap::new();
         for (name, value) in self.head.iter() {
             let name = if name == b":authority" { b"host" } else { name };
-            if let (Ok(name), Ok(value)) =
-                (http::HeaderName::from_lowercase(name), http::HeaderValue::from_bytes(value))
+            let value = values.entry(value).or_insert_with(|| HeaderValue::from_bytes(value).ok());
+            if let (Ok(name), Some(value)) = (http::HeaderName::from_lowercase(name), value.clone())
             {
                 request.headers_mut().try_append(name, value).ok()?;
             }
@@ -119,6 +123,11 @@ impl RequestBody {
             self.link.release_ahead(self.stream, missing);
         }
         Poll::Ready(Ok(is_new))
+    }
+
+    /// Lets the client send this much more than the stream's window, once.
+    pub(crate) fn release_ahead(&self, bytes: usize) {
+        self.link.release_ahead(self.stream, bytes);
     }
 
     /// Charges a complete message to the connection until it is dropped.

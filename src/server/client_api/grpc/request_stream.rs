@@ -53,6 +53,13 @@ impl RequestStream {
         .unwrap_or_else(|| self.caller.client_at(self.remote))
     }
 
+    /// Lets the client send this much more than the stream's window, once.
+    pub(super) fn release_ahead(&self, bytes: usize) {
+        if let MessageSource::Client { body, .. } = &self.source {
+            body.release_ahead(bytes);
+        }
+    }
+
     /// Reads the only message of a unary request.
     pub(super) fn poll_unary(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
         self.poll_next(cx)

@@ -14,7 +14,7 @@ use super::message::validate_message;
 use crate::client_api::grpc::generator::generate;
 use crate::client_api::grpc::leader_calls::renew;
 use crate::client_api::grpc::request_stream::RequestStream;
-use crate::connections::reply::{Body, BodyPart, Status, framed};
+use crate::connections::reply::{Body, BodyPart, FRAME_HEAD_BYTES, Status, framed};
 use crate::event_loop::Core;
 use crate::platform::runtime;
 use crate::telemetry::metrics::StreamFailure;
@@ -22,14 +22,20 @@ use crate::telemetry::metrics::StreamFailure;
 /// Number of concurrent renewals per stream. A follower forwards each to the leader in a separate
 /// request.
 const RENEWALS_MAX: Knob<usize> = Knob::new(32, 1..=3);
+/// What a busy stream may have in flight beyond its window, which is tiny on a throttled
+/// connection: 4,000 renewals in a round trip.
+const EXTRA_WINDOW_MAX: usize = 64 << 10;
+/// The extra window is renewed in steps of this size.
+const EXTRA_WINDOW_STEP: usize = 1 << 10;
 
 /// Serves a LeaseKeepAlive stream. Responses are produced when the connection polls for them, so a
 /// renewal needs no task or queue.
 pub fn keep_alive(requests_in: RequestStream, needs_leader: bool) -> Body {
     let core = Rc::clone(&requests_in.caller.core);
     let leaderless = needs_leader.then(|| Box::pin(wait_until_leaderless(Rc::clone(&core))));
+    let window = ExtraWindow::default();
     let mut stream =
-        KeepAliveStream { core, requests: requests_in, leaderless, is_renewing: false };
+        KeepAliveStream { core, requests: requests_in, leaderless, is_renewing: false, window };
     Body::from_stream(generate(async move |yielder| {
         loop {
             let (replies, end) = stream.next().await;
@@ -51,6 +57,25 @@ struct KeepAliveStream<L> {
     /// require a leader.
     leaderless: Option<Pin<Box<L>>>,
     is_renewing: bool,
+    window: ExtraWindow,
+}
+
+/// It grows with the bytes that the stream has had, so a new or quiet stream gets none.
+#[derive(Default)]
+struct ExtraWindow {
+    size: usize,
+    unused: usize,
+}
+
+impl ExtraWindow {
+    /// Returns the bytes to release.
+    fn on_read(&mut self, bytes: usize) -> Option<usize> {
+        self.size = (self.size + bytes).min(EXTRA_WINDOW_MAX);
+        self.unused = self.unused.saturating_sub(bytes);
+        let more = Some(self.size - self.unused).filter(|more| *more >= EXTRA_WINDOW_STEP)?;
+        self.unused = self.size;
+        Some(more)
+    }
 }
 
 impl<L: Future<Output = ()>> KeepAliveStream<L> {
@@ -58,8 +83,7 @@ impl<L: Future<Output = ()>> KeepAliveStream<L> {
     /// arrive together share a turn. A client with many leases sends them all at once, and gives up
     /// on those without a response within seconds.
     async fn next(&mut self) -> (Vec<Bytes>, Option<Status>) {
-        let KeepAliveStream { core, requests: requests_in, leaderless, is_renewing: is_answering } =
-            self;
+        let KeepAliveStream { core, requests: requests_in, leaderless, is_renewing, window } = self;
         let responses = async {
             let (mut renewals, mut end) = (Vec::new(), None);
             let mut next = Some(requests_in.next().await);
@@ -81,7 +105,11 @@ impl<L: Future<Output = ()>> KeepAliveStream<L> {
                 next =
                     if renewals.len() < RENEWALS_MAX.get() { requests_in.try_next() } else { None };
             }
-            *is_answering = !renewals.is_empty();
+            *is_renewing = !renewals.is_empty();
+            let bytes = renewals.iter().map(|(_, message)| FRAME_HEAD_BYTES + message.len()).sum();
+            if let Some(more) = window.on_read(bytes) {
+                requests_in.release_ahead(more);
+            }
             let span = requests_in.span.as_ref();
             let renewed = renewals.into_iter().map(async |(caller, message)| {
                 let _span = span.map(|span| span.operation(&message));

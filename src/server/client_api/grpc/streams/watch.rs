@@ -1,7 +1,6 @@
 //! Serves a Watch stream.
 
 use std::iter;
-use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -23,7 +22,7 @@ use crate::telemetry::metrics::StreamFailure;
 /// Size of the slices in which a connection takes a large watch response: one HTTP/2 frame.
 const SLICE_BYTES: Knob<usize> = Knob::new(16 << 10, 30..=1_000);
 
-pub fn watch(requests_in: RequestStream, needs_leader: bool) -> Body {
+pub fn watch(mut requests_in: RequestStream, needs_leader: bool) -> Body {
     let Caller { core, by } = requests_in.caller.clone();
     let (mut requests, responses) = core.watch(requests_in.client(), by, requests_in.accepts_parts);
     let may_slice = requests_in.accepts_parts && !requests_in.needs_previews;
@@ -34,13 +33,9 @@ pub fn watch(requests_in: RequestStream, needs_leader: bool) -> Body {
         requests.require_leader();
     }
     task::spawn_local(async move {
-        let read = read_requests(requests_in, &mut requests);
-        let result = match needs_leader {
-            true => runtime::select! {
-                result = read => result,
-                () = wait_until_leaderless(core) => Err(Error::NoLeader.into()),
-            },
-            false => read.await,
+        let result = runtime::select! {
+            result = read_requests(&mut requests_in, &mut requests) => result,
+            () = wait_until_leaderless(core), if needs_leader => Err(Error::NoLeader.into()),
         };
         if let Err(status) = result {
             requests.end(status);
@@ -69,35 +64,39 @@ fn slices(mut part: BodyPart) -> impl Iterator<Item = BodyPart> {
 /// Reads the requests of a watch stream until the client half-closes. While it waits, HTTP/2 flow
 /// control stops the client.
 async fn read_requests(
-    mut requests_in: RequestStream,
+    requests_in: &mut RequestStream,
     requests: &mut WatchRequests,
 ) -> Result<(), Status> {
-    let (core, client) = (Rc::clone(&requests_in.caller.core), requests_in.client());
     while let Some(next) = requests_in.next().await {
         let body = next.and_then(validate_message::<pb::WatchRequest>).inspect_err(|_| {
-            core.grpc_metrics.borrow_mut().stream_failed(StreamFailure::WatchReceive);
+            let metrics = &requests_in.caller.core.grpc_metrics;
+            metrics.borrow_mut().stream_failed(StreamFailure::WatchReceive);
         })?;
-        let _span = requests_in.span.as_ref().map(|span| span.operation(&body));
-        if creates_watch(&body) && !client.account.admits_watcher() {
-            requests.respond(|| watch_rejection(&core, &Error::TooManyRequests)).await;
-            continue;
-        }
-        if let Credentials::Token(_) = requests_in.caller.by {
-            // The node learns of a token later than the member that issued it, so this call waits
-            // until it has caught up. If the token is invalid, the node rejects the watch request.
-            let known = requests_in.caller.call(Method::Identify, Bytes::new()).await;
-            if let Err(error) = known
-                && requests_in.has_expired()
-                && creates_watch(&body)
-            {
-                requests.respond(|| watch_rejection(&core, &error)).await;
-                continue;
-            }
-        }
-        requests.submit(body);
-        requests.ready().await;
+        // Boxed, so that an idle stream does not hold its state.
+        Box::pin(submit(requests_in, requests, body)).await;
     }
     Ok(())
+}
+
+async fn submit(requests_in: &RequestStream, requests: &mut WatchRequests, body: Bytes) {
+    let core = &requests_in.caller.core;
+    let _span = requests_in.span.as_ref().map(|span| span.operation(&body));
+    if creates_watch(&body) && !requests_in.client().account.admits_watcher() {
+        return requests.respond(|| watch_rejection(core, &Error::TooManyRequests)).await;
+    }
+    if let Credentials::Token(_) = requests_in.caller.by {
+        // The node learns of a token later than the member that issued it, so this call waits
+        // until it has caught up. If the token is invalid, the node rejects the watch request.
+        let known = requests_in.caller.call(Method::Identify, Bytes::new()).await;
+        if let Err(error) = known
+            && requests_in.has_expired()
+            && creates_watch(&body)
+        {
+            return requests.respond(|| watch_rejection(core, &error)).await;
+        }
+    }
+    requests.submit(body);
+    requests.ready().await;
 }
 
 /// The response to a client that may not create this watch.
