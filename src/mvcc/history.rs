@@ -287,7 +287,12 @@ impl KeyHistory {
         let KeyMeta { modified, created, version } = self.newest;
         let older = Arc::make_mut(self.older.get_or_insert_default());
         let mut revisions = std::mem::take(&mut older.current);
+        // A finished generation never grows, and most keys have only one.
+        revisions.reserve_exact(2);
         revisions.extend([modified, revision]);
+        if older.finished.is_empty() {
+            older.finished.reserve_exact(1);
+        }
         older.finished.push(Generation { created, version: version + 1, revisions });
         self.newest = tombstone(revision);
     }

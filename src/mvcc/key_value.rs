@@ -78,6 +78,11 @@ impl KeyValue {
     }
 }
 
+/// Appends the encoding of a `KeyValue` that has only this key.
+pub(crate) fn encode_tombstone(key: &[u8], out: &mut Vec<u8>) {
+    put_bytes(out, 0x0a, key);
+}
+
 enum Field {
     Int(i64),
     Range(usize, usize),

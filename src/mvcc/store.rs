@@ -9,6 +9,7 @@ use bytes::Bytes;
 use crate::count_deltas::KeyCountDeltas;
 use crate::hash::{HashScan, KvHash, keeps_any};
 use crate::history::{KeyMeta, TombstonePolicy};
+use crate::key_value::encode_tombstone;
 use crate::range::View;
 use crate::{
     Error, KeyIndex, KeyRange, KeyValue, RangeRequest, RangeResult, RangeScan, Revision, Values,
@@ -338,23 +339,31 @@ impl WriteTxn<'_> {
 
     /// Deletes the live keys of a range, in key order; returns how many.
     pub fn delete_range(&mut self, range: &KeyRange) -> usize {
-        let mut keys = Vec::new();
+        // The records of all tombstones share one buffer, and each key is the end of its record.
+        let (mut records, mut lengths) = (Vec::new(), Vec::new());
+        let mut add = |key: &[u8]| {
+            let start = records.len();
+            encode_tombstone(key, &mut records);
+            lengths.push((records.len() - start, key.len()));
+        };
         match range {
             KeyRange::Key(key) => {
                 if self.store.index.live(key).is_some() {
-                    keys.push(key.clone());
+                    add(key);
                 }
             }
             _ => self.store.index.visit(range, i64::MAX, |key, _| {
-                keys.push(Bytes::copy_from_slice(key));
+                add(key);
                 ControlFlow::Continue(())
             }),
         }
-        let count = keys.len();
-        for key in keys {
-            self.delete_live(key);
+        let mut records = Bytes::from(records);
+        self.changes.reserve(lengths.len());
+        for (record_len, key_len) in &lengths {
+            let record = records.split_to(*record_len);
+            self.delete_live(record.slice(record_len - key_len..), record);
         }
-        count
+        lengths.len()
     }
 
     /// Reads the state that the transaction has made so far.
@@ -426,11 +435,10 @@ impl WriteTxn<'_> {
         Revision::new(self.next_main(), self.changes.len() as i64)
     }
 
-    fn delete_live(&mut self, key: Bytes) {
+    fn delete_live(&mut self, key: Bytes, record: Bytes) {
         let revision = self.next_revision();
         self.store.index.delete(&key, revision);
         self.store.count_deltas.record(revision.main, &key, false);
-        let record = KeyValue { key: key.clone(), ..KeyValue::default() }.encode();
         self.changes.push(Change {
             revision,
             tombstone: true,

@@ -19,6 +19,9 @@ pub(crate) use self::limited::{LimitedError, LimitedValues, ReadLimits, Unread};
 pub(crate) use self::view::ReadView;
 use crate::Reader;
 
+/// Capacity that is kept between turns: enough for a busy one, but not for a large delete.
+const RETAINED_REVISIONS_MAX: usize = 16 << 10;
+
 pub(crate) struct Backend<R> {
     pub(crate) log: RevisionLog<R>,
     reader: R,
@@ -84,6 +87,7 @@ impl<R: Reader> Backend<R> {
     }
 
     pub(crate) fn add_changes(&mut self, changes: &[Change]) {
+        self.revisions.reserve(changes.len());
         for change in changes {
             let Revision { main, sub } = change.revision;
             let last = self.revisions.last().map(|last| (last.main, last.sub));
@@ -122,6 +126,7 @@ impl<R: Reader> Backend<R> {
             Batch { applied_index: index, term, revisions: &self.revisions, tables: &self.tables };
         let id = self.log.append(&batch, ops);
         self.revisions.clear();
+        self.revisions.shrink_to(RETAINED_REVISIONS_MAX);
         self.tables.clear();
         self.bytes = 0;
         id
