@@ -1,7 +1,7 @@
 //! Applies key-value requests, with the same effects, revisions and hashes on every member.
 
 use bytes::Bytes;
-use norn_mvcc::{Change, DeleteRequest, Event, ResponseReads};
+use norn_mvcc::{Change, DeleteRequest, ResponseReads};
 use norn_proto::etcdserverpb as pb;
 use norn_storage::revlog::Table;
 
@@ -124,8 +124,14 @@ pub(crate) fn txn<R: Reader>(
 }
 
 /// Makes revisions below this one unreadable. They are removed later, incrementally.
-pub(crate) fn compaction<R: Reader>(state: &mut State<R>, revision: i64) -> Result<Bytes, Error> {
+pub(crate) fn compaction<R: Reader>(
+    state: &mut State<R>,
+    watchers: &mut Watchers,
+    revision: i64,
+) -> Result<Bytes, Error> {
+    let before = state.store.compacted();
     state.store.compact(revision).map_err(Error::from_infallible)?;
+    watchers.on_compaction(before, revision);
     let (key, len) = norn_mvcc::Revision::new(revision, 0).to_bytes(false);
     let scheduled = Bytes::from_static(b"scheduledCompactRev");
     state.backend.set(Table::Meta, scheduled, key[..len].to_vec());
@@ -149,8 +155,7 @@ pub(crate) fn record_changes<R: Reader>(
         }
     }
     if watchers.stream_count() > 0 && !changes.is_empty() {
-        let events: Vec<Event> = changes.iter().map(Event::from_change).collect();
-        watchers.notify(events, &state.header(), &state.store, &state.backend)?;
+        watchers.notify_changes(changes, &state.header(), (&state.store, &state.backend))?;
     }
     Ok(())
 }

@@ -228,7 +228,7 @@ impl<R: Reader> Node<R> {
             Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_) => {
                 unreachable!("these write keys")
             }
-            Command::Compaction(r) => apply::compaction(state, r.revision),
+            Command::Compaction(r) => apply::compaction(state, watchers, r.revision),
             Command::LeaseGrant(r) => leases::grant(turn, state, proposals, &r),
             Command::LeaseRevoke(r) => {
                 state.check_lease(caller, Access::Write, LeaseId(r.id))?;

@@ -26,6 +26,8 @@ pub(super) struct Delivery<'a, V> {
     source: (&'a Store, &'a V),
     /// Whether responses may be streamed. If not, they are encoded at once, whatever it takes.
     may_stream: bool,
+    /// Bytes of a response from which no further revision is added to it.
+    pub(super) response_bytes_max: usize,
     /// Events for the current watcher. The buffer is reused.
     encoded: Vec<Bytes>,
     /// Number of events sent, and their bytes.
@@ -54,8 +56,17 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
         source: (&'a Store, &'a V),
         may_stream: bool,
     ) -> Delivery<'a, V> {
-        let (by_key, encoded) = (Vec::new(), Vec::new());
-        Delivery { events, by_key, encoder, source, may_stream, encoded, sent: (0, 0) }
+        let (by_key, encoded, response_bytes_max) = (Vec::new(), Vec::new(), usize::MAX);
+        Delivery {
+            events,
+            by_key,
+            encoder,
+            source,
+            may_stream,
+            response_bytes_max,
+            encoded,
+            sent: (0, 0),
+        }
     }
 
     /// The positions in `by_key` of the events in a range.
@@ -100,10 +111,13 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
         may_wait: bool,
     ) -> Result<Option<i64>, Error> {
         let mut bytes_left = to.responses.capacity(to.outbox).max(to.outbox.overshoot_max());
+        let left_min = bytes_left.saturating_sub(self.response_bytes_max);
         let reads_max = to.outbox.limits.catch_up_revisions / READS_DIVISOR;
         let (mut rest, mut obstacle) = (indexes, None);
         self.encoded.clear();
-        while let (Some(first), None) = (rest.first(), obstacle) {
+        while let (Some(first), None) = (rest.first(), obstacle)
+            && bytes_left >= left_min
+        {
             let main = self.main_at(*first);
             let count = rest.iter().take_while(|at| self.main_at(**at) == main).count();
             let before = self.encoded.len();

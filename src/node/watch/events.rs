@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use norn_knobs::Knob;
-use norn_mvcc::{Event, KeyRange, KeyValue, Revision, Store, Values};
+use norn_mvcc::{Change, Event, KeyRange, KeyValue, Revision, Store, Values};
 
 use crate::Error;
 use crate::encoding::wire::{Writer, field_bytes};
@@ -72,6 +72,26 @@ impl EncodedEvent {
         }
         Ok(self.with_prev.clone())
     }
+}
+
+/// The events of a revision that watchers of these ranges need. A range with more than
+/// [`CATCH_UP_RECORDS_MAX`] is streamed from history, so it gets just enough to show that.
+pub(super) fn select_events<'a>(
+    changes: &[Change],
+    ranges: impl Iterator<Item = &'a KeyRange>,
+) -> Vec<Event> {
+    let mut by_key = Vec::from_iter(0..changes.len());
+    by_key.sort_unstable_by_key(|at| &changes[*at].key);
+    let mut is_needed = vec![false; changes.len()];
+    for range in ranges {
+        let first = by_key.partition_point(|at| changes[*at].key < range.start());
+        let count = by_key[first..].partition_point(|at| range.contains(&changes[*at].key));
+        is_needed[first..][..count.min(CATCH_UP_RECORDS_MAX.get() + 1)].fill(true);
+    }
+    let mut is_needed = is_needed.into_iter();
+    by_key.retain(|_| is_needed.next() == Some(true));
+    by_key.sort_unstable();
+    by_key.into_iter().map(|at| Event::from_change(&changes[at])).collect()
 }
 
 /// Whether events of this revision can have previous values. Compacted ones are omitted.

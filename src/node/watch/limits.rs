@@ -11,7 +11,7 @@ pub struct WatchLimits {
     pub responses_in_flight: usize,
     /// Bytes of those responses; the last one may exceed the limit. etcd has no such limit. It
     /// bounds the cost of a client that has stopped reading, and allows 80 MB/s at a round-trip
-    /// time of 200 ms. All streams together hold at most eight times as much, plus 16 KiB each.
+    /// time of 200 ms. All streams together hold at most three times as much, plus 16 KiB each.
     pub bytes_in_flight: usize,
     /// Distinct revisions in one catch-up response.
     pub catch_up_revisions: usize,

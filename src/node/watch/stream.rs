@@ -1,7 +1,8 @@
 //! A watch stream: its watchers, and the responses that its client has yet to consume.
 //!
-//! All streams share one pool of bytes. A stream may hold a fraction of what is free, so the more
-//! clients stop reading, the less each of them holds, and one that reads always has a minimum.
+//! All streams share one pool of bytes. A few streams may take most of it. Of the rest, a stream
+//! may hold a fraction of what is free, so the more clients stop reading, the less each of them
+//! holds, and one that reads always has a minimum.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,12 +13,19 @@ use super::backlog::{Backlog, QueuedResponse};
 use super::events::EventFilter;
 use super::limits::WatchLimits;
 use super::part::WatchOutput;
+use super::replay::{ReplayPacer, quantum_bytes};
 use crate::Time;
 use crate::auth::Credentials;
 use crate::ids::StreamId;
 
 /// Size of the pool, in times [`WatchLimits::bytes_in_flight`].
-const POOL_FACTOR: usize = 8;
+const POOL_FACTOR: usize = 3;
+/// The part of the pool that is only given out in fractions, and that fraction. Fifty streams must
+/// stall before the others are left with the minimum.
+const RESERVE_DIVISOR: usize = 3;
+const FRACTION_DIVISOR: usize = 7;
+/// What one stream holds at most. Responses to its requests wait behind it.
+const STREAM_BYTES_MAX: usize = 64 << 20;
 /// Bytes that a stream may hold although the pool is exhausted: one HTTP/2 frame.
 const STREAM_BYTES_MIN: Knob<usize> = Knob::new(16 << 10, 100..=1_000);
 /// Time without progress after which a streamed response no longer delays compactions. Parts are at
@@ -69,6 +77,21 @@ pub(super) struct WatchStream {
     pub(super) progress_every_ms: u64,
     pub(super) responses: StreamResponses,
     pub(super) has_previews: bool,
+    /// Number of its watchers that are synced.
+    pub(super) synced_count: usize,
+    pub(super) replay: ReplayPacer,
+}
+
+impl WatchStream {
+    pub(super) fn may_catch_up(&self, outbox: &Outbox) -> bool {
+        // A streamed response is at least a quantum.
+        let is_streaming = self.synced_count > 0 && !self.responses.backlog.is_empty();
+        self.responses.has_capacity(outbox) && !self.replay.is_paused() && !is_streaming
+    }
+
+    pub(super) fn replay_quantum(&self, outbox: &Outbox) -> usize {
+        quantum_bytes(outbox.stream_bytes_limit(), self.synced_count > 0)
+    }
 }
 
 /// The responses of one stream that are not consumed yet.
@@ -111,9 +134,14 @@ impl Outbox {
 
     /// Bytes that one stream may hold now.
     fn stream_bytes_max(&self) -> usize {
-        let most = self.limits.bytes_in_flight;
-        let free = most.saturating_mul(POOL_FACTOR).saturating_sub(self.bytes);
-        (free / (POOL_FACTOR - 1)).max(STREAM_BYTES_MIN.get()).min(most)
+        let pool = self.limits.bytes_in_flight.saturating_mul(POOL_FACTOR);
+        let free = pool.saturating_sub(self.bytes);
+        let share = free.saturating_sub(pool / RESERVE_DIVISOR).max(free / FRACTION_DIVISOR);
+        share.max(STREAM_BYTES_MIN.get()).min(self.stream_bytes_limit())
+    }
+
+    fn stream_bytes_limit(&self) -> usize {
+        self.limits.bytes_in_flight.min(STREAM_BYTES_MAX)
     }
 
     /// Bytes by which one response may exceed its stream's limit.

@@ -13,12 +13,13 @@ use norn_mvcc::{Event, Revision, Store, Values};
 use super::events::{EventFilter, encode_event, encoded_len, previous_revision, storage_error};
 use super::part::{WatchOutput, WatchPart};
 use super::responses::EventResponseEncoder;
+use super::split_events::SplitEvents;
 use crate::Error;
 use crate::encoding::wire::{Writer, field_bytes};
 
 /// Number of history records that one step visits: a quarter of a millisecond.
 const STEP_RECORDS_MAX: Knob<usize> = Knob::new(1_000, 1..=8);
-/// An event is split into at most this many parts, because each reads all of it again.
+/// An event is split into at most this many parts, because each may have to read it again.
 const PARTS_PER_EVENT_MAX: usize = 16;
 
 #[derive(Debug, norn_words::Codec)]
@@ -108,10 +109,11 @@ impl StreamedResponse {
         (store, values): (&Store, &V),
         bytes_max: usize,
         has_preview: bool,
+        split: &mut SplitEvents,
     ) -> Result<Step, Error> {
         match self.message.take() {
             None => self.measure(store, values, has_preview),
-            Some(message) => self.encode(id, message, (store, values), bytes_max),
+            Some(message) => self.encode(id, message, (store, values), bytes_max, split),
         }
     }
 
@@ -184,20 +186,24 @@ impl StreamedResponse {
         Ok(Step::default())
     }
 
-    fn encode<V: Values<Error: std::fmt::Display>>(
+    /// Encodes events from `next` on into a part, until the message has no bytes `left`.
+    fn collect<V: Values<Error: std::fmt::Display>>(
         &mut self,
-        id: i64,
-        mut message: Message,
         (store, values): (&Store, &V),
-        bytes_max: usize,
-    ) -> Result<Step, Error> {
-        let left = usize::try_from(self.event_bytes - message.sent).unwrap_or(usize::MAX);
-        let (mut pieces, mut bytes, mut step) = (Vec::new(), 0, Step::default());
+        part: &mut Pieces,
+        (message, left): (&mut Message, usize),
+        split: &mut SplitEvents,
+    ) -> Result<ScanEnd, Error> {
         // The first previous value that is being prefetched. Later events only start prefetches.
         let (mut blocked_at, mut prefetched_bytes) = (None, 0);
+        let with_previous = self.with_previous;
         let end = self.scan((store, values), |event, previous| {
-            if bytes + prefetched_bytes >= bytes_max.min(left) {
+            if part.bytes + prefetched_bytes >= part.bytes_max.min(left) {
                 return Ok(ControlFlow::Break(()));
+            }
+            let id = (event.revision.main, event.revision.sub, with_previous);
+            if let (Some(field), None) = (split.get(id), blocked_at) {
+                return Ok(part.add(&field, &mut message.sent_of_event));
             }
             let value = previous.map(|revision| values.try_read(revision)).transpose();
             let value = value.map_err(storage_error)?;
@@ -208,22 +214,37 @@ impl StreamedResponse {
                 return Ok(ControlFlow::Continue(()));
             }
             let field = EventResponseEncoder::field(&encode_event(event, value.flatten().as_ref()));
-            let most = (bytes_max - bytes).max(field.len().div_ceil(PARTS_PER_EVENT_MAX));
-            let from = message.sent_of_event;
-            let to = field.len().min(from.saturating_add(most));
-            bytes += to - from;
-            pieces.push(field.slice(from..to));
-            if to < field.len() {
-                message.sent_of_event = to;
-                return Ok(ControlFlow::Break(()));
+            if field.len() > part.bytes_max {
+                split.insert(id, &field);
             }
-            message.sent_of_event = 0;
-            step.events += 1;
-            Ok(ControlFlow::Continue(()))
+            Ok(part.add(&field, &mut message.sent_of_event))
         })?;
         self.next = blocked_at.unwrap_or(self.next);
-        step.would_block = blocked_at.is_some() || end == ScanEnd::WouldBlock;
-        let is_short = end == ScanEnd::Complete && !step.would_block && bytes < left;
+        Ok(if blocked_at.is_some() { ScanEnd::WouldBlock } else { end })
+    }
+
+    fn encode<V: Values<Error: std::fmt::Display>>(
+        &mut self,
+        id: i64,
+        mut message: Message,
+        (store, values): (&Store, &V),
+        bytes_max: usize,
+        split: &mut SplitEvents,
+    ) -> Result<Step, Error> {
+        let left = usize::try_from(self.event_bytes - message.sent).unwrap_or(usize::MAX);
+        let mut part = Pieces { pieces: Vec::new(), bytes: 0, bytes_max, events: 0 };
+        // An event that has begun is known to pass the filter.
+        let begun = split.get((self.main, self.next, self.with_previous));
+        let end = match begun.filter(|_| message.sent_of_event > 0) {
+            Some(field) => {
+                self.next += i64::from(part.add(&field, &mut message.sent_of_event).is_continue());
+                ScanEnd::Stopped
+            }
+            None => self.collect((store, values), &mut part, (&mut message, left), split)?,
+        };
+        let Pieces { pieces, bytes, events, .. } = part;
+        let mut step = Step { events, would_block: end == ScanEnd::WouldBlock, ..Step::default() };
+        let is_short = end == ScanEnd::Complete && bytes < left;
         assert!(bytes <= left && !is_short, "{bytes} bytes of events, and {left} were announced");
         if bytes > 0 {
             let head = (message.sent == 0).then(|| self.encoder.head(id, message.end.is_some()));
@@ -260,6 +281,31 @@ impl StreamedResponse {
             None => step.is_done = true,
         }
         Ok(step)
+    }
+}
+
+/// The events of one part. The first and the last may be incomplete.
+struct Pieces {
+    pieces: Vec<Bytes>,
+    bytes: usize,
+    bytes_max: usize,
+    /// Number of events that end in it.
+    events: u64,
+}
+
+impl Pieces {
+    /// Adds an event from the offset `sent` on, and breaks unless all of it fits.
+    fn add(&mut self, field: &Bytes, sent: &mut usize) -> ControlFlow<()> {
+        let most = (self.bytes_max - self.bytes).max(field.len().div_ceil(PARTS_PER_EVENT_MAX));
+        let to = field.len().min(sent.saturating_add(most));
+        self.bytes += to - *sent;
+        self.pieces.push(field.slice(*sent..to));
+        if to < field.len() {
+            *sent = to;
+            return ControlFlow::Break(());
+        }
+        (*sent, self.events) = (0, self.events + 1);
+        ControlFlow::Continue(())
     }
 }
 

@@ -28,13 +28,18 @@ use crate::ids::StreamId;
 use crate::watch::by_key::WatcherIndex;
 use crate::watch::events::EventFilter;
 use crate::watch::limits::WatchLimits;
+use crate::watch::replay::{Grace, ReplayPacer};
 use crate::watch::responses::encode_response;
+use crate::watch::split_events::SplitEvents;
 use crate::watch::stream::{Outbox, StreamResponses, WatchStream, Watcher, WatcherId};
 use crate::{Error, Time};
 
 /// Pause between catch-up steps while clients are active. Without it, a client with thousands of
 /// lagging watchers would keep the thread busy.
 const CATCH_UP_PAUSE_MS: u64 = 1;
+
+/// Time without progress of any streamed response after which their shared events are dropped.
+const SPLIT_IDLE_MS_MAX: u64 = 1_000;
 
 /// The watch id of a response that concerns the whole stream.
 const WHOLE_STREAM: i64 = -1;
@@ -54,10 +59,13 @@ pub struct Watchers {
     /// Streams that may have both lagging watchers and capacity. A full stream is listed again when
     /// its client consumes a response, so stalled streams cost no time.
     can_catch_up: BTreeSet<StreamId>,
+    /// A subset of those. Compactions wait for them.
+    graces: BTreeMap<StreamId, Grace>,
     /// The streams that were last chosen, in round-robin order, to catch up and to send a part.
     last_caught_up: StreamId,
     last_streamed: StreamId,
     outbox: Outbox,
+    split: SplitEvents,
     /// Whether the host accepts responses in parts.
     may_stream: bool,
     /// Whether this turn has fed lagging watchers. A turn may produce several Readys.
@@ -77,9 +85,11 @@ impl Watchers {
             synced: WatcherIndex::default(),
             catching_up: BTreeSet::new(),
             can_catch_up: BTreeSet::new(),
+            graces: BTreeMap::new(),
             last_caught_up: StreamId(0),
             last_streamed: StreamId(0),
             outbox: Outbox::new(limits),
+            split: SplitEvents::default(),
             may_stream: false,
             has_stepped: false,
             caught_up_at: Time::default(),
@@ -108,6 +118,21 @@ impl Watchers {
     /// Whether a response in progress needs revisions that a compaction at this revision removes.
     pub(crate) fn reads_below(&self, compaction: i64, now: Time) -> bool {
         self.outbox.reads_below(compaction, now)
+            || self.graces.values().any(|grace| grace.compacted < compaction)
+    }
+
+    /// Gives a [`Grace`] to the streams that a compaction overtakes although they are not full.
+    pub(crate) fn on_compaction(&mut self, before: i64, compacted: i64) {
+        for (stream, state) in self.streams.iter_mut().filter(|_| self.may_stream) {
+            let overtaken = (*stream, before, i64::MIN)..(*stream, compacted, i64::MIN);
+            if state.responses.has_capacity(&self.outbox)
+                && self.catching_up.range(overtaken).next().is_some()
+            {
+                state.replay = ReplayPacer::default();
+                self.graces.entry(*stream).or_insert(Grace::new(before));
+                self.can_catch_up.insert(*stream);
+            }
+        }
     }
 
     /// Opens a stream. `jitter` in 0..1000 spreads the progress ticks of many streams.
@@ -124,6 +149,8 @@ impl Watchers {
             progress_every_ms: every,
             responses: StreamResponses::default(),
             has_previews: false,
+            synced_count: 0,
+            replay: ReplayPacer::default(),
         };
         self.streams.insert(stream, fresh);
     }
@@ -140,6 +167,7 @@ impl Watchers {
             self.remove_from_indexes(&watcher, (stream, id));
         }
         self.can_catch_up.remove(&stream);
+        self.graces.remove(&stream);
         self.outbox.bytes -= closed.responses.bytes();
         self.outbox.backlogged.remove(&stream);
         self.outbox.runnable.remove(&stream);
@@ -149,6 +177,7 @@ impl Watchers {
     pub fn drained(&mut self, stream: StreamId, count: usize) {
         let Some(state) = self.streams.get_mut(&stream) else { return };
         state.responses.record_consumed(count, &mut self.outbox);
+        state.replay.record_consumed(count);
         if !state.responses.backlog.is_empty() {
             self.outbox.runnable.insert(stream);
         }
@@ -270,8 +299,11 @@ impl Watchers {
             });
         }
         if is_synced {
+            state.synced_count += 1;
             self.synced.insert(range, (stream, id));
         } else {
+            // A new watcher must not be served what is compacted.
+            self.graces.remove(&stream);
             self.catching_up.insert((stream, next, id));
             self.can_catch_up.insert(stream);
         }
@@ -283,6 +315,7 @@ impl Watchers {
         let Some(state) = self.streams.get_mut(&stream) else { return };
         let Some(watcher) = state.watchers.remove(&id) else { return };
         state.watcher_bytes -= watcher.bytes();
+        state.synced_count -= usize::from(watcher.is_synced);
         let response = encode_response(header, id, |w| w.bool(4, true));
         state.responses.end_watcher((stream, id), response, &mut self.outbox);
         self.remove_from_indexes(&watcher, (stream, id));
@@ -305,6 +338,10 @@ impl Watchers {
     /// events since the last tick.
     pub fn tick(&mut self, now: Time, header: &Header) {
         self.outbox.now = now;
+        // Stalled streams must keep nothing outside the pool.
+        if self.outbox.backlogged.values().all(|(_, at)| now.since(*at) > SPLIT_IDLE_MS_MAX) {
+            self.split = SplitEvents::default();
+        }
         let mut quiet = Vec::new();
         for (stream, state) in &mut self.streams {
             if now < state.progress_due {
@@ -334,7 +371,9 @@ impl Watchers {
 
     /// Makes synced watchers read history again, because the state was replaced by a snapshot.
     pub fn reset(&mut self) {
+        self.graces.clear();
         for (stream, state) in &mut self.streams {
+            state.synced_count = 0;
             for (id, watcher) in &mut state.watchers {
                 if watcher.is_synced && !watcher.is_compacted {
                     watcher.is_synced = false;
@@ -344,6 +383,7 @@ impl Watchers {
             }
         }
         self.synced = WatcherIndex::default();
+        self.split = SplitEvents::default();
     }
 
     fn send_ordered(&mut self, id: WatcherId, response: Bytes) {
@@ -391,6 +431,8 @@ impl Watchers {
         image.push(&outbox.backlogged);
         image.push(&outbox.runnable);
         image.push(&self.caught_up_at);
+        image.push(&self.split);
+        image.push(&self.graces);
     }
 
     /// Restores the streams and watchers from an image, keeping the settings of `self`.
@@ -404,6 +446,8 @@ impl Watchers {
         watchers.outbox.backlogged = Codec::take(from)?;
         watchers.outbox.runnable = Codec::take(from)?;
         watchers.caught_up_at = Codec::take(from)?;
+        watchers.split = Codec::take(from)?;
+        watchers.graces = Codec::take(from)?;
         for (stream, state) in &watchers.streams {
             watchers.outbox.bytes += state.responses.bytes();
             for (id, watcher) in state.watchers.iter().filter(|(_, watcher)| watcher.is_synced) {

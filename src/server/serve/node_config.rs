@@ -46,8 +46,10 @@ pub(super) fn node_config(config: &MemberConfig, started: Instant) -> Config {
             ..defaults.limits
         },
         watch_limits: WatchLimits {
-            // All streams together then hold at most an eighth of the budget.
-            bytes_in_flight: defaults.watch_limits.bytes_in_flight.min(budget / 64),
+            // All streams together then hold at most a quarter of the budget.
+            bytes_in_flight: budget / 12,
+            // A step holds its history several times while it encodes it.
+            catch_up_bytes: defaults.watch_limits.catch_up_bytes.min(budget / 64),
             ..defaults.watch_limits
         },
         lease_checkpoint: config.lease_checkpoint,

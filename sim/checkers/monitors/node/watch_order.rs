@@ -1,4 +1,5 @@
-//! The lagging watchers of a stream are fed oldest first, so that none starves. docs/overload.md.
+//! The lagging watchers of a stream are fed oldest first, so that none starves. Only one that is
+//! far behind may be passed, so that its replay delays no other. docs/overload.md.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +9,9 @@ use norn_proto::etcdserverpb as pb;
 use crate::event_log::history::CheckResult;
 use crate::event_log::watch_history::header_revision;
 
+/// The distance in revisions from which a watcher may be passed.
+const FAR_BEHIND: i64 = 16;
+
 #[derive(Default)]
 pub(super) struct Monitor {
     streams: BTreeMap<StreamId, Stream>,
@@ -16,13 +20,10 @@ pub(super) struct Monitor {
 
 #[derive(Default)]
 struct Stream {
-    responses: u64,
     continues_fragment: bool,
-    /// By watch ID: the number of its last response with events, and their last revision.
-    watchers: BTreeMap<i64, (u64, i64)>,
-    /// The watcher that was furthest ahead when it was fed from history: its last revision before
-    /// that, and the number of the response.
-    furthest: (i64, u64),
+    /// By watch ID: the last revision of its events, and that of the furthest watcher that has been
+    /// fed from history since, before it was fed.
+    watchers: BTreeMap<i64, (i64, i64)>,
 }
 
 impl Monitor {
@@ -32,7 +33,6 @@ impl Monitor {
 
     pub(super) fn on_response(&mut self, id: StreamId, response: &pb::WatchResponse) {
         let stream = self.streams.entry(id).or_default();
-        stream.responses += 1;
         if response.created || response.canceled {
             stream.watchers.remove(&response.watch_id);
         }
@@ -40,17 +40,17 @@ impl Monitor {
         let mut revisions =
             response.events.iter().filter_map(|e| Some(e.kv.as_ref()?.mod_revision));
         let Some(first) = revisions.next() else { return };
-        let now = (stream.responses, revisions.next_back().unwrap_or(first));
+        let now = (revisions.next_back().unwrap_or(first), 0);
         let last = stream.watchers.insert(response.watch_id, now);
-        let Some((waits_since, before)) = last.filter(|_| !is_continued) else { return };
-        let (ahead, fed_at) = stream.furthest;
-        if first <= ahead && waits_since < fed_at {
+        let Some((before, ahead)) = last.filter(|_| !is_continued) else { return };
+        if first <= ahead {
             let watch = response.watch_id;
             self.violation =
                 Some(format!("watch {watch} lacked {first} when one at {ahead} was fed"));
         }
         if first < header_revision(response) {
-            stream.furthest = stream.furthest.max((before, stream.responses));
+            let near = stream.watchers.values_mut().filter(|(last, _)| first - *last <= FAR_BEHIND);
+            near.for_each(|(_, ahead)| *ahead = before.max(*ahead));
         }
     }
 

@@ -315,3 +315,104 @@ fn watchers_of_a_full_stream_advance_together() {
     let (least, most) = (events.iter().min().unwrap(), events.iter().max().unwrap());
     assert!(2 * least >= *most && *least > 0, "between {least} and {most} events");
 }
+
+/// Creates a watcher on stream 1.
+fn add_watcher(world: &mut TestCluster, id: u64, key: &str, end: &str, start: i64) {
+    let body = watch_request(key, end, start);
+    world.input(id, NodeInput::WatchRequest { stream: StreamId(1), body });
+}
+
+#[test]
+fn long_replay_delays_neither_a_live_watcher_nor_a_short_replay() {
+    const KEYS: usize = 2_000;
+    let (mut world, id) = filled(KEYS, 10_000, |_| {});
+    let stream = StreamId(1);
+    world.input(id, NodeInput::WatchOpen { stream, credentials: Credentials::None });
+    let recent = world.put(id, "recent", "");
+    add_watcher(&mut world, id, "live", "", 0);
+    add_watcher(&mut world, id, "k", "l", 1);
+    world.run(1_000);
+    world.put(id, "live", "");
+    add_watcher(&mut world, id, "recent", "", recent);
+    let responses = read_events(&mut world, id, 1, KEYS + 2);
+    let keys = responses.iter().flat_map(|response| &response.events);
+    let keys = Vec::from_iter(keys.map(|event| event.kv.clone().unwrap().key));
+    for key in ["live", "recent"] {
+        let before = keys.iter().position(|other| other == key).unwrap();
+        assert!(before < KEYS / 4, "{key} comes after {before} events of the replay");
+    }
+}
+
+#[test]
+fn large_delete_reaches_wide_and_narrow_watchers() {
+    const KEYS: usize = 70_000;
+    let (mut world, id) = filled(0, 0, |_| {});
+    let key = |i| format!("k{i:05}");
+    for first in (0..KEYS).step_by(100) {
+        let puts = (first..first + 100).map(|i| Request::RequestPut(put_request(&key(i), "")));
+        world.call::<pb::TxnResponse>(id, Method::Txn, &txn(puts.collect())).unwrap();
+    }
+    world.input(id, NodeInput::WatchOpen { stream: StreamId(1), credentials: Credentials::None });
+    let ranges = [0..KEYS, 4_000..4_200, 60_000..60_001, KEYS..KEYS + 1];
+    for range in &ranges {
+        add_watcher(&mut world, id, &key(range.start), &key(range.end), 0);
+    }
+    world
+        .call::<pb::DeleteRangeResponse>(id, Method::DeleteRange, &delete("k", "l", false))
+        .unwrap();
+    let responses = read_events(&mut world, id, 1, KEYS + 201);
+    for (watcher, range) in (0..).zip(ranges) {
+        let events = responses.iter().filter(|r| r.watch_id == watcher).flat_map(|r| &r.events);
+        let keys = events.map(|event| event.kv.clone().unwrap().key);
+        assert!(keys.eq(range.filter(|i| *i < KEYS).map(key)), "watcher {watcher}");
+    }
+}
+
+#[test]
+fn large_event_reaches_each_stream_that_gets_it_in_parts() {
+    let (mut world, id) = filled(1, 60_000, |config| config.watch_limits.bytes_in_flight = 250_000);
+    (1..=20).for_each(|stream| open_watch(&mut world, id, stream, 0));
+    let value = "v".repeat(100_000);
+    world.put(id, "k00000", &value);
+    world.run(1_000);
+    assert!(world.nodes[&id].outputs.watch_parts.len() >= 10, "few streams get it in parts");
+    for stream in 1..=20 {
+        let event = read_events(&mut world, id, stream, 1).pop().unwrap().events.remove(0);
+        assert!(event.kv.unwrap().value == value && event.prev_kv.unwrap().value.len() == 60_000);
+    }
+}
+
+#[test]
+fn compaction_does_not_cancel_a_paced_replay_that_fits_into_its_stream() {
+    const KEYS: usize = 800;
+    let (mut world, id) = filled(KEYS, 10_000, |_| {});
+    world.input(id, NodeInput::WatchOpen { stream: StreamId(1), credentials: Credentials::None });
+    add_watcher(&mut world, id, "live", "", 0);
+    add_watcher(&mut world, id, "k", "l", 1);
+    world.run(1_000);
+    assert!(sent_bytes(&world, id) < 3 << 20, "the replay is not paced");
+    let compaction = pb::CompactionRequest { revision: world.put(id, "a", ""), physical: true };
+    world.call::<pb::CompactionResponse>(id, Method::Compact, &compaction).unwrap();
+    add_watcher(&mut world, id, "k", "l", 1);
+    world.run(1_000);
+    let responses = read_events(&mut world, id, 1, KEYS);
+    let cancelled = responses.iter().filter(|response| response.canceled);
+    assert!(cancelled.map(|response| response.watch_id).eq([2]));
+}
+
+#[test]
+fn previous_values_and_many_short_replays_are_paced_too() {
+    let (mut world, id) = filled(200, 50_000, |_| {});
+    let first = world.node(id).store().current() + 1;
+    for i in 0..200 {
+        let one = delete(&format!("k{i:05}"), "", false);
+        world.call::<pb::DeleteRangeResponse>(id, Method::DeleteRange, &one).unwrap();
+    }
+    world.input(id, NodeInput::WatchOpen { stream: StreamId(1), credentials: Credentials::None });
+    add_watcher(&mut world, id, "live", "", 0);
+    add_watcher(&mut world, id, "k", "l", first);
+    (0..30).for_each(|_| add_watcher(&mut world, id, "k", "l", first + 190));
+    world.run(1_000);
+    assert!(sent_bytes(&world, id) < 4 << 20, "{} bytes", sent_bytes(&world, id));
+    read_events(&mut world, id, 1, 200 + 30 * 10);
+}

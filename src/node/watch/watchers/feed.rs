@@ -5,15 +5,17 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use bytes::Bytes;
 use norn_knobs::Knob;
-use norn_mvcc::{Event, Store, Values};
+use norn_mvcc::{Change, Event, Store, Values};
 
 use super::Watchers;
 use crate::Error;
 use crate::encoding::wire::Header;
 use crate::ids::StreamId;
 use crate::watch::delivery::{Delivery, Target};
-use crate::watch::events::{EncodedEvent, read_history};
+use crate::watch::events::{EncodedEvent, read_history, select_events};
+use crate::watch::limits::WatchLimits;
 use crate::watch::part::{WatchOutput, WatchPart};
+use crate::watch::replay::GROUP_GAP_REVISIONS;
 use crate::watch::responses::{EventResponseEncoder, encode_response};
 use crate::watch::stream::WatcherId;
 
@@ -46,6 +48,34 @@ impl Watchers {
     where
         V::Error: std::fmt::Display,
     {
+        self.send_events(events, false, header, (store, values))
+    }
+
+    /// Like [`notify`](Self::notify). Of a large revision, it makes only the needed events.
+    pub(crate) fn notify_changes<V: Values<Error: std::fmt::Display>>(
+        &mut self,
+        changes: &[Change],
+        header: &Header,
+        source: (&Store, &V),
+    ) -> Result<(), Error> {
+        let is_selection = self.may_stream && changes.len() > MATCHES_MAX.get();
+        let events = if is_selection {
+            let watchers = self.streams.values().flat_map(|state| state.watchers.values());
+            select_events(changes, watchers.filter(|w| w.is_synced).map(|w| &w.filter.range))
+        } else {
+            changes.iter().map(Event::from_change).collect()
+        };
+        self.send_events(events, is_selection, header, source)
+    }
+
+    /// `is_selection`: the events are the result of [`select_events`].
+    fn send_events<V: Values<Error: std::fmt::Display>>(
+        &mut self,
+        events: Vec<Event>,
+        is_selection: bool,
+        header: &Header,
+        (store, values): (&Store, &V),
+    ) -> Result<(), Error> {
         let Some(main) = events.first().map(|event| event.revision.main) else { return Ok(()) };
         assert!(main == header.revision, "events of {main} with a header of {}", header.revision);
         if self.synced.is_empty() {
@@ -56,7 +86,7 @@ impl Watchers {
         // has only one range, so no pair comes twice.
         let mut wanted: Vec<(WatcherId, usize)> = Vec::new();
         let is_complete = events.iter().enumerate().all(|(i, event)| {
-            let has_capacity = wanted.len() < MATCHES_MAX.get();
+            let has_capacity = !is_selection && wanted.len() < MATCHES_MAX.get();
             if has_capacity {
                 self.synced.for_each_match(&event.key, &mut |watcher| wanted.push((*watcher, i)));
             }
@@ -93,6 +123,7 @@ impl Watchers {
                 let (responses, outbox) = (&mut state.responses, &mut self.outbox);
                 if !responses.has_capacity(outbox) {
                     watcher.is_synced = false;
+                    state.synced_count -= 1;
                     watcher.next = main;
                     self.synced.remove(&watcher.filter.range, &id);
                     self.catching_up.insert((stream, main, id.1));
@@ -118,7 +149,8 @@ impl Watchers {
     /// immediately.
     ///
     /// The streams take turns in choosing where history is read, and each feeds its oldest watchers
-    /// first. Other streams share the step if it covers their oldest watcher.
+    /// first, unless it is the turn of the newest beside a long replay. Other streams share the
+    /// step if it covers their oldest watcher.
     pub fn catch_up<V: Values>(
         &mut self,
         header: &Header,
@@ -128,26 +160,32 @@ impl Watchers {
     where
         V::Error: std::fmt::Display,
     {
-        let (current, compacted) = (store.current(), store.compacted());
-        let Some((first, from)) = self.choose_history(header, compacted) else {
+        let current = store.current();
+        let Some((first, from)) = self.choose_history(header, store) else {
             return Ok(!self.can_catch_up.is_empty());
         };
-        // Reading much more than the stream can take would be wasted.
-        let mut limits = self.outbox.limits;
-        if self.may_stream {
-            let capacity = self.streams[&first].responses.capacity(&self.outbox);
-            limits.catch_up_bytes = limits.catch_up_bytes.min(capacity.max(CATCH_UP_BYTES.get()));
-        }
+        let limits = self.step_limits(first);
         let (events, upto) = read_history(values, (from, current), &limits, !self.may_stream)?;
         assert!(upto <= current, "history up to {upto}, and {current} is current");
         if upto < from.min(current) {
             return Ok(true);
         }
         let mut delivery = self.delivery(events, header, (store, values));
+        let is_replay = self.may_stream && upto < current;
+        if self.may_stream {
+            // Previous values can be much larger than the history that was read.
+            delivery.response_bytes_max = limits.catch_up_bytes;
+        }
+        let pacer = &mut self.streams.get_mut(&first).expect("a listed stream exists").replay;
+        pacer.prefers_newest = is_replay && !pacer.prefers_newest;
         let (mut stream, mut visits) = (first, 0);
-        for _ in 0..self.can_catch_up.len() {
+        // A grace is not shared.
+        for _ in 0..if from < store.compacted() { 1 } else { self.can_catch_up.len() } {
             let state = self.streams.get_mut(&stream).expect("a listed stream exists");
-            let (oldest, newest) = ((stream, i64::MIN, i64::MIN), (stream, i64::MAX, i64::MAX));
+            let start = if stream == first { from } else { i64::MIN };
+            let (oldest, newest) = ((stream, start, i64::MIN), (stream, i64::MAX, i64::MAX));
+            let (in_flight, sent_before) = (state.responses.in_flight().0, delivery.sent.1);
+            let is_paced = is_replay || (self.may_stream && state.synced_count > 0);
             visits += 1;
             while visits <= CATCH_UP_WATCHERS.get()
                 && let Some(&(_, next, id)) = self.catching_up.range(oldest..=newest).next()
@@ -155,10 +193,10 @@ impl Watchers {
                 && (next <= upto || next > current)
             {
                 let id = (stream, id);
-                let (responses, outbox) = (&mut state.responses, &mut self.outbox);
-                if !responses.has_capacity(outbox) || delivery.sent.1 >= CATCH_UP_BYTES.get() {
+                if !state.may_catch_up(&self.outbox) || delivery.sent.1 >= CATCH_UP_BYTES.get() {
                     break;
                 }
+                let (responses, outbox) = (&mut state.responses, &mut self.outbox);
                 visits += 1;
                 let watcher = state.watchers.get_mut(&id.1).expect("a listed watcher exists");
                 assert!(!watcher.is_synced && !watcher.is_compacted, "{id:?} lags: {watcher:?}");
@@ -170,6 +208,7 @@ impl Watchers {
                 }
                 if watcher.next > current {
                     watcher.is_synced = true;
+                    state.synced_count += 1;
                     self.synced.insert(watcher.filter.range.clone(), id);
                 } else {
                     self.catching_up.insert((stream, watcher.next, id.1));
@@ -177,6 +216,10 @@ impl Watchers {
                         break;
                     }
                 }
+            }
+            if is_paced && delivery.sent.1 > sent_before && !self.graces.contains_key(&stream) {
+                let quantum = state.replay_quantum(&self.outbox);
+                state.replay.record_step(delivery.sent.1 - sent_before, in_flight, quantum);
             }
             let is_spent =
                 visits >= CATCH_UP_WATCHERS.get() || delivery.sent.1 >= CATCH_UP_BYTES.get();
@@ -190,33 +233,82 @@ impl Watchers {
         Ok(!self.can_catch_up.is_empty())
     }
 
-    /// Unlists a stream that is full or has caught up. Returns whether it did.
-    fn unlist_if_idle(&mut self, stream: StreamId) -> bool {
-        let has_capacity = self.streams[&stream].responses.has_capacity(&self.outbox);
-        (!has_capacity || self.lagging(stream).next().is_none())
-            && self.can_catch_up.remove(&stream)
+    /// Reading much more than a stream can take would be wasted.
+    fn step_limits(&self, stream: StreamId) -> WatchLimits {
+        let (mut limits, state) = (self.outbox.limits, &self.streams[&stream]);
+        if self.may_stream {
+            let mut capacity = state.responses.capacity(&self.outbox);
+            if state.synced_count > 0 {
+                capacity = capacity.min(state.replay_quantum(&self.outbox));
+            }
+            limits.catch_up_bytes = limits.catch_up_bytes.min(capacity.max(CATCH_UP_BYTES.get()));
+        }
+        limits
     }
 
-    /// Returns the next stream that can catch up, and the oldest revision that it needs. Watchers
-    /// whose revisions are compacted are told so on the way.
-    fn choose_history(&mut self, header: &Header, compacted: i64) -> Option<(StreamId, i64)> {
+    /// Unlists a stream that is full, is paused or has caught up. Returns whether it did.
+    fn unlist_if_idle(&mut self, stream: StreamId) -> bool {
+        if self.streams[&stream].may_catch_up(&self.outbox) && self.lagging(stream).next().is_some()
+        {
+            return false;
+        }
+        self.graces.remove(&stream);
+        self.can_catch_up.remove(&stream)
+    }
+
+    /// The oldest revision that a stream may be fed in this step.
+    fn oldest_readable(&mut self, stream: StreamId, store: &Store) -> i64 {
+        let needs_grace = self.lagging(stream).next().is_some_and(|at| at.0 < store.compacted());
+        if let Some(grace) = self.graces.get_mut(&stream).filter(|grace| grace.steps_left > 0)
+            && needs_grace
+        {
+            grace.steps_left -= 1;
+            return grace.compacted.max(store.purged());
+        }
+        self.graces.remove(&stream);
+        store.compacted()
+    }
+
+    /// Returns the next stream that can catch up, and the revision from which it is fed.
+    /// Watchers whose revisions are compacted are told so on the way.
+    fn choose_history(&mut self, header: &Header, store: &Store) -> Option<(StreamId, i64)> {
         for _ in 0..CATCH_UP_WATCHERS.get() {
             let stream = next_stream(&self.can_catch_up, self.last_caught_up)?;
             self.last_caught_up = stream;
             if self.unlist_if_idle(stream) {
                 continue;
             }
+            let compacted = self.oldest_readable(stream, store);
             let is_overtaken = |(next, _): &(i64, i64)| *next < compacted;
             let overtaken = self.lagging(stream).take(CATCH_UP_WATCHERS.get());
             let overtaken: Vec<_> = overtaken.take_while(is_overtaken).collect();
             for id in overtaken.into_iter().map(|(_, id)| (stream, id)) {
                 if self.streams[&stream].responses.has_capacity(&self.outbox) {
-                    let last = self.mark_compacted(id, header, compacted);
+                    let last = self.mark_compacted(id, header, store.compacted());
                     self.send_ordered(id, last);
                 }
             }
-            let oldest = self.lagging(stream).next().filter(|oldest| !is_overtaken(oldest));
-            return Some((stream, oldest?.0));
+            let oldest = self.lagging(stream).next().filter(|oldest| !is_overtaken(oldest))?;
+            let newest =
+                self.streams[&stream].replay.prefers_newest.then(|| self.newest_group(stream));
+            return Some((stream, newest.flatten().unwrap_or(oldest.0)));
+        }
+        None
+    }
+
+    /// The first cursor of a stream's newest group. `None`: it has only one group.
+    fn newest_group(&self, stream: StreamId) -> Option<i64> {
+        let below = |end| {
+            let older = (stream, i64::MIN, i64::MIN)..(stream, end, i64::MIN);
+            self.catching_up.range(older).next_back().map(|(_, next, _)| *next)
+        };
+        let mut first = below(i64::MAX)?;
+        for _ in 0..CATCH_UP_WATCHERS.get() {
+            let older = below(first)?;
+            if first - older >= GROUP_GAP_REVISIONS {
+                return Some(first);
+            }
+            first = older;
         }
         None
     }
@@ -225,6 +317,7 @@ impl Watchers {
     fn mark_compacted(&mut self, id: WatcherId, header: &Header, compacted: i64) -> Bytes {
         let state = self.streams.get_mut(&id.0).expect("a listed watcher has a stream");
         let watcher = state.watchers.get_mut(&id.1).expect("a listed watcher exists");
+        state.synced_count -= usize::from(watcher.is_synced);
         (watcher.is_compacted, watcher.is_synced) = (true, false);
         self.catching_up.remove(&(id.0, watcher.next, id.1));
         self.synced.remove(&watcher.filter.range, &id);
@@ -268,7 +361,8 @@ impl Watchers {
                 continue;
             }
             let bytes_max = capacity.max(self.outbox.overshoot_max()).min(PART_BYTES_MAX.get());
-            let step = first.step(id, (store, values), bytes_max, has_previews)?;
+            let step = first.step(id, (store, values), bytes_max, has_previews, &mut self.split)?;
+            self.split.shrink_to(self.outbox.limits.bytes_in_flight);
             self.event_count += step.events;
             if let Some(backlog) = self.outbox.backlogged.get_mut(&stream) {
                 backlog.1 = self.outbox.now;

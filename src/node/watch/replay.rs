@@ -1,0 +1,65 @@
+//! Keeps a long replay from delaying the other watchers of its stream.
+//!
+//! A stream's responses are sent in order, so a new event waits for all history that is queued.
+//! A replay therefore queues one quantum, and the next only when the client has reached it. The
+//! steps also alternate between the oldest cursor and the newest group of cursors, so that a short
+//! replay does not wait for the end of a long one.
+//!
+//! A compaction must not cancel a replay only because it was paced. So it gets a [`Grace`].
+
+/// The quantum beside a synced watcher. Two take a third of a second at 50 Mbit/s.
+const LIVE_QUANTUM_BYTES: usize = 1 << 20;
+/// Otherwise it is this fraction of what the stream may hold, so that a compaction rarely overtakes
+/// the replay, and a watcher that is created later does not wait for a full stream.
+const QUANTUM_DIVISOR: usize = 8;
+/// Cursors that are closer than this many revisions form a group, which is fed oldest first.
+pub(super) const GROUP_GAP_REVISIONS: i64 = 16;
+/// The steps of a grace. They send at least 16 MiB, and delay the compaction by milliseconds.
+const GRACE_STEPS_MAX: usize = 64;
+
+/// Lets a stream fill itself from history that is compacted, but not removed yet. It ends when the
+/// stream is full.
+#[derive(Debug, norn_words::Codec)]
+pub(super) struct Grace {
+    /// The compacted revision before it began.
+    pub(super) compacted: i64,
+    pub(super) steps_left: usize,
+}
+
+impl Grace {
+    pub(super) fn new(compacted: i64) -> Grace {
+        Grace { compacted, steps_left: GRACE_STEPS_MAX }
+    }
+}
+
+#[derive(Debug, Default, norn_words::Codec)]
+pub(super) struct ReplayPacer {
+    /// Bytes of history that were sent in this quantum.
+    bytes: usize,
+    /// Responses that the client must consume before the next quantum.
+    responses_ahead: usize,
+    pub(super) prefers_newest: bool,
+}
+
+pub(super) fn quantum_bytes(stream_bytes_max: usize, has_synced_watcher: bool) -> usize {
+    let bytes = (stream_bytes_max / QUANTUM_DIVISOR).max(1);
+    if has_synced_watcher { bytes.min(LIVE_QUANTUM_BYTES) } else { bytes }
+}
+
+impl ReplayPacer {
+    pub(super) fn is_paused(&self) -> bool {
+        self.responses_ahead > 0
+    }
+
+    /// `in_flight` is the number of the stream's responses before the step.
+    pub(super) fn record_step(&mut self, bytes: usize, in_flight: usize, quantum: usize) {
+        self.bytes += bytes;
+        if self.bytes >= quantum {
+            (self.bytes, self.responses_ahead) = (0, in_flight);
+        }
+    }
+
+    pub(super) fn record_consumed(&mut self, count: usize) {
+        self.responses_ahead = self.responses_ahead.saturating_sub(count);
+    }
+}
