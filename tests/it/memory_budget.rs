@@ -1,5 +1,7 @@
 //! `--memory-budget`: clients that ask for more than it get backpressure, and others are served.
 
+mod mix;
+
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -64,14 +66,18 @@ impl Peak<'_> {
         Peak { server, before_kib: server.rss_kib() }
     }
 
-    /// `stored_mb` is what the store's own caches and the Raft log may keep of the data.
-    #[track_caller]
-    fn assert_within_budget(&self, stored_mb: u64) {
+    fn grown_mb(&self) -> u64 {
         let status =
             std::fs::read_to_string(format!("/proc/{}/status", self.server.pid())).unwrap();
         let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
         let peak_kib: u64 = peak.trim_end_matches("kB").trim().parse().unwrap();
-        let grown_mb = peak_kib.saturating_sub(self.before_kib) / 1_000;
+        peak_kib.saturating_sub(self.before_kib) / 1_000
+    }
+
+    /// `stored_mb` is what the store's own caches and the Raft log may keep of the data.
+    #[track_caller]
+    fn assert_within_budget(&self, stored_mb: u64) {
+        let grown_mb = self.grown_mb();
         // The allocator keeps freed memory for a while, which matters with so small a budget.
         assert!(
             grown_mb <= 3 * BUDGET_MB + stored_mb,
@@ -218,6 +224,55 @@ async fn idle_watchers_hold_little() {
     }
     let each = server.rss_kib().saturating_sub(before) * 1024 / (STREAMS * WATCHERS_PER_STREAM);
     assert!(each <= BYTES_PER_WATCHER_MAX, "an idle watcher costs {each} bytes");
+}
+
+#[tokio::test]
+async fn idle_watch_streams_hold_little() {
+    const STREAMS: u64 = 5_000;
+    const BYTES_PER_STREAM_MAX: u64 = 11_000;
+    let server = Server::start_with(ServerSetup::single_member());
+    let (connection, _first) = open_watch(&server, 0).await;
+    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(watch("k"))) };
+    let (before, mut calls) = (server.rss_kib(), Vec::new());
+    for _ in 0..STREAMS {
+        let mut call = connection.open_call("/etcdserverpb.Watch/Watch", &[]).await;
+        call.send(&create, false);
+        call.next().await.unwrap();
+        calls.push(call);
+    }
+    let each = server.rss_kib().saturating_sub(before) * 1024 / STREAMS;
+    assert!(each <= BYTES_PER_STREAM_MAX, "an idle stream costs {each} bytes");
+}
+
+#[tokio::test]
+async fn paused_watcher_keeps_its_events_across_a_compaction_while_memory_is_free() {
+    const PUTS: usize = 22;
+    let (server, client) = start();
+    let (_connection, mut call) = open_watch(&server, 0).await;
+    fill(&client, PUTS, 100_000).await;
+    let revision = PUTS as i64 + 1;
+    client.compact_with(CompactionRequest { revision, physical: true }).await.unwrap();
+    let mut events = 0;
+    while events < PUTS {
+        let response = WatchResponse::decode(call.next().await.unwrap()).unwrap();
+        assert!(!response.canceled, "cancelled after {events} events");
+        events += response.events.len();
+    }
+}
+
+#[tokio::test]
+async fn large_delete_takes_little_memory_for_each_key() {
+    const KEYS: u64 = 200_000;
+    let (server, client) = start();
+    for first in (0..KEYS).step_by(100) {
+        let puts = (first..first + 100).map(|i| op_put(put(&format!("d{i:020}"), "")));
+        client.txn(TxnRequest { success: puts.collect(), ..Default::default() }).await.unwrap();
+    }
+    let _other_keys = open_watch(&server, 0).await;
+    let peak = Peak::reset(&server);
+    assert_eq!(client.delete(del_prefix("d")).await.unwrap().deleted, KEYS as i64);
+    let each = peak.grown_mb() * 1_000_000 / KEYS;
+    assert!(each <= 550, "a deleted key takes {each} bytes");
 }
 
 #[tokio::test]
