@@ -11,8 +11,8 @@ imagePullSecrets: []
 # Raise it to add members. Before you lower it, remove the members, and set allowScaleDown.
 replicas: 3
 allowScaleDown: false
-# Allows a change that the chart would refuse as unsafe for the running members. Set it for one upgrade only.
-skipChecks: false
+# Allows a change that the chart would refuse as unsafe, in this revision of the release only. The refusal names the number.
+skipChecksInRevision: 0
 
 # What the members do if all their volumes are empty. `auto` starts a new cluster, and `join` waits for a restore. The default is `auto`, and
 # `join` from the first `helm upgrade` that finds a ready member. A change restarts no pod.

@@ -1,9 +1,9 @@
 {{- /* Refuses to take over a StatefulSet of Bitnami's chart with values that would cost a member. It renders no object. */}}
 {{- $existing := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "norn.name" .) }}
 {{- range dig "spec" "template" "spec" "containers" list $existing }}
-{{- if and (eq .name "etcd") (not $.Values.skipChecks) }}
+{{- if and (eq .name "etcd") (ne (int $.Values.skipChecksInRevision) $.Release.Revision) }}
 {{- if ne $existing.spec.podManagementPolicy "Parallel" }}
-{{- fail "the StatefulSet's podManagementPolicy must become Parallel: follow the steps for a subchart in docs/bitnami.md" }}
+{{- fail "the StatefulSet's podManagementPolicy must become Parallel: check your values, and first run `kubectl delete statefulset --cascade=orphan` for it" }}
 {{- end }}
 {{- if ne (dig "status" "updatedReplicas" 0 $existing | int) (int $existing.spec.replicas) }}
 {{- fail "the last rollout of etcd is incomplete: wait for `kubectl rollout status`" }}
