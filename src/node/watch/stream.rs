@@ -24,8 +24,6 @@ const POOL_FACTOR: usize = 3;
 /// stall before the others are left with the minimum.
 const RESERVE_DIVISOR: usize = 3;
 const FRACTION_DIVISOR: usize = 7;
-/// What one stream holds at most. Responses to its requests wait behind it.
-const STREAM_BYTES_MAX: usize = 64 << 20;
 /// Bytes that a stream may hold although the pool is exhausted: one HTTP/2 frame.
 const STREAM_BYTES_MIN: Knob<usize> = Knob::new(16 << 10, 100..=1_000);
 /// Time without progress after which a streamed response no longer delays compactions. Parts are at
@@ -90,7 +88,7 @@ impl WatchStream {
     }
 
     pub(super) fn replay_quantum(&self, outbox: &Outbox) -> usize {
-        quantum_bytes(outbox.stream_bytes_limit(), self.synced_count > 0)
+        quantum_bytes(outbox.limits.bytes_in_flight, self.synced_count > 0)
     }
 }
 
@@ -137,11 +135,7 @@ impl Outbox {
         let pool = self.limits.bytes_in_flight.saturating_mul(POOL_FACTOR);
         let free = pool.saturating_sub(self.bytes);
         let share = free.saturating_sub(pool / RESERVE_DIVISOR).max(free / FRACTION_DIVISOR);
-        share.max(STREAM_BYTES_MIN.get()).min(self.stream_bytes_limit())
-    }
-
-    fn stream_bytes_limit(&self) -> usize {
-        self.limits.bytes_in_flight.min(STREAM_BYTES_MAX)
+        share.max(STREAM_BYTES_MIN.get()).min(self.limits.bytes_in_flight)
     }
 
     /// Bytes by which one response may exceed its stream's limit.

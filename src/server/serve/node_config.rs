@@ -6,6 +6,10 @@ use crate::config::MemberConfig;
 use crate::platform::runtime::time::{self, Instant};
 use crate::platform::runtime::{self};
 
+/// What one watch stream holds at most. etcd shares an event among its stalled streams, and Norn
+/// copies it, so a larger limit would make those cost more than in etcd.
+const WATCH_STREAM_BYTES_MAX: usize = 48 << 20;
+
 /// Builds the node's configuration, except for [`Config::start`] and its bootstrap check.
 pub(super) fn node_config(config: &MemberConfig, started: Instant) -> Config {
     let zero = time::unix().saturating_sub(started.elapsed());
@@ -47,7 +51,7 @@ pub(super) fn node_config(config: &MemberConfig, started: Instant) -> Config {
         },
         watch_limits: WatchLimits {
             // All streams together then hold at most a quarter of the budget.
-            bytes_in_flight: budget / 12,
+            bytes_in_flight: WATCH_STREAM_BYTES_MAX.min(budget / 12),
             // A step holds its history several times while it encodes it.
             catch_up_bytes: defaults.watch_limits.catch_up_bytes.min(budget / 64),
             ..defaults.watch_limits
