@@ -11,7 +11,7 @@ imagePullSecrets: []
 # Raise it to add members. Before you lower it, remove the members, and set allowScaleDown.
 replicas: 3
 allowScaleDown: false
-# Allows a change that the chart would refuse as unsafe, in this revision of the release only. The refusal names the number.
+# Allows a change that the chart would refuse as unsafe, in one revision only: the last in `helm history`, plus one.
 skipChecksInRevision: 0
 
 # What the members do if all their volumes are empty. `auto` starts a new cluster, and `join` waits for a restore. The default is `auto`, and
