@@ -124,10 +124,19 @@ pub fn entry_len(entry: &Entry) -> usize {
 
 /// Appends the encoded `raftpb.Entry` to `out`.
 pub fn encode_entry_into(entry: &Entry, out: &mut Vec<u8>) {
+    encode_entry_head_into(entry, out);
+    out.extend_from_slice(&entry.data);
+}
+
+/// Appends the encoded `raftpb.Entry` up to its payload, so that a large one can be sent after it
+/// without a copy.
+pub fn encode_entry_head_into(entry: &Entry, out: &mut Vec<u8>) {
     put_u64(out, 1, entry.kind as u64);
     put_u64(out, 2, entry.term.0);
     put_u64(out, 3, entry.index.0);
-    put_bytes(out, 4, &entry.data);
+    if !entry.data.is_empty() {
+        put_header(out, 4, entry.data.len());
+    }
 }
 
 /// Encoded size of a hard state, in bytes.

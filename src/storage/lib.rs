@@ -31,6 +31,7 @@ mod compat;
 #[cfg(any(test, feature = "contract"))]
 pub mod contract;
 pub mod disk;
+mod gather;
 pub mod identity;
 pub mod mem_disk;
 pub mod placeholder;

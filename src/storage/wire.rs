@@ -89,9 +89,14 @@ pub(crate) fn put_varint_field(out: &mut impl BufMut, number: u8, value: u64) {
 }
 
 pub(crate) fn put_bytes_field(out: &mut impl BufMut, number: u8, value: &[u8]) {
-    out.put_u8(number << 3 | 2);
-    put_varint(out, value.len() as u64);
+    put_bytes_head(out, number, value.len());
     out.put_slice(value);
+}
+
+/// Writes what precedes the `len` bytes of a field.
+pub(crate) fn put_bytes_head(out: &mut impl BufMut, number: u8, len: usize) {
+    out.put_u8(number << 3 | 2);
+    put_varint(out, len as u64);
 }
 
 #[cfg(test)]

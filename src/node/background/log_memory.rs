@@ -24,6 +24,9 @@ const GRACE_BYTES_PER_S: u64 = 5 << 20;
 /// `Config::catch_up_entries`. Those cover half a second of a busy cluster, and a slightly longer
 /// pause should not cost a snapshot of gigabytes.
 const DATABASE_TO_LOG_RATIO: u64 = 16;
+/// A member without peers retains this fraction of the usual bytes. Only a new member could use its
+/// entries, and only if none was ever trimmed.
+const SOLE_MEMBER_DIVISOR: u64 = 16;
 
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct LogRetention {
@@ -108,7 +111,10 @@ impl LogRetention {
         assert!(before <= applied, "entry {applied} is the last applied one after {before}");
         let is_kept = applied.since(before) <= turn.config.memory_entries
             || self.is_retained_for_snapshot(turn.now);
-        let (bytes, usual_max) = (log.applied_bytes(applied), turn.config.limits.log_bytes as u64);
+        let has_peers = state.members.iter().nth(1).is_some();
+        let divisor = if has_peers { 1 } else { SOLE_MEMBER_DIVISOR };
+        let bytes = log.applied_bytes(applied);
+        let usual_max = turn.config.limits.log_bytes as u64 / divisor;
         let is_full = bytes > usual_max;
         let drops_first = self.trim_to == Index::ZERO && admits_older_servers(state);
         if (is_kept && !is_full && !drops_first) || applied > log.raft.storage().last_index() {
@@ -116,7 +122,7 @@ impl LogRetention {
         }
         let mut keep_from =
             if is_kept { Index::ZERO } else { applied.minus(turn.config.catch_up_entries) };
-        if state.members.iter().nth(1).is_some() {
+        if has_peers {
             let megabytes = (state.backend.log.size_in_use() >> 20) / DATABASE_TO_LOG_RATIO;
             let worth = (megabytes << 20).min(usual_max / 2);
             if worth > 0 {

@@ -26,7 +26,7 @@ use norn_raft::{Entry, HardState, Index, Message, MessageKind, Snapshot, codec};
 use norn_storage::identity::{self, Identity};
 use norn_storage::revlog::{AppendId, CheckpointTicket, GcTicket};
 use norn_storage::snap_file::{self, SnapName};
-use norn_storage::wal::{Save, WalEntry, WalHardState, WalMark, WalSnapshot};
+use norn_storage::wal::{Save, UnencodedEntry, WalEntry, WalHardState, WalMark, WalSnapshot};
 use norn_storage::{BatchId, Completion, DiskBatch, DiskError, DiskOp, DiskQueue, FileName};
 
 use crate::ids::CallId;
@@ -359,8 +359,11 @@ impl Log {
         }
         let is_rewritten = recorded.as_ref().is_some_and(|at| self.rewrite_wal(turn, at, &mut ops));
         let record = record.filter(|_| !is_rewritten);
-        let save = Save { entries: &entries, state, snapshot: record, sync: true };
-        self.wal.append(&save, &mut ops);
+        let save = Save { entries: &[], state, snapshot: record, sync: true };
+        let entries = entries.iter().map(|Entry { kind, term, index, data }| {
+            UnencodedEntry::new(*kind as u8, term.0, index.0, data)
+        });
+        self.wal.append_unencoded(&save, entries, &mut ops);
         let batch = self.work.new_batch(DiskQueue::Log, ops);
         turn.out.disk.push(batch.clone());
         let (is_synced, mark) = (true, self.wal.mark());
@@ -577,7 +580,7 @@ impl Log {
 /// The raft append messages for one write, and the WAL records that they produce.
 struct AppendBatch {
     appends: Vec<Message>,
-    entries: Vec<WalEntry>,
+    entries: Vec<Entry>,
     state: Option<WalHardState>,
     snapshot: Option<WalSnapshot>,
     /// Operations that precede the WAL write: they write the snapshot file.
@@ -624,11 +627,11 @@ impl AppendBatch {
     fn add(&mut self, append: &Message, snap_dir: &FileName) {
         for entry in &append.entries {
             // A new leader may have replaced what was queued and not written yet.
-            let index = entry.index.0;
+            let index = entry.index;
             self.entries.truncate(self.entries.partition_point(|e| e.index < index));
-            let last = self.entries.last().map_or(index - 1, |last| last.index);
-            assert_eq!(index, last + 1, "entries without a gap");
-            self.entries.push(wal_entry(entry));
+            let last = self.entries.last().map_or(index.prev(), |last| last.index);
+            assert_eq!(index, last.next(), "entries without a gap");
+            self.entries.push(entry.clone());
         }
         if append.term.0 != 0 {
             let (term, vote, commit) = (append.term.0, append.vote.0, append.commit.0);

@@ -1,8 +1,8 @@
 //! Drives a connection: moves bytes between its socket and its state machine.
 
+use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
-use std::mem::MaybeUninit;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
@@ -23,10 +23,18 @@ pub use crate::compat::in_connections_http2_driver::*;
 
 /// Bytes that are read at a time.
 const READ_BYTES: Knob<usize> = Knob::new(16 << 10, 16..=500);
-/// Number of reads before yielding to other connections.
+/// The same while a large request arrives, in multiples of that. A frame that a read splits is
+/// copied once more.
+const UPLOAD_READ_FACTOR: usize = 4;
+/// Number of reads of that size before yielding to other connections.
 const READS_MAX: Knob<usize> = Knob::new(16, 1..=3);
 /// Maximum number of slices in one vectored write.
 const IO_SLICES_MAX: usize = 16;
+
+thread_local! {
+    /// On the stack, each of its pages would be probed for each read.
+    static READ_BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
 
 /// The owner of a connection's state machine. It serves the requests itself or forwards them to
 /// another thread.
@@ -96,7 +104,8 @@ pub(crate) async fn drive_metered(
                 return Poll::Ready(DriveOutcome::Closed);
             }
         }
-        for reads in 0.. {
+        let (mut reads, mut read_bytes) = (0, READ_BYTES.get());
+        loop {
             let mut written = poll_write(owner, wire, cx);
             if let Some(meter) = &mut meter
                 && owner.with(|connection| meter.update(connection))
@@ -116,18 +125,22 @@ pub(crate) async fn drive_metered(
                 let _ = ready!(written);
                 return Pin::new(&mut *wire).poll_shutdown(cx).map(|_| DriveOutcome::Closed);
             }
-            if reads == READS_MAX.get() {
+            if reads >= READS_MAX.get() {
                 cx.waker().wake_by_ref();
                 break;
             }
-            let read = poll_read(owner, wire, began, cx);
-            if let Poll::Ready(Ok(0) | Err(_)) = read {
-                return Poll::Ready(DriveOutcome::Closed);
-            }
-            let has_more = owner.hand_on();
-            if read.is_pending() && !has_more {
+            let len = match poll_read(owner, wire, (began, read_bytes), cx) {
+                Poll::Ready(Ok(0) | Err(_)) => return Poll::Ready(DriveOutcome::Closed),
+                Poll::Ready(Ok(len)) => len,
+                Poll::Pending => 0,
+            };
+            let has_requests = owner.hand_on();
+            if len == 0 && !has_requests {
                 break;
             }
+            let is_upload = len == read_bytes && !has_requests;
+            read_bytes = READ_BYTES.get() * if is_upload { UPLOAD_READ_FACTOR } else { 1 };
+            reads += len.div_ceil(READ_BYTES.get()).max(1);
         }
         if owner.is_called_away() {
             return Poll::Ready(DriveOutcome::CalledAway);
@@ -151,18 +164,20 @@ pub(crate) async fn drive_metered(
 fn poll_read(
     owner: &impl ConnectionOwner,
     wire: &mut MaybeTlsStream,
-    began: Instant,
+    (began, len): (Instant, usize),
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<usize>> {
     if !owner.with(|connection| connection.wants_input()) {
         // The client must read first. Then this task is woken to write.
         return Poll::Pending;
     }
-    let mut bytes = [const { MaybeUninit::uninit() }; READ_BYTES.production()];
-    let mut bytes = ReadBuf::uninit(&mut bytes[..READ_BYTES.get()]);
-    ready!(Pin::new(wire).poll_read(cx, &mut bytes))?;
-    owner.with(|connection| connection.receive(bytes.filled(), began.elapsed()));
-    Poll::Ready(Ok(bytes.filled().len()))
+    READ_BUFFER.with_borrow_mut(|buffer| {
+        buffer.resize(buffer.len().max(len), 0);
+        let mut bytes = ReadBuf::new(&mut buffer[..len]);
+        ready!(Pin::new(wire).poll_read(cx, &mut bytes))?;
+        owner.with(|connection| connection.receive(bytes.filled(), began.elapsed()));
+        Poll::Ready(Ok(bytes.filled().len()))
+    })
 }
 
 /// Writes the send buffer until it is empty or the socket would block.

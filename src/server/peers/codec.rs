@@ -8,12 +8,14 @@
 //!              2, u64 length, raftpb.Message                            anything else
 //! ```
 
+mod decoder;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use norn_knobs::Knob;
-use norn_raft::{Index, Message, MessageKind, NodeId, Term, codec};
+use norn_raft::{Entry, Message, MessageKind, NodeId, codec};
 
-/// Maximum message size, the same as etcd's. Memory is only allocated as the bytes arrive.
-const MESSAGE_BYTES_MAX: u64 = 512 << 20;
+pub use self::decoder::{Decoder, StreamDecodeError};
+
 /// An empty message: a heartbeat with no sender or receiver.
 const KEEP_ALIVE: [u8; 2] = [0x08, 0x08];
 
@@ -130,14 +132,18 @@ impl Encoder {
             && message.term.0 == self.at.term
             && message.vote == self.at.vote;
         if is_continuation {
-            let header = out.reserve(9);
+            let copied = message.entries.iter().map(|entry| 8 + copied_len(entry)).sum::<usize>();
+            let header = out.reserve((17 + copied).min(CHUNK_BYTES.get()));
             header.put_u8(1);
             header.put_u64(message.entries.len() as u64);
             for entry in &message.entries {
-                let len = codec::entry_len(entry);
-                let body = out.reserve(8 + len);
-                body.put_u64(len as u64);
-                codec::encode_entry_into(entry, body);
+                let body = out.reserve(8 + copied_len(entry));
+                body.put_u64(codec::entry_len(entry) as u64);
+                codec::encode_entry_head_into(entry, body);
+                match is_shared(entry) {
+                    true => out.share(entry.data.clone()),
+                    false => body.put_slice(&entry.data),
+                }
             }
             out.reserve(8).put_u64(message.commit.0);
             self.at.index += message.entries.len() as u64;
@@ -147,6 +153,15 @@ impl Encoder {
             self.at = position_after(message);
         }
     }
+}
+
+/// Whether the payload is a chunk of its own. That costs both members as much as copying 32 KiB.
+fn is_shared(entry: &Entry) -> bool {
+    entry.data.len() >= CHUNK_BYTES.get() / 2
+}
+
+fn copied_len(entry: &Entry) -> usize {
+    codec::entry_len(entry) - if is_shared(entry) { entry.data.len() } else { 0 }
 }
 
 fn position_after(message: &Message) -> AppendPosition {
@@ -179,146 +194,19 @@ impl ChunkedBuffer {
         &mut self.current
     }
 
+    fn share(&mut self, chunk: Bytes) {
+        self.finished.extend([std::mem::take(&mut self.current).into(), chunk]);
+    }
+
     pub fn into_chunks(mut self) -> Vec<Bytes> {
         self.finished.push(self.current.into());
         self.finished
     }
 }
 
-/// Splits a stream into messages, dropping keep-alives.
-#[derive(Debug)]
-pub struct Decoder {
-    kind: StreamKind,
-    at: AppendPosition,
-    from: NodeId,
-    to: NodeId,
-    buffer: BytesMut,
-}
-
-/// The stream contains bytes that no member would send.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StreamDecodeError(pub String);
-
-impl Decoder {
-    /// Creates a decoder for the stream from member `from` to the local member `to`.
-    pub fn new(kind: StreamKind, from: u64, to: u64) -> Decoder {
-        Decoder {
-            kind,
-            at: AppendPosition::default(),
-            from: NodeId(from),
-            to: NodeId(to),
-            buffer: BytesMut::new(),
-        }
-    }
-
-    pub fn push(&mut self, data: &[u8]) {
-        self.buffer.extend_from_slice(data);
-    }
-
-    pub fn next_message(&mut self) -> Result<Option<Message>, StreamDecodeError> {
-        loop {
-            let step = match self.kind {
-                StreamKind::Message => self.next_full_message(0)?,
-                StreamKind::MsgApp => match self.buffer.first() {
-                    None => return Ok(None),
-                    Some(0) => {
-                        self.buffer.advance(1);
-                        continue;
-                    }
-                    Some(1) => self.next_append()?,
-                    Some(2) => {
-                        let step = self.next_full_message(1)?;
-                        if let Some(message) = &step {
-                            self.at = position_after(message);
-                        }
-                        step
-                    }
-                    Some(kind) => return Err(StreamDecodeError(format!("message type {kind}"))),
-                },
-            };
-            match step {
-                Some(m) if m.kind == MessageKind::Heartbeat && m.from.is_none() => {}
-                step => return Ok(step),
-            }
-        }
-    }
-
-    fn next_full_message(&mut self, skip: usize) -> Result<Option<Message>, StreamDecodeError> {
-        let Some(len) = peek_u64(&self.buffer, skip) else { return Ok(None) };
-        let len = checked_len(len)?;
-        if self.buffer.len() < skip + 8 + len {
-            return Ok(None);
-        }
-        self.buffer.advance(skip + 8);
-        let bytes = self.buffer.split_to(len).freeze();
-        let message = codec::decode_message(bytes).map_err(|e| StreamDecodeError(e.to_string()))?;
-        Ok(Some(message))
-    }
-
-    fn next_append(&mut self) -> Result<Option<Message>, StreamDecodeError> {
-        let Some(count) = peek_u64(&self.buffer, 1) else { return Ok(None) };
-        if count > MESSAGE_BYTES_MAX / 8 {
-            return Err(StreamDecodeError(format!("{count} entries")));
-        }
-        // First check that all bytes have arrived, and only then consume them.
-        let mut end = 9;
-        for _ in 0..count {
-            let Some(len) = peek_u64(&self.buffer, end) else { return Ok(None) };
-            end += 8 + checked_len(len)?;
-            if end as u64 > MESSAGE_BYTES_MAX {
-                return Err(StreamDecodeError("entries of more than 512 MiB".into()));
-            }
-            if self.buffer.len() < end {
-                return Ok(None);
-            }
-        }
-        let Some(commit) = peek_u64(&self.buffer, end) else { return Ok(None) };
-        let Some(last) = self.at.index.checked_add(count) else {
-            return Err(StreamDecodeError(format!(
-                "{count} entries after index {}",
-                self.at.index
-            )));
-        };
-        self.buffer.advance(9);
-        let mut entries = Vec::new();
-        for _ in 0..count {
-            let len = self.buffer.get_u64() as usize;
-            let bytes = self.buffer.split_to(len).freeze();
-            entries.push(codec::decode_entry(bytes).map_err(|e| StreamDecodeError(e.to_string()))?);
-        }
-        self.buffer.advance(8);
-        let message = Message {
-            kind: MessageKind::App,
-            to: self.to,
-            from: self.from,
-            term: Term(self.at.term),
-            log_term: Term(self.at.term),
-            index: Index(self.at.index),
-            entries,
-            commit: Index(commit),
-            vote: self.at.vote,
-            ..Message::default()
-        };
-        self.at.index = last;
-        Ok(Some(message))
-    }
-}
-
-fn checked_len(len: u64) -> Result<usize, StreamDecodeError> {
-    if len > MESSAGE_BYTES_MAX {
-        return Err(StreamDecodeError(format!("message of {len} bytes")));
-    }
-    Ok(len as usize)
-}
-
-fn peek_u64(buffer: &[u8], at: usize) -> Option<u64> {
-    let bytes = buffer.get(at..at + 8)?;
-    Some(u64::from_be_bytes(bytes.try_into().ok()?))
-}
-
 #[cfg(test)]
 mod tests {
-    use norn_raft::Entry;
+    use norn_raft::{Index, Term};
 
     use super::*;
 
@@ -400,9 +288,9 @@ mod tests {
             let chunks = encoded(&mut encoder, &large);
             if kind == StreamKind::MsgApp {
                 let sizes: Vec<usize> = chunks.iter().map(Bytes::len).collect();
-                let (longest, others) =
-                    (3 * CHUNK_BYTES.get(), CHUNK_BYTES.get() - 2_100..=CHUNK_BYTES.get());
-                assert_eq!(sizes.iter().filter(|len| **len > longest).count(), 1, "{sizes:?}");
+                let others = CHUNK_BYTES.get() - 2_100..=CHUNK_BYTES.get();
+                let shared = large.entries[7].data.as_ptr();
+                assert!(chunks.iter().any(|chunk| chunk.as_ptr() == shared), "{sizes:?}");
                 let like_others = sizes.iter().filter(|len| others.contains(*len)).count();
                 assert!(like_others > 25 && like_others + 3 >= sizes.len(), "{sizes:?}");
             }
@@ -418,6 +306,19 @@ mod tests {
             }
             assert!(decoder.next_message() == Ok(Some(large.clone())));
         }
+    }
+
+    /// The log keeps an entry for long, and counts only its own bytes.
+    #[test]
+    fn decoded_entry_pins_no_other_bytes() {
+        let (mut encoder, mut decoder) =
+            (Encoder::new(StreamKind::MsgApp), Decoder::new(StreamKind::MsgApp, 1, 2));
+        for message in [append(3, 3, 9, 1, 9), append(3, 3, 10, 50, 9)] {
+            decoder.push(&encoded(&mut encoder, &message).concat());
+        }
+        decoder.next_message().unwrap().unwrap();
+        let entries = decoder.next_message().unwrap().unwrap().entries;
+        assert!(entries.iter().all(|entry| entry.data.is_unique()));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 
@@ -51,6 +51,8 @@ struct SharedDisk {
     /// Incremented when a file is created, renamed or removed. An older write handle may point to
     /// an unlinked file, so a thread drops its handles when this changes.
     namespace_version: AtomicU64,
+    /// Length of the last WAL write.
+    wal_write_bytes: AtomicUsize,
     metrics: Arc<DiskMetrics>,
     prefetcher: Arc<Prefetcher>,
     /// Whether `try_read_at` blocks like `read_at`.
@@ -102,6 +104,7 @@ impl FileDisk {
             readers_max: FdBudget::current().read_files,
             latched: AtomicBool::new(false),
             namespace_version: AtomicU64::new(0),
+            wal_write_bytes: AtomicUsize::new(0),
             prefetcher: Prefetcher::new(wake.clone()),
             is_prefetch_disabled: AtomicBool::new(false),
             metrics,
@@ -115,10 +118,11 @@ impl FileDisk {
                 Arc::new(Mutex::new(FileWriter::new(Arc::clone(&root), Arc::clone(&lock))));
             worker_writers.push(Arc::clone(&writer));
             let work = supervise_thread(move || {
-                if yields_cpu {
-                    cpu_yield::enable();
-                }
                 for batch in batches {
+                    // The wait for a batch was a pause, so a new time slice begins.
+                    if yields_cpu {
+                        cpu_yield::enable();
+                    }
                     let (ran, result) = writer
                         .lock()
                         .expect("no other holder of this lock panics")

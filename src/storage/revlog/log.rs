@@ -13,6 +13,7 @@ use norn_knobs::Knob;
 use norn_words::Codec;
 
 use crate::disk::{DiskOp, DiskRead, FileName};
+use crate::gather::GatherBuffer;
 
 use super::cache::{BLOCK_BYTES, BlockCache, CACHE_LINE_BYTES};
 use super::checkpoint::{IndexImages, LiveFileWrite, PendingCheckpoint};
@@ -60,10 +61,11 @@ pub struct RevisionLog<R> {
     appends: u64,
     /// Bytes appended since the log was opened.
     appended_bytes: u64,
-    buffer: BytesMut,
+    buffer: GatherBuffer,
     /// Segments (by uid) with writes that no emitted sync covers.
     pub(super) dirty: BTreeSet<u64>,
     cache: Mutex<BlockCache>,
+    paused_scan: Mutex<Option<PausedScan>>,
     /// Applied index of the durable checkpoint, and the segment that was active then.
     pub(super) durable_index: u64,
     pub(super) durable_segment: u64,
@@ -108,6 +110,13 @@ struct PendingWrite {
     bytes: Bytes,
 }
 
+/// The chunk in which a scan has stopped. Its caller usually continues there in its next step.
+struct PausedScan {
+    /// The segment's uid, and the offset of the record.
+    at: (u64, u32),
+    chunk: ReadAhead,
+}
+
 /// Longer records are read straight from the file: they would push everything else out of the
 /// cache.
 const CACHED_RECORD_BYTES_MAX: Knob<usize> = Knob::new(64 << 10, 40..=400);
@@ -140,9 +149,10 @@ impl<R: DiskRead> RevisionLog<R> {
             tail_bytes: 0,
             appends: 0,
             appended_bytes: 0,
-            buffer: BytesMut::new(),
+            buffer: GatherBuffer::default(),
             dirty: BTreeSet::new(),
             cache: Mutex::new(BlockCache::new(opts.cache_bytes)),
+            paused_scan: Mutex::default(),
             durable_index: 0,
             durable_segment: 0,
             checkpoint_bytes: 0,
@@ -160,7 +170,7 @@ impl<R: DiskRead> RevisionLog<R> {
         }
     }
 
-    /// Emits the write of one batch, which can be read at once. It is not synced: until the next
+    /// Emits the writes of one batch, which can be read at once. It is not synced: until the next
     /// checkpoint the WAL can replay it.
     pub fn append(&mut self, batch: &Batch<'_>, ops: &mut Vec<DiskOp>) -> AppendId {
         assert!(
@@ -170,13 +180,13 @@ impl<R: DiskRead> RevisionLog<R> {
             batch.applied_index
         );
         let mut buffer = std::mem::take(&mut self.buffer);
-        assert!(buffer.is_empty(), "{} bytes are left of the batch before", buffer.len());
+        assert_eq!(buffer.len(), 0, "bytes are left of the batch before");
         if self.active().bytes >= self.opts.segment_bytes || std::mem::take(&mut self.should_roll) {
             let before = self.active();
             let (name, chain) = (SegmentName::appended(before.name.last + 1), before.chain);
             let segment = self.new_segment(name, chain);
             ops.push(DiskOp::Create { file: segment.file.clone() });
-            buffer.put_slice(&name.header(chain));
+            buffer.copied.put_slice(&name.header(chain));
             self.segments.push(segment);
         }
         let mut last = self.last;
@@ -191,12 +201,9 @@ impl<R: DiskRead> RevisionLog<R> {
                 last = revision;
                 active.push(slot);
             });
-        let bytes = buffer.split().freeze();
-        active.bytes = offset + bytes.len() as u64;
-        self.appended_bytes += bytes.len() as u64;
-        ops.push(DiskOp::Write { file: active.file.clone(), offset, data: bytes.clone() });
-        let uid = active.uid;
-        self.buffer = buffer;
+        let (uid, file, len) = (active.uid, active.file.clone(), buffer.len());
+        active.bytes = offset + len as u64;
+        self.appended_bytes += len as u64;
         self.last = last;
         self.applied_index = batch.applied_index;
         self.term = batch.term;
@@ -213,8 +220,12 @@ impl<R: DiskRead> RevisionLog<R> {
                 (uid, offset)
             );
         }
-        self.tail_bytes += bytes.len();
-        self.tail.push_back(PendingWrite { id: self.appends, uid, offset, bytes });
+        self.tail_bytes += len;
+        buffer.take(offset, |offset, bytes| {
+            ops.push(DiskOp::Write { file: file.clone(), offset, data: bytes.clone() });
+            self.tail.push_back(PendingWrite { id: self.appends, uid, offset, bytes });
+        });
+        self.buffer = buffer;
         AppendId(self.appends)
     }
 
@@ -472,6 +483,33 @@ impl<R: DiskRead> RevisionLog<R> {
         self.scan_values(from, to_main, visit, OnMiss::Prefetch)
     }
 
+    /// Like [`RevisionLog::scan`], with the lengths of the values. It reads nothing.
+    pub fn scan_lengths(
+        &self,
+        from: (i64, i64),
+        to_main: i64,
+    ) -> impl Iterator<Item = (i64, i64, bool, usize)> {
+        self.live_slots(from, to_main).map(|(_, slot)| {
+            let (main, sub) = slot.revision();
+            (main, sub, slot.is_tombstone(), slot.value_len())
+        })
+    }
+
+    fn live_slots(
+        &self,
+        from: (i64, i64),
+        to_main: i64,
+    ) -> impl Iterator<Item = (&Segment, &Slot)> {
+        let begins_before = |low: (i64, i64)| low < from;
+        let first = self.segments.partition_point(|segment| begins_before(segment.low));
+        let slots = self.segments[first.saturating_sub(1)..].iter().flat_map(move |segment| {
+            let at = segment.slots.partition_point(|slot| slot.revision() < from);
+            segment.slots[at..].iter().map(move |slot| (segment, slot))
+        });
+        let slots = slots.take_while(move |(_, slot)| slot.revision().0 <= to_main);
+        slots.filter(|(_, slot)| !slot.is_dead())
+    }
+
     fn scan_values(
         &self,
         from: (i64, i64),
@@ -479,24 +517,23 @@ impl<R: DiskRead> RevisionLog<R> {
         visit: &mut dyn FnMut(i64, i64, bool, &Bytes) -> ControlFlow<()>,
         on_miss: OnMiss,
     ) -> Result<Option<(i64, i64)>, RevLogError> {
-        let begins_before = |low: (i64, i64)| low < from;
-        let first = self.segments.partition_point(|segment| begins_before(segment.low));
-        let first = first.saturating_sub(1);
-        for segment in &self.segments[first..] {
-            let mut chunk = ReadAhead::default();
-            let at = segment.slots.partition_point(|slot| slot.revision() < from);
-            for slot in segment.slots[at..].iter().filter(|slot| !slot.is_dead()) {
-                let (main, sub) = slot.revision();
-                if main > to_main {
-                    return Ok(None);
-                }
-                let Some(record) = self.scan_record(segment, slot, &mut chunk, on_miss)? else {
-                    return Ok(Some((main, sub)));
-                };
-                let value = self.verify_record(segment, slot, &record)?;
-                if visit(main, sub, slot.is_tombstone(), &value).is_break() {
-                    return Ok(None);
-                }
+        let paused_scan = || self.paused_scan.lock().unwrap_or_else(PoisonError::into_inner);
+        let (mut uid, mut chunk) = (None, ReadAhead::default());
+        for (segment, slot) in self.live_slots(from, to_main) {
+            let at = (segment.uid, slot.offset);
+            if uid.replace(segment.uid) != Some(segment.uid) {
+                // Any other scan reads the file again, so that it notices new damage.
+                let resumed = paused_scan().take().filter(|paused| paused.at == at);
+                chunk = resumed.map(|paused| paused.chunk).unwrap_or_default();
+            }
+            let (main, sub) = slot.revision();
+            let Some(record) = self.scan_record(segment, slot, &mut chunk, on_miss)? else {
+                return Ok(Some((main, sub)));
+            };
+            let value = self.verify_record(segment, slot, &record)?;
+            if visit(main, sub, slot.is_tombstone(), &value).is_break() {
+                *paused_scan() = Some(PausedScan { at, chunk });
+                break;
             }
         }
         Ok(None)
@@ -589,9 +626,8 @@ impl<R: DiskRead> RevisionLog<R> {
         let (offset, len) = (u64::from(slot.offset), slot.record_len());
         if offset >= segment.written {
             // The record is still in memory, as it was encoded, and needs no check.
-            return Ok(Some(
-                self.read_from_tail(segment, offset, len).slice(RECORD_HEADER_BYTES..),
-            ));
+            let offset = offset + RECORD_HEADER_BYTES as u64;
+            return Ok(Some(self.read_from_tail(segment, offset, slot.value_len())));
         }
         let block = offset / BLOCK_BYTES.get();
         let start = (offset % BLOCK_BYTES.get()) as usize;
@@ -698,6 +734,7 @@ impl<R: DiskRead> RevisionLog<R> {
         Ok(Some(bytes))
     }
 
+    /// Reads a record or its value. A large value is a write of its own, after that of its header.
     fn read_from_tail(&self, segment: &Segment, offset: u64, len: usize) -> Bytes {
         // Segments fill one after the other, and uids ascend with them.
         let at =
@@ -705,7 +742,12 @@ impl<R: DiskRead> RevisionLog<R> {
         let write = &self.tail[at.checked_sub(1).expect("what is not written is in the tail")];
         assert_eq!(write.uid, segment.uid, "{}: byte {offset} is not in the tail", segment.file);
         let start = (offset - write.offset) as usize;
-        write.bytes.slice(start..start + len)
+        if start + len <= write.bytes.len() {
+            return write.bytes.slice(start..start + len);
+        }
+        let record = [&write.bytes[start..], &self.tail[at].bytes].concat();
+        assert_eq!(record.len(), len, "{}: the record at byte {offset}", segment.file);
+        record.into()
     }
 
     /// The whole record, unchecked, read through a window that moves forward. `None`: it is
@@ -725,6 +767,8 @@ impl<R: DiskRead> RevisionLog<R> {
         if offset < chunk.offset || offset + len as u64 > ends {
             let available = usize::try_from(segment.written - offset).unwrap_or(usize::MAX);
             let bytes = SCAN_CHUNK_BYTES.get().max(len).min(available);
+            // The disk may reuse its memory.
+            chunk.bytes = Bytes::new();
             let Some(bytes) = self.read_exact(segment, offset, bytes, on_miss)? else {
                 return Ok(None);
             };

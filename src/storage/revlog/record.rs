@@ -2,6 +2,8 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
+use crate::gather::{GatherBuffer, SHARED_BYTES_MIN};
+
 use super::{Batch, RevisionRecord, Table, TableRecord};
 
 pub(super) const BATCH_HEADER_BYTES: usize = 32;
@@ -98,45 +100,55 @@ pub(super) fn encode_batch(
     batch: &Batch<'_>,
     chain: u32,
     base: u64,
-    out: &mut BytesMut,
+    out: &mut GatherBuffer,
     on_slot: &mut dyn FnMut(Slot),
 ) -> u32 {
-    let revisions =
-        batch.revisions.iter().map(|r| RECORD_HEADER_BYTES + r.value.len()).sum::<usize>();
+    let is_shared = |value: &Bytes| value.len() >= SHARED_BYTES_MIN.get();
+    let values = || batch.revisions.iter().map(|revision| &revision.value);
+    let revisions = values().map(|value| RECORD_HEADER_BYTES + value.len()).sum::<usize>();
     let tables = batch.tables.iter().map(table_record_len).sum::<usize>();
     let body = u32::try_from(revisions + tables).expect("a batch is shorter than 4 GiB");
-    out.reserve(BATCH_HEADER_BYTES + body as usize);
-    let start = out.len();
-    out.put_u32_le(body);
-    out.put_u32_le(0);
-    out.put_u64_le(batch.applied_index);
-    out.put_u64_le(batch.term);
-    out.put_u32_le(batch.revisions.len() as u32);
-    out.put_u32_le(batch.tables.len() as u32);
-    for revision in batch.revisions {
-        let RevisionRecord { main, sub, tombstone, value } = revision;
+    let shared = values().filter(|value| is_shared(value)).map(Bytes::len).sum::<usize>();
+    out.copied.reserve(BATCH_HEADER_BYTES + body as usize - shared);
+    let (start, end) = (out.copied.len(), out.len() + BATCH_HEADER_BYTES + body as usize);
+    out.copied.put_u32_le(body);
+    out.copied.put_u32_le(0);
+    out.copied.put_u64_le(batch.applied_index);
+    out.copied.put_u64_le(batch.term);
+    out.copied.put_u32_le(batch.revisions.len() as u32);
+    out.copied.put_u32_le(batch.tables.len() as u32);
+    // `chain` covers the copied bytes before `chained`, and the shared values among them.
+    let mut chain = crc32c::crc32c_append(chain, &body.to_le_bytes());
+    let mut chained = start + 8;
+    for RevisionRecord { main, sub, tombstone, value } in batch.revisions {
         let slot = Slot::new(*main, *sub, *tombstone, base + out.len() as u64, value.len());
-        let at = out.len();
-        out.put_u32_le(0);
-        out.put_u32_le(slot.len);
-        out.put_i64_le(*main);
-        out.put_i64_le(*sub);
-        out.put_slice(value);
-        let crc = crc32c::crc32c(&out[at + 4..]);
-        out[at..at + 4].copy_from_slice(&crc.to_le_bytes());
+        let at = out.copied.len();
+        out.copied.put_u32_le(0);
+        out.copied.put_u32_le(slot.len);
+        out.copied.put_i64_le(*main);
+        out.copied.put_i64_le(*sub);
+        let crc = crc32c::crc32c_append(crc32c::crc32c(&out.copied[at + 4..]), value);
+        out.copied[at..at + 4].copy_from_slice(&crc.to_le_bytes());
         debug_assert_eq!(
-            decode_record_header(&out[at..], base + at as u64),
+            decode_record_header(&out.copied[at..], slot.offset.into()),
             Some(slot),
             "the record is not read as it was written"
         );
+        if is_shared(value) {
+            chain = crc32c::crc32c_append(chain, &out.copied[chained..]);
+            (chain, chained) = (crc32c::crc32c_append(chain, value), out.copied.len());
+            out.share(value.clone());
+        } else {
+            out.copied.put_slice(value);
+        }
         on_slot(slot);
     }
     for change in batch.tables {
-        encode_table_record(change.table, &change.key, change.value.as_ref(), out);
+        encode_table_record(change.table, &change.key, change.value.as_ref(), &mut out.copied);
     }
-    assert_eq!(out.len() - start, BATCH_HEADER_BYTES + body as usize, "length of a batch");
-    let chain = chain_after(chain, &out[start..]);
-    out[start + 4..start + 8].copy_from_slice(&chain.to_le_bytes());
+    assert_eq!(out.len(), end, "length of a batch");
+    let chain = crc32c::crc32c_append(chain, &out.copied[chained..]);
+    out.copied[start + 4..start + 8].copy_from_slice(&chain.to_le_bytes());
     chain
 }
 

@@ -1,10 +1,12 @@
 //! Encoding and decoding of one WAL record: frame, protobuf and running checksum.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 
+use crate::gather::{GatherBuffer, SHARED_BYTES_MIN};
 use crate::wire::{self, Field, Fields};
 
-use super::{WalHardState, WalSnapshot};
+use super::scan::SECTOR_BYTES;
+use super::{UnencodedEntry, WalHardState, WalSnapshot};
 
 /// Type of a record. The numbers are those on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +39,7 @@ impl RecordKind {
 
 pub(super) const FRAME_HEADER_BYTES: u64 = 8;
 
-/// Collects framed records in one growing buffer.
+/// Collects framed records.
 #[derive(norn_words::Codec)]
 pub(super) struct Encoder {
     /// Checksum of all data so far.
@@ -45,7 +47,7 @@ pub(super) struct Encoder {
     /// Length of the last frame, with header and padding.
     pub(super) last_frame_bytes: u64,
     #[codec(skip)]
-    buffer: BytesMut,
+    pub(super) buffer: GatherBuffer,
     /// Data of small records, kept for its capacity.
     #[codec(skip)]
     scratch: Vec<u8>,
@@ -53,24 +55,42 @@ pub(super) struct Encoder {
 
 impl Encoder {
     pub(super) fn new(crc: u32) -> Encoder {
-        Encoder { crc, last_frame_bytes: 0, buffer: BytesMut::new(), scratch: Vec::new() }
+        Encoder { crc, last_frame_bytes: 0, buffer: GatherBuffer::default(), scratch: Vec::new() }
     }
 
-    /// The records collected since the last call. The buffer's memory is used again once the caller
-    /// has dropped it.
+    /// The records collected since the last call, none of which is an [`entry`](Self::entry).
     pub(super) fn take(&mut self) -> Bytes {
-        self.buffer.split().freeze()
+        assert_eq!(self.buffer.len(), self.buffer.copied.len(), "a payload would be left out");
+        self.buffer.copied.split().freeze()
     }
 
     pub(super) fn crc_record(&mut self) {
         // Readers accept this record only at the beginning of a file.
-        assert!(self.buffer.is_empty(), "a checksum record follows {} bytes", self.buffer.len());
-        self.frame(RecordKind::Crc, self.crc, None);
+        assert_eq!(self.buffer.len(), 0, "a checksum record follows others");
+        self.frame(RecordKind::Crc, None, |_| {});
     }
 
     pub(super) fn record(&mut self, kind: RecordKind, data: &[u8]) {
         self.crc = crc32c::crc32c_append(self.crc, data);
-        self.frame(kind, self.crc, Some(data));
+        self.frame(kind, Some(data.len()), |out| out.copied.put_slice(data));
+    }
+
+    /// Encodes an entry as `raftpb.Entry`. The buffer begins at `offset` of its file.
+    pub(super) fn entry(&mut self, entry: &UnencodedEntry<'_>, offset: u64) {
+        let (mut head, payload) = (std::mem::take(&mut self.scratch), entry.payload);
+        head.clear();
+        wire::put_varint_field(&mut head, 1, entry.kind.into());
+        wire::put_varint_field(&mut head, 2, entry.term);
+        wire::put_varint_field(&mut head, 3, entry.index);
+        if !payload.is_empty() {
+            wire::put_bytes_head(&mut head, 4, payload.len());
+        }
+        self.crc = crc32c::crc32c_append(crc32c::crc32c_append(self.crc, &head), payload);
+        self.frame(RecordKind::Entry, Some(head.len() + payload.len()), |out| {
+            out.copied.put_slice(&head);
+            put_payload(out, payload, offset);
+        });
+        self.scratch = head;
     }
 
     pub(super) fn state(&mut self, state: &WalHardState) {
@@ -97,9 +117,15 @@ impl Encoder {
         self.scratch = data;
     }
 
-    fn frame(&mut self, kind: RecordKind, crc: u32, data: Option<&[u8]>) {
-        let data_field =
-            data.map_or(0, |data| 1 + wire::varint_len(data.len() as u64) + data.len());
+    /// Frames a record with the current checksum. `put_data` adds its `data_len` bytes.
+    fn frame(
+        &mut self,
+        kind: RecordKind,
+        data_len: Option<usize>,
+        put_data: impl FnOnce(&mut GatherBuffer),
+    ) {
+        let crc = self.crc;
+        let data_field = data_len.map_or(0, |len| 1 + wire::varint_len(len as u64) + len);
         let len = 3 + wire::varint_len(u64::from(crc)) + data_field;
         let padding = len.wrapping_neg() % 8;
         let mut header = len as u64;
@@ -112,17 +138,32 @@ impl Encoder {
         );
         let out = &mut self.buffer;
         let body_at = out.len() + FRAME_HEADER_BYTES as usize;
-        out.reserve(FRAME_HEADER_BYTES as usize + len + padding);
-        out.put_u64_le(header);
-        wire::put_varint_field(out, 1, kind as u64);
-        wire::put_varint_field(out, 2, u64::from(crc));
-        if let Some(data) = data {
-            wire::put_bytes_field(out, 3, data);
+        out.copied.put_u64_le(header);
+        wire::put_varint_field(&mut out.copied, 1, kind as u64);
+        wire::put_varint_field(&mut out.copied, 2, u64::from(crc));
+        if let Some(len) = data_len {
+            wire::put_bytes_head(&mut out.copied, 3, len);
         }
+        put_data(out);
         assert_eq!(out.len() - body_at, len, "length of a record of the kind {kind:?}");
-        out.put_bytes(0, padding);
+        out.copied.put_bytes(0, padding);
         self.last_frame_bytes = FRAME_HEADER_BYTES + (len + padding) as u64;
     }
+}
+
+/// Shares the whole sectors of a large payload, and copies the rest. If two writes met within a
+/// sector, a power loss could keep only the first of them there, and later sectors as well. Such a
+/// record does not look torn.
+fn put_payload(out: &mut GatherBuffer, payload: &Bytes, offset: u64) {
+    let before = ((offset + out.len() as u64).wrapping_neg() % SECTOR_BYTES) as usize;
+    let sectors = payload.len().saturating_sub(before) / SECTOR_BYTES as usize;
+    let shared = before..before + sectors * SECTOR_BYTES as usize;
+    if shared.len() < SHARED_BYTES_MIN.get() {
+        return out.copied.put_slice(payload);
+    }
+    out.copied.put_slice(&payload[..shared.start]);
+    out.share(payload.slice(shared.clone()));
+    out.copied.put_slice(&payload[shared.end..]);
 }
 
 /// The frame's first 8 bytes: record length and padding.

@@ -12,7 +12,8 @@ use super::inspect::{self, InspectedWal};
 use super::scan::{self, Record, Tail};
 use super::segment::{self, SegmentName};
 use super::{
-    Replay, Save, WalEntry, WalError, WalHardState, WalMark, WalOptions, WalPosition, WalSnapshot,
+    Replay, Save, UnencodedEntry, WalEntry, WalError, WalHardState, WalMark, WalOptions,
+    WalPosition, WalSnapshot,
 };
 
 /// An open WAL.
@@ -43,6 +44,10 @@ pub struct Wal {
     offset: u64,
     /// Whether the file system has allocated all of the tail. If not, it grows with each append.
     is_tail_allocated: bool,
+    /// Whether the tail is only preallocated, and not zeroed.
+    is_tail_reserved: bool,
+    /// The moving average of the bytes per sync.
+    sync_bytes: u64,
     last_index: u64,
     spare: SpareSegment,
     /// A purged segment that will become the next spare, under its new name and with its old
@@ -64,6 +69,10 @@ enum SpareSegment {
     Partial(FileName, u64),
     /// Fully zeroed and synced.
     Ready(FileName),
+    /// `prepare` has emitted its preallocation, which is not acknowledged yet.
+    Reserving(FileName),
+    /// New, preallocated and synced, but not zeroed.
+    Reserved(FileName),
 }
 
 /// Only the segment size divided by this is zeroed in the first segment: startup waits for it, and
@@ -75,6 +84,14 @@ const FIRST_SEGMENT_ZEROED_DIVISOR: u64 = 16;
 
 /// A single zeroing must not hold up the queue for long.
 const ZERO_CHUNK_BYTES: Knob<u64> = Knob::new(4 << 20, 1_000..=8_000);
+
+/// Zeroing spares each sync a commit of the file system's journal, but writes every byte twice.
+/// From this many bytes per sync on, that costs more than it saves.
+const LARGE_SYNC_BYTES: Knob<u64> = Knob::new(64 << 10, 100..=2_000);
+/// Zeroing resumes below that size divided by this, so that a load near it does not alternate.
+const SMALL_SYNC_DIVISOR: u64 = 4;
+/// About the number of syncs in the moving average.
+const AVERAGED_SYNCS: u64 = 32;
 
 impl Wal {
     /// Whether there is any segment.
@@ -126,6 +143,8 @@ impl Wal {
             released: 0,
             offset,
             is_tail_allocated: true,
+            is_tail_reserved: false,
+            sync_bytes: 0,
             last_index: 0,
             spare: SpareSegment::Absent,
             recycled: None,
@@ -179,6 +198,8 @@ impl Wal {
             released: first,
             offset: tail.offset,
             is_tail_allocated: true,
+            is_tail_reserved: false,
+            sync_bytes: 0,
             last_index,
             spare: SpareSegment::Absent,
             recycled: None,
@@ -289,6 +310,17 @@ impl Wal {
     /// Emits one write, and a sync if requested or if the segment is full. A full segment also
     /// starts a new one.
     pub fn append(&mut self, save: &Save<'_>, ops: &mut Vec<DiskOp>) {
+        self.append_unencoded(save, [], ops);
+    }
+
+    /// Like [`Wal::append`], with more entries after those of `save`. Large payloads are not
+    /// copied: they are writes of their own, which a disk can combine into one system call.
+    pub fn append_unencoded<'a>(
+        &mut self,
+        save: &Save<'_>,
+        entries: impl IntoIterator<Item = UnencodedEntry<'a>>,
+        ops: &mut Vec<DiskOp>,
+    ) {
         if let Some(snapshot) = &save.snapshot {
             self.encoder.snapshot(snapshot);
             self.last_index = self.last_index.max(snapshot.index);
@@ -297,18 +329,23 @@ impl Wal {
             self.encoder.record(RecordKind::Entry, &entry.data);
             self.last_index = entry.index;
         }
+        for entry in entries {
+            self.encoder.entry(&entry, self.offset);
+            self.last_index = entry.index;
+        }
         if let Some(state) = save.state {
             self.encoder.state(&state);
             self.state = Some(state);
         }
-        let data = self.encoder.take();
-        let file = self.tail();
-        if !data.is_empty() {
-            // An aligned frame header is within one sector, so no power loss tears it.
-            assert!(self.offset.is_multiple_of(8), "{file}: a frame at byte {}", self.offset);
-            let len = data.len() as u64;
-            ops.push(DiskOp::Write { file: file.clone(), offset: self.offset, data });
-            self.offset += len;
+        let (file, len) = (self.tail(), self.encoder.buffer.len() as u64);
+        // An aligned frame header is within one sector, so no power loss tears it.
+        assert!(self.offset.is_multiple_of(8), "{file}: a frame at byte {}", self.offset);
+        self.encoder.buffer.take(self.offset, |offset, data| {
+            ops.push(DiskOp::Write { file: file.clone(), offset, data });
+        });
+        self.offset += len;
+        if save.sync {
+            self.sync_bytes = (self.sync_bytes * (AVERAGED_SYNCS - 1) + len) / AVERAGED_SYNCS;
         }
         if self.is_full() {
             self.cut(ops);
@@ -323,10 +360,11 @@ impl Wal {
                 && matches!(self.spare, SpareSegment::Ready(_)))
     }
 
-    /// Number of bytes of the tail that were written with zeros before it became the tail.
+    /// Number of bytes after which the tail gives way to a zeroed spare.
     fn prezeroed_bytes(&self) -> u64 {
         let is_first = self.segments.last().is_some_and(|tail| tail.sequence == 0);
-        self.opts.segment_bytes / if is_first { FIRST_SEGMENT_ZEROED_DIVISOR } else { 1 }
+        let is_zeroed = !is_first && !self.is_tail_reserved;
+        self.opts.segment_bytes / if is_zeroed { 1 } else { FIRST_SEGMENT_ZEROED_DIVISOR }
     }
 
     fn cut(&mut self, ops: &mut Vec<DiskOp>) {
@@ -346,9 +384,11 @@ impl Wal {
         let old = self.tail();
         let sequence = self.segments.last().expect("there is a tail").sequence + 1;
         let name = SegmentName { sequence, index };
-        self.is_tail_allocated = matches!(self.spare, SpareSegment::Ready(_));
+        self.is_tail_reserved = matches!(self.spare, SpareSegment::Reserved(_));
+        self.is_tail_allocated =
+            self.is_tail_reserved || matches!(self.spare, SpareSegment::Ready(_));
         let tmp = match std::mem::replace(&mut self.spare, SpareSegment::Absent) {
-            SpareSegment::Ready(tmp) => tmp,
+            SpareSegment::Ready(tmp) | SpareSegment::Reserved(tmp) => tmp,
             other => {
                 self.spare = other;
                 let tmp = self.next_spare();
@@ -440,10 +480,19 @@ impl Wal {
 
     /// Emits the next step of zeroing the spare segment. Returns false if the spare is ready, a
     /// step is in flight, or the tail is not full enough for another. The spare is complete when
-    /// the tail is four fifths full.
+    /// the tail is four fifths full. While syncs are large, the spare is only preallocated.
     pub fn prepare(&mut self, ops: &mut Vec<DiskOp>) -> bool {
         let segment_bytes = self.opts.segment_bytes;
         let (file, zeroed) = match std::mem::replace(&mut self.spare, SpareSegment::Absent) {
+            SpareSegment::Absent if self.sync_bytes >= LARGE_SYNC_BYTES.get() => {
+                self.reserve_spare(ops);
+                return true;
+            }
+            SpareSegment::Reserved(file)
+                if self.sync_bytes < LARGE_SYNC_BYTES.get() / SMALL_SYNC_DIVISOR =>
+            {
+                (file, 0)
+            }
             SpareSegment::Absent => match self.recycled.take() {
                 Some(file) => {
                     // The old name is gone durably. All old bytes are overwritten before the file
@@ -482,6 +531,16 @@ impl Wal {
         true
     }
 
+    /// Emits a spare that is not zeroed. It must be a new file: a recycled one has old records.
+    fn reserve_spare(&mut self, ops: &mut Vec<DiskOp>) {
+        ops.extend(self.recycled.take().map(|file| DiskOp::Remove { file }));
+        let file = self.next_spare();
+        ops.push(DiskOp::Create { file: file.clone() });
+        ops.push(DiskOp::Reserve { file: file.clone(), len: self.opts.segment_bytes });
+        ops.push(DiskOp::Sync { file: file.clone() });
+        self.spare = SpareSegment::Reserving(file);
+    }
+
     /// Whether the next zeroing step is due. The spare is zeroed slightly faster than the tail
     /// fills, so it is ready in time without starving other users of the disk or CPU.
     fn spare_is_due(&self, zeroed: u64) -> bool {
@@ -497,7 +556,10 @@ impl Wal {
                 SpareSegment::Partial(file, to)
             }
             SpareSegment::Preparing(file, _) if ok => SpareSegment::Ready(file),
-            SpareSegment::Preparing(file, _) => SpareSegment::Failed(file),
+            SpareSegment::Reserving(file) if ok => SpareSegment::Reserved(file),
+            SpareSegment::Preparing(file, _) | SpareSegment::Reserving(file) => {
+                SpareSegment::Failed(file)
+            }
             other => other,
         };
     }
@@ -510,7 +572,9 @@ impl Wal {
             SpareSegment::Failed(file)
             | SpareSegment::Preparing(file, _)
             | SpareSegment::Partial(file, _)
-            | SpareSegment::Ready(file) => Some(file),
+            | SpareSegment::Ready(file)
+            | SpareSegment::Reserving(file)
+            | SpareSegment::Reserved(file) => Some(file),
         };
         spare.into_iter().chain(self.recycled.take()).collect()
     }
@@ -571,7 +635,9 @@ impl Wal {
         let in_spare = match self.spare {
             SpareSegment::Absent | SpareSegment::Failed(_) => 0,
             SpareSegment::Preparing(_, zeroed) | SpareSegment::Partial(_, zeroed) => zeroed,
-            SpareSegment::Ready(_) => segment_bytes,
+            SpareSegment::Ready(_) | SpareSegment::Reserving(_) | SpareSegment::Reserved(_) => {
+                segment_bytes
+            }
         };
         in_tail + in_spare + segment_bytes * u64::from(self.recycled.is_some())
     }

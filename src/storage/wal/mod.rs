@@ -28,9 +28,9 @@
 //! # Why acknowledged records are recovered
 //!
 //! 1. Nothing is acknowledged before a sync of the tail has completed, and replay stops at the
-//!    first frame that the sync did not cover. Segments are zeroed before use, so unsynced sectors
-//!    are zero: a torn record either has a sector of zeros (etcd's rule), or ends in zeros with
-//!    nothing after it (a short write).
+//!    first frame that the sync did not cover. Segments are new or zeroed before use, so unsynced
+//!    sectors are zero: a torn record either has a sector of zeros (etcd's rule), or ends in zeros
+//!    with nothing after it (a short write).
 //! 2. Every file but the last was fully synced before the next one was renamed into place, so any
 //!    error in it is corruption, never a torn tail. The next file was synced before that rename.
 //! 3. Opening syncs the tail and the directory: data that a killed process left in the page cache
@@ -133,6 +133,27 @@ pub struct WalEntry {
     pub index: u64,
     /// The encoded `raftpb.Entry`.
     pub data: Bytes,
+}
+
+/// An entry that [`Wal::append_unencoded`] encodes.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct UnencodedEntry<'a> {
+    /// The number of its `raftpb.EntryType`.
+    pub kind: u8,
+    /// The entry's term.
+    pub term: u64,
+    /// The entry's index.
+    pub index: u64,
+    /// The application's data.
+    pub payload: &'a Bytes,
+}
+
+impl UnencodedEntry<'_> {
+    /// Creates an entry from its fields.
+    pub fn new(kind: u8, term: u64, index: u64, payload: &Bytes) -> UnencodedEntry<'_> {
+        UnencodedEntry { kind, term, index, payload }
+    }
 }
 
 /// walpb.Snapshot; `conf_state` is an encoded raftpb.ConfState.

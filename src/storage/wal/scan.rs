@@ -327,7 +327,7 @@ struct Reader<'a, D> {
 /// memory.
 const CHUNK_BYTES: Knob<usize> = Knob::new(256 << 10, 64..=1_000);
 
-const SECTOR_BYTES: u64 = 512;
+pub(super) const SECTOR_BYTES: u64 = 512;
 
 impl<'a, D: DiskRead> Reader<'a, D> {
     fn open(disk: &'a D, file: FileName, is_last: bool, crc: u32) -> Result<Self, WalError> {

@@ -1,6 +1,7 @@
 //! Reads that do not block: bytes that are not in the page cache are read on other threads, and
 //! kept briefly for the caller's retry.
 
+use std::cell::Cell;
 use std::collections::{HashMap, VecDeque};
 use std::fs::File;
 use std::io;
@@ -9,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use crate::platform::supervisor::supervise_thread;
 
@@ -23,6 +24,13 @@ const KEPT_BYTES_MAX: usize = 16 << 20;
 const KEPT_FOR: Duration = Duration::from_secs(1);
 /// Time after which a thread without work ends.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Size of the reads of a scan. Their buffer is reused, which spares zeroing it.
+const SCAN_BYTES: usize = 256 << 10;
+
+thread_local! {
+    static LAST_SCAN: Cell<Bytes> = const { Cell::new(Bytes::new()) };
+}
 
 /// A file and an offset. The read holds the file, so its descriptor is not reused.
 type Key = (RawFd, u64);
@@ -186,7 +194,9 @@ fn read_fully(
     len: usize,
     read_at: impl Fn(&mut [u8], u64) -> io::Result<usize>,
 ) -> io::Result<Bytes> {
-    let (mut buffer, mut filled) = (vec![0; len], 0);
+    let reused = (len == SCAN_BYTES).then(|| LAST_SCAN.take().try_into_mut().ok()).flatten();
+    let buffer = reused.filter(|buffer| buffer.len() == len);
+    let (mut buffer, mut filled) = (buffer.unwrap_or_else(|| BytesMut::zeroed(len)), 0);
     while filled < len {
         match read_at(&mut buffer[filled..], offset + filled as u64) {
             Ok(0) => break,
@@ -196,7 +206,11 @@ fn read_fully(
         }
     }
     buffer.truncate(filled);
-    Ok(Bytes::from(buffer))
+    let bytes = buffer.freeze();
+    if len == SCAN_BYTES {
+        LAST_SCAN.set(bytes.clone());
+    }
+    Ok(bytes)
 }
 
 pub(super) fn read_blocking(file: &File, offset: u64, len: usize) -> io::Result<Bytes> {

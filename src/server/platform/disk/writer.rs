@@ -18,14 +18,19 @@ use rustix::io::retry_on_intr;
 
 use super::{SharedDisk, cpu_yield, lock_error, to_disk_error};
 
-/// Chunk size of large writes. A write allocates memory page by page, and a non-preemptive kernel
-/// keeps the core until the system call returns, which would also delay the WAL thread. Consecutive
-/// WAL writes are not limited by this.
+/// Least chunk size of large writes outside the WAL. A write allocates memory page by page, and a
+/// non-preemptive kernel keeps the core until the system call returns, which would also delay the
+/// WAL thread.
 const CHUNK_BYTES: usize = 64 << 10;
-/// Unsynced bytes after which a file is synced automatically. Otherwise the kernel writes back a
+/// Larger chunks cost less CPU time per byte, up to about this size. They are as large as the last
+/// WAL write, so that a WAL write waits for no more bytes than it has itself.
+const CHUNK_BYTES_MAX: usize = 512 << 10;
+/// Bytes of consecutive bulk writes that are combined. A full disk makes the node repeat them all.
+const BULK_RUN_BYTES: usize = 4 << 20;
+/// Unsynced chunks after which a file is synced automatically. Otherwise the kernel writes back a
 /// lot at once and WAL syncs wait for it: a spare WAL segment is 64 MB of zeros. Temporary files
 /// are exempt, because most are removed before any writeback.
-const AUTO_SYNC_BYTES: u64 = 1 << 20;
+const AUTO_SYNC_CHUNKS: u64 = 16;
 /// Size from which a bulk write starts writeback at once instead of at its sync. A megabyte written
 /// back in one go delays a WAL sync for its whole duration. With 60 MB/s of bulk writes, the p99 of
 /// a WAL sync was 1.7 ms without this and 0.3 ms with it.
@@ -33,7 +38,9 @@ const WRITEBACK_BYTES: usize = 32 << 10;
 /// Bytes of a removed file that are freed at once.
 const FREE_BYTES: u64 = 1 << 20;
 /// Number of buffers in one vectored write. The kernel takes at most 1024.
-const IO_SLICES_MAX: usize = 256;
+const IO_SLICES_MAX: usize = 512;
+
+static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
 
 /// Executes disk operations for one thread, and keeps its write handles.
 #[derive(Debug)]
@@ -42,8 +49,8 @@ pub(super) struct FileWriter {
     files: HashMap<FileName, OpenFile>,
     /// The value of [`SharedDisk::namespace_version`] for which the handles are valid.
     namespace_version: u64,
-    /// Whether the current batch is of the bulk queue, which no client waits for.
-    is_bulk: bool,
+    /// The queue of the current batch. `None` for single operations.
+    queue: Option<DiskQueue>,
     lock: Arc<DirectoryLock>,
 }
 
@@ -62,7 +69,7 @@ impl From<File> for OpenFile {
 
 impl FileWriter {
     pub(super) fn new(root: Arc<SharedDisk>, lock: Arc<DirectoryLock>) -> FileWriter {
-        FileWriter { root, files: HashMap::new(), namespace_version: 0, is_bulk: false, lock }
+        FileWriter { root, files: HashMap::new(), namespace_version: 0, queue: None, lock }
     }
 
     /// Closes all handles. They are opened again when needed.
@@ -79,14 +86,14 @@ impl FileWriter {
         }
         let bytes_max = match batch.queue {
             DiskQueue::Log => usize::MAX,
-            DiskQueue::Bulk => CHUNK_BYTES,
+            DiskQueue::Bulk => BULK_RUN_BYTES,
         };
-        self.is_bulk = batch.queue == DiskQueue::Bulk;
+        self.queue = Some(batch.queue);
         let mut ops = &batch.ops[..];
         while let Some(op) = ops.first() {
             cpu_yield::if_due();
             let run = count_contiguous_writes(ops, bytes_max);
-            let result = if run > 1 { self.write_vectored(&ops[..run]) } else { self.run(op) };
+            let result = if run > 1 { self.write_all(&ops[..run]) } else { self.run(op) };
             if let Err(error) = result {
                 if !matches!(error, DiskError::NoSpace { .. }) {
                     self.root.latched.store(true, Ordering::Release);
@@ -98,63 +105,76 @@ impl FileWriter {
         (batch.ops.len(), Ok(()))
     }
 
-    /// Writes contiguous chunks with one system call.
-    fn write_vectored(&mut self, ops: &[DiskOp]) -> Result<(), DiskError> {
+    /// Runs contiguous writes.
+    fn write_all(&mut self, ops: &[DiskOp]) -> Result<(), DiskError> {
         let Some(DiskOp::Write { file, offset, .. }) = ops.first() else { return Ok(()) };
         self.drop_stale_handles();
-        let started = Instant::now();
-        let slices: Vec<IoSlice<'_>> = ops
-            .iter()
-            .filter_map(|op| match op {
-                DiskOp::Write { data, .. } => Some(IoSlice::new(data)),
-                _ => None,
-            })
-            .collect();
-        let handle = self.handle(file)?;
-        let mut written = retry_on_intr(|| rustix::io::pwritev(handle, &slices, *offset))
-            .map_err(|error| to_disk_error(file, "write", &error.into()))?;
-        // After a short write, the rest is written slice by slice.
-        let mut at = *offset;
-        for slice in &slices {
-            let done = written.min(slice.len());
-            written -= done;
-            if done < slice.len() {
-                handle
-                    .write_all_at(&slice[done..], at + done as u64)
-                    .map_err(|error| to_disk_error(file, "write", &error))?;
-            }
-            at += slice.len() as u64;
+        let (started, bytes) = (Instant::now(), ops.iter().map(DiskOp::data_len).sum());
+        if self.queue == Some(DiskQueue::Log) {
+            self.root.wal_write_bytes.store(bytes, Ordering::Relaxed);
         }
-        let bytes = (at - *offset) as usize;
+        let data = ops.iter().filter_map(|op| match op {
+            DiskOp::Write { data, .. } => Some(&data[..]),
+            _ => None,
+        });
+        let result = self.write_chunks(file, (*offset, bytes), data, "write");
         self.root.metrics.record_write(started.elapsed(), bytes, file.as_str());
-        self.maybe_start_writeback(file, *offset, bytes)?;
+        result?;
         self.sync_if_due(file, bytes as u64)
     }
 
-    /// Whether a write of this size starts writeback before it is synced. Temporary files are
-    /// exempt, as for [`AUTO_SYNC_BYTES`].
-    fn needs_writeback(&self, file: &FileName, bytes: usize) -> bool {
-        self.is_bulk && bytes >= WRITEBACK_BYTES && !file.is_temporary()
+    /// The WAL is written in one piece, so that no sector is ever half written.
+    fn chunk_bytes(&self) -> Option<u64> {
+        let bytes = self.root.wal_write_bytes.load(Ordering::Relaxed);
+        let bytes = 1 << bytes.clamp(CHUNK_BYTES, CHUNK_BYTES_MAX).ilog2();
+        (self.queue != Some(DiskQueue::Log)).then_some(bytes)
     }
 
-    fn maybe_start_writeback(
+    /// Writes `data`, which has `bytes` bytes, with one system call per chunk. Chunks are aligned,
+    /// so that the kernel can use large pages, and writes none of them back twice.
+    fn write_chunks<'a>(
         &mut self,
         file: &FileName,
-        at: u64,
-        bytes: usize,
+        (mut offset, bytes): (u64, usize),
+        data: impl Iterator<Item = &'a [u8]>,
+        action: &'static str,
     ) -> Result<(), DiskError> {
-        if self.needs_writeback(file, bytes) {
-            start_writeback(self.handle(file)?, at, bytes);
+        let is_bulk = self.queue == Some(DiskQueue::Bulk);
+        // Temporary files are exempt, as for `AUTO_SYNC_CHUNKS`.
+        let needs_writeback = is_bulk && bytes >= WRITEBACK_BYTES && !file.is_temporary();
+        let (chunk_bytes, end) = (self.chunk_bytes(), offset + bytes as u64);
+        let handle = self.handle(file)?;
+        let (mut slices, mut at) = (Vec::new(), offset);
+        for mut rest in data {
+            while !rest.is_empty() {
+                let limit = chunk_bytes.map_or(end, |len| (at + 1).next_multiple_of(len).min(end));
+                let slice;
+                (slice, rest) = rest.split_at(rest.len().min((limit - at) as usize));
+                slices.push(IoSlice::new(slice));
+                at += slice.len() as u64;
+                if at == limit {
+                    cpu_yield::if_due();
+                    write_slices(handle, &mut slices, offset)
+                        .map_err(|error| to_disk_error(file, action, &error))?;
+                    if needs_writeback {
+                        start_writeback(handle, offset, (at - offset) as usize);
+                    }
+                    slices.clear();
+                    offset = at;
+                }
+            }
         }
         Ok(())
     }
 
-    /// Counts written bytes, and syncs the file when there are enough of them.
+    /// Counts written bytes, and syncs the file when there are enough of them. The WAL syncs its
+    /// own.
     fn sync_if_due(&mut self, file: &FileName, bytes: u64) -> Result<(), DiskError> {
-        let needs_none = self.root.no_sync || file.is_temporary();
+        let is_exempt = self.root.no_sync || file.is_temporary();
+        let Some(chunk_bytes) = self.chunk_bytes().filter(|_| !is_exempt) else { return Ok(()) };
         let open = self.open(file)?;
         open.unsynced += bytes;
-        if open.unsynced < AUTO_SYNC_BYTES || needs_none {
+        if open.unsynced < AUTO_SYNC_CHUNKS * chunk_bytes {
             return Ok(());
         }
         open.unsynced = 0;
@@ -196,36 +216,14 @@ impl FileWriter {
                 self.files.insert(file.clone(), handle.into());
                 Ok(())
             }
-            DiskOp::Write { file, offset, data } => {
-                let started = Instant::now();
-                let begins = self.needs_writeback(file, data.len());
-                let handle = self.handle(file)?;
-                let mut at = *offset;
-                let result = data.chunks(CHUNK_BYTES).try_for_each(|chunk| {
-                    cpu_yield::if_due();
-                    handle.write_all_at(chunk, at)?;
-                    if begins {
-                        start_writeback(handle, at, chunk.len());
-                    }
-                    at += chunk.len() as u64;
-                    Ok(())
-                });
-                self.root.metrics.record_write(started.elapsed(), data.len(), file.as_str());
-                result.map_err(|error| to_disk_error(file, "write", &error))?;
-                self.sync_if_due(file, data.len() as u64)
-            }
+            DiskOp::Write { .. } => self.write_all(std::slice::from_ref(op)),
             DiskOp::Zero { file, offset, len } => {
-                let zeros = vec![0; CHUNK_BYTES.min(*len as usize)];
-                let mut at = 0;
-                while at < *len {
-                    cpu_yield::if_due();
-                    let n = (*len - at).min(zeros.len() as u64) as usize;
-                    self.handle(file)?
-                        .write_all_at(&zeros[..n], offset + at)
-                        .map_err(|error| to_disk_error(file, "zero", &error))?;
-                    self.maybe_start_writeback(file, offset + at, n)?;
-                    self.sync_if_due(file, n as u64)?;
-                    at += n as u64;
+                for at in (0..*len).step_by(CHUNK_BYTES_MAX * 2) {
+                    let bytes = (*len - at).min(CHUNK_BYTES_MAX as u64 * 2) as usize;
+                    let zeros = (0..bytes).step_by(CHUNK_BYTES);
+                    let zeros = zeros.map(|done| &ZEROS[..CHUNK_BYTES.min(bytes - done)]);
+                    self.write_chunks(file, (offset + at, bytes), zeros, "zero")?;
+                    self.sync_if_due(file, bytes as u64)?;
                 }
                 Ok(())
             }
@@ -320,6 +318,18 @@ impl FileWriter {
         }
         Ok(self.files.get_mut(name).expect("inserted above"))
     }
+}
+
+fn write_slices(file: &File, mut slices: &mut [IoSlice<'_>], mut offset: u64) -> io::Result<()> {
+    while slices.len() > 1 {
+        let written = retry_on_intr(|| rustix::io::pwritev(file, slices, offset))?;
+        if written == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+        IoSlice::advance_slices(&mut slices, written);
+        offset += written as u64;
+    }
+    slices.first().map_or(Ok(()), |last| file.write_all_at(last, offset))
 }
 
 /// Starts writeback of a range without waiting for it.

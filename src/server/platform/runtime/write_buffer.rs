@@ -20,8 +20,8 @@ const BUFFERED_MAX: Knob<usize> = Knob::new(32 << 10, 100..=1_000);
 /// Size from which data is written directly. Copying it into the buffer would cost more than a
 /// system call.
 const DIRECT_WRITE_BYTES_MIN: Knob<usize> = Knob::new(8 << 10, 16..=100);
-/// Maximum number of slices in one vectored write. HTTP/2 passes two per frame: header and payload.
-const IO_SLICES_MAX: usize = 8;
+/// Maximum number of slices in one vectored write. HTTP/1.1 passes three per chunk.
+const IO_SLICES_MAX: usize = 24;
 
 /// A stream that may support corking (`MSG_MORE`). Most types do not, and send everything at once.
 pub trait CorkableStream: AsyncRead + AsyncWrite + Unpin {

@@ -31,6 +31,7 @@ impl<R: DiskRead> RevisionLog<R> {
             buffer: _,
             dirty,
             cache: _,
+            paused_scan: _,
             durable_index,
             durable_segment,
             checkpoint_bytes,

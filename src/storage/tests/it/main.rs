@@ -2,6 +2,7 @@
 
 mod bolt;
 mod interop;
+mod large_values;
 mod revlog;
 mod revlog_workload;
 mod support;
