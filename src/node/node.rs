@@ -349,6 +349,7 @@ impl<R: Reader> Node<R> {
                 MessageKind::StorageAppend => {
                     message.responses.append(&mut votes);
                     outbox.record_append(&message);
+                    outbox.acks.filter(log.raft.id(), &mut message.responses);
                     log.work.appends.push_back(message);
                 }
                 MessageKind::StorageApply => {
@@ -432,6 +433,7 @@ impl<R: Reader> Node<R> {
         if message.kind == MessageKind::Prop && must_wait {
             return self.calls.forwarded.enqueue(turn, message);
         }
+        self.outbox.acks.observe(&log.raft, &message);
         log.step_peer(turn, message);
         if state.log_id.update(&log.raft) && state.log_id.conflicts(&log.raft, kind, stamp) {
             stop_after_mixing_logs(turn, &log.raft);

@@ -23,6 +23,7 @@ use norn_raft::{Index, Message, MessageKind, NodeId, RawNode};
 
 use crate::Time;
 use crate::members::Members;
+use crate::peers::acks::AckFilter;
 use crate::peers::health::Report;
 use crate::turn::Turn;
 
@@ -162,6 +163,7 @@ pub(crate) struct Outbox {
     queues: BTreeMap<NodeId, PeerQueue>,
     /// Payload bytes of all entries that this member has appended since startup.
     log_bytes: u64,
+    pub(crate) acks: AckFilter,
 }
 
 impl Outbox {

@@ -1,7 +1,9 @@
 //! Tests of whole nodes on simulated disks, without a runtime: one thread and a virtual clock.
 
+mod acks;
 mod auth;
 mod cluster;
+mod export_parts;
 mod export_pauses;
 mod failover;
 mod health;

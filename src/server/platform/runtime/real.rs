@@ -4,6 +4,7 @@ use std::future::{Future, poll_fn};
 use std::sync::{Arc, OnceLock};
 use std::thread::available_parallelism;
 
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use norn_node::{Config, HostEvent, Node, NodeInput};
 use norn_raft::Message;
 use tokio::runtime::{Builder, Runtime};
@@ -116,8 +117,10 @@ pub fn block_on<F: Future>(program: F) -> std::io::Result<F::Output> {
             output = program => Some(output),
         }
     };
-    let output = supervisor.run(|| tokio::task::LocalSet::new().block_on(&runtime, until_panic));
-    Ok(output.map_err(std::io::Error::other)?.expect("`run` fails after a panic"))
+    // A `LocalSet` polls its main future whenever any task is woken. This passes on only its own.
+    let mut main = FuturesUnordered::from_iter([until_panic]);
+    let output = supervisor.run(|| tokio::task::LocalSet::new().block_on(&runtime, main.next()));
+    Ok(output.map_err(std::io::Error::other)?.flatten().expect("`run` fails after a panic"))
 }
 
 /// A number for random choices. It differs for every process and start.

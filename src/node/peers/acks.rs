@@ -1,0 +1,42 @@
+//! Omits a follower's acknowledgements that tell its leader nothing.
+//!
+//! Raft acknowledges every append, also one that only carries a new commit index. At moderate rates
+//! those are half of a follower's messages, and each wakes the leader.
+//!
+//! The original acknowledgement may have been lost, so a leader's probe needs its response. A probe
+//! that also advances the commit index is not told apart, but the next one cannot advance it again.
+
+use norn_raft::{Index, Message, MessageKind, NodeId, RawNode, Term};
+
+/// The leader, its term, and the index up to which the logs match.
+type Ack = (NodeId, Term, Index);
+
+#[derive(Debug, Default, norn_words::Codec)]
+pub(crate) struct AckFilter {
+    last: Option<Ack>,
+    /// The acknowledgement that the latest commit notification will cause.
+    optional: Option<Ack>,
+}
+
+impl AckFilter {
+    /// Inspects a peer's message before raft does.
+    pub(crate) fn observe(&mut self, raft: &RawNode, message: &Message) {
+        if message.kind == MessageKind::App {
+            let advances = message.commit.min(message.index) > raft.committed();
+            let ack = (message.from, message.term, message.index);
+            self.optional = (advances && message.entries.is_empty()).then_some(ack);
+        }
+    }
+
+    /// Filters the responses that wait for a write.
+    pub(crate) fn filter(&mut self, own: NodeId, responses: &mut Vec<Message>) {
+        responses.retain(|response| {
+            if response.kind != MessageKind::AppResp || response.reject || response.to == own {
+                return true;
+            }
+            let ack = Some((response.to, response.term, response.index));
+            std::mem::replace(&mut self.last, ack) != ack || self.optional != ack
+        });
+        self.optional = None;
+    }
+}
