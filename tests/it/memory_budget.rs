@@ -245,6 +245,48 @@ async fn idle_watch_streams_hold_little() {
 }
 
 #[tokio::test]
+async fn many_stalled_watch_streams_hold_two_responses_each() {
+    const STREAMS: u64 = 3_000;
+    const BYTES_PER_STREAM_MAX: u64 = 32_000;
+    let (server, client) = start();
+    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(watch("k"))) };
+    let (mut connections, mut calls) = (Vec::new(), Vec::new());
+    for _ in 0..STREAMS / 500 {
+        let connection = Connection::open(&server.client_address()).await.unwrap();
+        for _ in 0..500 {
+            let mut call = connection.open_call("/etcdserverpb.Watch/Watch", &[]).await;
+            call.send(&create, false);
+            call.next().await.unwrap();
+            calls.push(call);
+        }
+        connections.push(connection);
+    }
+    let peak = Peak::reset(&server);
+    for _ in 0..20 {
+        client.put(put("k", &"v".repeat(10_000))).await.unwrap();
+    }
+    let each = peak.grown_mb() * 1_000_000 / STREAMS;
+    assert!(each <= BYTES_PER_STREAM_MAX, "a stalled stream costs {each} bytes");
+}
+
+/// One byte of HPACK repeats a field.
+#[tokio::test]
+async fn repeated_headers_are_not_copied() {
+    let (server, _) = start();
+    let peak = Peak::reset(&server);
+    let (connection, value) =
+        (Connection::open(&server.client_address()).await.unwrap(), "h".repeat(3_000));
+    let mut headers = vec![("content-type", "application/json")];
+    headers.extend([("a", value.as_str()); 2_000]);
+    let mut calls = Vec::new();
+    for _ in 0..40 {
+        calls.push(connection.open_call("/v3/kv/range", &headers).await);
+    }
+    connection.call(RANGE, &get("k")).await.unwrap();
+    peak.assert_within_budget(0);
+}
+
+#[tokio::test]
 async fn paused_watcher_keeps_its_events_across_a_compaction_while_memory_is_free() {
     const PUTS: usize = 22;
     let (server, client) = start();

@@ -135,7 +135,9 @@ impl Outbox {
         let pool = self.limits.bytes_in_flight.saturating_mul(POOL_FACTOR);
         let free = pool.saturating_sub(self.bytes);
         let share = free.saturating_sub(pool / RESERVE_DIVISOR).max(free / FRACTION_DIVISOR);
-        share.max(STREAM_BYTES_MIN.get()).min(self.limits.bytes_in_flight)
+        // Once the minimums of stalled streams are another pool, each holds a single response.
+        let min = if self.bytes / 2 < pool { STREAM_BYTES_MIN.get() } else { 1 };
+        share.max(min).min(self.limits.bytes_in_flight)
     }
 
     /// Bytes by which one response may exceed its stream's limit.

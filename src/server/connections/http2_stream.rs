@@ -293,22 +293,21 @@ pub async fn send(respond: Responder, response: Response<Body>) {
     respond.send_headers(status, &head.headers, false);
     loop {
         let Some(Ok(frame)) = next else { return respond.finish(&HeaderMap::new()) };
-        let (data, mut lookahead) = match frame.into_data() {
-            Ok(data) => coalesce(&mut body, data).await,
+        let data = match frame.into_data() {
+            Ok(data) => data,
             // The gateway's clients do not read trailers, and must see that the response failed.
             Err(_) if head.headers.get(CONTENT_TYPE).is_some_and(|value| value == JSON) => {
                 return respond.reset(Reason::InternalError);
             }
             Err(frame) => return respond.finish(&frame.into_trailers().unwrap_or_default()),
         };
-        match send_data(&respond, data).await {
-            None => return,
-            // The client made us wait, so the body may have more parts by now.
-            Some(SendTiming::Late) if matches!(lookahead, Lookahead::Pending) => {
-                lookahead = Lookahead::Unknown;
-            }
-            Some(_) => {}
+        // Taking a part tells the body that the one before is consumed. So a stalled stream must
+        // take none, or it would hold more than its producer knows.
+        if poll_fn(|cx| respond.link.poll_capacity(respond.stream, cx.waker())).await.is_err() {
+            return;
         }
+        let (data, mut lookahead) = coalesce(&mut body, data).await;
+        respond.link.send(respond.stream, data);
         let more = poll_fn(|cx| match (respond.poll_closed(cx), std::mem::take(&mut lookahead)) {
             (Poll::Ready(()), _) => Poll::Ready(Err(())),
             (Poll::Pending, Lookahead::Next(next)) => Poll::Ready(Ok(next)),
@@ -335,12 +334,6 @@ enum Lookahead {
     Next(NextFrame),
 }
 
-/// Whether a part was sent at once or had to wait for flow control.
-enum SendTiming {
-    AtOnce,
-    Late,
-}
-
 /// Coalesces a small part with the small ones that are ready after it, because a frame costs as
 /// much as copying a kilobyte. Also returns what follows them.
 async fn coalesce(body: &mut Pin<&mut Body>, first: Bytes) -> (Bytes, Lookahead) {
@@ -364,20 +357,4 @@ async fn coalesce(body: &mut Pin<&mut Body>, first: Bytes) -> (Bytes, Lookahead)
     }
     let data = if all.is_empty() { first } else { all.freeze() };
     (data, lookahead)
-}
-
-/// Sends a part once the stream has any send capacity; the connection buffers the rest. `None` if
-/// the client has gone.
-async fn send_data(respond: &Responder, data: Bytes) -> Option<SendTiming> {
-    let mut sent = SendTiming::AtOnce;
-    let capacity = poll_fn(|cx| {
-        let capacity = respond.link.poll_capacity(respond.stream, cx.waker());
-        if capacity.is_pending() {
-            sent = SendTiming::Late;
-        }
-        capacity
-    });
-    capacity.await.ok()?;
-    respond.link.send(respond.stream, data);
-    Some(sent)
 }
