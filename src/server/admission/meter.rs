@@ -20,6 +20,7 @@ const STREAM_BYTES: usize = 8 << 10;
 const STREAMS_MIN: u32 = 1_000;
 /// From this number no limit is announced, as with etcd.
 const STREAMS_UNLIMITED_FROM: u32 = 60_000;
+const BUFFERS: [Use; 4] = [Use::Streams, Use::Unread, Use::Responses, Use::Events];
 
 impl Account {
     /// Lowers the limits of a new connection. A client can use them up before it learns of a
@@ -51,10 +52,9 @@ impl Account {
 }
 
 pub(crate) struct Meter {
-    streams: Charge,
-    unread: Charge,
-    unsent: Charge,
-    streaming: Charge,
+    account: Arc<Account>,
+    /// One for each of [`BUFFERS`].
+    charges: [Charge; 4],
     /// [`Connection::transferred_bytes`] at the last check.
     checked: u64,
     is_at_stream_limit: bool,
@@ -64,34 +64,31 @@ impl Meter {
     /// A connection gets a new meter when it migrates, so its progress is kept in the account.
     pub(crate) fn new(account: &Arc<Account>, connection: &Connection) -> Meter {
         Meter {
-            streams: account.charge(Use::Streams, 0),
-            unread: account.charge(Use::Unread, 0),
-            unsent: account.charge(Use::Responses, 0),
-            streaming: account.charge(Use::Events, 0),
+            account: Arc::clone(account),
+            charges: BUFFERS.map(|what| account.charge(what, 0)),
             checked: connection.transferred_bytes(),
             is_at_stream_limit: false,
         }
     }
 
     pub(crate) fn is_evicted(&self) -> bool {
-        self.streams.account.is_evicted.load(Relaxed)
+        self.account.is_evicted.load(Relaxed)
     }
 
     /// Returns whether there may be new frames to write.
     pub(crate) fn update(&mut self, connection: &mut Connection) -> bool {
         let (usage, output_before) = (connection.memory_usage(), connection.output().len());
-        let rounded = |bytes: usize| bytes / GRANULARITY.get() * GRANULARITY.get();
-        self.streams.resize(rounded(usage.streams - usage.unread));
-        self.unread.resize(rounded(usage.unread));
-        self.unsent.resize(rounded(usage.unsent - usage.streaming));
-        self.streaming.resize(rounded(usage.streaming));
-        let account = &self.streams.account;
+        let (streams, unsent) = (usage.streams - usage.unread, usage.unsent - usage.streaming);
+        let buffers = [streams, usage.unread, unsent, usage.streaming];
+        let rounded = buffers.map(|bytes| bytes / GRANULARITY.get() * GRANULARITY.get());
+        self.charges.iter_mut().zip(rounded).for_each(|(charge, bytes)| charge.resize(bytes));
+        let account = &self.account;
         let (before, share) = (connection.backpressure(), account.budget.share());
         let inbound = [Use::Streams, Use::Unread, Use::Uploads, Use::Requests];
         let inbound: usize = inbound.into_iter().map(|what| account.held.of(what)).sum();
         // The threshold for ending a throttle is lower, so that it is stable.
-        let level = match inbound > if before == Backpressure::Off { share } else { share / 3 * 2 }
-        {
+        let threshold = if before == Backpressure::Off { share } else { share / 3 * 2 };
+        let level = match inbound > threshold {
             true if account.must_refuse_streams(connection.limits()) => Backpressure::Refuse,
             true => Backpressure::Throttle,
             false => Backpressure::Off,
@@ -112,7 +109,7 @@ impl Meter {
 
     /// Raises the limit by an eighth or more, before the client has to wait for that.
     fn raise_stream_limit(&mut self, connection: &mut Connection, open: u32) {
-        let (account, limit) = (&self.streams.account, connection.limits().streams_max);
+        let (account, limit) = (&self.account, connection.limits().streams_max);
         let configured = account.budget.streams_max;
         if open < limit / 2 || limit >= configured {
             self.is_at_stream_limit = false;
@@ -128,19 +125,18 @@ impl Meter {
 
     /// Whether [`check`](Self::check) should run after an interval.
     pub(crate) fn needs_check(&self, connection: &Connection) -> bool {
-        let account = &self.streams.account;
         connection.transferred_bytes() != self.checked
             || connection.backpressure() != Backpressure::Off
             || connection.memory_usage().unsent > 0
             // Nothing wakes the connection when an upload is admitted.
-            || account.waiting.load(Relaxed) > 0
-            || account.held.sum() >= SHARE_MIN.get()
+            || self.account.waiting.load(Relaxed) > 0
+            || self.account.held.sum() >= SHARE_MIN.get()
     }
 
     /// Returns whether the connection must be closed. `unflushed`: bytes of its output that are in
     /// a buffer before the socket. They count when they leave it, which a slow link spreads out.
     pub(crate) fn check(&mut self, connection: &Connection, unflushed: usize) -> bool {
-        let account = &self.streams.account;
+        let account = &self.account;
         let mut stall = account.stall.lock().unwrap_or_else(PoisonError::into_inner);
         self.checked = connection.transferred_bytes();
         let transferred = self.checked.saturating_sub(unflushed as u64);
