@@ -9,9 +9,10 @@ use norn_ctl::tls::TlsFiles;
 use crate::error::BenchError;
 use crate::options::{Options, WorkloadKind};
 use crate::process::{LocalCluster, rss_sum};
+use crate::production::{self, Target, Workload};
 use crate::run::{Report, block_on, run_workload};
 use crate::table::Table;
-use crate::{lease, whole_store};
+use crate::{capacity, lease, whole_store};
 
 pub struct Plan {
     /// Names and binaries of the servers. The last is the baseline for the ratios.
@@ -19,6 +20,10 @@ pub struct Plan {
     pub rounds: usize,
     pub nodes: usize,
     pub big_keys: u64,
+    /// etcd's load generator, for the production workloads.
+    pub benchmark: Option<PathBuf>,
+    /// The compaction interval in the search for the most Kubernetes nodes. Zero skips that.
+    pub capacity_interval: Duration,
     pub base: Options,
 }
 
@@ -65,6 +70,12 @@ pub fn run(plan: &Plan) -> Result<ComparisonResults, BenchError> {
             }
             if plan.nodes > 1 {
                 side.measure_cluster(binary, &dir, plan.nodes)?;
+            }
+            if let Some(benchmark) = &plan.benchmark {
+                side.measure_production(binary, &dir, benchmark)?;
+            }
+            if !plan.capacity_interval.is_zero() {
+                side.measure_capacity(binary, &dir, plan.capacity_interval)?;
             }
         }
     }
@@ -214,6 +225,8 @@ impl ServerRound<'_> {
         self.add_cost("snapshot of all keys", "s", saved.took.as_secs_f64());
         let cpu = saved.server_cpu.as_secs_f64() * 1e3 / megabytes;
         self.add_cost("snapshot, per MB", "ms", cpu);
+        let took = block_on(whole_store::hash_keys(&big))?;
+        self.add_cost("HashKV of all keys", "s", took.as_secs_f64());
         let puts = block_on(whole_store::defragment(&big))?;
         self.add_cost(DEFRAGMENT, "ms", puts.quantile_micros(1.0) / 1e3);
         servers.stop();
@@ -222,6 +235,53 @@ impl ServerRound<'_> {
         block_on(whole_store::wait_for_first_read(&big))?;
         self.add_cost(RESTART, "s", start.elapsed().as_secs_f64());
         self.add_cost("RSS after restart", "MB", rss_sum(&servers.pids()) as f64 / 1e6);
+        Ok(())
+    }
+
+    fn measure_production(
+        &mut self,
+        binary: &Path,
+        dir: &Path,
+        benchmark: &Path,
+    ) -> Result<(), BenchError> {
+        let cluster = Target::secure_cluster(binary, dir)?;
+        block_on(whole_store::put(&self.options(&cluster.servers), production::READ_KEY))?;
+        for workload in &production::SECURE_CLUSTER {
+            self.add_workload(&cluster, benchmark, workload)?;
+        }
+        drop(cluster);
+        let member = Target::one_member(binary, dir)?;
+        let (options, [medium, large]) = (self.options(&member.servers), &production::ONE_MEMBER);
+        self.add_workload(&member, benchmark, medium)?;
+        let saved = block_on(whole_store::download_snapshot(&options))?;
+        self.add_cost("snapshot of 500 MB in values of 20 kB", "s", saved.took.as_secs_f64());
+        let took = block_on(whole_store::hash_keys(&options))?;
+        self.add_cost("HashKV of 500 MB in values of 20 kB", "s", took.as_secs_f64());
+        self.add_workload(&member, benchmark, large)
+    }
+
+    fn add_workload(
+        &mut self,
+        target: &Target,
+        benchmark: &Path,
+        workload: &Workload,
+    ) -> Result<(), BenchError> {
+        let cpu_us = target.measure(benchmark, workload)?;
+        eprintln!("  {}: server {cpu_us:.0} us", workload.name);
+        self.add_cost(workload.name, "us", cpu_us);
+        Ok(())
+    }
+
+    fn measure_capacity(
+        &mut self,
+        binary: &Path,
+        dir: &Path,
+        compact_interval: Duration,
+    ) -> Result<(), BenchError> {
+        let nodes = capacity::measure((binary, dir), self.base, compact_interval)? as f64;
+        let name = "Kubernetes nodes with a p99 under 100 ms";
+        self.figures.speeds.add(self.server, name, "nodes", nodes);
+        self.add_cost("machines per million Kubernetes nodes", "machines", 1e6 / nodes);
         Ok(())
     }
 

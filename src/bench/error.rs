@@ -34,6 +34,8 @@ pub enum BenchError {
     Spawn { binary: PathBuf, source: io::Error },
     #[error("{member} exited before it was ready: {last_log_line}")]
     Exited { member: String, last_log_line: String },
+    #[error("{name}: {output}")]
+    Program { name: String, output: String },
     #[error("server is not ready in time")]
     NotReady,
     #[error("no member is the leader")]

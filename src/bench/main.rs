@@ -2,6 +2,7 @@
 //! the server, and itself uses only a fraction of that.
 
 mod availability;
+mod capacity;
 mod chart;
 mod compare;
 mod error;
@@ -16,6 +17,7 @@ mod machine;
 mod nodes;
 mod options;
 mod process;
+mod production;
 mod publish;
 mod report;
 mod requests;
@@ -173,6 +175,18 @@ static COMMANDS: &[CommandSpec] = &[
             flag("rounds", Int, "2", "rounds per server"),
             flag("nodes", Int, "1", "3: also rows for a cluster of three"),
             flag("big-keys", Int, "1000000", "keys for memory and restart (0: skip)"),
+            flag(
+                "benchmark",
+                Text,
+                "",
+                "path of etcd's benchmark program: also rows for large values and mTLS",
+            ),
+            flag(
+                "capacity",
+                Time,
+                "0s",
+                "also find the most Kubernetes nodes, with compactions at this interval (0: skip)",
+            ),
         ],
     ),
     spec(LOAD, "defrag", "Defragments while one client writes, and reports the write latency", &[]),
@@ -275,6 +289,7 @@ fn parse_options(line: &CommandLine, kind: WorkloadKind) -> CommandResult<Option
         seed: line.int("seed") as u64,
         pids: pids.or_else(|e| bad_args(format!("bad --pid: {e}")))?,
         nodes: count("nodes") as u64,
+        compact_interval: nodes::COMPACT_INTERVAL,
         watchers: count("watchers").max(1),
         streams: count("streams").max(1),
         watched_keys: count("watched-keys").max(1) as u64,
@@ -477,6 +492,10 @@ fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options
                 rounds: line.int("rounds").max(1) as usize,
                 nodes: line.int("nodes").max(1) as usize,
                 big_keys: line.int("big-keys").max(0) as u64,
+                benchmark: Some(line.text("benchmark"))
+                    .filter(|path| !path.is_empty())
+                    .map(Into::into),
+                capacity_interval: line.duration("capacity"),
                 base,
             };
             publish::comparison_report(&compare::run(&plan).map_err(error_exit)?, args)

@@ -141,6 +141,8 @@ pub struct Launch {
     pub wrapper: Vec<String>,
     pub flags: Vec<String>,
     pub peer_proxy: Option<PeerProxy>,
+    /// Whether the peer URLs are `https`. `flags` must name the certificates.
+    pub has_peer_tls: bool,
 }
 
 struct Member {
@@ -156,7 +158,7 @@ struct Member {
 
 impl Member {
     fn new(name: &str, launch: &Launch) -> Result<Member, BenchError> {
-        let peer = free_url("http")?;
+        let peer = free_url(if launch.has_peer_tls { "https" } else { "http" })?;
         let advertised_peer = match &launch.peer_proxy {
             Some(start) => start(&peer).map_err(BenchError::Proxy)?,
             None => peer.clone(),

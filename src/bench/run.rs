@@ -116,7 +116,7 @@ pub async fn run_workload(options: &Options) -> Result<Report, BenchError> {
             let apiservers = nodes::fill(&shared).await?;
             compactor = Some(spawn_local(kube::compact_periodically(
                 Rc::clone(&shared),
-                nodes::COMPACT_INTERVAL,
+                options.compact_interval,
             )));
             tasks.extend(nodes::watches(&shared).map(spawn_local));
             tasks.extend(apiservers.into_iter().map(|apiserver| spawn_local(apiserver.run())));

@@ -160,3 +160,19 @@ pub async fn defragment(options: &Options) -> Result<Histogram, BenchError> {
         puts.record(start.elapsed());
     }
 }
+
+/// Returns how long the server takes to hash all keys.
+pub async fn hash_keys(options: &Options) -> Result<Duration, BenchError> {
+    let mut wire = RunState::new(options).connect(0).await?;
+    let start = Instant::now();
+    call(&mut wire, requests::HASH_KV, &[]).await??;
+    Ok(start.elapsed())
+}
+
+/// Writes one key.
+pub async fn put(options: &Options, key: &str) -> Result<(), BenchError> {
+    let (shared, mut message) = (RunState::new(options), Vec::new());
+    requests::encode_put(&mut message, key.as_bytes(), &shared.value);
+    call(&mut shared.connect(0).await?, requests::PUT, &message).await??;
+    Ok(())
+}

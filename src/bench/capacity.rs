@@ -1,0 +1,71 @@
+//! The most Kubernetes nodes that three members serve with a low latency.
+
+use std::path::Path;
+use std::time::Duration;
+
+use crate::error::BenchError;
+use crate::options::{Options, WorkloadKind};
+use crate::process::LocalCluster;
+use crate::run::{block_on, run_workload};
+
+const P99_MAX_US: f64 = 100_000.0;
+/// The search multiplies this by `GROWTH` until the limit lies between two sizes, and bisects.
+const FIRST_NODES: u64 = 4_000;
+const GROWTH: u64 = 4;
+/// With this many, the result is at most 16% too low.
+const BISECTIONS: usize = 3;
+/// Below this size a search ends, with 0 as its result.
+const NODES_MIN: u64 = 50;
+
+/// Each size runs on a new cluster, across the first compaction, which is after two intervals.
+pub fn measure(
+    (binary, dir): (&Path, &Path),
+    base: &Options,
+    compact_interval: Duration,
+) -> Result<u64, BenchError> {
+    search(|nodes| {
+        let servers = LocalCluster::start(binary, dir, 3)?;
+        let report = block_on(run_workload(&Options {
+            kind: WorkloadKind::Nodes,
+            endpoints: servers.endpoints(),
+            pids: servers.pids(),
+            nodes,
+            compact_interval,
+            warmup: compact_interval,
+            duration: compact_interval * 3 / 2,
+            ..base.clone()
+        }))?;
+        let p99 = report.latency.quantile_micros(0.99);
+        eprintln!("  {nodes} Kubernetes nodes: p99 {p99:.0} us, errors {:?}", report.errors);
+        Ok(p99 < P99_MAX_US && report.errors.is_empty() && report.unanswered == 0)
+    })
+}
+
+fn search(mut is_served: impl FnMut(u64) -> Result<bool, BenchError>) -> Result<u64, BenchError> {
+    let (mut served, mut failed, mut nodes) = (0, u64::MAX, FIRST_NODES);
+    while served == 0 || failed == u64::MAX {
+        match is_served(nodes)? {
+            true => (served, nodes) = (nodes, nodes * GROWTH),
+            false if nodes < NODES_MIN => return Ok(0),
+            false => (failed, nodes) = (nodes, nodes / GROWTH),
+        }
+    }
+    for _ in 0..BISECTIONS {
+        let middle = (served * failed).isqrt();
+        *(if is_served(middle)? { &mut served } else { &mut failed }) = middle;
+    }
+    Ok(served)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn search_ends_slightly_below_the_limit() {
+        for limit in [0, 100, 3_999, 4_000, 57_000, 900_000] {
+            let found = search(|nodes| Ok(nodes <= limit)).unwrap();
+            assert!((limit * 83 / 100..=limit).contains(&found), "{found} of {limit}");
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The loads of production clusters, sent by etcd's own `benchmark` program: larger values,
+//! moderate rates, and three members with mutual TLS.
+
+use std::path::Path;
+use std::process::Command;
+
+use crate::error::BenchError;
+use crate::process::{self, Launch, LocalCluster};
+
+pub struct Workload {
+    pub name: &'static str,
+    /// The size of the values that it puts. `None` for gets.
+    value_bytes: Option<usize>,
+    requests: u32,
+    clients: u32,
+    /// Requests per second, or 0 for a closed loop.
+    rate: u32,
+}
+
+const fn puts(name: &'static str, value_bytes: usize, requests: u32) -> Workload {
+    Workload { name, value_bytes: Some(value_bytes), requests, clients: 100, rate: 0 }
+}
+
+/// They run in this order on one cluster, so the first also warms it up.
+pub const SECURE_CLUSTER: [Workload; 5] = [
+    puts("three members, mTLS: put of 256 B", 256, 40_000),
+    Workload { value_bytes: None, ..puts("three members, mTLS: get", 0, 40_000) },
+    Workload { clients: 1, ..puts("three members, mTLS: put, one client", 256, 3_000) },
+    Workload { rate: 200, ..puts("three members, mTLS: put of 2 kB, 200 a second", 2_000, 2_000) },
+    puts("three members, mTLS: put of 20 kB", 20_000, 12_000),
+];
+
+pub const ONE_MEMBER: [Workload; 2] = [
+    puts("put of 20 kB", 20_000, 25_000),
+    Workload { clients: 8, ..puts("put of 1 MB, 8 clients", 1_000_000, 600) },
+];
+
+/// The key that the gets read.
+pub const READ_KEY: &str = "read";
+const CONNECTIONS_MAX: u32 = 10;
+
+/// A cluster, and the flags with which `benchmark` reaches it.
+pub struct Target {
+    pub servers: LocalCluster,
+    flags: Vec<String>,
+}
+
+impl Target {
+    pub fn one_member(binary: &Path, dir: &Path) -> Result<Target, BenchError> {
+        let servers = LocalCluster::start(binary, dir, 1)?;
+        let flags = vec![format!("--endpoints={}", servers.endpoints().join(","))];
+        Ok(Target { servers, flags })
+    }
+
+    /// One self-signed certificate is the CA, and identifies all members and clients.
+    pub fn secure_cluster(binary: &Path, dir: &Path) -> Result<Target, BenchError> {
+        std::fs::create_dir_all(dir)?;
+        let [cert, key] = ["cert.pem", "key.pem"].map(|name| dir.join(name).display().to_string());
+        run(Command::new("openssl")
+            .args("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes".split(' '))
+            .args(["-subj", "/CN=nornbench", "-addext", "subjectAltName=IP:127.0.0.1"])
+            .args(["-out", &cert, "-keyout", &key]))?;
+        let flags = ["", "peer-"].into_iter().flat_map(|side| {
+            [
+                format!("--{side}cert-file={cert}"),
+                format!("--{side}key-file={key}"),
+                format!("--{side}trusted-ca-file={cert}"),
+                format!("--{side}client-cert-auth"),
+            ]
+        });
+        let launch = Launch { flags: flags.collect(), has_peer_tls: true, ..Launch::default() };
+        let servers = LocalCluster::launch(binary, dir, 3, launch)?;
+        let flags = vec![
+            format!("--endpoints={}", servers.secure_endpoints().join(",")),
+            format!("--cacert={cert}"),
+            format!("--cert={cert}"),
+            format!("--key={key}"),
+        ];
+        Ok(Target { servers, flags })
+    }
+
+    /// Runs a workload. Returns the CPU time of all members per request, in microseconds.
+    pub fn measure(&self, benchmark: &Path, workload: &Workload) -> Result<f64, BenchError> {
+        let Workload { name, value_bytes, requests, clients, rate } = *workload;
+        let mut command = Command::new(benchmark);
+        match value_bytes {
+            Some(bytes) => command
+                .args(["put", "--key-size=16", "--key-space-size=1000000"])
+                .arg(format!("--val-size={bytes}")),
+            None => command.args(["range", READ_KEY]),
+        };
+        command.args(&self.flags).args([
+            format!("--total={requests}"),
+            format!("--rate={rate}"),
+            format!("--clients={clients}"),
+            format!("--conns={}", clients.min(CONNECTIONS_MAX)),
+        ]);
+        let pids = self.servers.pids();
+        let before = process::cpu_sum(&pids);
+        let report = run(&mut command)?;
+        let cpu = process::cpu_sum(&pids).saturating_sub(before);
+        if let Some((_, errors)) = report.split_once("Error distribution:") {
+            return Err(BenchError::Program { name: name.into(), output: errors.trim().into() });
+        }
+        Ok(cpu.as_secs_f64() * 1e6 / f64::from(requests))
+    }
+}
+
+/// Runs a program, and returns its standard output.
+fn run(command: &mut Command) -> Result<String, BenchError> {
+    let binary = Path::new(command.get_program()).to_owned();
+    let name = binary.display().to_string();
+    let output = command.output().map_err(|source| BenchError::Spawn { binary, source })?;
+    if !output.status.success() {
+        let text = String::from_utf8_lossy(&output.stderr);
+        let output = text.lines().last().unwrap_or("it has failed").to_owned();
+        return Err(BenchError::Program { name, output });
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
