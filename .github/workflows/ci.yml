@@ -28,6 +28,16 @@ jobs:
       # Root can create the network namespaces of the Kubernetes test.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
 
+  deployments:
+    name: Helm chart, compose file and systemd units
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - uses: mamba-org/setup-micromamba@v2
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run helm hosts
+
   msrv:
     name: minimum Rust version
     runs-on: ubuntu-latest
