@@ -43,6 +43,9 @@ pub struct TurnOutputs {
 }
 
 impl Ports for TurnOutputs {
+    /// The checksum of the outputs covers the parts.
+    fn export_part(&mut self, _: FileName, _: norn_node::ExportPart) {}
+
     fn send(&mut self, messages: Vec<Message>) {
         self.sent.extend(messages);
     }

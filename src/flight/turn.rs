@@ -1,6 +1,8 @@
 //! One turn of a node: its time, its inputs, and their outcome.
 
-use norn_node::{CallId, ChunkedRange, HostEvent, Node, NodeInput, NodeOutput, Reader, Time};
+use norn_node::{
+    CallId, ChunkedRange, ExportPart, HostEvent, Node, NodeInput, NodeOutput, Reader, Time,
+};
 use norn_raft::Message;
 use norn_storage::{Completion, DiskOp};
 
@@ -180,6 +182,11 @@ fn checksum_outputs(mut sum: u32, ready: &NodeOutput) -> u32 {
     for (stream, response) in &ready.watch {
         sum = crc32c::crc32c_append(sum, &stream.0.to_le_bytes());
         sum = crc32c::crc32c_append(sum, response.bytes());
+    }
+    for (_, part) in &ready.exports {
+        if let ExportPart::Data(data) = part {
+            sum = data.iter().fold(sum, |sum, bytes| crc32c::crc32c_append(sum, bytes));
+        }
     }
     sum
 }

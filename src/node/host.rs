@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 use norn_raft::Message;
-use norn_storage::{Completion, Disk};
+use norn_storage::{Completion, Disk, FileName};
 
 use crate::ids::{CallId, StreamId};
 use crate::input::{NodeEvent, NodeInput, NodeOutput};
-use crate::{ChunkedRange, Error, Node, Reader, Time, WatchOutput, WatchPart};
+use crate::{ChunkedRange, Error, ExportPart, Node, Reader, Time, WatchOutput, WatchPart};
 
 /// Receives a node's output other than disk writes. No method may block.
 pub trait Ports {
@@ -23,6 +23,10 @@ pub trait Ports {
     /// The next part of a large response of a watch stream. Only called after
     /// [`Host::with_watch_parts`].
     fn watch_part(&mut self, _stream: StreamId, _part: WatchPart) {}
+    /// The next part of an exported database. A host that asks for parts must implement it.
+    fn export_part(&mut self, file: FileName, _part: ExportPart) {
+        panic!("the host has asked for {file} in parts, and does not implement `export_part`");
+    }
     fn event(&mut self, event: NodeEvent);
     /// Called when the disk has completed a batch, for metrics. A fast disk does so in the turn
     /// that submitted it.
@@ -165,6 +169,9 @@ pub(crate) fn drive<D: Disk, R: Reader, P: Ports>(
                     WatchOutput::Response(response) => ports.watch(stream, response),
                     WatchOutput::Part(part) => ports.watch_part(stream, part),
                 }
+            }
+            for (file, part) in ready.exports {
+                ports.export_part(file, part);
             }
             for event in ready.events {
                 ports.event(event);

@@ -7,6 +7,7 @@ use norn_storage::{Completion, DiskBatch, FileName};
 use crate::auth::{AuthCall, Credentials};
 use crate::chunked_range::ChunkedRange;
 use crate::ids::{CallId, StreamId};
+use crate::snapshot::export::stream::ExportPart;
 use crate::watch::part::WatchOutput;
 use crate::{Error, Time};
 
@@ -47,7 +48,8 @@ pub enum Method {
     Downgrade,
     /// Only waits for a confirmed read index. For health checks.
     Barrier,
-    /// Writes the state as a bbolt file; the reply is its name. For Maintenance.Snapshot.
+    /// Writes the state as a bbolt file; the reply is its name. For Maintenance.Snapshot. With the
+    /// body [`EXPORT_IN_PARTS`](crate::EXPORT_IN_PARTS), the host gets its bytes in parts instead.
     Export,
 }
 
@@ -163,6 +165,12 @@ pub enum NodeInput {
     },
     /// Proposes the change that [`crate::Node::join_step`] returns, if there is one.
     Join(JoinRequest),
+    /// From now on, the database of a [`NodeEvent::SendSnapshot`] comes in [`ExportPart`]s.
+    StreamSnapshots,
+    /// The host has taken an [`ExportPart::Data`], and wants another.
+    ExportRead {
+        file: FileName,
+    },
 }
 
 /// A member's request to join. Before the host passes it to the node, it must have dialled the
@@ -197,6 +205,8 @@ pub struct NodeOutput {
     pub ranges: Vec<(CallId, ChunkedRange)>,
     /// Watch responses, in order per stream.
     pub watch: Vec<(StreamId, WatchOutput)>,
+    /// Parts of exported databases, in order per file.
+    pub exports: Vec<(FileName, ExportPart)>,
     pub events: Vec<NodeEvent>,
     /// Deadline of the next step. If there is no other input by then, the step is a wake-up.
     pub deadline: Time,
@@ -209,6 +219,7 @@ impl NodeOutput {
             && self.replies.is_empty()
             && self.ranges.is_empty()
             && self.watch.is_empty()
+            && self.exports.is_empty()
             && self.events.is_empty()
     }
 }

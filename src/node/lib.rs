@@ -75,6 +75,7 @@ pub use peers::filter::LogOrigin;
 pub use reads::long::ReaderGuards;
 pub use reads::stream::{RangeStream, StreamStep};
 pub use reconfiguration::join::{JoinRefusal, JoinStep};
+pub use snapshot::export::stream::{EXPORT_IN_PARTS, ExportPart};
 pub use state::index_image::decode_index_image;
 pub use state::lessor::{LeaseTime, Lessor};
 pub use time::Time;

@@ -35,7 +35,7 @@ use crate::peers::outbox::Outbox;
 use crate::reads::ReadQueue;
 use crate::reads::long::LongRanges;
 use crate::reconfiguration::{Membership, join};
-use crate::snapshot::{Snapshots, export};
+use crate::snapshot::Snapshots;
 use crate::state::State;
 use crate::state::alarms::AlarmCause;
 use crate::turn::Turn;
@@ -130,7 +130,11 @@ impl<R: Reader> Node<R> {
                 message.vote = NodeId::NONE;
                 self.snapshots.received.receive(turn, log, message, file, is_admitted);
             }
-            NodeInput::ExportDone { file } => export::remove_export_file(&mut log.work, &file),
+            NodeInput::StreamSnapshots => self.snapshots.exports.streams_to_members = true,
+            NodeInput::ExportRead { file } => self.snapshots.exports.on_read(turn.now, &file),
+            NodeInput::ExportDone { file } => {
+                self.snapshots.exports.on_done(turn.now, &mut log.work, &file);
+            }
             NodeInput::DiskCompleted(completion) => self.handle_disk_completion(completion),
             NodeInput::WatchOpen { stream, credentials: by } => {
                 let jitter = (turn.config.seed ^ stream.0.wrapping_mul(0x9e37_79b9)) % 1000;
@@ -537,7 +541,7 @@ impl<R: Reader> Node<R> {
             Self::compact,
             |node| node.tasks.images.verify(&mut node.turn, &node.state.backend),
             |Node { turn, log, state, snapshots, tasks, .. }| {
-                snapshots.exports.step(turn, &mut log.work, state, tasks.is_reclaiming(state));
+                snapshots.exports.step(turn, &mut log.work, state, tasks);
             },
             |Node { turn, log, state, snapshots, .. }| {
                 snapshots.step_replacement(turn, &mut log.work, state.backend.reader());

@@ -16,7 +16,7 @@ mod attribution;
 mod auditing;
 mod calls;
 mod clients;
-mod exported_file;
+mod exports;
 mod inbox;
 mod io_thread_reads;
 mod long_ranges;

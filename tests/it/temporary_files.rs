@@ -113,6 +113,8 @@ async fn an_unread_snapshot_gives_its_space_to_writes() {
     }
     let request = norn_tests::pb::SnapshotRequest::default();
     let mut unread = reader.maintenance.snapshot(request).await.unwrap().into_inner();
+    // The next download moves the rest of this one to a file.
+    server.client().snapshot().await.unwrap();
     wait_for_temporary_files(&server, 1);
     let mut strace = inject(&server, "pwrite64,pwritev", "error=ENOSPC");
     until_async("the removal of the file", TIMEOUT, async || {
@@ -131,14 +133,35 @@ async fn an_unread_snapshot_gives_its_space_to_writes() {
     strace.wait().unwrap();
 }
 
+#[tokio::test]
+async fn a_snapshot_needs_no_disk_space() {
+    if !has_strace() {
+        return;
+    }
+    let server = Server::start_with(ServerSetup::single_member());
+    for _ in 0..8 {
+        server.client().put(put("k", &"v".repeat(1 << 20))).await.unwrap();
+    }
+    let mut strace = inject(&server, "pwrite64,pwritev", "error=ENOSPC");
+    server.client().snapshot().await.unwrap();
+    assert_eq!(temporary_files(&server), Vec::<PathBuf>::new());
+    strace.kill().unwrap();
+    strace.wait().unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cancelled_snapshot_call_leaves_no_file() {
     let server = Server::start_with(ServerSetup::single_member());
-    for _ in 0..4 {
+    for _ in 0..20 {
         server.client().put(put("k", &"v".repeat(1 << 20))).await.unwrap();
     }
-    // Exports run one after the other, so most of these calls are cancelled before theirs is done.
-    let call = |client: norn_tests::Client| tokio::spawn(async move { client.snapshot().await });
+    // Exports run one after the other, so most of these calls are cancelled before theirs begins.
+    let call = |mut client: norn_tests::Client| {
+        tokio::spawn(async move {
+            let _unread = client.maintenance.snapshot(norn_tests::pb::SnapshotRequest {}).await;
+            std::future::pending::<()>().await;
+        })
+    };
     let calls: Vec<_> = (0..6).map(|_| call(server.client())).collect();
     until_async("an export", TIMEOUT, async || temporary_files(&server).pop()).await;
     calls.iter().for_each(tokio::task::JoinHandle::abort);

@@ -6,12 +6,12 @@ use std::io::{Read as _, Seek as _, Write as _};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use aws_lc_rs::digest::{self, SHA256};
 use norn_command::exit::{self, CommandError, CommandResult, bad_args};
 use norn_command::log;
 use norn_command::temporary::{self, Temporary};
 use norn_files::entries;
 use norn_go as go;
-use sha2::{Digest as _, Sha256};
 
 use crate::connect::CallFailure;
 use crate::context::Context;
@@ -112,7 +112,7 @@ fn verify(mut file: &File) -> Result<u64, VerifyError> {
     }
     file.rewind()?;
     let mut left = size - HASH_BYTES;
-    let mut hash = Sha256::new();
+    let mut hash = digest::Context::new(&SHA256);
     let mut buffer = vec![0; 1 << 20];
     while left > 0 {
         let take = left.min(buffer.len() as u64) as usize;
@@ -122,7 +122,7 @@ fn verify(mut file: &File) -> Result<u64, VerifyError> {
     }
     let mut expected = [0; HASH_BYTES as usize];
     file.read_exact(&mut expected)?;
-    if hash.finalize()[..] != expected {
+    if hash.finish().as_ref() != expected {
         return Err(VerifyError::WrongChecksum);
     }
     Ok(size)
@@ -137,8 +137,8 @@ mod tests {
         let temporary = Temporary::file_beside(&std::env::temp_dir().join("snapshot")).unwrap();
         let mut file = temporary.as_file();
         let mut bytes = vec![7u8; 1024];
-        let hash = Sha256::digest(&bytes);
-        bytes.extend_from_slice(&hash);
+        let hash = digest::digest(&SHA256, &bytes);
+        bytes.extend_from_slice(hash.as_ref());
         file.write_all(&bytes).unwrap();
         assert_eq!(verify(file).unwrap(), 1056);
         file.seek(std::io::SeekFrom::Start(100)).unwrap();

@@ -91,6 +91,19 @@ impl SpaceReclaimer {
         self.capacity.is_some_and(|capacity| needed > capacity)
     }
 
+    /// Whether a temporary file of this size leaves space for a segment of the store and of the
+    /// WAL, as far as is known.
+    pub(crate) fn has_space_for<R: Reader>(
+        &self,
+        turn: &Turn,
+        state: &State<R>,
+        bytes: u64,
+    ) -> bool {
+        let segments = turn.config.revlog_segment_bytes + turn.config.wal_segment_bytes;
+        let needed = state.backend.log.size_on_disk() + bytes + segments;
+        self.capacity.is_none_or(|capacity| needed <= capacity)
+    }
+
     /// Queues a Defragment call. It gets its response when all dead space has been reclaimed.
     pub(crate) fn enqueue_defragment<R: Reader>(
         &mut self,

@@ -76,6 +76,8 @@ impl Input {
             NodeInput::DataLost { .. }
             | NodeInput::FreeSpace { .. }
             | NodeInput::Join(_)
+            | NodeInput::StreamSnapshots
+            | NodeInput::ExportRead { .. }
             | NodeInput::WatchPreviews { .. } => return None,
             NodeInput::PeerDown { peer } => Input::peer_down(peer),
             NodeInput::PartialAppend { peer } => Input::partial_append(peer),
@@ -150,7 +152,8 @@ impl From<Input> for NodeInput {
 
 impl From<NodeOutput> for Ready {
     fn from(output: NodeOutput) -> Ready {
-        let NodeOutput { disk, messages, replies, ranges, watch, events, deadline } = output;
+        let NodeOutput { disk, messages, replies, ranges, watch, events, deadline, exports: _ } =
+            output;
         Ready { disk, messages, replies, ranges, watch: encode_watch(watch), events, deadline }
     }
 }
@@ -161,7 +164,7 @@ impl From<Ready> for NodeOutput {
         let decode =
             |bytes| WatchPart::decode(bytes).map_or_else(WatchOutput::Response, WatchOutput::Part);
         let watch = watch.into_iter().map(|(stream, bytes)| (stream, decode(bytes))).collect();
-        NodeOutput { disk, messages, replies, ranges, watch, events, deadline }
+        NodeOutput { disk, messages, replies, ranges, watch, exports: Vec::new(), events, deadline }
     }
 }
 

@@ -42,7 +42,7 @@ impl<R: Reader> Node<R> {
         // The next bulk batch was for the old log, which is not used any more.
         let discarded = log.work.next_bulk.discard(&turn.config.wal_dir);
         snapshots.received.repeat_removals(&mut log.work, discarded);
-        snapshots.exports.restart(&mut log.work);
+        snapshots.exports.restart(turn, &mut log.work);
         self.calls.hashes.restart();
         state.replace(revisions, new);
         state.log_id.inherit(&install.snapshot.data);

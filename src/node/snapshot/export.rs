@@ -1,30 +1,28 @@
-//! Exports the state as a bbolt file, for `snapshot save` and for members that lag too far. The
-//! file is written to the snapshot directory in bounded steps while the node keeps serving.
+//! Exports the state as a bbolt database, for `snapshot save` and for members that lag too far. It
+//! is encoded in bounded steps while the node keeps serving, and goes to its reader in parts, or to
+//! a file in the snapshot directory.
 //!
 //! An export shows the state at the index at which it started. The tables are copied at that point.
 //! History up to that revision is read incrementally, and no compaction may remove any of it in the
 //! meantime.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex};
+mod encoder;
+mod job;
+pub(crate) mod stream;
 
-use bytes::Bytes;
-use norn_knobs::Knob;
-use norn_mvcc::{Revision, Values};
-use norn_raft::{ConfState, Message, NodeId};
-use norn_storage::bbolt::{BoltError, BoltWriter, PageSink};
-use norn_storage::revlog::{Rows, Table};
+use std::collections::VecDeque;
+
+use norn_raft::{Message, NodeId};
 use norn_storage::{DiskOp, FileName};
 
+use self::job::{ExportJob, Recipient, Request, Stage};
+use self::stream::{EXPORT_IN_PARTS, ExportPart, Waiter};
 use super::export_pauses::ExportPauses;
-use crate::auth::FIRST_REVISION;
+use crate::background::BackgroundTasks;
 use crate::config::layout::EXPORT_PREFIX;
 use crate::ids::CallId;
-use crate::input::NodeEvent;
 use crate::log::writes::{BulkPart, WriteQueues};
 use crate::state::State;
-use crate::state::buckets::{KEY_BUCKET, TABLES, bucket_name};
 use crate::turn::Turn;
 use crate::turn::dispatch::Dispatch;
 use crate::turn::pacing::Pacer;
@@ -32,32 +30,21 @@ use crate::{Error, Reader, Time};
 
 /// Maximum number of queued exports. If a member's export does not fit, raft retries later.
 pub(crate) const QUEUE_MAX: usize = 16;
-/// Revisions per step, and a byte limit since one record may be a megabyte: half a millisecond of
-/// work.
-const STEP_RECORDS: Knob<usize> = Knob::new(1_024, 8..=50);
-const STEP_BYTES: Knob<usize> = Knob::new(256 << 10, 2_000..=20_000);
-/// Bytes of a large export that are synced at a time.
-const SYNC_BYTES: Knob<usize> = Knob::new(1 << 20, 4_000..=40_000);
 /// Steps that are encoded but not written yet. With two, the next is encoded during a write.
 const STEPS_IN_FLIGHT_MAX: usize = 2;
-/// Size of the buffers in which consecutive pages are collected: one system call each.
-const WRITE_BYTES: Knob<usize> = Knob::new(64 << 10, 4_000..=20_000);
-const PAGE_BYTES: u32 = 4096;
 /// Time without exports for members after one did not fit. Raft would ask again at once, and each
 /// attempt takes all free space for a moment.
 const NO_SPACE_BACKOFF_MS: u64 = 10_000;
 
-#[derive(Debug)]
-enum ExportTarget {
-    Client(CallId),
-    /// Snapshot message for a member. The export is its database.
-    Member(Message),
-}
+const STATE_REPLACED: &str =
+    "this member has replaced its state with the leader's meanwhile: request the snapshot again";
+const STALLED: &str = "the snapshot was not read while other work waited for it, and the disk has \
+    no space for a copy: request it again, or use another member";
 
 #[derive(Default, norn_words::Codec)]
 pub(crate) struct Exports {
     #[codec(skip)]
-    queue: VecDeque<ExportTarget>,
+    queue: VecDeque<Request>,
     #[codec(skip)]
     job: Option<ExportJob>,
     files: u64,
@@ -66,143 +53,14 @@ pub(crate) struct Exports {
     in_flight: usize,
     backoff_until: Time,
     pauses: ExportPauses,
-}
-
-struct ExportJob {
-    purpose: ExportTarget,
-    began: Time,
-    file: FileName,
-    writer: Option<BoltWriter<MemorySink>>,
-    /// Leases left to write. They are written before the keys.
-    leases: Option<Rows>,
-    next_lease: Bytes,
-    pages: Arc<Mutex<PageRuns>>,
-    next: Revision,
-    to_main: i64,
-    /// Whether the file is synced as it is written: see
-    /// [`Limits::export_unsynced_bytes`](crate::Limits). `unsynced` are the bytes that are not
-    /// synced yet.
-    is_large: bool,
-    unsynced: usize,
-    has_lacked_space: bool,
-    is_complete: bool,
-}
-
-impl ExportJob {
-    /// Encodes the next step into memory, from where it is written to disk.
-    fn step<R: Reader>(&mut self, turn: &Turn, state: &State<R>) -> Result<(), String> {
-        if let Some(leases) = self.leases.take() {
-            self.write_leases(leases).map_err(|error| format!("export: {error:?}"))?;
-            if self.leases.is_some() {
-                return Ok(());
-            }
-        }
-        let writer = self.writer.as_mut().ok_or("export stepped after it finished")?;
-        // `Config::compact_records` can lower the number, for shorter pauses.
-        let step_records = turn.config.compact_records.min(STEP_RECORDS.get());
-        let (mut count, mut bytes) = (0, 0);
-        let mut failed = None;
-        let mut next = None;
-        let blocked_at = state
-            .backend
-            .try_scan(self.next, self.to_main, &mut |revision, tombstone, record| {
-                if count == step_records || bytes >= STEP_BYTES.get() {
-                    next = Some(revision);
-                    return ControlFlow::Break(());
-                }
-                (count, bytes) = (count + 1, bytes + record.len());
-                let (key, len) = revision.to_bytes(tombstone);
-                if let Err(error) = writer.put(&key[..len], record) {
-                    failed = Some(error);
-                    return ControlFlow::Break(());
-                }
-                ControlFlow::Continue(())
-            })
-            .map_err(|error| error.to_string())?;
-        if let Some(error) = failed {
-            return Err(format!("export: {error:?}"));
-        }
-        match next.or(blocked_at) {
-            Some(next) => {
-                assert!(
-                    next > self.next || blocked_at.is_some(),
-                    "a step from {} ends at {next}",
-                    self.next
-                );
-                self.next = next;
-            }
-            None => {
-                let writer = self.writer.take().ok_or("export finished twice")?;
-                writer.finish().map_err(|error| format!("export: {error:?}"))?;
-                self.is_complete = true;
-            }
-        }
-        Ok(())
-    }
-
-    /// Delivers the file to the client or member.
-    fn finish(self, turn: &mut Turn) {
-        assert!(self.writer.is_none(), "{} is delivered before it is complete", self.file);
-        match self.purpose {
-            ExportTarget::Client(token) => {
-                turn.reply(token, Ok(Bytes::copy_from_slice(self.file.as_str().as_bytes())));
-            }
-            ExportTarget::Member(message) => {
-                turn.emit(NodeEvent::SendSnapshot { message, file: self.file });
-            }
-        }
-    }
-
-    /// Writes some of the leases.
-    fn write_leases(&mut self, leases: Rows) -> Result<(), BoltError> {
-        let Some(writer) = &mut self.writer else { return Ok(()) };
-        let mut rows = leases.iter_from(&self.next_lease);
-        for (key, value) in rows.by_ref().take(STEP_RECORDS.get()) {
-            writer.put(&key, &value)?;
-        }
-        let next = rows.next();
-        drop(rows);
-        match next {
-            Some((key, _)) => {
-                assert!(key > self.next_lease, "a step from lease {key:?} ends there");
-                (self.leases, self.next_lease) = (Some(leases), key);
-            }
-            None => writer.bucket(KEY_BUCKET.as_bytes())?,
-        }
-        Ok(())
-    }
-}
-
-/// Runs of consecutive pages, with their offsets.
-type PageRuns = Vec<(u64, Vec<u8>)>;
-
-/// Collects the pages of a step.
-struct MemorySink(Arc<Mutex<PageRuns>>);
-
-impl PageSink for MemorySink {
-    fn write_at(&mut self, offset: u64, bytes: &[u8]) -> Result<(), BoltError> {
-        let mut runs = self.0.lock().expect("no holder of this lock panics");
-        match runs.last_mut() {
-            Some((start, run))
-                if *start + run.len() as u64 == offset
-                    && run.len() + bytes.len() <= WRITE_BYTES.get() =>
-            {
-                run.extend_from_slice(bytes);
-            }
-            _ => {
-                let mut run = Vec::with_capacity(WRITE_BYTES.get().max(bytes.len()));
-                run.extend_from_slice(bytes);
-                runs.push((offset, run));
-            }
-        }
-        Ok(())
-    }
+    /// Whether the host takes the exports for members in parts.
+    pub(crate) streams_to_members: bool,
 }
 
 impl Exports {
     /// Whether an export is reading history, so that no compaction may remove any of it.
     pub(crate) fn is_busy(&self) -> bool {
-        self.job.as_ref().is_some_and(|job| !job.is_complete)
+        self.job.as_ref().is_some_and(|job| !job.is_complete())
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -210,19 +68,28 @@ impl Exports {
     }
 
     fn can_step(&self) -> bool {
-        match &self.job {
-            Some(job) if !job.is_complete => self.in_flight < STEPS_IN_FLIGHT_MAX,
-            Some(_) => self.in_flight == 0,
-            None => !self.queue.is_empty() && self.in_flight == 0,
+        let Some(job) = &self.job else {
+            return self.queue.front().is_some_and(|next| next.in_parts || self.in_flight == 0);
+        };
+        match &job.stage {
+            Stage::Measuring(_) => true,
+            Stage::Streaming(stream) => !stream.is_blocked(),
+            Stage::File { .. } if job.is_complete() => self.in_flight == 0,
+            Stage::File { .. } => self.in_flight < STEPS_IN_FLIGHT_MAX,
         }
     }
 
     /// Queues an export for a client.
-    pub(crate) fn enqueue_for_client(&mut self, token: CallId) -> Result<Dispatch, Error> {
+    pub(crate) fn enqueue_for_client(
+        &mut self,
+        id: CallId,
+        body: &[u8],
+    ) -> Result<Dispatch, Error> {
         if self.queue.len() >= QUEUE_MAX {
             return Err(Error::TooManyRequests);
         }
-        self.queue.push_back(ExportTarget::Client(token));
+        let in_parts = body == EXPORT_IN_PARTS;
+        self.queue.push_back(Request { recipient: Recipient::Client(id), in_parts });
         Ok(Dispatch::Deferred)
     }
 
@@ -233,7 +100,8 @@ impl Exports {
             && now >= self.backoff_until
             && !self.pauses.is_backing_off(message.to, now);
         if has_capacity {
-            self.queue.push_back(ExportTarget::Member(message));
+            let in_parts = self.streams_to_members;
+            self.queue.push_back(Request { recipient: Recipient::Member(message), in_parts });
         }
         has_capacity
     }
@@ -266,53 +134,78 @@ impl Exports {
         turn: &mut Turn,
         work: &mut WriteQueues,
         state: &mut State<R>,
-        is_reclaiming: bool,
+        tasks: &BackgroundTasks,
     ) {
-        if self.due(turn, is_reclaiming).is_none_or(|due| due > turn.now) {
+        self.give_way(turn, work, state, tasks);
+        if self.due(turn, tasks.is_reclaiming(state)).is_none_or(|due| due > turn.now) {
             return;
         }
         self.pace.record_step(turn.now);
-        if self.job.is_none() {
-            self.job = self.begin(turn, work, state);
+        let Some(mut job) = self.job.take().or_else(|| self.begin(turn, work, state)) else {
+            return;
+        };
+        if job.is_complete() {
+            return job.announce(turn);
         }
-        let Some(mut job) = self.job.take() else { return };
-        if job.is_complete {
-            return job.finish(turn);
-        }
-        if let Err(reason) = job.step(turn, state) {
+        if let Err(error) = job.step(turn, work, state) {
             // A backup or a peer's repair reads revisions that clients may never need. The
             // member keeps serving, so that its host can first look for a repair source.
-            if let ExportTarget::Client(token) = job.purpose
-                && state.backend.log.take_damage().is_some()
-            {
-                remove_export_file(work, &job.file);
-                let reason = format!(
-                    "{reason}; the member tries to repair this: retry later, or use another member"
-                );
-                return turn.reply(token, Err(Error::Storage(reason)));
+            if job.is_for_member || state.backend.log.take_damage().is_none() {
+                return turn.fail(&error.to_string());
             }
-            return turn.fail(&reason);
+            let reason = format!(
+                "{error}; the member tries to repair this: retry later, or use another member"
+            );
+            abort(turn, work, job, reason);
+            return;
         }
-        let runs = std::mem::take(&mut *job.pages.lock().expect("the mutex is not poisoned"));
-        let write = |(offset, run): (u64, Vec<u8>)| DiskOp::Write {
-            file: job.file.clone(),
-            offset,
-            data: run.into(),
-        };
-        let mut ops: Vec<DiskOp> = runs.into_iter().map(write).collect();
-        job.unsynced += ops.iter().map(DiskOp::data_len).sum::<usize>();
-        if job.is_large && job.unsynced >= SYNC_BYTES.get() {
-            job.unsynced = 0;
-            ops.push(DiskOp::Sync { file: job.file.clone() });
-        }
-        if job.is_complete {
-            ops.push(DiskOp::Close { file: job.file.clone() });
+        self.in_flight += usize::from(job.has_file());
+        if job.is_complete() {
             self.pauses.on_exported(job.began, turn.now);
         }
-        work.next_bulk.ops().append(&mut ops);
-        work.next_bulk.end_part(BulkPart::ExportStep);
-        self.in_flight += 1;
-        self.job = Some(job);
+        self.job = Some(job).filter(|job| job.has_file() || !job.is_complete());
+    }
+
+    /// Keeps a slow reader from delaying other exports and the reclamation of space.
+    fn give_way<R: Reader>(
+        &mut self,
+        turn: &mut Turn,
+        work: &mut WriteQueues,
+        state: &State<R>,
+        tasks: &BackgroundTasks,
+    ) {
+        let Some(job) = &mut self.job else { return };
+        let Stage::Streaming(stream) = &mut job.stage else { return };
+        let waiter = match self.queue.is_empty() {
+            true => tasks.is_reclaiming(state).then_some(Waiter::Reclamation),
+            false => Some(Waiter::Export),
+        };
+        if !stream.must_give_way(turn.now, waiter) {
+            return;
+        }
+        let bytes = stream.remaining_bytes();
+        if tasks.reclaim.has_space_for(turn, state, bytes) {
+            job.spill(turn, work, bytes);
+        } else if stream.has_stalled(turn.now)
+            && let Some(job) = self.job.take()
+        {
+            abort(turn, work, job, STALLED.to_owned());
+        }
+    }
+
+    pub(crate) fn on_read(&mut self, now: Time, file: &FileName) {
+        if let Some(job) = self.job.as_mut().filter(|job| job.file == *file) {
+            job.on_read(now);
+        }
+    }
+
+    /// The host needs no more of an export, which may still be running.
+    pub(crate) fn on_done(&mut self, now: Time, work: &mut WriteQueues, file: &FileName) {
+        if let Some(mut job) = self.job.take_if(|job| job.file == *file && job.request.is_none()) {
+            job.on_read(now);
+            self.pauses.on_exported(job.began, now);
+        }
+        remove_file(work, file);
     }
 
     /// Records that a step is on disk.
@@ -323,50 +216,52 @@ impl Exports {
 
     /// Whether the file of an unfinished export takes space.
     pub(crate) fn is_writing(&self) -> bool {
-        self.job.is_some()
+        self.job.as_ref().is_some_and(ExportJob::has_file)
     }
 
     /// Whether the running export is for a member, and lacks space for the first time.
     pub(crate) fn retry_for_member(&mut self) -> bool {
         self.job.as_mut().is_some_and(|job| {
-            matches!(job.purpose, ExportTarget::Member(_))
+            job.is_for_member
+                && job.has_file()
                 && !std::mem::replace(&mut job.has_lacked_space, true)
         })
     }
 
-    /// Fails all exports because the disk is full, and removes the unfinished file. Returns the
-    /// members that get no snapshot.
+    /// Fails all exports that need a file because the disk is full, and removes the unfinished one.
+    /// Returns the members that get no snapshot, unless the host will report that.
     pub(crate) fn on_no_space(&mut self, turn: &mut Turn, work: &mut WriteQueues) -> Vec<NodeId> {
-        let running = self.job.take().map(|job| {
-            remove_export_file(work, &job.file);
-            job.purpose
-        });
-        let mut members = Vec::new();
-        for target in running.into_iter().chain(std::mem::take(&mut self.queue)) {
-            let reason = format!(
-                "no space for a copy of the database in {}: free as much disk space as the \
-                 database takes, or use another member",
-                turn.config.snap_dir
-            );
+        let running = self.job.take_if(|job| job.has_file());
+        let queued: VecDeque<Request>;
+        (self.queue, queued) = self.queue.drain(..).partition(|request| request.in_parts);
+        let reason = format!(
+            "no space for a copy of the database in {}: free as much disk space as the database \
+             takes, or use another member",
+            turn.config.snap_dir
+        );
+        for _ in 0..usize::from(running.is_some()) + queued.len() {
             turn.warn("failed to create a snapshot", vec![("error", reason.clone())]);
-            match target {
-                ExportTarget::Client(token) => turn.reply(token, Err(Error::Storage(reason))),
-                ExportTarget::Member(message) => {
-                    self.backoff_until = turn.now + NO_SPACE_BACKOFF_MS;
-                    members.push(message.to);
-                }
-            }
+        }
+        let mut members =
+            Vec::from_iter(running.and_then(|job| abort(turn, work, job, reason.clone())));
+        members.extend(queued.into_iter().filter_map(|next| reject(turn, next, reason.clone())));
+        if !members.is_empty() {
+            self.backoff_until = turn.now + NO_SPACE_BACKOFF_MS;
         }
         members
     }
 
-    /// Restarts an unfinished export, because the state was replaced. Its unwritten steps were
-    /// discarded.
-    pub(crate) fn restart(&mut self, work: &mut WriteQueues) {
+    /// Restarts an unfinished export because the state was replaced, or fails it if parts were
+    /// sent. Its unwritten steps were discarded.
+    pub(crate) fn restart(&mut self, turn: &mut Turn, work: &mut WriteQueues) {
         let has_lost_steps = std::mem::take(&mut self.in_flight) > 0;
-        if let Some(job) = self.job.take_if(|job| !job.is_complete || has_lost_steps) {
-            remove_export_file(work, &job.file);
-            self.queue.push_front(job.purpose);
+        match self.job.take_if(|job| !job.is_complete() || has_lost_steps) {
+            Some(ExportJob { request: Some(request), file, .. }) => {
+                remove_file(work, &file);
+                self.queue.push_front(request);
+            }
+            Some(job) => _ = abort(turn, work, job, STATE_REPLACED.to_owned()),
+            None => {}
         }
         let count = self.len();
         assert!(count <= QUEUE_MAX + 1, "{count} exports wait");
@@ -378,89 +273,43 @@ impl Exports {
         work: &mut WriteQueues,
         state: &mut State<R>,
     ) -> Option<ExportJob> {
-        assert!(self.job.is_none(), "two exports at once");
-        let mut purpose = self.queue.pop_front()?;
+        let mut request = self.queue.pop_front()?;
         state.commit(turn, work);
-        let conf_state = state.members.conf_state();
-        if let ExportTarget::Member(message) = &mut purpose {
+        if let Recipient::Member(message) = &mut request.recipient {
             // The member gets the newest state, not the one of the moment when raft asked.
-            message.snapshot = Some(Box::new(state.snapshot(conf_state.clone())));
+            message.snapshot = Some(Box::new(state.snapshot(state.members.conf_state())));
         }
         self.files += 1;
-        let name = format!("{}/{EXPORT_PREFIX}{}", turn.config.snap_dir, self.files);
-        let file = FileName::new(name);
-        let pages = Arc::default();
-        let sink = MemorySink(Arc::clone(&pages));
-        let mut writer = BoltWriter::new(sink, PAGE_BYTES, state.applied.0.max(1));
-        if let Err(error) = write_tables(&mut writer, state, &conf_state) {
-            turn.fail(&format!("export: {error:?}"));
-            return None;
-        }
-        work.next_bulk.add(DiskOp::Create { file: file.clone() }, BulkPart::Other);
-        Some(ExportJob {
-            purpose,
-            began: turn.now,
-            file,
-            writer: Some(writer),
-            leases: Some(state.backend.log.table(Table::Lease).clone()),
-            next_lease: Bytes::new(),
-            pages,
-            next: Revision::default(),
-            to_main: state.store.current(),
-            is_large: state.backend.log.size_in_use() >= turn.config.limits.export_unsynced_bytes,
-            unsynced: 0,
-            has_lacked_space: false,
-            is_complete: false,
-        })
+        let file = turn.config.snap_dir.join(&format!("{EXPORT_PREFIX}{}", self.files));
+        let job = ExportJob::begin(turn, work, state, (request, file));
+        job.inspect_err(|error| turn.fail(&format!("export: {error}"))).ok()
     }
 }
 
-/// Removes the file of an export that is not needed any more.
-pub(crate) fn remove_export_file(work: &mut WriteQueues, file: &FileName) {
-    work.next_bulk.add(DiskOp::Remove { file: file.clone() }, BulkPart::Other);
-}
-
-fn write_tables<R: Reader>(
-    writer: &mut BoltWriter<MemorySink>,
-    state: &State<R>,
-    conf_state: &ConfState,
-) -> Result<(), BoltError> {
-    // There may be a million leases, so they are written incrementally.
-    for table in TABLES.into_iter().filter(|table| *table != Table::Lease) {
-        writer.bucket(bucket_name(table).as_bytes())?;
-        let mut rows: BTreeMap<Bytes, Bytes> = state.backend.log.table(table).iter().collect();
-        if table == Table::Meta {
-            let index = state.applied.0.to_be_bytes().to_vec();
-            rows.insert(Bytes::from_static(b"consistent_index"), index.into());
-            let term = state.applied_term.0.to_be_bytes().to_vec();
-            rows.insert(Bytes::from_static(b"term"), term.into());
-            let json = conf_state_json(conf_state);
-            rows.insert(Bytes::from_static(b"confState"), json.into());
-        }
-        if table == Table::Auth {
-            let (key, first) = FIRST_REVISION;
-            rows.entry(Bytes::from_static(key)).or_insert(Bytes::from_static(first));
-        }
-        for (key, value) in rows {
-            writer.put(&key, &value)?;
-        }
-    }
-    writer.bucket(bucket_name(Table::Lease).as_bytes())
-}
-
-/// `raftpb.ConfState` in the form of Go's JSON.
-fn conf_state_json(conf_state: &ConfState) -> String {
-    let ids = |ids: &[norn_raft::NodeId]| -> String {
-        let ids: Vec<String> = ids.iter().map(|id| id.0.to_string()).collect();
-        ids.join(",")
+/// Ends an export with an error. Returns its member, unless the host will report the failure.
+fn abort(
+    turn: &mut Turn,
+    work: &mut WriteQueues,
+    job: ExportJob,
+    reason: String,
+) -> Option<NodeId> {
+    remove_file(work, &job.file);
+    let Some(request) = job.request else {
+        turn.out.exports.push((job.file, ExportPart::Failed(Error::Storage(reason))));
+        return None;
     };
-    let mut json = String::from("{");
-    if !conf_state.voters.is_empty() {
-        json.push_str(&format!("\"voters\":[{}],", ids(&conf_state.voters)));
+    reject(turn, request, reason)
+}
+
+/// Fails a client's request, or returns the member of another.
+fn reject(turn: &mut Turn, request: Request, reason: String) -> Option<NodeId> {
+    match request.recipient {
+        Recipient::Client(id) => turn.reply(id, Err(Error::Storage(reason))),
+        Recipient::Member(message) => return Some(message.to),
     }
-    if !conf_state.learners.is_empty() {
-        json.push_str(&format!("\"learners\":[{}],", ids(&conf_state.learners)));
-    }
-    json.push_str("\"auto_leave\":false}");
-    json
+    None
+}
+
+fn remove_file(work: &mut WriteQueues, file: &FileName) {
+    work.next_bulk.add(DiskOp::Remove { file: file.clone() }, BulkPart::Other);
 }

@@ -6,9 +6,11 @@ use std::rc::Rc;
 use bytes::Bytes;
 use norn_flight::Recorder;
 use norn_node::{
-    CallId, ChunkedRange, Error, HostEvent, Method, NodeEvent, Ports, StreamId, WatchPart,
+    CallId, ChunkedRange, Error, ExportPart, HostEvent, Method, NodeEvent, Ports, StreamId,
+    WatchPart,
 };
 use norn_raft::Message;
+use norn_storage::FileName;
 
 use super::UnaryResponder;
 use super::long_ranges::UnreadResponse;
@@ -34,6 +36,7 @@ pub(super) struct TurnOutputs {
     /// Watch streams with new responses in this turn, flushed when it ends.
     pub(super) dirty_streams: Vec<StreamId>,
     pub(super) messages: Vec<Message>,
+    pub(super) exports: Vec<(FileName, ExportPart)>,
     pub(super) events: Vec<NodeEvent>,
     /// Time at which the disk last finished work in this turn.
     pub(super) disk_done: Option<Instant>,
@@ -102,6 +105,10 @@ impl Ports for TurnOutputs {
             parts.push_part(part);
             self.dirty_streams.push(stream);
         }
+    }
+
+    fn export_part(&mut self, file: FileName, part: ExportPart) {
+        self.exports.push((file, part));
     }
 
     fn event(&mut self, event: NodeEvent) {

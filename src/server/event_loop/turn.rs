@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use norn_node::{Node, NodeInput, Time};
+use norn_node::{ExportPart, Node, NodeInput, Time};
 
 use super::outputs::{CompletedCall, TurnOutputs};
 use super::{Core, long_ranges};
@@ -131,7 +131,14 @@ impl Core {
         let mut outbox = self.outbox.borrow_mut();
         let messages = std::mem::take(&mut outbox.messages);
         let events = std::mem::take(&mut outbox.events);
+        let exports = std::mem::take(&mut outbox.exports);
         drop(outbox);
+        for (file, part) in exports {
+            if let ExportPart::Failed(error) = &part {
+                self.export_failed(error);
+            }
+            self.transport.exports.push(file, part);
+        }
         if !messages.is_empty() {
             runtime::observe_messages(&messages);
             self.transport.send(self, messages);

@@ -14,16 +14,16 @@ use http::{HeaderValue, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
-use norn_knobs::Knob;
 use norn_node::{Member, NodeInput, SERVER_VERSION, parse_version};
 use norn_raft::{Message, MessageKind, codec};
-use norn_storage::{DiskRead, FileName};
+use norn_storage::FileName;
 
 use self::stream_reader::StreamReader;
 use super::codec::{ChunkedBuffer, Encoder, StreamKind};
 use super::pool::ConnectionPool;
 use crate::connections::dialer::{self, Dialer};
 use crate::connections::reply::{Body, BodyPart};
+use crate::export_reader::{ExportParts, ExportReader};
 use crate::log::throttle::LogThrottle;
 use crate::log::{Log, Value};
 use crate::platform::runtime::disk::Reader;
@@ -76,10 +76,8 @@ const REDIAL_INTERVAL: Duration = Duration::from_millis(100);
 const VERSION_POLL_INTERVAL: Duration = Duration::from_secs(4);
 /// Time between two probes: a second less than [`READ_TIMEOUT`], as in etcd.
 const PROBE_INTERVAL: Duration = Duration::from_secs(4);
-/// Size of the chunks in which a snapshot is read and sent.
-const SNAPSHOT_CHUNK_BYTES: Knob<usize> = Knob::new(256 << 10, 1_000..=8_000);
-/// Delay between chunks under client load. It limits a snapshot to 200 MB/s, a small share
-/// of this thread's capacity.
+/// Delay between the parts of a snapshot under client load. It limits it to 200 MB/s, a small
+/// share of this thread's capacity.
 const SNAPSHOT_PAUSE: Duration = Duration::from_millis(1);
 /// A snapshot transfer is aborted after this long without progress. The receiver may have lost
 /// power and would never respond.
@@ -144,6 +142,9 @@ struct Peer {
     /// Number of the member's streams that are currently being read.
     live_streams: Rc<Cell<usize>>,
     pipeline: Rc<Pipeline>,
+    /// Number of snapshots that were started. Each tries another URL first, because a database
+    /// cannot be read twice.
+    snapshots: usize,
 }
 
 impl Drop for Peer {
@@ -158,6 +159,7 @@ pub struct Transport {
     pub metrics: NetworkMetrics,
     pub dialer: Dialer,
     pub(super) pool: ConnectionPool,
+    pub(crate) exports: Rc<ExportParts>,
     /// A permit for each snapshot that is being received.
     pub(crate) snapshot_receptions: Semaphore,
     /// A permit for each request to join that is being checked.
@@ -189,6 +191,7 @@ impl Transport {
             metrics: NetworkMetrics::default(),
             dialer,
             pool: ConnectionPool::default(),
+            exports: Rc::default(),
             snapshot_receptions: Semaphore::new(SNAPSHOT_RECEPTIONS_MAX),
             join_requests: Semaphore::new(JOIN_REQUESTS_MAX),
             id: Cell::new(0),
@@ -264,7 +267,15 @@ impl Transport {
             let announced_urls = Vec::new();
             peers.insert(
                 id,
-                Peer { urls, announced_urls, writers, readers, live_streams, pipeline },
+                Peer {
+                    urls,
+                    announced_urls,
+                    writers,
+                    readers,
+                    live_streams,
+                    pipeline,
+                    snapshots: 0,
+                },
             );
         }
     }
@@ -495,10 +506,16 @@ impl Transport {
         file: FileName,
     ) {
         let to = message.to.0;
-        let urls = self.peers.borrow().get(&to).map(|peer| peer.urls.clone()).unwrap_or_default();
+        let mut urls = Vec::new();
+        if let Some(peer) = self.peers.borrow_mut().get_mut(&to) {
+            urls.clone_from(&peer.urls);
+            urls.rotate_left(peer.snapshots % peer.urls.len().max(1));
+            peer.snapshots += 1;
+        }
+        let export = self.exports.open(local, file);
         let (transport, local) = (Rc::clone(self), Rc::clone(local));
         task::spawn_local(async move {
-            let len = local.reader().len(&file).ok().flatten().unwrap_or(0);
+            let len = export.len();
             let fields = [
                 ("snapshot-index", Value::Number(snapshot_index(&message).cast_signed())),
                 ("remote-peer-id", Value::Text(&format!("{to:x}"))),
@@ -509,8 +526,8 @@ impl Transport {
             let began = Instant::now();
             let mut failures = Vec::new();
             let mut ok = false;
-            for url in &urls {
-                match transport.try_snapshot(&local, url, &message, &file).await {
+            for url in urls.iter().take_while(|_| export.offset() == 0) {
+                match transport.try_snapshot(&local, url, &message, &export).await {
                     Ok(()) => {
                         ok = true;
                         local.log().info("sent database snapshot", &fields);
@@ -534,68 +551,55 @@ impl Transport {
                 false => transport.metrics.send_failed(to),
             }
             local.enqueue(NodeInput::SnapshotSent { peer: to, is_ok: ok });
-            local.enqueue(NodeInput::ExportDone { file });
         });
     }
 
-    async fn try_snapshot(
+    async fn try_snapshot<L: LocalMember>(
         &self,
-        local: &Rc<impl LocalMember + 'static>,
+        local: &Rc<L>,
         url: &str,
         message: &Message,
-        file: &FileName,
+        export: &ExportReader<L>,
     ) -> Result<(), dialer::DialError> {
         let (parts, body) = mpsc::channel(4);
         let mut sender = self.dialer.connect::<Body>(url).await?;
-        let mut header = Vec::new();
-        codec::encode_message_into(message, &mut header);
-        let mut first = (header.len() as u64).to_be_bytes().to_vec();
-        first.extend_from_slice(&header);
-        let reader = local.reader();
+        let mut first = (codec::message_len(message) as u64).to_be_bytes().to_vec();
+        codec::encode_message_into(message, &mut first);
         // The length prevents the receiver from mistaking a truncated file for a complete one.
-        let len = first.len() as u64 + reader.len(file)?.unwrap_or(0);
         let request = self
             .add_peer_headers(dialer::request("POST", url, "/raft/snapshot"))
             .header("Content-Type", "application/octet-stream")
-            .header("Content-Length", len)
+            .header("Content-Length", first.len() as u64 + export.len())
             .body(Body::Stream(body))?;
-        let taken = Rc::new(Cell::new(0));
-        let count = Rc::clone(&taken);
-        let (file, node) = (file.clone(), Rc::clone(local));
-        let feed = task::spawn_local(async move {
-            if parts.send(BodyPart::Raw(first.into())).await.is_err() {
-                return;
-            }
-            let mut at = 0;
-            while let Ok(chunk) = reader.read_at(&file, at, SNAPSHOT_CHUNK_BYTES.get()) {
-                at += chunk.len() as u64;
-                if chunk.is_empty() || parts.send(BodyPart::Raw(chunk)).await.is_err() {
-                    return;
+        // Ends only with an error. If the connection closes, the response tells why.
+        let feed = async move {
+            let mut next = Some(vec![Bytes::from(first)]);
+            while let Some(data) = next.filter(|_| !parts.is_closed()) {
+                for bytes in data {
+                    let _ = parts.send(BodyPart::Raw(bytes)).await;
                 }
-                count.set(at);
-                if node.is_asked() {
+                if local.is_asked() {
                     time::sleep(SNAPSHOT_PAUSE).await;
-                } else {
-                    task::yield_now().await;
                 }
+                next = match export.read().await {
+                    Ok(next) => next,
+                    Err(error) => return error,
+                };
             }
-        });
+            drop(parts);
+            std::future::pending().await
+        };
         let stalled = async {
             let mut before = None;
-            while before != Some(taken.get()) {
-                before = Some(taken.get());
+            while before.replace(export.offset()) != Some(export.offset()) {
                 time::sleep(SNAPSHOT_STALL_TIMEOUT).await;
             }
         };
         let response = runtime::select! {
-            response = sender.send_request(request) => response,
-            () = stalled => {
-                feed.abort();
-                return Err("no progress".into());
-            }
+            response = sender.send_request(request) => response?,
+            error = feed => return Err(error.into()),
+            () = stalled => return Err("no progress".into()),
         };
-        feed.abort();
-        let response = response?;
         let status = response.status().as_u16();
         if status == 204 {
             return Ok(());

@@ -8,8 +8,8 @@
 //!   200                    0x00 ...  0x01  database  SHA-256 of the database
 //! ```
 //!
-//! The zeros are heartbeats while the database is exported, which may take minutes. A member whose
-//! disk hangs ends the response instead, so that the next peer is asked.
+//! The zeros are heartbeats while the export waits for others, which may take minutes. A member
+//! whose disk hangs ends the response instead, so that the next peer is asked.
 
 use std::fmt;
 use std::path::Path;
@@ -18,21 +18,21 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use bytes::{Bytes, BytesMut};
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use norn_knobs::Knob;
 use norn_node::{Credentials, Members};
 use norn_proto::etcdserverpb::AlarmType;
-use norn_storage::{DiskRead, FileName};
-use sha2::{Digest, Sha256};
+use norn_storage::FileName;
 
 use crate::connections::dialer::{self, CLUSTER_ID, Dialer, RESPONSE_TIMEOUT};
 use crate::connections::reply::{Body, BodyPart, PLAIN, page};
 use crate::event_loop::Core;
+use crate::export_reader::ExportReader;
 use crate::log::Log;
-use crate::platform::runtime::disk::{Reader, SnapshotReceiver};
+use crate::platform::runtime::disk::SnapshotReceiver;
 use crate::platform::runtime::sync::{OwnedSemaphorePermit, mpsc};
 use crate::platform::runtime::{self, task, time};
 use crate::telemetry::audit::PeerDownload;
@@ -43,7 +43,6 @@ const FROM: &str = "X-Server-From";
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// Time without progress after which either side gives up.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-const CHUNK_BYTES: Knob<usize> = Knob::new(64 << 10, 1_000..=8_000);
 /// Maximum number of chunks queued for the connection.
 const CHUNKS_MAX: usize = 4;
 const HASH_BYTES: usize = 32;
@@ -107,38 +106,34 @@ async fn export(
     _permit: OwnedSemaphorePermit,
 ) -> Option<()> {
     let mut exported = pin!(core.export(Credentials::Server));
-    let file = loop {
+    let export = loop {
         match time::timeout(HEARTBEAT, &mut exported).await {
-            Ok(Ok(file)) => break file,
+            Ok(Ok(export)) => break export,
             Ok(Err(_)) => return None,
             Err(_) if !core.with_node(|node| node.can_write()) => return None,
             Err(_) => drop(parts.try_send(BodyPart::Raw(Bytes::from_static(&[0])))),
         }
     };
     // The peer detects a failure by the missing hash.
-    send_file(core.reader(), file.name(), &parts).await
+    send_database(&export, &parts).await
 }
 
-async fn send_file(reader: Reader, file: &FileName, parts: &mpsc::Sender<BodyPart>) -> Option<()> {
+async fn send_database(export: &ExportReader<Core>, parts: &mpsc::Sender<BodyPart>) -> Option<()> {
     let send =
         async |data| time::timeout(IDLE_TIMEOUT, parts.send(BodyPart::Raw(data))).await.ok()?.ok();
     send(Bytes::from_static(&[1])).await?;
-    let (mut hash, mut offset) = (Sha256::new(), 0);
-    loop {
-        let (reader, file) = (reader.clone(), file.clone());
-        let read = async move {
-            let chunk = reader.read_at(&file, offset, CHUNK_BYTES.get()).ok()?;
-            hash.update(&chunk);
-            Some((chunk, hash))
-        };
-        let chunk;
-        (chunk, hash) = runtime::run_on_helper(read).await?;
-        if chunk.is_empty() {
-            return send(Bytes::copy_from_slice(&hash.finalize())).await;
+    let mut hash = Context::new(&SHA256);
+    while let Some(mut data) = export.read().await.ok()? {
+        (data, hash) = runtime::run_on_helper(async move {
+            data.iter().for_each(|bytes| hash.update(bytes));
+            (data, hash)
+        })
+        .await;
+        for bytes in data {
+            send(bytes).await?;
         }
-        offset += chunk.len() as u64;
-        send(chunk).await?;
     }
+    send(Bytes::copy_from_slice(hash.finish().as_ref())).await
 }
 
 /// Reason why a peer's state was not fetched.
@@ -222,7 +217,7 @@ impl SnapshotFetcher<'_> {
     async fn download(&self, mut body: Incoming) -> Result<(), FetchError> {
         let mut file = SnapshotReceiver::create(self.data_dir, self.file).map_err(failed)?;
         // The last bytes are held back: they may be the hash.
-        let (mut held, mut hash, mut has_begun) = (BytesMut::new(), Sha256::new(), false);
+        let (mut held, mut hash, mut has_begun) = (BytesMut::new(), Context::new(&SHA256), false);
         while let Some(frame) = time::timeout(IDLE_TIMEOUT, body.frame())
             .await
             .map_err(|_| failed("the transfer has stalled"))?
@@ -237,7 +232,7 @@ impl SnapshotFetcher<'_> {
             hash.update(&chunk);
             file.write(&chunk).await.map_err(failed)?;
         }
-        if held[..] != hash.finalize()[..] {
+        if held != hash.finish().as_ref() {
             return Err(failed("the snapshot is incomplete, or its checksum is wrong"));
         }
         file.finish().await.map_err(FetchError::Failed)

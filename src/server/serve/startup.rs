@@ -123,6 +123,7 @@ impl OpenedMember {
             let fields = [("collector", (&options.collector).into())];
             core.log.info("distributed tracing setup enabled", &fields);
         }
+        core.enqueue(norn_node::NodeInput::StreamSnapshots);
         version_limit::start(core);
         let has_tls =
             |urls: &[&Vec<String>]| urls.iter().copied().flatten().any(|url| tls::is_tls_url(url));

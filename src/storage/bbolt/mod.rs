@@ -48,7 +48,7 @@ use bytes::Bytes;
 use crate::disk::{DiskError, DiskRead, FileName};
 
 pub use reader::{BoltReader, Bucket};
-pub use writer::BoltWriter;
+pub use writer::{BoltLayout, BoltWriter};
 
 const PAGE_HEADER_BYTES: usize = 16;
 const META_BYTES: usize = 64;

@@ -35,8 +35,39 @@ pub struct BoltWriter<K> {
     open: Option<(Bytes, TreeBuilder)>,
 }
 
+/// Computes the meta pages and the length of a file from its keys and the lengths of their values.
+/// With them in front, the pages of a [`BoltWriter`] can be sent as they are written.
+pub struct BoltLayout(BoltWriter<Vec<u8>>);
+
+impl BoltLayout {
+    /// Takes the arguments of [`BoltWriter::new`].
+    pub fn new(page_bytes: u32, txid: u64) -> BoltLayout {
+        let mut writer = BoltWriter::new(Vec::new(), page_bytes, txid);
+        writer.pages.is_measuring = true;
+        BoltLayout(writer)
+    }
+
+    /// Like [`BoltWriter::bucket`].
+    pub fn bucket(&mut self, name: &[u8]) -> Result<(), BoltError> {
+        self.0.bucket(name)
+    }
+
+    /// Like [`BoltWriter::put`].
+    pub fn put(&mut self, key: &[u8], value_bytes: usize) -> Result<(), BoltError> {
+        let (_, tree) = self.0.open.as_mut().expect("a bucket is open");
+        tree.put_key(&mut self.0.pages, 0, key, value_bytes)
+    }
+
+    /// Returns the two meta pages and the length of the file.
+    pub fn finish(self) -> Result<(Bytes, u64), BoltError> {
+        self.0.finish().map(|(meta, len)| (meta.into(), len))
+    }
+}
+
 struct PageWriter<K> {
     sink: K,
+    /// Whether only the meta pages are written.
+    is_measuring: bool,
     page_bytes: usize,
     next: u64,
     /// Reusable buffer for the page being assembled.
@@ -55,6 +86,8 @@ struct Level {
     elements: Vec<Element>,
     /// Keys and values in page order. `elements` has their lengths.
     packed: Vec<u8>,
+    /// Sum of those lengths. A layout's `packed` lacks the values.
+    bytes: usize,
     /// Number of pages written of this level.
     written: u64,
 }
@@ -70,7 +103,7 @@ struct Element {
 
 impl Level {
     fn page_len(&self) -> usize {
-        PAGE_HEADER_BYTES + self.elements.len() * ELEMENT_BYTES + self.packed.len()
+        PAGE_HEADER_BYTES + self.elements.len() * ELEMENT_BYTES + self.bytes
     }
 
     fn first_key(&self) -> Bytes {
@@ -103,8 +136,8 @@ impl<K: PageSink> BoltWriter<K> {
             "page size {page_bytes}"
         );
         assert!(txid >= 1, "the meta pages have two consecutive transactions");
-        let pages =
-            PageWriter { sink, page_bytes: page_bytes as usize, next: 2, buffer: BytesMut::new() };
+        let (page_bytes, buffer) = (page_bytes as usize, BytesMut::new());
+        let pages = PageWriter { sink, is_measuring: false, page_bytes, next: 2, buffer };
         BoltWriter { pages, txid, buckets: Vec::new(), open: None }
     }
 
@@ -167,22 +200,30 @@ impl TreeBuilder {
         key: &[u8],
         value: &[u8],
     ) -> Result<(), BoltError> {
+        self.put_key(pages, flags, key, value.len())?;
+        self.levels[0].packed.extend_from_slice(value);
+        Ok(())
+    }
+
+    /// Adds an element without the bytes of its value.
+    fn put_key<K: PageSink>(
+        &mut self,
+        pages: &mut PageWriter<K>,
+        flags: u32,
+        key: &[u8],
+        value_bytes: usize,
+    ) -> Result<(), BoltError> {
         assert!((1..=KEY_BYTES_MAX).contains(&key.len()), "a key of {} bytes", key.len());
-        assert!(value.len() <= VALUE_BYTES_MAX, "a value of {} bytes", value.len());
+        assert!(value_bytes <= VALUE_BYTES_MAX, "a value of {value_bytes} bytes");
         assert!(self.last_key.as_slice() < key, "key {key:?} is not above the one before");
         key.clone_into(&mut self.last_key);
-        if self.levels[0].is_full_for(key.len() + value.len(), pages.page_bytes) {
+        if self.levels[0].is_full_for(key.len() + value_bytes, pages.page_bytes) {
             self.flush(pages, 0)?;
         }
         let level = &mut self.levels[0];
         level.packed.extend_from_slice(key);
-        level.packed.extend_from_slice(value);
-        level.elements.push(Element {
-            flags,
-            key_bytes: key.len(),
-            value_bytes: value.len(),
-            child: 0,
-        });
+        level.bytes += key.len() + value_bytes;
+        level.elements.push(Element { flags, key_bytes: key.len(), value_bytes, child: 0 });
         Ok(())
     }
 
@@ -198,6 +239,7 @@ impl TreeBuilder {
         let child = pages.write(if at == 0 { KIND_LEAF } else { KIND_BRANCH }, level)?;
         level.elements.clear();
         level.packed.clear();
+        level.bytes = 0;
         level.written += 1;
         if self.levels.len() == at + 1 {
             self.levels.push(Level::default());
@@ -207,6 +249,7 @@ impl TreeBuilder {
         }
         let above = &mut self.levels[at + 1];
         above.packed.extend_from_slice(&key);
+        above.bytes += key.len();
         above.elements.push(Element { flags: 0, key_bytes: key.len(), value_bytes: 0, child });
         Ok(())
     }
@@ -237,6 +280,9 @@ impl<K: PageSink> PageWriter<K> {
         let elements = level.elements.len();
         assert!(elements <= ELEMENTS_MAX, "page {id} has {elements} elements");
         self.next += count as u64;
+        if self.is_measuring {
+            return Ok(id);
+        }
         let out = &mut self.buffer;
         out.clear();
         out.put_u64_le(id);

@@ -31,7 +31,7 @@ pub struct TestCluster {
     pub failed_snapshots: usize,
     /// Credentials of the next calls and watch streams.
     pub credentials: Credentials,
-    network: VecDeque<Message>,
+    pub network: VecDeque<Message>,
     next_token: u64,
 }
 
@@ -51,6 +51,7 @@ pub struct NodeOutputs {
     /// Every part of a streamed watch response, and the responses that are not complete yet.
     pub watch_parts: Vec<(StreamId, WatchPart)>,
     assemblers: BTreeMap<StreamId, WatchAssembler>,
+    pub export_parts: VecDeque<(FileName, norn_node::ExportPart)>,
     pub events: Vec<NodeEvent>,
     /// Why the node failed, if it has. A failure panics unless `may_fail` is set.
     pub failed: Option<String>,
@@ -79,6 +80,10 @@ impl Ports for NodeOutputs {
         if let Some(response) = self.assemblers.entry(stream).or_default().push(part) {
             self.watch(stream, response);
         }
+    }
+
+    fn export_part(&mut self, file: FileName, part: norn_node::ExportPart) {
+        self.export_parts.push_back((file, part));
     }
 
     fn event(&mut self, event: NodeEvent) {

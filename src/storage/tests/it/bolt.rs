@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use norn_storage::bbolt::{BoltError, BoltReader, BoltWriter, FileSource, PageSource};
+use norn_storage::bbolt::{BoltError, BoltLayout, BoltReader, BoltWriter, FileSource, PageSource};
 use norn_storage::{Disk, DiskOp, MemDisk};
 use proptest::prelude::*;
 
@@ -14,15 +14,20 @@ pub(crate) type Contents = BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, Vec<u8>>>;
 
 pub(crate) fn write(contents: &Contents, page_bytes: u32) -> Vec<u8> {
     let mut writer = BoltWriter::new(Vec::new(), page_bytes, 7);
+    let mut layout = BoltLayout::new(page_bytes, 7);
     // The order of buckets does not matter.
     for (bucket, pairs) in contents.iter().rev() {
         writer.bucket(bucket).unwrap();
+        layout.bucket(bucket).unwrap();
         for (key, value) in pairs {
             writer.put(key, value).unwrap();
+            layout.put(key, value.len()).unwrap();
         }
     }
     let (bytes, len) = writer.finish().unwrap();
     assert_eq!(bytes.len() as u64, len);
+    let meta_pages = Bytes::copy_from_slice(&bytes[..2 * page_bytes as usize]);
+    assert_eq!(layout.finish().unwrap(), (meta_pages, len), "the layout is that of the file");
     bytes
 }
 

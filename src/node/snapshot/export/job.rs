@@ -1,0 +1,188 @@
+//! The running export.
+//!
+//! ```text
+//!   Measuring ──> Streaming ──> File
+//! ```
+//!
+//! An export that is not wanted in parts begins with the last stage.
+
+use bytes::Bytes;
+use norn_knobs::Knob;
+use norn_raft::Message;
+use norn_storage::bbolt::{BoltError, BoltLayout};
+use norn_storage::{DiskOp, FileName};
+
+use super::encoder::{EncodeError, Encoder, PageRuns, Pages};
+use super::stream::{ExportPart, Stream};
+use crate::ids::CallId;
+use crate::input::NodeEvent;
+use crate::log::writes::{BulkPart, WriteQueues};
+use crate::state::State;
+use crate::turn::Turn;
+use crate::{Reader, Time};
+
+/// Bytes of a large export that are synced at a time.
+const SYNC_BYTES: Knob<usize> = Knob::new(1 << 20, 4_000..=40_000);
+
+#[derive(Debug)]
+pub(super) enum Recipient {
+    Client(CallId),
+    /// Snapshot message for a member. The export is its database.
+    Member(Message),
+}
+
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) recipient: Recipient,
+    pub(super) in_parts: bool,
+}
+
+pub(super) enum Stage {
+    Measuring(Box<Encoder<BoltLayout>>),
+    Streaming(Stream),
+    /// `unsynced` counts bytes if the file is synced as it is written: see
+    /// [`Limits::export_unsynced_bytes`](crate::Limits).
+    File {
+        unsynced: Option<usize>,
+    },
+}
+
+pub(super) struct ExportJob {
+    /// `None` once the recipient knows the name of the file.
+    pub(super) request: Option<Request>,
+    pub(super) is_for_member: bool,
+    /// When it began, plus the time for which it has waited for its reader.
+    pub(super) began: Time,
+    pub(super) file: FileName,
+    pub(super) stage: Stage,
+    pages: Encoder<Pages>,
+    pub(super) has_lacked_space: bool,
+}
+
+impl ExportJob {
+    pub(super) fn begin<R: Reader>(
+        turn: &Turn,
+        work: &mut WriteQueues,
+        state: &State<R>,
+        (request, file): (Request, FileName),
+    ) -> Result<ExportJob, BoltError> {
+        let stage = match request.in_parts {
+            true => Stage::Measuring(Box::new(Encoder::begin(state)?)),
+            false => create_file(turn, work, &file, state.backend.log.size_in_use()),
+        };
+        Ok(ExportJob {
+            is_for_member: matches!(request.recipient, Recipient::Member(_)),
+            request: Some(request),
+            began: turn.now,
+            file,
+            stage,
+            pages: Encoder::begin(state)?,
+            has_lacked_space: false,
+        })
+    }
+
+    /// Whether all pages are encoded.
+    pub(super) fn is_complete(&self) -> bool {
+        self.pages.is_complete()
+    }
+
+    pub(super) fn has_file(&self) -> bool {
+        matches!(self.stage, Stage::File { .. })
+    }
+
+    /// Runs a step. In the last stage, it ends with a [`BulkPart::ExportStep`].
+    pub(super) fn step<R: Reader>(
+        &mut self,
+        turn: &mut Turn,
+        work: &mut WriteQueues,
+        state: &State<R>,
+    ) -> Result<(), EncodeError> {
+        // `Config::compact_records` can lower the number, for shorter pauses.
+        let (backend, records_max) = (&state.backend, turn.config.compact_records);
+        match &mut self.stage {
+            Stage::Measuring(layout) => {
+                if layout.step(backend)? {
+                    self.start_stream(turn, state, records_max)?;
+                }
+            }
+            Stage::Streaming(stream) => {
+                let part = stream.part(turn.now, self.pages.step(backend, records_max)?);
+                turn.out.exports.extend(part.map(|part| (self.file.clone(), part)));
+            }
+            Stage::File { .. } => {
+                let runs = self.pages.step(backend, records_max)?;
+                self.write(work, runs);
+            }
+        }
+        Ok(())
+    }
+
+    /// Announces the file, and sends its first part: the meta pages are in no later one.
+    fn start_stream<R: Reader>(
+        &mut self,
+        turn: &mut Turn,
+        state: &State<R>,
+        records_max: usize,
+    ) -> Result<(), EncodeError> {
+        let runs = self.pages.step(&state.backend, records_max)?;
+        let stage = std::mem::replace(&mut self.stage, Stage::File { unsynced: None });
+        let Stage::Measuring(layout) = stage else { unreachable!("a stream starts once") };
+        let mut stream = Stream::new(layout.finish()?);
+        let length = ExportPart::Length(stream.remaining_bytes());
+        let parts = std::iter::once(length).chain(stream.part(turn.now, runs));
+        turn.out.exports.extend(parts.map(|part| (self.file.clone(), part)));
+        self.stage = Stage::Streaming(stream);
+        self.announce(turn);
+        Ok(())
+    }
+
+    /// Makes the remaining `bytes` of a stream go to the file.
+    pub(super) fn spill(&mut self, turn: &Turn, work: &mut WriteQueues, bytes: u64) {
+        self.on_read(turn.now);
+        self.stage = create_file(turn, work, &self.file, bytes);
+    }
+
+    pub(super) fn on_read(&mut self, now: Time) {
+        if let Stage::Streaming(stream) = &mut self.stage {
+            self.began = self.began + stream.on_read(now);
+        }
+    }
+
+    fn write(&mut self, work: &mut WriteQueues, runs: PageRuns) {
+        let (file, ops) = (&self.file, work.next_bulk.ops());
+        let bytes: usize = runs.iter().map(|(_, run)| run.len()).sum();
+        for (offset, run) in runs {
+            ops.push(DiskOp::Write { file: file.clone(), offset, data: run.into() });
+        }
+        if let Stage::File { unsynced: Some(unsynced) } = &mut self.stage {
+            *unsynced += bytes;
+            if *unsynced >= SYNC_BYTES.get() {
+                *unsynced = 0;
+                ops.push(DiskOp::Sync { file: file.clone() });
+            }
+        }
+        if self.pages.is_complete() {
+            ops.push(DiskOp::Close { file: file.clone() });
+        }
+        work.next_bulk.end_part(BulkPart::ExportStep);
+    }
+
+    /// Tells the recipient the name of the file or, if it knows that, that the file is complete.
+    pub(super) fn announce(&mut self, turn: &mut Turn) {
+        let file = self.file.clone();
+        match self.request.take().map(|request| request.recipient) {
+            Some(Recipient::Client(id)) => {
+                turn.reply(id, Ok(Bytes::copy_from_slice(file.as_str().as_bytes())));
+            }
+            Some(Recipient::Member(message)) => {
+                turn.emit(NodeEvent::SendSnapshot { message, file });
+            }
+            None => turn.out.exports.push((file, ExportPart::InFile)),
+        }
+    }
+}
+
+fn create_file(turn: &Turn, work: &mut WriteQueues, file: &FileName, bytes: u64) -> Stage {
+    work.next_bulk.add(DiskOp::Create { file: file.clone() }, BulkPart::Other);
+    Stage::File { unsynced: (bytes >= turn.config.limits.export_unsynced_bytes).then_some(0) }
+}

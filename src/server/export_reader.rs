@@ -1,0 +1,134 @@
+//! Reads a database that the node exports: from its parts as they are encoded, and from its file if
+//! the node has written one.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+
+use bytes::Bytes;
+use norn_knobs::Knob;
+use norn_node::{Error, ExportPart, NodeInput};
+use norn_storage::{DiskError, DiskRead, FileName};
+
+use crate::peers::LocalMember;
+use crate::platform::runtime;
+use crate::platform::runtime::sync::Notify;
+
+/// Bytes that are read from the file at a time: as many as a part has.
+const READ_BYTES: Knob<usize> = Knob::new(256 << 10, 1_000..=8_000);
+
+/// The parts that the node has sent, by file. The node limits their number.
+#[derive(Default)]
+pub(crate) struct ExportParts(RefCell<BTreeMap<FileName, Rc<PartQueue>>>);
+
+#[derive(Default)]
+struct PartQueue {
+    /// The length of the database. `None` until the file is opened, if there were no parts.
+    len: Cell<Option<u64>>,
+    parts: RefCell<VecDeque<Vec<Bytes>>>,
+    /// What follows the parts: the file, or an error.
+    end: RefCell<Option<Result<(), Error>>>,
+    changed: Notify,
+}
+
+impl ExportParts {
+    pub(crate) fn push(&self, file: FileName, part: ExportPart) {
+        let mut queues = self.0.borrow_mut();
+        if let ExportPart::Length(len) = part {
+            return queues.entry(file).or_default().len.set(Some(len));
+        }
+        // Its reader may be gone.
+        let Some(queue) = queues.get(&file) else { return };
+        match part {
+            ExportPart::Data(data) => queue.parts.borrow_mut().push_back(data),
+            ExportPart::InFile => *queue.end.borrow_mut() = Some(Ok(())),
+            ExportPart::Failed(error) => *queue.end.borrow_mut() = Some(Err(error)),
+            _ => return,
+        }
+        queue.changed.notify_one();
+    }
+
+    /// Takes ownership of an export whose name the node has announced.
+    pub(crate) fn open<L: LocalMember>(
+        self: &Rc<Self>,
+        local: &Rc<L>,
+        file: FileName,
+    ) -> ExportReader<L> {
+        let queue = self.0.borrow().get(&file).cloned().unwrap_or_else(|| {
+            let len = Cell::new(local.reader().len(&file).ok().flatten());
+            Rc::new(PartQueue { len, end: RefCell::new(Some(Ok(()))), ..PartQueue::default() })
+        });
+        let (all, local) = (Rc::clone(self), Rc::clone(local));
+        ExportReader { all, local, file, queue, offset: Cell::new(0) }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ExportError {
+    #[error(transparent)]
+    Node(Error),
+    #[error(transparent)]
+    Disk(#[from] DiskError),
+    #[error("{0} ends early")]
+    Truncated(FileName),
+}
+
+/// An exported database. Dropping it ends the export, and removes its file.
+pub(crate) struct ExportReader<L: LocalMember> {
+    all: Rc<ExportParts>,
+    local: Rc<L>,
+    file: FileName,
+    queue: Rc<PartQueue>,
+    offset: Cell<u64>,
+}
+
+impl<L: LocalMember> ExportReader<L> {
+    pub(crate) fn len(&self) -> u64 {
+        self.queue.len.get().unwrap_or(0)
+    }
+
+    /// Number of bytes that were read.
+    pub(crate) fn offset(&self) -> u64 {
+        self.offset.get()
+    }
+
+    /// Whether it takes disk space, which only this reader can free.
+    pub(crate) fn has_file(&self) -> bool {
+        matches!(*self.queue.end.borrow(), Some(Ok(())))
+    }
+
+    /// The next bytes. `None` at the end.
+    pub(crate) async fn read(&self) -> Result<Option<Vec<Bytes>>, ExportError> {
+        if self.queue.len.get() == Some(self.offset()) {
+            return Ok(None);
+        }
+        let data = loop {
+            if let Some(data) = self.queue.parts.borrow_mut().pop_front() {
+                self.local.enqueue(NodeInput::ExportRead { file: self.file.clone() });
+                break data;
+            }
+            let end = self.queue.end.borrow().clone();
+            match end {
+                Some(Ok(())) => break vec![self.read_file().await?],
+                Some(Err(error)) => return Err(ExportError::Node(error)),
+                None => self.queue.changed.notified().await,
+            }
+        };
+        self.offset.set(self.offset() + data.iter().map(|bytes| bytes.len() as u64).sum::<u64>());
+        Ok(Some(data))
+    }
+
+    async fn read_file(&self) -> Result<Bytes, ExportError> {
+        let (reader, file, offset) = (self.local.reader(), self.file.clone(), self.offset());
+        let read = async move { reader.read_at(&file, offset, READ_BYTES.get()) };
+        let bytes = runtime::run_on_helper(read).await?;
+        if bytes.is_empty() { Err(ExportError::Truncated(self.file.clone())) } else { Ok(bytes) }
+    }
+}
+
+impl<L: LocalMember> Drop for ExportReader<L> {
+    fn drop(&mut self) {
+        self.all.0.borrow_mut().remove(&self.file);
+        self.local.enqueue(NodeInput::ExportDone { file: self.file.clone() });
+    }
+}
