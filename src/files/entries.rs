@@ -72,13 +72,20 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
 /// Preallocates a file. If the file system does not, it only extends the file, and the space is
 /// allocated when data is written.
 pub fn reserve(file: &File, len: u64) -> io::Result<()> {
+    if try_reserve(file, len)? || file.metadata()?.len() >= len {
+        Ok(())
+    } else {
+        file.set_len(len)
+    }
+}
+
+/// Preallocates a file. Returns `false` if the file system has not done that.
+pub fn try_reserve(file: &File, len: u64) -> io::Result<bool> {
     match fallocate(file, FallocateFlags::empty(), 0, len).map_err(io::Error::from) {
         // An interrupted call is not repeated: tmpfs starts over each time, so under a profiler's
         // signals it would never finish.
-        Err(error) if is_unsupported(&error) || error.kind() == ErrorKind::Interrupted => {
-            if file.metadata()?.len() < len { file.set_len(len) } else { Ok(()) }
-        }
-        reserved => reserved,
+        Err(error) if is_unsupported(&error) || error.kind() == ErrorKind::Interrupted => Ok(false),
+        reserved => reserved.map(|()| true),
     }
 }
 

@@ -2,6 +2,7 @@
 //! errors, and shows which directories are synced.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -76,6 +77,33 @@ async fn a_member_serves_although_calls_are_interrupted_or_unsupported() {
         server.client().put(put("k", "v")).await.unwrap();
         assert!(traced.trace().contains("INJECTED"), "{fault}");
     }
+}
+
+/// On a full disk, the store gets the space of the spare segment. A sparse file would have none.
+#[tokio::test]
+async fn the_spare_wal_segment_takes_its_space_without_fallocate() {
+    if !has_strace() {
+        return;
+    }
+    let mut server = Server::prepare(ServerSetup::single_member());
+    let wal = server.dir().join("wal");
+    server.setup.flags.push(format!("--wal-dir={}", wal.display()));
+    let options = ["--trace=fallocate", "--inject=fallocate:error=EOPNOTSUPP"];
+    let mut traced = Traced::launch(&server, &options);
+    traced.wait_serving().await;
+    let files_of = |extension: &str| {
+        let paths = fs::read_dir(&wal).unwrap().map(|entry| entry.unwrap().path());
+        let paths = paths.filter(|path| path.extension().is_some_and(|found| found == extension));
+        Vec::from_iter(paths.filter_map(|path| path.metadata().ok()))
+    };
+    // The first spare is zeroed in any case. Large fsyncs make the second one preallocated.
+    while files_of("wal").len() < 2 {
+        server.client().put(put("k", &"v".repeat(1 << 20))).await.unwrap();
+    }
+    let is_whole = |file: &fs::Metadata| file.len() >= 64_000_000;
+    let spare =
+        until_async("a spare", TIMEOUT, async || files_of("tmp").into_iter().find(is_whole)).await;
+    assert!(spare.blocks() * 512 >= spare.len(), "{} blocks", spare.blocks());
 }
 
 #[tokio::test]

@@ -69,10 +69,10 @@ enum SpareSegment {
     Partial(FileName, u64),
     /// Fully zeroed and synced.
     Ready(FileName),
-    /// `prepare` has emitted its preallocation, which is not acknowledged yet.
-    Reserving(FileName),
-    /// New, preallocated and synced, but not zeroed.
-    Reserved(FileName),
+    /// `prepare` has emitted its preallocation up to this offset, which is not acknowledged yet.
+    Reserving(FileName, u64),
+    /// New, and preallocated up to this offset, but not zeroed. Synced once that is its end.
+    Reserved(FileName, u64),
 }
 
 /// Only the segment size divided by this is zeroed in the first segment: startup waits for it, and
@@ -384,11 +384,14 @@ impl Wal {
         let old = self.tail();
         let sequence = self.segments.last().expect("there is a tail").sequence + 1;
         let name = SegmentName { sequence, index };
-        self.is_tail_reserved = matches!(self.spare, SpareSegment::Reserved(_));
+        self.is_tail_reserved =
+            matches!(self.spare, SpareSegment::Reserved(_, len) if len == self.opts.segment_bytes);
         self.is_tail_allocated =
             self.is_tail_reserved || matches!(self.spare, SpareSegment::Ready(_));
         let tmp = match std::mem::replace(&mut self.spare, SpareSegment::Absent) {
-            SpareSegment::Ready(tmp) | SpareSegment::Reserved(tmp) => tmp,
+            SpareSegment::Ready(tmp) | SpareSegment::Reserved(tmp, _) if self.is_tail_allocated => {
+                tmp
+            }
             other => {
                 self.spare = other;
                 let tmp = self.next_spare();
@@ -485,10 +488,18 @@ impl Wal {
         let segment_bytes = self.opts.segment_bytes;
         let (file, zeroed) = match std::mem::replace(&mut self.spare, SpareSegment::Absent) {
             SpareSegment::Absent if self.sync_bytes >= LARGE_SYNC_BYTES.get() => {
-                self.reserve_spare(ops);
+                // It must be a new file: a recycled one has old records.
+                ops.extend(self.recycled.take().map(|file| DiskOp::Remove { file }));
+                let file = self.next_spare();
+                ops.push(DiskOp::Create { file: file.clone() });
+                self.reserve_spare(file, 0, ops);
                 return true;
             }
-            SpareSegment::Reserved(file)
+            SpareSegment::Reserved(file, len) if len < segment_bytes => {
+                self.reserve_spare(file, len, ops);
+                return true;
+            }
+            SpareSegment::Reserved(file, _)
                 if self.sync_bytes < LARGE_SYNC_BYTES.get() / SMALL_SYNC_DIVISOR =>
             {
                 (file, 0)
@@ -521,8 +532,7 @@ impl Wal {
             zeroed == 0 || zeroed < segment_bytes,
             "{file} is whole at {zeroed}, and not ready"
         );
-        let piece = (segment_bytes / self.opts.spare_pieces.max(1)).max(1);
-        let to = (zeroed + piece).min(segment_bytes);
+        let to = self.piece_end(zeroed);
         emit_zeroes(&file, zeroed, to, ops);
         if to == segment_bytes {
             ops.push(DiskOp::Sync { file: file.clone() });
@@ -531,14 +541,19 @@ impl Wal {
         true
     }
 
-    /// Emits a spare that is not zeroed. It must be a new file: a recycled one has old records.
-    fn reserve_spare(&mut self, ops: &mut Vec<DiskOp>) {
-        ops.extend(self.recycled.take().map(|file| DiskOp::Remove { file }));
-        let file = self.next_spare();
-        ops.push(DiskOp::Create { file: file.clone() });
-        ops.push(DiskOp::Reserve { file: file.clone(), len: self.opts.segment_bytes });
-        ops.push(DiskOp::Sync { file: file.clone() });
-        self.spare = SpareSegment::Reserving(file);
+    /// Preallocates the next piece. A disk without `fallocate` zeroes it, which takes as long.
+    fn reserve_spare(&mut self, file: FileName, from: u64, ops: &mut Vec<DiskOp>) {
+        let len = self.piece_end(from);
+        ops.push(DiskOp::Reserve { file: file.clone(), len });
+        if len == self.opts.segment_bytes {
+            ops.push(DiskOp::Sync { file: file.clone() });
+        }
+        self.spare = SpareSegment::Reserving(file, len);
+    }
+
+    fn piece_end(&self, start: u64) -> u64 {
+        let piece = (self.opts.segment_bytes / self.opts.spare_pieces.max(1)).max(1);
+        (start + piece).min(self.opts.segment_bytes)
     }
 
     /// Whether the next zeroing step is due. The spare is zeroed slightly faster than the tail
@@ -556,8 +571,8 @@ impl Wal {
                 SpareSegment::Partial(file, to)
             }
             SpareSegment::Preparing(file, _) if ok => SpareSegment::Ready(file),
-            SpareSegment::Reserving(file) if ok => SpareSegment::Reserved(file),
-            SpareSegment::Preparing(file, _) | SpareSegment::Reserving(file) => {
+            SpareSegment::Reserving(file, len) if ok => SpareSegment::Reserved(file, len),
+            SpareSegment::Preparing(file, _) | SpareSegment::Reserving(file, _) => {
                 SpareSegment::Failed(file)
             }
             other => other,
@@ -573,8 +588,8 @@ impl Wal {
             | SpareSegment::Preparing(file, _)
             | SpareSegment::Partial(file, _)
             | SpareSegment::Ready(file)
-            | SpareSegment::Reserving(file)
-            | SpareSegment::Reserved(file) => Some(file),
+            | SpareSegment::Reserving(file, _)
+            | SpareSegment::Reserved(file, _) => Some(file),
         };
         spare.into_iter().chain(self.recycled.take()).collect()
     }
@@ -634,10 +649,11 @@ impl Wal {
         let in_tail = segment_bytes.saturating_sub(self.offset) * u64::from(self.is_tail_allocated);
         let in_spare = match self.spare {
             SpareSegment::Absent | SpareSegment::Failed(_) => 0,
-            SpareSegment::Preparing(_, zeroed) | SpareSegment::Partial(_, zeroed) => zeroed,
-            SpareSegment::Ready(_) | SpareSegment::Reserving(_) | SpareSegment::Reserved(_) => {
-                segment_bytes
-            }
+            SpareSegment::Preparing(_, len)
+            | SpareSegment::Partial(_, len)
+            | SpareSegment::Reserving(_, len)
+            | SpareSegment::Reserved(_, len) => len,
+            SpareSegment::Ready(_) => segment_bytes,
         };
         in_tail + in_spare + segment_bytes * u64::from(self.recycled.is_some())
     }

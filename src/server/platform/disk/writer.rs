@@ -130,6 +130,17 @@ impl FileWriter {
         (self.queue != Some(DiskQueue::Log)).then_some(bytes)
     }
 
+    fn zero(&mut self, file: &FileName, offset: u64, len: u64) -> Result<(), DiskError> {
+        for at in (0..len).step_by(CHUNK_BYTES_MAX * 2) {
+            let bytes = (len - at).min(CHUNK_BYTES_MAX as u64 * 2) as usize;
+            let zeros = (0..bytes).step_by(CHUNK_BYTES);
+            let zeros = zeros.map(|done| &ZEROS[..CHUNK_BYTES.min(bytes - done)]);
+            self.write_chunks(file, (offset + at, bytes), zeros, "zero")?;
+            self.sync_if_due(file, bytes as u64)?;
+        }
+        Ok(())
+    }
+
     /// Writes `data`, which has `bytes` bytes, with one system call per chunk. Chunks are aligned,
     /// so that the kernel can use large pages, and writes none of them back twice.
     fn write_chunks<'a>(
@@ -217,18 +228,19 @@ impl FileWriter {
                 Ok(())
             }
             DiskOp::Write { .. } => self.write_all(std::slice::from_ref(op)),
-            DiskOp::Zero { file, offset, len } => {
-                for at in (0..*len).step_by(CHUNK_BYTES_MAX * 2) {
-                    let bytes = (*len - at).min(CHUNK_BYTES_MAX as u64 * 2) as usize;
-                    let zeros = (0..bytes).step_by(CHUNK_BYTES);
-                    let zeros = zeros.map(|done| &ZEROS[..CHUNK_BYTES.min(bytes - done)]);
-                    self.write_chunks(file, (offset + at, bytes), zeros, "zero")?;
-                    self.sync_if_due(file, bytes as u64)?;
-                }
-                Ok(())
-            }
+            DiskOp::Zero { file, offset, len } => self.zero(file, *offset, *len),
             DiskOp::SetLen { file, len } => {
                 self.handle(file)?.set_len(*len).map_err(|error| to_disk_error(file, "cut", &error))
+            }
+            // The spare WAL segment must take its space: a full disk is survived by releasing it.
+            DiskOp::Reserve { file, len } if self.queue == Some(DiskQueue::Bulk) => {
+                let failed = |error| to_disk_error(file, "reserve", &error);
+                let handle = self.handle(file)?;
+                if entries::try_reserve(handle, *len).map_err(failed)? {
+                    return Ok(());
+                }
+                let offset = handle.metadata().map_err(failed)?.len();
+                self.zero(file, offset, len.saturating_sub(offset))
             }
             DiskOp::Reserve { file, len } => entries::reserve(self.handle(file)?, *len)
                 .map_err(|error| to_disk_error(file, "reserve", &error)),
