@@ -5,8 +5,10 @@ use bytes::{BufMut, Bytes};
 use crate::gather::{GatherBuffer, SHARED_BYTES_MIN};
 use crate::wire::{self, Field, Fields};
 
-use super::scan::SECTOR_BYTES;
 use super::{UnencodedEntry, WalHardState, WalSnapshot};
+
+/// The unit that a disk writes atomically.
+pub(super) const SECTOR_BYTES: u64 = 512;
 
 /// Type of a record. The numbers are those on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use norn_knobs::Knob;
 
 use crate::disk::{DiskRead, FileName};
 
-use super::frame::{self, FRAME_HEADER_BYTES, FrameHeader, RecordKind};
+use super::frame::{self, FRAME_HEADER_BYTES, FrameHeader, RecordKind, SECTOR_BYTES};
 use super::segment::SegmentName;
 use super::{Repair, Replay, WalEntry, WalError, WalHardState, WalMark, WalPosition};
 
@@ -326,8 +326,6 @@ struct Reader<'a, D> {
 /// Entries are slices of their chunk, which is small enough that one long-lived entry pins little
 /// memory.
 const CHUNK_BYTES: Knob<usize> = Knob::new(256 << 10, 64..=1_000);
-
-pub(super) const SECTOR_BYTES: u64 = 512;
 
 impl<'a, D: DiskRead> Reader<'a, D> {
     fn open(disk: &'a D, file: FileName, is_last: bool, crc: u32) -> Result<Self, WalError> {
