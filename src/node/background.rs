@@ -26,7 +26,7 @@ use crate::log::writes::{BulkPart, WriteQueues};
 use crate::peers::health::DiskMonitor;
 use crate::peers::liveness::PeerLiveness;
 use crate::reads::long::LongRanges;
-use crate::snapshot::export::Exports;
+use crate::snapshot::export::{DiskSpace, Exports};
 use crate::snapshot::received::ReceivedDatabases;
 use crate::state::State;
 use crate::turn::Turn;
@@ -202,6 +202,19 @@ impl BackgroundTasks {
         state.store.is_compacting() || self.collector.has_more
     }
 
+    pub(crate) fn disk_space<R: Reader>(
+        &self,
+        turn: &Turn,
+        state: &State<R>,
+        disk: &DiskMonitor,
+    ) -> DiskSpace {
+        DiskSpace {
+            is_reclaiming: self.is_reclaiming(state),
+            is_needed: is_space_short(turn, state, disk),
+            spare_bytes: self.reclaim.spare_bytes(turn, state),
+        }
+    }
+
     /// When the garbage collector may run next. `None` if it has nothing to do or is blocked.
     pub(crate) fn collector_due<R: Reader>(
         &self,
@@ -222,15 +235,10 @@ impl BackgroundTasks {
         disk: &DiskMonitor,
         (long_ranges, watchers): (&mut LongRanges, &Watchers),
     ) {
-        let is_space_short = || {
-            state.alarms.has_no_space()
-                || disk.is_low_on_space(turn)
-                || is_quota_used_up(turn, state, 0)
-        };
         if self.compaction.is_held()
             && self.compaction.urgent_until < state.store.compacted()
             && (is_overshoot_half_used(turn, state)
-                || (self.compaction.is_held_too_long(turn) && is_space_short()))
+                || (self.compaction.is_held_too_long(turn) && is_space_short(turn, state, disk)))
         {
             self.compaction.urgent_until = state.store.compacted();
             long_ranges.abandon_below(state.store.compacted());
@@ -280,4 +288,8 @@ impl BackgroundTasks {
     fn waits_for_watchers(&self, turn: &Turn, watchers: &Watchers, compaction: i64) -> bool {
         compaction > self.compaction.urgent_until && watchers.reads_below(compaction, turn.now)
     }
+}
+
+fn is_space_short<R: Reader>(turn: &Turn, state: &State<R>, disk: &DiskMonitor) -> bool {
+    state.alarms.has_no_space() || disk.is_low_on_space(turn) || is_quota_used_up(turn, state, 0)
 }

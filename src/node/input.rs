@@ -7,7 +7,6 @@ use norn_storage::{Completion, DiskBatch, FileName};
 use crate::auth::{AuthCall, Credentials};
 use crate::chunked_range::ChunkedRange;
 use crate::ids::{CallId, StreamId};
-use crate::snapshot::export::stream::ExportPart;
 use crate::watch::part::WatchOutput;
 use crate::{Error, Time};
 
@@ -266,4 +265,23 @@ pub enum Severity {
     Info,
     Warn,
     Error,
+}
+
+/// The body of a [`Method::Export`](crate::Method::Export) call that wants [`ExportPart`]s.
+pub const EXPORT_IN_PARTS: Bytes = Bytes::from_static(&[0x08, 1]);
+
+/// A part of an exported database. The parts come under the name of its file, which does not exist
+/// unless [`ExportPart::InFile`] says so.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum ExportPart {
+    /// The length of the database. It comes first, with the output that names the file.
+    Length(u64),
+    /// The next bytes. The host reports each of these parts with
+    /// [`NodeInput::ExportRead`].
+    Data(Vec<Bytes>),
+    /// The remaining bytes go to the file, at their offsets, and are there up to this one.
+    InFile(u64),
+    /// No more parts will come.
+    Failed(Error),
 }

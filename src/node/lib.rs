@@ -66,7 +66,9 @@ pub use error::boot::BootError;
 pub use error::{Code, Error};
 pub use host::{Host, HostEvent, Ports, run_turn};
 pub use ids::{CallId, StreamId};
-pub use input::{JoinRequest, Method, NodeEvent, NodeInput, NodeOutput, Severity};
+pub use input::{
+    EXPORT_IN_PARTS, ExportPart, JoinRequest, Method, NodeEvent, NodeInput, NodeOutput, Severity,
+};
 pub use members::generated_id::{generate_member_id, is_generated_member_id};
 pub use members::{ChangeContext, Member, Members, cluster_id, is_peer_url, quorum};
 pub use node::resource_usage::ResourceUsage;
@@ -75,7 +77,6 @@ pub use peers::filter::LogOrigin;
 pub use reads::long::ReaderGuards;
 pub use reads::stream::{RangeStream, StreamStep};
 pub use reconfiguration::join::{JoinRefusal, JoinStep};
-pub use snapshot::export::stream::{EXPORT_IN_PARTS, ExportPart};
 pub use state::index_image::decode_index_image;
 pub use state::lessor::{LeaseTime, Lessor};
 pub use time::Time;

@@ -508,7 +508,7 @@ impl<R: Reader> Node<R> {
     }
 
     fn complete_bulk_part(&mut self, part: BulkPart) {
-        let Node { log, state: State { backend, .. }, snapshots, tasks, .. } = self;
+        let Node { turn, log, state: State { backend, .. }, snapshots, tasks, .. } = self;
         match part {
             BulkPart::Appended(id) => backend.log.mark_written(id),
             BulkPart::Checkpoint { ticket, snapshot } => {
@@ -525,7 +525,7 @@ impl<R: Reader> Node<R> {
                 tasks.collector.on_step_written();
             }
             BulkPart::Removed(file) => snapshots.received.on_removed(&file),
-            BulkPart::ExportStep => snapshots.exports.on_step_written(),
+            BulkPart::ExportStep => snapshots.exports.on_step_written(turn),
             BulkPart::ImageStep => tasks.images.on_step_written(),
             BulkPart::Replacement => snapshots.on_replacement_written(&mut log.work),
             BulkPart::Other => {}
@@ -540,8 +540,11 @@ impl<R: Reader> Node<R> {
             |node| node.calls.hashes.step(&mut node.turn, &node.state),
             Self::compact,
             |node| node.tasks.images.verify(&mut node.turn, &node.state.backend),
-            |Node { turn, log, state, snapshots, tasks, .. }| {
-                snapshots.exports.step(turn, &mut log.work, state, tasks);
+            |Node { turn, log, state, health, snapshots, tasks, .. }| {
+                if snapshots.exports.len() > 0 {
+                    let space = tasks.disk_space(turn, state, &health.disk);
+                    snapshots.exports.step(turn, &mut log.work, state, space);
+                }
             },
             |Node { turn, log, state, snapshots, .. }| {
                 snapshots.step_replacement(turn, &mut log.work, state.backend.reader());

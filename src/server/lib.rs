@@ -14,7 +14,6 @@ pub mod config;
 pub mod connections;
 pub mod embed;
 mod event_loop;
-mod export_reader;
 pub mod formats;
 mod listener;
 pub mod log;

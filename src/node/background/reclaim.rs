@@ -91,17 +91,12 @@ impl SpaceReclaimer {
         self.capacity.is_some_and(|capacity| needed > capacity)
     }
 
-    /// Whether a temporary file of this size leaves space for a segment of the store and of the
-    /// WAL, as far as is known.
-    pub(crate) fn has_space_for<R: Reader>(
-        &self,
-        turn: &Turn,
-        state: &State<R>,
-        bytes: u64,
-    ) -> bool {
+    /// The size of a temporary file that leaves space for a segment of the store and of the WAL, as
+    /// far as is known.
+    pub(crate) fn spare_bytes<R: Reader>(&self, turn: &Turn, state: &State<R>) -> u64 {
         let segments = turn.config.revlog_segment_bytes + turn.config.wal_segment_bytes;
-        let needed = state.backend.log.size_on_disk() + bytes + segments;
-        self.capacity.is_none_or(|capacity| needed <= capacity)
+        let needed = || state.backend.log.size_on_disk() + segments;
+        self.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(needed()))
     }
 
     /// Queues a Defragment call. It gets its response when all dead space has been reclaimed.

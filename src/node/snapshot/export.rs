@@ -16,11 +16,10 @@ use norn_raft::{Message, NodeId};
 use norn_storage::{DiskOp, FileName};
 
 use self::job::{ExportJob, Recipient, Request, Stage};
-use self::stream::{EXPORT_IN_PARTS, ExportPart, Waiter};
 use super::export_pauses::ExportPauses;
-use crate::background::BackgroundTasks;
 use crate::config::layout::EXPORT_PREFIX;
 use crate::ids::CallId;
+use crate::input::{EXPORT_IN_PARTS, ExportPart};
 use crate::log::writes::{BulkPart, WriteQueues};
 use crate::state::State;
 use crate::turn::Turn;
@@ -38,8 +37,18 @@ const NO_SPACE_BACKOFF_MS: u64 = 10_000;
 
 const STATE_REPLACED: &str =
     "this member has replaced its state with the leader's meanwhile: request the snapshot again";
-const STALLED: &str = "the snapshot was not read while other work waited for it, and the disk has \
-    no space for a copy: request it again, or use another member";
+const TOO_SLOW: &str = "the snapshot was read too slowly while other work waited for it, and the \
+    disk has no space for a copy: request it again, or use another member";
+
+#[derive(Clone, Copy)]
+pub(crate) struct DiskSpace {
+    /// Whether a compaction or the collector has work.
+    pub(crate) is_reclaiming: bool,
+    /// Whether writes depend on its result.
+    pub(crate) is_needed: bool,
+    /// What a temporary file may take.
+    pub(crate) spare_bytes: u64,
+}
 
 #[derive(Default, norn_words::Codec)]
 pub(crate) struct Exports {
@@ -134,10 +143,10 @@ impl Exports {
         turn: &mut Turn,
         work: &mut WriteQueues,
         state: &mut State<R>,
-        tasks: &BackgroundTasks,
+        space: DiskSpace,
     ) {
-        self.give_way(turn, work, state, tasks);
-        if self.due(turn, tasks.is_reclaiming(state)).is_none_or(|due| due > turn.now) {
+        self.give_way(turn, work, space);
+        if self.due(turn, space.is_reclaiming).is_none_or(|due| due > turn.now) {
             return;
         }
         self.pace.record_step(turn.now);
@@ -167,29 +176,24 @@ impl Exports {
     }
 
     /// Keeps a slow reader from delaying other exports and the reclamation of space.
-    fn give_way<R: Reader>(
-        &mut self,
-        turn: &mut Turn,
-        work: &mut WriteQueues,
-        state: &State<R>,
-        tasks: &BackgroundTasks,
-    ) {
+    fn give_way(&mut self, turn: &mut Turn, work: &mut WriteQueues, space: DiskSpace) {
         let Some(job) = &mut self.job else { return };
         let Stage::Streaming(stream) = &mut job.stage else { return };
-        let waiter = match self.queue.is_empty() {
-            true => tasks.is_reclaiming(state).then_some(Waiter::Reclamation),
-            false => Some(Waiter::Export),
-        };
-        if !stream.must_give_way(turn.now, waiter) {
+        if !stream.must_give_way(turn.now, space.is_reclaiming || !self.queue.is_empty()) {
             return;
         }
         let bytes = stream.remaining_bytes();
-        if tasks.reclaim.has_space_for(turn, state, bytes) {
-            job.spill(turn, work, bytes);
-        } else if stream.has_stalled(turn.now)
+        if bytes <= space.spare_bytes {
+            return job.spill(turn, work, bytes);
+        }
+        // A backup is less urgent than the cluster's availability.
+        let is_member = |next: &Request| matches!(next.recipient, Recipient::Member(_));
+        let is_urgent =
+            (space.is_reclaiming && space.is_needed) || self.queue.iter().any(is_member);
+        if stream.must_end(turn.now, is_urgent && !job.is_for_member)
             && let Some(job) = self.job.take()
         {
-            abort(turn, work, job, STALLED.to_owned());
+            abort(turn, work, job, TOO_SLOW.to_owned());
         }
     }
 
@@ -209,9 +213,12 @@ impl Exports {
     }
 
     /// Records that a step is on disk.
-    pub(crate) fn on_step_written(&mut self) {
+    pub(crate) fn on_step_written(&mut self, turn: &mut Turn) {
         assert!(self.in_flight > 0, "a step of an export completed but was not in flight");
         self.in_flight -= 1;
+        if let Some(job) = &mut self.job {
+            job.on_step_written(turn, self.in_flight);
+        }
     }
 
     /// Whether the file of an unfinished export takes space.

@@ -8,7 +8,7 @@ use norn_node::{Credentials, EXPORT_IN_PARTS, Error, Method};
 use norn_storage::FileName;
 
 use super::Core;
-use crate::export_reader::ExportReader;
+use crate::peers::export_reader::ExportReader;
 use crate::platform::runtime::{task, time};
 
 /// Interval at which a download checks whether its space is needed. A fast one ends before that.

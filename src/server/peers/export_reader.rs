@@ -10,7 +10,7 @@ use norn_knobs::Knob;
 use norn_node::{Error, ExportPart, NodeInput};
 use norn_storage::{DiskError, DiskRead, FileName};
 
-use crate::peers::LocalMember;
+use super::local_member::LocalMember;
 use crate::platform::runtime;
 use crate::platform::runtime::sync::Notify;
 
@@ -26,8 +26,9 @@ struct PartQueue {
     /// The length of the database. `None` until the file is opened, if there were no parts.
     len: Cell<Option<u64>>,
     parts: RefCell<VecDeque<Vec<Bytes>>>,
-    /// What follows the parts: the file, or an error.
-    end: RefCell<Option<Result<(), Error>>>,
+    /// The offset up to which the file continues the parts. 0 without a file.
+    in_file: Cell<u64>,
+    error: RefCell<Option<Error>>,
     changed: Notify,
 }
 
@@ -41,8 +42,8 @@ impl ExportParts {
         let Some(queue) = queues.get(&file) else { return };
         match part {
             ExportPart::Data(data) => queue.parts.borrow_mut().push_back(data),
-            ExportPart::InFile => *queue.end.borrow_mut() = Some(Ok(())),
-            ExportPart::Failed(error) => *queue.end.borrow_mut() = Some(Err(error)),
+            ExportPart::InFile(end) => queue.in_file.set(queue.in_file.get().max(end)),
+            ExportPart::Failed(error) => *queue.error.borrow_mut() = Some(error),
             _ => return,
         }
         queue.changed.notify_one();
@@ -56,7 +57,7 @@ impl ExportParts {
     ) -> ExportReader<L> {
         let queue = self.0.borrow().get(&file).cloned().unwrap_or_else(|| {
             let len = Cell::new(local.reader().len(&file).ok().flatten());
-            Rc::new(PartQueue { len, end: RefCell::new(Some(Ok(()))), ..PartQueue::default() })
+            Rc::new(PartQueue { len, in_file: Cell::new(u64::MAX), ..PartQueue::default() })
         });
         let (all, local) = (Rc::clone(self), Rc::clone(local));
         ExportReader { all, local, file, queue, offset: Cell::new(0) }
@@ -94,7 +95,7 @@ impl<L: LocalMember> ExportReader<L> {
 
     /// Whether it takes disk space, which only this reader can free.
     pub(crate) fn has_file(&self) -> bool {
-        matches!(*self.queue.end.borrow(), Some(Ok(())))
+        self.queue.in_file.get() > 0
     }
 
     /// The next bytes. `None` at the end.
@@ -107,20 +108,23 @@ impl<L: LocalMember> ExportReader<L> {
                 self.local.enqueue(NodeInput::ExportRead { file: self.file.clone() });
                 break data;
             }
-            let end = self.queue.end.borrow().clone();
-            match end {
-                Some(Ok(())) => break vec![self.read_file().await?],
-                Some(Err(error)) => return Err(ExportError::Node(error)),
-                None => self.queue.changed.notified().await,
+            if let Some(error) = self.queue.error.borrow().clone() {
+                return Err(ExportError::Node(error));
+            }
+            match self.queue.in_file.get().saturating_sub(self.offset()) {
+                0 => self.queue.changed.notified().await,
+                len => {
+                    break vec![self.read_file(len.min(READ_BYTES.get() as u64) as usize).await?];
+                }
             }
         };
         self.offset.set(self.offset() + data.iter().map(|bytes| bytes.len() as u64).sum::<u64>());
         Ok(Some(data))
     }
 
-    async fn read_file(&self) -> Result<Bytes, ExportError> {
+    async fn read_file(&self, len: usize) -> Result<Bytes, ExportError> {
         let (reader, file, offset) = (self.local.reader(), self.file.clone(), self.offset());
-        let read = async move { reader.read_at(&file, offset, READ_BYTES.get()) };
+        let read = async move { reader.read_at(&file, offset, len) };
         let bytes = runtime::run_on_helper(read).await?;
         if bytes.is_empty() { Err(ExportError::Truncated(self.file.clone())) } else { Ok(bytes) }
     }

@@ -20,13 +20,13 @@ use norn_storage::FileName;
 
 use self::stream_reader::StreamReader;
 use super::codec::{ChunkedBuffer, Encoder, StreamKind};
+use super::export_reader::{ExportParts, ExportReader};
+pub use super::local_member::LocalMember;
 use super::pool::ConnectionPool;
 use crate::connections::dialer::{self, Dialer};
 use crate::connections::reply::{Body, BodyPart};
-use crate::export_reader::{ExportParts, ExportReader};
 use crate::log::throttle::LogThrottle;
 use crate::log::{Log, Value};
-use crate::platform::runtime::disk::Reader;
 use crate::platform::runtime::sync::{Semaphore, mpsc};
 use crate::platform::runtime::task::JoinHandle;
 use crate::platform::runtime::time::Instant;
@@ -100,31 +100,6 @@ pub(crate) const STREAM_ESTABLISHED: &str = "established TCP streaming connectio
 /// Header of a stream whose sender renews leases only with a recent confirmation of its leadership.
 /// Only such a leader may be replaced before the election timeout.
 pub(crate) const FAST_FAILOVER: &str = "X-Norn-Fast-Failover";
-
-/// What the transport needs from the local member.
-pub trait LocalMember {
-    /// Queues an input for the node.
-    #[allow(deprecated)]
-    fn enqueue(&self, input: NodeInput) {
-        norn_node::Input::from_node_input(input).into_iter().for_each(|input| self.input(input));
-    }
-    #[doc(hidden)]
-    #[deprecated(note = "use `enqueue`")]
-    #[allow(deprecated)]
-    fn input(&self, input: norn_node::Input);
-    fn log(&self) -> &Log;
-    /// Returns another handle for reading the disk.
-    fn reader(&self) -> Reader;
-    fn knows_cluster_version(&self) -> bool;
-    /// Whether clients send so many requests that a snapshot must be throttled.
-    #[doc(alias = "is_under_load")]
-    fn is_asked(&self) -> bool {
-        true
-    }
-    /// Records that a peer reported this member as removed from the cluster.
-    #[doc(alias = "mark_removed")]
-    fn removed(&self);
-}
 
 /// The sending end of a stream that a peer has opened.
 struct StreamWriter {

@@ -3,7 +3,7 @@
 use crate::{is_within, sources};
 
 /// Lower this with every one that is removed.
-const STRING_ERRORS: usize = 10;
+const STRING_ERRORS: usize = 9;
 
 #[test]
 fn string_errors_do_not_increase() {

@@ -6,6 +6,8 @@
 //!
 //! An export that is not wanted in parts begins with the last stage.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use norn_knobs::Knob;
 use norn_raft::Message;
@@ -13,9 +15,9 @@ use norn_storage::bbolt::{BoltError, BoltLayout};
 use norn_storage::{DiskOp, FileName};
 
 use super::encoder::{EncodeError, Encoder, PageRuns, Pages};
-use super::stream::{ExportPart, Stream};
+use super::stream::Stream;
 use crate::ids::CallId;
-use crate::input::NodeEvent;
+use crate::input::{ExportPart, NodeEvent};
 use crate::log::writes::{BulkPart, WriteQueues};
 use crate::state::State;
 use crate::turn::Turn;
@@ -56,6 +58,8 @@ pub(super) struct ExportJob {
     pub(super) file: FileName,
     pub(super) stage: Stage,
     pages: Encoder<Pages>,
+    /// The offset at which each step ends whose write is in flight.
+    unwritten_ends: VecDeque<u64>,
     pub(super) has_lacked_space: bool,
 }
 
@@ -77,6 +81,7 @@ impl ExportJob {
             file,
             stage,
             pages: Encoder::begin(state)?,
+            unwritten_ends: VecDeque::new(),
             has_lacked_space: false,
         })
     }
@@ -151,6 +156,8 @@ impl ExportJob {
     fn write(&mut self, work: &mut WriteQueues, runs: PageRuns) {
         let (file, ops) = (&self.file, work.next_bulk.ops());
         let bytes: usize = runs.iter().map(|(_, run)| run.len()).sum();
+        let ends = runs.iter().map(|(offset, run)| offset + run.len() as u64);
+        self.unwritten_ends.push_back(ends.max().unwrap_or(0));
         for (offset, run) in runs {
             ops.push(DiskOp::Write { file: file.clone(), offset, data: run.into() });
         }
@@ -167,7 +174,18 @@ impl ExportJob {
         work.next_bulk.end_part(BulkPart::ExportStep);
     }
 
-    /// Tells the recipient the name of the file or, if it knows that, that the file is complete.
+    /// Lets the reader of a stream follow the file, because a peer gives up a transfer that pauses.
+    /// `in_flight` counts the remaining steps. The oldest may be of an export that has failed.
+    pub(super) fn on_step_written(&mut self, turn: &mut Turn, in_flight: usize) {
+        if self.unwritten_ends.len() > in_flight
+            && let Some(end) = self.unwritten_ends.pop_front()
+            && self.request.is_none()
+        {
+            turn.out.exports.push((self.file.clone(), ExportPart::InFile(end)));
+        }
+    }
+
+    /// Tells the recipient the name of the file, unless it knows that.
     pub(super) fn announce(&mut self, turn: &mut Turn) {
         let file = self.file.clone();
         match self.request.take().map(|request| request.recipient) {
@@ -177,7 +195,7 @@ impl ExportJob {
             Some(Recipient::Member(message)) => {
                 turn.emit(NodeEvent::SendSnapshot { message, file });
             }
-            None => turn.out.exports.push((file, ExportPart::InFile)),
+            None => {}
         }
     }
 }

@@ -7,43 +7,16 @@ use bytes::Bytes;
 use norn_knobs::Knob;
 
 use super::encoder::PageRuns;
-use crate::{Error, Time};
+use crate::Time;
+use crate::input::ExportPart;
 
 /// Parts that the host has not read. With two, the next is encoded while it sends one.
 const PARTS_IN_FLIGHT_MAX: usize = 2;
-/// How long a stream may delay another export.
-const EXPORT_DELAY_MS_MAX: Knob<u64> = Knob::new(1_000, 10..=500);
-/// How long it may delay a compaction or the collector. Most downloads end sooner.
-const RECLAIM_DELAY_MS_MAX: Knob<u64> = Knob::new(10_000, 10..=2_000);
-/// How long its reader may stall while others wait and the rest does not fit on the disk. A link of
-/// 200 kbit/s carries a part in half of that time.
+/// How long a stream may delay other work. `etcdctl` waits 5 s for a physical compaction.
+const DELAY_MS_MAX: Knob<u64> = Knob::new(1_000, 10..=500);
+/// How long its reader may stall, or delay urgent work, while the rest does not fit on the disk. A
+/// link of 200 kbit/s carries a part in half of that time.
 const STALL_MS_MAX: Knob<u64> = Knob::new(20_000, 2_000..=5_000);
-
-/// The body of a [`Method::Export`](crate::Method::Export) call that wants [`ExportPart`]s.
-pub const EXPORT_IN_PARTS: Bytes = Bytes::from_static(&[0x08, 1]);
-
-/// A part of an exported database. The parts come under the name of its file, which does not exist
-/// unless [`ExportPart::InFile`] says so.
-#[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
-pub enum ExportPart {
-    /// The length of the database. It comes first, with the output that names the file.
-    Length(u64),
-    /// The next bytes. The host reports each of these parts with
-    /// [`NodeInput::ExportRead`](crate::NodeInput).
-    Data(Vec<Bytes>),
-    /// The remaining bytes are in the file, at their offsets.
-    InFile,
-    /// No more parts will come.
-    Failed(Error),
-}
-
-/// What waits for an export to end.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Waiter {
-    Export,
-    Reclamation,
-}
 
 pub(super) struct Stream {
     meta_pages: Bytes,
@@ -94,17 +67,15 @@ impl Stream {
         self.blocked_since.take().map_or(0, |since| now.since(since))
     }
 
-    /// Whether the waiter has waited long enough.
-    pub(super) fn must_give_way(&mut self, now: Time, waiter: Option<Waiter>) -> bool {
-        self.awaited_since = waiter.map(|_| self.awaited_since.unwrap_or(now));
-        let delay_ms = match waiter {
-            Some(Waiter::Export) => EXPORT_DELAY_MS_MAX.get(),
-            _ => RECLAIM_DELAY_MS_MAX.get(),
-        };
-        self.awaited_since.is_some_and(|since| now.since(since) >= delay_ms)
+    /// Whether other work has waited long enough.
+    pub(super) fn must_give_way(&mut self, now: Time, is_awaited: bool) -> bool {
+        self.awaited_since = is_awaited.then(|| self.awaited_since.unwrap_or(now));
+        self.awaited_since.is_some_and(|since| now.since(since) >= DELAY_MS_MAX.get())
     }
 
-    pub(super) fn has_stalled(&self, now: Time) -> bool {
-        self.blocked_since.is_some_and(|since| now.since(since) >= STALL_MS_MAX.get())
+    /// Whether a stream that cannot give way must fail.
+    pub(super) fn must_end(&self, now: Time, is_waiter_urgent: bool) -> bool {
+        let since = [self.blocked_since, self.awaited_since.filter(|_| is_waiter_urgent)];
+        since.into_iter().flatten().any(|since| now.since(since) >= STALL_MS_MAX.get())
     }
 }

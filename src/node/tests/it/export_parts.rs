@@ -34,7 +34,7 @@ fn export(world: &mut TestCluster, id: u64, body: Bytes) -> FileName {
 
 /// Reads the export as a host does. Also returns whether its end was in the file.
 fn read(world: &mut TestCluster, id: u64, file: &FileName) -> Result<(Vec<u8>, bool), Error> {
-    let (mut bytes, mut len) = (Vec::new(), u64::MAX);
+    let (mut bytes, mut len, mut is_in_file) = (Vec::new(), u64::MAX, false);
     while (bytes.len() as u64) < len {
         world.run_until("a part", |world| !world.nodes[&id].outputs.export_parts.is_empty());
         let parts = &mut world.nodes.get_mut(&id).unwrap().outputs.export_parts;
@@ -45,15 +45,16 @@ fn read(world: &mut TestCluster, id: u64, file: &FileName) -> Result<(Vec<u8>, b
                 world.input(id, NodeInput::ExportRead { file: file.clone() });
             }
             ExportPart::Failed(error) => return Err(error),
-            _ => {
-                bytes.extend(
-                    world.disks[&id].read_at(file, bytes.len() as u64, usize::MAX).unwrap(),
-                );
-                return Ok((bytes, true));
+            ExportPart::InFile(end) => {
+                let more = (end as usize).saturating_sub(bytes.len());
+                assert!(more < 1 << 20, "the reader has waited for {more} bytes");
+                bytes.extend(world.disks[&id].read_at(file, bytes.len() as u64, more).unwrap());
+                is_in_file = true;
             }
+            other => panic!("{other:?}"),
         }
     }
-    Ok((bytes, false))
+    Ok((bytes, is_in_file))
 }
 
 fn compact(world: &mut TestCluster, id: u64) {
@@ -93,7 +94,7 @@ fn stalled_reader_gets_the_rest_from_a_file_once_others_wait() {
         let (mut world, id, database) = member();
         let file = export(&mut world, id, EXPORT_IN_PARTS);
         wait(&mut world, id);
-        world.run(15_000);
+        world.run(3_000);
         assert!(!world.node(id).store().is_compacting());
         assert!(read(&mut world, id, &file) == Ok((database.to_vec(), true)));
         world.input(id, NodeInput::ExportDone { file: file.clone() });
@@ -111,6 +112,28 @@ fn stalled_reader_fails_if_others_wait_and_the_rest_does_not_fit() {
     world.run(25_000);
     assert!(!world.node(id).store().is_compacting());
     assert!(read(&mut world, id, &file).unwrap_err().to_string().contains("request it again"));
+}
+
+#[test]
+fn slow_reader_without_space_for_the_rest_fails_only_if_writes_need_the_compaction() {
+    for has_alarm in [false, true] {
+        let (mut world, id, _) = member();
+        world.input(id, NodeInput::FreeSpace { bytes: 100 << 20 });
+        if has_alarm {
+            let (action, alarm) =
+                (pb::alarm_request::AlarmAction::Activate, pb::AlarmType::Nospace);
+            let alarm =
+                pb::AlarmRequest { action: action.into(), member_id: id, alarm: alarm.into() };
+            world.call::<()>(id, Method::Alarm, &alarm).unwrap();
+        }
+        let file = export(&mut world, id, EXPORT_IN_PARTS);
+        compact(&mut world, id);
+        for _ in 0..2 {
+            world.run(12_000);
+            world.input(id, NodeInput::ExportRead { file: file.clone() });
+        }
+        assert_eq!(world.node(id).store().is_compacting(), !has_alarm);
+    }
 }
 
 #[test]

@@ -12,7 +12,7 @@ use prost::Message;
 use crate::client_api::auth::Caller;
 use crate::connections::reply::{Body, BodyPart, FRAME_HEAD_BYTES, Status, frame_head};
 use crate::event_loop::Core;
-use crate::export_reader::{ExportError, ExportReader};
+use crate::peers::export_reader::{ExportError, ExportReader};
 use crate::platform::runtime::sync::mpsc;
 use crate::platform::runtime::time::Instant;
 use crate::platform::runtime::{self, task};

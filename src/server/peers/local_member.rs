@@ -1,0 +1,31 @@
+//! What the transport needs of its own member.
+
+use norn_node::NodeInput;
+
+use crate::log::Log;
+use crate::platform::runtime::disk::Reader;
+
+/// The member that a transport belongs to.
+pub trait LocalMember {
+    /// Queues an input for the node.
+    #[allow(deprecated)]
+    fn enqueue(&self, input: NodeInput) {
+        norn_node::Input::from_node_input(input).into_iter().for_each(|input| self.input(input));
+    }
+    #[doc(hidden)]
+    #[deprecated(note = "use `enqueue`")]
+    #[allow(deprecated)]
+    fn input(&self, input: norn_node::Input);
+    fn log(&self) -> &Log;
+    /// Returns another handle for reading the disk.
+    fn reader(&self) -> Reader;
+    fn knows_cluster_version(&self) -> bool;
+    /// Whether clients send so many requests that a snapshot must be throttled.
+    #[doc(alias = "is_under_load")]
+    fn is_asked(&self) -> bool {
+        true
+    }
+    /// Records that a peer reported this member as removed from the cluster.
+    #[doc(alias = "mark_removed")]
+    fn removed(&self);
+}
