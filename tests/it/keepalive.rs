@@ -90,14 +90,28 @@ impl<S: Read + Write> RawH2Connection<S> {
         self.send(CONTINUATION, END_HEADERS, stream, &[]);
     }
 
+    /// Begins a JSON request with `count` copies of a header of 4,000 bytes. Each takes one byte.
+    pub fn open_with_repeated_header(&mut self, stream: u32, count: usize) {
+        let mut block = Self::header_block_of("application/json", "/v3/kv/range", "norn");
+        // A literal that enters the dynamic table, and then references to it (RFC 7541, 6.1).
+        block.extend([0x40, 1, b'a', 0x7f, 0xa1, 0x1e]);
+        block.extend([b'x'; 4_000]);
+        block.extend(vec![0xbe; count]);
+        self.send(HEADERS, END_HEADERS, stream, &block);
+    }
+
     fn header_block(path: &str, authority: &str) -> Vec<u8> {
+        Self::header_block_of("application/grpc", path, authority)
+    }
+
+    fn header_block_of(content_type: &str, path: &str, authority: &str) -> Vec<u8> {
         let mut block = Vec::new();
         for (name, value) in [
             (":method", "POST"),
             (":scheme", "http"),
             (":path", path),
             (":authority", authority),
-            ("content-type", "application/grpc"),
+            ("content-type", content_type),
             ("te", "trailers"),
         ] {
             block.extend([0, name.len() as u8]);

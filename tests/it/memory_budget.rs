@@ -14,6 +14,8 @@ use norn_tests::{Client, Server, ServerSetup, http};
 use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use crate::keepalive::RawH2Connection;
+
 const BUDGET_MB: u64 = 32;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const LONGER_THAN_A_STALL: Duration = Duration::from_secs(12);
@@ -269,21 +271,14 @@ async fn many_stalled_watch_streams_hold_two_responses_each() {
     assert!(each <= BYTES_PER_STREAM_MAX, "a stalled stream costs {each} bytes");
 }
 
-/// One byte of HPACK repeats a field.
-#[tokio::test]
-async fn repeated_headers_are_not_copied() {
-    let (server, _) = start();
-    let peak = Peak::reset(&server);
-    let (connection, value) =
-        (Connection::open(&server.client_address()).await.unwrap(), "h".repeat(3_000));
-    let mut headers = vec![("content-type", "application/json")];
-    headers.extend([("a", value.as_str()); 2_000]);
-    let mut calls = Vec::new();
-    for _ in 0..40 {
-        calls.push(connection.open_call("/v3/kv/range", &headers).await);
-    }
-    connection.call(RANGE, &get("k")).await.unwrap();
-    peak.assert_within_budget(0);
+#[test]
+fn repeated_headers_are_not_copied() {
+    let server = Server::start();
+    let (peak, mut wire) = (Peak::reset(&server), RawH2Connection::connect(&server));
+    (1..40).step_by(2).for_each(|stream| wire.open_with_repeated_header(stream, 1_000));
+    wire.get_with_header_names(41, 0);
+    assert!(wire.gets_response(41));
+    assert!(peak.grown_mb() < 20, "{} MB, where a copy takes 80", peak.grown_mb());
 }
 
 #[tokio::test]
