@@ -203,7 +203,10 @@ impl MemberMonitors {
                 NodeEvent::Log { text, fields, .. } => {
                     self.log_lines.push((text, fields.first().and_then(|(_, n)| n.parse().ok())));
                 }
-                NodeEvent::SendSnapshot { message, .. } => self.snapshots.on_sending(message.to.0),
+                NodeEvent::SendSnapshot { message, .. } => {
+                    self.snapshots.on_sending(message.to.0);
+                    self.retention.on_sending();
+                }
                 _ => {}
             }
         }

@@ -26,6 +26,11 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
+    /// A small export in parts begins and ends within one turn.
+    pub(super) fn on_sending(&mut self) {
+        self.has_exported = true;
+    }
+
     pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
         self.check_log(turn)?;
         self.check_checkpoints(turn)?;
