@@ -51,6 +51,7 @@ impl Style {
         varies_calls: false,
         seed: 0,
     };
+    pub const JSON: Style = Style { entry: Entry::Json, ..Style::PLAIN };
 
     /// Draws the style of a connection to a machine.
     pub fn draw(state: &State, host: usize) -> Style {

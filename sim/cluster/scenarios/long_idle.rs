@@ -1,4 +1,4 @@
-//! A long, mostly idle period: leases of minutes, quiet watches and unused connections.
+//! A long, mostly idle period: leases of minutes, quiet or paused watches, and unused connections.
 
 use std::time::Duration;
 
@@ -9,8 +9,9 @@ use norn_server::platform::runtime::time::timeout;
 use prost::Message;
 
 use super::{REQUEST_TIMEOUT, Scenario, Stop, call, crash};
-use crate::cluster::channel::{CallError, Channel, WatchStream};
+use crate::cluster::channel::{CallError, Channel, Style, WatchStream};
 use crate::cluster::state::{State, state};
+use crate::event_log::history::Failure;
 use crate::event_log::watch_history::WatchHistory;
 use crate::run_plan::focus::Focus;
 use crate::run_plan::setting::Deployment;
@@ -29,6 +30,9 @@ const EXPIRY_SLACK_S: i64 = 5;
 /// How long the members are down, to restart with a longer heartbeat interval.
 const DOWN_US: u64 = 1_000;
 const RECOVERY_TIME: Duration = Duration::from_secs(20);
+/// Events for the paused watcher, each as large as its socket buffer.
+const PAUSED_EVENTS: usize = 8;
+const SOCKET_BYTES: usize = 1_000;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     invariant: "A lease lasts as long as it is renewed.",
@@ -51,7 +55,40 @@ async fn run(member: usize) -> Result<(), Stop> {
         crash(host, false, DOWN_US).await;
     }
     madsim::time::sleep(RECOVERY_TIME).await;
-    check_long_leases(member, other.unwrap_or(member)).await.map_err(Stop::Failed)
+    // The gateway rejects certificates that name a user.
+    let paused = match state.options.setting.has_tls {
+        true => None,
+        false => Some(pause_json_watch(member).await.map_err(Stop::failed)?),
+    };
+    check_long_leases(member, other.unwrap_or(member)).await.map_err(Stop::Failed)?;
+    let Some(paused) = paused else { return Ok(()) };
+    let invariant = "A paused watcher keeps its connection while memory is free.";
+    resume(paused).await.map_err(|error| Stop::Wrong(Failure::new(invariant, format!("{error:?}"))))
+}
+
+/// Starts a watch over HTTP/1.1, and writes events until the member's socket blocks.
+async fn pause_json_watch(member: usize) -> Result<WatchStream, CallError> {
+    state().scenario_link.set((Some(SOCKET_BYTES), None));
+    let key = Bytes::from_static(b"paused");
+    let mut stream = Channel::open_in_style(member, REQUEST_TIMEOUT, Style::JSON).await?.watch();
+    let span = WatchHistory { key: Some(key.clone()), ..WatchHistory::default() };
+    stream.send(&workload::watch(&span, false, 0, false));
+    stream.recv().await?;
+    let channel = Channel::open(member, REQUEST_TIMEOUT).await?;
+    for number in 0..PAUSED_EVENTS {
+        // The checkers tell writes apart by their values.
+        let value = format!("{number:<SOCKET_BYTES$}").into();
+        call(&channel, Method::Put, workload::put(&key, &value, 0)).await?;
+    }
+    Ok(stream)
+}
+
+async fn resume(mut paused: WatchStream) -> Result<(), CallError> {
+    let mut events = 0;
+    while events < PAUSED_EVENTS {
+        events += paused.recv().await?.ok_or(CallError::Silence)?.events.len();
+    }
+    Ok(())
 }
 
 async fn check_long_leases(first: usize, last: usize) -> Result<(), String> {
