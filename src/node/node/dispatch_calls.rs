@@ -146,7 +146,7 @@ impl<R: Reader> Node<R> {
             }
             Method::Downgrade => downgrade::begin(state, &decode(body)?),
             Method::Barrier => Ok(Dispatch::ReadIndex(ReadKind::Barrier)),
-            Method::Export => self.snapshots.exports.enqueue_for_client(token, &body),
+            Method::Export => self.snapshots.exports.enqueue_for_client(turn, token, &body),
         }
     }
 

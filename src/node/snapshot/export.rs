@@ -17,6 +17,7 @@ use norn_storage::{DiskOp, FileName};
 
 use self::job::{ExportJob, Recipient, Request, Stage};
 use super::export_pauses::ExportPauses;
+use crate::auth::Credentials;
 use crate::config::layout::EXPORT_PREFIX;
 use crate::ids::CallId;
 use crate::input::{EXPORT_IN_PARTS, ExportPart};
@@ -88,9 +89,10 @@ impl Exports {
         }
     }
 
-    /// Queues an export for a client.
+    /// Queues an export for a client, or for the server on behalf of a peer's repair.
     pub(crate) fn enqueue_for_client(
         &mut self,
+        turn: &Turn,
         id: CallId,
         body: &[u8],
     ) -> Result<Dispatch, Error> {
@@ -98,8 +100,14 @@ impl Exports {
             return Err(Error::TooManyRequests);
         }
         let in_parts = body == EXPORT_IN_PARTS;
-        self.queue.push_back(Request { recipient: Recipient::Client(id), in_parts });
+        let is_urgent = turn.credentials == Credentials::Server;
+        self.enqueue(Request { recipient: Recipient::Client(id), in_parts, is_urgent });
         Ok(Dispatch::Deferred)
+    }
+
+    fn enqueue(&mut self, request: Request) {
+        let passed = self.queue.iter().position(|next| request.is_urgent && !next.is_urgent);
+        self.queue.insert(passed.unwrap_or(self.queue.len()), request);
     }
 
     /// Queues an export for a member to which raft sends a snapshot. The member gets the state as
@@ -110,7 +118,11 @@ impl Exports {
             && !self.pauses.is_backing_off(message.to, now);
         if has_capacity {
             let in_parts = self.streams_to_members;
-            self.queue.push_back(Request { recipient: Recipient::Member(message), in_parts });
+            self.enqueue(Request {
+                recipient: Recipient::Member(message),
+                in_parts,
+                is_urgent: true,
+            });
         }
         has_capacity
     }
@@ -186,11 +198,9 @@ impl Exports {
         if bytes <= space.spare_bytes {
             return job.spill(turn, work, bytes);
         }
-        // A backup is less urgent than the cluster's availability.
-        let is_member = |next: &Request| matches!(next.recipient, Recipient::Member(_));
-        let is_urgent =
-            (space.is_reclaiming && space.is_needed) || self.queue.iter().any(is_member);
-        if stream.must_end(turn.now, is_urgent && !job.is_for_member)
+        let is_waiter_urgent = (space.is_reclaiming && space.is_needed)
+            || self.queue.iter().any(|next| next.is_urgent);
+        if stream.must_end(turn.now, is_waiter_urgent && !job.is_urgent)
             && let Some(job) = self.job.take()
         {
             abort(turn, work, job, TOO_SLOW.to_owned());

@@ -37,6 +37,8 @@ pub(super) enum Recipient {
 pub(super) struct Request {
     pub(super) recipient: Recipient,
     pub(super) in_parts: bool,
+    /// Whether a member waits for it, to catch up or for a repair. A backup is less urgent.
+    pub(super) is_urgent: bool,
 }
 
 pub(super) enum Stage {
@@ -53,6 +55,7 @@ pub(super) struct ExportJob {
     /// `None` once the recipient knows the name of the file.
     pub(super) request: Option<Request>,
     pub(super) is_for_member: bool,
+    pub(super) is_urgent: bool,
     /// When it began, plus the time for which it has waited for its reader.
     pub(super) began: Time,
     pub(super) file: FileName,
@@ -76,6 +79,7 @@ impl ExportJob {
         };
         Ok(ExportJob {
             is_for_member: matches!(request.recipient, Recipient::Member(_)),
+            is_urgent: request.is_urgent,
             request: Some(request),
             began: turn.now,
             file,

@@ -1,7 +1,7 @@
 //! Exports that go to their reader in parts.
 
 use bytes::Bytes;
-use norn_node::{EXPORT_IN_PARTS, Error, ExportPart, Method, NodeInput};
+use norn_node::{Credentials, EXPORT_IN_PARTS, Error, ExportPart, Method, NodeInput};
 use norn_proto::etcdserverpb as pb;
 use norn_storage::{DiskRead, FileName};
 
@@ -134,6 +134,21 @@ fn slow_reader_without_space_for_the_rest_fails_only_if_writes_need_the_compacti
         }
         assert_eq!(world.node(id).store().is_compacting(), !has_alarm);
     }
+}
+
+#[test]
+fn repair_passes_other_downloads_and_ends_a_slow_one_that_cannot_give_way() {
+    let (mut world, id, _) = member();
+    world.input(id, NodeInput::FreeSpace { bytes: 100 << 20 });
+    let file = export(&mut world, id, EXPORT_IN_PARTS);
+    let download = world.start_call_bytes(id, Method::Export, EXPORT_IN_PARTS);
+    world.credentials = Credentials::Server;
+    let repair = world.start_call_bytes(id, Method::Export, EXPORT_IN_PARTS);
+    for _ in 0..2 {
+        world.run(12_000);
+        world.input(id, NodeInput::ExportRead { file: file.clone() });
+    }
+    assert!(world.has_response(id, repair) && !world.has_response(id, download));
 }
 
 #[test]
