@@ -18,6 +18,8 @@ use crate::peer_relay::{start_behind, start_with_relays};
 use crate::recipes::{grant_leases, lock, wait_for_queue_len};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// Three election timeouts.
+const HUNG_AFTER_SECONDS: f64 = 3.0;
 
 #[tokio::test]
 async fn leader_whose_large_packets_are_lost_steps_down() {
@@ -284,10 +286,16 @@ async fn repair_does_not_wait_for_a_peer_whose_disk_hangs() {
     crate::damage::pretend_takeover(damaged);
     std::fs::write(damaged.data_dir().join("member/rev/checkpoint"), "corrupt").unwrap();
     let mut strace = hang_disk(hung, "pwrite64,pwritev,fsync,fdatasync");
+    // A snapshot needs no write, so only a client's write reveals the stall.
+    let client = sound.client();
+    until_async("a hung disk", TIMEOUT, async || {
+        let _ = tokio::time::timeout(Duration::from_secs(1), client.put(put("other", "v"))).await;
+        (metric(hung, "norn_disk_stall_seconds") >= HUNG_AFTER_SECONDS).then_some(())
+    })
+    .await;
     damaged.launch();
     damaged.wait_ready();
     assert!(damaged.wait_log("failed to fetch a snapshot").contains(&hung.peer_port.url()));
-    let client = sound.client();
     until_async("a write", TIMEOUT, async || client.put(put("k", "w")).await.ok()).await;
     assert_eq!(damaged.client().range(get("k")).await.unwrap().kvs[0].value, "w");
     until("a failed probe", TIMEOUT, || {
