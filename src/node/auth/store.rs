@@ -103,11 +103,14 @@ impl AuthStore {
     }
 
     /// Takes over the tokens of `before`, the store that a snapshot replaced. Snapshots contain no
-    /// tokens, and clients' tokens must stay valid.
+    /// tokens, and clients' tokens must stay valid, unless the snapshot has changed the password.
     pub(crate) fn take_tokens(&mut self, before: &mut AuthStore) {
         if self.is_enabled {
             self.tokens = std::mem::take(&mut before.tokens);
-            self.tokens.retain_users(|user| self.users.contains_key(user));
+            self.tokens.retain_users(|name| {
+                let users = self.users.get(name).zip(before.users.get(name));
+                users.is_some_and(|(now, before)| now.password == before.password)
+            });
         }
     }
 

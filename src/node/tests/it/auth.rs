@@ -251,6 +251,26 @@ fn token_is_valid_on_every_member_until_it_idles_out() {
 /// Snapshots have no tokens: a member that installs one keeps those that it knows.
 #[test]
 fn token_survives_snapshot_install() {
+    let (mut world, lagging) = install_snapshot_with_token(|_, _| {});
+    assert_eq!(count_keys(&mut world, lagging, "b", ""), Ok(1));
+    assert_eq!(count_keys(&mut world, lagging, "a", ""), Err(Error::PermissionDenied));
+}
+
+#[test]
+fn password_change_in_a_snapshot_invalidates_tokens() {
+    let (mut world, lagging) = install_snapshot_with_token(|world, leader| {
+        let (name, hashed_password) = ("alice".to_owned(), "b3RoZXI=".to_owned());
+        let request =
+            pb::AuthUserChangePasswordRequest { name, hashed_password, ..Default::default() };
+        world.credentials = authenticate(world, leader, "root");
+        let method = Method::Auth(AuthCall::UserChangePassword);
+        world.call::<pb::AuthUserChangePasswordResponse>(leader, method, &request).unwrap();
+    });
+    assert_eq!(count_keys(&mut world, lagging, "b", ""), Err(Error::InvalidAuthToken));
+}
+
+/// Returns a member that knew alice's token, missed `change`, and has installed a snapshot since.
+fn install_snapshot_with_token(change: fn(&mut TestCluster, u64)) -> (TestCluster, u64) {
     let (mut world, leader) = cluster_with_auth(3, |config| {
         config.snapshot_count = 50;
         config.checkpoint_interval_ms = 0;
@@ -262,6 +282,7 @@ fn token_survives_snapshot_install() {
     assert_eq!(count_keys(&mut world, lagging, "b", ""), Ok(0));
     let others: Vec<u64> = world.nodes.keys().copied().filter(|id| *id != lagging).collect();
     world.blocked_links.extend(others.iter().flat_map(|id| [(*id, lagging), (lagging, *id)]));
+    change(&mut world, leader);
     for i in 0..300 {
         try_put(&mut world, leader, &put_request("b", &i.to_string())).unwrap();
     }
@@ -271,8 +292,8 @@ fn token_survives_snapshot_install() {
     world.blocked_links.clear();
     world.run_until("the snapshot", |world| world.node(lagging).applied() > applied + 200);
     world.run_until_serving();
-    assert_eq!(count_keys(&mut world, lagging, "b", ""), Ok(1));
-    assert_eq!(count_keys(&mut world, lagging, "a", ""), Err(Error::PermissionDenied));
+    world.credentials = alice;
+    (world, lagging)
 }
 
 /// A client may use a token before the member has applied the entry that made it.
