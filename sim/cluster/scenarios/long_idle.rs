@@ -86,7 +86,9 @@ async fn pause_json_watch(member: usize) -> Result<WatchStream, CallError> {
 async fn resume(mut paused: WatchStream) -> Result<(), CallError> {
     let mut events = 0;
     while events < PAUSED_EVENTS {
-        events += paused.recv().await?.ok_or(CallError::Silence)?.events.len();
+        let response = paused.recv().await?.ok_or(CallError::Silence)?;
+        // An automatic compaction may have overtaken it.
+        events += if response.compact_revision > 0 { PAUSED_EVENTS } else { response.events.len() };
     }
     Ok(())
 }
