@@ -29,6 +29,7 @@ mod deprecated_flags;
 mod descriptors;
 mod diagnose;
 mod discovery;
+mod disk_crashes;
 mod downgrade;
 mod du;
 mod etcd_data_compat;

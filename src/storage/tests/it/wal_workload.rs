@@ -6,7 +6,7 @@ use norn_storage::wal::{
 };
 use norn_storage::{DiskOp, FileName, MemDisk};
 
-use crate::support::{Rng, execute_ops, file_name};
+use super::support::{Rng, execute_ops, file_name};
 
 pub(crate) const OPTS: WalOptions = WalOptions { segment_bytes: 2048, spare_pieces: 1 };
 pub(crate) const START: WalPosition = WalPosition { index: 0, term: 0 };
