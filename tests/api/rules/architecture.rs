@@ -33,6 +33,7 @@ const SOURCES: &[CrateSource] = &[
     CrateSource { root: "src/dns", excluded: &[], state: "" },
     CrateSource { root: "src/dial", excluded: &[], state: "" },
     CrateSource { root: "src/client", excluded: &["tests", "examples"], state: "" },
+    CrateSource { root: "src/replica", excluded: &["examples"], state: "" },
     CrateSource { root: "src/raft", excluded: &["tests", "examples"], state: "Raft" },
     CrateSource { root: "src/mvcc", excluded: &["tests"], state: "Store" },
     CrateSource { root: "src/storage", excluded: &["tests"], state: "RevisionLog" },

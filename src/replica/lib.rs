@@ -1,0 +1,71 @@
+//! Replicates your own state machine: `norn-raft` joined with the WAL and the snapshot files of
+//! `norn-storage`.
+//!
+//! A [`Replica`] persists before it sends, recovers after a crash, takes and installs snapshots,
+//! compacts its log, applies membership changes, and tells when a read is linearizable. You supply
+//! the [`StateMachine`], the ticks, a network that may lose messages, and a
+//! [`Disk`](norn_storage::Disk): `norn_files::LayeredDisk::plain` for real files, or
+//! [`MemDisk`](norn_storage::MemDisk) for a simulation. It has no clock, thread or randomness of
+//! its own.
+//!
+//! ```
+//! use norn_replica::{Bytes, Event, NodeId, Options, Replica, RestoreError, StateMachine};
+//! use norn_storage::MemDisk;
+//!
+//! /// Appends each command to a text, and returns the new length.
+//! #[derive(Default)]
+//! struct Text(Vec<u8>);
+//!
+//! impl StateMachine for Text {
+//!     type Output = usize;
+//!
+//!     fn apply(&mut self, command: &[u8]) -> usize {
+//!         self.0.extend(command);
+//!         self.0.len()
+//!     }
+//!
+//!     fn save(&self) -> Bytes {
+//!         self.0.clone().into()
+//!     }
+//!
+//!     fn restore(snapshot: &[u8]) -> Result<Text, RestoreError> {
+//!         Ok(Text(snapshot.to_vec()))
+//!     }
+//! }
+//!
+//! let mut disk = MemDisk::new();
+//! let options = Options::new(NodeId(1), vec![NodeId(1)], 42);
+//! let mut replica = Replica::<Text>::open(&mut disk, &options)?;
+//! while !replica.raft().is_leader() {
+//!     replica.tick();
+//!     replica.poll(&mut disk)?;
+//! }
+//! replica.propose("hello".into())?;
+//! assert!(matches!(replica.poll(&mut disk)?[..], [Event::Applied { output: 5, .. }]));
+//!
+//! // The command survives a power loss.
+//! disk.crash(7);
+//! let mut replica = Replica::<Text>::open(&mut disk, &Options::new(NodeId(1), vec![NodeId(1)], 43))?;
+//! while replica.state().0 != b"hello" {
+//!     replica.tick();
+//!     replica.poll(&mut disk)?;
+//! }
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! `examples/ledger` is a complete service, which runs over TCP and in a simulation.
+//!
+//! Writes block the caller, and a snapshot is one buffer and one message. That suits a state of up
+//! to some tens of megabytes. For more, drive [`norn_raft::RawNode`] yourself, as `norn-node` does.
+
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+mod durable_log;
+mod error;
+mod replica;
+
+pub use bytes::Bytes;
+pub use error::{Error, RestoreError};
+pub use norn_raft::{Index, Message, NodeId};
+pub use replica::{Event, Options, Replica, StateMachine};
