@@ -11,6 +11,33 @@
 //! addressed by [`Revision`]. They are stored as etcd's `mvccpb.KeyValue`, which is also the wire
 //! format, so a range response is copied from the log without decoding.
 //!
+//! ```
+//! use norn_mvcc::{Error, KeyRange, KeyValue, MemoryValues, RangeRequest, Store};
+//!
+//! let (mut store, mut values) = (Store::new(), MemoryValues::default());
+//! for colour in ["red", "blue"] {
+//!     let mut txn = store.write();
+//!     txn.put("colour".into(), colour.into(), 0);
+//!     // A server appends these to its log, and sends them to watchers.
+//!     for change in txn.finish() {
+//!         values.insert(change.revision, change.tombstone, change.record);
+//!     }
+//! }
+//! let at = |revision| RangeRequest { revision, ..RangeRequest::for_range(KeyRange::all()) };
+//! let old = store.range(&values, &at(2)).unwrap();
+//! assert_eq!(KeyValue::decode(&old.kvs[0]).unwrap().value, "red");
+//!
+//! // A compaction takes effect at once, and finds the dead records in steps.
+//! store.compact(3).unwrap();
+//! assert!(matches!(store.range(&values, &at(2)), Err(Error::Compacted)));
+//! let mut dead = Vec::new();
+//! while store.is_compacting() {
+//!     store.compact_step(&values, 1000, &mut |revision| dead.push(revision)).unwrap();
+//! }
+//! assert!(dead.len() == 1 && values.remove(dead[0]));
+//! assert_eq!(store.range(&values, &at(3)).unwrap().count, 1);
+//! ```
+//!
 //! Invariants
 //! - A pure function of its inputs: no clock, no thread, no file; the same operations give the same
 //!   revisions, sub-revisions and hash on every member.
@@ -60,7 +87,7 @@ pub use txn::{
     DeleteResult, Op, OpResult, PutRequest, PutResult, ResponseReads, TxnRequest, TxnResult,
     check_txn,
 };
-pub use values::Values;
+pub use values::{MemoryValues, Values};
 pub use watch::{Event, events_between};
 
 #[doc(hidden)]

@@ -1,5 +1,6 @@
-//! The interface to value storage.
+//! The interface to value storage, and its simplest implementation.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -51,5 +52,44 @@ pub trait Values {
         visit: &mut dyn FnMut(Revision, bool, &Bytes) -> ControlFlow<()>,
     ) -> Result<Option<Revision>, Self::Error> {
         self.scan(from, to_main, visit).map(|()| None)
+    }
+}
+
+/// Values in memory, for tests and small stores.
+#[derive(Clone, Debug, Default)]
+pub struct MemoryValues {
+    /// The flag marks tombstones.
+    records: BTreeMap<Revision, (bool, Bytes)>,
+}
+
+impl MemoryValues {
+    /// Stores a record, such as that of a [`Change`](crate::Change).
+    pub fn insert(&mut self, revision: Revision, is_tombstone: bool, record: Bytes) {
+        self.records.insert(revision, (is_tombstone, record));
+    }
+
+    /// Drops a record that a compaction has reported as dead. Returns whether it was there.
+    pub fn remove(&mut self, revision: Revision) -> bool {
+        self.records.remove(&revision).is_some()
+    }
+}
+
+impl Values for MemoryValues {
+    /// The revision that is missing.
+    type Error = Revision;
+
+    fn read(&self, revision: Revision) -> Result<Bytes, Revision> {
+        self.records.get(&revision).map(|(_, record)| record.clone()).ok_or(revision)
+    }
+
+    fn scan(
+        &self,
+        from: Revision,
+        to_main: i64,
+        visit: &mut dyn FnMut(Revision, bool, &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), Revision> {
+        let mut records = self.records.range(from..).take_while(|(at, _)| at.main <= to_main);
+        let _ = records.try_for_each(|(at, (is_tombstone, it))| visit(*at, *is_tombstone, it));
+        Ok(())
     }
 }

@@ -10,6 +10,47 @@
 //!                             └──── advance(ticket)
 //! ```
 //!
+//! A member of its own, on a simulated disk and clock, serves a put:
+//!
+//! ```
+//! use bytes::Bytes;
+//! use norn_node::{CallId, Config, Credentials, Error, Host, Method, Node, NodeEvent, NodeInput};
+//! use norn_node::{Ports, StreamId, Time};
+//! use norn_proto::etcdserverpb::{PutRequest, PutResponse};
+//! use prost::Message as _;
+//!
+//! #[derive(Default)]
+//! struct Replies(Vec<Result<Bytes, Error>>);
+//!
+//! impl Ports for Replies {
+//!     fn reply(&mut self, _: CallId, result: Result<Bytes, Error>) {
+//!         self.0.push(result);
+//!     }
+//!     // This member has no peers, no watchers and no operator.
+//!     fn send(&mut self, _: Vec<norn_raft::Message>) {}
+//!     fn watch(&mut self, _: StreamId, _: Bytes) {}
+//!     fn event(&mut self, _: NodeEvent) {}
+//! }
+//!
+//! let (mut disk, mut now) = (norn_storage::MemDisk::new(), Time::from_ms(1));
+//! let (reader, config) = (disk.clone(), Config::new("a", "http://localhost:2380"));
+//! let node = Node::open(&mut disk, reader, config, now)?;
+//! let (mut host, mut replies) = (Host::new(node, disk), Replies::default());
+//! // Each turn returns the time of the next.
+//! while !host.node().raft().is_leader() {
+//!     now = host.run_turn(now, [], &mut replies);
+//! }
+//!
+//! let put = PutRequest { key: "greeting".into(), value: "hello".into(), ..Default::default() };
+//! let (body, credentials) = (put.encode_to_vec().into(), Credentials::None);
+//! let mut call = Some(NodeInput::Call { id: CallId(1), method: Method::Put, body, credentials });
+//! while replies.0.is_empty() {
+//!     now = host.run_turn(now, call.take(), &mut replies);
+//! }
+//! assert_eq!(PutResponse::decode(replies.0.remove(0)?)?.header.unwrap().revision, 2);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
 //! Calling order: [`Node::step_input`] any number of times, [`Node::poll_ready`], process the
 //! [`NodeOutput`] from top to bottom, then [`Node::advance`] with its ticket. Any other order
 //! panics. [`Host`] implements this loop.

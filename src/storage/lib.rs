@@ -5,6 +5,28 @@
 //! [`Disk::execute`] and [`DiskRead`]. At run time it only *produces* [`DiskOp`]s: the host submits
 //! them and reports their completion.
 //!
+//! ```
+//! use norn_storage::wal::{Save, Wal, WalOptions, WalPosition, UnencodedEntry};
+//! use norn_storage::{Disk, FileName, MemDisk};
+//!
+//! // For real files, use `norn_files::LayeredDisk::plain`.
+//! let mut disk = MemDisk::new();
+//! let (dir, options) = (FileName::new("wal"), WalOptions { segment_bytes: 4096, spare_pieces: 1 });
+//! let mut wal = Wal::create(&mut disk, dir.clone(), "my log".into(), options)?;
+//!
+//! // An append only lists operations. The entry is durable once they have run.
+//! let (payload, mut ops) = ("hello".into(), Vec::new());
+//! let entry = UnencodedEntry::new(0, 1, 1, &payload);
+//! wal.append_unencoded(&Save { sync: true, ..Save::default() }, [entry], &mut ops);
+//! ops.iter().try_for_each(|op| disk.execute(op))?;
+//!
+//! // A power loss, whose seed decides what happens to unsynced bytes.
+//! disk.crash(7);
+//! let (_wal, replay) = Wal::open(&mut disk, dir, WalPosition::default(), options)?;
+//! assert!(replay.entries[0].data.ends_with(b"hello"));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
 //! | module | what it keeps | format |
 //! |---|---|---|
 //! | [`disk`] | the disk interface | |
