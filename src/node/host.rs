@@ -17,12 +17,16 @@ pub trait Ports {
     fn reply(&mut self, token: CallId, result: Result<Bytes, Error>);
     /// Delivers a response whose key-value pairs must be read between turns. Only called after
     /// [`Host::with_long_ranges`].
-    fn range(&mut self, _token: CallId, _chunks: ChunkedRange) {}
+    fn range(&mut self, id: CallId, _chunks: ChunkedRange) {
+        panic!("the host has asked for {id:?} in chunks, and does not implement `range`");
+    }
     /// The next response of a watch stream.
     fn watch(&mut self, stream: StreamId, response: Bytes);
     /// The next part of a large response of a watch stream. Only called after
     /// [`Host::with_watch_parts`].
-    fn watch_part(&mut self, _stream: StreamId, _part: WatchPart) {}
+    fn watch_part(&mut self, stream: StreamId, _part: WatchPart) {
+        panic!("the host has asked for {stream:?} in parts, and does not implement `watch_part`");
+    }
     /// The next part of an exported database. A host that asks for parts must implement it.
     fn export_part(&mut self, file: FileName, _part: ExportPart) {
         panic!("the host has asked for {file} in parts, and does not implement `export_part`");
@@ -61,8 +65,15 @@ pub struct Host<D, R> {
 }
 
 impl<D: Disk, R: Reader> Host<D, R> {
+    /// A host that gets every response in one piece, however large it is.
     pub fn new(node: Node<R>, disk: D) -> Host<D, R> {
         Host { node, disk, install: Node::install }
+    }
+
+    /// A host as the server runs it. Large responses come in pieces, so its ports must implement
+    /// [`Ports::range`] and [`Ports::watch_part`].
+    pub fn streaming(node: Node<R>, disk: D) -> Host<D, R> {
+        Host::new(node, disk).with_long_ranges().with_watch_parts()
     }
 
     /// Sets the function that calls [`Node::install`]. It may do so on another thread.

@@ -94,7 +94,7 @@ impl OpenedMember {
 
         let transport = Transport::new(config.advertise_peer_urls.clone(), dialer);
         transport.set_identity(node.id(), node.cluster_id(), &remotes);
-        let host = Host::new(node, disk).with_long_ranges().with_watch_parts();
+        let host = Host::streaming(node, disk);
         let core = Core::with_config(
             host,
             wake,

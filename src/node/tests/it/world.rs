@@ -140,10 +140,8 @@ impl TestCluster {
         let config = config.clone();
         let node = Node::open(&mut disk, self.disks[&id].clone(), config, self.now).unwrap();
         assert_eq!(node.id(), id);
-        let running = RunningNode {
-            host: Host::new(node, disk).with_long_ranges().with_watch_parts(),
-            outputs: NodeOutputs::default(),
-        };
+        let running =
+            RunningNode { host: Host::streaming(node, disk), outputs: NodeOutputs::default() };
         self.nodes.insert(id, running);
     }
 
