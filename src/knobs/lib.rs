@@ -11,11 +11,25 @@
 //! ```
 //!
 //! A knob must not change a file format or a limit that clients can observe.
+//!
+//! A simulation can also hold a task of one member between two of its steps: see [`is_held`].
 
 use std::ops::RangeInclusive;
 
 #[cfg(feature = "simulation")]
-pub use simulation::{Randomized, randomize};
+pub use simulation::{Randomized, hold, randomize};
+
+/// A failpoint: whether a simulation keeps this task of a member from advancing. Always false in
+/// production.
+#[inline]
+#[cfg_attr(not(feature = "simulation"), allow(unused_variables))]
+pub fn is_held(task: &str, member: u64) -> bool {
+    #[cfg(feature = "simulation")]
+    if let Some(held) = simulation::HELD.get() {
+        return held == (task, member);
+    }
+    false
+}
 
 /// A constant, except in a simulation.
 #[derive(Clone, Copy, Debug)]
@@ -65,9 +79,15 @@ mod simulation {
     thread_local! {
         /// The seed, and how many of 256 knobs are tiny. A run stays on one thread.
         static SETTING: Cell<(u64, u8)> = const { Cell::new((0, 0)) };
+        pub(super) static HELD: Cell<Option<(&'static str, u64)>> = const { Cell::new(None) };
     }
 
-    /// Restores this thread's knobs when it is dropped.
+    /// Holds one task of one member on this thread, or none.
+    pub fn hold(task: Option<(&'static str, u64)>) {
+        HELD.set(task);
+    }
+
+    /// Restores this thread's knobs when it is dropped, and releases a held task.
     #[derive(Debug)]
     #[must_use]
     pub struct Randomized {
@@ -84,6 +104,7 @@ mod simulation {
     impl Drop for Randomized {
         fn drop(&mut self) {
             SETTING.set(self.before);
+            HELD.set(None);
         }
     }
 

@@ -240,6 +240,35 @@ impl Store {
         Ok(CompactProgress::Finished(main))
     }
 
+    /// Describes everything that reads can observe, except values, as named rows of text. Stores
+    /// with the same changes and compactions have the same rows. The format is not stable.
+    pub fn rows(&self, add: &mut dyn FnMut(String, String)) {
+        // The others depend on how far the removal of compacted revisions has come.
+        let Store { index, count_deltas, current, compacted, purged: _, compactions: _, hashes: _ } =
+            self;
+        add("revision".into(), format!("{current}, compacted {compacted}"));
+        let all = KeyRange::all();
+        index.visit_histories(&all, |key, history| {
+            let mut mains: Vec<i64> = history.revisions().map(|(at, _)| at.main).collect();
+            mains.retain(|main| main > compacted);
+            mains.dedup();
+            let describe = |main: i64| {
+                let KeyMeta { modified, created, version } = history.at(main)?;
+                Some((modified.main, created, version))
+            };
+            let changes = mains.into_iter().map(|main| describe(main).unwrap_or((main, 0, 0)));
+            let changes = Vec::from_iter(describe(*compacted).into_iter().chain(changes));
+            if !changes.is_empty() {
+                add(format!("key {}", key.escape_ascii()), format!("{changes:?}"));
+            }
+            ControlFlow::Continue(())
+        });
+        let (live, before) = (index.count_live(&all), (current - 1).max(*compacted));
+        let derived = count_deltas.delta_since(&all, before).map(|delta| live as i64 - delta);
+        let earlier = derived.unwrap_or_else(|| index.count_at(&all, before) as i64);
+        add("live keys".into(), format!("{live} = {}, before {earlier}", index.live_count()));
+    }
+
     /// Number of compaction hashes kept.
     pub fn compaction_hash_count(&self) -> usize {
         self.hashes.len()

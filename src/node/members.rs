@@ -139,6 +139,15 @@ impl Members {
         Members { members: members.into_iter().map(|m| (m.id, m)).collect(), removed }
     }
 
+    /// See `State::rows`.
+    pub(crate) fn rows(&self, add: &mut dyn FnMut(String, String)) {
+        let Members { members, removed } = self;
+        for (key, member) in members {
+            add(format!("member {key:x}"), format!("{member:?}"));
+        }
+        removed.iter().for_each(|id| add(format!("removed member {id:x}"), String::new()));
+    }
+
     /// Members in ascending order of their ids.
     pub fn iter(&self) -> impl Iterator<Item = &Member> {
         self.members.values()

@@ -65,6 +65,9 @@ pub struct Node<R> {
     pub(crate) has_pending_ready: bool,
 }
 
+/// One bounded step of a background task.
+type Step<R> = fn(&mut Node<R>);
+
 /// Proof that a [`NodeOutput`] was taken. The host returns it after processing that.
 #[must_use]
 #[derive(Debug)]
@@ -535,30 +538,35 @@ impl<R: Reader> Node<R> {
     /// Runs one bounded step of each background task, stopping if one fails.
     fn run_background_tasks(&mut self) {
         self.state.commit(&self.turn, &mut self.log.work);
-        let steps: [fn(&mut Self); 7] = [
-            Self::catch_up_watchers,
-            |node| node.calls.hashes.step(&mut node.turn, &node.state),
-            Self::compact,
-            |node| node.tasks.images.verify(&mut node.turn, &node.state.backend),
-            |Node { turn, log, state, health, snapshots, tasks, .. }| {
+        let steps: [(&str, Step<R>); 7] = [
+            ("watch", Self::catch_up_watchers),
+            ("hash", |node| node.calls.hashes.step(&mut node.turn, &node.state)),
+            ("compaction", Self::compact),
+            ("image", |node| node.tasks.images.verify(&mut node.turn, &node.state.backend)),
+            ("export", |Node { turn, log, state, health, snapshots, tasks, .. }| {
                 if snapshots.exports.len() > 0 {
                     let space = tasks.disk_space(turn, state, &health.disk);
                     snapshots.exports.step(turn, &mut log.work, state, space);
                 }
-            },
-            |Node { turn, log, state, snapshots, .. }| {
+            }),
+            ("install", |Node { turn, log, state, snapshots, .. }| {
                 snapshots.step_replacement(turn, &mut log.work, state.backend.reader());
-            },
-            |Node { turn, log, state, liveness, health, snapshots, tasks, .. }| {
+            }),
+            ("upkeep", |Node { turn, log, state, liveness, health, snapshots, tasks, .. }| {
                 let health = (&*liveness, &mut health.disk);
                 tasks.step(turn, log, state, health, &snapshots.exports, &mut snapshots.received);
-            },
+            }),
         ];
-        for step in steps {
-            if !self.turn.is_failed {
+        for (task, step) in steps {
+            if self.may_run(task) {
                 step(self);
             }
         }
+    }
+
+    /// False once the node has failed, and while a simulation holds this task.
+    fn may_run(&self, task: &str) -> bool {
+        !self.turn.is_failed && !norn_knobs::is_held(task, self.state.id.0)
     }
 
     /// Sends history to lagging watchers.
@@ -600,7 +608,7 @@ impl<R: Reader> Node<R> {
     /// Time when the node must be stepped again, even without other input.
     pub fn deadline(&self) -> Time {
         let Node { turn, log: log @ Log { raft, work, .. }, state, snapshots, tasks, .. } = self;
-        let has_more = self.watchers.has_parts()
+        let has_more = (self.watchers.has_parts() && self.may_run("watch"))
             || tasks.images.can_verify()
             || tasks.log_memory.has_more_to_trim(log);
         // After a page cache miss, the host starts a turn as soon as the prefetch is complete.
@@ -609,11 +617,12 @@ impl<R: Reader> Node<R> {
             (has_more && !turn.is_failed).then_some(turn.now),
             self.watchers
                 .catch_up_due(turn.now, turn.has_recent_requests())
-                .filter(|_| !turn.is_failed),
-            self.next_compaction_step_at(),
-            self.calls.hashes.due(turn),
-            snapshots.exports.due(turn, tasks.is_reclaiming(state)),
-            snapshots.replacement_due(turn, work),
+                .filter(|_| self.may_run("watch")),
+            self.next_compaction_step_at().filter(|_| self.may_run("compaction")),
+            self.calls.hashes.due(turn).filter(|_| self.may_run("hash")),
+            (snapshots.exports.due(turn, tasks.is_reclaiming(state)))
+                .filter(|_| self.may_run("export")),
+            snapshots.replacement_due(turn, work).filter(|_| self.may_run("install")),
             tasks.images.due(turn, work),
             tasks.checkpoints.saving_due(turn, work),
             tasks.collector_due(turn, work, state, &snapshots.exports),

@@ -8,6 +8,7 @@ pub(crate) mod index_image;
 pub(crate) mod lessor;
 pub(crate) mod log_id;
 pub(crate) mod restored;
+mod rows;
 
 use norn_mvcc::Store;
 use norn_raft::{ConfState, Index, NodeId, Snapshot, Term};

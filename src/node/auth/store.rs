@@ -89,6 +89,29 @@ impl AuthStore {
         std::mem::take(&mut self.rows)
     }
 
+    /// See `State::rows`.
+    pub(crate) fn rows(&self, add: &mut dyn FnMut(String, String)) {
+        // Tokens expire on each member by itself, and `rows` is empty between two entries.
+        let AuthStore { is_enabled, revision, users, roles, permission_cache, tokens: _, rows: _ } =
+            self;
+        add("authentication".into(), format!("{is_enabled} at revision {revision}"));
+        for (key, user @ User { name, password, roles, options: _ }) in users {
+            let password = Some(password).filter(|_| !has_no_password(user));
+            add(format!("user {key}"), format!("{name:?}, {password:?}, {roles:?}"));
+        }
+        for (key, Role { name, key_permission }) in roles {
+            add(format!("role {key}"), format!("{name:?}, {key_permission:?}"));
+        }
+        for (name, cached) in permission_cache {
+            let held = users.get(name).into_iter().flat_map(|user| &user.roles);
+            let permissions =
+                held.filter_map(|role| roles.get(role)).flat_map(|role| &role.key_permission);
+            if *cached != MergedPermissions::new(permissions) {
+                add(format!("user {name}, stale permissions"), format!("{cached:?}"));
+            }
+        }
+    }
+
     // Identity.
 
     /// Returns the user of a token, or an error if the token is unknown or expired.

@@ -31,6 +31,9 @@ fn decode_request(entry: &Entry) -> Option<DecodedRequest> {
 impl<R: Reader> Node<R> {
     /// Applies the entries that raft has handed over, as long as the revision log's disk keeps up.
     pub(super) fn apply_committed(&mut self) {
+        if !self.may_run("apply") {
+            return;
+        }
         let mut waits_since = self.calls.cold.take_apply_wait();
         while let Some(message) = self.log.work.applies.pop_front() {
             assert!(message.kind == MessageKind::StorageApply, "not to be applied: {message:?}");

@@ -1,5 +1,6 @@
 //! Inspection of a node, for status pages and tests.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -275,6 +276,18 @@ impl<R: Reader> Node<R> {
             ControlFlow::Continue(())
         });
         (known, self.state.backend.log.live_revisions())
+    }
+
+    /// Number of responses that the host is reading in chunks.
+    pub fn long_read_count(&self) -> usize {
+        self.long_ranges.reader_count()
+    }
+
+    /// The replicated state and everything that is derived from it, as text by name. Members that
+    /// have applied the same entries have the same rows, except for a raised lease TTL. It reads no
+    /// values, and takes time in proportion to the number of revisions. The format is not stable.
+    pub fn state_rows(&self) -> BTreeMap<String, String> {
+        self.state.rows()
     }
 
     /// Number of running and queued exports.

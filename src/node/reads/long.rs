@@ -87,6 +87,10 @@ impl LongRanges {
         }
     }
 
+    pub(crate) fn reader_count(&self) -> usize {
+        self.active.len()
+    }
+
     /// The active readers: call, revision and start time.
     pub(crate) fn readers(&self) -> Vec<(CallId, i64, Time)> {
         self.active.iter().map(|held| (held.call, held.revision, held.since)).collect()

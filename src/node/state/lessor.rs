@@ -333,6 +333,42 @@ impl Lessor {
         ids
     }
 
+    /// See `State::rows`. `checkpoints` has the stored remaining TTL of each lease.
+    pub(crate) fn rows(
+        &self,
+        checkpoints: &BTreeMap<i64, i64>,
+        add: &mut dyn FnMut(String, String),
+    ) {
+        // The others are a flag, and the timers of a leader.
+        let Lessor {
+            leases,
+            keys,
+            ttl_min: _,
+            is_primary: _,
+            due: _,
+            backlog: _,
+            checkpoints_due: _,
+        } = self;
+        for (id, lease) in leases {
+            let Lease {
+                ttl,
+                remaining_ttl,
+                checkpoint,
+                keys,
+                key_bytes,
+                expires: _,
+                due: _,
+                checkpoint_due: _,
+            } = lease;
+            // A leader clears a checkpoint before the entry that does so is applied.
+            let is_renewed = *remaining_ttl == 0 && *checkpoint != CheckpointState::None;
+            let remaining = checkpoints.get(id).filter(|_| is_renewed).unwrap_or(remaining_ttl);
+            add(format!("lease {id}"), format!("{remaining} of {ttl} s"));
+            add(format!("lease {id}, keys"), format!("{keys:?}, {key_bytes} bytes"));
+        }
+        keys.iter().for_each(|(key, id)| add(format!("lease of {key:?}"), id.to_string()));
+    }
+
     /// When the next lease expires.
     pub fn next_due(&self) -> Option<Time> {
         let waiting = self.backlog.iter().map(|(_, time, _)| *time);
