@@ -12,6 +12,10 @@
 //! bug, in the node or in the simulator.
 
 #[cfg(madsim)]
+#[macro_use]
+mod components;
+
+#[cfg(madsim)]
 pub mod application;
 pub mod checkers;
 #[cfg(not(target_family = "wasm"))]

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use norn_sim::cli::args::{self, USAGE};
-use norn_sim::cli::command;
+use norn_sim::cli::{command, coverage};
 use norn_sim::event_log::report::RunStatus;
 
 /// An allocator that is fast for small allocations: a run makes millions of them.
@@ -26,7 +26,12 @@ fn main() -> ExitCode {
             "built without debug assertions, so fewer bugs are found: use `cargo sim` in a checkout, or `cargo install --profile sim`"
         );
     }
-    let result = match args::parse(std::env::args().skip(1)) {
+    // It selects its cases as a sweep does.
+    let mut words = Vec::from_iter(std::env::args().skip(1));
+    let subcommand = words.first_mut().filter(|word| *word == "coverage");
+    let is_coverage = subcommand.map(|word| *word = "sweep".to_owned()).is_some();
+    let result = match args::parse(words.into_iter()) {
+        Ok(args) if is_coverage => coverage::report(&args),
         Ok(args) => command::execute(&args),
         Err(error) => Err(format!("{error}\n{USAGE}")),
     };

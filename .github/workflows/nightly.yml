@@ -59,6 +59,8 @@ jobs:
         with:
           name: current-seeds
           path: sim/seeds.txt
+      - run: cargo sim coverage --seeds 0..2000 --jobs 4 --tier cluster
+        if: ${{ !cancelled() }}
       - run: sim/ci/reverted
         if: ${{ !cancelled() }}
       - run: fuzz/mutants

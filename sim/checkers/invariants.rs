@@ -8,7 +8,6 @@ pub mod hash;
 pub mod inspection;
 pub mod lease;
 pub mod linearizable;
-pub(crate) mod outcomes;
 pub mod permissions;
 #[cfg(madsim)]
 pub(crate) mod queues;

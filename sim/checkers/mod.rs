@@ -3,4 +3,5 @@
 pub mod invariants;
 pub mod model;
 pub(crate) mod monitors;
+pub(crate) mod responses;
 pub mod verdict;

@@ -5,8 +5,7 @@ use crate::checkers::invariants::linearizable::{self, SearchStats};
 use crate::checkers::invariants::permissions::AuthAttempt;
 use crate::checkers::invariants::raft::RaftCheck;
 use crate::checkers::invariants::{
-    durability, lease, outcomes, permissions, rejections, revision, watch, watch_visibility,
-    workloads,
+    durability, lease, permissions, rejections, revision, watch, watch_visibility, workloads,
 };
 use crate::event_log::history::{CheckResult, Op};
 use crate::event_log::watch_history::WatchHistory;
@@ -26,18 +25,29 @@ pub struct RunHistory<'a> {
     pub quiet_revision: Option<i64>,
 }
 
+/// Checks a history whose responses have not been compared with the model yet.
 pub fn check_history(record: &RunHistory<'_>, effort: &mut SearchStats) -> CheckResult {
+    check_run(record, effort)?;
+    let RunHistory {
+        ops, spans, visits, raft: RaftCheck { model, lost_at: None, .. }, times, ..
+    } = record
+    else {
+        return Ok(());
+    };
+    permissions::check(visits, ops, model)?;
+    revision::check(ops, model)?;
+    watch_visibility::check(ops, spans)?;
+    rejections::check(ops, model, times)
+}
+
+/// The checks that no single response decides.
+pub(crate) fn check_run(record: &RunHistory<'_>, effort: &mut SearchStats) -> CheckResult {
     *effort = linearizable::check(record.ops)?;
     if record.raft.lost_at.is_some() {
         return Ok(());
     }
     let model = &record.raft.model;
-    permissions::check(record.visits, record.ops, model)?;
     durability::check(record.ops, model)?;
-    revision::check(record.ops, model)?;
-    watch_visibility::check(record.ops, record.spans)?;
-    rejections::check(record.ops, model, record.times)?;
-    outcomes::check(record.ops, model, record.times)?;
     lease::check(record.ops, model, record.times, record.drift_ppm)?;
     workloads::check(record.ops, model)?;
     for (at, span) in record.spans.iter().enumerate() {

@@ -10,6 +10,7 @@ use crate::run_plan::case::{Case, Tier, parse_seed_file};
 pub const USAGE: &str = "\
 usage: norn-sim run --seed N             run one seed, and describe its setup and result
        norn-sim sweep --seeds A..B       run a range of seeds
+       norn-sim coverage --seeds A..B    list what these seeds never send, receive or overlap
        norn-sim shrink --seed N | FILE   write the smallest run that violates the same invariant
        norn-sim replay FILE              rerun a saved failure; its trace must match
        norn-sim report --seed N | FILE --out PAGE.html

@@ -1,6 +1,7 @@
 //! Launcher: runs cases in processes of their own. The cluster tier needs a program built with
 //! `--cfg madsim`, in a directory beside the others. For the core tier, this program starts itself.
 
+use std::ffi::OsStr;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -95,11 +96,15 @@ impl Launcher {
     /// # Errors
     /// The program cannot be started, or exited without a result.
     pub fn run(&self, case: &Case, recording: Option<&Path>) -> Result<CaseResult, String> {
-        let mut command = Command::new(&self.program);
-        command.args(self.subcommand).args(case.flags());
-        if let Some(file) = recording {
-            command.arg("--recording").arg(file);
+        match recording {
+            Some(file) => self.run_with(case, &["--recording".as_ref(), file.as_ref()]),
+            None => self.run_with(case, &[]),
         }
+    }
+
+    pub(super) fn run_with(&self, case: &Case, flags: &[&OsStr]) -> Result<CaseResult, String> {
+        let mut command = Command::new(&self.program);
+        command.args(self.subcommand).args(case.flags()).args(flags);
         let name = self.program.display();
         let output = command.output().map_err(|error| format!("{name}: {error}"))?;
         let stdout = String::from_utf8_lossy(&output.stdout);

@@ -36,14 +36,14 @@ use crate::workload;
 /// One seed in so many has this world too, which costs about as much as its cluster.
 const SEED_INTERVAL: u64 = 4;
 /// Steps before a failure that its report shows.
-const REPORTED_STEPS: usize = 150;
+const REPORTED_STEPS: usize = 25;
 /// Typical pause between two writes, in microseconds.
 const WRITE_PAUSE_US: u64 = 60_000;
 
 /// With `--less off=cluster,components`, every seed has this world and nothing else.
 pub(super) fn is_part_of(options: &Options) -> bool {
     let is_alone = [CLUSTER, COMPONENTS].iter().all(|part| options.less.off.contains(part));
-    is_alone || options.seed.is_multiple_of(SEED_INTERVAL)
+    is_alone || (options.seed.is_multiple_of(SEED_INTERVAL) && options.overlap().is_none())
 }
 
 /// Runs the world of a seed. Call it outside of a simulation.

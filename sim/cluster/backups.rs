@@ -16,6 +16,7 @@ use norn_utl::snapshot::restore::RestoreOptions;
 use super::addresses::peer_url;
 use super::channel::Channel;
 use super::state::{Backup, State, state};
+use crate::checkers::responses::check_database;
 use crate::event_log::history::{CheckResult, Failure};
 use crate::rng::Rng;
 
@@ -57,7 +58,9 @@ fn check(state: &State, node: usize, file: &Path) -> CheckResult {
         let place = (revision, hashed.compact_revision, false);
         state.hashes.borrow_mut().check_hash(node, place, hashed.hash)?;
     }
-    let old = state.backup.replace(Some(Backup { file: file.to_owned(), revision }));
+    let saved = fs::read(file).map_err(broken)?;
+    let index = check_database(&saved.into(), &state.raft.borrow().model, None)?;
+    let old = state.backup.replace(Some(Backup { file: file.to_owned(), revision, index }));
     if let Some(old) = old {
         fs::remove_file(old.file).expect("the file of the last snapshot");
     }
@@ -80,6 +83,7 @@ pub fn restore(state: &State, backup: &Backup, host: usize, bump: u64) -> Result
     };
     options.restore(&database, &DataDirPaths::new(&folder)).map_err(|error| error.to_string())?;
     world::replace_disk(host);
+    state.members.borrow_mut()[host].restored_index = Some(backup.index);
     copy(&folder, "", &mut world::disk_of(host)).map_err(|error| error.to_string())
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use madsim::task::spawn_local;
-use norn_node::{Error, Method};
+use norn_node::{AuthCall, Error, Method};
 use norn_proto::etcdserverpb as pb;
 use norn_server::connections::tls::MaybeTlsStream;
 use norn_server::platform::runtime::net::{Stream, address};
@@ -28,10 +28,11 @@ use self::style::{CallStyle, Entry};
 use super::credentials::{PASSWORD, ROOT};
 use super::state::try_state;
 use crate::rng::Rng;
+use crate::workload::rpc::Request;
 
 pub const CLIENT_PORT: u16 = 2379;
 /// Length of the SHA-256 at the end of a snapshot.
-pub const SNAPSHOT_CHECKSUM_BYTES: usize = 32;
+const SNAPSHOT_CHECKSUM_BYTES: usize = 32;
 
 #[derive(Clone)]
 enum Transport {
@@ -41,6 +42,7 @@ enum Transport {
 
 #[derive(Clone)]
 pub struct Channel {
+    host: usize,
     transport: Transport,
     style: Style,
     rng: Rc<RefCell<Rng>>,
@@ -121,7 +123,7 @@ impl Channel {
             Entry::Json | Entry::WebSocket => Transport::Http1(gateway::handshake(wire).await?),
         };
         let rng = Rc::new(RefCell::new(Rng::new(style.seed)));
-        Ok(Channel { transport, style, rng, token: Rc::default(), fetches_tokens: false })
+        Ok(Channel { host, transport, style, rng, token: Rc::default(), fetches_tokens: false })
     }
 
     pub fn is_grpc(&self) -> bool {
@@ -137,7 +139,14 @@ impl Channel {
     async fn renew_token(&self) -> Result<(), CallError> {
         self.token.replace(None);
         let request = pb::AuthenticateRequest { name: ROOT.into(), password: PASSWORD.into() };
-        match self.unary(Rpc::AUTHENTICATE, request.encode_to_vec().into(), None).await {
+        match self
+            .unary(
+                Rpc::of(Method::Auth(AuthCall::Authenticate)),
+                request.encode_to_vec().into(),
+                None,
+            )
+            .await
+        {
             Ok(response) => {
                 self.token.replace(Some(decode::<pb::AuthenticateResponse>(response).token));
                 Ok(())
@@ -194,6 +203,29 @@ impl Channel {
         body: Bytes,
         deadline: Option<Duration>,
     ) -> Result<Bytes, CallError> {
+        let request = rpc.modelled_as.and_then(|method| Request::decode(method, &body));
+        self.checked(request, self.unchecked_unary(rpc, body, deadline)).await
+    }
+
+    /// Runs a call, and compares its result with the model.
+    pub(super) async fn checked(
+        &self,
+        request: Option<Request>,
+        call: impl Future<Output = Result<Bytes, CallError>>,
+    ) -> Result<Bytes, CallError> {
+        let (Some(state), Some(request)) = (try_state(), request) else { return call.await };
+        let exchange = state.begin_exchange(Some(self.host), request, self.token.borrow().clone());
+        let result = call.await;
+        state.end_exchange(&exchange, &result.clone().map_err(|broken| broken.error()));
+        result
+    }
+
+    async fn unchecked_unary(
+        &self,
+        rpc: Rpc,
+        body: Bytes,
+        deadline: Option<Duration>,
+    ) -> Result<Bytes, CallError> {
         let mut responses = self.stream(rpc, body, deadline);
         match (responses.recv().await?, responses.recv().await?) {
             (Some(response), None) => Ok(response),
@@ -218,12 +250,15 @@ impl Channel {
         &self,
         range: &pb::RangeRequest,
     ) -> Result<pb::RangeResponse, CallError> {
-        let mut chunks = self.stream(Rpc::RANGE_STREAM, range.encode_to_vec().into(), None);
-        let mut whole = pb::RangeResponse::default();
-        while let Some(chunk) = chunks.recv().await? {
-            crate::workload::wire::append_chunk(&mut whole, chunk);
-        }
-        Ok(whole)
+        let read = async {
+            let mut chunks = self.stream(Rpc::RANGE_STREAM, range.encode_to_vec().into(), None);
+            let mut whole = pb::RangeResponse::default();
+            while let Some(chunk) = chunks.recv().await? {
+                crate::workload::wire::append_chunk(&mut whole, chunk);
+            }
+            Ok(whole.encode_to_vec().into())
+        };
+        self.checked(Some(Request::RangeStream(range.clone())), read).await.map(decode)
     }
 
     fn start(
@@ -269,6 +304,17 @@ impl Channel {
 
     /// Downloads a whole snapshot.
     pub async fn snapshot(&self) -> Result<Vec<u8>, CallError> {
+        let mut saved = Vec::new();
+        let database = async {
+            saved = self.download().await?;
+            let blob = Bytes::copy_from_slice(&saved[..saved.len() - SNAPSHOT_CHECKSUM_BYTES]);
+            Ok(pb::SnapshotResponse { blob, ..Default::default() }.encode_to_vec().into())
+        };
+        self.checked(Some(Request::Snapshot(Default::default())), database).await?;
+        Ok(saved)
+    }
+
+    async fn download(&self) -> Result<Vec<u8>, CallError> {
         let (mut parts, mut saved) =
             (self.stream(Rpc::of(Method::Export), Bytes::new(), None), Vec::new());
         let mut announced = None;

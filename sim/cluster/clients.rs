@@ -42,7 +42,7 @@ async fn run(number: usize, mut rng: Rng) {
     let library =
         (options.profile == Profile::Client).then(|| library::new_client(&state, &mut rng));
     let mut channels = Channels::new();
-    pause(rng.below(2_000_000)).await;
+    pause(rng.below(options.unreduced().safety_us.min(2_000_000))).await;
     while !state.is_healed.get() && !state.has_failed() {
         let node = state.pick_member(client.choose_node(options.machines()));
         if state.options.less.has_reached_op_limit(client.next_number(options)) {

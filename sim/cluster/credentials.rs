@@ -1,4 +1,4 @@
 //! The credentials of every simulated client when authentication is enabled.
 
-pub const ROOT: &str = "root";
-pub const PASSWORD: &str = "runes";
+pub(super) use crate::checkers::model::users::ROOT;
+pub(super) use crate::driver::calls::ROOT_PASSWORD as PASSWORD;

@@ -2,19 +2,22 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use norn_node::Method;
+use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::simulated::{self as world, CrashKind};
 use norn_storage::MemDisk;
+use prost::Message as _;
 
+use super::channel::Channel;
+use super::channel_pool::REQUEST_TIMEOUT;
 use super::events::{DrivenCluster, run_until};
 use super::relay_queue::Request;
-use super::state::State;
-use super::{calls, members, scenarios};
+use super::state::{Event, State, state};
+use super::{members, scenarios};
 use crate::checkers::model::Model;
-use crate::checkers::monitors::node::FileHistory;
+use crate::checkers::monitors::node::{FileHistory, Overlaps};
 use crate::core_tier::damage;
-use crate::driver::calls::CallGenerator;
+use crate::driver::calls::{Call, CallGenerator};
 use crate::driver::{Cluster, MemberView};
 use crate::run_plan::disruption::Disruption;
 use crate::run_plan::fault::Direction;
@@ -28,6 +31,8 @@ use crate::event_log::record::EventKind;
 const SETTLING_US: u64 = 7_000_000;
 /// Extra latency towards a lagging member: a ReadIndex request is retried meanwhile.
 const LAG_US: u64 = 1_000_000;
+/// The socket buffer and the bytes per second of a client that reads next to nothing.
+const HELD_LINK: (Option<usize>, Option<u64>) = (Some(1_000), Some(10_000));
 
 impl DrivenCluster<'_> {
     fn reject(&self, links: Vec<(usize, usize)>, for_us: u64) {
@@ -179,12 +184,40 @@ impl Cluster for DrivenCluster<'_> {
         op
     }
 
-    fn inspect(&mut self, node: usize) {
-        if let Some(call) =
-            calls::with_scene(self.state, |calls, scene| calls.draw_required(scene, node))
+    fn send_call(
+        &mut self,
+        node: usize,
+        make: impl FnOnce(&mut CallGenerator, &Model, MemberView) -> Call,
+    ) {
+        if let Some(target) =
+            self.members().into_iter().find(|it| it.node == node && it.status.is_some())
         {
+            let call =
+                make(&mut self.state.calls.borrow_mut(), &self.state.raft.borrow().model, target);
             self.state.relay.push(node, Request::Generated(Box::new(call)));
         }
+    }
+
+    fn send_held_range(&mut self, node: usize, request: pb::RangeRequest) {
+        self.state.scenario_link.set(HELD_LINK);
+        self.state.is_scenario_running.set(true);
+        world::start(self.state.scenario_host.get(), "held range", move || async move {
+            if let Ok(channel) = Channel::open(node, REQUEST_TIMEOUT).await {
+                // The channel checks the response.
+                let _ = channel
+                    .call(Method::Range, request.encode_to_vec().into(), REQUEST_TIMEOUT, false)
+                    .await;
+            }
+            state().push_event(Event::ScenarioEnded);
+        });
+    }
+
+    fn release_reader(&mut self) {
+        self.state.scenario_link.take();
+    }
+
+    fn with_overlaps<T>(&mut self, act: impl FnOnce(&mut Overlaps) -> T) -> T {
+        act(&mut self.state.monitors.borrow_mut().overlaps)
     }
 
     fn start_session(&mut self, ttl_us: u64) {
@@ -211,9 +244,5 @@ impl Cluster for DrivenCluster<'_> {
 
     fn describe(&self, op: usize) -> String {
         format!("{:?}\nerror: {:?}", self.state.ops.borrow()[op], self.state.relay.error_of(op))
-    }
-
-    fn administer(&mut self, node: usize, method: Method, body: Bytes) {
-        self.state.relay.push(node, Request::Call(method, body));
     }
 }

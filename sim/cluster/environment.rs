@@ -14,6 +14,7 @@ use norn_storage::Completion;
 
 use super::state::{Event, State};
 use super::{operator, recordings};
+use crate::checkers::invariants::state::check_data;
 use crate::core_tier::member::CrashPoint;
 use crate::driver::MemberStatus;
 use crate::event_log::history::Failure;
@@ -160,6 +161,12 @@ impl Environment for SeededEnvironment {
     fn turned(&mut self, host: Host, node: &Node<Reader>) {
         let place = (node.applied(), node.raft().term().0, node.raft().leader().0);
         let state = &self.state;
+        let restored_index =
+            state.members.borrow_mut().get_mut(host).and_then(|it| it.restored_index.take());
+        if let Some(index) = restored_index {
+            check_data(host, node, &state.raft.borrow().model, index)
+                .unwrap_or_else(|it| state.fail(it));
+        }
         if state.is_over.get() {
             return;
         }
@@ -167,7 +174,7 @@ impl Environment for SeededEnvironment {
         state.trace.borrow_mut().record_status(State::now_us(), host, NodeStatus::from_node(node));
         let mut members = state.members.borrow_mut();
         (members[host].place, members[host].was_open) = (Some(place), true);
-        members[host].last_status = Some(MemberStatus::of(node));
+        (members[host].id, members[host].last_status) = (node.id(), Some(MemberStatus::of(node)));
         if state.is_scenario_running.get() {
             let held = node
                 .resource_usage()

@@ -19,7 +19,7 @@ use norn_server::platform::runtime::net::address;
 use norn_server::platform::runtime::simulated as world;
 use prost::Message;
 
-use super::channel::CLIENT_PORT;
+use super::channel::{CLIENT_PORT, CallError};
 use super::credentials::{PASSWORD, ROOT};
 use super::state::{State, state};
 use crate::checkers::invariants::queues;
@@ -29,6 +29,7 @@ use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
 use crate::workload;
 use crate::workload::lock::CLIENT_LOCK_PREFIX;
+use crate::workload::rpc::Request;
 
 /// Machines that take locks: enough for a queue on each lock.
 pub const HOLDERS: usize = 4;
@@ -52,26 +53,24 @@ pub fn new_client(state: &State, rng: &mut Rng) -> Client {
 pub async fn run_op(client: &Client, ask: &OpRequest, within: Duration) -> Outcome {
     let client = client.with_timeout(within);
     let (method, body) = workload::encode(ask);
-    if let Some(response) = typed::run(&client, ask).await {
-        return outcome(ask, response);
-    }
-    let response = match method {
-        Asked::Range if ask.is_serializable() => {
+    let state = state();
+    let request = Request::decode(method, &body).expect("a request of the API");
+    let exchange = state.begin_exchange(None, request, None);
+    let response = match (typed::run(&client, ask).await, method) {
+        (Some(response), _) => response,
+        (_, Asked::Range) if ask.is_serializable() => {
             call(&client, &method::RANGE.without_leader(), body).await
         }
-        Asked::Range => call(&client, &method::RANGE, body).await,
-
-        Asked::Txn => call(&client, &method::TXN, body).await,
-        Asked::Compact => call(&client, &method::COMPACT, body).await,
-        Asked::LeaseGrant => call(&client, &method::LEASE_GRANT, body).await,
-        Asked::LeaseRevoke => call(&client, &method::LEASE_REVOKE, body).await,
-        Asked::LeaseKeepAlive => call(&client, &method::LEASE_KEEP_ALIVE, body).await,
-        other => panic!("no client sends {other:?}"),
+        (_, Asked::Range) => call(&client, &method::RANGE, body).await,
+        (_, Asked::Txn) => call(&client, &method::TXN, body).await,
+        (_, Asked::Compact) => call(&client, &method::COMPACT, body).await,
+        (_, Asked::LeaseGrant) => call(&client, &method::LEASE_GRANT, body).await,
+        (_, Asked::LeaseRevoke) => call(&client, &method::LEASE_REVOKE, body).await,
+        (_, Asked::LeaseKeepAlive) => call(&client, &method::LEASE_KEEP_ALIVE, body).await,
+        (_, other) => panic!("no client sends {other:?}"),
     };
-    outcome(ask, response)
-}
-
-fn outcome(ask: &OpRequest, response: Result<Bytes, Error>) -> Outcome {
+    let status = |error: &Error| CallError::Status(error.to_string()).error();
+    state.end_exchange(&exchange, &response.as_ref().cloned().map_err(status));
     match response {
         Ok(response) => workload::decode_outcome(ask, Ok(response)),
         Err(error) if error.may_have_happened() => Outcome::Unknown,

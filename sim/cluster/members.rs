@@ -80,6 +80,7 @@ pub fn crash(state: &Rc<State>, rng: &mut Rng, host: usize, death: CrashKind, do
     members[host].place = None;
     drop(members);
     state.counts.borrow_mut().crashes += 1;
+    state.monitors.borrow_mut().overlaps.on_exit(host);
     world::kill(host, death, rng.next());
     start_later(host, down_us);
 }

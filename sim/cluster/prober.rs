@@ -13,8 +13,7 @@ use prost::Message;
 use super::channel::{CallError, Channel};
 use super::state::{State, state};
 use super::{address_changes, backups, calls, cert_rotation, operator, recipes, relay, versions};
-use crate::checkers::invariants::hash::HashCheck;
-use crate::event_log::history::{Failure, OpRequest};
+use crate::event_log::history::OpRequest;
 use crate::event_log::record::EventKind;
 use crate::rng::Rng;
 use crate::workload;
@@ -50,6 +49,7 @@ async fn probe_loop(node: usize) {
     while !state.has_failed() {
         madsim::time::sleep(PROBE_INTERVAL).await;
         let Ok(channel) = Channel::open(node, REQUEST_TIMEOUT).await else { continue };
+        let mut checked = None;
         loop {
             if needs_write_probe(&state, node) {
                 probes += 1;
@@ -57,7 +57,13 @@ async fn probe_loop(node: usize) {
                     break;
                 }
             }
-            if check_member_data(&state, &channel, node).await.is_err() || state.has_failed() {
+            // The data changes only with an entry. A member that starts gets a new connection.
+            let (applied, incarnation) =
+                (state.applied(node), state.members.borrow()[node].incarnation);
+            let is_new = checked.replace((applied, incarnation)) != Some((applied, incarnation));
+            if is_new && check_member_data(&state, &channel, node).await.is_err()
+                || state.has_failed()
+            {
                 break;
             }
             let is_unhurried = state.is_unhurried.get();
@@ -102,17 +108,6 @@ async fn check_member_data(state: &State, channel: &Channel, node: usize) -> Res
         }
     }
     let (method, body) = workload::encode(&OpRequest::Range { revision: 0, serializable: true });
-    let shown = channel.call(method, body, REQUEST_TIMEOUT, false).await?;
-    let r = pb::RangeResponse::decode(shown).expect("a range");
-    let revision = r.header.map_or(0, |header| header.revision);
-    let raft = state.raft.borrow();
-    if raft.lost_at.is_none() {
-        let verdict: Result<(), Failure> =
-            HashCheck::check_content(node, revision, &r.kvs, &raft.model);
-        drop(raft);
-        if let Err(failure) = verdict {
-            state.fail(failure);
-        }
-    }
-    Ok(())
+    // The channel checks the response.
+    channel.call(method, body, REQUEST_TIMEOUT, false).await.map(drop)
 }

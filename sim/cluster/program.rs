@@ -8,6 +8,7 @@ use norn_command::command_line::{CommandLine, UsageError};
 use super::run::{Report, run};
 use crate::cli::args::read_case;
 use crate::cli::command::print_result;
+use crate::cli::coverage::with_facts;
 use crate::cli::runner::CaseResult;
 use crate::event_log::history::Outcome;
 use crate::event_log::recording::Recording;
@@ -24,14 +25,14 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Returns the case, and the file for its recording.
-fn read_flags(mut line: CommandLine) -> Result<(Case, Option<String>), UsageError> {
-    let flags = (read_case(&mut line)?, line.value("--recording")?);
+/// Returns the case, the file for its recording, and whether to print what it covers.
+fn read_flags(mut line: CommandLine) -> Result<(Case, Option<String>, bool), UsageError> {
+    let flags = (read_case(&mut line)?, line.value("--recording")?, line.flag("--coverage"));
     line.check_empty().map(|()| flags)
 }
 
 fn run_case() -> Result<RunStatus, String> {
-    let (case, file) = read_flags(CommandLine::from_env())
+    let (case, file, prints_coverage) = read_flags(CommandLine::from_env())
         .map_err(|error| format!("{error}; this program is run by `cargo sim --tier cluster`"))?;
     if case.plant.is_some() {
         if !norn_planted::is_switchable() {
@@ -42,6 +43,9 @@ fn run_case() -> Result<RunStatus, String> {
         norn_planted::only(case.plant);
     }
     crate::cli::launch::limit_cpu_time()?;
+    if prints_coverage {
+        return Ok(print_result(&with_facts(|| summarize(&run(case.options(), false)))));
+    }
     let report = run(case.options(), file.is_some());
     let ran = summarize(&report);
     let state = &report.state;

@@ -44,7 +44,6 @@ async fn send(state: Rc<State>, pool: Rc<ChannelPool>, node: usize, request: Req
             );
         }
         Request::Generated(call) => calls::send(state, pool, *call).await,
-        Request::Call(method, body) => drop(call(&state, &pool, node, method, body).await),
         Request::Session(ttl, number) => library::keep_session(&state, ttl, number).await,
         Request::CloseIdleConnections => pool.clear(),
         Request::ChangeMembership => operator::change_at(node).await,

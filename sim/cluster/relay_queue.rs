@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use norn_node::Method;
 use tokio::sync::Notify;
 
 use crate::driver::calls::Call;
@@ -15,7 +13,6 @@ pub(super) enum Request {
     /// An operation, by its index in the history.
     Op(usize),
     Generated(Box<Call>),
-    Call(Method, Bytes),
     ChangeMembership,
     CloseIdleConnections,
     /// Keeps a session with this TTL, which has this number.

@@ -11,22 +11,23 @@ use super::events::{DrivenCluster, run_until};
 use super::fault::{self, ClusterFault};
 use super::state::{State, WALL_CLOCK_START, add_exact_machine};
 use super::{
-    auto, clients, components, disaster_recovery, library, members, prober, proxy, quiet_log,
-    recordings, scenarios, versions, watchers,
+    auto, clients, disaster_recovery, library, members, prober, proxy, quiet_log, recordings,
+    scenarios, services, versions, watchers,
 };
 use crate::checkers::invariants::convergence::{self, ClusterStatus};
 use crate::checkers::invariants::linearizable::SearchStats;
 use crate::checkers::invariants::{lease, watch};
 use crate::checkers::verdict::{self, RunHistory};
+use crate::components;
 use crate::core_tier::panics;
 use crate::core_tier::run::LEASE_EXPIRY_TIMEOUT_US;
 use crate::driver::rules::ArmedRules;
-use crate::driver::{idle, outage};
+use crate::driver::{idle, outage, overlap};
 use crate::event_log::history::Failure;
 use crate::rng::Rng;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
-use crate::run_plan::reductions::{CLUSTER, COMPONENTS};
+use crate::run_plan::reductions::CLUSTER;
 use crate::run_plan::rules;
 
 /// How long a healed cluster may take until every member serves and all are equal.
@@ -51,11 +52,10 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
     let (inner, mut effort, mut simulated_us) = (Rc::clone(&state), SearchStats::default(), 0);
     let outcome = panics::catch(|| {
         runtime.block_on(async {
-            let off = &inner.options.less.off;
-            if !off.contains(&CLUSTER) {
+            if !inner.options.less.off.contains(&CLUSTER) {
                 simulate(&inner).await;
             }
-            if !inner.has_failed() && !off.contains(&COMPONENTS) {
+            if !inner.has_failed() && inner.options.has_components() {
                 let result = components::check(seed, &mut inner.trace.borrow_mut());
                 result.unwrap_or_else(|failure| inner.fail(failure));
             }
@@ -68,8 +68,8 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
     }
     // Leftover tasks must not run, not even their destructors.
     std::mem::forget(runtime);
-    if !state.has_failed() && !state.options.less.off.contains(&COMPONENTS) {
-        let result = components::check_service(&state.options, &mut state.trace.borrow_mut());
+    if !state.has_failed() && state.options.has_components() {
+        let result = services::check(&state.options, &mut state.trace.borrow_mut());
         result.unwrap_or_else(|failure| state.fail(failure));
     }
     if !state.has_failed() && auto::is_part_of(&state.options) {
@@ -85,11 +85,10 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
     state.files.take();
     if !state.has_failed() {
         let open: Vec<usize> = state.open.borrow().iter().copied().flatten().collect();
-        let calls = state.calls.borrow();
         let record = RunHistory {
             ops: &state.ops.borrow(),
             spans: &state.spans.borrow(),
-            visits: calls.auth_attempts(),
+            visits: &[],
             open: &open,
             raft: &state.raft.borrow(),
             times: &state.times.borrow(),
@@ -97,7 +96,7 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
             drift_ppm: (state.options.drift_ppm == 0).then_some(0),
             quiet_revision: state.quiet_revision.get(),
         };
-        if let Err(failure) = verdict::check_history(&record, &mut effort) {
+        if let Err(failure) = verdict::check_run(&record, &mut effort) {
             state.fail(failure);
         }
     }
@@ -169,6 +168,11 @@ async fn simulate(state: &Rc<State>) {
 
 /// Runs the fault phase.
 async fn run_fault_phase(state: &Rc<State>, rng: &mut Rng, faults: Vec<(u64, ClusterFault)>) {
+    if let Some(pair) = state.options.overlap() {
+        return overlap::run(&mut DrivenCluster { state, rng }, pair)
+            .await
+            .unwrap_or_else(|it| state.fail(it));
+    }
     for (at, strike) in faults {
         run_until(state, rng, at).await;
         if state.has_failed() {
@@ -219,7 +223,9 @@ async fn run_recovery_phase(state: &Rc<State>, rng: &mut Rng) {
         outage::run_all(&mut cluster, if had_faults { State::now_us() } else { from }).await?;
         versions::wait_for_newest_version(state, cluster.rng).await;
         scenarios::run_alone(state, &mut cluster).await?;
-        quiet_log::check_log(state, cluster.rng).await;
+        if state.options.overlap().is_none() {
+            quiet_log::check_log(state, cluster.rng).await;
+        }
         idle::check_files(&mut cluster).await
     };
     if let Err(failure) = drills.await {
@@ -238,11 +244,15 @@ async fn run_recovery_phase(state: &Rc<State>, rng: &mut Rng) {
         while !are_watchers_caught_up(state) && has_time() {
             run_until(state, rng, State::now_us() + 500_000).await;
         }
-        run_until(state, rng, State::now_us() + QUIET_US).await;
+        let quiet_us = if state.options.overlap().is_some() { 0 } else { QUIET_US };
+        run_until(state, rng, State::now_us() + quiet_us).await;
         if are_watchers_caught_up(state) || !has_time() {
-            return;
+            break;
         }
     }
+    // Each member's whole state is compared in its next turn.
+    state.raft.borrow_mut().compare_states_again();
+    run_until(state, rng, State::now_us() + 1_000 * state.options.tick_ms).await;
 }
 
 /// Waits for all leases to expire, now that they are no longer renewed.

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use norn_node::{Credentials, Error};
 use norn_server::connections::tls::PeerTlsConnector;
 use norn_server::platform::runtime::simulated as world;
 use tempfile::TempDir;
@@ -22,6 +24,7 @@ use crate::checkers::invariants::lease::ApplyTimes;
 use crate::checkers::invariants::raft::RaftCheck;
 use crate::checkers::model::Model;
 use crate::checkers::monitors::node::Monitors;
+use crate::checkers::responses::{Exchange, Path};
 use crate::core_tier::member::CrashPoint;
 use crate::driver::calls::{Abilities, CallGenerator};
 use crate::driver::rules::{ArmedRules, DueStep};
@@ -34,6 +37,7 @@ use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
 use crate::run_plan::options::Options;
 use crate::run_plan::setting::Deployment;
+use crate::workload::rpc::Request;
 
 /// The wall clocks begin at this Unix time (2023-11-14).
 pub const WALL_CLOCK_START: Duration = Duration::from_secs(1_700_000_000);
@@ -46,6 +50,10 @@ const EXTRA_MACHINES_MAX: usize = 16;
 pub struct Member {
     /// Its progress after its last turn.
     pub place: Option<MemberProgress>,
+    /// Its ID in that turn.
+    pub id: u64,
+    /// The entry of the old cluster whose data a restore has put on its disk, until its first turn.
+    pub restored_index: Option<u64>,
     pub(crate) last_status: Option<MemberStatus>,
     /// Responses that its fullest watch stream has not handed to the connection.
     pub held_responses: usize,
@@ -94,6 +102,7 @@ pub struct Member {
 pub struct Backup {
     pub file: PathBuf,
     pub revision: i64,
+    pub index: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -251,7 +260,8 @@ impl State {
             guests: if options.setting.has_users { options.guests.max(1) } else { 0 },
             has_guest_certificates: false,
             allows_anonymous: !options.setting.has_tls,
-            has_fixed_urls: !options.setting.moves_members,
+            has_fixed_members: !options.setting.moves_members
+                && options.machines() == options.nodes,
         };
         let state = Rc::new(State {
             dialling: certificates.as_ref().map(Certificates::client_tls),
@@ -351,6 +361,47 @@ impl State {
             && let Err(failure) = check(&raft.model)
         {
             self.fail(failure);
+        }
+    }
+
+    /// What the model needs to know of a request that is sent to a machine now. `None`: that of a
+    /// client with all members as endpoints.
+    pub(super) fn begin_exchange(
+        &self,
+        host: Option<usize>,
+        request: Request,
+        token: Option<String>,
+    ) -> Exchange {
+        let (members, setting) = (self.members.borrow(), &self.options.setting);
+        let credentials = match token {
+            Some(token) => Credentials::Token(token.into()),
+            None if host.is_none() || (setting.has_tls && !setting.has_proxy) => {
+                Credentials::Name(ROOT.into())
+            }
+            None => Credentials::None,
+        };
+        let applied = |member: &Member| member.place.map_or(0, |(applied, ..)| applied);
+        let member = host.and_then(|host| members.get(host));
+        let path = match (host, member) {
+            (None, _) => Path::Library,
+            (_, None) => Path::Proxy,
+            _ => Path::Server,
+        };
+        Exchange {
+            request,
+            credentials,
+            path,
+            member: member.filter(|member| member.place.is_some()).map(|member| member.id),
+            applied: member.map_or(0, applied),
+            slowest: members.iter().filter(|it| it.place.is_some()).map(applied).min().unwrap_or(0),
+            newest: self.raft.borrow().model.applied,
+        }
+    }
+
+    pub(super) fn end_exchange(&self, exchange: &Exchange, result: &Result<Bytes, Error>) {
+        if !self.is_over.get() {
+            let checked = self.raft.borrow_mut().check_response(exchange, result);
+            checked.unwrap_or_else(|failure| self.fail(failure));
         }
     }
 

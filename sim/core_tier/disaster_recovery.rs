@@ -8,6 +8,7 @@ use norn_proto::etcdserverpb as pb;
 
 use crate::checkers::invariants::hash::HashCheck;
 use crate::checkers::invariants::raft::RaftCheck;
+use crate::checkers::invariants::state;
 use crate::core_tier::disk::SimDisk;
 use crate::core_tier::member::{Member, TurnOutputs};
 use crate::event_log::history::{CheckResult, Failure};
@@ -74,6 +75,9 @@ pub fn drill(seed: u64, now_us: u64, members: &[Member], raft: &RaftCheck) -> Ch
         let r = pb::RangeRequest { key, range_end, revision, ..Default::default() };
         let r: pb::RangeResponse = survivor.call(Method::Range, &r)?;
         HashCheck::check_content(place, revision, &r.kvs, &raft.model)?;
+        if !has_own_entries {
+            state::check_data(place, survivor.host.node(), &raft.model, index)?;
+        }
     }
     // The member's disk may have been full, and the alarm must be disarmed before it accepts
     // writes.

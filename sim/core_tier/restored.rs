@@ -20,6 +20,9 @@ use norn_utl::layered_disk::{DataDirPaths, LayeredDisk, LayeredReader};
 use norn_utl::snapshot::restore::RestoreOptions;
 
 use crate::checkers::invariants::hash::HashCheck;
+use crate::checkers::invariants::state;
+use crate::checkers::model::Model;
+use crate::checkers::responses::check_database;
 use crate::core_tier::disk::SimDisk;
 use crate::core_tier::member::TurnOutputs;
 use crate::core_tier::world::World;
@@ -56,10 +59,16 @@ fn expect_io<T>(result: io::Result<T>) -> T {
 
 impl RestoredCluster {
     /// Restores three members from a lost one's directory. `gap`: number added to the revisions.
-    fn restore(lost: &Path, saved: &Path, gap: i64) -> Result<RestoredCluster, Failure> {
+    fn restore(
+        lost: &Path,
+        saved: &Path,
+        gap: i64,
+        model: &Model,
+    ) -> Result<RestoredCluster, Failure> {
         let source = SourceDatabase::from_path(lost, EntryScope::Committed, Duration::ZERO)
             .map_err(violation)?;
         let database = Database::from_file(&source.path).map_err(violation)?;
+        let index = check_database(&expect_io(std::fs::read(&source.path)).into(), model, None)?;
         let url = |name: &str| format!("http://{name}:2380");
         let cluster = NAMES.map(|name| (name.to_owned(), vec![url(name)])).into();
         let mut hosts = BTreeMap::new();
@@ -80,6 +89,7 @@ impl RestoredCluster {
             let reader = disk.reader();
             let node = Node::open(&mut disk, reader, config, Time::from_ms(1));
             let node = node.map_err(|error| violation(format!("{name}: {error}")))?;
+            state::check_data(hosts.len(), &node, model, index)?;
             hosts.insert(node.id(), Host::new(node, disk));
         }
         let (on_their_way, replies) = (Vec::new(), BTreeMap::new());
@@ -229,6 +239,6 @@ pub fn restore(seed: u64) -> Result<usize, Failure> {
     let commit = node.map_err(violation)?.raft().committed();
     let least = world.raft.model.at_index.get(&commit.0).map_or(1, |(revision, _)| *revision);
     let gap = if seed.is_multiple_of(2) { 0 } else { REVISION_BUMP };
-    RestoredCluster::restore(&lost, &dir.path().join("saved"), gap)?
+    RestoredCluster::restore(&lost, &dir.path().join("saved"), gap, &world.raft.model)?
         .check_against_model(&world, least, gap)
 }

@@ -13,7 +13,7 @@ use crate::event_log::history::{Failure, Outcome};
 use crate::event_log::tally::EventCounts;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
-use crate::run_plan::reductions::{CLUSTER, COMPONENTS};
+use crate::run_plan::reductions::CLUSTER;
 use crate::workload;
 
 /// Time in which a healed cluster must serve through every member and have equal data on all.
@@ -49,7 +49,7 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
     let _knobs = options.randomize_knobs();
     let mut world = World::new(options, keeps_records);
     let mut effort = SearchStats::default();
-    if !world.options.less.off.contains(&COMPONENTS) {
+    if world.options.has_components() {
         for component in [raft_runs::run_all, store_runs::run] {
             match component(world.options.seed) {
                 Ok(hash) => world.trace.fold(hash),
@@ -81,7 +81,7 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
 }
 
 fn run_cluster(world: &mut World, effort: &mut SearchStats) {
-    world.run_until(world.options.safety_us);
+    world.run_fault_phase();
     if world.failure.is_none()
         && let Err(failure) = world.check_disaster_recovery()
     {
@@ -97,14 +97,14 @@ fn run_cluster(world: &mut World, effort: &mut SearchStats) {
         let record = RunHistory {
             ops: &world.ops,
             spans: &world.spans,
-            visits: world.auth_attempts(),
+            visits: &[],
             open: &open,
             raft: &world.raft,
             times: &world.times,
             drift_ppm: Some(world.options.drift_ppm),
             quiet_revision: recovers.then_some(world.quiet_revision),
         };
-        if let Err(failure) = verdict::check_history(&record, effort) {
+        if let Err(failure) = verdict::check_run(&record, effort) {
             world.fail(failure);
         }
     }

@@ -33,20 +33,22 @@ pub(crate) fn run(seed: u64) -> Result<u64, Failure> {
     let result = panics::catch(|| {
         let mut store = Workload::new(fresh_disk(), Rng(mix(seed))).expect("an empty disk");
         for _ in 0..STEPS {
-            let step = store.rng.below(20);
-            steps.push(step);
-            match step {
-                0 => restart(&mut store),
-                1 => damage_record(&mut store),
-                2 => damage_file(&mut store),
-                _ => store.step().expect("the disk is intact"),
-            }
+            let (name, step): (_, fn(&mut Workload)) = match store.rng.below(20) {
+                0 => ("restart", restart),
+                1 => ("damaged record", damage_record),
+                2 => ("damaged file", damage_file),
+                _ => ("write", |store| store.step().expect("the disk is intact")),
+            };
+            steps.push(name);
+            step(&mut store);
             hash = mix(hash ^ store.disk.ops() ^ store.rng.0);
         }
         store.assert_matches_model();
     });
     result.map(|()| hash).map_err(|problem| {
-        let detail = format!("{problem}\nin the store-only run, after the steps {steps:?}");
+        let runs = steps.chunk_by(|a, b| a == b).map(|run| format!("{} x {}", run.len(), run[0]));
+        let detail =
+            format!("{problem}\nin the store-only run, after {}", Vec::from_iter(runs).join(", "));
         Failure::new("The store returns what was written, or names the damaged file.", detail)
     })
 }

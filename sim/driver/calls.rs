@@ -1,86 +1,55 @@
-//! Generates the calls that the workloads' clients do not make: inspections, bulk requests, changes
-//! to users, and requests by callers with few permissions or none.
+//! Generates calls of the whole API, beside those of the workloads' clients.
 //!
 //! Request, caller, member and the client's behaviour are drawn independently. The cluster tier
 //! adds the entry point.
 
+#[cfg(all(test, not(madsim)))]
+mod against_etcd;
 mod requests;
-mod responses;
+mod users;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use norn_node::{AuthCall, Method};
+use norn_node::Error;
 use norn_proto::etcdserverpb as pb;
+use prost::Message as _;
 
-pub(crate) use self::responses::Responder;
+pub(crate) use self::users::ROOT_PASSWORD;
 use super::MemberView;
-use crate::checkers::invariants::permissions::AuthAttempt;
-use crate::checkers::invariants::raft::RaftCheck;
-use crate::event_log::history::OpRequest;
-use crate::rng::{Rng, mix};
+use crate::checkers::invariants::watch;
+use crate::checkers::model::Model;
+use crate::event_log::history::{CheckResult, Failure};
+use crate::event_log::watch_history::WatchHistory;
+use crate::rng::Rng;
 use crate::run_plan::options::Options;
-use crate::workload::inspection::{self, InspectorRequest};
-use crate::workload::{self, Client, guests};
+use crate::workload::rpc::Request;
 
-/// Typical time between two calls, and between two steps that set up the users.
-const CALL_INTERVAL_US: u64 = 20_000;
-/// Number of the client whose transactions are sent. Its values must be unique in the run.
-const CLIENT: usize = 200;
-
-/// The cluster, as far as calls depend on it.
-pub(crate) struct Scene<'a> {
-    pub options: &'a Options,
-    pub raft: &'a RaftCheck,
-    /// The machines that can take a call.
-    pub targets: Vec<MemberView>,
-    /// The membership at the highest index that any member has applied.
-    pub members: &'a [norn_node::Member],
-}
+/// Typical time between two calls.
+const CALL_INTERVAL_US: u64 = 15_000;
+/// Tokens of each user that callers remember. All but the last may have become invalid.
+const TOKENS_MAX: usize = 3;
 
 /// What a tier and its deployment allow.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Abilities {
     /// Number of users besides root. 0: authentication stays off.
     pub guests: usize,
-    /// Whether a guest without a password can present a certificate.
+    /// Whether a guest can present a certificate.
     pub has_guest_certificates: bool,
     /// Whether a caller can present no credentials.
     pub allows_anonymous: bool,
-    /// Whether the members' peer URLs stay the same.
-    pub has_fixed_urls: bool,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) enum Request {
-    /// An operation of the history.
-    Op(OpRequest),
-    /// A range with a streamed response, which the tier joins.
-    StreamedRange(pb::RangeRequest),
-    /// A watch of this range. The result is its first response.
-    Watch(pb::RangeRequest),
-    /// The result of an export is the database.
-    Inspect(InspectorRequest),
-    /// A change to users or roles. `step`: its position in the setup.
-    Administer { call: AuthCall, body: Bytes, step: Option<usize> },
-    /// The core tier's members check no passwords, so it never gets a wrong one.
-    Authenticate { name: String, has_right_password: bool },
+    /// Whether the members and their peer URLs stay the same.
+    pub has_fixed_members: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Caller {
     Root,
-    Certificate {
-        name: String,
-    },
-    /// `issued`: the log index at which a simple token was issued.
-    Token {
-        name: String,
-        token: Arc<str>,
-        issued: Option<u64>,
-    },
+    Certificate(String),
+    Token(Arc<str>),
     Anonymous,
 }
 
@@ -93,69 +62,24 @@ pub(crate) struct Call {
     pub caller: Caller,
     /// When the client gives up.
     pub cancel_after_us: Option<u64>,
-    /// The highest index that any member had applied when the call was drawn.
-    cluster_applied: u64,
-}
-
-impl Call {
-    /// The request as an operation of the history, if it is one.
-    pub(crate) fn op(&self) -> Option<OpRequest> {
-        match &self.request {
-            Request::Op(op) => Some(op.clone()),
-            Request::StreamedRange(range) => Some(OpRequest::Query(range.clone())),
-            _ => None,
-        }
-    }
-
-    /// Method and message, unless the tiers send this request in different ways.
-    pub(crate) fn encode(&self) -> Option<(Method, Bytes)> {
-        match &self.request {
-            Request::Op(op) => Some(workload::encode(op)),
-            Request::Inspect(request) => Some(inspection::encode(request)),
-            Request::Administer { call, body, .. } => Some((Method::Auth(*call), body.clone())),
-            Request::StreamedRange(_) | Request::Watch(_) | Request::Authenticate { .. } => None,
-        }
-    }
-}
-
-impl Caller {
-    /// Empty for an anonymous caller.
-    fn name(&self) -> &str {
-        match self {
-            Caller::Root => guests::ROOT,
-            Caller::Certificate { name } | Caller::Token { name, .. } => name,
-            Caller::Anonymous => "",
-        }
-    }
 }
 
 pub(crate) struct CallGenerator {
     rng: Rng,
     abilities: Abilities,
-    client: Client,
     drawn: u64,
-    /// Number of setup requests that have succeeded.
-    setup_done: usize,
-    /// By guest: its token, and the log index at which that was issued.
-    tokens: BTreeMap<String, (Arc<str>, Option<u64>)>,
-    attempts: Vec<AuthAttempt>,
+    /// By user, oldest first.
+    tokens: BTreeMap<String, Vec<Arc<str>>>,
+    /// The leases that were granted to these callers.
+    leases: Vec<i64>,
     /// Calls that must be served and have not been, by number.
     unserved: BTreeMap<u64, String>,
 }
 
 impl CallGenerator {
     pub(crate) fn new(options: &Options, abilities: Abilities) -> CallGenerator {
-        let mut rng = Rng::new(options.seed ^ 0x0043_616c_6c73);
-        CallGenerator {
-            client: Client::new(CLIENT, options, rng.fork(1)),
-            rng,
-            abilities,
-            drawn: 0,
-            setup_done: 0,
-            tokens: BTreeMap::new(),
-            attempts: Vec::new(),
-            unserved: BTreeMap::new(),
-        }
+        let (rng, tokens, unserved) = (options.rng_for("calls"), BTreeMap::new(), BTreeMap::new());
+        CallGenerator { rng, abilities, drawn: 0, tokens, leases: Vec::new(), unserved }
     }
 
     /// Time until the next call. `None`: this run has no such calls.
@@ -164,29 +88,38 @@ impl CallGenerator {
         is_active.then(|| self.rng.heavy_tailed(CALL_INTERVAL_US))
     }
 
-    /// Draws a call of the fault phase.
-    pub(crate) fn draw(&mut self, scene: &Scene<'_>) -> Option<Call> {
-        let target =
-            *scene.targets.get(self.rng.below(scene.targets.len().max(1) as u64) as usize)?;
-        let (request, caller) = match self.draw_setup_step() {
-            Some(step) => (step, Caller::Root),
-            None => match self.draw_caller() {
-                Ok(caller) => (self.draw_request(scene, &caller)?, caller),
-                Err(login) => (*login, Caller::Root),
-            },
-        };
-        let delays_us = 4 * (scene.options.latency_us + scene.options.disk_us);
+    /// Draws a call of the fault phase, to one of the members that run.
+    pub(crate) fn draw(
+        &mut self,
+        options: &Options,
+        model: &Model,
+        members: &[MemberView],
+    ) -> Option<Call> {
+        let running = Vec::from_iter(members.iter().filter(|member| member.status.is_some()));
+        let target = **running.get(self.rng.below(running.len().max(1) as u64) as usize)?;
+        let (request, caller) = self.draw_request(options, model);
+        let delays_us = 4 * (options.latency_us + options.disk_us);
         let cancel_after_us = self.rng.chance_permille(80).then(|| self.rng.below(delays_us));
-        Some(Call { cancel_after_us, ..self.call(scene, target, request, caller) })
+        Some(Call { caller, cancel_after_us, ..self.call_of_root(target, request) })
     }
 
     /// Draws an inspection that a member of a healthy majority must serve.
-    pub(crate) fn draw_required(&mut self, scene: &Scene<'_>, node: usize) -> Option<Call> {
-        let target = *scene.targets.iter().find(|target| target.node == node)?;
-        let request = Request::Inspect(self.draw_quick_inspection(scene));
-        let call = self.call(scene, target, request, Caller::Root);
+    pub(crate) fn draw_required(&mut self, model: &Model, target: MemberView) -> Call {
+        let request = self.draw_inspection(model);
+        let call = self.call_of_root(target, request);
         self.unserved.insert(call.number, format!("{call:?}\nno response"));
-        Some(call)
+        call
+    }
+
+    pub(crate) fn call_of_root(&mut self, target: MemberView, request: Request) -> Call {
+        self.drawn += 1;
+        Call {
+            number: self.drawn - 1,
+            target,
+            request,
+            caller: Caller::Root,
+            cancel_after_us: None,
+        }
     }
 
     /// Number of the next call.
@@ -199,57 +132,94 @@ impl CallGenerator {
         self.unserved.range(numbers).next().map(|(_, description)| description.clone())
     }
 
-    /// The requests of callers other than root, for the check of permissions.
-    pub(crate) fn auth_attempts(&self) -> &[AuthAttempt] {
-        &self.attempts
-    }
-
-    fn call(
-        &mut self,
-        scene: &Scene<'_>,
-        target: MemberView,
-        request: Request,
-        caller: Caller,
-    ) -> Call {
-        self.drawn += 1;
-        let (number, cluster_applied) = (self.drawn - 1, scene.raft.model.applied);
-        Call { number, target, request, caller, cancel_after_us: None, cluster_applied }
-    }
-
-    fn draw_setup_step(&mut self) -> Option<Request> {
-        let guests = self.abilities.guests;
-        if guests == 0 || self.setup_done == usize::MAX || self.rng.chance_permille(300) {
-            return None;
-        }
-        let Some((call, body)) = guests::setup_requests(guests).into_iter().nth(self.setup_done)
-        else {
-            self.setup_done = usize::MAX;
-            return None;
-        };
-        Some(Request::Administer { call, body, step: Some(self.setup_done) })
-    }
-
-    /// The error is the request with which a guest must fetch a token first.
-    fn draw_caller(&mut self) -> Result<Caller, Box<Request>> {
-        let Abilities { guests, has_guest_certificates, allows_anonymous, .. } = self.abilities;
-        match self.rng.below(10) {
-            _ if guests == 0 => return Ok(Caller::Root),
-            0 if allows_anonymous => return Ok(Caller::Anonymous),
-            0..4 => return Ok(Caller::Root),
+    /// Takes arguments for later calls from a response.
+    pub(crate) fn on_response(&mut self, call: &Call, result: &Result<Bytes, Error>) {
+        match (&call.request, result.clone()) {
+            (Request::Authenticate(r), Ok(body)) => {
+                let tokens = self.tokens.entry(r.name.clone()).or_default();
+                tokens.extend(pb::AuthenticateResponse::decode(body).map(|it| it.token.into()));
+                tokens.drain(..tokens.len().saturating_sub(TOKENS_MAX));
+            }
+            (Request::LeaseGrant(_), Ok(body)) => {
+                self.leases.extend(pb::LeaseGrantResponse::decode(body).map(|it| it.id));
+            }
             _ => {}
         }
-        let guest = self.rng.below(guests as u64) as usize;
-        let name = guests::guest_name(guest);
-        match self.tokens.get(&name).cloned() {
-            Some((token, issued)) => Ok(Caller::Token { name, token, issued }),
-            None if has_guest_certificates && !guests::has_token(guest) => {
-                Ok(Caller::Certificate { name })
+        match result {
+            // The core tier has no server that would forward a call to the leader.
+            Ok(_) | Err(Error::UserNotFound | Error::RoleNotFound | Error::NotPrimaryLessor) => {
+                self.unserved.remove(&call.number);
             }
-            None => {
-                let has_right_password =
-                    has_guest_certificates || !mix(self.drawn).is_multiple_of(5);
-                Err(Request::Authenticate { name, has_right_password }.into())
+            Err(error) => {
+                let description = self.unserved.get_mut(&call.number);
+                description.into_iter().for_each(|text| *text = format!("{call:?}\n{error}"));
             }
         }
     }
+}
+
+/// A generated watch. It reads the history that existed when it was created.
+#[derive(Debug)]
+pub(crate) struct HistoryWatch {
+    history: WatchHistory,
+    has_previous: bool,
+    /// The revision of the last event that it waits for. 0: none.
+    until: i64,
+}
+
+impl HistoryWatch {
+    pub(crate) fn new(node: usize, r: &pb::WatchCreateRequest, model: &Model) -> HistoryWatch {
+        let key = Some(if r.key.is_empty() { "\0".into() } else { r.key.clone() });
+        let (end, start) = (r.range_end.clone(), r.start_revision);
+        let (no_put, no_delete) = (r.filters.contains(&0), r.filters.contains(&1));
+        let history =
+            WatchHistory { node, key, end, start, no_put, no_delete, ..Default::default() };
+        // Of the first revision, a compaction may have left nothing to deliver.
+        let mut events = model.events.range(start.max(0) + 1..).flat_map(|(_, events)| events);
+        let last = events.rfind(|kv| start > 0 && history.matches(kv));
+        HistoryWatch {
+            has_previous: r.prev_kv,
+            until: last.map_or(0, |kv| kv.mod_revision),
+            history,
+        }
+    }
+
+    pub(crate) fn is_new(&self) -> bool {
+        self.history.responses.is_empty()
+    }
+
+    /// Adds a response, and returns whether it was the last.
+    pub(crate) fn receive(&mut self, mut response: pb::WatchResponse) -> bool {
+        if let Some(part) = self.history.responses.pop_if(|last| last.fragment) {
+            response.events.splice(..0, part.events);
+        }
+        let reached = response.events.last().and_then(|event| event.kv.as_ref());
+        let is_complete = reached.map_or(0, |kv| kv.mod_revision) >= self.until;
+        let is_last = response.canceled || (is_complete && !response.fragment);
+        self.history.responses.push(response);
+        is_last
+    }
+
+    pub(crate) fn check(mut self, model: &Model) -> CheckResult {
+        self.history.responses.pop_if(|last| last.fragment);
+        self.history.responses.retain(|response| !(response.created && response.canceled));
+        let events = self.history.responses.iter_mut().flat_map(|response| &mut response.events);
+        for event in events.filter(|_| !self.has_previous) {
+            let before =
+                event.kv.as_ref().and_then(|kv| model.get_at(&kv.key, kv.mod_revision - 1));
+            if std::mem::replace(&mut event.prev_kv, before).is_some() {
+                return Err(Failure::new(
+                    "An event has prev_kv only on request.",
+                    format!("{event:?}"),
+                ));
+            }
+        }
+        watch::check(&self.history, model, None)
+    }
+}
+
+/// The request that creates a watch on a stream.
+pub(crate) fn create_watch(request: &pb::WatchCreateRequest) -> Bytes {
+    let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(request.clone()));
+    pb::WatchRequest { request_union }.encode_to_vec().into()
 }

@@ -6,21 +6,23 @@ pub(crate) mod idle;
 pub(crate) mod operator;
 pub(crate) mod outage;
 mod outage_clients;
+pub(crate) mod overlap;
 pub(crate) mod rules;
 mod triggers;
 pub(crate) mod watches;
 
-use bytes::Bytes;
-use norn_node::{Method, Node, Reader};
+use norn_node::{Node, Reader};
+use norn_proto::etcdserverpb as pb;
 use norn_raft::ProgressState;
 use norn_storage::MemDisk;
 
-use self::calls::CallGenerator;
+use self::calls::{Call, CallGenerator};
 use crate::checkers::model::Model;
-use crate::checkers::monitors::node::FileHistory;
+use crate::checkers::monitors::node::{FileHistory, Overlaps};
 use crate::event_log::history::{OpRequest, Outcome};
 use crate::run_plan::disruption::Disruption;
 use crate::run_plan::options::Options;
+use crate::workload::rpc::Request;
 
 /// A member of the cluster, as the simulator sees it.
 #[derive(Clone, Copy, Debug)]
@@ -98,8 +100,24 @@ pub(crate) trait Cluster {
     fn outcome(&self, op: usize) -> Option<Outcome>;
     /// The operation, and its error if it had one.
     fn describe(&self, op: usize) -> String;
+    /// Sends a call that `make` draws for a member, unless that is down.
+    fn send_call(
+        &mut self,
+        node: usize,
+        make: impl FnOnce(&mut CallGenerator, &Model, MemberView) -> Call,
+    );
+    /// Sends a request as root, and ignores its response.
+    fn send(&mut self, node: usize, request: Request) {
+        self.send_call(node, |calls, _, target| calls.call_of_root(target, request));
+    }
     /// Sends a generated inspection that the member must serve.
-    fn inspect(&mut self, node: usize);
+    fn inspect(&mut self, node: usize) {
+        self.send_call(node, CallGenerator::draw_required);
+    }
+    /// Sends a range whose client reads next to nothing until [`Cluster::release_reader`].
+    fn send_held_range(&mut self, node: usize, request: pb::RangeRequest);
+    fn release_reader(&mut self);
+    fn with_overlaps<T>(&mut self, act: impl FnOnce(&mut Overlaps) -> T) -> T;
     /// Starts a session of `norn-client` with all members as endpoints, if the run uses that
     /// client.
     fn start_session(&mut self, _ttl_us: u64) {}
@@ -108,6 +126,4 @@ pub(crate) trait Cluster {
         false
     }
     fn with_calls<T>(&self, read: impl FnOnce(&CallGenerator) -> T) -> T;
-    /// Sends a request that is not part of the history, and ignores its response.
-    fn administer(&mut self, node: usize, method: Method, body: Bytes);
 }

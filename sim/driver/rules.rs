@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use norn_node::{Method, Node, Reader};
+use norn_node::{Node, Reader};
 use norn_proto::etcdserverpb as pb;
-use prost::Message as _;
 
 use super::{Cluster, triggers};
 use crate::event_log::history::OpRequest;
 use crate::rng::mix;
 use crate::run_plan::rules::{Action, Rule, Step, Target, Trigger};
 use crate::workload;
+use crate::workload::rpc::Request;
 
 /// Keys that rules write and read.
 const KEYS: u64 = 8;
@@ -141,7 +141,7 @@ fn act(cluster: &mut impl Cluster, node: usize, DueStep { step, number, .. }: Du
             let revision = cluster.with_model(|model| model.revision);
             cluster.submit(node, OpRequest::Compact { revision });
         }
-        Action::Defragment => cluster.administer(node, Method::Defragment, Bytes::new()),
+        Action::Defragment => cluster.send(node, Request::Defragment(Default::default())),
         Action::MoveLeader => move_leader(cluster, node),
         Action::ChangeMembership if cluster.options().member_every_us > 0 => {
             cluster.change_membership(node);
@@ -155,7 +155,6 @@ fn act(cluster: &mut impl Cluster, node: usize, DueStep { step, number, .. }: Du
 pub(super) fn move_leader(cluster: &mut impl Cluster, to: usize) {
     let target = cluster.members().into_iter().find(|member| member.node == to);
     if let (Some(leader), Some(target)) = (cluster.leader(), target) {
-        let body = pb::MoveLeaderRequest { target_id: target.id }.encode_to_vec();
-        cluster.administer(leader, Method::MoveLeader, body.into());
+        cluster.send(leader, Request::MoveLeader(pb::MoveLeaderRequest { target_id: target.id }));
     }
 }

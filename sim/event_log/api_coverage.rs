@@ -1,56 +1,47 @@
-//! API coverage: the requests that members received on this thread, and the errors that they
-//! returned. They show which parts of the API are never exercised.
+//! Coverage: the requests whose clients got a response on this thread, the errors among those, and
+//! the overlaps that occurred. They show what is never exercised.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use norn_node::{Error, Method, NodeInput};
+use norn_node::Error;
+
+use crate::run_plan::overlap::Overlap;
+use crate::workload::rpc::Request;
 
 #[derive(Debug, Default)]
 pub struct ApiCoverage {
-    /// Requests with the names of their methods. `Watch` stands for requests on a watch stream.
+    /// Requests, each with the name of its message without `Request`.
     pub requests: BTreeSet<(String, Bytes)>,
     pub errors: BTreeSet<String>,
 }
 
 thread_local! {
-    static COVERAGE: RefCell<Option<ApiCoverage>> = const { RefCell::new(None) };
+    static COVERAGE: RefCell<Option<(ApiCoverage, BTreeSet<Overlap>)>> = const { RefCell::new(None) };
 }
 
-/// Runs a function, and returns the requests and errors that members saw in the meantime.
+/// Runs a function, and returns the requests and errors that clients had in the meantime.
 pub fn collect(run: impl FnOnce()) -> ApiCoverage {
-    COVERAGE.set(Some(ApiCoverage::default()));
+    collect_with_overlaps(run).0
+}
+
+pub(crate) fn collect_with_overlaps(run: impl FnOnce()) -> (ApiCoverage, BTreeSet<Overlap>) {
+    COVERAGE.set(Some(Default::default()));
     run();
     COVERAGE.take().unwrap_or_default()
 }
 
-pub(crate) fn record_inputs(inputs: &[NodeInput]) {
+/// Records a request whose client has got a response, or this error.
+pub(crate) fn record(request: &Request, error: Option<&Error>) {
     COVERAGE.with_borrow_mut(|coverage| {
-        let Some(coverage) = coverage else { return };
-        for input in inputs {
-            match input {
-                NodeInput::Call { method: Method::Auth(call), body, .. } => {
-                    coverage.requests.insert((format!("Auth{call:?}"), body.clone()));
-                }
-                NodeInput::Call { method, body, .. } => {
-                    coverage.requests.insert((format!("{method:?}"), body.clone()));
-                }
-                NodeInput::WatchRequest { body, .. } => {
-                    coverage.requests.insert(("Watch".to_owned(), body.clone()));
-                }
-                _ => {}
-            }
-        }
+        let Some((coverage, _)) = coverage else { return };
+        let name = request.message_name().trim_end_matches("Request");
+        coverage.requests.insert((name.to_owned(), request.encode()));
+        coverage.errors.extend(error.map(|error| format!("{error:?}")));
     });
 }
 
-pub(crate) fn record_reply(result: &Result<Bytes, Error>) {
-    if let Err(error) = result {
-        COVERAGE.with_borrow_mut(|coverage| {
-            if let Some(coverage) = coverage {
-                coverage.errors.insert(format!("{error:?}"));
-            }
-        });
-    }
+pub(crate) fn record_overlap(overlap: Overlap) {
+    COVERAGE.with_borrow_mut(|all| all.iter_mut().for_each(|(_, it)| it.extend([overlap])));
 }

@@ -2,6 +2,7 @@
 //! them.
 
 pub mod api_coverage;
+pub(crate) mod difference;
 pub mod history;
 pub mod page;
 pub mod record;

@@ -61,8 +61,10 @@ pub fn exit_status_for(failure: &Failure) -> RunStatus {
 pub fn describe_failure(seed: u64, failure: Option<&Failure>, text: &mut String) -> RunStatus {
     let Some(failure) = failure else { return RunStatus::Pass };
     text.push_str(&format!("{FAILURE_PREFIX} {seed}: {}\n", failure.promise));
-    text.push_str(&collapse_padding(&failure.detail));
-    text.push('\n');
+    for line in collapse_padding(&failure.detail).lines() {
+        let shown = line.char_indices().nth(LINE_CHARS_MAX).map_or(line.len(), |(at, _)| at);
+        text.extend([&line[..shown], if shown < line.len() { " ...\n" } else { "\n" }]);
+    }
     exit_status_for(failure)
 }
 
@@ -72,6 +74,8 @@ pub fn parse_invariant(line: &str) -> Option<&str> {
 }
 
 const FAILURE_PREFIX: &str = "FAILED seed";
+/// A line of a failure is cut here. The trace has every request and response in full.
+const LINE_CHARS_MAX: usize = 480;
 
 /// Shortens runs of dots, which values are padded with, to three.
 pub fn collapse_padding(text: &str) -> String {

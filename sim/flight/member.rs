@@ -360,7 +360,7 @@ impl RecordedMember {
         };
         self.running = Some(RunningNode {
             reader: files,
-            host: Host::new(node, disk).with_long_ranges().with_watch_parts(),
+            host: Host::streaming(node, disk),
             received: 0,
             part: life.part.clone(),
             has_diverged: false,

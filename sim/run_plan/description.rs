@@ -93,6 +93,9 @@ fn format_shares(names: &[&str], weights: &[u64]) -> String {
 }
 
 fn describe_faults(o: &Options, tier: Tier) -> Vec<String> {
+    if let Some((activity, interruption)) = o.overlap() {
+        return vec![format!("{interruption:?} during {activity:?}")];
+    }
     let hard = &o.hardships;
     let whole_servers = [
         ("a peer stream is corrupted", hard.nonsense_every_us),

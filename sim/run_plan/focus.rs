@@ -3,6 +3,7 @@
 
 use crate::rng::{Rng, mix};
 use crate::run_plan::options::{MANY_WATCHERS, Options};
+use crate::run_plan::overlap::Activity;
 use crate::run_plan::profile::Profile;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,9 +20,11 @@ pub(crate) enum Focus {
     Watches,
     /// The API and the server's connections, with few faults.
     Requests,
+    /// One [overlap](super::overlap), and no other faults.
+    Overlap,
 }
 
-use Focus::{Consensus, Everything, Leases, Membership, Requests, Storage, Watches};
+use Focus::{Consensus, Everything, Leases, Membership, Overlap, Requests, Storage, Watches};
 
 const FOCUSES: [Focus; 8] =
     [Everything, Consensus, Consensus, Membership, Storage, Leases, Watches, Requests];
@@ -31,6 +34,7 @@ const CROWD_OF_WATCHERS: usize = 2_000;
 impl Options {
     pub(crate) fn focus(&self) -> Focus {
         match self.profile {
+            Profile::Swarm | Profile::Storm if self.rng_for("overlap").below(2) == 0 => Overlap,
             Profile::Swarm | Profile::Storm => *self.rng_for("focus").pick(&FOCUSES),
             _ => Everything,
         }
@@ -120,6 +124,24 @@ impl Options {
                 (self.nodes, self.has_inspector) = (*r.pick(&[1, 1, 3]), true);
                 self.guests = r.below(3) as usize;
             }
+            Overlap => self.prepare_overlap(r),
+        }
+    }
+
+    /// A quiet cluster of three, whose followers soon need a snapshot, and whose tasks take steps.
+    fn prepare_overlap(&mut self, r: &mut Rng) {
+        (self.nodes, self.clients, self.watchers, self.think_us) = (3, 2, 1, 60_000);
+        (self.safety_us, self.tick_ms, self.election_ticks) = (600_000, 100, 5);
+        (self.latency_us, self.disk_us) = (self.latency_us.min(1_000), self.disk_us.min(1_000));
+        (self.snapshot_count, self.catch_up_entries, self.memory_entries) = (25, 10, 5);
+        (self.compact_records, self.compact_pause_ms, self.watch_revisions) = (30, 10, 1);
+        (self.pre_vote, self.is_mixed, self.hardships.has_mixed_flags) = (true, false, false);
+        (self.limits, self.slow_disk_permille) = (norn_node::Limits::default(), 0);
+        (self.snapshot_crash_permille, self.wal_segment_bytes) = (0, 16 << 10);
+        self.guests = r.below(4) as usize / 3;
+        if matches!(self.overlap(), Some((Activity::MembershipChange, _))) {
+            // The operator's machines exist, but it makes no change of its own.
+            self.member_every_us = 1 << 40;
         }
     }
 
@@ -165,7 +187,7 @@ impl Options {
         let setting = &mut self.setting;
         let features: [(&mut bool, &[Focus]); 7] = [
             (&mut setting.has_tls, &[Requests, Membership]),
-            (&mut setting.has_users, &[Requests, Watches]),
+            (&mut setting.has_users, &[Requests, Watches, Overlap]),
             (&mut setting.has_proxy, &[Requests, Watches, Leases]),
             (&mut setting.compares_data, &[Storage, Membership]),
             (&mut setting.has_backups, &[Storage, Membership]),

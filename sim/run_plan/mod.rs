@@ -10,6 +10,7 @@ pub mod fault_rates;
 pub(crate) mod focus;
 pub mod options;
 pub(crate) mod outage;
+pub(crate) mod overlap;
 pub mod profile;
 pub mod reduction_syntax;
 pub mod reductions;

@@ -47,7 +47,7 @@ pub(crate) fn draw(options: &Options) -> Vec<Outage> {
         Profile::Calm | Profile::Client => 1,
         Profile::Swarm | Profile::Storm => match options.focus() {
             Focus::Everything => *rng.pick(&[0, 0, 1, 2]),
-            Focus::Watches | Focus::Requests => 0,
+            Focus::Watches | Focus::Requests | Focus::Overlap => 0,
             _ => *rng.pick(&[0, 0, 1]),
         },
     };

@@ -143,6 +143,7 @@ pub(crate) fn draw(options: &Options, first_fault: usize) -> (Vec<Rule>, usize) 
     let mut rng = Rng::new(options.seed ^ 0x0052_756c_6573);
     let count = match options.profile {
         Profile::Calm | Profile::Busy => 0,
+        _ if options.focus() == Focus::Overlap => 0,
         Profile::Swarm if rng.chance_permille(400) => 0,
         Profile::Swarm | Profile::Storm | Profile::Client => rng.between(1, 6),
         Profile::Ruin => rng.between(4, 12),
@@ -177,7 +178,7 @@ pub(crate) fn draw_episodes(options: &Options) -> Vec<Vec<Step>> {
     let (whole, mut rng) = (options.unreduced(), options.rng_for("episodes"));
     let count = match options.focus() {
         _ if !options.has_drills || options.profile.is_fault_free() => 0,
-        Focus::Watches | Focus::Requests => 0,
+        Focus::Watches | Focus::Requests | Focus::Overlap => 0,
         Focus::Leases => rng.between(1, 3),
         _ => rng.below(3),
     };

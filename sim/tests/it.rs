@@ -1,9 +1,6 @@
 //! Tests of the simulator: a few hundred seeds, the same seed twice, past failures, and planted
 //! bugs that must be found.
 
-#[cfg(not(madsim))]
-#[path = "it/api.rs"]
-mod api;
 #[path = "it/failures.rs"]
 mod failures;
 #[cfg(not(madsim))]

@@ -4,21 +4,20 @@
 pub mod append;
 pub mod bank;
 pub mod election;
-pub mod guests;
-pub mod inspection;
-pub mod invalid_requests;
+pub(crate) mod key_requests;
 pub mod lock;
 mod pods;
 mod queue;
-pub mod rare_options;
 mod register;
 pub mod retries;
-mod txns;
+pub(crate) mod rpc;
 pub mod wire;
 
 use bytes::Bytes;
+use norn_proto::etcdserverpb::request_op::Request;
 use norn_proto::mvccpb::KeyValue;
 
+use self::key_requests::{KeyRequests, Past};
 use crate::event_log::history::{OpRequest, OpResponse, Outcome};
 use crate::rng::Rng;
 use crate::run_plan::options::Options;
@@ -48,6 +47,9 @@ const WORKLOADS: [Workload; 7] = [
     Workload::Election,
 ];
 
+/// Pairs that a client remembers as arguments.
+const PAIRS_MAX: usize = 8;
+
 /// A simulated client. It sends a request, waits for the response or the deadline, pauses, and
 /// repeats.
 pub struct Client {
@@ -58,6 +60,7 @@ pub struct Client {
     pub sticks_to: Option<usize>,
     pub revision_seen: i64,
     workload: Workload,
+    past: Past,
     register: register::RegisterWorkload,
     bank: bank::BankWorkload,
     append: append::AppendWorkload,
@@ -74,8 +77,6 @@ struct GeneratorContext<'a> {
     /// Sequence number of this request within its client.
     request_number: u64,
     revision_seen: i64,
-    /// A lease of this client that may still exist, or 0.
-    lease: i64,
 }
 
 impl GeneratorContext<'_> {
@@ -86,18 +87,23 @@ impl GeneratorContext<'_> {
 
     /// A unique value of random length.
     fn value(&mut self) -> Bytes {
-        self.nth_value(0)
-    }
-
-    /// The n-th unique value of a request.
-    fn nth_value(&mut self, nth: usize) -> Bytes {
         let mut value = self.unique_tag().into_bytes();
-        if nth > 0 {
-            value.extend_from_slice(format!("/{nth}").as_bytes());
-        }
         let pad = self.rng.below(self.options.value_bytes) as usize;
         value.resize(value.len() + pad, b'.');
         Bytes::from(value)
+    }
+
+    fn key_request(&mut self, past: &Past) -> OpRequest {
+        let (tag, padding_max) = (self.unique_tag(), self.options.value_bytes);
+        let (rng, invalid_permille, has_empty_ranges) = (&mut *self.rng, 0, true);
+        match (KeyRequests { rng, past, tag, padding_max, invalid_permille, has_empty_ranges })
+            .draw()
+        {
+            Request::RequestRange(r) => OpRequest::Query(r),
+            Request::RequestPut(r) => OpRequest::Write(r),
+            Request::RequestDeleteRange(r) => OpRequest::DeleteRange(r),
+            Request::RequestTxn(r) => OpRequest::Txn(r),
+        }
     }
 
     fn lease_id(&self) -> i64 {
@@ -116,6 +122,7 @@ impl Client {
             sticks_to,
             revision_seen: 1,
             workload: Workload::Register,
+            past: Past::default(),
             register: register::RegisterWorkload::new(options),
             bank: bank::BankWorkload::default(),
             append: append::AppendWorkload::default(),
@@ -149,31 +156,20 @@ impl Client {
             client: self.number,
             request_number: self.requests_sent,
             revision_seen: self.revision_seen,
-            lease: self.register.lease(),
         };
         match self.workload {
             Workload::Register => self.register.next_request(&mut ctx),
-            Workload::Txns => txns::next_request(&mut ctx),
+            Workload::Txns => {
+                self.past.revision = self.revision_seen;
+                self.past.leases = vec![self.register.lease()];
+                ctx.key_request(&self.past)
+            }
             Workload::Bank => self.bank.next_request(&mut ctx),
             Workload::Append => self.append.next_request(&mut ctx),
             Workload::Pods => self.pods.next_request(&mut ctx),
             Workload::Lock => self.lock.next_request(&mut ctx),
             Workload::Election => self.election.next_request(&mut ctx),
         }
-    }
-
-    /// A request of the transaction workload, which depends on no earlier response.
-    pub(crate) fn next_transaction(&mut self, options: &Options, revision_seen: i64) -> OpRequest {
-        self.requests_sent += 1;
-        let (client, request_number) = (self.number, self.requests_sent);
-        txns::next_request(&mut GeneratorContext {
-            rng: &mut self.rng,
-            options,
-            client,
-            request_number,
-            revision_seen,
-            lease: 0,
-        })
     }
 
     /// Records a response, on which later requests depend.
@@ -183,7 +179,11 @@ impl Client {
         }
         match self.workload {
             Workload::Register => self.register.observe(request, outcome),
-            Workload::Txns => {}
+            Workload::Txns => {
+                let pairs = &mut self.past.pairs;
+                pairs.splice(..0, returned_kvs(outcome).cloned());
+                pairs.truncate(PAIRS_MAX);
+            }
             Workload::Bank => self.bank.observe(outcome),
             Workload::Append => self.append.observe(request, outcome),
             Workload::Pods => self.pods.observe(request, outcome),

@@ -125,9 +125,12 @@ impl DurableStateCheck {
         if !is_majority(&raft.membership().voters, |member| {
             voted(member).unwrap_or(self.misses_some)
         }) {
-            let votes: Vec<_> = self.members.iter().map(|(id, d)| (*id, d.term, d.vote)).collect();
-            let detail =
-                format!("{id:x} leads term {term}; durable votes (by, term, for): {votes:x?}");
+            let votes: Vec<_> = self
+                .members
+                .iter()
+                .map(|(id, d)| format!("{id:x} for {:x} in term {}", d.vote, d.term))
+                .collect();
+            let detail = format!("{id:x} leads term {term}; durable votes: {votes:?}");
             return Err(Failure::new(
                 "A leader is elected by durable votes of a majority.",
                 detail,
@@ -194,9 +197,10 @@ impl DurableStateCheck {
         };
         let mut configurations = self.members[&id].configurations.iter();
         if term > 1 && !configurations.any(|voters| is_majority(voters, has)) {
-            let disks: Vec<_> = self.members.iter().map(|(id, d)| (*id, d.base, d.last)).collect();
+            let disks: Vec<_> =
+                self.members.iter().map(|(id, d)| (format!("{id:x}"), d.base, d.last)).collect();
             let detail = format!(
-                "{id:x} commits entry {commit} of term {term}; durable (member, snapshot, last (term, index)): {disks:x?}"
+                "{id:x} commits entry {commit} of term {term}; durable (member, snapshot, last (term, index)): {disks:?}"
             );
             return Err(Failure::new("A committed entry is durable on a majority.", detail));
         }
@@ -234,7 +238,7 @@ impl DurableState {
                 false => "A member votes at most once per term.",
             };
             let detail =
-                format!("{id:x}: (term, vote, last (term, index)) {before:x?}, then {now:x?}");
+                format!("{id:x}: (term, vote, last (term, index)) {before:?}, then {now:?}");
             return Err(Failure::new(promise, detail));
         }
         self.is_fresh = false;

@@ -8,7 +8,7 @@ use norn_proto::mvccpb::KeyValue;
 
 use crate::checkers::model::Model;
 use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, OpResponse, Outcome};
-use crate::workload::{bank, lock, rare_options};
+use crate::workload::{bank, key_requests, lock};
 
 pub fn check(ops: &[Op], model: &Model) -> CheckResult {
     let is_unique = |kv: &&KeyValue| kv.version > 0 && is_unique(kv);
@@ -46,7 +46,7 @@ fn is_unique(kv: &KeyValue) -> bool {
         bank::PREFIX,
         lock::PREFIX,
         lock::CLIENT_LOCK_PREFIX.as_bytes(),
-        rare_options::IGNORE_VALUE_PREFIX,
+        key_requests::IGNORE_VALUE_PREFIX,
     ];
     !kv.value.is_empty() && !returning.iter().any(|prefix| kv.key.starts_with(prefix))
 }

@@ -39,13 +39,16 @@ impl ApplyTimes {
 /// Checks all lease responses. `drift_ppm`: how much faster than real time the members' clocks may
 /// run. `None`: clocks may jump, and durations are not checked.
 pub fn check(ops: &[Op], model: &Model, times: &ApplyTimes, drift_ppm: Option<u64>) -> CheckResult {
-    let revoked: BTreeSet<i64> = ops
-        .iter()
-        .filter_map(|op| match op.ask {
-            OpRequest::Revoke { id } => Some(id),
-            _ => None,
-        })
-        .collect();
+    // The leases that can only expire. Generated calls, which are not in `ops`, may revoke theirs.
+    let mut expiring = BTreeSet::from_iter(ops.iter().filter_map(|op| match op.ask {
+        OpRequest::Grant { id, .. } => Some(id),
+        _ => None,
+    }));
+    for op in ops {
+        if let OpRequest::Revoke { id } = op.ask {
+            expiring.remove(&id);
+        }
+    }
     for op in ops {
         let (OpRequest::Grant { id, .. } | OpRequest::KeepAlive { id }) = op.ask else { continue };
         let Outcome::Ok { answer: OpResponse::Ttl(ttl), .. } = op.outcome else { continue };
@@ -70,7 +73,7 @@ pub fn check(ops: &[Op], model: &Model, times: &ApplyTimes, drift_ppm: Option<u6
             let what = format!("granted at {granted:?} us, ended at {ended:?} us");
             return Err(Failure::new("Renewing a live lease succeeds.", describe(what)));
         }
-        let Some(drift_ppm) = drift_ppm.filter(|_| ttl > 0 && !revoked.contains(&id)) else {
+        let Some(drift_ppm) = drift_ppm.filter(|_| ttl > 0 && expiring.contains(&id)) else {
             continue;
         };
         let min_lifetime_us = ttl.cast_unsigned() * 1_000_000 * 1_000_000 / (1_000_000 + drift_ppm);

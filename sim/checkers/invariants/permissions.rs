@@ -1,10 +1,9 @@
-//! Authorization: no user reads, writes or watches without permission, and no permitted request is
-//! denied.
+//! Authorization in a history that a program has recorded itself. The simulator's own calls are
+//! checked when their response arrives.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 
 use crate::checkers::model::Model;
@@ -51,32 +50,6 @@ fn required_permissions(ask: &OpRequest) -> Option<Vec<RequiredPermission>> {
         OpRequest::Txn(r) => needed_for_txn(r, &Default::default()),
         _ => return None,
     })
-}
-
-/// Checks what a method requires regardless of keys. `name` is empty for an anonymous caller. The
-/// member has decided at some index from `from` to `until`.
-pub(crate) fn check_method(
-    (method, body): (Method, &Bytes),
-    name: &str,
-    is_permitted: bool,
-    (from, until): (u64, u64),
-    model: &Model,
-) -> CheckResult {
-    let mut verdicts =
-        model.users_between(from, until).map(|users| users.may_call(name, method, body));
-    let is_justified = match is_permitted {
-        true => verdicts.any(|verdict| verdict != Some(false)),
-        false => verdicts.any(|verdict| verdict != Some(true)),
-    };
-    let invariant = match is_permitted {
-        _ if is_justified => return Ok(()),
-        true => "No administrative call succeeds without permission.",
-        false => "An authorized request is not denied.",
-    };
-    Err(Failure::new(
-        invariant,
-        format!("{method:?} by {name:?}, entries {from} to {until}: {body:?}"),
-    ))
 }
 
 pub fn check(attempts: &[AuthAttempt], ops: &[Op], model: &Model) -> CheckResult {

@@ -1,15 +1,20 @@
 //! Raft's invariants: one leader per term; equal entries at equal indexes; term, commit and applied
 //! never decrease while a node runs; the same revision after the same index.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use norn_node::{Command, Node, Reader};
+use bytes::Bytes;
+use norn_node::{Command, Error, Node, Reader};
 use norn_raft::{Entry, Index};
 
-use crate::checkers::invariants::bounds;
 use crate::checkers::invariants::disks::DurableStateCheck;
+use crate::checkers::invariants::{bounds, state};
 use crate::checkers::model::Model;
+use crate::checkers::responses::{Exchange, ResponseCheck};
 use crate::event_log::history::{CheckResult, Failure};
+
+/// Entries after which a member's whole state is compared again.
+const COMPARE_INTERVAL: u64 = 256;
 
 #[derive(Default)]
 pub struct RaftCheck {
@@ -32,6 +37,9 @@ pub struct RaftCheck {
     revisions: BTreeMap<u64, (i64, u64)>,
     /// Host by member.
     hosts: BTreeMap<u64, usize>,
+    responses: ResponseCheck,
+    /// Members whose state is compared in their next turn.
+    due: BTreeSet<u64>,
 }
 
 impl RaftCheck {
@@ -131,7 +139,8 @@ impl RaftCheck {
             }
         }
         let now = (term, raft.committed().0, node.applied());
-        let before = self.last.insert(id, now).unwrap_or_default();
+        let before = self.last.insert(id, now);
+        let (is_start, before) = (before.is_none(), before.unwrap_or_default());
         if now.0 < before.0 || now.1 < before.1 || now.2 < before.2 {
             let detail = format!("{id:x}: (term, commit, applied) {before:?} then {now:?}");
             return Err(Failure::new(
@@ -158,7 +167,44 @@ impl RaftCheck {
                 self.compare_revision(node)?;
             }
         }
+        // It may also have applied these entries, and dropped them in the same turn.
+        let has_installed = now.2 > before.2 && raft.storage().first_index().0 > before.2 + 1;
+        self.observe_deployment(node, is_start || has_installed);
+        let is_due = self.due.remove(&id)
+            || is_start
+            || has_installed
+            || now.2 / COMPARE_INTERVAL > before.2 / COMPARE_INTERVAL;
+        if is_due && !self.has_real_members && self.lost_at.is_none() && !node.has_failed() {
+            state::check(self.host_of(id).unwrap_or_default(), node, &self.model)?;
+        }
         Ok(())
+    }
+
+    fn observe_deployment<R: Reader>(&mut self, node: &Node<R>, has_new_state: bool) {
+        let (known, config) = (&mut self.responses.deployment, node.config());
+        known.leaders.extend(node.is_leader().then_some(node.id()));
+        if has_new_state {
+            known.bases.insert(node.id(), node.applied());
+            known.ttl_minimums.insert(config.lease_ttl_min());
+            known.request_limits.insert(config.request_bytes_max);
+            known.election_ms_max = known.election_ms_max.max(config.election_ms());
+        }
+    }
+
+    pub(crate) fn compare_states_again(&mut self) {
+        self.due.extend(self.last.keys());
+    }
+
+    /// Checks a response that a client has just received.
+    pub(crate) fn check_response(
+        &mut self,
+        exchange: &Exchange,
+        result: &Result<Bytes, Error>,
+    ) -> CheckResult {
+        match self.lost_at {
+            Some(_) => Ok(()),
+            None => self.responses.check(&self.model, exchange, result),
+        }
     }
 
     fn compare_entry<R: Reader>(&mut self, node: &Node<R>, index: u64) -> CheckResult {

@@ -3,10 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use norn_proto::mvccpb::KeyValue;
-
 use crate::checkers::model::Model;
 use crate::checkers::model::view::ModelView;
+use crate::event_log::difference::first_difference;
 use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, OpResponse, Outcome};
 
 pub fn check(ops: &[Op], model: &Model) -> CheckResult {
@@ -86,11 +85,6 @@ fn check_monotonic_reads(ops: &[Op]) -> CheckResult {
     Ok(())
 }
 
-/// Whether the changes that a request must have made are those of the log at its revision.
-fn matches_logged_changes(model: &Model, revision: i64, changes: Vec<KeyValue>) -> bool {
-    changes.is_empty() || model.events.get(&revision) == Some(&changes)
-}
-
 /// Checks that after an acknowledged compaction, no read shows an older revision.
 fn check_compaction(ops: &[Op]) -> CheckResult {
     let mut compacted: Vec<(&Op, i64)> = Vec::new();
@@ -117,63 +111,36 @@ fn check_compaction(ops: &[Op]) -> CheckResult {
 }
 
 fn check_response(op: &Op, model: &Model) -> CheckResult {
-    let Outcome::Ok { revision, answer: response } = &op.outcome else { return Ok(()) };
-    let revision = *revision;
-    let right = match (&op.ask, response) {
-        (OpRequest::Get { key, .. }, OpResponse::Found(kvs)) => {
-            model.get_at(key, revision).as_slice() == kvs.as_slice()
+    let Outcome::Ok { revision, answer: actual } = &op.outcome else { return Ok(()) };
+    let (revision, base) = (*revision, revision - i64::from(actual.wrote(&op.ask)));
+    let mut view = ModelView::at(model, base);
+    let expected = match &op.ask {
+        OpRequest::Get { key, .. } => {
+            Ok(OpResponse::Found(Vec::from_iter(model.get_at(key, base))))
         }
-        (OpRequest::Range { revision: requested, .. }, OpResponse::Found(kvs)) => {
-            let at = if *requested > 0 { *requested } else { revision };
-            model.at(at) == *kvs
+        OpRequest::Range { revision: at, .. } => {
+            Ok(OpResponse::Found(model.at(if *at > 0 { *at } else { base })))
         }
-        (OpRequest::Delete { key }, OpResponse::Deleted(0)) => {
-            model.get_at(key, revision).is_none()
+        OpRequest::Delete { key } => {
+            Ok(OpResponse::Deleted(model.get_at(key, base).is_some().into()))
         }
-        (OpRequest::Delete { key }, OpResponse::Deleted(_)) => {
-            model.get_at(key, revision - 1).is_some()
+        OpRequest::Swap { key, expect, .. } => {
+            Ok(OpResponse::Swapped(model.get_at(key, base).map(|kv| kv.value) == *expect))
         }
-        (OpRequest::Swap { key, expect, .. }, OpResponse::Swapped(done)) => {
-            let at = if *done { revision - 1 } else { revision };
-            let held = model.get_at(key, at).map(|kv| kv.value) == *expect;
-            held == *done
-        }
-        (OpRequest::Query(r), OpResponse::Listed(listed)) => {
-            ModelView::at(model, revision).range(r) == *listed
-        }
-        (OpRequest::DeleteRange(r), OpResponse::Gone(gone)) => {
-            let mut view = ModelView::at(model, revision - i64::from(gone.deleted > 0));
-            view.delete(r) == *gone && matches_logged_changes(model, revision, view.changes)
-        }
-        (OpRequest::Write(r), OpResponse::Written(result)) => {
-            let mut view = ModelView::at(model, revision - 1);
-            view.put(r).as_ref() == Ok(result)
-                && matches_logged_changes(model, revision, view.changes)
-        }
-        (OpRequest::Txn(r), OpResponse::Txn(result)) => {
-            let mut view = ModelView::at(model, revision - i64::from(response.wrote(&op.ask)));
-            view.txn(r).as_ref() == Ok(result)
-                && matches_logged_changes(model, revision, view.changes)
-        }
-        _ => true,
+        OpRequest::Query(r) => Ok(OpResponse::Listed(view.range(r))),
+        OpRequest::DeleteRange(r) => Ok(OpResponse::Gone(view.delete(r))),
+        OpRequest::Write(r) => view.put(r).map(OpResponse::Written),
+        OpRequest::Txn(r) => view.txn(r).map(OpResponse::Txn),
+        _ => return Ok(()),
     };
-    if right {
-        return Ok(());
-    }
-    let state = match &op.ask {
-        OpRequest::Txn(r) => {
-            let result = |base| ModelView::at(model, base).txn(r);
-            format!("{:?} (before: {:?})", result(revision), result(revision - 1))
+    let logged = model.events.get(&revision);
+    let problem = match expected.as_ref() == Ok(actual) {
+        true if view.changes.is_empty() || logged == Some(&view.changes) => return Ok(()),
+        true => {
+            format!("the changes in the log: {}", first_difference(&logged, &Some(view.changes)))
         }
-        OpRequest::Get { key, .. } | OpRequest::Delete { key } | OpRequest::Swap { key, .. } => {
-            format!(
-                "{:?} (before: {:?})",
-                model.get_at(key, revision),
-                model.get_at(key, revision - 1)
-            )
-        }
-        _ => format!("{:?}", model.at(revision)),
+        false => first_difference(&Ok::<_, ()>(actual), &expected),
     };
-    let detail = format!("{op:?}\nexpected from the log: {state}");
+    let detail = format!("{:?}\non n{} at revision {revision}, {problem}", op.ask, op.node + 1);
     Err(Failure::new("A response matches the state at its revision.", detail).with_ops(&[op]))
 }

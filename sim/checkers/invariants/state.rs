@@ -1,78 +1,140 @@
-//! A member's in-memory leases, alarms, users and roles match the model.
+//! A member's whole state, with all that it derives from it, is that of the model at its index.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use norn_node::Node;
+use norn_node::{Member, Node, Reader};
 use norn_proto::authpb::Permission;
 
 use crate::checkers::model::Model;
+use crate::checkers::model::state::ModelState;
 use crate::event_log::history::{CheckResult, Failure};
 
-const ROOT: &str = "root";
+type Rows = BTreeMap<String, String>;
 
-/// Checks a member, if it has applied exactly as much as the model.
-pub fn check<R: norn_node::Reader>(host: usize, node: &Node<R>, model: &Model) -> CheckResult {
+/// The rows that a new cluster takes over from the one whose data it has.
+const DATA_ROWS: [&str; 6] = ["key ", "lease", "stored lease", "authentication", "user ", "role "];
+
+/// Checks a member, unless it has applied more than the model.
+pub fn check<R: Reader>(host: usize, node: &Node<R>, model: &Model) -> CheckResult {
     check_log_bytes(host, node)?;
-    if node.applied() != model.applied {
-        return Ok(());
-    }
     let (known, kept) = node.revision_counts();
     if known != kept && !node.store().is_compacting() {
         let detail = format!("n{}: {known} revisions in the index, {kept} on the disk", host + 1);
         return Err(Failure::new("The disk holds exactly the revisions in the index.", detail));
     }
-    let own_leases: BTreeMap<i64, BTreeSet<Bytes>> = { node.lessor().ids().into_iter() }
-        .map(|id| (id, node.lessor().keys_of(id).into_iter().flatten().cloned().collect()))
-        .collect();
-    check_equal(host, "leases", &own_leases, &model.leases)?;
-    let own_alarms: BTreeSet<(i32, u64)> = node.alarms().map(|(id, kind)| (kind, id)).collect();
-    check_equal(host, "alarms", &own_alarms, &model.alarms)?;
-    let users = &model.users;
-    check_equal(host, "authentication", &node.is_auth_enabled(), &users.is_enabled)?;
-    check_equal(host, "the count of changes to users", &node.auth_revision(), &users.revision)?;
-    let own_users: BTreeMap<String, BTreeSet<String>> = { node.users() }
-        .map(|(name, roles)| (name.to_owned(), roles.iter().cloned().collect()))
-        .collect();
-    check_equal(host, "users", &own_users, &users.users)?;
-    // Permissions of the role root are left out: it may do everything anyway.
-    let own_roles: BTreeMap<&str, Vec<Permission>> = node
-        .roles()
-        .filter(|(name, _)| *name != ROOT)
-        .map(|(name, all)| (name, sorted(all)))
-        .collect();
-    let roles: BTreeMap<&str, Vec<Permission>> = { users.roles.iter() }
-        .filter(|(name, _)| *name != ROOT)
-        .map(|(name, all)| (name.as_str(), sorted(all.clone())))
-        .collect();
-    check_equal(host, "roles", &own_roles, &roles)
+    compare(host, node, model, node.applied(), |_| true)
+}
+
+/// Checks the member of a rebuilt or restored cluster, which has the data as of an entry of the old
+/// one. A restore may have compacted its keys.
+pub(crate) fn check_data<R: Reader>(
+    host: usize,
+    node: &Node<R>,
+    model: &Model,
+    index: u64,
+) -> CheckResult {
+    let has_history =
+        model.at_index.get(&index).is_some_and(|(_, it)| *it == node.store().compacted());
+    let kinds = &DATA_ROWS[usize::from(!has_history)..];
+    compare(host, node, model, index, |name| kinds.iter().any(|kind| name.starts_with(kind)))
+}
+
+fn compare<R: Reader>(
+    host: usize,
+    node: &Node<R>,
+    model: &Model,
+    index: u64,
+    is_compared: impl Fn(&str) -> bool,
+) -> CheckResult {
+    if !model.at_index.contains_key(&index) {
+        return Ok(());
+    }
+    let actual = node.state_rows();
+    let expected = expected_rows(&model.state(index), node.config().lease_ttl_min());
+    let differs = |name: &&String| actual.get(*name) != expected.get(*name) && is_compared(name);
+    let Some(name) = actual.keys().chain(expected.keys()).find(differs) else { return Ok(()) };
+    let [actual, expected] =
+        [&actual, &expected].map(|rows| rows.get(name).map_or("no such row", |it| it));
+    let detail = format!(
+        "n{} at entry {index}, {name}\n  actual:   {actual}\n  expected: {expected}",
+        host + 1
+    );
+    Err(Failure::new("A member's state matches the committed log.", detail))
+}
+
+/// See [`Node::state_rows`]. A row that only the node has is a difference too.
+fn expected_rows(state: &ModelState<'_>, ttl_min: i64) -> Rows {
+    let (ModelState { model, index, revision, compacted, tables }, mut rows) = (state, Rows::new());
+    let mut add = |name: String, value: String| drop(rows.insert(name, value));
+    add("applied".into(), format!("{index} in term {}", tables.term));
+    add("cluster version".into(), format!("{:?}", tables.version));
+    add("storage version".into(), format!("{:?}", tables.storage_version()));
+    add("downgrade".into(), format!("{:?}", tables.downgrade));
+    add("revision".into(), format!("{revision}, compacted {compacted}"));
+    let [live, earlier] = [*revision, (revision - 1).max(*compacted)].map(|at| model.at(at));
+    add("live keys".into(), format!("{0} = {0}, before {1}", live.len(), earlier.len()));
+    for states in model.histories("") {
+        let kept = states.range(..=compacted).next_back().filter(|(_, kv)| kv.version > 0);
+        let later = states.range(compacted + 1..).take_while(|(at, _)| *at <= revision);
+        let changes = Vec::from_iter(kept.into_iter().chain(later).map(|(_, kv)| kv));
+        if let Some(first) = changes.first() {
+            let changes =
+                changes.iter().map(|kv| (kv.mod_revision, kv.create_revision, kv.version));
+            add(
+                format!("key {}", first.key.escape_ascii()),
+                format!("{:?}", Vec::from_iter(changes)),
+            );
+        }
+    }
+    for (id, lease) in state.leases() {
+        let keys = live.iter().filter(|kv| kv.lease == id).map(|kv| &kv.key);
+        let keys = std::collections::BTreeSet::from_iter(keys);
+        let bytes: usize = keys.iter().map(|key| key.len()).sum();
+        add(format!("stored lease {id}"), format!("{id}: {} of {} s", lease.remaining, lease.ttl));
+        add(format!("lease {id}"), format!("{} of {} s", lease.remaining, lease.ttl.max(ttl_min)));
+        add(format!("lease {id}, keys"), format!("{keys:?}, {bytes} bytes"));
+        keys.iter().for_each(|key| add(format!("lease of {key:?}"), id.to_string()));
+    }
+    tables
+        .alarms
+        .iter()
+        .for_each(|(kind, id)| add(format!("alarm {kind} of {id:x}"), String::new()));
+    tables.removed.iter().for_each(|id| add(format!("removed member {id:x}"), String::new()));
+    for it in tables.members.values().cloned() {
+        let (peer_urls, client_urls) = (it.peer_ur_ls, it.client_ur_ls);
+        let member =
+            Member { id: it.id, peer_urls, is_learner: it.is_learner, name: it.name, client_urls };
+        add(format!("member {:x}", it.id), format!("{member:?}"));
+    }
+    let (auth, bytes) = (&tables.auth, |name: &String| Bytes::from(name.clone()));
+    add("authentication".into(), format!("{} at revision {}", auth.is_enabled, auth.revision));
+    for (name, roles) in &auth.users {
+        let (password, roles) = (tables.passwords.get(name), Vec::from_iter(roles));
+        add(format!("user {name}"), format!("{:?}, {password:?}, {roles:?}", bytes(name)));
+    }
+    for (name, permissions) in &auth.roles {
+        add(format!("role {name}"), format!("{:?}, {permissions:?}", bytes(name)));
+    }
+    rows
 }
 
 /// The limits on memory rely on a running sum of the entries' sizes.
-fn check_log_bytes<R: norn_node::Reader>(host: usize, node: &Node<R>) -> CheckResult {
+fn check_log_bytes<R: Reader>(host: usize, node: &Node<R>) -> CheckResult {
     let log = node.raft().storage();
     let entries =
         log.entries(log.first_index(), log.last_index().next(), u64::MAX).unwrap_or_default();
     let bytes: u64 = entries.iter().map(|entry| entry.data.len() as u64).sum();
-    check_equal(
-        host,
-        "the bytes of the log",
-        &log.payload_bytes(log.first_index().prev(), log.last_index()),
-        &bytes,
-    )
+    let counted = log.payload_bytes(log.first_index().prev(), log.last_index());
+    if counted == bytes {
+        return Ok(());
+    }
+    let detail = format!("n{} counts {counted} bytes in a log of {bytes}", host + 1);
+    Err(Failure::new("A member's state matches the committed log.", detail))
 }
 
-/// Sorts permissions by key and range. Members and the model keep them in different orders.
+/// Sorts permissions by key and range.
 pub fn sorted(mut permissions: Vec<Permission>) -> Vec<Permission> {
     permissions.sort_by(|a, b| (&a.key, &a.range_end).cmp(&(&b.key, &b.range_end)));
     permissions
-}
-
-fn check_equal<T: PartialEq + Debug>(host: usize, what: &str, own: &T, wanted: &T) -> CheckResult {
-    if own == wanted {
-        return Ok(());
-    }
-    let detail = format!("n{}, {what}: {own:?}\nexpected from the log: {wanted:?}", host + 1);
-    Err(Failure::new("A member's state matches the committed log.", detail))
 }

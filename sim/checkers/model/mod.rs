@@ -1,23 +1,27 @@
-//! The reference model: a naive implementation that applies the committed log. The members'
-//! responses are compared with it.
+//! The reference model: a naive implementation of etcd's API. It applies the committed log, and
+//! remembers all replicated state as of every entry.
 
-mod decisions;
+pub(crate) mod state;
+pub(crate) mod tables;
 pub mod users;
+pub(crate) mod validation;
 pub mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included};
 
 use bytes::Bytes;
-use decisions::Decisions;
-use norn_node::{AuthRequest, Command, CommandHeader, Error};
+use norn_node::{AuthRequest, Command, Error};
 use norn_proto::etcdserverpb as pb;
 use norn_proto::mvccpb::KeyValue;
 use norn_raft::{Entry, EntryKind};
-use pb::alarm_request::AlarmAction;
-use pb::request_op::Request;
+use pb::downgrade_request::DowngradeAction;
+use state::{ModelState, User};
+use tables::Tables;
 use users::AuthModel;
-use view::{ModelView, Rejection};
+use view::ModelView;
+
+use crate::workload::rpc::{Request, Response};
 
 /// Maximum TTL of a lease, in seconds. Longer ones are rejected.
 const TTL_MAX: i64 = 9_000_000_000;
@@ -47,9 +51,28 @@ pub struct Model {
     pub version_at: BTreeMap<u64, String>,
     /// The revision and compacted revision after each log index.
     pub at_index: BTreeMap<u64, (i64, i64)>,
-    decisions: Decisions,
-    /// The TTL that was requested for each lease, at its last grant.
-    requested_ttls: BTreeMap<i64, i64>,
+    tables: Tables,
+    /// The tables after each change, by log index.
+    tables_at: BTreeMap<u64, Tables>,
+    /// By lease: its states by log index. `None`: it has ended.
+    lease_states: BTreeMap<i64, BTreeMap<u64, Option<Lease>>>,
+    /// By log index.
+    pub(crate) requests: BTreeMap<u64, LoggedRequest>,
+}
+
+/// A request in the log, with the response that its client must get.
+#[derive(Debug)]
+pub(crate) struct LoggedRequest {
+    pub request: Request,
+    pub user: String,
+    pub result: Result<Response, Error>,
+}
+
+/// A lease's TTL, and the seconds that it had left at its checkpoint, or 0.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Lease {
+    pub ttl: i64,
+    pub remaining: i64,
 }
 
 /// A lease's lifetime, as the log indexes of its grant and its revocation.
@@ -63,16 +86,38 @@ pub struct LeaseLifetime {
 
 impl Model {
     pub fn new() -> Model {
-        let users_at = BTreeMap::from([(0, AuthModel::default())]);
-        Model { revision: 1, compacted: -1, users_at, ..Model::default() }
+        Model {
+            revision: 1,
+            compacted: -1,
+            users_at: [(0, AuthModel::default())].into(),
+            at_index: [(0, (1, -1))].into(),
+            tables_at: [(0, Tables::default())].into(),
+            ..Model::default()
+        }
     }
 
-    pub(crate) fn decisions(&self) -> &Decisions {
-        &self.decisions
+    /// The state after an entry that the model has applied.
+    pub(crate) fn state(&self, index: u64) -> ModelState<'_> {
+        let (revision, compacted) = self.at_index[&index];
+        let (_, tables) = self.tables_at.range(..=index).next_back().expect("index 0 has them");
+        ModelState { model: self, index, revision, compacted, tables }
     }
 
-    pub(crate) fn requested_ttl(&self, lease: i64) -> Option<i64> {
-        self.requested_ttls.get(&lease).copied()
+    /// The state at an index, and after every later change of the tables.
+    pub(crate) fn table_changes(&self, from: u64) -> impl Iterator<Item = ModelState<'_>> {
+        let later = self.tables_at.range(from + 1..).map(|(index, _)| *index);
+        [from].into_iter().chain(later).map(|index| self.state(index))
+    }
+
+    /// The index of the last change of the tables up to an entry.
+    pub(crate) fn state_change_at(&self, index: u64) -> u64 {
+        self.tables_at.range(..=index).next_back().map_or(0, |(at, _)| *at)
+    }
+
+    /// The state that the entry being applied meets.
+    fn present(&self) -> ModelState<'_> {
+        let Model { applied: index, revision, compacted, ref tables, .. } = *self;
+        ModelState { model: self, index, revision, compacted, tables }
     }
 
     /// All keys as of a revision.
@@ -84,6 +129,11 @@ impl Model {
 
     pub fn get_at(&self, key: &[u8], revision: i64) -> Option<KeyValue> {
         newest_value(self.states.get(key)?.range(..=revision).next_back())
+    }
+
+    /// For each key from this one on: its states by revision. Version 0 is a deletion.
+    pub(crate) fn histories(&self, from: &str) -> impl Iterator<Item = &BTreeMap<i64, KeyValue>> {
+        self.states.range(Bytes::copy_from_slice(from.as_bytes())..).map(|(_, states)| states)
     }
 
     /// The keys of a request's range as of a revision.
@@ -100,99 +150,105 @@ impl Model {
     pub fn apply_entry(&mut self, index: u64, entry: &Entry) {
         assert_eq!(index, self.applied + 1, "entries are applied without gaps");
         self.applied = index;
-        if entry.kind == EntryKind::Normal
-            && !entry.data.is_empty()
-            && let Ok((header, command)) = Command::decode(entry.data.clone())
-        {
-            self.apply(&header, command);
-        }
+        self.tables.term = entry.term.0;
+        let logged = match entry.kind {
+            EntryKind::Normal => {
+                Command::decode(entry.data.clone()).ok().and_then(|(by, command)| {
+                    let request = self.apply_internal(command)?;
+                    let user = User { name: by.username, revision: by.auth_revision };
+                    let result = self.execute(&request, &user);
+                    Some(LoggedRequest { request, user: user.name, result })
+                })
+            }
+            _ => self.tables.change_members(&entry.data),
+        };
+        self.requests.extend(logged.map(|logged| (index, logged)));
         self.at_index.insert(index, (self.revision, self.compacted));
+        if self.tables_at.values().next_back() != Some(&self.tables) {
+            self.tables_at.insert(index, self.tables.clone());
+            self.alarms = self.tables.alarms.clone();
+            if self.users != self.tables.auth {
+                self.users = self.tables.auth.clone();
+                self.users_at.insert(index, self.users.clone());
+            }
+        }
     }
 
-    fn apply(&mut self, header: &CommandHeader, command: Command) {
-        let is_refused = self.has_corrupt_alarm()
-            && !matches!(command, Command::Auth(_) | Command::Alarm(_))
-            || self.has_nospace_alarm() && needs_space(&command);
-        if is_refused || !self.is_authorized(header, &command) {
-            return;
-        }
-        let mut view = ModelView::now(self);
-        let result = match &command {
-            Command::Put(r) => view.put(r).map(drop).map_err(Rejection::error),
-            Command::DeleteRange(r) => {
-                view.delete(r);
-                Ok(())
-            }
-            Command::Txn(r) => view.txn(r).map(drop).map_err(Rejection::error),
-            Command::Compaction(r) if r.revision <= self.compacted => Err(Error::Compacted),
-            Command::Compaction(r) if r.revision > self.revision => Err(Error::FutureRevision),
-            Command::LeaseGrant(r) if r.id == 0 => Err(Error::LeaseNotFound),
-            Command::LeaseGrant(r) if r.ttl > TTL_MAX => Err(Error::LeaseTtlTooLarge),
-            Command::LeaseGrant(r) if self.leases.contains_key(&r.id) => Err(Error::LeaseExists),
-            Command::LeaseRevoke(r) if !self.leases.contains_key(&r.id) => {
-                Err(Error::LeaseNotFound)
-            }
-            _ => Ok(()),
-        };
-        let (changes, is_accepted) = (view.changes, result.is_ok());
-        self.decisions.record(&command, (self.applied, result));
-        if !is_accepted {
-            return;
-        }
-        self.commit(changes);
+    /// Applies a command that only members propose. Any other is returned as a client's request.
+    fn apply_internal(&mut self, command: Command) -> Option<Request> {
         match command {
-            Command::Compaction(r) => self.compacted = r.revision,
-            Command::LeaseGrant(r) => {
-                self.leases.insert(r.id, BTreeSet::new());
-                self.requested_ttls.insert(r.id, r.ttl);
-                let life = LeaseLifetime { granted: self.applied, ended: None, is_again: false };
-                self.lives.entry(r.id).and_modify(|life| life.is_again = true).or_insert(life);
+            Command::Range(r) => return Some(Request::Range(r)),
+            Command::Put(r) => return Some(Request::Put(r)),
+            Command::DeleteRange(r) => return Some(Request::DeleteRange(r)),
+            Command::Txn(r) => return Some(Request::Txn(r)),
+            Command::Compaction(r) => return Some(Request::Compact(r)),
+            Command::LeaseGrant(r) => return Some(Request::LeaseGrant(r)),
+            Command::LeaseRevoke(r) => return Some(Request::LeaseRevoke(r)),
+            Command::Alarm(r) => return Some(Request::Alarm(r)),
+            Command::Auth(r) => return Some(client_request(r)),
+            Command::DowngradeInfoSet(r) => {
+                let action =
+                    if r.enabled { DowngradeAction::Enable } else { DowngradeAction::Cancel };
+                let request = pb::DowngradeRequest { action: action.into(), version: r.ver };
+                return Some(Request::Downgrade(request));
             }
-            Command::LeaseRevoke(r) => self.revoke(r.id),
+            Command::LeaseCheckpoint(r) => {
+                for pb::LeaseCheckpoint { id, remaining_ttl: remaining } in r.checkpoints {
+                    if let Some(lease) = self.present().lease(id) {
+                        self.set_lease(id, Some(Lease { remaining, ..lease }));
+                    }
+                }
+            }
             Command::ClusterVersionSet(r) => {
-                self.version_at.insert(self.applied, r.ver);
+                self.version_at.insert(self.applied, r.ver.clone());
+                self.tables.version = Some(r.ver);
             }
-            Command::Auth(r) => self.change_users(&header.username, &r),
-            Command::Alarm(r) if r.action == i32::from(AlarmAction::Activate) => {
-                self.alarms.insert((r.alarm, r.member_id));
+            Command::ClusterMemberAttrSet(r) => {
+                let (member, published) =
+                    (self.tables.members.get_mut(&r.member_id)?, r.member_attributes?);
+                (member.name, member.client_ur_ls) = (published.name, published.client_urls);
             }
-            Command::Alarm(r) if r.action == i32::from(AlarmAction::Deactivate) => {
-                self.alarms.remove(&(r.alarm, r.member_id));
-            }
-            _ => {}
+            Command::DowngradeVersionTest => {}
         }
+        None
     }
 
-    /// Whether the user who sent a command has the permissions for it.
-    fn is_authorized(&self, header: &CommandHeader, command: &Command) -> bool {
-        let (name, revision, none) = (&header.username, header.auth_revision, BTreeSet::new());
-        let attached = |lease: i64| self.leases.get(&lease).unwrap_or(&none);
-        let needs = match command {
-            Command::Put(r) => users::needed_for_put(r, attached(r.lease)),
-            Command::DeleteRange(r) => users::needed_for_delete(r),
-            Command::Txn(r) => users::needed_for_txn(r, &self.leases),
-            Command::LeaseRevoke(r) => {
-                return self.users.may_revoke(name, revision, attached(r.id));
-            }
-            _ => return true,
+    fn execute(&mut self, request: &Request, user: &User) -> Result<Response, Error> {
+        self.tables.check_alarms(request)?;
+        self.present().check_permissions(request, user)?;
+        let mut view = ModelView::of(&self.present());
+        let response = match request {
+            Request::Put(r) => Response::Put(view.put(r)?),
+            Request::DeleteRange(r) => Response::DeleteRange(view.delete(r)),
+            Request::Txn(r) => Response::Txn(view.txn(r)?),
+            _ => return self.execute_other(request, user).map(|it| self.present().with_header(it)),
         };
-        self.users.may_apply(name, revision, &needs)
+        self.commit(view.changes);
+        Ok(self.present().with_header(response))
     }
 
-    fn change_users(&mut self, by: &str, request: &AuthRequest) {
-        if self.users.apply(by, request) {
-            match request {
-                AuthRequest::UserDelete(r) => {
-                    self.token_ends.push((self.applied, Some(r.name.clone())));
-                }
-                AuthRequest::UserChangePassword(r) => {
-                    self.token_ends.push((self.applied, Some(r.name.clone())));
-                }
-                AuthRequest::Disable(_) => self.token_ends.push((self.applied, None)),
-                _ => {}
+    fn execute_other(&mut self, request: &Request, user: &User) -> Result<Response, Error> {
+        match request {
+            Request::Compact(r) if r.revision <= self.compacted => return Err(Error::Compacted),
+            Request::Compact(r) if r.revision > self.revision => return Err(Error::FutureRevision),
+            Request::Compact(r) => self.compacted = r.revision,
+            Request::LeaseGrant(r) => return self.grant(*r).map(Response::LeaseGrant),
+            Request::LeaseRevoke(r) => self.revoke(r.id)?,
+            _ => {
+                let Some(response) = self.tables.change(request)? else {
+                    return self.present().read(request, user);
+                };
+                let ended = match request {
+                    Request::UserDelete(r) => Some(Some(r.name.clone())),
+                    Request::UserChangePassword(r) => Some(Some(r.name.clone())),
+                    Request::AuthDisable(_) if self.users.is_enabled => Some(None),
+                    _ => None,
+                };
+                self.token_ends.extend(ended.map(|user| (self.applied, user)));
+                return Ok(response);
             }
-            self.users_at.insert(self.applied, self.users.clone());
         }
+        Ok(request.empty_response())
     }
 
     /// Every auth state between two log indexes: the one at `from`, and all later ones up to
@@ -204,22 +260,32 @@ impl Model {
             .chain(self.users_at.range((Excluded(from), Included(until))).map(|(_, users)| users))
     }
 
-    /// Whether a CORRUPT alarm is active, so that requests are rejected.
-    fn has_corrupt_alarm(&self) -> bool {
-        self.alarms.iter().any(|(kind, _)| *kind == i32::from(pb::AlarmType::Corrupt))
+    fn set_lease(&mut self, id: i64, lease: Option<Lease>) {
+        self.lease_states.entry(id).or_default().insert(self.applied, lease);
     }
 
-    /// Whether a NOSPACE alarm is active, so that requests that need space are rejected.
-    fn has_nospace_alarm(&self) -> bool {
-        self.alarms.iter().any(|(kind, _)| *kind == i32::from(pb::AlarmType::Nospace))
+    fn grant(&mut self, request: pb::LeaseGrantRequest) -> Result<pb::LeaseGrantResponse, Error> {
+        let pb::LeaseGrantRequest { id, ttl } = request;
+        match id {
+            0 => return Err(Error::LeaseNotFound),
+            _ if ttl > TTL_MAX => return Err(Error::LeaseTtlTooLarge),
+            _ if self.leases.contains_key(&id) => return Err(Error::LeaseExists),
+            _ => self.leases.insert(id, BTreeSet::new()),
+        };
+        self.set_lease(id, Some(Lease { ttl, remaining: 0 }));
+        let life = LeaseLifetime { granted: self.applied, ended: None, is_again: false };
+        self.lives.entry(id).and_modify(|life| life.is_again = true).or_insert(life);
+        Ok(pb::LeaseGrantResponse { id, ttl, ..Default::default() })
     }
 
-    fn revoke(&mut self, id: i64) {
-        let Some(keys) = self.leases.remove(&id) else { return };
+    fn revoke(&mut self, id: i64) -> Result<(), Error> {
+        let keys = self.leases.remove(&id).ok_or(Error::LeaseNotFound)?;
+        self.set_lease(id, None);
         self.lives.entry(id).and_modify(|life| life.ended = Some(self.applied));
         let mod_revision = self.revision + 1;
         let gone = |key| KeyValue { key, mod_revision, ..Default::default() };
         self.commit(keys.into_iter().map(gone).collect());
+        Ok(())
     }
 
     fn commit(&mut self, changes: Vec<KeyValue>) {
@@ -242,19 +308,28 @@ impl Model {
     }
 }
 
-/// Whether a command needs space in any of its branches.
-fn needs_space(command: &Command) -> bool {
-    fn txn_grows(r: &pb::TxnRequest) -> bool {
-        r.success.iter().chain(&r.failure).any(|op| match &op.request {
-            Some(Request::RequestPut(_)) => true,
-            Some(Request::RequestTxn(inner)) => txn_grows(inner),
-            _ => false,
-        })
-    }
-    match command {
-        Command::Put(_) | Command::LeaseGrant(_) => true,
-        Command::Txn(r) => txn_grows(r),
-        _ => false,
+/// A client's form of a request in the log.
+fn client_request(request: AuthRequest) -> Request {
+    match request {
+        AuthRequest::Enable(r) => Request::AuthEnable(r),
+        AuthRequest::Disable(r) => Request::AuthDisable(r),
+        AuthRequest::Status(r) => Request::AuthStatus(r),
+        AuthRequest::Authenticate(pb::InternalAuthenticateRequest { name, password, .. }) => {
+            Request::Authenticate(pb::AuthenticateRequest { name, password })
+        }
+        AuthRequest::UserAdd(r) => Request::UserAdd(r),
+        AuthRequest::UserDelete(r) => Request::UserDelete(r),
+        AuthRequest::UserGet(r) => Request::UserGet(r),
+        AuthRequest::UserChangePassword(r) => Request::UserChangePassword(r),
+        AuthRequest::UserGrantRole(r) => Request::UserGrantRole(r),
+        AuthRequest::UserRevokeRole(r) => Request::UserRevokeRole(r),
+        AuthRequest::UserList(r) => Request::UserList(r),
+        AuthRequest::RoleList(r) => Request::RoleList(r),
+        AuthRequest::RoleAdd(r) => Request::RoleAdd(r),
+        AuthRequest::RoleDelete(r) => Request::RoleDelete(r),
+        AuthRequest::RoleGet(r) => Request::RoleGet(r),
+        AuthRequest::RoleGrantPermission(r) => Request::RoleGrantPermission(r),
+        AuthRequest::RoleRevokePermission(r) => Request::RoleRevokePermission(r),
     }
 }
 

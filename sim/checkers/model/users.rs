@@ -4,15 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use norn_node::{AuthCall, AuthRequest, Method};
+use norn_node::{AuthRequest, Error};
 use norn_proto::authpb::{Permission, permission};
 use norn_proto::etcdserverpb as pb;
-use pb::request_op::Request;
-use prost::Message as _;
+use pb::request_op::Request as TxnOp;
 
+use super::validation::require;
 use super::view::range_contains;
+use crate::workload::rpc::Request;
 
-const ROOT: &str = "root";
+pub(crate) const ROOT: &str = "root";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
@@ -23,7 +24,7 @@ pub enum Access {
 /// A permission that a request needs: access to a key or a range, in the request's encoding.
 pub type RequiredPermission = (Access, Bytes, Bytes);
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct AuthModel {
     pub is_enabled: bool,
     /// The auth revision. Every change increments it.
@@ -41,37 +42,16 @@ impl Default for AuthModel {
 }
 
 impl AuthModel {
-    fn is_root(&self, name: &str) -> bool {
+    pub(crate) fn is_root(&self, name: &str) -> bool {
         self.users.get(name).is_some_and(|roles| roles.contains(ROOT))
     }
 
-    /// Whether a user may call a method. `None`: that depends on keys.
-    pub(crate) fn may_call(&self, name: &str, method: Method, body: &Bytes) -> Option<bool> {
-        if !self.is_enabled || self.is_root(name) {
-            return Some(true);
-        }
-        let is_user = !name.is_empty();
-        match method {
-            Method::Range
-            | Method::Put
-            | Method::DeleteRange
-            | Method::Txn
-            | Method::Auth(AuthCall::Status) => None,
-            Method::LeaseRevoke
-            | Method::LeaseKeepAlive
-            | Method::LeaseTimeToLive
-            | Method::LeaseLeases => (!is_user).then_some(false),
-            Method::LeaseGrant | Method::MemberList | Method::Status => Some(is_user),
-            // Only listing alarms has an empty request.
-            Method::Alarm => Some(is_user && body.is_empty()),
-            Method::Auth(AuthCall::UserGet) => {
-                Some(pb::AuthUserGetRequest::decode(body.clone()).ok()?.name == name)
-            }
-            Method::Auth(AuthCall::RoleGet) => {
-                let role = pb::AuthRoleGetRequest::decode(body.clone()).ok()?.role;
-                Some(self.users.get(name).is_some_and(|roles| roles.contains(&role)))
-            }
-            _ => Some(false),
+    pub(crate) fn check_root(&self, name: &str) -> Result<(), Error> {
+        match name {
+            _ if !self.is_enabled || self.is_root(name) => Ok(()),
+            "" => Err(Error::UserEmpty),
+            _ if self.users.contains_key(name) => Err(Error::PermissionDenied),
+            _ => Err(Error::UserNotFound),
         }
     }
 
@@ -122,79 +102,70 @@ impl AuthModel {
 
     /// Applies a request. True if it has changed something.
     pub fn apply(&mut self, name: &str, request: &AuthRequest) -> bool {
-        if self.is_enabled && !self.is_root(name) {
-            return false;
+        let (before, request) = (self.clone(), super::client_request(request.clone()));
+        self.check_root(name).and_then(|()| self.change(&request)).is_ok() && *self != before
+    }
+
+    /// Applies a request of root. False if it is one that only reads.
+    pub(super) fn change(&mut self, request: &Request) -> Result<bool, Error> {
+        let spares_root =
+            |name: &str| require(!self.is_enabled || name != ROOT, Error::InvalidAuthMgmt);
+        let mut counts = true;
+        match request {
+            Request::AuthEnable(_) => {
+                require(self.users.contains_key(ROOT), Error::RootUserNotExist)?;
+                require(self.is_root(ROOT), Error::RootRoleNotExist)?;
+                (self.is_enabled, counts) = (true, false);
+            }
+            Request::AuthDisable(_) => counts = std::mem::take(&mut self.is_enabled),
+            Request::UserAdd(r) => {
+                require(!r.name.is_empty(), Error::UserEmpty)?;
+                require(!self.users.contains_key(&r.name), Error::UserAlreadyExist)?;
+                self.users.insert(r.name.clone(), BTreeSet::new());
+            }
+            Request::UserDelete(r) => {
+                spares_root(&r.name)?;
+                require(self.users.remove(&r.name).is_some(), Error::UserNotFound)?;
+            }
+            Request::UserChangePassword(r) => {
+                require(self.users.contains_key(&r.name), Error::UserNotFound)?;
+            }
+            Request::UserGrantRole(r) => {
+                let roles = self.users.get_mut(&r.user).ok_or(Error::UserNotFound)?;
+                require(r.role == ROOT || self.roles.contains_key(&r.role), Error::RoleNotFound)?;
+                counts = roles.insert(r.role.clone());
+            }
+            Request::UserRevokeRole(r) => {
+                spares_root(if r.name == ROOT { &r.role } else { "" })?;
+                let roles = self.users.get_mut(&r.name).ok_or(Error::UserNotFound)?;
+                require(roles.remove(&r.role), Error::RoleNotGranted)?;
+            }
+            Request::RoleAdd(r) => {
+                require(!r.name.is_empty(), Error::RoleEmpty)?;
+                require(!self.roles.contains_key(&r.name), Error::RoleAlreadyExist)?;
+                self.roles.insert(r.name.clone(), Vec::new());
+            }
+            Request::RoleDelete(r) => {
+                spares_root(&r.role)?;
+                require(self.roles.remove(&r.role).is_some(), Error::RoleNotFound)?;
+                self.users.values_mut().for_each(|roles| roles.retain(|role| *role != r.role));
+            }
+            Request::RoleGrantPermission(r) => {
+                let new = r.perm.as_ref().ok_or(Error::PermissionNotGiven)?;
+                let is_range = matches!(new.range_end[..], [] | [0]) || new.key < new.range_end;
+                require(is_range && !new.key.is_empty(), Error::InvalidAuthMgmt)?;
+                grant(self.roles.get_mut(&r.name).ok_or(Error::RoleNotFound)?, new);
+            }
+            Request::RoleRevokePermission(r) => {
+                let all = self.roles.get_mut(&r.role).ok_or(Error::RoleNotFound)?;
+                let is_meant =
+                    |p: &mut Permission| (&p.key, &p.range_end) == (&r.key, &r.range_end);
+                require(all.extract_if(.., is_meant).count() > 0, Error::PermissionNotGranted)?;
+            }
+            _ => return Ok(false),
         }
-        let is_changed = match request {
-            AuthRequest::Enable(_) => {
-                let was_enabled = self.is_enabled;
-                self.is_enabled |= self.is_root(ROOT);
-                // Enabling authentication does not raise the revision.
-                return self.is_enabled != was_enabled;
-            }
-            AuthRequest::Disable(_) => std::mem::take(&mut self.is_enabled),
-            AuthRequest::UserAdd(pb::AuthUserAddRequest { name, .. })
-            | AuthRequest::RoleAdd(pb::AuthRoleAddRequest { name })
-                if name.is_empty() =>
-            {
-                false
-            }
-            AuthRequest::UserAdd(r) => {
-                let is_new = !self.users.contains_key(&r.name);
-                self.users.entry(r.name.clone()).or_default();
-                is_new
-            }
-            AuthRequest::UserDelete(r) => {
-                !(self.is_enabled && r.name == ROOT) && self.users.remove(&r.name).is_some()
-            }
-            AuthRequest::UserGrantRole(r) => {
-                let is_there = r.role == ROOT || self.roles.contains_key(&r.role);
-                let roles = self.users.get_mut(&r.user).filter(|_| is_there);
-                roles.is_some_and(|roles| roles.insert(r.role.clone()))
-            }
-            AuthRequest::UserRevokeRole(r) => {
-                let is_last = self.is_enabled && r.name == ROOT && r.role == ROOT;
-                let roles = self.users.get_mut(&r.name).filter(|_| !is_last);
-                roles.is_some_and(|roles| roles.remove(&r.role))
-            }
-            AuthRequest::RoleAdd(r) => {
-                let is_new = !self.roles.contains_key(&r.name);
-                self.roles.entry(r.name.clone()).or_default();
-                is_new
-            }
-            AuthRequest::RoleGrantPermission(r) => match (self.roles.get_mut(&r.name), &r.perm) {
-                (Some(all), Some(new)) => {
-                    grant(all, new);
-                    true
-                }
-                _ => false,
-            },
-            AuthRequest::RoleRevokePermission(r) => {
-                self.roles.get_mut(&r.role).is_some_and(|all| {
-                    let before = all.len();
-                    all.retain(|p| (&p.key, &p.range_end) != (&r.key, &r.range_end));
-                    all.len() < before
-                })
-            }
-            // Setting the same password again counts as a change, because the hash differs.
-            AuthRequest::UserChangePassword(r) => self.users.contains_key(&r.name),
-            // Requests that only read.
-            AuthRequest::Authenticate(_)
-            | AuthRequest::Status(_)
-            | AuthRequest::UserGet(_)
-            | AuthRequest::UserList(_)
-            | AuthRequest::RoleGet(_)
-            | AuthRequest::RoleList(_) => false,
-            AuthRequest::RoleDelete(r) => {
-                let was_there = self.roles.remove(&r.role).is_some();
-                for roles in self.users.values_mut() {
-                    roles.remove(&r.role);
-                }
-                was_there
-            }
-        };
-        self.revision += u64::from(is_changed);
-        is_changed
+        self.revision += u64::from(counts);
+        Ok(true)
     }
 }
 
@@ -240,12 +211,12 @@ pub fn needed_for_txn(
 ) -> Vec<RequiredPermission> {
     let compared = r.compare.iter().map(|c| (Access::Read, c.key.clone(), c.range_end.clone()));
     let ops = r.success.iter().chain(&r.failure).flat_map(|op| match &op.request {
-        Some(Request::RequestRange(r)) => vec![needed_for_range(r)],
-        Some(Request::RequestPut(r)) => {
+        Some(TxnOp::RequestRange(r)) => vec![needed_for_range(r)],
+        Some(TxnOp::RequestPut(r)) => {
             needed_for_put(r, leases.get(&r.lease).unwrap_or(&BTreeSet::new()))
         }
-        Some(Request::RequestDeleteRange(r)) => needed_for_delete(r),
-        Some(Request::RequestTxn(r)) => needed_for_txn(r, leases),
+        Some(TxnOp::RequestDeleteRange(r)) => needed_for_delete(r),
+        Some(TxnOp::RequestTxn(r)) => needed_for_txn(r, leases),
         None => vec![],
     });
     compared.chain(ops).collect()

@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use norn_node::Error;
 use norn_proto::etcdserverpb as pb;
 use norn_proto::mvccpb::KeyValue;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -13,6 +14,7 @@ use pb::request_op::Request;
 use pb::response_op::Response;
 
 use super::Model;
+use super::state::ModelState;
 pub use crate::event_log::watch_history::range_contains;
 
 /// Why the model rejects a request.
@@ -24,9 +26,27 @@ pub enum Rejection {
     Future,
 }
 
+impl From<Rejection> for Error {
+    fn from(rejection: Rejection) -> Error {
+        match rejection {
+            Rejection::LeaseNotFound => Error::LeaseNotFound,
+            Rejection::KeyNotFound => Error::KeyNotFound,
+            Rejection::Compacted => Error::Compacted,
+            Rejection::Future => Error::FutureRevision,
+        }
+    }
+}
+
+pub(super) fn has_filters(r: &pb::RangeRequest) -> bool {
+    [r.min_mod_revision, r.max_mod_revision, r.min_create_revision, r.max_create_revision] != [0; 4]
+}
+
 pub struct ModelView<'a> {
     model: &'a Model,
     base: i64,
+    compacted: i64,
+    /// Whether the responses inside a transaction get their headers.
+    has_headers: bool,
     /// Keys that the request has written so far. `None`: deleted.
     written: BTreeMap<Bytes, Option<KeyValue>>,
     /// Changes by the request so far, as events in order.
@@ -45,7 +65,22 @@ impl<'a> ModelView<'a> {
     /// The state at an earlier revision, for replaying a request that was accepted then.
     pub fn at(model: &'a Model, base: i64) -> ModelView<'a> {
         let (written, changes) = (BTreeMap::new(), Vec::new());
-        ModelView { model, base, written, changes, may_reject: false }
+        let (compacted, has_headers) = (model.compacted, false);
+        ModelView { model, base, compacted, has_headers, written, changes, may_reject: false }
+    }
+
+    /// Only the newest state may be written.
+    pub(super) fn of(state: &ModelState<'a>) -> ModelView<'a> {
+        let at = ModelView::at(state.model, state.revision);
+        ModelView { compacted: state.compacted, has_headers: true, may_reject: true, ..at }
+    }
+
+    /// A range on its own, for which a negative revision is the current one.
+    pub(super) fn checked_range(
+        &self,
+        r: &pb::RangeRequest,
+    ) -> Result<pb::RangeResponse, Rejection> {
+        self.check_revision(r.revision.max(0)).map(|()| self.range(r))
     }
 
     fn get(&self, key: &Bytes) -> Option<KeyValue> {
@@ -71,7 +106,7 @@ impl<'a> ModelView<'a> {
     /// Evaluates a range request.
     pub fn range(&self, r: &pb::RangeRequest) -> pb::RangeResponse {
         let mut kvs = match r.revision {
-            0 => self.keys_in(&r.key, &r.range_end),
+            ..=0 => self.keys_in(&r.key, &r.range_end),
             at => self.model.in_range(&r.key, &r.range_end, at),
         };
         let count = kvs.len() as i64;
@@ -87,23 +122,22 @@ impl<'a> ModelView<'a> {
         let limit = usize::try_from(r.limit).unwrap_or(0);
         // With a sort target but no order, etcd sorts only the keys within the limit, plus the one
         // that shows that there are more. With revision filters it reads all keys first.
-        let bounds =
-            [r.min_mod_revision, r.max_mod_revision, r.min_create_revision, r.max_create_revision];
-        let is_late = r.sort_order == i32::from(SortOrder::None) && bounds == [0; 4];
+        let is_late = r.sort_order == i32::from(SortOrder::None) && !has_filters(r);
         let found = kvs.len();
         if is_late && limit > 0 {
             kvs.truncate(limit + 1);
         }
-        match SortTarget::try_from(r.sort_target).unwrap_or_default() {
-            SortTarget::Key => {}
-            SortTarget::Version => kvs.sort_by_key(|kv| kv.version),
-            SortTarget::Create => kvs.sort_by_key(|kv| kv.create_revision),
-            SortTarget::Mod => kvs.sort_by_key(|kv| kv.mod_revision),
-            SortTarget::Value => kvs.sort_by(|a, b| a.value.cmp(&b.value)),
-        }
-        if r.sort_order == i32::from(SortOrder::Descend) {
-            kvs.reverse();
-        }
+        let order = |a: &KeyValue, b: &KeyValue| match r.sort_target() {
+            SortTarget::Key => a.key.cmp(&b.key),
+            SortTarget::Version => a.version.cmp(&b.version),
+            SortTarget::Create => a.create_revision.cmp(&b.create_revision),
+            SortTarget::Mod => a.mod_revision.cmp(&b.mod_revision),
+            SortTarget::Value => a.value.cmp(&b.value),
+        };
+        // Ties stay in the order of their keys.
+        kvs.sort_by(
+            |a, b| if r.sort_order() == SortOrder::Descend { order(b, a) } else { order(a, b) },
+        );
         let more = limit > 0 && found > limit;
         if more {
             kvs.truncate(limit);
@@ -122,7 +156,10 @@ impl<'a> ModelView<'a> {
     }
 
     pub fn put(&mut self, r: &pb::PutRequest) -> Result<pb::PutResponse, Rejection> {
-        self.check_put(r)?;
+        self.check_put(r).map(|()| self.write(r))
+    }
+
+    fn write(&mut self, r: &pb::PutRequest) -> pb::PutResponse {
         let revision = self.base + 1;
         let old = self.get(&r.key);
         let kv = KeyValue {
@@ -141,7 +178,7 @@ impl<'a> ModelView<'a> {
         };
         self.written.insert(r.key.clone(), Some(kv.clone()));
         self.changes.push(kv);
-        Ok(pb::PutResponse { header: None, prev_kv: old.filter(|_| r.prev_kv) })
+        pb::PutResponse { header: None, prev_kv: old.filter(|_| r.prev_kv) }
     }
 
     pub fn delete(&mut self, r: &pb::DeleteRangeRequest) -> pb::DeleteRangeResponse {
@@ -193,12 +230,11 @@ impl<'a> ModelView<'a> {
         }
     }
 
-    fn check_range(&self, r: &pb::RangeRequest) -> Result<(), Rejection> {
-        match r.revision {
-            at if at > self.base && self.may_reject => Err(Rejection::Future),
-            at if at > 0 && at < self.model.compacted && self.may_reject => {
-                Err(Rejection::Compacted)
-            }
+    fn check_revision(&self, revision: i64) -> Result<(), Rejection> {
+        match revision {
+            _ if revision == 0 || !self.may_reject => Ok(()),
+            _ if revision > self.base => Err(Rejection::Future),
+            _ if revision < self.compacted => Err(Rejection::Compacted),
             _ => Ok(()),
         }
     }
@@ -211,7 +247,7 @@ impl<'a> ModelView<'a> {
         let holds = *held.next().expect("one for each transaction");
         for op in if holds { &r.success } else { &r.failure } {
             match &op.request {
-                Some(Request::RequestRange(r)) => self.check_range(r)?,
+                Some(Request::RequestRange(r)) => self.check_revision(r.revision)?,
                 Some(Request::RequestPut(put)) => self.check_put(put)?,
                 Some(Request::RequestTxn(inner)) => self.check_txn(inner, held)?,
                 _ => {}
@@ -228,14 +264,21 @@ impl<'a> ModelView<'a> {
         let succeeded = held.next().expect("one for each transaction");
         let mut responses = Vec::new();
         for op in if succeeded { &r.success } else { &r.failure } {
-            let response = match op.request.as_ref().expect("the workload leaves none empty") {
+            let mut response = match op.request.as_ref().expect("the request is valid") {
                 Request::RequestRange(range) => Response::ResponseRange(self.range(range)),
-                Request::RequestPut(put) => {
-                    Response::ResponsePut(self.put(put).expect("it was checked before"))
-                }
+                Request::RequestPut(put) => Response::ResponsePut(self.write(put)),
                 Request::RequestDeleteRange(d) => Response::ResponseDeleteRange(self.delete(d)),
                 Request::RequestTxn(inner) => Response::ResponseTxn(self.run(inner, held)),
             };
+            let revision = self.base + i64::from(!self.changes.is_empty());
+            let (header, revision) = match &mut response {
+                Response::ResponseRange(r) => (&mut r.header, revision),
+                Response::ResponsePut(r) => (&mut r.header, revision),
+                Response::ResponseDeleteRange(r) => (&mut r.header, revision),
+                Response::ResponseTxn(r) => (&mut r.header, 0),
+            };
+            *header =
+                self.has_headers.then(|| pb::ResponseHeader { revision, ..Default::default() });
             responses.push(pb::ResponseOp { response: Some(response) });
         }
         pb::TxnResponse { header: None, succeeded, responses }
@@ -285,10 +328,11 @@ fn compare_holds_for_key(c: &pb::Compare, kv: Option<&KeyValue>) -> bool {
         },
         Err(_) => Ordering::Equal,
     };
-    match c.result() {
-        CompareResult::Equal => order.is_eq(),
-        CompareResult::NotEqual => order.is_ne(),
-        CompareResult::Greater => order.is_gt(),
-        CompareResult::Less => order.is_lt(),
+    match CompareResult::try_from(c.result) {
+        Ok(CompareResult::Equal) => order.is_eq(),
+        Ok(CompareResult::NotEqual) => order.is_ne(),
+        Ok(CompareResult::Greater) => order.is_gt(),
+        Ok(CompareResult::Less) => order.is_lt(),
+        Err(_) => true,
     }
 }

@@ -7,6 +7,7 @@ mod full_disk;
 mod idle;
 mod lease_proposals;
 mod membership;
+mod overlaps;
 mod progress;
 mod refusals;
 mod renewals;
@@ -23,12 +24,15 @@ use norn_node::{
 };
 use norn_proto::etcdserverpb::WatchResponse;
 use norn_raft::Index;
-use norn_storage::{Completion, FileName};
+use norn_storage::{Completion, DiskError, FileName};
 use prost::Message as _;
 
 use self::calls::Call;
+use self::overlaps::Noticed;
+pub(crate) use self::overlaps::Overlaps;
 use super::raft::{Moment, RaftMonitors};
 use crate::event_log::history::{CheckResult, Failure};
+use crate::run_plan::overlap::Interruption;
 
 struct Turn<'a, R> {
     node: &'a Node<R>,
@@ -67,6 +71,7 @@ pub(crate) struct Monitors {
     membership: membership::Monitor,
     /// Whether any member has run with lease checkpoints.
     has_lease_checkpoints: bool,
+    pub overlaps: Overlaps,
 }
 
 /// What has made files of one incarnation obsolete.
@@ -92,6 +97,7 @@ pub(crate) struct MemberMonitors {
     pending: BTreeMap<CallId, Call>,
     replies: Vec<(CallId, Result<Bytes, Error>)>,
     log_lines: Vec<LogLine>,
+    noticed: Noticed,
     file_order: file_order::Monitor,
     full_disk: full_disk::Monitor,
     idle: idle::Monitor,
@@ -127,8 +133,15 @@ impl Monitors {
         let member = self.members.entry(machine).or_default();
         let has_applied = member.applied != Some(node.applied());
         let time = (node.now().ms, node.config().tick_ms);
-        (member.raft.check(node.raft(), time, &mut self.committed))
-            .and_then(|()| member.check(node, self.has_lease_checkpoints))
+        let checked = (member.raft.check(node.raft(), time, &mut self.committed))
+            .and_then(|()| member.check(node, self.has_lease_checkpoints));
+        self.overlaps.observe(
+            machine,
+            node,
+            member.pending.values(),
+            std::mem::take(&mut member.noticed),
+        );
+        checked
             .and_then(|()| if has_applied { self.membership.check(node) } else { Ok(()) })
             .map_err(|failure| Failure {
                 detail: format!("n{}: {}", machine + 1, failure.detail),
@@ -145,12 +158,16 @@ impl MemberMonitors {
                 NodeInput::Message(message) => traffic.received.push(message.clone()),
                 NodeInput::SnapshotReceived { message, file } => {
                     self.files.received.push(file.clone());
+                    self.noticed.has_received_snapshot = true;
                     let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.index.0);
                     self.base = self.base.max(index);
                     traffic.received.push(message.clone());
                 }
                 NodeInput::SnapshotSent { peer, .. } => self.snapshots.on_sent(*peer),
                 NodeInput::PeerDown { .. } => traffic.may_campaign_early = true,
+                NodeInput::PeerActive { is_active: false, .. } => {
+                    self.noticed.events.push(Interruption::LostConnection);
+                }
                 // The first connection shortens the first election timeout.
                 NodeInput::PeerActive { is_active: true, .. } => {
                     traffic.may_campaign_early |= !std::mem::replace(&mut self.has_connected, true);
@@ -178,6 +195,10 @@ impl MemberMonitors {
     /// The host polls the disk during a turn, so completions are not among the inputs.
     pub(crate) fn on_disk_completion(&mut self, completion: &Completion) {
         self.full_disk.on_completion(completion);
+        self.noticed.has_completed_write = true;
+        if matches!(completion.result, Err(DiskError::NoSpace { .. })) {
+            self.noticed.events.push(Interruption::FullDisk);
+        }
     }
 
     pub(crate) fn on_output(&mut self, output: &NodeOutput) {
@@ -201,6 +222,9 @@ impl MemberMonitors {
         for event in &output.events {
             match event {
                 NodeEvent::Log { text, fields, .. } => {
+                    if *text == "applied snapshot" {
+                        self.noticed.events.push(Interruption::Installation);
+                    }
                     self.log_lines.push((text, fields.first().and_then(|(_, n)| n.parse().ok())));
                 }
                 NodeEvent::SendSnapshot { message, .. } => {

@@ -139,7 +139,7 @@ impl RaftMonitors {
             .and_then(|()| self.read_index.check(&turn))
             .map_err(|failure| {
                 let (before, after) = (before.status, after.status);
-                let detail = format!("{}\nbefore: {before:x?}\nafter: {after:x?}", failure.detail);
+                let detail = format!("{}\nbefore: {before:?}\nafter: {after:?}", failure.detail);
                 Failure { detail, ..failure }
             })?;
         self.state = Some(after);

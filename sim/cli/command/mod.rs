@@ -63,26 +63,29 @@ fn run_verbosely(args: &Args, runner: &Runner, case: &Case) -> Result<CaseResult
     }
     let (ran, recording) = runner.record(case)?;
     args.trace.iter().try_for_each(|file| recording.write_lines(file))?;
-    let is_injected = |record: &&TraceRecord| match record.what {
-        // There are hundreds of these.
-        EventKind::Fault { kind, .. } => kind != FaultKind::Garble,
-        EventKind::Log { .. } => ["rule: ", "episode: ", "outage: ", "scenario: "]
-            .iter()
-            .any(|by| record.more.starts_with(by)),
-        what => what == EventKind::Heal,
-    };
-    for record in recording.records.iter().filter(is_injected).filter(|_| !args.is_quiet) {
-        println!("{}", record.to_string().trim_end());
+    if !args.is_quiet {
+        print_injected(&recording.records);
     }
     Ok(ran)
 }
 
-/// The output of a run. If it failed, its options and the command that reproduces it are added.
+/// Prints the faults of a run, and the steps of its rules, outages, overlaps and scenarios.
+fn print_injected(records: &[TraceRecord]) {
+    const SOURCES: [&str; 5] = ["rule: ", "episode: ", "outage: ", "overlap: ", "scenario: "];
+    let is_injected = |record: &&TraceRecord| match record.what {
+        // There are hundreds of these.
+        EventKind::Fault { kind, .. } => kind != FaultKind::Garble,
+        EventKind::Log { .. } => SOURCES.iter().any(|by| record.more.starts_with(by)),
+        what => what == EventKind::Heal,
+    };
+    records.iter().filter(is_injected).for_each(|it| println!("{}", it.to_string().trim_end()));
+}
+
+/// The output of a run. If it failed, the command that reproduces it is added.
 fn format_result(case: &Case, ran: &CaseResult) -> String {
     let mut text = ran.text.clone();
     if ran.exit != RunStatus::Pass {
-        text += &format!("commit {}, {:?}\n", git_commit(), case.options());
-        text += &format!("replay: {}\n", case.command_line());
+        text += &format!("commit {}\nreplay: {}\n", git_commit(), case.command_line());
     }
     text
 }

@@ -3,12 +3,11 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{format_result, git_commit};
+use super::{format_result, git_commit, print_injected};
 use crate::cli::args::Args;
 use crate::cli::failure_file::SavedFailure;
 use crate::cli::runner::Runner;
 use crate::cli::shrink::{Budget, Shrinker};
-use crate::event_log::record::{EventKind, TraceRecord};
 use crate::event_log::report::RunStatus;
 use crate::run_plan::case::Case;
 
@@ -31,11 +30,7 @@ pub fn shrink(args: &Args) -> Result<RunStatus, String> {
     }
     print!("{}", format_result(&small, &ran));
     println!("injected faults:");
-    for TraceRecord { at, what, more } in &recording.records {
-        if let EventKind::Fault { .. } = what {
-            println!("  {:.6} s {more}", *at as f64 / 1e6);
-        }
-    }
+    print_injected(&recording.records);
     println!("from {from}\n  to {} in {} runs", shrinker.size(), shrinker.runs());
     let out = args.out.clone().unwrap_or_else(|| format!("{}.case", case.name()));
     let out = PathBuf::from(out);

@@ -15,7 +15,6 @@ use crate::core_tier::raft_runs::RUNS_PER_SEED;
 use crate::event_log::report::{RunStatus, Stats};
 use crate::event_log::tally::EventCounts;
 use crate::run_plan::case::{Case, Tier};
-use crate::run_plan::reductions::COMPONENTS;
 
 /// One seed in this many is rerun in another process, to check determinism.
 const RERUN_ONE_IN: usize = 10;
@@ -159,11 +158,13 @@ impl SweepTotals {
             stats.ops as f64 / cpu
         );
         let has_raft_runs =
-            |case: &Case| case.tier == Tier::Core && !case.less.off.contains(&COMPONENTS);
-        if args.cases.iter().all(has_raft_runs) {
-            let (seeds, runs) = (self.ran as f64 / cpu, self.ran as u64 * RUNS_PER_SEED);
-            println!("{seeds:.1} seeds per second of CPU, with {runs} Raft-only runs in all");
-        }
+            |case: &&Case| case.tier == Tier::Core && case.options().has_components();
+        let runs =
+            args.cases[..self.ran].iter().filter(has_raft_runs).count() as u64 * RUNS_PER_SEED;
+        println!(
+            "{:.1} seeds per second of CPU, with {runs} Raft-only runs in all",
+            self.ran as f64 / cpu
+        );
         println!("run twice, in two processes, with the same trace: {}", self.twice);
         let is_cluster = args.cases.iter().any(|case| case.tier == Tier::Cluster);
         print!("{}", self.tally.summary(is_cluster));

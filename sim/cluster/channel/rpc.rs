@@ -9,11 +9,12 @@ pub struct Rpc {
     pub(super) method: &'static str,
     /// Its path in the JSON gateway, after `/v3/`.
     pub(super) path: &'static str,
+    /// The model knows its responses by this name.
+    pub(super) modelled_as: Option<Method>,
 }
 
 impl Rpc {
     pub const WATCH: Rpc = Rpc::etcd("Watch", "Watch", "watch");
-    pub const AUTHENTICATE: Rpc = Rpc::etcd("Auth", "Authenticate", "auth/authenticate");
     /// The gateway does not have these three.
     pub const RANGE_STREAM: Rpc = Rpc::etcd("KV", "RangeStream", "");
     pub(crate) const SCRUB: Rpc =
@@ -28,21 +29,21 @@ impl Rpc {
     pub const RESIGN: Rpc = Rpc::election("Resign", "election/resign");
 
     const fn etcd(service: &'static str, method: &'static str, path: &'static str) -> Rpc {
-        Rpc { package: "etcdserverpb", service, method, path }
+        Rpc { package: "etcdserverpb", service, method, path, modelled_as: None }
     }
 
     const fn lock(method: &'static str, path: &'static str) -> Rpc {
-        Rpc { package: "v3lockpb", service: "Lock", method, path }
+        Rpc { package: "v3lockpb", service: "Lock", method, path, modelled_as: None }
     }
 
     const fn election(method: &'static str, path: &'static str) -> Rpc {
-        Rpc { package: "v3electionpb", service: "Election", method, path }
+        Rpc { package: "v3electionpb", service: "Election", method, path, modelled_as: None }
     }
 
     /// # Panics
     /// The method is internal to the node.
     pub fn of(method: Method) -> Rpc {
-        match method {
+        let rpc = match method {
             Method::Range => Rpc::etcd("KV", "Range", "kv/range"),
             Method::Put => Rpc::etcd("KV", "Put", "kv/put"),
             Method::DeleteRange => Rpc::etcd("KV", "DeleteRange", "kv/deleterange"),
@@ -70,6 +71,9 @@ impl Rpc {
                 Rpc::etcd("Maintenance", "MoveLeader", "maintenance/transfer-leadership")
             }
             Method::Downgrade => Rpc::etcd("Maintenance", "Downgrade", "maintenance/downgrade"),
+            Method::Auth(AuthCall::Authenticate) => {
+                Rpc::etcd("Auth", "Authenticate", "auth/authenticate")
+            }
             Method::Auth(AuthCall::Enable) => Rpc::etcd("Auth", "AuthEnable", "auth/enable"),
             Method::Auth(AuthCall::Disable) => Rpc::etcd("Auth", "AuthDisable", "auth/disable"),
             Method::Auth(AuthCall::Status) => Rpc::etcd("Auth", "AuthStatus", "auth/status"),
@@ -101,6 +105,7 @@ impl Rpc {
                 Rpc::etcd("Auth", "RoleRevokePermission", "auth/role/revoke")
             }
             other => panic!("no client sends {other:?}"),
-        }
+        };
+        Rpc { modelled_as: Some(method), ..rpc }
     }
 }

@@ -4,14 +4,13 @@ use bytes::Bytes;
 use norn_node::{CallId, Error, Method, NodeInput};
 
 use super::{CallPurpose, InFlightOp, PendingCall, SLOW_THINK_US, ScheduledEvent, World};
-use crate::driver::calls::Request;
-use crate::event_log::api_coverage;
 use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, Outcome};
 use crate::event_log::record::EventKind;
 use crate::rng::mix;
 use crate::run_plan::options::HarnessMutant;
 use crate::workload;
 use crate::workload::retries::{self, AttemptError};
+use crate::workload::rpc::Request;
 
 /// One call in this many has a deadline longer than the server's own request timeout, so that the
 /// server's error reaches the client.
@@ -26,15 +25,17 @@ impl World {
             CallPurpose::Op(op) => PendingCall::Op { op },
             CallPurpose::Aside(op) => PendingCall::BackgroundOp { op },
             CallPurpose::Hash => PendingCall::Hash,
-            CallPurpose::Content => PendingCall::Content,
             CallPurpose::Probe => PendingCall::Probe,
-            CallPurpose::Change => PendingCall::Change,
+            CallPurpose::Content | CallPurpose::Change => PendingCall::Change,
         };
         if self.members[node].host.is_none() {
             return token;
         }
         self.waiting.insert(token, (node, waiting));
         let by = self.root_credentials();
+        if let Some(request) = Request::decode(method, &body) {
+            self.begin_exchange(token, node, request, &by);
+        }
         self.turn(node, NodeInput::Call { id: CallId(token), method, body, credentials: by });
         token
     }
@@ -138,9 +139,13 @@ impl World {
     }
 
     pub(super) fn on_reply(&mut self, node: usize, token: CallId, result: Result<Bytes, Error>) {
-        api_coverage::record_reply(&result);
         self.trace.fold_response(&result);
-        let Some((_, waiting)) = self.waiting.remove(&token.0) else { return };
+        let waiting = self.waiting.remove(&token.0);
+        if let Some((_, PendingCall::Generated(call))) = waiting {
+            return self.on_generated_reply(token.0, call, result);
+        }
+        self.end_exchange(token.0, &result);
+        let Some((_, waiting)) = waiting else { return };
         match waiting {
             PendingCall::Op { op } => {
                 if let Err(error) = &result
@@ -160,12 +165,10 @@ impl World {
                 self.ops[op].outcome = workload::decode_outcome(&self.ops[op].ask, result);
                 self.ops[op].returned = Some((self.now, self.number));
             }
-            PendingCall::Generated(sent) => self.on_generated_reply(sent, result),
             PendingCall::Hash => self.on_hash_response(node, result),
-            PendingCall::Content => self.on_content_response(node, result),
             PendingCall::Probe => self.served[node] |= result.is_ok(),
             // The result shows in the state of the cluster.
-            PendingCall::Change => {}
+            PendingCall::Change | PendingCall::Generated(_) => {}
             PendingCall::Donor { to } => self.on_state_fetched(node, to, result),
         }
     }
@@ -198,9 +201,7 @@ impl World {
             let member = &self.members[*node];
             let may_be_lost = match waiting {
                 PendingCall::Change => true,
-                PendingCall::Generated(sent) => {
-                    matches!(&sent.call.request, Request::Inspect(request) if request.may_be_lost())
-                }
+                PendingCall::Generated(call) => call.request.is_membership_change(),
                 _ => false,
             };
             if member.host.is_some() && member.is_member && !may_be_lost {

@@ -6,14 +6,13 @@ use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
 use super::{CallPurpose, World};
-use crate::checkers::invariants::hash::HashCheck;
-use crate::checkers::invariants::state;
 use crate::event_log::history::{CheckResult, OpRequest};
 use crate::workload;
 
 impl World {
     /// Requests the hash and the content of each member's state.
     pub fn compare_members(&mut self) {
+        self.raft.compare_states_again();
         let revisions = self.members.iter().filter_map(|m| m.host.as_ref());
         let lowest = revisions.map(|host| host.node().store().current()).min().unwrap_or(0);
         for node in 0..self.members.len() {
@@ -38,8 +37,7 @@ impl World {
         if self.raft.lost_at.is_some() || host.node().has_failed() {
             return Ok(());
         }
-        self.hashes.check_tables(node, host.node().table_hashes())?;
-        state::check(node, host.node(), &self.raft.model)
+        self.hashes.check_tables(node, host.node().table_hashes())
     }
 
     pub(super) fn on_hash_response(&mut self, node: usize, result: Result<Bytes, Error>) {
@@ -51,16 +49,6 @@ impl World {
         let from = (r.hash_revision, r.compact_revision, kept.is_some_and(|it| it.hash == r.hash));
         let verdict = self.hashes.check_hash(node, from, r.hash);
         if let Err(failure) = verdict {
-            self.fail(failure);
-        }
-    }
-
-    pub(super) fn on_content_response(&mut self, node: usize, result: Result<Bytes, Error>) {
-        let Ok(Ok(r)) = result.map(pb::RangeResponse::decode) else { return };
-        let revision = r.header.map_or(0, |h| h.revision);
-        if self.raft.lost_at.is_none()
-            && let Err(failure) = HashCheck::check_content(node, revision, &r.kvs, &self.raft.model)
-        {
             self.fail(failure);
         }
     }

@@ -3,21 +3,21 @@
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-use bytes::Bytes;
-use norn_node::Method;
+use norn_proto::etcdserverpb as pb;
 use norn_storage::MemDisk;
 
-use super::{CallPurpose, ScheduledEvent, World};
+use super::{ScheduledEvent, World};
 use crate::checkers::model::Model;
-use crate::checkers::monitors::node::FileHistory;
+use crate::checkers::monitors::node::{FileHistory, Overlaps};
 use crate::core_tier::damage;
-use crate::driver::calls::CallGenerator;
-use crate::driver::{Cluster, MemberStatus, MemberView, idle, outage};
+use crate::driver::calls::{Call, CallGenerator};
+use crate::driver::{Cluster, MemberStatus, MemberView, idle, outage, overlap};
 use crate::event_log::history::{OpRequest, Outcome};
 use crate::event_log::record::EventKind;
 use crate::run_plan::disruption::Disruption;
 use crate::run_plan::fault::Direction;
 use crate::run_plan::options::Options;
+use crate::workload::rpc::Request;
 
 /// Runs a future that awaits nothing but this tier, which advances its time synchronously.
 fn complete<T>(future: impl Future<Output = T>) -> T {
@@ -28,6 +28,13 @@ fn complete<T>(future: impl Future<Output = T>) -> T {
 }
 
 impl World {
+    pub(crate) fn run_fault_phase(&mut self) {
+        match self.options.overlap() {
+            Some(pair) => complete(overlap::run(self, pair)).unwrap_or_else(|it| self.fail(it)),
+            None => self.run_until(self.options.safety_us),
+        }
+    }
+
     /// Runs the episodes and the outages of a recovered cluster.
     pub fn run_drills(&mut self) {
         let result = complete(async {
@@ -194,17 +201,33 @@ impl Cluster for World {
         format!("{:?}\nerror: {:?}", self.ops[op], self.errors.get(&op))
     }
 
-    fn inspect(&mut self, node: usize) {
-        if let Some(call) = self.with_scene(|calls, scene| calls.draw_required(scene, node)) {
-            self.send_call(call);
+    fn send_call(
+        &mut self,
+        node: usize,
+        make: impl FnOnce(&mut CallGenerator, &Model, MemberView) -> Call,
+    ) {
+        if let Some(target) =
+            self.members().into_iter().find(|it| it.node == node && it.status.is_some())
+        {
+            let call = make(&mut self.calls, &self.raft.model, target);
+            self.send_generated(call);
         }
+    }
+
+    fn send_held_range(&mut self, node: usize, request: pb::RangeRequest) {
+        self.holds_readers = true;
+        Cluster::send(self, node, Request::Range(request));
+    }
+
+    fn release_reader(&mut self) {
+        self.holds_readers = false;
+    }
+
+    fn with_overlaps<T>(&mut self, act: impl FnOnce(&mut Overlaps) -> T) -> T {
+        act(&mut self.monitors.overlaps)
     }
 
     fn with_calls<T>(&self, read: impl FnOnce(&CallGenerator) -> T) -> T {
         read(&self.calls)
-    }
-
-    fn administer(&mut self, node: usize, method: Method, body: Bytes) {
-        self.call(node, CallPurpose::Change, method, body);
     }
 }

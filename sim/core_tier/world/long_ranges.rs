@@ -39,7 +39,7 @@ impl World {
     pub(super) fn read_range_chunk(&mut self, node: usize, mut range: LongRange) {
         let member = &self.members[node];
         let Some(host) = &member.host else { return };
-        if member.paused_until > self.now {
+        if member.paused_until > self.now || self.holds_readers {
             return self.schedule_range_chunk(node, range);
         }
         let read = || panics::capture(|| range.chunks.next(host.node()));

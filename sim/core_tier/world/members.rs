@@ -14,7 +14,6 @@ use crate::checkers::invariants::versions::NEWEST;
 use crate::core_tier::disk::SimDisk;
 use crate::core_tier::member::{Clock, CrashPoint, Member, MonitoredOutputs, TurnOutputs};
 use crate::core_tier::{damage, panics};
-use crate::event_log::api_coverage;
 use crate::event_log::history::{Failure, Outcome};
 use crate::event_log::record::{EventKind, NodeStatus};
 use crate::rng::{Rng, mix};
@@ -160,10 +159,11 @@ impl World {
                 member.inbox.clear();
                 member.paused_until = 0;
                 member.wake_at = u64::MAX;
-                member.host = Some(Host::new(opened, disk).with_long_ranges().with_watch_parts());
+                member.host = Some(Host::streaming(opened, disk));
             }
         }
         self.raft.on_restart(self.members[node].id);
+        self.raft.set_host(self.members[node].id, node);
         self.monitors.on_start(node);
         let incarnation_number = self.members[node].incarnation;
         self.trace.record(self.now, EventKind::Start { node, life: incarnation_number });
@@ -206,6 +206,7 @@ impl World {
         member.incarnation += 1;
         member.crash_in = None;
         member.may_fail = false;
+        self.monitors.overlaps.on_exit(node);
         let lost: Vec<u64> = self
             .waiting
             .iter()
@@ -243,7 +244,6 @@ impl World {
     }
 
     pub(super) fn turns(&mut self, node: usize, inputs: Vec<NodeInput>) {
-        api_coverage::record_inputs(&inputs);
         let member = &mut self.members[node];
         let Some(host) = &mut member.host else { return };
         if member.paused_until > self.now {

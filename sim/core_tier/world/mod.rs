@@ -29,7 +29,7 @@ use norn_proto::mvccpb;
 use norn_raft::Message;
 use norn_storage::{DiskError, DiskQueue, FileName};
 
-use self::calls::{SentCall, StreamedRange};
+use self::calls::StreamedRange;
 use self::long_ranges::LongRange;
 use self::operator::Membership;
 use crate::checkers::invariants::hash::HashCheck;
@@ -37,11 +37,12 @@ use crate::checkers::invariants::lease::ApplyTimes;
 use crate::checkers::invariants::raft::RaftCheck;
 use crate::checkers::invariants::versions::OLDER;
 use crate::checkers::monitors::node::Monitors;
+use crate::checkers::responses::Exchange;
 use crate::core_tier::disaster_recovery;
 use crate::core_tier::member::Member;
 use crate::core_tier::network::Network;
 use crate::driver;
-use crate::driver::calls::CallGenerator;
+use crate::driver::calls::{Call, CallGenerator, HistoryWatch};
 use crate::driver::rules::{ArmedRules, DueStep};
 use crate::event_log::history::{CheckResult, Failure, Op};
 use crate::event_log::record::EventKind;
@@ -166,14 +167,13 @@ enum PendingCall {
         op: usize,
     },
     Hash,
-    Content,
     Probe,
     Change,
     /// An export for a member that repairs its store.
     Donor {
         to: usize,
     },
-    Generated(Box<SentCall>),
+    Generated(Box<Call>),
 }
 
 /// Retry state of an operation that has no response yet.
@@ -314,8 +314,11 @@ pub struct World {
     damaged_wals: BTreeSet<usize>,
     corruption_rng: Rng,
     calls: CallGenerator,
-    /// Generated watches that have no response yet.
-    generated_watches: BTreeMap<StreamId, SentCall>,
+    /// What the model needs to know of each call without a response, by token.
+    exchanges: BTreeMap<u64, Exchange>,
+    generated_watches: BTreeMap<StreamId, (Call, HistoryWatch)>,
+    /// Whether the clients of long ranges have stopped reading.
+    holds_readers: bool,
     focus: Focus,
     monitors: Monitors,
     /// How often each kind of write was in flight, with and without space on the disk.
@@ -386,7 +389,9 @@ impl World {
             damaged_wals: BTreeSet::new(),
             corruption_rng: Rng::new(options.seed ^ 0x6761_7262_6c65),
             calls: calls::generator(&options),
+            exchanges: BTreeMap::new(),
             generated_watches: BTreeMap::new(),
+            holds_readers: false,
             focus: options.focus(),
             monitors: Monitors::default(),
             write_kinds: BTreeMap::new(),

@@ -30,10 +30,6 @@ impl Membership {
         Membership { rng, applied: 0, cluster_id: 0, members: Vec::new(), added: 0 }
     }
 
-    pub fn members(&self) -> &[norn_node::Member] {
-        &self.members
-    }
-
     pub fn has(&self, id: u64) -> bool {
         self.members.iter().any(|member| member.id == id)
     }

@@ -86,7 +86,7 @@ impl World {
             rewriting.rewrite(target);
         }
         let member = &mut self.members[node];
-        member.host = Some(Host::new(rewriting, disk));
+        member.host = Some(Host::streaming(rewriting, disk));
         if has_faults && rng.chance_permille(CRASH_PERMILLE) {
             let (batches, sends) = (rng.between(1, 8), rng.chance_permille(500));
             member.crash_in = Some(CrashPoint { batches, power: true, sends, down_us: RESTART_US });

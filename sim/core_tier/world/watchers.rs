@@ -84,6 +84,7 @@ impl World {
         };
         if part == WatchPart::Abort {
             self.watch_parts.remove(&stream);
+            self.generated_watches.remove(&stream);
             for watcher in 0..self.watchers.len() {
                 if self.watchers[watcher].stream == stream
                     && self.watchers[watcher].on.take().is_some()
@@ -101,7 +102,7 @@ impl World {
     }
 
     /// Lets the connection consume a response or a part. Returns after how long it does.
-    fn schedule_watch_drain(&mut self, node: usize, stream: StreamId) -> u64 {
+    pub(super) fn schedule_watch_drain(&mut self, node: usize, stream: StreamId) -> u64 {
         let mut drain = 100;
         if self.rng.chance_permille(self.options.slow_watcher_permille) && !self.is_healed {
             drain = self.rng.heavy_tailed(400_000).min(DRAIN_MAX_US);

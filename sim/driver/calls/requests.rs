@@ -1,15 +1,15 @@
-//! Draws the request of a call.
+//! Draws the request of a call. Its arguments are present, former or unknown things of this run.
 
 use bytes::Bytes;
 use norn_proto::etcdserverpb as pb;
 use pb::request_op::Request as TxnOp;
 
-use super::{CallGenerator, Caller, Request, Scene};
-use crate::checkers::model::users::needed_for_txn;
-use crate::event_log::history::OpRequest;
-use crate::rng::Rng;
-use crate::workload::inspection::InspectorRequest;
-use crate::workload::{self, guests, invalid_requests};
+use super::{CallGenerator, Caller};
+use crate::checkers::model::Model;
+use crate::run_plan::options::Options;
+use crate::workload::key_requests::{self, KeyRequests, Past};
+use crate::workload::rpc::Request;
+use crate::workload::{self, weighted_index};
 
 /// Number of keys for bulk requests. High enough that the key index has to split its blocks.
 const BULK_KEYS: u64 = 600;
@@ -17,194 +17,242 @@ const BULK_PUTS_MAX: u64 = 100;
 /// Length of large values. High enough that watchers that allow fragmentation get fragmented
 /// responses.
 const LONG_BYTES: usize = 4_000;
-/// A lease that no client grants.
-const UNKNOWN_LEASE: i64 = 7;
-/// Lease IDs from here on belong to sessions, which no other client may revoke.
-const CHOSEN_BY_SERVER: i64 = 1 << 40;
+const OVERSIZED_BYTES: usize = 1_600_000;
+/// IDs that callers choose for their leases. No other client uses them.
+const LEASES: [i64; 4] = [501, 502, 503, -504];
+const UNKNOWN_MEMBER: u64 = 0xbad;
 
 impl CallGenerator {
-    /// `None`: the cluster has nothing for the drawn kind of request to act on.
-    pub(super) fn draw_request(&mut self, scene: &Scene<'_>, caller: &Caller) -> Option<Request> {
-        let (has_users, inspects) = (self.abilities.guests > 0, scene.options.has_inspector);
-        let weights = [
-            if has_users { 12 } else { 0 },
-            if has_users { 2 } else { 0 },
-            2,
-            if inspects { 1 } else { 0 },
-            if inspects { 8 } else { 4 },
-        ];
-        let op = match workload::weighted_index(&mut self.rng, &weights) {
-            0 => {
-                let (mark, lease) = (format!("guarded-{}", self.drawn), self.pick_lease(scene));
-                guests::next_request(&mut self.rng, &mark, lease)
-            }
-            1 => return Some(self.draw_change_to_users(scene)),
-            2 => self.client.next_transaction(scene.options, scene.raft.model.revision),
-            3 => self.draw_bulk_op(scene),
-            _ => return self.draw_inspection(scene, caller).map(Request::Inspect),
-        };
-        // The permission for a range that ends before it starts is not modelled.
-        if *caller != Caller::Root && has_empty_range(&op) {
-            return None;
+    pub(super) fn draw_request(&mut self, options: &Options, model: &Model) -> (Request, Caller) {
+        if let Some(step) = self.next_step_to_authentication(model) {
+            return (step, Caller::Root);
         }
-        Some(match op {
-            OpRequest::Query(range) => self.vary_read(range),
-            op => Request::Op(op),
-        })
+        let caller = self.draw_caller();
+        let users = if self.abilities.guests > 0 { 8 } else { 0 };
+        let bulk = u64::from(options.has_inspector);
+        let request = match weighted_index(&mut self.rng, &[12, bulk, 4, 4, 4, users]) {
+            0 => self.draw_key_request(options, model, &caller),
+            1 => self.draw_bulk_request(options, model),
+            2 => self.draw_inspection(model),
+            3 => self.draw_lease_request(model),
+            4 => self.draw_maintenance(options, model),
+            _ => self.draw_auth_request(model),
+        };
+        (request, caller)
     }
 
-    /// Turns some ranges into watches and streams.
-    fn vary_read(&mut self, range: pb::RangeRequest) -> Request {
-        let pb::RangeRequest { key, range_end, limit, revision, keys_only, serializable, .. } =
-            range.clone();
-        let is_empty = is_empty_range(&key, &range_end);
-        let plain = pb::RangeRequest {
-            key,
-            range_end,
-            limit,
-            revision,
-            keys_only,
-            serializable,
+    pub(super) fn past(&self, model: &Model) -> Past {
+        let recent = model.histories(key_requests::PREFIX).flat_map(|it| it.values().rev().take(2));
+        let leases = self.leases.iter().rev().take(4).chain(&LEASES[..2]).copied().collect();
+        Past {
+            revision: model.revision,
+            compacted: model.compacted,
+            pairs: recent.cloned().collect(),
+            leases,
+        }
+    }
+
+    pub(super) fn keys<'a>(
+        &'a mut self,
+        past: &'a Past,
+        has_empty_ranges: bool,
+    ) -> KeyRequests<'a> {
+        let (tag, invalid_permille) =
+            (format!("call-{}", self.drawn), *self.rng.pick(&[0, 0, 0, 60]));
+        KeyRequests {
+            rng: &mut self.rng,
+            past,
+            tag,
+            padding_max: 8,
+            invalid_permille,
+            has_empty_ranges,
+        }
+    }
+
+    fn draw_key_request(&mut self, options: &Options, model: &Model, caller: &Caller) -> Request {
+        let (past, kind) = (self.past(model), self.rng.below(500));
+        let mut keys = self.keys(&past, *caller == Caller::Root);
+        keys.padding_max = options.value_bytes;
+        match kind {
+            0 if options.has_long_values => Request::Put(workload::put(
+                &"oversized".into(),
+                &vec![0; OVERSIZED_BYTES].into(),
+                0,
+            )),
+            // The order of several chunks is unspecified if only a sort target is given.
+            0..50 => Request::RangeStream(match keys.range() {
+                range if range.sort_order == 0 => pb::RangeRequest { sort_target: 0, ..range },
+                range => range,
+            }),
+            50..100 => {
+                let ((key, range_end), start_revision) = (keys.key_range(), keys.revision());
+                let rng = keys.rng;
+                Request::Watch(pb::WatchCreateRequest {
+                    key,
+                    range_end,
+                    start_revision: *rng.pick(&[0, start_revision, start_revision]),
+                    progress_notify: rng.chance_permille(200),
+                    filters: rng.pick(&[&[][..], &[], &[0], &[1], &[1, 0]]).to_vec(),
+                    prev_kv: rng.chance_permille(500),
+                    watch_id: *rng.pick(&[0, 0, 7, -7]),
+                    fragment: rng.chance_permille(500),
+                })
+            }
+            _ => match keys.draw() {
+                TxnOp::RequestRange(r) => Request::Range(r),
+                TxnOp::RequestPut(r) => Request::Put(r),
+                TxnOp::RequestDeleteRange(r) => Request::DeleteRange(r),
+                TxnOp::RequestTxn(r) => Request::Txn(r),
+            },
+        }
+    }
+
+    /// One of these callers' leases, or with `may_be_foreign` any that exists.
+    fn pick_lease(&mut self, model: &Model, may_be_foreign: bool) -> i64 {
+        let mut leases = self.past(model).leases;
+        leases.extend(model.leases.keys().take(if may_be_foreign { 4 } else { 0 }));
+        *self.rng.pick(&leases)
+    }
+
+    fn draw_lease_request(&mut self, model: &Model) -> Request {
+        match self.rng.below(5) {
+            0 | 1 => {
+                // Every lease must have expired soon after the faults end.
+                let ttl = *self.rng.pick(&[-1, 0, 1, 2, 3, 4, 5, 5, 9_000_000_001]);
+                let id = if self.rng.chance_permille(300) { 0 } else { *self.rng.pick(&LEASES) };
+                Request::LeaseGrant(pb::LeaseGrantRequest { id, ttl })
+            }
+            2 => Request::LeaseRevoke(pb::LeaseRevokeRequest { id: self.pick_lease(model, false) }),
+            _ => Request::LeaseKeepAlive(pb::LeaseKeepAliveRequest {
+                id: self.pick_lease(model, true),
+            }),
+        }
+    }
+
+    /// A request that changes nothing and needs no background work.
+    pub(super) fn draw_inspection(&mut self, model: &Model) -> Request {
+        let flag = self.rng.chance_permille(600);
+        match self.rng.below(12) {
+            0 | 1 => Request::Status(Default::default()),
+            2 => Request::LeaseLeases(Default::default()),
+            3 | 4 => Request::LeaseTimeToLive(pb::LeaseTimeToLiveRequest {
+                id: self.pick_lease(model, true),
+                keys: flag,
+            }),
+            5 => Request::MemberList(pb::MemberListRequest { linearizable: flag }),
+            6 => Request::Alarm(pb::AlarmRequest {
+                alarm: self.rng.below(3) as i32,
+                ..Default::default()
+            }),
+            7 => Request::AuthStatus(Default::default()),
+            8 => Request::UserList(Default::default()),
+            9 => Request::UserGet(pb::AuthUserGetRequest { name: self.pick_user() }),
+            10 => Request::RoleList(Default::default()),
+            _ => Request::RoleGet(pb::AuthRoleGetRequest { role: self.pick_role() }),
+        }
+    }
+
+    fn draw_maintenance(&mut self, options: &Options, model: &Model) -> Request {
+        let past = self.past(model);
+        let (revision, flag) = (self.keys(&past, false).revision(), self.rng.chance_permille(500));
+        let may_disturb = !options.profile.is_fault_free() && self.rng.chance_permille(500);
+        match self.rng.below(20) {
+            0 => Request::Defragment(Default::default()),
+            1 => Request::Hash(Default::default()),
+            // After a compaction at 0, etcd takes that for a revision.
+            2 | 3 => Request::HashKv(pb::HashKvRequest { revision: revision.max(0) }),
+            4 => Request::Snapshot(Default::default()),
+            5..8 => Request::Compact(pb::CompactionRequest {
+                revision: revision.max(1),
+                physical: flag,
+            }),
+            8..11 => {
+                let version = *self.rng.pick(&["3.6", "3.6.0", "3.6.0", "3.5", "3.7.0", "three"]);
+                // Only a run whose operator cancels downgrades may begin one.
+                let may_begin = options.goes_back || !version.starts_with("3.6");
+                let action = *self.rng.pick(&[0, 0, i32::from(may_begin), 2, 9]);
+                Request::Downgrade(pb::DowngradeRequest { action, version: version.to_owned() })
+            }
+            11 => {
+                let action = if may_disturb { *self.rng.pick(&[1, 1, 9]) } else { 2 };
+                let alarm = self.rng.below(3) as i32;
+                Request::Alarm(pb::AlarmRequest { action, member_id: UNKNOWN_MEMBER, alarm })
+            }
+            _ => self.draw_member_request(model, may_disturb),
+        }
+    }
+
+    /// The operator makes the changes that need a machine. These are rejected, or change nothing.
+    fn draw_member_request(&mut self, model: &Model, may_move_leader: bool) -> Request {
+        let (tables, rng) = (model.state(model.applied).tables, &mut self.rng);
+        let gone =
+            *rng.pick(&Vec::from_iter(tables.removed.iter().copied().chain([UNKNOWN_MEMBER])));
+        let unknown = pb::Member {
+            id: gone,
+            peer_ur_ls: vec!["nowhere:2380".to_owned()],
             ..Default::default()
         };
-        match self.rng.below(4) {
-            0 if !is_empty => Request::Watch(plain),
-            1 => Request::StreamedRange(plain),
-            _ => Request::Op(OpRequest::Query(range)),
+        let voters = tables.members.values().filter(|member| !member.is_learner);
+        let all = Vec::from_iter(voters.chain([&unknown]));
+        let (one, other) = ((*rng.pick(&all)).clone(), (*rng.pick(&all)).clone());
+        let is_fixed = self.abilities.has_fixed_members;
+        match rng.below(6) {
+            0 => {
+                let peer_ur_ls = if is_fixed { one.peer_ur_ls } else { Vec::new() };
+                Request::MemberAdd(pb::MemberAddRequest {
+                    peer_ur_ls,
+                    is_learner: rng.chance_permille(500),
+                })
+            }
+            1 | 2 if is_fixed && other.id != gone => {
+                Request::MemberUpdate(pb::MemberUpdateRequest {
+                    id: one.id,
+                    peer_ur_ls: other.peer_ur_ls,
+                })
+            }
+            3 => Request::MemberPromote(pb::MemberPromoteRequest { id: one.id }),
+            4 | 5 => {
+                let target_id = if may_move_leader { one.id } else { gone };
+                Request::MoveLeader(pb::MoveLeaderRequest { target_id })
+            }
+            _ => Request::MemberRemove(pb::MemberRemoveRequest { id: gone }),
         }
-    }
-
-    fn pick_lease(&mut self, scene: &Scene<'_>) -> i64 {
-        let leases: Vec<i64> =
-            scene.raft.model.leases.range(..CHOSEN_BY_SERVER).map(|(id, _)| *id).collect();
-        leases
-            .get(self.rng.below(leases.len() as u64 + 1) as usize)
-            .copied()
-            .unwrap_or(UNKNOWN_LEASE)
-    }
-
-    fn draw_change_to_users(&mut self, scene: &Scene<'_>) -> Request {
-        let roles = &scene.raft.model.users.roles;
-        let change = guests::random_permission_change(&mut self.rng, roles, self.abilities.guests);
-        let (call, body) = guests::random_role_change(self.rng.next()).unwrap_or(change);
-        Request::Administer { call, body, step: None }
-    }
-
-    /// An inspection that changes nothing and needs no background work.
-    pub(super) fn draw_quick_inspection(&mut self, scene: &Scene<'_>) -> InspectorRequest {
-        let users = &scene.raft.model.users;
-        match self.rng.below(12) {
-            0 | 1 => InspectorRequest::Status,
-            2 => InspectorRequest::Leases,
-            3 | 4 => InspectorRequest::TimeToLive(self.pick_lease(scene)),
-            5 => InspectorRequest::Members { linearizable: self.rng.chance_permille(500) },
-            6 => InspectorRequest::Alarms,
-            7 => InspectorRequest::AuthStatus,
-            8 => InspectorRequest::Users,
-            9 => InspectorRequest::User(pick_name(&mut self.rng, users.users.keys())),
-            10 => InspectorRequest::Roles,
-            _ => InspectorRequest::Role(pick_name(&mut self.rng, users.roles.keys())),
-        }
-    }
-
-    fn draw_inspection(&mut self, scene: &Scene<'_>, caller: &Caller) -> Option<InspectorRequest> {
-        let model = &scene.raft.model;
-        let member = scene.members.get(self.rng.below(scene.members.len().max(1) as u64) as usize);
-        Some(match self.rng.below(50) {
-            0..24 => self.draw_quick_inspection(scene),
-            24 => InspectorRequest::Defragment,
-            25 => InspectorRequest::Hash,
-            26 => InspectorRequest::Validate,
-            27 => InspectorRequest::Export,
-            28..30 => InspectorRequest::Grant { ttl: self.rng.between(1, 5).cast_signed() },
-            30..32 => {
-                let back = *self.rng.pick(&[0, 20]);
-                InspectorRequest::Compact { revision: (model.revision - back).max(1) }
-            }
-            32 if self.abilities.has_fixed_urls => {
-                InspectorRequest::Update { id: member?.id, urls: member?.peer_urls.clone() }
-            }
-            33 => InspectorRequest::Promote { id: member.filter(|member| !member.is_learner)?.id },
-            34 if !scene.options.profile.is_fault_free() => {
-                InspectorRequest::Move { to: member?.id }
-            }
-            // The oldest lease is probably the first to expire.
-            35..41 => InspectorRequest::Renew(
-                model.leases.keys().next().copied().unwrap_or(UNKNOWN_LEASE),
-            ),
-            // For others, the order of validation and authorization would decide the error.
-            41.. if *caller == Caller::Root => {
-                let count = invalid_requests::all().len() - usize::from(self.abilities.guests > 0);
-                InspectorRequest::Blunder(self.rng.below(count as u64) as usize)
-            }
-            _ => return None,
-        })
     }
 
     /// Writes, deletes or reads many keys with one request.
-    fn draw_bulk_op(&mut self, scene: &Scene<'_>) -> OpRequest {
-        let (rng, number) = (&mut self.rng, self.drawn);
+    fn draw_bulk_request(&mut self, options: &Options, model: &Model) -> Request {
         let key = |number: u64| Bytes::from(format!("c/{number:03}"));
-        let from = rng.below(BULK_KEYS);
-        let range_end = key(from + rng.below(BULK_KEYS / 4));
-        match rng.below(6) {
+        let (from, number) = (self.rng.below(BULK_KEYS), self.drawn);
+        let range_end = key(from + 1 + self.rng.below(BULK_KEYS / 4));
+        match self.rng.below(6) {
             0..2 => {
-                let step = rng.between(1, 5);
-                let long = if scene.options.has_long_values { LONG_BYTES } else { 0 };
+                let step = self.rng.between(1, 5);
+                let long = if options.has_long_values { LONG_BYTES } else { 0 };
                 // A transaction may put each key only once.
-                let puts = (0..rng.between(1, BULK_PUTS_MAX).min(BULK_KEYS / step)).map(|at| {
-                    let value = Bytes::from(format!("many-{number}-{at}{:>long$}", ""));
-                    TxnOp::RequestPut(workload::put(
-                        &key((from + at * step) % BULK_KEYS),
-                        &value,
-                        0,
-                    ))
-                });
-                OpRequest::Txn(workload::txn(vec![], puts.collect(), vec![]))
+                let puts =
+                    (0..self.rng.between(1, BULK_PUTS_MAX).min(BULK_KEYS / step)).map(|at| {
+                        let value = Bytes::from(format!("many-{number}-{at}{:>long$}", ""));
+                        TxnOp::RequestPut(workload::put(
+                            &key((from + at * step) % BULK_KEYS),
+                            &value,
+                            0,
+                        ))
+                    });
+                Request::Txn(workload::txn(vec![], puts.collect(), vec![]))
             }
-            2 => OpRequest::DeleteRange(pb::DeleteRangeRequest {
+            2 => Request::DeleteRange(pb::DeleteRangeRequest {
                 key: key(from),
                 range_end,
                 prev_kv: true,
             }),
-            _ => {
-                let (limit, serializable) = (*rng.pick(&[0, 5, 40]), rng.chance_permille(500));
-                let range = pb::RangeRequest {
-                    key: key(from),
-                    range_end,
-                    limit,
-                    serializable,
-                    ..Default::default()
-                };
-                let bound = rng.below(scene.raft.model.revision.cast_unsigned() + 1).cast_signed();
-                OpRequest::Query(match rng.below(5) {
-                    0 => pb::RangeRequest { min_create_revision: bound, ..range },
-                    1 => pb::RangeRequest { max_create_revision: bound, ..range },
-                    2 => pb::RangeRequest { min_mod_revision: bound, ..range },
-                    3 => pb::RangeRequest { revision: bound, ..range },
-                    _ => range,
-                })
+            kind => {
+                let (past, limit) = (self.past(model), *self.rng.pick(&[0, 5, 40]));
+                // etcd's sort is not stable for this many keys.
+                let range = self.keys(&past, false).range();
+                let range =
+                    pb::RangeRequest { key: key(from), range_end, limit, sort_target: 0, ..range };
+                if kind == 3 { Request::RangeStream(range) } else { Request::Range(range) }
             }
         }
     }
-}
-
-fn is_empty_range(key: &Bytes, end: &Bytes) -> bool {
-    !matches!(end[..], [] | [0]) && end <= key
-}
-
-fn has_empty_range(op: &OpRequest) -> bool {
-    match op {
-        OpRequest::Query(r) => is_empty_range(&r.key, &r.range_end),
-        OpRequest::DeleteRange(r) => is_empty_range(&r.key, &r.range_end),
-        OpRequest::Txn(r) => needed_for_txn(r, &Default::default())
-            .iter()
-            .any(|(_, key, end)| is_empty_range(key, end)),
-        _ => false,
-    }
-}
-
-fn pick_name<'a>(rng: &mut Rng, mut names: impl ExactSizeIterator<Item = &'a String>) -> String {
-    let nth = rng.below(names.len() as u64 + 1) as usize;
-    names.nth(nth).map_or("nobody".to_owned(), Clone::clone)
 }

@@ -48,6 +48,11 @@ impl Monitor {
             self.inherited = if turn.node.is_leader() { lessor.ids() } else { Vec::new() };
             return Ok(());
         }
+        // An entry after the leader's first may have granted a revoked lease's ID anew.
+        let raft = turn.node.raft();
+        if raft.term_at(norn_raft::Index(turn.node.applied()).prev()) == Some(raft.term()) {
+            self.inherited.clear();
+        }
         for id in std::mem::take(&mut self.inherited) {
             let Some(time) = lessor.time_left(id, turn.node.now()) else { continue };
             // A checkpoint leaves at least a second.

@@ -29,7 +29,8 @@ impl Monitor {
         }
         // A queue has one batch in flight, so a new one is progress, unless it is a retry.
         let is_writing = turn.has_written && !node.lacks_disk_space();
-        if !is_stuck || is_writing || node.is_installing_snapshot() {
+        let is_held = norn_knobs::is_held("apply", node.raft().id().0);
+        if !is_stuck || is_writing || is_held || node.is_installing_snapshot() {
             self.progressed = turn.at;
         }
         let slack_ms = SLACK_TICKS * config.tick_ms;

@@ -1,0 +1,190 @@
+//! The replicated state other than keys and leases, and the requests that change it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use bytes::Bytes;
+use norn_node::Error;
+use norn_proto::etcdserverpb as pb;
+use norn_raft::{ConfChangeKind, codec};
+use pb::alarm_request::AlarmAction;
+use pb::downgrade_request::DowngradeAction;
+
+use super::users::AuthModel;
+use super::{LoggedRequest, validation};
+use crate::workload::rpc::{Request, Response};
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Tables {
+    /// Term of the last entry.
+    pub term: u64,
+    /// As (kind, member).
+    pub alarms: BTreeSet<(i32, u64)>,
+    pub auth: AuthModel,
+    /// Hashes by user. Users without a password are missing.
+    pub passwords: BTreeMap<String, Bytes>,
+    /// Number of logins, each of which issues a token.
+    pub logins: u64,
+    pub members: BTreeMap<u64, pb::Member>,
+    pub removed: BTreeSet<u64>,
+    /// The cluster version, and the target of a downgrade, as `X.Y.0`.
+    pub version: Option<String>,
+    pub downgrade: Option<String>,
+}
+
+impl Tables {
+    /// Alarms reject a request before anything else does.
+    pub(crate) fn check_alarms(&self, request: &Request) -> Result<(), Error> {
+        use Request::{Compact, DeleteRange, LeaseGrant, LeaseRevoke, Put, Txn};
+        let is_raised = |kind: pb::AlarmType| self.alarms.iter().any(|it| it.0 == kind as i32);
+        match request {
+            Put(_) | DeleteRange(_) | Txn(_) | Compact(_) | LeaseGrant(_) | LeaseRevoke(_)
+                if is_raised(pb::AlarmType::Corrupt) =>
+            {
+                Err(Error::Corrupt)
+            }
+            _ if is_raised(pb::AlarmType::Nospace) && validation::needs_space(request) => {
+                Err(Error::NoSpace)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Applies a request that its user may make. `None`: it is one that only reads.
+    pub(super) fn change(&mut self, request: &Request) -> Result<Option<Response>, Error> {
+        let hash = |text: &str| BASE64_STANDARD.decode(text).map_err(|_| Error::BadPasswordHash);
+        let (users, mut password) = (&self.auth.users, None);
+        match request {
+            Request::Alarm(r) => return Ok(Some(self.change_alarms(*r))),
+            Request::Authenticate(_) => self.logins += 1,
+            Request::Downgrade(r) => {
+                let is_enabled = r.action == DowngradeAction::Enable as i32;
+                self.downgrade = is_enabled.then(|| r.version.clone());
+                return Ok(Some(self.downgrade_response()));
+            }
+            Request::UserAdd(r) if r.options.unwrap_or_default().no_password => {}
+            Request::UserAdd(r) if !r.name.is_empty() && !users.contains_key(&r.name) => {
+                password = Some((r.name.clone(), hash(&r.hashed_password)?.into()));
+            }
+            Request::UserChangePassword(r) if self.passwords.contains_key(&r.name) => {
+                password = Some((r.name.clone(), hash(&r.hashed_password)?.into()));
+            }
+            _ => {}
+        }
+        let is_change = self.auth.change(request)?;
+        self.passwords.extend(password);
+        self.passwords.retain(|name, _| self.auth.users.contains_key(name));
+        Ok(is_change.then(|| request.empty_response()))
+    }
+
+    fn change_alarms(&mut self, request: pb::AlarmRequest) -> Response {
+        let alarm = (request.alarm, request.member_id);
+        let shown = match request.action() {
+            AlarmAction::Get => {
+                let is_wanted = |(kind, _): &(i32, u64)| [0, *kind].contains(&request.alarm);
+                self.alarms.iter().copied().filter(is_wanted).collect()
+            }
+            AlarmAction::Activate if request.alarm != 0 => {
+                self.alarms.insert(alarm);
+                vec![alarm]
+            }
+            AlarmAction::Deactivate if self.alarms.remove(&alarm) => vec![alarm],
+            _ => Vec::new(),
+        };
+        let alarms =
+            shown.into_iter().map(|(alarm, member_id)| pb::AlarmMember { member_id, alarm });
+        Response::Alarm(pb::AlarmResponse { header: None, alarms: alarms.collect() })
+    }
+
+    pub(crate) fn downgrade_response(&self) -> Response {
+        let version = self.version.as_deref().and_then(|version| version.strip_suffix(".0"));
+        let version = version.unwrap_or_default().to_owned();
+        Response::Downgrade(pb::DowngradeResponse { header: None, version })
+    }
+
+    /// The format of the data has no version before 3.5.
+    pub(crate) fn storage_version(&self) -> Option<String> {
+        self.version.clone().filter(|it| validation::minor_version(it) >= Some((3, 5)))
+    }
+
+    pub(crate) fn member_list(&self) -> pb::MemberListResponse {
+        let members = self.members.values().cloned().collect();
+        pb::MemberListResponse { header: Some(Default::default()), members }
+    }
+
+    /// Applies the entry of a membership change.
+    pub(super) fn change_members(&mut self, entry: &Bytes) -> Option<LoggedRequest> {
+        let change = codec::decode_conf_change(entry.clone()).ok()?;
+        let json: serde_json::Value = serde_json::from_slice(&change.context).unwrap_or_default();
+        let urls = |name| serde_json::from_value(json[name].clone()).unwrap_or_default();
+        let member = pb::Member {
+            id: change.node_id.0,
+            name: json["name"].as_str().unwrap_or_default().to_owned(),
+            peer_ur_ls: urls("peerURLs"),
+            client_ur_ls: urls("clientURLs"),
+            is_learner: change.kind == ConfChangeKind::AddLearnerNode,
+        };
+        let pb::Member { id, peer_ur_ls, is_learner, .. } = member.clone();
+        let request = match change.kind {
+            ConfChangeKind::RemoveNode => Request::MemberRemove(pb::MemberRemoveRequest { id }),
+            ConfChangeKind::UpdateNode => {
+                Request::MemberUpdate(pb::MemberUpdateRequest { id, peer_ur_ls })
+            }
+            _ if json["isPromote"] == true => {
+                Request::MemberPromote(pb::MemberPromoteRequest { id })
+            }
+            _ => Request::MemberAdd(pb::MemberAddRequest { peer_ur_ls, is_learner }),
+        };
+        // etcd's entries lack the limit, and its default applies.
+        let result =
+            self.change_member(&request, member, json["maxLearners"].as_u64().unwrap_or(1));
+        Some(LoggedRequest { request, user: String::new(), result })
+    }
+
+    fn change_member(
+        &mut self,
+        request: &Request,
+        new: pb::Member,
+        learners_max: u64,
+    ) -> Result<Response, Error> {
+        let others = Vec::from_iter(self.members.values().filter(|other| other.id != new.id));
+        let is_taken =
+            others.iter().flat_map(|it| &it.peer_ur_ls).any(|url| new.peer_ur_ls.contains(url));
+        let learners = others.iter().filter(|other| other.is_learner).count();
+        let is_last_voter = learners == others.len();
+        match (request, self.members.get_mut(&new.id)) {
+            _ if self.removed.contains(&new.id) => return Err(Error::MemberNotFound),
+            (Request::MemberAdd(_), Some(_)) => return Err(Error::MemberExists),
+            (Request::MemberAdd(_), None) if is_taken => return Err(Error::PeerUrlExists),
+            (Request::MemberAdd(_), None) if new.is_learner && learners as u64 >= learners_max => {
+                return Err(Error::TooManyLearners);
+            }
+            (Request::MemberAdd(_), None) => {
+                self.members.insert(new.id, new.clone());
+                let pb::MemberListResponse { header, members } = self.member_list();
+                return Ok(Response::MemberAdd(pb::MemberAddResponse {
+                    header,
+                    member: Some(new),
+                    members,
+                }));
+            }
+            (_, None) => return Err(Error::MemberNotFound),
+            (Request::MemberRemove(_), _) if is_last_voter => {
+                return Err(Error::MemberNotEnoughStarted);
+            }
+            (Request::MemberRemove(_), _) => {
+                self.members.remove(&new.id);
+                self.removed.insert(new.id);
+                return Ok(Response::MemberRemove(self.member_list()));
+            }
+            (Request::MemberUpdate(_), _) if is_taken => return Err(Error::PeerUrlExists),
+            (Request::MemberUpdate(_), Some(member)) => {
+                member.peer_ur_ls = new.peer_ur_ls;
+                return Ok(Response::MemberUpdate(self.member_list()));
+            }
+            (_, Some(member)) if member.is_learner => member.is_learner = false,
+            _ => return Err(Error::MemberNotLearner),
+        }
+        Ok(Response::MemberPromote(self.member_list()))
+    }
+}

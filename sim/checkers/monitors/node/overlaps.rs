@@ -1,0 +1,169 @@
+//! Observes which activities are open on each member, and which events it notices meanwhile.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use norn_node::{AuthCall, Method, Node, Reader};
+
+use super::calls::Call;
+use crate::event_log::api_coverage;
+use crate::run_plan::overlap::{Activity, Interruption, Overlap};
+
+/// A write that takes this long counts as hung. No slow disk of the simulator's is typically slower.
+const HUNG_MS: u64 = 500;
+
+#[derive(Default)]
+pub(crate) struct Overlaps {
+    members: BTreeMap<usize, Member>,
+    /// The highest term, auth revision and compacted revision of any member.
+    highest: [u64; 3],
+    /// The activity to hold as soon as it is open on this machine.
+    armed: Option<(usize, Activity)>,
+    reached: BTreeSet<Overlap>,
+}
+
+#[derive(Default)]
+struct Member {
+    open: Vec<Activity>,
+    first_index: u64,
+    /// The last time at which a write completed, or none was in flight.
+    disk_progress_ms: u64,
+}
+
+/// What a member's inputs and log lines of one turn show.
+#[derive(Default)]
+pub(super) struct Noticed {
+    pub events: Vec<Interruption>,
+    pub has_received_snapshot: bool,
+    pub has_completed_write: bool,
+}
+
+impl Activity {
+    /// The name of the failpoint that holds it. A long range is held by its client.
+    fn task(self) -> &'static str {
+        match self {
+            Activity::SendingSnapshot | Activity::Export => "export",
+            Activity::InstallingSnapshot => "install",
+            Activity::Hash => "hash",
+            Activity::Compaction => "compaction",
+            Activity::WatchBacklog => "watch",
+            Activity::LongRange => "",
+            Activity::ForwardedCall | Activity::Login | Activity::MembershipChange => "apply",
+        }
+    }
+
+    fn is_open<'a, R: Reader>(
+        self,
+        node: &Node<R>,
+        mut calls: impl Iterator<Item = &'a Call>,
+    ) -> bool {
+        use Method::{
+            Auth, Hash, HashKv, MemberAdd, MemberPromote, MemberRemove, MemberUpdate, Password, Put,
+        };
+        let mut has_call = |methods: &[Method]| calls.any(|call| methods.contains(&call.method));
+        match self {
+            Activity::SendingSnapshot => {
+                let mut followers = node.raft().progress();
+                node.is_leader()
+                    && followers.any(|(_, it)| it.state == norn_raft::ProgressState::Snapshot)
+            }
+            Activity::InstallingSnapshot => node.is_installing_snapshot(),
+            Activity::Hash => has_call(&[Hash, HashKv]),
+            Activity::Compaction => node.store().is_compacting(),
+            Activity::Export => node.export_count() > 0,
+            Activity::WatchBacklog => node.watchers().catching_up_count() > 0,
+            Activity::LongRange => node.long_read_count() > 0,
+            Activity::ForwardedCall => !node.is_leader() && has_call(&[Put]),
+            Activity::Login => has_call(&[Password, Auth(AuthCall::Authenticate)]),
+            Activity::MembershipChange => {
+                has_call(&[MemberAdd, MemberRemove, MemberUpdate, MemberPromote])
+            }
+        }
+    }
+}
+
+impl Overlaps {
+    pub(crate) fn hold(&mut self, machine: usize, activity: Activity) {
+        self.armed = Some((machine, activity));
+    }
+
+    pub(crate) fn release(&mut self) {
+        self.armed = None;
+        norn_knobs::hold(None);
+    }
+
+    pub(crate) fn is_open(&self, machine: usize, activity: Activity) -> bool {
+        self.members.get(&machine).is_some_and(|member| member.open.contains(&activity))
+    }
+
+    /// The first entry that a member could send to a follower.
+    pub(crate) fn first_index(&self, machine: usize) -> u64 {
+        self.members.get(&machine).map_or(0, |member| member.first_index)
+    }
+
+    /// Whether this pair has occurred since the last call.
+    pub(crate) fn take_reached(&mut self, overlap: Overlap) -> bool {
+        self.reached.remove(&overlap)
+    }
+
+    pub(crate) fn on_exit(&mut self, machine: usize) {
+        self.record(Some(machine), Interruption::Restart);
+        self.members.remove(&machine);
+        if self.armed.is_some_and(|(armed, _)| armed == machine) {
+            self.release();
+        }
+    }
+
+    fn record(&mut self, machine: Option<usize>, event: Interruption) {
+        let members = self.members.iter().filter(|(at, _)| machine.is_none_or(|it| it == **at));
+        for activity in members.flat_map(|(_, member)| &member.open) {
+            if self.reached.insert((*activity, event)) {
+                api_coverage::record_overlap((*activity, event));
+            }
+        }
+    }
+
+    pub(super) fn observe<'a, R: Reader>(
+        &mut self,
+        machine: usize,
+        node: &Node<R>,
+        calls: impl Iterator<Item = &'a Call> + Clone,
+        mut noticed: Noticed,
+    ) {
+        let now =
+            [node.raft().term().0, node.auth_revision(), node.store().compacted().max(0) as u64];
+        for (at, event) in Interruption::ALL[..now.len()].iter().enumerate() {
+            if now[at] > self.highest[at] {
+                self.highest[at] = now[at];
+                self.record(None, *event);
+            }
+        }
+        let member = self.members.entry(machine).or_default();
+        if noticed.has_completed_write
+            || member.first_index == 0
+            || node.writes_in_flight().next().is_none()
+        {
+            member.disk_progress_ms = node.now().ms;
+        } else if node.now().ms >= member.disk_progress_ms + HUNG_MS {
+            noticed.events.push(Interruption::HungDisk);
+        }
+        if noticed.events.contains(&Interruption::Installation) {
+            member.open.retain(|activity| *activity != Activity::InstallingSnapshot);
+        } else if noticed.has_received_snapshot
+            && member.open.contains(&Activity::InstallingSnapshot)
+        {
+            let overlap = (Activity::InstallingSnapshot, Interruption::Installation);
+            self.reached.insert(overlap);
+            api_coverage::record_overlap(overlap);
+        }
+        noticed.events.into_iter().for_each(|event| self.record(Some(machine), event));
+        let member = self.members.entry(machine).or_default();
+        member.first_index = node.raft().storage().first_index().0;
+        member.open.clear();
+        member.open.extend(Activity::ALL.iter().filter(|it| it.is_open(node, calls.clone())));
+        if let Some((_, activity)) =
+            self.armed.filter(|(at, it)| *at == machine && member.open.contains(it))
+        {
+            norn_knobs::hold(Some((activity.task(), node.id())));
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Errors whose cause is not in the log: timeouts, elections, limits and the disk. The monitors
+//! check when a member may return them.
+
+use norn_node::{Credentials, Error};
+
+use super::{Exchange, Path, ResponseCheck};
+use crate::checkers::model::Model;
+use crate::checkers::model::validation::{Consistency, consistency, needs_space};
+use crate::workload::rpc::Request;
+
+/// A request's entry is at most this much longer than the request.
+const ENTRY_OVERHEAD_BYTES: usize = 200;
+
+impl ResponseCheck {
+    pub(super) fn is_circumstantial(
+        &self,
+        model: &Model,
+        exchange: &Exchange,
+        error: &Error,
+    ) -> bool {
+        let request = &exchange.request;
+        let (first, last) = (model.state(exchange.first_local_index()), model.state(model.applied));
+        let is_lease_call =
+            matches!(request, Request::LeaseKeepAlive(_) | Request::LeaseTimeToLive(_));
+        match error {
+            Error::Timeout
+            | Error::DeadlineExceeded
+            | Error::Stopped
+            | Error::Storage(_)
+            | Error::NoLeader
+            | Error::TooManyRequests => true,
+            Error::LeaderChanged
+            | Error::ProposalDropped
+            | Error::TimeoutWaitAppliedIndex
+            | Error::TimeoutDueToLeaderFail
+            | Error::TimeoutDueToConnectionLost => {
+                consistency(request) != Consistency::Local || exchange.path != Path::Node
+            }
+            // The quota and the disk are each member's own.
+            Error::NoSpace => needs_space(request),
+            Error::RequestTooLarge => {
+                let limit = self.deployment.request_limits.first();
+                limit.is_some_and(|limit| request.encode().len() + ENTRY_OVERHEAD_BYTES > *limit)
+            }
+            Error::NotPrimaryLessor => is_lease_call && exchange.path == Path::Node,
+            Error::NotLeader => {
+                matches!(request, Request::MoveLeader(_) | Request::MemberPromote(_))
+            }
+            Error::TransferTimeout => matches!(request, Request::MoveLeader(_)),
+            Error::Unhealthy | Error::MemberNotEnoughStarted => request.is_membership_change(),
+            Error::LearnerNotReady => matches!(request, Request::MemberPromote(_)),
+            Error::TooManyLearners => {
+                let mut states = model.table_changes(exchange.newest);
+                matches!(request, Request::MemberAdd(r) if r.is_learner)
+                    && states.any(|state| state.tables.members.values().any(|it| it.is_learner))
+            }
+            Error::NotSupportedForLearner => exchange.member.is_none(),
+            // A compaction may overtake a response that is read in chunks.
+            Error::Compacted => match request {
+                Request::Range(r) | Request::RangeStream(r) if r.revision <= 0 => {
+                    first.revision < last.compacted
+                }
+                Request::Txn(_) => {
+                    consistency(request) != Consistency::Logged && first.revision < last.compacted
+                }
+                _ => false,
+            },
+            Error::InvalidAuthToken | Error::UserEmpty | Error::AuthOldRevision
+                if exchange.path == Path::Library =>
+            {
+                true
+            }
+            Error::InvalidAuthToken => {
+                let mut states = model.table_changes(first.index);
+                self.may_lack_token(exchange) && states.any(|state| state.tables.auth.is_enabled)
+            }
+            // A server compares the auth revision again after a read.
+            Error::AuthOldRevision => {
+                exchange.path != Path::Node
+                    && consistency(request) != Consistency::Logged
+                    && first.tables.auth.revision != last.tables.auth.revision
+            }
+            // The permissions of a lease call are those of its keys when the call arrives.
+            Error::PermissionDenied if is_lease_call => (first.index..=last.index).any(|index| {
+                let state = model.state(index);
+                self.identify(&state, exchange)
+                    .is_ok_and(|user| state.admit(request, &user).is_err())
+            }),
+            _ => false,
+        }
+    }
+
+    /// Tokens expire in the cluster tier, and a member knows only those of entries that it applied.
+    fn may_lack_token(&self, exchange: &Exchange) -> bool {
+        let Credentials::Token(token) = &exchange.credentials else { return false };
+        let base = exchange.member.and_then(|id| self.deployment.bases.get(&id));
+        let is_applied = |(_, issued): &(String, u64)| base.is_some_and(|base| issued > base);
+        exchange.path != Path::Node || !self.tokens.get(&**token).is_some_and(is_applied)
+    }
+}

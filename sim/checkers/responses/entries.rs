@@ -1,0 +1,178 @@
+//! Finds the log entry that a response belongs to.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use norn_node::Error;
+use norn_proto::etcdserverpb as pb;
+use pb::downgrade_request::DowngradeAction;
+
+use super::{Exchange, Mismatch, Outcome, Path, ResponseCheck, is_jwt};
+use crate::checkers::model::Model;
+use crate::checkers::model::state::{ModelState, User};
+use crate::checkers::model::validation::minor_version;
+use crate::workload::rpc::{Request, Response};
+
+/// Results of bcrypt, which is slow on purpose.
+#[derive(Default)]
+pub(super) struct Passwords(BTreeMap<(String, Vec<u8>), bool>);
+
+impl Passwords {
+    fn matches(&mut self, password: &str, hash: &[u8]) -> bool {
+        #[cfg(not(target_family = "wasm"))]
+        let verify = || bcrypt::verify(password, &String::from_utf8_lossy(hash)).unwrap_or(false);
+        #[cfg(target_family = "wasm")]
+        let verify = || unreachable!("only servers hash passwords, and the playground has none");
+        *self.0.entry((password.to_owned(), hash.to_vec())).or_insert_with(verify)
+    }
+
+    /// `hash` is in base64, as in the log.
+    fn matches_logged(&mut self, password: &str, hash: &str) -> bool {
+        BASE64_STANDARD.decode(hash).is_ok_and(|hash| self.matches(password, &hash))
+    }
+}
+
+impl ResponseCheck {
+    /// `users`: those whom the member may have taken the caller for.
+    pub(super) fn find_entry(
+        &mut self,
+        model: &Model,
+        exchange: &Exchange,
+        users: &BTreeSet<String>,
+        actual: &Outcome,
+    ) -> Result<(), Mismatch> {
+        if model
+            .table_changes(exchange.first_local_index())
+            .any(|state| self.needs_no_entry(&state, exchange, actual))
+        {
+            return Ok(());
+        }
+        let mut closest = None;
+        // The earliest entry that fits leaves most to later responses.
+        for (index, logged) in model.requests.range(exchange.newest + 1..) {
+            let is_own = !self.claimed.contains(index)
+                && (users.contains(&logged.user) || !has_user(&logged.request))
+                && self.is_logged_as(&model.state(*index), exchange, &logged.request);
+            if !is_own {
+                continue;
+            }
+            let is_match = self.comparable(&model.state(*index), exchange, actual, &logged.result)
+                == logged.result;
+            if is_match && self.learn_token(*index, &logged.request, actual) {
+                self.claimed.insert(*index);
+                return Ok(());
+            }
+            closest = Some(Box::new((*index, logged.result.clone())));
+        }
+        Err(closest)
+    }
+
+    /// Whether a member in this state may respond like this instead of proposing the request.
+    fn needs_no_entry(
+        &mut self,
+        state: &ModelState<'_>,
+        exchange: &Exchange,
+        actual: &Outcome,
+    ) -> bool {
+        let (request, tables, is_server) =
+            (&exchange.request, state.tables, exchange.path != Path::Node);
+        let is_current = state.index >= state.model.state_change_at(exchange.newest);
+        let error = match request {
+            Request::Downgrade(r) if r.action == DowngradeAction::Cancel as i32 => {
+                match is_server {
+                    // A server reports success, whatever has happened.
+                    true => {
+                        let expected = Ok(state.with_header(tables.downgrade_response()));
+                        return self.comparable(state, exchange, actual, &expected) == expected;
+                    }
+                    false => (is_current && tables.downgrade.is_none())
+                        .then_some(Error::NoInflightDowngrade),
+                }
+            }
+            Request::Downgrade(_) => state
+                .read(request, &User::default())
+                .err()
+                .filter(|_| is_current || tables.version.is_none()),
+            Request::MemberPromote(r) => match tables.members.get(&r.id) {
+                None => Some(Error::MemberNotFound),
+                Some(member) => (!member.is_learner).then_some(Error::MemberNotLearner),
+            },
+            Request::Authenticate(r) if is_server && is_current => {
+                match tables.passwords.get(&r.name) {
+                    _ if !tables.auth.is_enabled => Some(Error::NotEnabledAuth),
+                    None if tables.auth.users.contains_key(&r.name) => Some(Error::NoPasswordUser),
+                    Some(hash) if self.passwords.matches(&r.password, hash) => None,
+                    _ => Some(Error::AuthFailed),
+                }
+            }
+            _ => None,
+        };
+        error.is_some() && actual.as_ref().err() == error.as_ref()
+    }
+
+    /// Whether a member turns the client's request into this one. No password reaches the log.
+    fn is_logged_as(
+        &mut self,
+        state: &ModelState<'_>,
+        exchange: &Exchange,
+        logged: &Request,
+    ) -> bool {
+        let sorted = |urls: &[String]| BTreeSet::from_iter(urls.to_vec());
+        let is_server = exchange.path != Path::Node;
+        match (&exchange.request, logged) {
+            (Request::LeaseGrant(sent), Request::LeaseGrant(r)) => {
+                let is_id = if sent.id == 0 { r.id > 0 } else { r.id == sent.id };
+                is_id && (r.ttl == sent.ttl || self.is_raised_ttl(r.ttl, sent.ttl))
+            }
+            (Request::MemberAdd(sent), Request::MemberAdd(r)) => {
+                (sent.is_learner, sorted(&sent.peer_ur_ls)) == (r.is_learner, sorted(&r.peer_ur_ls))
+            }
+            (Request::Downgrade(sent), Request::Downgrade(r)) => {
+                let is_cancel = r.action == DowngradeAction::Cancel as i32;
+                sent.action == r.action
+                    && (is_cancel || minor_version(&sent.version) == minor_version(&r.version))
+            }
+            (Request::UserAdd(sent), Request::UserAdd(r)) if is_server => {
+                let has_none = sent.options.unwrap_or_default().no_password;
+                (&sent.name, sent.options) == (&r.name, r.options)
+                    && (has_none
+                        || r.password.is_empty()
+                            && self.passwords.matches_logged(&sent.password, &r.hashed_password))
+            }
+            (Request::UserChangePassword(sent), Request::UserChangePassword(r))
+                if is_server && !sent.password.is_empty() =>
+            {
+                sent.name == r.name
+                    && r.password.is_empty()
+                    && self.passwords.matches_logged(&sent.password, &r.hashed_password)
+            }
+            (Request::Authenticate(sent), Request::Authenticate(r)) if is_server => {
+                // A user who is deleted meanwhile fails in the entry.
+                let hash =
+                    state.tables.passwords.get(&r.name).filter(|_| state.tables.auth.is_enabled);
+                sent.name == r.name
+                    && r.password.is_empty()
+                    && hash.is_none_or(|hash| self.passwords.matches(&sent.password, hash))
+            }
+            (sent, logged) => sent == logged,
+        }
+    }
+
+    /// Remembers the token of a login. False if it is not that of this entry.
+    fn learn_token(&mut self, index: u64, logged: &Request, actual: &Outcome) -> bool {
+        let (Request::Authenticate(r), Ok(Response::Authenticate(response))) = (logged, actual)
+        else {
+            return true;
+        };
+        let (token, issued) = (response.token.clone(), (r.name.clone(), index));
+        (is_jwt(&token) || token.ends_with(&format!(".{}", index - 1))) && {
+            self.tokens.insert(token, issued);
+            true
+        }
+    }
+}
+
+/// Whether the entry of this request names the user who sent it.
+fn has_user(request: &Request) -> bool {
+    !request.is_membership_change() && !matches!(request, Request::Downgrade(_))
+}

@@ -1,0 +1,186 @@
+//! `norn-sim coverage`: what a range of seeds sends, receives and overlaps, and what it never does.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{LazyLock, Mutex};
+
+use norn_node::Error;
+use prost_reflect::{
+    DescriptorPool, DynamicMessage, Kind, MessageDescriptor, ReflectMessage as _, Value,
+};
+
+use super::args::Args;
+use super::case_result::CaseResult;
+use super::launch::Launcher;
+use super::runner::run_core;
+use crate::event_log::api_coverage;
+use crate::event_log::report::RunStatus;
+use crate::run_plan::case::{Case, Tier};
+use crate::run_plan::overlap::{self, Activity, Interruption};
+
+/// Begins the lines of a run's output that have one fact each.
+const PREFIX: &str = "covered ";
+/// Share of the possible overlaps that must occur, in per cent.
+const OVERLAPS_MIN: usize = 95;
+
+/// Errors that no client of the cluster tier gets, with the reason.
+const NEVER_RETURNED: [(&str, &str); 4] = [
+    ("InvalidClientApiVersion", "only a client whose metadata is not UTF-8 gets it"),
+    ("MemberExists", "the ID of a new member comes from its URLs and the time"),
+    ("NoInflightDowngrade", "a server reports every cancellation as a success"),
+    ("NotCapable", "every simulated cluster has a known version"),
+];
+/// Errors and fields that only a server handles, which the core tier lacks.
+const OF_SERVERS: [&str; 5] = [
+    "NoLeader",
+    "NoPasswordUser",
+    "Stopped",
+    "AuthUserAddRequest.password",
+    "AuthUserChangePasswordRequest.password",
+];
+
+static POOL: LazyLock<DescriptorPool> =
+    LazyLock::new(|| DescriptorPool::decode(norn_proto::DESCRIPTORS).expect("etcd's descriptors"));
+
+/// Runs a case, and adds what it covers to its output.
+pub(crate) fn with_facts(run: impl FnOnce() -> CaseResult) -> CaseResult {
+    let mut ran = None;
+    let (api, overlaps) = api_coverage::collect_with_overlaps(|| ran = Some(run()));
+    let mut fields = BTreeMap::new();
+    for (name, body) in api.requests {
+        let name = format!("{name}Request");
+        let message = POOL.all_messages().find(|it| it.name().eq_ignore_ascii_case(&name));
+        let message = DynamicMessage::decode(message.expect("a message of etcd's"), body);
+        add_values(&message.expect("the simulator has encoded it"), &mut fields);
+    }
+    let fields = fields
+        .iter()
+        .flat_map(|(field, values)| values.iter().map(move |it| format!("field {field} {it}")));
+    let facts = fields
+        .chain(api.errors.iter().map(|error| format!("error {error}")))
+        .chain(overlaps.iter().map(|overlap| format!("overlap {overlap:?}")));
+    let mut ran = ran.expect("it has run");
+    ran.text.extend(facts.map(|fact| format!("{PREFIX}{fact}\n")));
+    ran
+}
+
+/// Adds up to two values for each field of a message, and of those in it. The message itself counts
+/// as a field that has both.
+fn add_values(message: &DynamicMessage, fields: &mut BTreeMap<String, BTreeSet<u32>>) {
+    fields.entry(message.descriptor().name().to_owned()).or_default().extend([0, 1]);
+    for field in message.descriptor().fields() {
+        let value = message.get_field(&field);
+        let values = fields
+            .entry(format!("{}.{}", field.parent_message().name(), field.name()))
+            .or_default();
+        if values.len() < 2 {
+            values.insert(crc32c::crc32c(format!("{value:?}").as_bytes()));
+        }
+        let inside = value.as_list().unwrap_or(std::slice::from_ref(&*value)).iter();
+        for inner in inside.filter_map(Value::as_message).filter(|_| message.has_field(&field)) {
+            add_values(inner, fields);
+        }
+    }
+}
+
+fn add_names(message: &MessageDescriptor, names: &mut BTreeSet<String>) {
+    if names.insert(message.name().to_owned()) {
+        for field in message.fields() {
+            names.insert(format!("{}.{}", message.name(), field.name()));
+            if let Kind::Message(inner) = field.kind() {
+                add_names(&inner, names);
+            }
+        }
+    }
+}
+
+/// Every request message, and each of its fields. The watchers send the other requests of a stream.
+fn all_fields() -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    let services = POOL.services().filter(|service| service.package_name() == "etcdserverpb");
+    for input in services.flat_map(|service| Vec::from_iter(service.methods().map(|it| it.input())))
+    {
+        let create = input.get_field_by_name("create_request").map(|field| field.kind());
+        add_names(create.as_ref().and_then(Kind::as_message).unwrap_or(&input), &mut names);
+    }
+    names
+}
+
+/// Runs the cases, and prints the report. A gap without a reason is the simulator's own failure.
+pub fn report(args: &Args) -> Result<RunStatus, String> {
+    let is_cluster = args.cases.iter().any(|case| case.tier == Tier::Cluster);
+    let launcher = is_cluster.then(|| Launcher::build(false)).transpose()?;
+    let run = |case: &Case| match &launcher {
+        Some(launcher) => launcher.run_with(case, &["--coverage".as_ref()]),
+        None => Ok(with_facts(|| run_core(case, false).0)),
+    };
+    let (cases, seeds) =
+        (Mutex::new(args.cases.iter()), Mutex::new((BTreeMap::new(), RunStatus::Pass)));
+    let work = || {
+        while let Some(case) = { cases.lock().expect("no job panics").next() } {
+            let ran = run(case)?;
+            let (counts, exit) = &mut *seeds.lock().expect("no job panics");
+            for line in ran.text.lines() {
+                match line.strip_prefix(PREFIX) {
+                    Some(fact) => *counts.entry(fact.to_owned()).or_default() += 1,
+                    None if ran.exit != RunStatus::Pass => println!("{line}"),
+                    None => {}
+                }
+            }
+            *exit = ran.exit.max(*exit);
+        }
+        Ok::<(), String>(())
+    };
+    std::thread::scope(|scope| {
+        let jobs = Vec::from_iter((0..args.jobs).map(|_| scope.spawn(work)));
+        jobs.into_iter().try_for_each(|job| job.join().expect("no job panics"))
+    })?;
+    let (counts, exit) = seeds.into_inner().expect("no job panics");
+    let is_complete = print_matrix(&counts) & print_gaps(&counts, is_cluster);
+    Ok(if is_complete || exit != RunStatus::Pass { exit } else { RunStatus::Harness })
+}
+
+fn print_matrix(seeds: &BTreeMap<String, usize>) -> bool {
+    let count =
+        |pair: overlap::Overlap| seeds.get(&format!("overlap {pair:?}")).copied().unwrap_or(0);
+    let row = |name: String, cell: &dyn Fn(Interruption) -> String| {
+        let cells = Interruption::ALL
+            .iter()
+            .map(|it| format!(" {:>1$}", cell(*it), format!("{it:?}").len()));
+        println!("{name:<19}{}", String::from_iter(cells));
+    };
+    row("seeds with".to_owned(), &|it| format!("{it:?}"));
+    for activity in Activity::ALL {
+        row(format!("{activity:?}"), &|it| {
+            let pair = overlap::all().find(|pair| *pair == (*activity, it));
+            pair.map_or("-".to_owned(), |pair| count(pair).to_string())
+        });
+    }
+    let (reached, all) =
+        (overlap::all().filter(|pair| count(*pair) > 0).count(), overlap::all().count());
+    println!("overlaps: {reached} of {all}");
+    reached * 100 >= all * OVERLAPS_MIN
+}
+
+fn print_gaps(seeds: &BTreeMap<String, usize>, is_cluster: bool) -> bool {
+    let count = |prefix: String| {
+        seeds.range(prefix.clone()..).take_while(|(it, _)| it.starts_with(&prefix)).count()
+    };
+    let mut constant =
+        Vec::from_iter(all_fields().into_iter().filter(|it| count(format!("field {it} ")) < 2));
+    let errors = Error::FIXED.iter().map(|error| format!("{error:?}"));
+    let mut unseen =
+        Vec::from_iter(errors.filter(|it| !seeds.contains_key(&format!("error {it}"))));
+    for names in [&mut constant, &mut unseen] {
+        names.retain(|name| is_cluster || !OF_SERVERS.contains(&name.as_str()));
+    }
+    for (name, reason) in NEVER_RETURNED {
+        unseen
+            .extract_if(.., |it| it == name)
+            .for_each(|_| println!("not expected: {name}: {reason}"));
+    }
+    let list =
+        |names: &[String]| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+    println!("request fields that never varied: {}", list(&constant));
+    println!("errors that never reached a client: {}", list(&unseen));
+    constant.is_empty() && unseen.is_empty()
+}

@@ -1,0 +1,210 @@
+//! Sessions contend for one lock or election, at the member or through the proxy. Once their calls
+//! have settled, the owner of the oldest key must hold it, and nobody else.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use madsim::task::{JoinHandle, spawn_local};
+use madsim::time::{sleep, timeout};
+use norn_node::Method;
+use norn_proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
+use prost::Message as _;
+
+use super::{Check, SETTLING_TIME, Setup, call, describe};
+use crate::cluster::channel::{Channel, Responses, Rpc, decode};
+use crate::rng::Rng;
+
+const SESSIONS: usize = 4;
+const STEPS: usize = 12;
+/// Longer than an episode, so no lease expires.
+const TTL_S: i64 = 10_000;
+
+/// What the sessions share.
+#[derive(Default)]
+struct Queue {
+    is_election: bool,
+    leases: Cell<i64>,
+    /// The lease of the session that believes that it holds the lock, and its key.
+    holder: RefCell<Option<(i64, election::LeaderKey)>>,
+    /// Whether a session has released the lock, so that the others need more time to settle.
+    has_released: Cell<bool>,
+}
+
+struct Session {
+    queue: Rc<Queue>,
+    channel: Channel,
+    name: Bytes,
+    /// The lease with which it waits or holds. 0: it does neither.
+    lease: Cell<i64>,
+}
+
+impl Session {
+    fn holds(&self) -> bool {
+        self.queue.holder.borrow().as_ref().is_some_and(|(lease, _)| *lease == self.lease.get())
+    }
+
+    /// A new lease for each acquisition, so that a waiter that misses the deletion of one key is
+    /// not woken by that of the next.
+    async fn grant(&self) -> Check<i64> {
+        let id = self.queue.leases.replace(self.queue.leases.get() + 1) + 1;
+        let request = pb::LeaseGrantRequest { id, ttl: TTL_S };
+        call::<()>(&self.channel, Method::LeaseGrant, &request).await.map(|()| id)
+    }
+
+    async fn acquire(&self, lease: i64) -> Check {
+        let (name, channel) = (self.name.clone(), &self.channel);
+        let key = if self.queue.is_election {
+            let request = election::CampaignRequest { name, lease, value: "elected".into() };
+            let won = channel.request::<election::CampaignResponse>(Rpc::CAMPAIGN, &request);
+            won.await.map_err(describe)?.leader.unwrap_or_default()
+        } else {
+            let request = lock::LockRequest { name: name.clone(), lease };
+            let taken = channel.request::<lock::LockResponse>(Rpc::LOCK, &request);
+            election::LeaderKey { name, key: taken.await.map_err(describe)?.key, rev: 0, lease }
+        };
+        require_eq!((&key.name, lease), (&self.name, self.lease.get()));
+        require_eq!(key.key, [&self.name[..], format!("/{lease:x}").as_bytes()].concat());
+        require_eq!(self.queue.holder.replace(Some((lease, key))), None);
+        Ok(())
+    }
+
+    async fn release(&self, by_revoking: bool) -> Check {
+        let (id, leader) = self.queue.holder.take().ok_or("nothing to release")?;
+        self.lease.set(0);
+        self.queue.has_released.set(true);
+        if by_revoking {
+            call(&self.channel, Method::LeaseRevoke, &pb::LeaseRevokeRequest { id }).await
+        } else if self.queue.is_election {
+            let request = election::ResignRequest { leader: Some(leader) };
+            self.channel.request(Rpc::RESIGN, &request).await.map_err(describe)
+        } else {
+            let request = lock::UnlockRequest { key: leader.key };
+            self.channel.request(Rpc::UNLOCK, &request).await.map_err(describe)
+        }
+    }
+
+    /// Acquires the lock `rounds` times. It releases it in between, and perhaps at the end.
+    async fn contend(self: Rc<Self>, rounds: u64, mut rng: Rng) -> Check {
+        let mut leases = Vec::new();
+        for _ in 0..rounds {
+            leases.push(self.grant().await?);
+        }
+        for lease in leases {
+            if self.holds() {
+                self.release(rng.chance_permille(200)).await?;
+            }
+            sleep(Duration::from_micros(rng.below(1_000))).await;
+            self.lease.set(lease);
+            self.acquire(lease).await?;
+            if self.queue.is_election && rng.chance_permille(500) {
+                let leader = self.queue.holder.borrow().clone().map(|(_, key)| key);
+                let request = election::ProclaimRequest { leader, value: "proclaimed".into() };
+                self.channel.request::<()>(Rpc::PROCLAIM, &request).await.map_err(describe)?;
+            }
+        }
+        if self.holds() && (rounds == 0 || rng.chance_permille(600)) {
+            self.release(rng.chance_permille(200)).await?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) async fn run(mut setup: Setup) -> Check {
+    let queue = Rc::new(Queue { is_election: setup.rng.chance_permille(500), ..Queue::default() });
+    let sessions: [_; SESSIONS] = std::array::from_fn(|_| {
+        let (channel, name) = match setup.rng.chance_permille(300) {
+            true => (setup.proxy.clone(), "q".into()),
+            false => (setup.member.clone(), setup.stored_key("q")),
+        };
+        Rc::new(Session { queue: Rc::clone(&queue), channel, name, lease: Cell::new(0) })
+    });
+    let mut tasks: [Option<JoinHandle<Check>>; SESSIONS] = Default::default();
+    let (mut observer, mut expired) = (None, Vec::new());
+    for _ in 0..STEPS {
+        let at = setup.rng.below(SESSIONS as u64) as usize;
+        let (session, draw) = (&sessions[at], setup.rng.below(10));
+        let note = |setup: &Setup, step| {
+            setup.note(format!("session {at}, lease {}: {step}", session.lease.get()));
+        };
+        match draw {
+            // A waiter that cancels its call leaves the queue.
+            0 | 1 if tasks[at].is_some() => {
+                note(&setup, "cancels its call");
+                tasks[at].take().inspect(|task| task.abort());
+                session.lease.set(0);
+            }
+            // So does one whose lease is revoked, although its call stays in flight. A campaign
+            // would succeed then, as in etcd.
+            2 | 3 if tasks[at].is_some() && !queue.is_election => {
+                note(&setup, "loses its lease");
+                let revoke = pb::LeaseRevokeRequest { id: session.lease.take() };
+                call::<()>(&setup.member, Method::LeaseRevoke, &revoke).await?;
+                expired.extend(tasks[at].take());
+            }
+            _ => {
+                note(&setup, "it and other idle sessions may contend");
+                if queue.is_election && (observer.is_none() || draw == 9) {
+                    let request = election::LeaderRequest { name: session.name.clone() };
+                    let request = request.encode_to_vec().into();
+                    observer = Some((session.channel.stream(Rpc::OBSERVE, request, None), None));
+                }
+                for (session, task) in sessions.iter().zip(&mut tasks) {
+                    if task.is_none() && setup.rng.chance_permille(700) {
+                        let (rounds, rng) = (setup.rng.below(5), setup.rng.fork(1));
+                        *task = Some(spawn_local(Rc::clone(session).contend(rounds, rng)));
+                    }
+                }
+            }
+        }
+        sleep(SETTLING_TIME).await;
+        while queue.has_released.take() {
+            sleep(SETTLING_TIME).await;
+        }
+        for task in &mut tasks {
+            if let Some(task) = task.take_if(|task| task.is_finished()) {
+                task.await.expect("it was not aborted")?;
+            }
+        }
+        for task in expired.extract_if(.., |task| task.is_finished()).collect::<Vec<_>>() {
+            let failure = task.await.expect("it was not aborted").err();
+            require_eq!(failure.as_deref(), Some(r#"Status("mutex: session is expired")"#));
+        }
+        require!(expired.is_empty() || queue.holder.borrow().is_some());
+        check_queue(&setup, &sessions, observer.as_mut()).await?;
+    }
+    Ok(())
+}
+
+/// `observer` is a stream of `Observe`, with its last value and that value's revision.
+async fn check_queue(
+    setup: &Setup,
+    sessions: &[Rc<Session>],
+    observer: Option<&mut (Responses, Option<(i64, Bytes)>)>,
+) -> Check {
+    let (key, range_end) = (setup.stored_key("q/"), setup.stored_key("q0"));
+    let request = pb::RangeRequest { key, range_end, ..Default::default() };
+    let mut keys = call::<pb::RangeResponse>(&setup.member, Method::Range, &request).await?.kvs;
+    keys.sort_by_key(|kv| kv.lease);
+    let mut leases: Vec<i64> = sessions.iter().map(|session| session.lease.get()).collect();
+    leases.retain(|lease| *lease != 0);
+    leases.sort_unstable();
+    require_eq!(Vec::from_iter(keys.iter().map(|kv| kv.lease)), leases);
+
+    let (first, session) = (keys.iter().min_by_key(|kv| kv.create_revision), &sessions[0]);
+    let holder = session.queue.holder.borrow().as_ref().map(|(lease, _)| *lease);
+    require_eq!(holder, first.map(|kv| kv.lease));
+    let first = first.map(|kv| (kv.mod_revision, kv.value.clone()));
+    let essence =
+        |response: election::LeaderResponse| response.kv.map(|kv| (kv.mod_revision, kv.value));
+    let request = election::LeaderRequest { name: session.name.clone() };
+    require_eq!(session.channel.request(Rpc::LEADER, &request).await.ok().and_then(essence), first);
+    if let Some((responses, last)) = observer {
+        while let Ok(response) = timeout(SETTLING_TIME, responses.recv()).await {
+            *last = essence(decode(response.map_err(describe)?.ok_or("Observe has ended")?));
+        }
+        require!(first.is_none() || *last == first);
+    }
+    Ok(())
+}

@@ -1,0 +1,467 @@
+//! Unary calls whose attempts fail in any way. The model decides whether, when and where each is
+//! retried, and what its error may claim.
+
+use std::time::Duration;
+
+use norn_client::method::Idempotency;
+use norn_client::{Client, Error, EtcdError};
+use norn_grpc::Reason;
+use norn_grpc::call::{message, timeout};
+use prost::Message as _;
+
+use super::backoff;
+use super::executor::Task;
+use super::failures::{self, Effect, ErrorStatus, UNAVAILABLE, unknown};
+use super::members::{Call, Members, PASSWORD, USER};
+use super::operations::{self, FORWARDED_TOKEN, Operation, REQUEST_BYTES_MAX};
+use crate::components::Check;
+use crate::rng::Rng;
+
+const RESPONSE_BYTES_MAX: usize = 100;
+const AUTH_RETRIES_MAX: u32 = 100;
+const STALLED_ROUNDS_MAX: u32 = 6;
+/// After an unanswered ping: until calls fail over, and until the connection is closed.
+const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(2);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(6);
+/// The slowest upload that the client waits for, in bytes per second.
+const UPLOAD_RATE_MIN: usize = 16 << 10;
+/// Longer than any failure takes to be detected.
+const LONG_TIME: Duration = Duration::from_secs(25);
+const DEADLINE_EXCEEDED: u8 = 4;
+
+/// What a member does with an attempt.
+#[derive(Clone, Copy, Debug)]
+enum Reaction {
+    Responds,
+    Fails(ErrorStatus),
+    FailsInProxy(u16, ErrorStatus),
+    RefusesStream,
+    ResetsStream,
+    ClosesConnection,
+    /// The network drops all packets from now on.
+    Vanishes,
+    NeverResponds,
+    SendsTooMuch,
+    SendsCompressed,
+    SendsGarbage,
+    SendsNoMessage,
+    SendsNoTrailers,
+}
+
+fn draw_reaction(rng: &mut Rng) -> Reaction {
+    use Reaction::*;
+    match rng.below(20) {
+        0..2 => Responds,
+        2..8 => Fails(*rng.pick(&failures::retryable())),
+        8..10 => Fails(*rng.pick(&failures::OF_SERVER)),
+        10..12 => Fails(*rng.pick(&failures::OF_OTHERS)),
+        12 => {
+            let (http, status) = *rng.pick(&failures::HTTP);
+            FailsInProxy(http, status)
+        }
+        13..18 => {
+            *rng.pick(&[RefusesStream, ResetsStream, ClosesConnection, Vanishes, NeverResponds])
+        }
+        _ => *rng.pick(&[
+            SendsTooMuch,
+            SendsCompressed,
+            SendsGarbage,
+            SendsNoMessage,
+            SendsNoTrailers,
+        ]),
+    }
+}
+
+/// A failed attempt.
+struct Failed {
+    status: ErrorStatus,
+    /// Whether the transport failed, rather than the call.
+    is_transport: bool,
+    /// How long the client needs to notice it.
+    delay: Duration,
+}
+
+fn transport(effect: Effect) -> Failed {
+    let status = ErrorStatus { effect, ..unknown(UNAVAILABLE, "") };
+    Failed { status, is_transport: true, delay: Duration::ZERO }
+}
+
+fn responded(status: ErrorStatus) -> Failed {
+    Failed { status, is_transport: false, delay: Duration::ZERO }
+}
+
+/// The model of the client.
+struct Caller {
+    has_password: bool,
+    needs_token: bool,
+    token: Option<String>,
+    wait_for_ready: Option<Duration>,
+    /// The connection that the next call uses.
+    link: Option<usize>,
+}
+
+/// The model of one call.
+#[derive(Default)]
+struct Retries {
+    deadline: Option<Duration>,
+    /// For a call without a deadline: how long it is retried after its first failure.
+    retry_timeout: Option<Duration>,
+    first_failure: Option<Duration>,
+    first_unsent: Option<Duration>,
+    attempts: u32,
+    auth_retries: u32,
+    /// Consecutive attempts of a read on members that cannot apply.
+    stalled: u32,
+    is_indeterminate: bool,
+}
+
+pub(super) fn run(members: &mut Members<'_>) -> Check {
+    let has_password = members.rng.chance_permille(500);
+    let token = (!has_password && members.rng.chance_permille(300)).then(|| "fixed".to_owned());
+    let wait_for_ready = *members.rng.pick(&[None, None, Some(backoff(0)), Some(backoff(9))]);
+    let client = members.client(|mut options| {
+        options = if has_password { options.user(USER, PASSWORD) } else { options };
+        options = token.iter().fold(options, |options, token| options.token(token));
+        options =
+            wait_for_ready.into_iter().fold(options, |o, time| o.wait_for_ready_timeout(time));
+        options.message_limits(REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX)
+    })?;
+    let mut caller =
+        Caller { has_password, needs_token: has_password, token, wait_for_ready, link: None };
+    for _ in 0..6 {
+        if members.rng.chance_permille(100) && caller.link.take().is_some() {
+            client.switch_endpoint();
+            members.expect_failover();
+        }
+        caller.call(members, &client)?;
+    }
+    Ok(())
+}
+
+impl Caller {
+    fn call(&mut self, members: &mut Members<'_>, client: &Client) -> Check {
+        // No multiple of a backoff, so that no retry is due exactly at the deadline.
+        let timeout = *members.rng.pick(&[None, Some(61), Some(1_234), Some(200_001)]);
+        let timeout = timeout.map(Duration::from_millis);
+        let client = timeout.map_or(client.without_timeout(), |time| client.with_timeout(time));
+        let mut op = operations::draw(&mut members.rng, client);
+        members.steps.push(format!("{} is {:?}, timeout {timeout:?}", op.method, op.idempotency));
+        let mut retries = match op.method {
+            "Maintenance/Defragment" => Retries { retry_timeout: timeout, ..Retries::default() },
+            _ => {
+                Retries { deadline: timeout.map(|time| members.now() + time), ..Retries::default() }
+            }
+        };
+        let mut failed = None;
+        if op.request.len() <= REQUEST_BYTES_MAX
+            && let Some(link) = self.link.filter(|_| members.rng.chance_permille(150))
+        {
+            members.close(link);
+            members.settle()?;
+            failed = Some(transport(Effect::NotSent));
+        }
+        let task =
+            members.executor.spawn(std::mem::replace(&mut op.call, Box::pin(async { Ok(()) })));
+        if op.request.len() > REQUEST_BYTES_MAX {
+            let result = members.expect_result(&task, Duration::ZERO)?;
+            return check_error(result, Effect::Rejected, &unknown(8, ""));
+        }
+        let (mut reaction, mut delay) = (draw_reaction(&mut members.rng), Duration::ZERO);
+        let repeat_permille = *members.rng.pick(&[0, 0, 0, 0, 0, 800, 990]);
+        loop {
+            if failed.is_none() {
+                failed = self.attempt(members, (&op, &task), &retries, reaction, delay)?;
+            }
+            let Some(failure) = failed.take() else { return Ok(()) };
+            let status = failure.status;
+            let retry_delay = self.on_failure(members, &op, &mut retries, &failure);
+            let effect =
+                |otherwise| if retries.is_indeterminate { Effect::Unknown } else { otherwise };
+            let Some(retry_delay) = retry_delay else {
+                let result = members.expect_result(&task, failure.delay)?;
+                return check_error(result, effect(status.effect), &status);
+            };
+            delay = failure.delay + retry_delay;
+            if let Some(left) = retries.left(members).filter(|left| *left < delay) {
+                let result = members.expect_result(&task, left)?;
+                let last = format!("context deadline exceeded, last: {}", status.text);
+                require!(result.as_ref().is_err_and(|error| error.to_string().contains(&last)));
+                return check_error(
+                    result,
+                    effect(Effect::NotSent),
+                    &unknown(DEADLINE_EXCEEDED, ""),
+                );
+            }
+            if !members.rng.chance_permille(repeat_permille) {
+                reaction = draw_reaction(&mut members.rng);
+            }
+        }
+    }
+
+    /// Expects an attempt after `delay`, and reacts to it. `None`: the call has ended.
+    fn attempt(
+        &mut self,
+        members: &mut Members<'_>,
+        (op, task): (&Operation, &Task<Result<(), Error>>),
+        retries: &Retries,
+        reaction: Reaction,
+        mut delay: Duration,
+    ) -> Check<Option<Failed>> {
+        if self.needs_token
+            && let Some(failed) = self.authenticate(members, std::mem::take(&mut delay))?
+        {
+            return Ok(Some(failed));
+        }
+        let mut call = members.expect_call(op.method, delay)?;
+        self.check_request(members, &mut call, op, retries)?;
+        let left = retries.left(members);
+        let has_time = left.is_none_or(|left| left > 2 * LONG_TIME);
+        if has_time && !matches!(reaction, Reaction::Vanishes) && members.rng.chance_permille(40) {
+            // A member that is slow, but acknowledges pings, keeps the call.
+            members.expect_silence(LONG_TIME)?;
+        }
+        members.steps.push(format!("{reaction:?}"));
+        let server = &mut members.links[call.link].server;
+        let undecodable = |code| Failed { status: unknown(code, ""), ..transport(Effect::Unknown) };
+        Ok(Some(match reaction {
+            Reaction::Fails(status) => {
+                members.finish(&call, status.code, status.text);
+                responded(status)
+            }
+            Reaction::FailsInProxy(http, status) => {
+                server.send_headers(call.stream, http, &[], true);
+                responded(status)
+            }
+            Reaction::RefusesStream => {
+                server.reset(call.stream, Reason::RefusedStream);
+                transport(Effect::NotSent)
+            }
+            Reaction::ResetsStream => {
+                server.reset(call.stream, *members.rng.pick(&[Reason::Cancel, Reason::NoError]));
+                transport(Effect::Unknown)
+            }
+            Reaction::ClosesConnection => {
+                members.close(call.link);
+                transport(Effect::Unknown)
+            }
+            Reaction::Vanishes if has_time => vanish(members, &call, op, retries)?,
+            Reaction::NeverResponds if left.is_some() => {
+                let left = retries.left(members).unwrap_or_default();
+                let result = members.expect_result(task, left)?;
+                self.abandon(members);
+                check_error(result, Effect::Unknown, &unknown(DEADLINE_EXCEEDED, ""))?;
+                return Ok(None);
+            }
+            Reaction::SendsTooMuch => {
+                members.respond(&mut call, &UnknownField::of_size(RESPONSE_BYTES_MAX + 1));
+                undecodable(8)
+            }
+            Reaction::SendsCompressed => {
+                members.send_bytes(&mut call, vec![1, 0, 0, 0, 0].into());
+                undecodable(13)
+            }
+            Reaction::SendsGarbage if !op.is_relayed => {
+                members.send_bytes(&mut call, message::framed(&[0xff]));
+                members.finish(&call, 0, "");
+                let result = members.expect_result(task, Duration::ZERO)?;
+                return check_error(result, Effect::Unknown, &unknown(13, "")).map(|()| None);
+            }
+            Reaction::SendsNoMessage => {
+                members.finish(&call, 0, "");
+                responded(unknown(13, ""))
+            }
+            Reaction::SendsNoTrailers => {
+                members.send(&mut call, &());
+                members.links[call.link].server.finish(call.stream, &[]);
+                responded(unknown(13, ""))
+            }
+            _ => {
+                members.respond(&mut call, &UnknownField::of_size(RESPONSE_BYTES_MAX));
+                require_eq!(members.expect_result(task, Duration::ZERO)?, Ok(()));
+                return Ok(None);
+            }
+        }))
+    }
+
+    /// A failure to fetch a token never affects the call itself.
+    fn authenticate(
+        &mut self,
+        members: &mut Members<'_>,
+        delay: Duration,
+    ) -> Check<Option<Failed>> {
+        let mut call = members.expect_call("Auth/Authenticate", delay)?;
+        self.link = Some(call.link);
+        match members.rng.below(30) {
+            0 => {
+                members.close(call.link);
+                return Ok(Some(transport(Effect::NotSent)));
+            }
+            1 => {
+                members.finish(&call, UNAVAILABLE, "etcdserver: request timed out");
+                return Ok(Some(transport(Effect::NotSent)));
+            }
+            2 => {
+                let status = unknown(3, "etcdserver: authentication failed");
+                members.finish(&call, status.code, status.text);
+                return Ok(Some(responded(ErrorStatus { effect: Effect::Rejected, ..status })));
+            }
+            3 => {
+                members.finish(&call, 2, "etcdserver: too many requests");
+                let status = ErrorStatus {
+                    effect: Effect::NotSent,
+                    known_as: Some(EtcdError::TooManyRequests),
+                    ..unknown(2, "")
+                };
+                return Ok(Some(Failed { status, ..transport(Effect::NotSent) }));
+            }
+            4..7 => {
+                members.finish(&call, 9, "etcdserver: authentication is not enabled");
+                self.token = None;
+            }
+            _ => self.token = Some(members.issue_token(&mut call)?),
+        }
+        self.needs_token = false;
+        Ok(None)
+    }
+
+    fn check_request(
+        &mut self,
+        members: &mut Members<'_>,
+        call: &mut Call,
+        op: &Operation,
+        retries: &Retries,
+    ) -> Check {
+        require!(self.link.replace(call.link).is_none_or(|link| link == call.link));
+        require!(members.read_bytes(call)?.is_some_and(|bytes| bytes == op.request));
+        require!(call.is_request_complete);
+        require_eq!(call.header("hasleader"), op.needs_leader.then_some("true"));
+        let token = if op.forwards_token { Some(FORWARDED_TOKEN) } else { self.token.as_deref() };
+        require_eq!(call.header("token"), token);
+        let sent =
+            call.header("grpc-timeout").and_then(|text| timeout::parse(text.as_bytes()).ok());
+        // The header has at most eight digits.
+        let left = retries.left(members).map(|left| match left.as_secs() {
+            ..100 => left,
+            seconds => Duration::from_secs(seconds),
+        });
+        require_eq!(sent, left);
+        Ok(())
+    }
+
+    fn abandon(&mut self, members: &mut Members<'_>) {
+        self.link = None;
+        members.expect_failover();
+    }
+
+    /// Returns the delay before the next attempt, or `None` if the call must fail.
+    fn on_failure(
+        &mut self,
+        members: &mut Members<'_>,
+        op: &Operation,
+        retries: &mut Retries,
+        failed: &Failed,
+    ) -> Option<Duration> {
+        let (status, now) = (failed.status, members.now() + failed.delay);
+        let is_learner = status.known_as == Some(EtcdError::NotSupportedForLearner);
+        if failed.is_transport || status.code == UNAVAILABLE || is_learner {
+            self.abandon(members);
+        }
+        retries.attempts += 1;
+        retries.is_indeterminate |=
+            status.effect == Effect::Unknown && op.idempotency != Idempotency::Read;
+        let failing_for = now - *retries.first_failure.get_or_insert(now);
+        let has_time = retries.retry_timeout.is_none_or(|timeout| failing_for < timeout);
+        // Without a token, the caller is authenticated by its certificate.
+        let has_raced = status.known_as == Some(EtcdError::AuthOldRevision) && self.token.is_none();
+        if status.is_token_rejection() && !op.forwards_token && (self.has_password || has_raced) {
+            self.needs_token = self.has_password;
+            retries.auth_retries += 1;
+            let delay = retries.auth_retries.checked_sub(2).map_or(Duration::ZERO, backoff);
+            return (has_time && retries.auth_retries < AUTH_RETRIES_MAX).then_some(delay);
+        }
+        let count = members.order.len() as u32;
+        let is_transient = matches!(status.code, 1 | DEADLINE_EXCEEDED | UNAVAILABLE);
+        let is_stalled = status.known_as == Some(EtcdError::NotApplied) && op.method == "KV/Range";
+        retries.stalled = if is_stalled { retries.stalled + 1 } else { 0 };
+        let is_retried = match status.effect {
+            _ if retries.stalled >= STALLED_ROUNDS_MAX * count => false,
+            Effect::NotSent => {
+                let unsent_for = now - *retries.first_unsent.get_or_insert(now);
+                self.wait_for_ready.is_none_or(|timeout| unsent_for < timeout)
+            }
+            _ if is_learner => count > 1,
+            // A proxy's client that requires a leader is told when no member has one.
+            _ if status.known_as == Some(EtcdError::NoLeader)
+                && op.is_relayed
+                && op.needs_leader =>
+            {
+                retries.attempts < count
+            }
+            Effect::Rejected => is_transient,
+            Effect::Unknown => is_transient && op.idempotency != Idempotency::Never,
+        };
+        let delay = match retries.attempts % count {
+            0 => backoff(retries.attempts / count - 1),
+            _ => Duration::ZERO,
+        };
+        (is_retried && has_time).then_some(delay)
+    }
+}
+
+impl Retries {
+    fn left(&self, members: &Members<'_>) -> Option<Duration> {
+        self.deadline.map(|deadline| deadline - members.now())
+    }
+}
+
+/// Makes the connection silent. The client must notice by a ping that is not acknowledged.
+fn vanish(
+    members: &mut Members<'_>,
+    call: &Call,
+    op: &Operation,
+    retries: &Retries,
+) -> Check<Failed> {
+    let (start, link) = (members.now(), &mut members.links[call.link]);
+    link.is_silent = true;
+    let is_recent = link.pings[1..].last().is_some_and(|at| start - *at < LONG_TIME);
+    let latest = Duration::from_secs(if is_recent { 6 } else { 2 });
+    members.expect_ping(call.link, Duration::ZERO, latest)?;
+    let upload = Duration::from_secs(((op.request.len() + 5) / UPLOAD_RATE_MIN) as u64);
+    let delay = match op.idempotency != Idempotency::Never && members.order.len() > 1 {
+        true if retries.attempts == 0 => UNRESPONSIVE_AFTER,
+        true => UNRESPONSIVE_AFTER.max(upload.saturating_sub(members.now() - start)),
+        false => KEEPALIVE_TIMEOUT + upload,
+    };
+    Ok(Failed { delay, ..transport(Effect::Unknown) })
+}
+
+/// An empty text in `expected` matches any.
+fn check_error(result: Result<(), Error>, effect: Effect, expected: &ErrorStatus) -> Check {
+    let error = result.err().ok_or("the call has succeeded")?;
+    let (claimed, status) = match &error {
+        Error::NotSent(status) => (Effect::NotSent, status),
+        Error::Refused(status) => (Effect::Rejected, status),
+        Error::Unanswered(status) => (Effect::Unknown, status),
+        other => return Err(format!("unexpected error: {other}")),
+    };
+    require_eq!((claimed, status.code as u8), (effect, expected.code));
+    require_eq!(error.may_have_happened(), effect == Effect::Unknown);
+    require_eq!(error.to_string().contains("may have taken effect"), effect == Effect::Unknown);
+    require!(expected.text.is_empty() || status.message == expected.text);
+    require_eq!(error.etcd_error(), expected.known_as);
+    Ok(())
+}
+
+/// A valid response to every method.
+#[derive(Clone, PartialEq, prost::Message)]
+struct UnknownField {
+    #[prost(bytes = "vec", tag = "1000")]
+    bytes: Vec<u8>,
+}
+
+impl UnknownField {
+    fn of_size(bytes: usize) -> UnknownField {
+        let overhead = UnknownField { bytes: vec![0] }.encoded_len() - 1;
+        UnknownField { bytes: vec![0; bytes - overhead] }
+    }
+}

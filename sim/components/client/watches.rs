@@ -1,0 +1,289 @@
+//! A watch whose streams break at any point. Its consumer must get every event once, in order.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use norn_client::{Client, Error, EtcdError, ResumedWatch};
+use norn_proto::{etcdserverpb as pb, mvccpb};
+use pb::watch_request::RequestUnion;
+
+use super::backoff;
+use super::executor::Task;
+use super::failures::{DENIED, EXPIRED_TOKEN, NO_LEADER, UNAVAILABLE};
+use super::members::{Call, Members, PASSWORD, USER, header};
+use crate::components::Check;
+use crate::rng::mix;
+
+/// Streams that end sooner are reopened with backoff.
+const STABLE_AFTER: Duration = Duration::from_secs(1);
+/// The store's revision when the watch is created.
+const FIRST_REVISION: i64 = 10;
+
+/// What the consumer receives: the header's revision, and those of the events.
+type Delivery = (i64, Vec<i64>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Consumer {
+    Typed,
+    Raw,
+    RawWithProgress,
+    RawWithLeader,
+}
+
+struct Watcher {
+    consumer: Consumer,
+    has_password: bool,
+    token: Option<String>,
+    received: Rc<RefCell<Vec<Delivery>>>,
+    /// The `start_revision` that the next stream must have.
+    resume_at: i64,
+    /// The last revision whose events were delivered, and the highest header revision.
+    delivered: i64,
+    header_revision: i64,
+    unstable_streams: u32,
+}
+
+/// The store's history: each revision has up to three events of the watched key range.
+fn events(revision: i64) -> impl Iterator<Item = mvccpb::Event> {
+    let kv = mvccpb::KeyValue { mod_revision: revision, ..Default::default() };
+    let event = mvccpb::Event { kv: Some(kv), ..Default::default() };
+    std::iter::repeat_n(event, (mix(revision as u64) % 4) as usize)
+}
+
+fn revisions(events: &[mvccpb::Event]) -> Vec<i64> {
+    events.iter().flat_map(|event| &event.kv).map(|kv| kv.mod_revision).collect()
+}
+
+pub(super) fn created(revision: i64) -> pb::WatchResponse {
+    pb::WatchResponse { header: header(revision), created: true, ..Default::default() }
+}
+
+fn canceled(text: &str) -> pb::WatchResponse {
+    let cancel_reason = format!("rpc error: code = Unknown desc = {text}");
+    pb::WatchResponse { canceled: true, cancel_reason, ..Default::default() }
+}
+
+pub(super) fn read_creation(
+    members: &mut Members<'_>,
+    call: &mut Call,
+) -> Check<pb::WatchCreateRequest> {
+    match members.read::<pb::WatchRequest>(call)?.request_union {
+        Some(RequestUnion::CreateRequest(request)) if !call.is_request_complete => Ok(request),
+        other => Err(format!("a watch begins with {other:?}")),
+    }
+}
+
+/// Returns the error that ends the watch.
+async fn consume(
+    (client, consumer, start): (Client, Consumer, i64),
+    received: Rc<RefCell<Vec<Delivery>>>,
+) -> Option<Error> {
+    if consumer == Consumer::Typed {
+        let mut watch = match client.watch("k").start_revision(start).await {
+            Ok(watch) => watch,
+            Err(error) => return Some(error),
+        };
+        loop {
+            match watch.next().await? {
+                Ok(changes) => {
+                    let revisions = changes.events.iter().map(|event| event.kv.mod_revision);
+                    received.borrow_mut().push((changes.revision, revisions.collect()));
+                }
+                Err(error) => return watch.next().await.is_none().then_some(error),
+            }
+        }
+    }
+    let request = pb::WatchCreateRequest {
+        key: "k".into(),
+        start_revision: start,
+        progress_notify: consumer == Consumer::RawWithProgress,
+        ..Default::default()
+    };
+    let opened = match consumer {
+        Consumer::RawWithLeader => ResumedWatch::open_with_leader(&client, request).await,
+        _ => ResumedWatch::open(&client, request).await,
+    };
+    let mut watch = match opened {
+        Ok(watch) => watch,
+        Err(error) => return Some(error),
+    };
+    loop {
+        match watch.next().await? {
+            Ok(response) => {
+                received
+                    .borrow_mut()
+                    .push((response.header?.revision, revisions(&response.events)));
+            }
+            Err(error) => return watch.next().await.is_none().then_some(error),
+        }
+    }
+}
+
+pub(super) fn run(members: &mut Members<'_>) -> Check {
+    use Consumer::{Raw, RawWithLeader, RawWithProgress, Typed};
+    let consumer = *members.rng.pick(&[Typed, Raw, RawWithProgress, RawWithLeader]);
+    let (has_password, start) = (members.rng.chance_permille(500), *members.rng.pick(&[0, 5]));
+    members.steps.push(format!("{consumer:?} watch from {start}, password: {has_password}"));
+    let client = members.client(|o| if has_password { o.user(USER, PASSWORD) } else { o })?;
+    let mut watcher = Watcher {
+        consumer,
+        has_password,
+        token: None,
+        received: Rc::default(),
+        resume_at: start,
+        delivered: if start == 0 { FIRST_REVISION } else { start - 1 },
+        header_revision: 0,
+        unstable_streams: 0,
+    };
+    let task = members.executor.spawn(consume((client, consumer, start), watcher.received.clone()));
+    let mut delay = Duration::ZERO;
+    for _ in 0..members.rng.below(8) {
+        let mut call = watcher.accept(members, delay)?;
+        let next = watcher.stream_events(members, &mut call)?;
+        delay = watcher.break_stream(members, call, next)?;
+    }
+    watcher.end(members, &task, delay)
+}
+
+impl Watcher {
+    /// Demands a new stream, with a new token if there is none.
+    fn expect_stream(&mut self, members: &mut Members<'_>, mut delay: Duration) -> Check<Call> {
+        if self.has_password && self.token.is_none() {
+            let mut call = members.expect_call("Auth/Authenticate", std::mem::take(&mut delay))?;
+            self.token = Some(members.issue_token(&mut call)?);
+        }
+        let mut call = members.expect_call("Watch/Watch", delay)?;
+        let request = read_creation(members, &mut call)?;
+        require_eq!((request.start_revision, request.progress_notify), (self.resume_at, true));
+        require_eq!(call.header("token"), self.token.as_deref());
+        Ok(call)
+    }
+
+    fn accept(&mut self, members: &mut Members<'_>, delay: Duration) -> Check<Call> {
+        let mut call = self.expect_stream(members, delay)?;
+        if self.resume_at == 0 && self.has_password && members.rng.chance_permille(500) {
+            // etcd 3.4 reports an expired token as a missing permission.
+            let text = members.rng.pick(&[EXPIRED_TOKEN, DENIED]).text;
+            members.send(&mut call, &pb::WatchResponse { created: true, ..canceled(text) });
+            self.token = None;
+            call = self.expect_stream(members, Duration::ZERO)?;
+        }
+        members.send(&mut call, &created(FIRST_REVISION));
+        if self.resume_at == 0 {
+            self.resume_at = FIRST_REVISION + 1;
+        }
+        Ok(call)
+    }
+
+    /// Sends events and progress notifications. Returns the next revision.
+    fn stream_events(&mut self, members: &mut Members<'_>, call: &mut Call) -> Check<i64> {
+        // Some members repeat revisions, and some lag behind the previous one.
+        let mut next = self.resume_at - *members.rng.pick(&[0, 0, 2]);
+        for _ in 0..members.rng.below(5) {
+            let end = next + members.rng.below(3) as i64;
+            let mut batch: Vec<_> = (next..end).flat_map(events).collect();
+            let lead = if batch.is_empty() { 0 } else { members.rng.below(9) as i64 };
+            let (revision, all) = (end - 1 + lead, revisions(&batch));
+            members.steps.push(format!("events {all:?} at revision {revision}"));
+            while batch.len() > 1 && members.rng.chance_permille(400) {
+                let events = batch.drain(..1).collect();
+                let fragment = pb::WatchResponse { events, fragment: true, ..Default::default() };
+                members.send(call, &pb::WatchResponse { header: header(revision), ..fragment });
+            }
+            let response = pb::WatchResponse { events: batch, ..Default::default() };
+            members.send(call, &pb::WatchResponse { header: header(revision), ..response });
+            members.settle()?;
+            require_eq!(self.received.take(), Vec::from_iter(self.expect_delivery(revision, all)));
+            next = end;
+        }
+        Ok(next)
+    }
+
+    fn expect_delivery(&mut self, revision: i64, mut events: Vec<i64>) -> Option<Delivery> {
+        if events.is_empty() {
+            self.resume_at = self.resume_at.max(revision);
+            let is_delivered = revision >= self.header_revision;
+            self.header_revision = self.header_revision.max(revision);
+            return (is_delivered && self.consumer == Consumer::RawWithProgress)
+                .then_some((revision, events));
+        }
+        events.retain(|event| *event > self.delivered);
+        self.delivered = *events.last()?;
+        self.resume_at = self.delivered + 1;
+        self.header_revision = self.header_revision.max(revision);
+        Some((self.header_revision, events))
+    }
+
+    /// Returns the delay until the next stream is due.
+    fn break_stream(
+        &mut self,
+        members: &mut Members<'_>,
+        mut call: Call,
+        next: i64,
+    ) -> Check<Duration> {
+        if members.rng.chance_permille(300) {
+            let events = events(next).collect();
+            members.send(
+                &mut call,
+                &pb::WatchResponse { events, fragment: true, ..Default::default() },
+            );
+        }
+        let almost = STABLE_AFTER - Duration::from_nanos(1);
+        let age = *members.rng.pick(&[Duration::ZERO, Duration::ZERO, almost, STABLE_AFTER]);
+        members.expect_silence(age)?;
+        self.unstable_streams = if age == STABLE_AFTER { 0 } else { self.unstable_streams + 1 };
+        let delay = self.unstable_streams.checked_sub(2).map_or(Duration::ZERO, backoff);
+        match members.rng.below(4) {
+            0 if self.has_password => {
+                members.send(&mut call, &canceled(EXPIRED_TOKEN.text));
+                self.token = None;
+                return Ok(delay);
+            }
+            1 => members.close(call.link),
+            2 => members.finish(&call, 0, ""),
+            _ => members.finish(&call, UNAVAILABLE, "etcdserver: server stopped"),
+        }
+        members.expect_failover();
+        Ok(delay + if members.order.len() == 1 { backoff(0) } else { Duration::ZERO })
+    }
+
+    /// Ends the watch with an error that a new stream cannot fix.
+    fn end(
+        &mut self,
+        members: &mut Members<'_>,
+        task: &Task<Option<Error>>,
+        delay: Duration,
+    ) -> Check {
+        let mut call = self.accept(members, delay)?;
+        let compacted = pb::WatchResponse { compact_revision: 99, ..canceled("") };
+        let expected = match members.rng.below(4) {
+            _ if self.consumer == Consumer::RawWithLeader => {
+                members.expect_silence(STABLE_AFTER)?;
+                for _ in 1..members.order.len() {
+                    members.finish(&call, NO_LEADER.code, NO_LEADER.text);
+                    members.expect_failover();
+                    call = self.expect_stream(members, Duration::ZERO)?;
+                }
+                members.finish(&call, NO_LEADER.code, NO_LEADER.text);
+                EtcdError::NoLeader
+            }
+            0 if !self.has_password => {
+                members.send(&mut call, &canceled(EXPIRED_TOKEN.text));
+                EtcdError::InvalidAuthToken
+            }
+            1 => {
+                members.send(&mut call, &canceled(DENIED.text));
+                EtcdError::PermissionDenied
+            }
+            _ => {
+                members.send(&mut call, &compacted);
+                EtcdError::Compacted
+            }
+        };
+        let error = members.expect_result(task, Duration::ZERO)?.ok_or("no final error")?;
+        require_eq!((error.etcd_error(), self.received.take()), (Some(expected), Vec::new()));
+        require!(expected != EtcdError::Compacted || error == Error::Compacted { revision: 99 });
+        Ok(())
+    }
+}

@@ -1,0 +1,143 @@
+//! A client's HPACK encoder that draws the representation of every field (RFC 7541).
+
+use std::collections::VecDeque;
+use std::sync::LazyLock;
+
+use loona_hpack::huffman::HuffmanDecoder;
+
+use crate::components::draw_size;
+use crate::rng::Rng;
+
+pub(super) type Field = (Vec<u8>, Vec<u8>);
+pub(super) type Fields = Vec<Field>;
+
+pub(super) const TABLE_BYTES: usize = 4_096;
+
+/// The tables come from another implementation than the server's.
+static STATIC_TABLE: LazyLock<Fields> = LazyLock::new(|| {
+    let indexes: Vec<u8> = (1..=61).map(|index| 0x80 | index).collect();
+    loona_hpack::Decoder::new().decode(&indexes).expect("indexes of the static table")
+});
+
+/// The code of each byte, and its length in bits. The code is canonical, so each code word is the
+/// successor of the previous one. A word is complete if the digit 0 can follow it.
+static HUFFMAN_CODES: LazyLock<[(u32, u32); 256]> = LazyLock::new(|| {
+    let (mut decoder, mut codes, mut code) = (HuffmanDecoder::new(), [(0, 0); 256], 0);
+    for bits in 5..=30 {
+        while let Ok([byte, b'0']) = decoder.decode(&pack([(code, bits), (0, 5)])).as_deref() {
+            codes[usize::from(*byte)] = (code, bits);
+            code += 1;
+        }
+        code <<= 1;
+    }
+    codes
+});
+
+/// Concatenates code words, and pads the last byte with ones.
+fn pack(words: impl IntoIterator<Item = (u32, u32)>) -> Vec<u8> {
+    let (mut bytes, mut pending, mut count) = (Vec::new(), 0_u64, 0);
+    for (code, bits) in words {
+        (pending, count) = (pending << bits | u64::from(code), count + bits);
+        while count >= 8 {
+            count -= 8;
+            bytes.push((pending >> count) as u8);
+        }
+    }
+    if count > 0 {
+        bytes.push((pending << (8 - count)) as u8 | 0xff >> count);
+    }
+    bytes
+}
+
+pub(super) fn field(name: &str, value: impl AsRef<[u8]>) -> Field {
+    (name.into(), value.as_ref().to_vec())
+}
+
+/// The size of fields in a table or a header list.
+pub(super) fn size<'a>(fields: impl IntoIterator<Item = &'a Field>) -> usize {
+    fields.into_iter().map(|(name, value)| name.len() + value.len() + 32).sum()
+}
+
+pub(super) fn write_integer(out: &mut Vec<u8>, first: u8, prefix_bits: u32, value: usize) {
+    let limit = (1 << prefix_bits) - 1;
+    out.push(first | value.min(limit) as u8);
+    let Some(mut rest) = value.checked_sub(limit) else { return };
+    while rest >= 128 {
+        out.push((rest % 128 + 128) as u8);
+        rest /= 128;
+    }
+    out.push(rest as u8);
+}
+
+fn write_string(rng: &mut Rng, out: &mut Vec<u8>, text: &[u8]) {
+    // Coding long strings would only cost time.
+    let coded = (text.len() < 300 && rng.chance_permille(500))
+        .then(|| pack(text.iter().map(|byte| HUFFMAN_CODES[usize::from(*byte)])));
+    let bytes = coded.as_deref().unwrap_or(text);
+    write_integer(out, if coded.is_some() { 0x80 } else { 0 }, 7, bytes.len());
+    out.extend_from_slice(bytes);
+}
+
+pub(super) struct Encoder {
+    /// Newest entry first.
+    table: VecDeque<Field>,
+    table_bytes_max: usize,
+}
+
+impl Default for Encoder {
+    fn default() -> Encoder {
+        Encoder { table: VecDeque::new(), table_bytes_max: TABLE_BYTES }
+    }
+}
+
+impl Encoder {
+    /// The lowest index that is in neither table.
+    pub fn first_unused_index(&self) -> usize {
+        STATIC_TABLE.len() + self.table.len() + 1
+    }
+
+    /// The regular field that is evicted next, and the free bytes of the table.
+    pub fn oldest(&self) -> (Option<&Field>, usize) {
+        let is_valid =
+            |value: &[u8]| value.iter().all(|byte| *byte == b'\t' || !byte.is_ascii_control());
+        let regular = self.table.back().filter(|(name, value)| name == b"x-ok" && is_valid(value));
+        (regular, self.table_bytes_max - size(&self.table))
+    }
+
+    pub fn encode(&mut self, rng: &mut Rng, fields: &[Field]) -> Vec<u8> {
+        let mut out = Vec::new();
+        while rng.chance_permille(80) {
+            let limit = *rng.pick(&[TABLE_BYTES, TABLE_BYTES, size(&self.table)]);
+            self.table_bytes_max = draw_size(rng, limit);
+            write_integer(&mut out, 0x20, 5, self.table_bytes_max);
+            self.evict();
+        }
+        for field in fields {
+            let entries = || STATIC_TABLE.iter().chain(&self.table).zip(1..);
+            let whole = entries().filter(|(entry, _)| *entry == field).last();
+            if let Some((_, index)) = whole.filter(|_| rng.chance_permille(800)) {
+                write_integer(&mut out, 0x80, 7, index);
+                continue;
+            }
+            let named = entries().filter(|(entry, _)| entry.0 == field.0).last();
+            let index = named.filter(|_| rng.chance_permille(700)).map_or(0, |(_, index)| index);
+            let (first, prefix_bits) = *rng.pick(&[(0x40, 6), (0x40, 6), (0, 4), (0x10, 4)]);
+            write_integer(&mut out, first, prefix_bits, index);
+            if index == 0 {
+                write_string(rng, &mut out, &field.0);
+            }
+            write_string(rng, &mut out, &field.1);
+            if first == 0x40 {
+                self.table.push_front(field.clone());
+                self.evict();
+            }
+        }
+        out
+    }
+
+    fn evict(&mut self) {
+        while size(&self.table) > self.table_bytes_max {
+            self.table.pop_back();
+        }
+    }
+}

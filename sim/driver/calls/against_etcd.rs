@@ -1,0 +1,233 @@
+//! Validates the model: a real etcd gets generated calls, the model applies etcd's own log, and
+//! every response must be one that the model allows.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+
+use bytes::Bytes;
+use norn_node::{Credentials, Error};
+use norn_proto::etcdserverpb as pb;
+use norn_tests::command::find_tool;
+use norn_tests::raw_grpc::{Connection, GrpcStatus, OpenCall, frame_message};
+use norn_tests::{Server, ServerSetup};
+use prost::Message;
+use prost_reflect::DescriptorPool;
+
+use super::{Abilities, CallGenerator, Caller, HistoryWatch, ROOT_PASSWORD, create_watch};
+use crate::checkers::model::Model;
+use crate::checkers::model::users::ROOT;
+use crate::checkers::responses::{Exchange, Path, ResponseCheck};
+use crate::driver::MemberView;
+use crate::event_log::history::CheckResult;
+use crate::run_plan::options::Options;
+use crate::run_plan::profile::Profile;
+use crate::workload::rpc::Request;
+use crate::workload::wire::append_chunk;
+
+const CALLS: usize = 2_500;
+const ENTRY_RECORD: i64 = 2;
+const CHECKSUM_BYTES: usize = 32;
+
+/// A record of etcd's WAL.
+#[derive(Message)]
+struct WalRecord {
+    #[prost(int64, tag = "1")]
+    kind: i64,
+    #[prost(bytes = "bytes", tag = "3")]
+    data: Bytes,
+}
+
+struct Etcd {
+    connection: Connection,
+    wal: File,
+    wal_offset: u64,
+    model: Model,
+    check: ResponseCheck,
+    root_token: String,
+    /// The model has an entry as soon as it is written, which is before etcd applies it.
+    applied: u64,
+}
+
+impl Etcd {
+    /// Applies the entries that etcd has written. A single member never replaces one.
+    fn follow_log(&mut self) {
+        loop {
+            let mut word = [0; 8];
+            self.wal.read_exact_at(&mut word, self.wal_offset).unwrap();
+            let (bytes, padding) = (u64::from_le_bytes(word) << 8 >> 8, u64::from(word[7] & 7));
+            let mut record = vec![0; bytes as usize];
+            self.wal.read_exact_at(&mut record, self.wal_offset + 8).unwrap();
+            let Some(record) = WalRecord::decode(&record[..]).ok().filter(|_| bytes > 0) else {
+                return;
+            };
+            self.wal_offset += 8 + bytes + padding;
+            if record.kind == ENTRY_RECORD {
+                let entry = norn_raft::codec::decode_entry(record.data).unwrap();
+                self.model.apply_entry(entry.index.0, &entry);
+            }
+        }
+    }
+
+    async fn open(&self, request: &Request, token: &str) -> OpenCall {
+        let pool = DescriptorPool::decode(norn_proto::DESCRIPTORS).unwrap();
+        let (name, is_stream) = (
+            request.message_name().replace("Create", ""),
+            matches!(request, Request::RangeStream(_)),
+        );
+        let methods = pool.services().flat_map(|service| Vec::from_iter(service.methods()));
+        let mut methods = methods.filter(|it| it.input().name().eq_ignore_ascii_case(&name));
+        let method = methods.find(|it| (it.name() == "RangeStream") == is_stream).unwrap();
+        let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
+        let headers = Vec::from_iter([("token", token)].into_iter().filter(|_| !token.is_empty()));
+        let mut call = self.connection.open_call(&path, &headers).await;
+        let body = if let Request::Watch(create) = request {
+            create_watch(create)
+        } else {
+            request.encode()
+        };
+        call.send_data(frame_message(0, &body), !matches!(request, Request::Watch(_)));
+        call
+    }
+
+    /// Makes a call, and checks its result.
+    async fn call(&mut self, request: &Request, token: &str) -> Result<Bytes, Error> {
+        let credentials =
+            if token.is_empty() { Credentials::None } else { Credentials::Token(token.into()) };
+        let (member, applied) =
+            (self.model.state(self.applied).tables.members.keys().next().copied(), self.applied);
+        let exchange = Exchange {
+            request: request.clone(),
+            credentials,
+            path: Path::Server,
+            member,
+            applied,
+            slowest: applied,
+            newest: applied,
+        };
+        let mut call = self.open(request, token).await;
+        let result = read_response(request, &mut call).await.map_err(|status| {
+            let is_status = |it: &&Error| {
+                (it.code() as i32, it.to_string()) == (status.code, status.message.clone())
+            };
+            Error::FIXED
+                .iter()
+                .find(is_status)
+                .cloned()
+                .unwrap_or_else(|| panic!("{request:?}: {status:?}"))
+        });
+        self.follow_log();
+        expect(self.check.check(&self.model, &exchange, &result));
+        self.applied = self.check.last_claimed().max(self.applied);
+        if let (Request::Watch(create), Ok(first)) = (request, &result) {
+            let (mut watch, mut body) = (HistoryWatch::new(0, create, &self.model), first.clone());
+            while !watch.receive(Message::decode(body).unwrap()) {
+                body = call.next().await.unwrap();
+            }
+            self.follow_log();
+            expect(watch.check(&self.model));
+        }
+        result
+    }
+
+    async fn call_as_root(&mut self, request: &Request) -> Result<Bytes, Error> {
+        let result = self.call(request, &self.root_token.clone()).await;
+        if !matches!(result, Err(Error::InvalidAuthToken | Error::UserEmpty))
+            || !self.model.users.is_enabled
+        {
+            return result;
+        }
+        let login = pb::AuthenticateRequest { name: ROOT.into(), password: ROOT_PASSWORD.into() };
+        let response = self.call(&Request::Authenticate(login), "").await?;
+        self.root_token = pb::AuthenticateResponse::decode(response).unwrap().token;
+        self.call(request, &self.root_token.clone()).await
+    }
+}
+
+fn expect(checked: CheckResult) {
+    checked.unwrap_or_else(|failure| panic!("{}\n{}", failure.promise, failure.detail));
+}
+
+/// The response in the form of [`Request::decode_response`].
+async fn read_response(request: &Request, call: &mut OpenCall) -> Result<Bytes, GrpcStatus> {
+    if !matches!(request, Request::RangeStream(_) | Request::Snapshot(_)) {
+        return call.next().await;
+    }
+    let (mut range, mut file) = (pb::RangeResponse::default(), Vec::new());
+    loop {
+        match (call.next().await, request) {
+            (Ok(chunk), Request::RangeStream(_)) => append_chunk(&mut range, chunk),
+            (Ok(chunk), _) => file.extend(pb::SnapshotResponse::decode(chunk).unwrap().blob),
+            (Err(status), _) if status.code != 0 => return Err(status),
+            (Err(_), Request::RangeStream(_)) => return Ok(range.encode_to_vec().into()),
+            (Err(_), _) => {
+                let blob = Bytes::copy_from_slice(&file[..file.len() - CHECKSUM_BYTES]);
+                return Ok(pb::SnapshotResponse { blob, ..Default::default() }
+                    .encode_to_vec()
+                    .into());
+            }
+        }
+    }
+}
+
+/// Requests for which `docs/differences.md` lists a difference.
+fn is_documented_difference(request: &Request) -> bool {
+    matches!(request, Request::Alarm(r) if r.action > 2)
+}
+
+async fn run_seed(binary: &std::path::Path, seed: u64) {
+    let setup = ServerSetup::with_binary(binary).with_short_timeouts().flag("--bcrypt-cost=4");
+    let server = Server::start_with(setup);
+    let wal = server.data_dir().join("member/wal/0000000000000000-0000000000000000.wal");
+    let (connection, wal) =
+        (Connection::open(&server.client_address()).await.unwrap(), File::open(wal).unwrap());
+    let (model, check, root_token) = (Model::new(), ResponseCheck::default(), String::new());
+    let mut etcd = Etcd { connection, wal, wal_offset: 0, model, check, root_token, applied: 0 };
+    etcd.follow_log();
+    etcd.applied = etcd.model.applied;
+    let id = *etcd.model.state(etcd.applied).tables.members.keys().next().unwrap();
+    let known = &mut etcd.check.deployment;
+    (known.ttl_minimums, known.request_limits) = ([1].into(), [3 << 19].into());
+    (known.bases, known.leaders) = ([(id, 0)].into(), [id].into());
+
+    let options = Options {
+        has_inspector: true,
+        has_long_values: false,
+        goes_back: false,
+        ..Options::draw(seed, Profile::Storm, None)
+    };
+    let abilities = Abilities {
+        guests: 2 * (seed % 2) as usize,
+        has_guest_certificates: false,
+        allows_anonymous: true,
+        has_fixed_members: true,
+    };
+    let mut calls = CallGenerator::new(&options, abilities);
+    let target = MemberView { node: 0, id, is_voter: true, incarnation: 0, status: None };
+    for _ in 0..CALLS {
+        let (request, caller) = calls.draw_request(&options, &etcd.model);
+        let call = calls.call_of_root(target, request);
+        let result = match caller {
+            _ if is_documented_difference(&call.request) => continue,
+            Caller::Root => etcd.call_as_root(&call.request).await,
+            Caller::Token(token) => etcd.call(&call.request, &token).await,
+            _ => etcd.call(&call.request, "").await,
+        };
+        calls.on_response(&call, &result);
+        // As the simulator's operator does.
+        let alarm = etcd.model.alarms.first().copied().filter(|_| call.number.is_multiple_of(20));
+        if let Some((alarm, member_id)) = alarm {
+            etcd.call_as_root(&Request::Alarm(pb::AlarmRequest { action: 2, member_id, alarm }))
+                .await
+                .unwrap();
+        }
+    }
+    assert!(etcd.model.revision > CALLS as i64 / 50, "revision {}", etcd.model.revision);
+}
+
+/// `NORN_SEED` selects other calls. Odd seeds have authentication.
+#[tokio::test]
+async fn model_allows_the_responses_of_etcd() {
+    let Some(binary) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
+    let first = std::env::var("NORN_SEED").map_or(0, |seed| seed.parse().unwrap());
+    tokio::join!(run_seed(&binary, first), run_seed(&binary, first + 1));
+}

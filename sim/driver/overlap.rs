@@ -1,0 +1,253 @@
+//! Brings about the [overlap](crate::run_plan::overlap) of a seed: begins its activity on one
+//! member, holds it open, and causes the event.
+
+use bytes::Bytes;
+use norn_proto::etcdserverpb as pb;
+use pb::request_op::Request as TxnOp;
+
+use super::calls::ROOT_PASSWORD;
+use super::outage::converge;
+use super::{Cluster, rules};
+use crate::checkers::model::users::ROOT;
+use crate::event_log::history::CheckResult;
+use crate::rng::Rng;
+use crate::run_plan::disruption::Disruption;
+use crate::run_plan::overlap::{Activity, Interruption, Overlap};
+use crate::workload;
+use crate::workload::rpc::Request;
+
+const STEP_US: u64 = 20_000;
+/// Steps after which a run goes on without what it waits for. `norn-sim coverage` shows the gap.
+const STEPS_MAX: usize = 150;
+/// Outlasts the overlap.
+const FOREVER_US: u64 = 1 << 40;
+/// Keys of one transaction: more than a task handles in one step.
+const BATCH_KEYS: usize = 100;
+/// Batches for a range that no member reads at once, and that no socket buffers.
+const LONG_RANGE_BATCHES: usize = 11;
+const LONG_RANGE_VALUE_BYTES: usize = 200;
+
+struct OverlapRun<'a, C> {
+    cluster: &'a mut C,
+    overlap: Overlap,
+    rng: Rng,
+    /// The member with the activity, and a follower that is not that one.
+    subject: usize,
+    follower: usize,
+    written: u64,
+}
+
+pub(crate) async fn run(cluster: &mut impl Cluster, overlap: Overlap) -> CheckResult {
+    let Some(leader) = converge(cluster).await? else { return Ok(()) };
+    let mut rng = cluster.options().rng_for("overlap run");
+    let mut others =
+        Vec::from_iter(cluster.members().iter().map(|it| it.node).filter(|it| *it != leader));
+    let Some(follower) = others.pop().filter(|_| !others.is_empty()) else { return Ok(()) };
+    let subject = match overlap {
+        (Activity::SendingSnapshot, _) => leader,
+        (Activity::InstallingSnapshot | Activity::ForwardedCall, _)
+        | (_, Interruption::Installation) => others[0],
+        _ => *rng.pick(&[leader, others[0]]),
+    };
+    cluster.note(subject, || format!("overlap: {:?} during {:?}", overlap.1, overlap.0));
+    let mut run = OverlapRun { cluster, overlap, rng, subject, follower, written: 0 };
+    run.begin().await;
+    run.cluster.with_overlaps(|overlaps| overlaps.take_reached(overlap));
+    run.interrupt().await;
+    run.wait(|run| run.cluster.with_overlaps(|overlaps| overlaps.take_reached(overlap))).await;
+    // The activity resumes at once, while the event takes effect, or when that is over.
+    let within_us = *run.rng.pick(&[1, STEP_US, run.cluster.options().election_us()]);
+    run.cluster.run_for(run.rng.below(within_us)).await;
+    run.release();
+    run.cluster.run_for(10 * STEP_US).await;
+    Ok(())
+}
+
+impl<C: Cluster> OverlapRun<'_, C> {
+    /// Takes steps until one reports that it is done.
+    async fn wait(&mut self, mut step: impl FnMut(&mut Self) -> bool) {
+        for _ in 0..STEPS_MAX {
+            if self.cluster.has_failed() || step(self) {
+                return;
+            }
+            self.cluster.run_for(STEP_US).await;
+        }
+    }
+
+    fn is_open(&mut self) -> bool {
+        self.cluster.with_overlaps(|overlaps| overlaps.is_open(self.subject, self.overlap.0))
+    }
+
+    fn release(&mut self) {
+        self.cluster.with_overlaps(|overlaps| overlaps.release());
+        self.cluster.release_reader();
+    }
+
+    fn send_to_leader(&mut self, request: Request) {
+        self.cluster.send(self.cluster.leader().unwrap_or(self.follower), request);
+    }
+
+    fn put(&mut self, key: usize, bytes: usize) -> pb::PutRequest {
+        self.written += 1;
+        let value = Bytes::from(format!("overlap-{:.<bytes$}", self.written));
+        workload::put(&format!("o/{key:04}").into(), &value, 0)
+    }
+
+    /// Writes batches of keys, each in a revision of its own.
+    async fn fill(&mut self, batches: usize, bytes: usize) {
+        for batch in 0..batches {
+            let puts = (0..BATCH_KEYS)
+                .map(|key| TxnOp::RequestPut(self.put(batch * BATCH_KEYS + key, bytes)));
+            let txn = workload::txn(vec![], puts.collect(), vec![]);
+            self.send_to_leader(Request::Txn(txn));
+        }
+        let last = format!("o/{:04}", batches * BATCH_KEYS - 1);
+        self.wait(|run| {
+            run.cluster.with_model(|it| it.get_at(last.as_bytes(), it.revision).is_some())
+        })
+        .await;
+        self.cluster.run_for(STEP_US).await;
+    }
+
+    /// Keeps a follower from the others until they have dropped the entries that it needs.
+    async fn outrun(&mut self, node: usize) {
+        self.cluster.disrupt(node, Disruption::Reject, FOREVER_US);
+        self.cluster.run_for(STEP_US).await;
+        let needed = self.cluster.with_model(|model| model.applied) + 5;
+        self.wait(|run| {
+            for key in 0..10 {
+                let put = run.put(key, 0);
+                run.send_to_leader(Request::Put(put));
+            }
+            let leader = run.cluster.leader();
+            leader.is_some_and(|it| {
+                run.cluster.with_overlaps(|overlaps| overlaps.first_index(it) > needed)
+            })
+        })
+        .await;
+        self.cluster.end_disruption(node, Disruption::Reject);
+    }
+
+    async fn begin(&mut self) {
+        let ((activity, interruption), subject) = (self.overlap, self.subject);
+        let (key, range_end) = (Bytes::from("o/"), Bytes::from("o0"));
+        match activity {
+            Activity::LongRange => self.fill(LONG_RANGE_BATCHES, LONG_RANGE_VALUE_BYTES).await,
+            _ => self.fill(3, 0).await,
+        }
+        let is_call = matches!(
+            activity,
+            Activity::ForwardedCall | Activity::Login | Activity::MembershipChange
+        );
+        // A member that applies nothing installs nothing, so its absence holds these calls instead.
+        if is_call && interruption == Interruption::Installation {
+            self.cluster.disrupt(subject, Disruption::Reject, FOREVER_US);
+        } else {
+            self.cluster.with_overlaps(|overlaps| overlaps.hold(subject, activity));
+        }
+        let revision = self.cluster.with_model(|model| model.revision);
+        match activity {
+            Activity::SendingSnapshot => self.outrun(self.follower).await,
+            Activity::InstallingSnapshot => self.outrun(subject).await,
+            Activity::Hash if self.rng.below(2) == 0 => {
+                self.cluster.send(subject, Request::Hash(Default::default()));
+            }
+            Activity::Hash => self.cluster.send(subject, Request::HashKv(Default::default())),
+            Activity::Compaction => {
+                self.cluster.send(
+                    subject,
+                    Request::Compact(pb::CompactionRequest { revision, physical: true }),
+                );
+            }
+            Activity::Export => self.cluster.send(subject, Request::Snapshot(Default::default())),
+            Activity::WatchBacklog => {
+                let start_revision = self.cluster.with_model(|model| model.compacted.max(1));
+                let watch = pb::WatchCreateRequest {
+                    key,
+                    range_end,
+                    start_revision,
+                    prev_kv: true,
+                    ..Default::default()
+                };
+                self.cluster.send(subject, Request::Watch(watch));
+            }
+            Activity::LongRange => {
+                self.cluster.send_held_range(
+                    subject,
+                    pb::RangeRequest { key, range_end, ..Default::default() },
+                );
+            }
+            Activity::ForwardedCall => {
+                let put = self.put(0, 0);
+                self.cluster.send(subject, Request::Put(put));
+            }
+            Activity::Login => {
+                // A server's login only waits if there is an entry to apply first.
+                self.send_to_leader(Request::AuthStatus(Default::default()));
+                let login =
+                    pb::AuthenticateRequest { name: ROOT.into(), password: ROOT_PASSWORD.into() };
+                self.cluster.send(subject, Request::Authenticate(login));
+            }
+            Activity::MembershipChange => {}
+        }
+        self.wait(|run| {
+            let is_open = run.is_open();
+            if !is_open && activity == Activity::MembershipChange {
+                run.cluster.change_membership(subject);
+            }
+            is_open
+        })
+        .await;
+    }
+
+    async fn interrupt(&mut self) {
+        let (subject, election_us) = (self.subject, self.cluster.options().election_us());
+        let for_us = self.rng.between(election_us / 4, 2 * election_us);
+        let how = match self.overlap.1 {
+            Interruption::Election => {
+                // A successor must have the leader's log.
+                let members = self
+                    .cluster
+                    .members()
+                    .into_iter()
+                    .filter(|it| Some(it.node) != self.cluster.leader());
+                let successor = members.max_by_key(|it| it.status.map(|status| status.applied));
+                return successor
+                    .into_iter()
+                    .for_each(|it| rules::move_leader(self.cluster, it.node));
+            }
+            Interruption::AuthChange => {
+                return self.send_to_leader(Request::RoleAdd(pb::AuthRoleAddRequest {
+                    name: "overlap".into(),
+                }));
+            }
+            Interruption::Compaction => {
+                self.fill(4, 0).await;
+                let (revision, physical) =
+                    (self.cluster.with_model(|it| it.revision), self.rng.below(2) == 0);
+                return self.send_to_leader(Request::Compact(pb::CompactionRequest {
+                    revision,
+                    physical,
+                }));
+            }
+            Interruption::Installation => return self.outrun(subject).await,
+            Interruption::Restart => *self.rng.pick(&[Disruption::Kill, Disruption::PowerLoss]),
+            Interruption::LostConnection => Disruption::Reject,
+            Interruption::FullDisk => Disruption::FillDisk,
+            Interruption::HungDisk => Disruption::HangDisk,
+        };
+        let is_of_disk = matches!(how, Disruption::FillDisk | Disruption::HangDisk);
+        self.cluster.disrupt(subject, how, for_us + if is_of_disk { 2 * election_us } else { 0 });
+        // Only a write shows what has happened to a disk. These outgrow its preallocated space.
+        let bytes = if let Disruption::FillDisk = how {
+            self.cluster.options().wal_segment_bytes
+        } else {
+            0
+        };
+        for key in 0..if is_of_disk { 3 } else { 0 } {
+            let put = self.put(key, bytes as usize);
+            self.send_to_leader(Request::Put(put));
+            self.cluster.run_for(STEP_US).await;
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The first difference between two values, so that a failure fits on a screen.
+
+use std::fmt::Debug;
+
+/// Names the first field in which two values differ, and shows it for both.
+pub(crate) fn first_difference(actual: &impl Debug, expected: &impl Debug) -> String {
+    let (actual, expected) = (format!("{actual:#?}"), format!("{expected:#?}"));
+    let (actual, expected) = (Vec::from_iter(actual.lines()), Vec::from_iter(expected.lines()));
+    let at = actual.iter().zip(&expected).take_while(|(one, other)| one == other).count();
+    // The lines that enclose the difference, each with the number of its items so far.
+    let mut path: Vec<(&str, usize)> = Vec::new();
+    for line in &actual[..at] {
+        let text = line.trim();
+        if !text.ends_with(['{', '[', '(']) {
+            if text.starts_with(['}', ']', ')']) {
+                path.pop();
+            }
+            path.iter_mut().next_back().into_iter().for_each(|(_, items)| *items += 1);
+        } else {
+            path.push((text, 0));
+        }
+    }
+    let name = |(line, items): &(&str, usize)| {
+        let field = line.split_once(": ").map_or(String::new(), |(field, _)| format!(".{field}"));
+        if line.ends_with('[') { format!("{field}[{items}]") } else { field }
+    };
+    let path: String = path.iter().map(name).collect();
+    let (actual, expected) = (item_at(&actual[at..]), item_at(&expected[at..]));
+    format!(
+        "first difference in {}\n  actual:   {actual}\n  expected: {expected}",
+        if path.is_empty() { "the result" } else { &path }
+    )
+}
+
+/// The item that begins with the first line, on one line.
+fn item_at(lines: &[&str]) -> String {
+    let Some(first) = lines.first().filter(|line| !line.trim().starts_with([']', '}'])) else {
+        return "nothing more".to_owned();
+    };
+    let depth = |line: &str| line.len() - line.trim_start().len();
+    let inner = lines[1..].iter().take_while(|line| depth(line) > depth(first)).count();
+    let item = &lines[..lines.len().min(if inner > 0 { inner + 2 } else { 1 })];
+    Vec::from_iter(item.iter().map(|line| line.trim())).join(" ").trim_end_matches(',').to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use norn_proto::etcdserverpb::RangeResponse;
+    use norn_proto::mvccpb::KeyValue;
+
+    use super::*;
+
+    fn response(versions: &[i64]) -> RangeResponse {
+        let kvs = versions.iter().map(|&version| KeyValue { version, ..Default::default() });
+        RangeResponse { kvs: kvs.collect(), ..Default::default() }
+    }
+
+    #[test]
+    fn names_the_field_or_the_missing_item() {
+        assert_eq!(
+            first_difference(&response(&[1, 2, 3]), &response(&[1, 5, 4])),
+            "first difference in .kvs[1]\n  actual:   version: 2\n  expected: version: 5"
+        );
+        let shorter = first_difference(&response(&[1]), &response(&[1, 2]));
+        assert!(
+            shorter.contains(".kvs[1]\n  actual:   nothing more\n  expected: KeyValue {"),
+            "{shorter}"
+        );
+    }
+}

@@ -1,0 +1,76 @@
+//! Overlaps: an activity that spans many turns, and an event that interrupts it. By chance, most
+//! pairs occur in less than one seed of a hundred. So some seeds hold the activity of one pair open
+//! until its event has happened.
+
+use crate::rng::mix;
+use crate::run_plan::focus::Focus;
+use crate::run_plan::options::Options;
+use crate::run_plan::reductions::{CLUSTER, COMPONENTS};
+
+macro_rules! listed {
+    ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident,)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub(crate) enum $name {
+            $($(#[$variant_doc])* $variant,)*
+        }
+
+        impl $name {
+            pub(crate) const ALL: &[$name] = &[$($name::$variant),*];
+        }
+    };
+}
+
+listed! {
+    /// What a member is in the middle of.
+    Activity {
+        SendingSnapshot,
+        InstallingSnapshot,
+        Hash,
+        Compaction,
+        Export,
+        WatchBacklog,
+        LongRange,
+        /// A write that a follower has passed to its leader.
+        ForwardedCall,
+        Login,
+        MembershipChange,
+    }
+}
+
+listed! {
+    /// What happens meanwhile. The first three happen anywhere, the others to that member.
+    Interruption {
+        Election,
+        AuthChange,
+        Compaction,
+        Restart,
+        /// For a member that is installing a snapshot: the arrival of another.
+        Installation,
+        FullDisk,
+        HungDisk,
+        LostConnection,
+    }
+}
+
+pub(crate) type Overlap = (Activity, Interruption);
+
+/// All possible pairs. Only a leader sends a snapshot, and only a follower installs one.
+pub(crate) fn all() -> impl Iterator<Item = Overlap> {
+    let pairs = Activity::ALL.iter().flat_map(|a| Interruption::ALL.iter().map(|i| (*a, *i)));
+    pairs.filter(|pair| *pair != (Activity::SendingSnapshot, Interruption::Installation))
+}
+
+impl Options {
+    /// The pair that replaces the random faults of this seed.
+    pub(crate) fn overlap(&self) -> Option<Overlap> {
+        let nth = mix(self.seed ^ 0x5061_6972) as usize % all().count();
+        all().nth(nth).filter(|_| self.focus() == Focus::Overlap && self.has_drills)
+    }
+
+    /// A seed with an overlap ends as soon as that is checked.
+    pub(crate) fn has_components(&self) -> bool {
+        let off = &self.less.off;
+        !off.contains(&COMPONENTS) && (self.overlap().is_none() || off.contains(&CLUSTER))
+    }
+}
