@@ -23,16 +23,16 @@ const PREFIX: &str = "covered ";
 const OVERLAPS_MIN: usize = 95;
 
 /// Errors that no client of the cluster tier gets, with the reason.
-const NEVER_RETURNED: [(&str, &str); 4] = [
+const NEVER_RETURNED: [(&str, &str); 5] = [
+    ("BadPasswordHash", "as in etcd, such a request fails with NoPasswordUser"),
     ("InvalidClientApiVersion", "only a client whose metadata is not UTF-8 gets it"),
     ("MemberExists", "the ID of a new member comes from its URLs and the time"),
     ("NoInflightDowngrade", "a server reports every cancellation as a success"),
     ("NotCapable", "every simulated cluster has a known version"),
 ];
 /// Errors and fields that only a server handles, which the core tier lacks.
-const OF_SERVERS: [&str; 5] = [
+const OF_SERVERS: [&str; 4] = [
     "NoLeader",
-    "NoPasswordUser",
     "Stopped",
     "AuthUserAddRequest.password",
     "AuthUserChangePasswordRequest.password",

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use norn_node::Error;
 
 use crate::run_plan::overlap::Overlap;
-use crate::workload::rpc::Request;
 
 #[derive(Debug, Default)]
 pub struct ApiCoverage {

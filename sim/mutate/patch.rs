@@ -122,7 +122,8 @@ mod tests {
 
     #[test]
     fn production_crates_have_no_mutant_switches() {
-        for file in files(workspace(), "src").unwrap() {
+        let sources = files(workspace(), "src").unwrap().into_iter();
+        for file in sources.filter(|file| file.extension().is_none_or(|it| it != "md")) {
             let bytes = fs::read(workspace().join(&file)).unwrap();
             let text = String::from_utf8_lossy(&bytes).replace('-', "_");
             assert!(!text.contains("norn_planted"), "{}: use sim/mutants", file.display());

@@ -51,7 +51,7 @@ impl DurableLog {
         let entries = replay.entries.into_iter().map(|entry| codec::decode_entry(entry.data));
         let entries: Vec<Entry> = entries.collect::<Result<_, _>>()?;
         // A crash may keep entries and lose their commit index. But a membership change proves that
-        // the one before it is committed, and a member that is two behind could form its own quorum.
+        // the one before it is committed, and a member two behind could form its own quorum.
         let proven = entries.iter().filter(|it| it.kind != EntryKind::Normal).nth_back(1);
         let WalHardState { term, vote, commit } = replay.state.unwrap_or_default();
         let commit = proven.map_or(Index::ZERO, |it| it.index).max(Index(commit));

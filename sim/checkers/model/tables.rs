@@ -52,7 +52,7 @@ impl Tables {
 
     /// Applies a request that its user may make. `None`: it is one that only reads.
     pub(super) fn change(&mut self, request: &Request) -> Result<Option<Response>, Error> {
-        let hash = |text: &str| BASE64_STANDARD.decode(text).map_err(|_| Error::BadPasswordHash);
+        let hash = |text: &str| BASE64_STANDARD.decode(text).map_err(|_| Error::NoPasswordUser);
         let (users, mut password) = (&self.auth.users, None);
         match request {
             Request::Alarm(r) => return Ok(Some(self.change_alarms(*r))),

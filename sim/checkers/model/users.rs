@@ -10,7 +10,7 @@ use norn_proto::etcdserverpb as pb;
 use pb::request_op::Request as TxnOp;
 
 use super::validation::require;
-use super::view::range_contains;
+use crate::event_log::watch_history::range_contains;
 use crate::workload::rpc::Request;
 
 pub(crate) const ROOT: &str = "root";

@@ -74,7 +74,7 @@ pub(crate) fn validate(request: &Request) -> Result<(), Error> {
                 matches!((r.sort_order, r.sort_target), (0, _) | (1, 0)),
                 Error::RangeStreamSort,
             )?;
-            require(!super::view::has_filters(r), Error::RangeStreamFilter)
+            require(!has_filters(r), Error::RangeStreamFilter)
         }
         Request::Put(r) => validate_put(r),
         Request::DeleteRange(r) => require(!r.key.is_empty(), Error::EmptyKey),
@@ -178,4 +178,8 @@ fn written_keys(branch: &[pb::RequestOp]) -> Result<Writes<'_>, Error> {
         }
     }
     Ok(all)
+}
+
+pub(super) fn has_filters(r: &pb::RangeRequest) -> bool {
+    [r.min_mod_revision, r.max_mod_revision, r.min_create_revision, r.max_create_revision] != [0; 4]
 }

@@ -15,6 +15,7 @@ use pb::response_op::Response;
 
 use super::Model;
 use super::state::ModelState;
+use super::validation::has_filters;
 pub use crate::event_log::watch_history::range_contains;
 
 /// Why the model rejects a request.
@@ -35,10 +36,6 @@ impl From<Rejection> for Error {
             Rejection::Future => Error::FutureRevision,
         }
     }
-}
-
-pub(super) fn has_filters(r: &pb::RangeRequest) -> bool {
-    [r.min_mod_revision, r.max_mod_revision, r.min_create_revision, r.max_create_revision] != [0; 4]
 }
 
 pub struct ModelView<'a> {

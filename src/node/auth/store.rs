@@ -465,7 +465,7 @@ fn has_no_password(user: &User) -> bool {
 }
 
 /// Decodes a password hash from its form in the log. The member that received the request computed
-/// the hash.
+/// the hash. The error is etcd's, although its message does not fit.
 fn decode_password_hash(encoded: &str) -> Result<Bytes, Error> {
-    BASE64_STANDARD.decode(encoded).map(Bytes::from).map_err(|_| Error::BadPasswordHash)
+    BASE64_STANDARD.decode(encoded).map(Bytes::from).map_err(|_| Error::NoPasswordUser)
 }

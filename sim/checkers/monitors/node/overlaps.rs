@@ -8,7 +8,7 @@ use super::calls::Call;
 use crate::event_log::api_coverage;
 use crate::run_plan::overlap::{Activity, Interruption, Overlap};
 
-/// A write that takes this long counts as hung. No slow disk of the simulator's is typically slower.
+/// A write that takes this long counts as hung. Slow disks are typically faster.
 const HUNG_MS: u64 = 500;
 
 #[derive(Default)]
