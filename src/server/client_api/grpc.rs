@@ -34,7 +34,7 @@ pub use self::request_stream::RequestStream;
 use crate::client_api::auth::{Caller, ExpiringToken, credentials, passwords, stream_credentials};
 use crate::connections::compression::{Compression, FromHeaders as _};
 use crate::connections::grpc_deadline::Deadline;
-use crate::connections::grpc_methods::{ROUTES, Route};
+use crate::connections::grpc_methods::{GrpcMethod, METHODS, Route};
 use crate::connections::http2_stream::{self, Responder, refuse_stream_after_goaway, send_status};
 use crate::connections::metadata::Metadata;
 use crate::connections::reply::{Body, Status};
@@ -115,9 +115,9 @@ pub fn accept(
     };
     let source = MessageSource::Client { frames: MessageReader::new(core, compression), body };
     let stream_request = request_stream(core, at, source, head, extensions);
-    match ROUTES[at].3 {
+    match METHODS[at].route {
         Route::Unary(method) if core.response_reservation(method, &[]).is_none() => {
-            let (service, name, ..) = ROUTES[at];
+            let GrpcMethod { service, name, .. } = METHODS[at];
             let telemetry = core.telemetry();
             let span = telemetry.and_then(|t| t.sample(head, (service, name)));
             serve_unary(method, stream_request, deadline, response, span);
@@ -139,7 +139,7 @@ fn request_stream(
     headers: &impl Metadata,
     extensions: &Extensions,
 ) -> RequestStream {
-    let (by, expiring) = match ROUTES[route].3 {
+    let (by, expiring) = match METHODS[route].route {
         Route::Watch | Route::KeepAlive => (
             stream_credentials(core, headers, extensions),
             ExpiringToken::from_metadata(core, headers),
@@ -163,8 +163,8 @@ fn request_stream(
 
 /// Starts the span of a call that a task serves, if the call is sampled.
 fn sample_call(core: &Core, route: usize, headers: &impl Metadata) -> Option<CallSpan> {
-    let (tracer, (service, method, ..)) = (core.telemetry()?, ROUTES[route]);
-    Some(CallSpan::new(tracer, tracer.sample(headers, (service, method))?))
+    let (tracer, GrpcMethod { service, name, .. }) = (core.telemetry()?, METHODS[route]);
+    Some(CallSpan::new(tracer, tracer.sample(headers, (service, name))?))
 }
 
 /// Records the status of a call in its span. A stream gets its status when it ends.
@@ -194,15 +194,14 @@ fn start_call(
             std::str::from_utf8(bytes).map_err(|_| (call, Error::InvalidClientApiVersion.into()))?
         }
     };
-    metrics.record_client_version(ROUTES[at].2 != "unary", version);
+    metrics.record_client_version(!METHODS[at].is_unary(), version);
     Ok(call)
 }
 
 /// Whether a learner serves this method. The node checks that a range is serializable.
 fn is_allowed_on_learner(at: usize) -> bool {
-    let (service, method, ..) = ROUTES[at];
     matches!(
-        (service, method),
+        (METHODS[at].service, METHODS[at].name),
         ("etcdserverpb.KV", "Range") | ("etcdserverpb.Maintenance", "Status" | "Snapshot")
     )
 }
@@ -211,9 +210,9 @@ fn is_allowed_on_learner(at: usize) -> bool {
 pub fn route(path: &str) -> Result<usize, Status> {
     let path = path.strip_prefix('/').unwrap_or_default();
     let (service, method) = path.split_once('/').unwrap_or((path, ""));
-    let known = ROUTES.iter().position(|(s, m, _, _)| *m == method && *s == service);
+    let known = METHODS.iter().position(|known| known.name == method && known.service == service);
     known.ok_or_else(|| {
-        let knows_service = ROUTES.iter().any(|(s, _, _, _)| *s == service);
+        let knows_service = METHODS.iter().any(|known| known.service == service);
         let message = if knows_service {
             format!("unknown method {method} for service {service}")
         } else {
@@ -295,7 +294,7 @@ pub enum Reply {
 }
 
 async fn dispatch(mut stream_request: RequestStream, needs_leader: bool) -> Result<Reply, Status> {
-    let route = ROUTES[stream_request.route].3;
+    let route = METHODS[stream_request.route].route;
     match route {
         Route::Watch => {
             return Ok(stream_request.attribute_stream(|r| streams::watch(r, needs_leader)));
@@ -315,7 +314,7 @@ async fn dispatch(mut stream_request: RequestStream, needs_leader: bool) -> Resu
     let result = caller.on_behalf_of(stream_request.origin(), served).await;
     let result = result.map(|reply| stream_request.attribute_reply(kept, reply));
     // The node's turn logs a plain request. A stream, like a contended lock, is expected to last.
-    if ROUTES[*at].2 == "unary" && !matches!(route, Route::Unary(_) | Route::Recipe(_)) {
+    if METHODS[*at].is_unary() && !matches!(route, Route::Unary(_) | Route::Recipe(_)) {
         let response_bytes = match &result {
             Ok(Reply::Message(response)) => Some(response.len()),
             _ => None,

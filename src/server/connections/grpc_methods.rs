@@ -28,63 +28,106 @@ pub enum Route {
     ChangePassword,
 }
 
+#[derive(Clone, Copy)]
+pub(crate) struct GrpcMethod {
+    pub(crate) service: &'static str,
+    pub(crate) name: &'static str,
+    /// The value of the metric label `grpc_type`.
+    kind: &'static str,
+    pub(crate) route: Route,
+}
+
+impl GrpcMethod {
+    pub(crate) fn is_unary(&self) -> bool {
+        self.kind == "unary"
+    }
+
+    pub(crate) fn path(&self) -> String {
+        format!("/{}/{}", self.service, self.name)
+    }
+}
+
+const fn unary(service: &'static str, name: &'static str, route: Route) -> GrpcMethod {
+    GrpcMethod { service, name, kind: "unary", route }
+}
+
+const fn server_stream(service: &'static str, name: &'static str, route: Route) -> GrpcMethod {
+    GrpcMethod { service, name, kind: "server_stream", route }
+}
+
+const fn bidi_stream(service: &'static str, name: &'static str, route: Route) -> GrpcMethod {
+    GrpcMethod { service, name, kind: "bidi_stream", route }
+}
+
 /// Service, method, kind and route.
 pub type RouteEntry = (&'static str, &'static str, &'static str, Route);
 
+/// All methods. Calls and metrics identify a method by its index in this table.
+pub const ROUTES: &[RouteEntry] = &{
+    let mut routes = [("", "", "", Route::Watch); METHODS.len()];
+    let mut at = 0;
+    while at < routes.len() {
+        let GrpcMethod { service, name, kind, route } = METHODS[at];
+        routes[at] = (service, name, kind, route);
+        at += 1;
+    }
+    routes
+};
+
 #[rustfmt::skip]
-pub const ROUTES: &[RouteEntry] = &[
-    ("etcdserverpb.KV", "Range", "unary", Route::Unary(Method::Range)),
-    ("etcdserverpb.KV", "Put", "unary", Route::Unary(Method::Put)),
-    ("etcdserverpb.KV", "Txn", "unary", Route::Unary(Method::Txn)),
-    ("etcdserverpb.KV", "DeleteRange", "unary", Route::Unary(Method::DeleteRange)),
-    ("etcdserverpb.KV", "Compact", "unary", Route::Unary(Method::Compact)),
-    ("etcdserverpb.KV", "RangeStream", "server_stream", Route::RangeStream),
-    ("etcdserverpb.Watch", "Watch", "bidi_stream", Route::Watch),
-    ("etcdserverpb.Lease", "LeaseKeepAlive", "bidi_stream", Route::KeepAlive),
-    ("etcdserverpb.Lease", "LeaseGrant", "unary", Route::Unary(Method::LeaseGrant)),
-    ("etcdserverpb.Lease", "LeaseRevoke", "unary", Route::Unary(Method::LeaseRevoke)),
-    ("etcdserverpb.Lease", "LeaseTimeToLive", "unary", Route::TimeToLive),
-    ("etcdserverpb.Lease", "LeaseLeases", "unary", Route::Unary(Method::LeaseLeases)),
-    ("etcdserverpb.Cluster", "MemberAdd", "unary", Route::Unary(Method::MemberAdd)),
-    ("etcdserverpb.Cluster", "MemberRemove", "unary", Route::Unary(Method::MemberRemove)),
-    ("etcdserverpb.Cluster", "MemberUpdate", "unary", Route::Unary(Method::MemberUpdate)),
-    ("etcdserverpb.Cluster", "MemberList", "unary", Route::Unary(Method::MemberList)),
-    ("etcdserverpb.Cluster", "MemberPromote", "unary", Route::Promote),
-    ("etcdserverpb.Maintenance", "Alarm", "unary", Route::Unary(Method::Alarm)),
-    ("etcdserverpb.Maintenance", "Status", "unary", Route::Unary(Method::Status)),
-    ("etcdserverpb.Maintenance", "Defragment", "unary", Route::Unary(Method::Defragment)),
-    ("etcdserverpb.Maintenance", "Hash", "unary", Route::Unary(Method::Hash)),
-    ("etcdserverpb.Maintenance", "HashKV", "unary", Route::Unary(Method::HashKv)),
-    ("etcdserverpb.Maintenance", "Snapshot", "server_stream", Route::Snapshot),
-    ("etcdserverpb.Maintenance", "MoveLeader", "unary", Route::Unary(Method::MoveLeader)),
-    ("etcdserverpb.Maintenance", "Downgrade", "unary", Route::Downgrade),
-    ("etcdserverpb.Auth", "AuthStatus", "unary", Route::Unary(Method::Auth(AuthCall::Status))),
-    ("etcdserverpb.Auth", "AuthEnable", "unary", Route::Unary(Method::Auth(AuthCall::Enable))),
-    ("etcdserverpb.Auth", "AuthDisable", "unary", Route::Unary(Method::Auth(AuthCall::Disable))),
-    ("etcdserverpb.Auth", "Authenticate", "unary", Route::Authenticate),
-    ("etcdserverpb.Auth", "UserAdd", "unary", Route::UserAdd),
-    ("etcdserverpb.Auth", "UserGet", "unary", Route::Unary(Method::Auth(AuthCall::UserGet))),
-    ("etcdserverpb.Auth", "UserList", "unary", Route::Unary(Method::Auth(AuthCall::UserList))),
-    ("etcdserverpb.Auth", "UserDelete", "unary", Route::Unary(Method::Auth(AuthCall::UserDelete))),
-    ("etcdserverpb.Auth", "UserChangePassword", "unary", Route::ChangePassword),
-    ("etcdserverpb.Auth", "UserGrantRole", "unary", Route::Unary(Method::Auth(AuthCall::UserGrantRole))),
-    ("etcdserverpb.Auth", "UserRevokeRole", "unary", Route::Unary(Method::Auth(AuthCall::UserRevokeRole))),
-    ("etcdserverpb.Auth", "RoleAdd", "unary", Route::Unary(Method::Auth(AuthCall::RoleAdd))),
-    ("etcdserverpb.Auth", "RoleGet", "unary", Route::Unary(Method::Auth(AuthCall::RoleGet))),
-    ("etcdserverpb.Auth", "RoleList", "unary", Route::Unary(Method::Auth(AuthCall::RoleList))),
-    ("etcdserverpb.Auth", "RoleDelete", "unary", Route::Unary(Method::Auth(AuthCall::RoleDelete))),
-    ("etcdserverpb.Auth", "RoleGrantPermission", "unary", Route::Unary(Method::Auth(AuthCall::RoleGrantPermission))),
-    ("etcdserverpb.Auth", "RoleRevokePermission", "unary", Route::Unary(Method::Auth(AuthCall::RoleRevokePermission))),
-    ("v3electionpb.Election", "Campaign", "unary", Route::Recipe(Recipe::Campaign)),
-    ("v3electionpb.Election", "Proclaim", "unary", Route::Recipe(Recipe::Proclaim)),
-    ("v3electionpb.Election", "Leader", "unary", Route::Recipe(Recipe::Leader)),
-    ("v3electionpb.Election", "Observe", "server_stream", Route::Observe),
-    ("v3electionpb.Election", "Resign", "unary", Route::Recipe(Recipe::Resign)),
-    ("v3lockpb.Lock", "Lock", "unary", Route::Recipe(Recipe::Lock)),
-    ("v3lockpb.Lock", "Unlock", "unary", Route::Recipe(Recipe::Unlock)),
-    ("grpc.health.v1.Health", "Check", "unary", Route::HealthCheck),
-    ("grpc.health.v1.Health", "List", "unary", Route::HealthList),
-    ("grpc.health.v1.Health", "Watch", "server_stream", Route::HealthWatch),
+pub(crate) const METHODS: &[GrpcMethod] = &[
+    unary("etcdserverpb.KV", "Range", Route::Unary(Method::Range)),
+    unary("etcdserverpb.KV", "Put", Route::Unary(Method::Put)),
+    unary("etcdserverpb.KV", "Txn", Route::Unary(Method::Txn)),
+    unary("etcdserverpb.KV", "DeleteRange", Route::Unary(Method::DeleteRange)),
+    unary("etcdserverpb.KV", "Compact", Route::Unary(Method::Compact)),
+    server_stream("etcdserverpb.KV", "RangeStream", Route::RangeStream),
+    bidi_stream("etcdserverpb.Watch", "Watch", Route::Watch),
+    bidi_stream("etcdserverpb.Lease", "LeaseKeepAlive", Route::KeepAlive),
+    unary("etcdserverpb.Lease", "LeaseGrant", Route::Unary(Method::LeaseGrant)),
+    unary("etcdserverpb.Lease", "LeaseRevoke", Route::Unary(Method::LeaseRevoke)),
+    unary("etcdserverpb.Lease", "LeaseTimeToLive", Route::TimeToLive),
+    unary("etcdserverpb.Lease", "LeaseLeases", Route::Unary(Method::LeaseLeases)),
+    unary("etcdserverpb.Cluster", "MemberAdd", Route::Unary(Method::MemberAdd)),
+    unary("etcdserverpb.Cluster", "MemberRemove", Route::Unary(Method::MemberRemove)),
+    unary("etcdserverpb.Cluster", "MemberUpdate", Route::Unary(Method::MemberUpdate)),
+    unary("etcdserverpb.Cluster", "MemberList", Route::Unary(Method::MemberList)),
+    unary("etcdserverpb.Cluster", "MemberPromote", Route::Promote),
+    unary("etcdserverpb.Maintenance", "Alarm", Route::Unary(Method::Alarm)),
+    unary("etcdserverpb.Maintenance", "Status", Route::Unary(Method::Status)),
+    unary("etcdserverpb.Maintenance", "Defragment", Route::Unary(Method::Defragment)),
+    unary("etcdserverpb.Maintenance", "Hash", Route::Unary(Method::Hash)),
+    unary("etcdserverpb.Maintenance", "HashKV", Route::Unary(Method::HashKv)),
+    server_stream("etcdserverpb.Maintenance", "Snapshot", Route::Snapshot),
+    unary("etcdserverpb.Maintenance", "MoveLeader", Route::Unary(Method::MoveLeader)),
+    unary("etcdserverpb.Maintenance", "Downgrade", Route::Downgrade),
+    unary("etcdserverpb.Auth", "AuthStatus", Route::Unary(Method::Auth(AuthCall::Status))),
+    unary("etcdserverpb.Auth", "AuthEnable", Route::Unary(Method::Auth(AuthCall::Enable))),
+    unary("etcdserverpb.Auth", "AuthDisable", Route::Unary(Method::Auth(AuthCall::Disable))),
+    unary("etcdserverpb.Auth", "Authenticate", Route::Authenticate),
+    unary("etcdserverpb.Auth", "UserAdd", Route::UserAdd),
+    unary("etcdserverpb.Auth", "UserGet", Route::Unary(Method::Auth(AuthCall::UserGet))),
+    unary("etcdserverpb.Auth", "UserList", Route::Unary(Method::Auth(AuthCall::UserList))),
+    unary("etcdserverpb.Auth", "UserDelete", Route::Unary(Method::Auth(AuthCall::UserDelete))),
+    unary("etcdserverpb.Auth", "UserChangePassword", Route::ChangePassword),
+    unary("etcdserverpb.Auth", "UserGrantRole", Route::Unary(Method::Auth(AuthCall::UserGrantRole))),
+    unary("etcdserverpb.Auth", "UserRevokeRole", Route::Unary(Method::Auth(AuthCall::UserRevokeRole))),
+    unary("etcdserverpb.Auth", "RoleAdd", Route::Unary(Method::Auth(AuthCall::RoleAdd))),
+    unary("etcdserverpb.Auth", "RoleGet", Route::Unary(Method::Auth(AuthCall::RoleGet))),
+    unary("etcdserverpb.Auth", "RoleList", Route::Unary(Method::Auth(AuthCall::RoleList))),
+    unary("etcdserverpb.Auth", "RoleDelete", Route::Unary(Method::Auth(AuthCall::RoleDelete))),
+    unary("etcdserverpb.Auth", "RoleGrantPermission", Route::Unary(Method::Auth(AuthCall::RoleGrantPermission))),
+    unary("etcdserverpb.Auth", "RoleRevokePermission", Route::Unary(Method::Auth(AuthCall::RoleRevokePermission))),
+    unary("v3electionpb.Election", "Campaign", Route::Recipe(Recipe::Campaign)),
+    unary("v3electionpb.Election", "Proclaim", Route::Recipe(Recipe::Proclaim)),
+    unary("v3electionpb.Election", "Leader", Route::Recipe(Recipe::Leader)),
+    server_stream("v3electionpb.Election", "Observe", Route::Observe),
+    unary("v3electionpb.Election", "Resign", Route::Recipe(Recipe::Resign)),
+    unary("v3lockpb.Lock", "Lock", Route::Recipe(Recipe::Lock)),
+    unary("v3lockpb.Lock", "Unlock", Route::Recipe(Recipe::Unlock)),
+    unary("grpc.health.v1.Health", "Check", Route::HealthCheck),
+    unary("grpc.health.v1.Health", "List", Route::HealthList),
+    server_stream("grpc.health.v1.Health", "Watch", Route::HealthWatch),
 ];
 
 /// Locks and elections. Each is made of several simpler calls.
@@ -107,5 +150,9 @@ pub struct Labels {
 }
 
 pub fn route_labels() -> impl ExactSizeIterator<Item = Labels> {
-    ROUTES.iter().map(|(service, method, kind, _)| Labels { service, method, kind })
+    METHODS.iter().map(|&GrpcMethod { service, name, kind, .. }| Labels {
+        service,
+        method: name,
+        kind,
+    })
 }

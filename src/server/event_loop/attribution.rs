@@ -16,7 +16,7 @@ use norn_proto::nornpb::top_request::Order;
 use super::Core;
 use super::auditing::Auditing;
 use super::outputs::CompletedCall;
-use crate::connections::grpc_methods::{ROUTES, Route};
+use crate::connections::grpc_methods::{METHODS, Route};
 use crate::connections::reply::{Body, BodyPart, FRAME_HEAD_BYTES, frame_lengths};
 use crate::connections::traffic::ListenerKind;
 use crate::platform::runtime::time;
@@ -78,7 +78,7 @@ impl Core {
         (serves != ListenerKind::Peers).then(|| self.diagnostics.activity.open_connection(remote))
     }
 
-    /// Counts a request message. `route` is the index in [`ROUTES`].
+    /// Counts a request message. `route` is the index in [`METHODS`].
     pub(crate) fn count_request(
         &self,
         route: usize,
@@ -87,7 +87,7 @@ impl Core {
         message: &[u8],
     ) {
         if self.diagnostics.activity.is_measuring() {
-            let route = ROUTES[route].3;
+            let route = METHODS[route].route;
             let usage = Usage::of_request(route, message, self.bcrypt_cost);
             self.count(origin, by, request_key(route, message), &usage);
         }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use norn_node::{Credentials, Method};
 
 use super::Core;
-use crate::connections::grpc_methods::{ROUTES, Route};
+use crate::connections::grpc_methods::{METHODS, Route};
 use crate::connections::messages::{BarrierResult, ServedRead};
 use crate::connections::threads::ReadService;
 use crate::connections::threads::shared_node::SharedNode;
@@ -34,7 +34,7 @@ impl ReadService for Core {
     }
 
     fn answered(&self, calls: Vec<ServedRead>) {
-        let route = ROUTES.iter().position(|route| route.3 == Route::Unary(Method::Range));
+        let route = METHODS.iter().position(|known| known.route == Route::Unary(Method::Range));
         let route = route.expect("Range is a method");
         let mut metrics = self.grpc_metrics.borrow_mut();
         for call in &calls {

@@ -10,7 +10,7 @@ use norn_node::Method;
 
 use self::request_text::{count_operations, describe_request};
 use crate::config::MemberConfig;
-use crate::connections::grpc_methods::{ROUTES, Route};
+use crate::connections::grpc_methods::{METHODS, Route};
 use crate::formats::response_count::{deleted_count, has_succeeded, range_count};
 use crate::log::{AdmittedLine, Level, Log};
 use crate::platform::runtime::time;
@@ -122,14 +122,14 @@ impl SlowLog {
     ) {
         let Some(level) = self.request_log_level(took) else { return };
         let (method, body) = (info.method(), info.body());
-        let route = ROUTES.iter().position(|route| route.3 == Route::Unary(method));
+        let route = METHODS.iter().position(|known| known.route == Route::Unary(method));
         // Other methods are steps of an RPC that has its own line.
         let Some(route) = route else { return };
         let Some(line) = self.log.admit(level, REQUEST_STATS) else { return };
         let stats = RequestStats {
             took,
             remote: info.remote(),
-            name: method_path(route),
+            name: METHODS[route].path(),
             request_count: count_operations(method, body, response.is_some_and(|r| r.succeeded)),
             request_bytes: info.bytes(),
             content: describe_request(method, body),
@@ -139,7 +139,7 @@ impl SlowLog {
     }
 
     /// Like [`log_request`](Self::log_request), for an RPC that a task serves, such as
-    /// Authenticate. `route` is its index in [`ROUTES`].
+    /// Authenticate. `route` is its index in [`METHODS`].
     pub(crate) fn log_composite_request(
         &self,
         (route, remote): (usize, Option<SocketAddr>),
@@ -152,7 +152,7 @@ impl SlowLog {
         let stats = RequestStats {
             took,
             remote,
-            name: method_path(route),
+            name: METHODS[route].path(),
             request_count: 0,
             request_bytes: i64::try_from(request_bytes).unwrap_or(i64::MAX),
             content: String::new(),
@@ -188,9 +188,4 @@ impl RequestStats {
         ];
         line.write(None, &fields);
     }
-}
-
-fn method_path(route: usize) -> String {
-    let (service, method, ..) = ROUTES[route];
-    format!("/{service}/{method}")
 }

@@ -13,7 +13,7 @@ use super::Reply;
 use super::framing::{MessageReader, check_len, message_bytes_max};
 use crate::admission::fair_queue::Client;
 use crate::client_api::auth::{Caller, ExpiringToken};
-use crate::connections::grpc_methods::ROUTES;
+use crate::connections::grpc_methods::METHODS;
 use crate::connections::http2_stream::RequestBody;
 use crate::connections::reply::{Body, Status};
 use crate::platform::runtime::sync::mpsc;
@@ -87,20 +87,20 @@ impl RequestStream {
     /// The client, for the calls that its RPC makes.
     pub(super) fn origin(&self) -> Origin {
         let certificate = self.certificate.clone();
-        Origin { address: self.remote, certificate, rpc: Some(ROUTES[self.route].1) }
+        Origin { address: self.remote, certificate, rpc: Some(METHODS[self.route].name) }
     }
 
     /// Makes a reply from the response stream that `open` returns, and attributes it to the client.
     pub(super) fn attribute_stream(self, open: impl FnOnce(RequestStream) -> Body) -> Reply {
         let (Caller { core, by }, origin) = (self.caller.clone(), self.origin());
-        let request = (ROUTES[self.route].3, Bytes::new());
+        let request = (METHODS[self.route].route, Bytes::new());
         Reply::Stream(core.count_stream(origin, &by, request, open(self)))
     }
 
     /// Attributes a reply to the client, if it is a stream. A turn attributes other replies.
     pub(super) fn attribute_reply(&self, request: Bytes, reply: Reply) -> Reply {
         let Reply::Stream(body) = reply else { return reply };
-        let (Caller { core, by }, route) = (&self.caller, ROUTES[self.route].3);
+        let (Caller { core, by }, route) = (&self.caller, METHODS[self.route].route);
         Reply::Stream(core.count_stream(self.origin(), by, (route, request), body))
     }
 

@@ -24,7 +24,7 @@ use crate::connections::compression::{Compression, FromHeaders as _};
 use crate::connections::grpc_client::UpstreamCall;
 use crate::connections::grpc_deadline::Deadline;
 use crate::connections::grpc_frames::MessageReader;
-use crate::connections::grpc_methods::{ROUTES, Route};
+use crate::connections::grpc_methods::{METHODS, Route};
 use crate::connections::http2_stream::{
     self, RequestBody, Responder, cancelled, send_page, send_status,
 };
@@ -156,8 +156,7 @@ async fn handle_grpc(
     mut requests: RequestMessages,
 ) -> Result<Body, Status> {
     let calls = &proxy.calls;
-    let (service, method, _, kind) = ROUTES[at];
-    let path = format!("/{service}/{method}");
+    let (path, kind) = (METHODS[at].path(), METHODS[at].route);
     let call = UpstreamCall::for_client(&path, headers);
     match kind {
         Route::Watch => {

@@ -6,7 +6,7 @@ use norn_proto::etcdserverpb as pb;
 use pb::request_op::Request;
 
 use super::export::{SPAN_TARGET, SpanPosition};
-use crate::connections::grpc_methods::{ROUTES, Route};
+use crate::connections::grpc_methods::{METHODS, Route};
 use crate::telemetry::summary::{command, decode, key_range, txn_operation};
 
 /// Maximum length of a key in an attribute. Keys may be a megabyte, and queued spans are limited
@@ -33,7 +33,7 @@ pub(super) use emit;
 /// Emits the span for a request message of the RPC `method`, if etcd has one. A malformed message
 /// has none: the span of its RPC has the error.
 pub(super) fn emit_operation(at: SpanPosition, method: &str, message: &Bytes) -> Option<()> {
-    match ROUTES.iter().find(|route| route.1 == method)?.3 {
+    match METHODS.iter().find(|known| known.name == method)?.route {
         Route::Unary(method) => emit_command(at, command(method, message)?, false),
         Route::RangeStream => emit_command(at, command(Method::Range, message)?, true),
         Route::KeepAlive => {
