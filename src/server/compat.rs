@@ -1,6 +1,7 @@
 //! The paths and names of earlier releases. `api`, `members` and `machine` re-export modules that
 //! have moved, and `in_*` holds the old names in a module that has not.
 
+mod callers;
 pub(crate) mod server_config;
 
 pub use crate::api::auth::{self, passwords};
@@ -586,7 +587,7 @@ pub mod api {
         norn_alias::ty! { Expiring = ExpiringToken }
         norn_alias::function! { lasting_credentials = stream_credentials(core: &crate::members::core::Core, headers: &impl crate::connections::metadata::Metadata, extensions: &http::Extensions) -> norn_node::Credentials }
         pub mod passwords {
-            pub use crate::client_api::auth::passwords::*;
+            pub use crate::compat::callers::{add_user, authenticate, change_password};
             norn_alias::function! { async change = change_password(caller: &crate::auth::Caller, message: bytes::Bytes) -> Result<bytes::Bytes, crate::grpc::Status> }
         }
     }
@@ -598,8 +599,15 @@ pub mod api {
             pub use crate::client_api::grpc::framing::*;
             norn_alias::ty! { Frames = MessageReader }
         }
+        pub mod locks_and_elections {
+            pub use crate::compat::callers::{observe, run};
+            pub use crate::connections::grpc_methods::Recipe;
+        }
         pub mod streams {
-            pub use crate::client_api::grpc::streams::*;
+            pub use crate::client_api::grpc::streams::{
+                decode, keep_alive, validate_message, watch,
+            };
+            pub use crate::compat::callers::{downgrade, promote, range, snapshot, time_to_live};
             #[allow(deprecated)]
             pub use crate::compat::health_watch;
             #[deprecated(note = "renamed to `validate_message`")]

@@ -14,6 +14,7 @@
 
 mod attribution;
 mod auditing;
+mod call_context;
 mod calls;
 mod clients;
 mod exports;
@@ -65,6 +66,7 @@ use crate::telemetry::slow_log::SlowLog;
 use crate::telemetry::spans::RequestTracer;
 use crate::telemetry::wait_status::WaitStatus;
 
+pub(crate) use self::call_context::CallContext;
 pub(crate) use self::repairs::Repairs;
 pub use self::responder::UnaryResponder;
 pub(crate) use self::streamed_calls::UnaryResponse;

@@ -2,7 +2,9 @@
 
 mod caller;
 pub mod passwords;
+mod rpc;
 mod user_from_certificate;
 
 pub use caller::{Caller, ExpiringToken, credentials, stream_credentials};
+pub(crate) use rpc::Rpc;
 pub use user_from_certificate::user_from_certificate;

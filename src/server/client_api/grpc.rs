@@ -6,7 +6,7 @@ mod extensions;
 pub mod framing;
 mod generator;
 pub(crate) mod health;
-mod leader_calls;
+pub(crate) mod leader_calls;
 pub mod locks_and_elections;
 mod request_stream;
 mod root_check;
@@ -16,7 +16,6 @@ mod top;
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -31,7 +30,9 @@ use self::counted::{CancelOnDrop, MeteredStream};
 use self::framing::MessageReader;
 use self::request_stream::MessageSource;
 pub use self::request_stream::RequestStream;
-use crate::client_api::auth::{Caller, ExpiringToken, credentials, passwords, stream_credentials};
+use crate::client_api::auth::{
+    Caller, ExpiringToken, Rpc, credentials, passwords, stream_credentials,
+};
 use crate::connections::compression::{Compression, FromHeaders as _};
 use crate::connections::grpc_deadline::Deadline;
 use crate::connections::grpc_methods::{GrpcMethod, METHODS, Route};
@@ -229,12 +230,11 @@ fn serve_unary(
     response: UnaryResponder,
     span: Option<spans::SampledRequest>,
 ) {
-    let observed = (stream_request.origin(), span);
     // The message usually arrives together with the headers.
     match stream_request.poll_unary(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(Ok(message)) => {
-            let Caller { core, by } = stream_request.caller;
-            core.submit_traced(by, method, message, deadline, response, observed);
+            let Rpc { core, context } = stream_request.into_rpc();
+            core.submit_in(context, method, message, deadline, response, span);
         }
         Poll::Ready(Err(status)) => {
             response.finish(&stream_request.caller.grpc_metrics, Err(status));
@@ -244,10 +244,10 @@ fn serve_unary(
             tokio::task::spawn_local(async move {
                 let message = deadline.run(poll_fn(|cx| stream_request.poll_unary(cx))).await;
                 let deadline = deadline.remaining();
-                let Caller { core, by } = stream_request.caller;
+                let Rpc { core, context } = stream_request.into_rpc();
                 match message {
                     Ok(message) => {
-                        core.submit_traced(by, method, message, deadline, response, observed);
+                        core.submit_in(context, method, message, deadline, response, span);
                     }
                     Err(status) => response.finish(&core.grpc_metrics, Err(status)),
                 }
@@ -310,8 +310,7 @@ async fn dispatch(mut stream_request: RequestStream, needs_leader: bool) -> Resu
     let (began, request_bytes) = (Instant::now(), message.len());
     // A lock or a campaign may wait for long, and must not keep the memory of its request.
     let kept = if matches!(route, Route::Recipe(_)) { Bytes::new() } else { message.clone() };
-    let served = pin!(serve_message(&stream_request, route, message));
-    let result = caller.on_behalf_of(stream_request.origin(), served).await;
+    let result = serve_message(&stream_request, route, message).await;
     let result = result.map(|reply| stream_request.attribute_reply(kept, reply));
     // The node's turn logs a plain request. A stream, like a contended lock, is expected to last.
     if METHODS[*at].is_unary() && !matches!(route, Route::Unary(_) | Route::Recipe(_)) {
@@ -335,10 +334,10 @@ async fn serve_message(
     route: Route,
     message: Bytes,
 ) -> Result<Reply, Status> {
-    let (caller, remote) = (&request.caller, request.remote);
+    let rpc = &Rpc::new(request.caller.clone(), request.origin());
     let response_bytes = match route {
-        Route::Unary(method) => caller.response_reservation(method, &message),
-        Route::TimeToLive => caller.response_reservation(Method::LeaseTimeToLive, &message),
+        Route::Unary(method) => rpc.response_reservation(method, &message),
+        Route::TimeToLive => rpc.response_reservation(Method::LeaseTimeToLive, &message),
         _ => None,
     };
     // The response is charged in its place as soon as it is returned.
@@ -348,36 +347,34 @@ async fn serve_message(
     };
     Ok(match route {
         Route::Unary(method) if request.accepts_parts => {
-            match caller.call_streamed(remote, caller.by.clone(), method, message).await? {
+            match rpc.call_streamed(rpc.context.clone(), method, message).await? {
                 UnaryResponse::Whole(response) => Reply::Message(response),
                 UnaryResponse::Parts(body) => Reply::Stream(body),
             }
         }
-        Route::Unary(method) => {
-            Reply::Message(caller.call_from(remote, caller.by.clone(), method, message).await?)
-        }
-        Route::TimeToLive => Reply::Message(leader_calls::time_to_live(caller, message).await?),
-        Route::Downgrade => Reply::Message(leader_calls::downgrade(caller, message).await?),
-        Route::Promote => Reply::Message(leader_calls::promote(caller, message).await?),
+        Route::Unary(method) => Reply::Message(rpc.call(method, message).await?),
+        Route::TimeToLive => Reply::Message(leader_calls::time_to_live(rpc, message).await?),
+        Route::Downgrade => Reply::Message(leader_calls::downgrade(rpc, message).await?),
+        Route::Promote => Reply::Message(leader_calls::promote(rpc, message).await?),
         Route::HealthCheck => Reply::Message(health::check(message)?),
         Route::HealthList => Reply::Message(Bytes::from_static(health::LIST)),
         Route::Recipe(recipe) => {
-            Reply::Message(locks_and_elections::run(caller, recipe, message).await?)
+            Reply::Message(locks_and_elections::run(rpc, recipe, message).await?)
         }
         Route::Observe => Reply::Stream(locks_and_elections::observer::observe(
             &request.client().account,
-            caller,
+            rpc,
             message,
         )?),
-        Route::HealthWatch => Reply::Stream(health::watch(&caller.core, message)?),
-        Route::RangeStream => Reply::Stream(streams::range_from(remote, caller, message).await?),
+        Route::HealthWatch => Reply::Stream(health::watch(&rpc.core, message)?),
+        Route::RangeStream => Reply::Stream(streams::range(rpc, message).await?),
         Route::Snapshot => {
             streams::decode::<norn_proto::etcdserverpb::SnapshotRequest>(message)?;
-            Reply::Stream(streams::snapshot(caller).await?)
+            Reply::Stream(streams::snapshot(rpc).await?)
         }
-        Route::Authenticate => Reply::Message(passwords::authenticate(caller, message).await?),
-        Route::UserAdd => Reply::Message(passwords::add_user(caller, message).await?),
-        Route::ChangePassword => Reply::Message(passwords::change_password(caller, message).await?),
+        Route::Authenticate => Reply::Message(passwords::authenticate(rpc, message).await?),
+        Route::UserAdd => Reply::Message(passwords::add_user(rpc, message).await?),
+        Route::ChangePassword => Reply::Message(passwords::change_password(rpc, message).await?),
         Route::Watch | Route::KeepAlive => unreachable!("these have a stream of requests"),
     })
 }

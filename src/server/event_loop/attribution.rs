@@ -1,9 +1,7 @@
 //! Attributes requests and responses to their clients, for `nornctl top` and the logs.
 
 use std::cell::RefCell;
-use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Poll;
 
@@ -30,32 +28,9 @@ use crate::telemetry::summary::request_key;
 pub(super) struct Diagnostics {
     activity: Rc<Activity>,
     pub(super) auditing: RefCell<Option<Auditing>>,
-    /// The client of the future that is being polled. See [`Core::on_behalf_of`].
-    current_origin: RefCell<Origin>,
 }
 
 impl Core {
-    /// Runs `work`, and attributes the calls that it makes to `origin`. This is a task-local value:
-    /// `Caller` cannot carry it, because its fields are public.
-    pub(crate) async fn on_behalf_of<T>(
-        &self,
-        origin: Origin,
-        mut work: Pin<&mut impl Future<Output = T>>,
-    ) -> T {
-        let (current, other) = (&self.diagnostics.current_origin, RefCell::new(origin));
-        poll_fn(|cx| {
-            current.swap(&other);
-            let polled = work.as_mut().poll(cx);
-            current.swap(&other);
-            polled
-        })
-        .await
-    }
-
-    pub(crate) fn current_origin(&self) -> Origin {
-        self.diagnostics.current_origin.borrow().clone()
-    }
-
     /// Measures the load for `duration`. `None` if too many measurements are running.
     pub(crate) async fn measure_load(
         &self,

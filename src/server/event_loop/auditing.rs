@@ -9,7 +9,7 @@ use crate::config::MemberConfig;
 use crate::formats::prometheus::MetricsPage;
 use crate::platform::runtime::disk::Reader;
 use crate::telemetry::audit::{
-    self, AuditError, AuditLog, CloseOnDrop, Field, PeerDownload, Record,
+    self, AuditError, AuditLog, CloseOnDrop, Field, Origin, PeerDownload, Record,
 };
 use crate::telemetry::metrics::RequestInfo;
 
@@ -77,11 +77,11 @@ impl Core {
         log.write(records);
     }
 
-    /// Records that the current client has failed to authenticate as `user`.
-    pub(crate) fn audit_failed_authentication(&self, user: &str, error: &str) {
+    /// Records that a client has failed to authenticate as `user`.
+    pub(crate) fn audit_failed_authentication(&self, origin: &Origin, user: &str, error: &str) {
         if let Some(Auditing { log, .. }) = &*self.diagnostics.auditing.borrow() {
             log.write(vec![Record {
-                origin: self.current_origin(),
+                origin: origin.clone(),
                 result: error.to_owned(),
                 is_rejected: true,
                 ..audit::describe_authentication(user)

@@ -1,6 +1,5 @@
 //! Submits unary calls to the node, for clients and for the server itself.
 
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -8,10 +7,9 @@ use bytes::Bytes;
 use norn_node::{CallId, Credentials, Error, Method, NodeInput, Time};
 
 use super::pending_calls::{self, Waiter};
-use super::{Core, UnaryResponder};
+use super::{CallContext, Core, UnaryResponder};
 use crate::admission::fair_queue::Client;
 use crate::platform::runtime::sync::oneshot;
-use crate::telemetry::audit::Origin;
 use crate::telemetry::metrics::RequestInfo;
 use crate::telemetry::spans;
 
@@ -44,38 +42,26 @@ impl Core {
         method: Method,
         body: Bytes,
     ) -> Result<Bytes, Error> {
-        self.call_from(None, by, method, body).await
+        self.call_in(by.into(), method, body, |_| {}).await
     }
 
-    /// Like [`call_as`](Self::call_as), for the client at `remote`.
-    pub(crate) async fn call_from(
+    /// Submits a request, and waits for its response. `on_start` gets the ID of the call.
+    pub(crate) async fn call_in(
         &self,
-        remote: Option<SocketAddr>,
-        by: Credentials,
-        method: Method,
-        body: Bytes,
-    ) -> Result<Bytes, Error> {
-        self.call_with_token(remote, by, method, body, |_| {}).await
-    }
-
-    /// Like [`call_from`](Self::call_from). `on_start` gets the ID of the call.
-    pub(super) async fn call_with_token(
-        &self,
-        remote: Option<SocketAddr>,
-        by: Credentials,
+        CallContext { credentials, origin }: CallContext,
         method: Method,
         body: Bytes,
         on_start: impl FnOnce(CallId),
     ) -> Result<Bytes, Error> {
         let (sender, receiver) = oneshot::channel();
-        let info = RequestInfo::new(method, &body).with_body(&body).with_remote(remote);
-        let info = info.with_caller(&by, self.current_origin());
+        let info =
+            RequestInfo::new(method, &body).with_body(&body).with_caller(&credentials, origin);
         let client = self.client_at(info.remote());
         let added = self.add_call(&client, Waiter::Task(sender), info, None);
         let Ok(token) = added else { return Err(Error::TooManyRequests) };
         on_start(token);
         let mut guard = CancelOnDrop { core: self, token, is_done: false };
-        self.input_from(&client, NodeInput::Call { id: token, method, body, credentials: by });
+        self.input_from(&client, NodeInput::Call { id: token, method, body, credentials });
         let result = receiver.await;
         guard.is_done = true;
         result.unwrap_or(Err(Error::Stopped))
@@ -102,17 +88,18 @@ impl Core {
         timeout: Option<Duration>,
         response: UnaryResponder,
     ) {
-        self.submit_traced(by, method, body, timeout, response, (self.current_origin(), None));
+        self.submit_in(by.into(), method, body, timeout, response, None);
     }
 
-    pub(crate) fn submit_traced(
+    /// Like [`submit`](Self::submit). `span` is set if the call is traced.
+    pub(crate) fn submit_in(
         &self,
-        by: Credentials,
+        CallContext { credentials, origin }: CallContext,
         method: Method,
         body: Bytes,
         timeout: Option<Duration>,
         response: UnaryResponder,
-        (origin, span): (Origin, Option<spans::SampledRequest>),
+        span: Option<spans::SampledRequest>,
     ) {
         let remote = origin.address;
         if self.is_removed() || self.must_redirect(method) {
@@ -120,8 +107,8 @@ impl Core {
         }
         let deadline =
             timeout.map(|after| pending_calls::client_deadline(self.started.elapsed(), after));
-        let info = RequestInfo::new(method, &body).with_body(&body).with_remote(remote);
-        let info = info.with_caller(&by, origin);
+        let info =
+            RequestInfo::new(method, &body).with_body(&body).with_caller(&credentials, origin);
         let client = response.respond.client().cloned().unwrap_or_else(|| self.client_at(remote));
         let added = self.add_call(&client, Waiter::Client(response), info, deadline);
         match added {
@@ -129,10 +116,7 @@ impl Core {
                 if let (Some(telemetry), Some(request)) = (self.telemetry(), span) {
                     telemetry.track(token, request);
                 }
-                self.input_from(
-                    &client,
-                    NodeInput::Call { id: token, method, body, credentials: by },
-                );
+                self.input_from(&client, NodeInput::Call { id: token, method, body, credentials });
             }
             Err(Waiter::Client(response)) => {
                 response.finish(&self.grpc_metrics, Err(Error::TooManyRequests.into()));

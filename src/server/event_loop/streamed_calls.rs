@@ -2,13 +2,12 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
 use bytes::Bytes;
 use futures_util::stream;
-use norn_node::{CallId, Credentials, Error, Method};
+use norn_node::{CallId, Error, Method};
 
-use super::Core;
+use super::{CallContext, Core};
 use crate::connections::reply::{Body, BodyPart};
 use crate::platform::runtime::sync::mpsc;
 
@@ -52,11 +51,10 @@ impl Drop for Registration<'_> {
 }
 
 impl Core {
-    /// Like [`call_from`](Self::call_from), but a long response is read only as it is consumed.
+    /// Like [`call_in`](Self::call_in), but a long response is read only as it is consumed.
     pub(crate) async fn call_streamed(
         &self,
-        remote: Option<SocketAddr>,
-        by: Credentials,
+        context: CallContext,
         method: Method,
         body: Bytes,
     ) -> Result<UnaryResponse, Error> {
@@ -65,7 +63,7 @@ impl Core {
             call.token.set(Some(token));
             call.calls.0.borrow_mut().insert(token, None);
         };
-        let response = self.call_with_token(remote, by, method, body, register).await?;
+        let response = self.call_in(context, method, body, register).await?;
         let Some(mut parts) = call.remove() else { return Ok(UnaryResponse::Whole(response)) };
         let mut is_first = true;
         Ok(UnaryResponse::Parts(Body::from_stream(stream::poll_fn(move |cx| {

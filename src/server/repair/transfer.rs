@@ -105,7 +105,7 @@ async fn export(
     parts: mpsc::Sender<BodyPart>,
     _permit: OwnedSemaphorePermit,
 ) -> Option<()> {
-    let mut exported = pin!(core.export(Credentials::Server));
+    let mut exported = pin!(core.export(Credentials::Server.into()));
     let export = loop {
         match time::timeout(HEARTBEAT, &mut exported).await {
             Ok(Ok(export)) => break export,

@@ -10,7 +10,7 @@ use norn_node::{AuthCall, Code, Error, Method};
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
-use super::Caller;
+use super::Rpc;
 use crate::connections::reply::Status;
 use crate::event_loop::Core;
 use crate::formats::jwt::Claims;
@@ -24,41 +24,43 @@ fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
     M::decode(message).map_err(|error| Error::Malformed(error.to_string()).into())
 }
 
-pub async fn add_user(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
+pub(crate) async fn add_user(rpc: &Rpc, message: Bytes) -> Result<Bytes, Status> {
     let mut request: pb::AuthUserAddRequest = decode(message)?;
     let has_none = request.options.is_some_and(|options| options.no_password);
     request.hashed_password.clear();
     if !has_none {
-        request.hashed_password = hash(&caller.core, std::mem::take(&mut request.password)).await?;
+        request.hashed_password = hash(&rpc.core, std::mem::take(&mut request.password)).await?;
     }
     request.password.clear();
     let method = Method::Auth(AuthCall::UserAdd);
-    Ok(caller.call(method, request.encode_to_vec().into()).await?)
+    Ok(rpc.call(method, request.encode_to_vec().into()).await?)
 }
 
-pub async fn change_password(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
+pub(crate) async fn change_password(rpc: &Rpc, message: Bytes) -> Result<Bytes, Status> {
     let mut request: pb::AuthUserChangePasswordRequest = decode(message)?;
     // As in etcd, without a password the hash in the client's request is used.
     if !request.password.is_empty() {
-        request.hashed_password = hash(&caller.core, std::mem::take(&mut request.password)).await?;
+        request.hashed_password = hash(&rpc.core, std::mem::take(&mut request.password)).await?;
     }
     let method = Method::Auth(AuthCall::UserChangePassword);
-    Ok(caller.call(method, request.encode_to_vec().into()).await?)
+    Ok(rpc.call(method, request.encode_to_vec().into()).await?)
 }
 
 /// Verifies the password against the hash from a linearizable read, and then replicates the new
 /// token. If the auth store changed in between, it starts over, because the password may have
 /// changed.
-pub async fn authenticate(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
+pub(crate) async fn authenticate(rpc: &Rpc, message: Bytes) -> Result<Bytes, Status> {
     let request: pb::AuthenticateRequest = decode(message)?;
-    let issued = issue_token(caller, &request).await;
-    issued.inspect_err(|status| caller.audit_failed_authentication(&request.name, &status.message))
+    let issued = issue_token(rpc, &request).await;
+    issued.inspect_err(|status| {
+        rpc.audit_failed_authentication(&rpc.context.origin, &request.name, &status.message)
+    })
 }
 
-async fn issue_token(caller: &Caller, request: &pb::AuthenticateRequest) -> Result<Bytes, Status> {
+async fn issue_token(rpc: &Rpc, request: &pb::AuthenticateRequest) -> Result<Bytes, Status> {
     loop {
-        // Calls as the server itself: the client has no token yet, or an expired one.
-        let known = caller.core.call(Method::Password, request.name.clone().into()).await?;
+        // The client has no token yet, or an expired one.
+        let known = rpc.call_as_server(Method::Password, request.name.clone().into()).await?;
         let (known, revision) = known.split_at(known.len().saturating_sub(8));
         let (known, password) =
             (String::from_utf8_lossy(known).into_owned(), request.password.clone());
@@ -70,7 +72,7 @@ async fn issue_token(caller: &Caller, request: &pb::AuthenticateRequest) -> Resu
             name: request.name.clone(),
             // With JWTs this is empty, so that the node creates no simple token that it would have
             // to store.
-            simple_token: match caller.core.signed_tokens {
+            simple_token: match rpc.core.signed_tokens {
                 Some(_) => String::new(),
                 None => token_letters(&runtime::secure_random()),
             },
@@ -78,10 +80,10 @@ async fn issue_token(caller: &Caller, request: &pb::AuthenticateRequest) -> Resu
             password: String::new(),
         };
         let method = Method::Auth(AuthCall::Authenticate);
-        let reply = caller.core.call(method, authenticate.encode_to_vec().into()).await?;
-        let now = caller.with_node(|node| node.auth_revision());
+        let reply = rpc.call_as_server(method, authenticate.encode_to_vec().into()).await?;
+        let now = rpc.with_node(|node| node.auth_revision());
         if now.to_be_bytes() == *revision {
-            return attach_jwt(&caller.core, request.name.clone(), now, reply);
+            return attach_jwt(&rpc.core, request.name.clone(), now, reply);
         }
     }
 }

@@ -9,7 +9,7 @@ use norn_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use norn_proto::{etcdserverpb as pb, leasepb};
 use prost::Message;
 
-use crate::client_api::auth::Caller;
+use crate::client_api::auth::Rpc;
 use crate::connections::reply::Status;
 use crate::event_loop::Core;
 use crate::log::Value;
@@ -19,19 +19,19 @@ use crate::platform::runtime::{self, time};
 const FORWARD_RETRY: Duration = Duration::from_millis(50);
 
 /// Renews a lease.
-pub async fn renew(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
+pub(crate) async fn renew(rpc: &Rpc, message: Bytes) -> Result<Bytes, Status> {
     // Most renewals arrive at the leader. The forwarding future is boxed, so that it takes no
     // memory unless it is needed.
-    match caller.call(Method::LeaseKeepAlive, message.clone()).await {
+    match rpc.call(Method::LeaseKeepAlive, message.clone()).await {
         Err(Error::NotPrimaryLessor | Error::LeaderChanged) => {
-            Box::pin(renew_at_leader(caller, message)).await
+            Box::pin(renew_at_leader(rpc, message)).await
         }
         result => result.map_err(Status::from),
     }
 }
 
-async fn renew_at_leader(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
-    let header = header(caller);
+async fn renew_at_leader(rpc: &Rpc, message: Bytes) -> Result<Bytes, Status> {
+    let header = header(rpc);
     let from_leader = |body: Bytes| {
         let reply = pb::LeaseKeepAliveResponse::decode(body).ok()?;
         let reply = pb::LeaseKeepAliveResponse { header: Some(header), ..reply };
@@ -43,13 +43,13 @@ async fn renew_at_leader(caller: &Caller, message: Bytes) -> Result<Bytes, Statu
         Bytes::from(reply.encode_to_vec())
     };
     let call = (Method::LeaseKeepAlive, message.clone());
-    call_or_forward(caller, call, "/leases", message.clone(), from_leader, not_found).await
+    call_or_forward(rpc, call, "/leases", message.clone(), from_leader, not_found).await
 }
 
-pub async fn time_to_live(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
+pub(crate) async fn time_to_live(rpc: &Rpc, message: Bytes) -> Result<Bytes, Status> {
     let request = pb::LeaseTimeToLiveRequest::decode(message.clone())
         .map_err(|error| Status::from(Error::Malformed(error.to_string())))?;
-    let header = header(caller);
+    let header = header(rpc);
     let id = request.id;
     let forwarded = leasepb::LeaseInternalRequest { lease_time_to_live_request: Some(request) };
     let from_leader = |body: Bytes| {
@@ -66,7 +66,7 @@ pub async fn time_to_live(caller: &Caller, message: Bytes) -> Result<Bytes, Stat
     };
     let call = (Method::LeaseTimeToLive, message);
     let body = forwarded.encode_to_vec().into();
-    call_or_forward(caller, call, "/leases/internal", body, from_leader, not_found).await
+    call_or_forward(rpc, call, "/leases/internal", body, from_leader, not_found).await
 }
 
 pub(super) fn header(core: &Core) -> pb::ResponseHeader {
@@ -82,27 +82,26 @@ pub(super) fn header(core: &Core) -> pb::ResponseHeader {
 /// Tries the local node first. While this member is not the leader, it also forwards the call,
 /// retrying until one of them responds.
 async fn call_or_forward(
-    caller: &Caller,
+    rpc: &Rpc,
     (method, message): (Method, Bytes),
     path: &str,
     forwarded: Bytes,
     from_leader: impl Fn(Bytes) -> Option<Bytes>,
     not_found: impl Fn() -> Bytes,
 ) -> Result<Bytes, Status> {
-    let timeout_ms = caller.with_node(|node| node.config().request_timeout_ms());
+    let timeout_ms = rpc.with_node(|node| node.config().request_timeout_ms());
     let attempts = async {
         loop {
-            match caller.call(method, message.clone()).await {
+            match rpc.call(method, message.clone()).await {
                 Err(Error::NotPrimaryLessor | Error::LeaderChanged) => {}
                 result => return result.map_err(Status::from),
             }
-            for url in leader_urls(caller) {
+            for url in leader_urls(rpc) {
                 let body = forwarded.clone();
-                let pending =
-                    caller.transport.post_pooled(&url, path, "application/protobuf", body);
+                let pending = rpc.transport.post_pooled(&url, path, "application/protobuf", body);
                 let response = runtime::select! {
                     response = pending => response,
-                    () = wait_for_leader_change(caller) => break,
+                    () = wait_for_leader_change(rpc) => break,
                 };
                 match response {
                     Ok((200, body)) => {
@@ -115,7 +114,7 @@ async fn call_or_forward(
                 }
             }
             // The leader's URL may be in an entry that this member cannot apply.
-            if caller.with_node(|node| node.has_leader() && !node.serves_clients()) {
+            if rpc.with_node(|node| node.has_leader() && !node.serves_clients()) {
                 return Err(Error::TimeoutWaitAppliedIndex.into());
             }
             time::sleep(FORWARD_RETRY).await;
@@ -123,7 +122,7 @@ async fn call_or_forward(
     };
     match time::timeout(Duration::from_millis(timeout_ms), attempts).await {
         Ok(result) => result,
-        Err(_) if caller.with_node(|node| node.has_leader()) => Err(Error::Timeout.into()),
+        Err(_) if rpc.with_node(|node| node.has_leader()) => Err(Error::Timeout.into()),
         Err(_) => Err(Error::NoLeader.into()),
     }
 }
@@ -160,30 +159,30 @@ const PERMANENT_PROMOTION_ERRORS: [Error; 7] = [
 ];
 
 /// Promotes a learner. The leader decides, because only it knows the learner's progress.
-pub async fn promote(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
+pub(crate) async fn promote(rpc: &Rpc, message: Bytes) -> Result<Bytes, Status> {
     let id = pb::MemberPromoteRequest::decode(message.clone())
         .map_err(|error| Status::from(Error::Malformed(error.to_string())))?
         .id;
-    let timeout_ms = caller.with_node(|node| node.config().request_timeout_ms());
-    let token = match &caller.by {
+    let timeout_ms = rpc.with_node(|node| node.config().request_timeout_ms());
+    let token = match &rpc.context.credentials {
         Credentials::Token(token) => Some(&**token),
         _ => None,
     };
     let attempts = async {
         loop {
-            match caller.call(Method::MemberPromote, message.clone()).await {
+            match rpc.call(Method::MemberPromote, message.clone()).await {
                 Err(Error::NotLeader) => {}
                 result => return result.map_err(Status::from),
             }
-            for url in leader_urls(caller) {
+            for url in leader_urls(rpc) {
                 let path = format!("/members/promote/{id}");
-                match caller.transport.post_with_token(&url, &path, token).await {
+                match rpc.transport.post_with_token(&url, &path, token).await {
                     Ok((200, _)) => {
                         // A linearizable list returns the new members once this member has applied
                         // the change.
                         let list = pb::MemberListRequest { linearizable: true };
                         let body = list.encode_to_vec().into();
-                        return caller.call(Method::MemberList, body).await.map_err(Status::from);
+                        return rpc.call(Method::MemberList, body).await.map_err(Status::from);
                     }
                     Ok((404, _)) => return Err(Error::MemberNotFound.into()),
                     // Other errors may be transient: that member may have lost leadership.
@@ -208,11 +207,11 @@ pub async fn promote(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
 
 /// Changes the target of a downgrade. Cancelling always succeeds, even if there was nothing to
 /// cancel, as in etcd.
-pub async fn downgrade(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
+pub(crate) async fn downgrade(rpc: &Rpc, message: Bytes) -> Result<Bytes, Status> {
     let action = pb::DowngradeRequest::decode(message.clone())
         .map_err(|error| Status::from(Error::Malformed(error.to_string())))?
         .action;
-    let error = match caller.call(Method::Downgrade, message).await {
+    let error = match rpc.call(Method::Downgrade, message).await {
         Err(error) if error != Error::NotSupportedForLearner => error,
         done => return Ok(done?),
     };
@@ -226,11 +225,11 @@ pub async fn downgrade(caller: &Caller, message: Bytes) -> Result<Bytes, Status>
     let fields = [("error", Value::Text(&error.to_string()))];
     match DowngradeAction::try_from(action) {
         Ok(DowngradeAction::Cancel) => {
-            caller.log.warn("failed to cancel downgrade", &fields);
-            Ok(caller.with_node(|node| node.downgrade_reply()))
+            rpc.log.warn("failed to cancel downgrade", &fields);
+            Ok(rpc.with_node(|node| node.downgrade_reply()))
         }
         Ok(DowngradeAction::Enable) => {
-            caller.log.warn("reject downgrade request", &fields);
+            rpc.log.warn("reject downgrade request", &fields);
             Err(error.into())
         }
         _ => Err(error.into()),

@@ -3,11 +3,9 @@
 //! revision. Each client waits until no older key is left.
 
 mod internal_watcher;
-pub(super) mod observer;
+pub(crate) mod observer;
 
 use std::fmt::Write as _;
-use std::net::SocketAddr;
-use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,19 +16,18 @@ use norn_proto::{etcdserverpb as pb, mvccpb, v3electionpb as election, v3lockpb 
 use prost::Message;
 
 use self::internal_watcher::{InternalWatcher, watch_request};
-use crate::client_api::auth::Caller;
-pub use crate::connections::grpc_methods::Recipe;
-use crate::connections::reply::{Body, Status};
+use crate::client_api::auth::Rpc;
+use crate::connections::grpc_methods::Recipe;
+use crate::connections::reply::Status;
 use crate::platform::runtime::{task, time};
-use crate::telemetry::audit::Origin;
 
 /// TTL in seconds of the lease for a client that provides none.
 const LEASE_TTL: i64 = 60;
 /// Pause between two reads on a member that cannot apply entries: the default heartbeat interval.
 const STALL_RETRY: Duration = Duration::from_millis(100);
 
-pub async fn run(caller: &Caller, recipe: Recipe, message: Bytes) -> Result<Bytes, Status> {
-    let inner = RecipeClient(caller, caller.current_origin().address);
+pub(crate) async fn run(rpc: &Rpc, recipe: Recipe, message: Bytes) -> Result<Bytes, Status> {
+    let inner = RecipeClient(rpc);
     Ok(match recipe {
         Recipe::Lock => inner.lock(decode(message)?).await?.encode_to_vec(),
         Recipe::Unlock => inner.unlock(decode(message)?).await?.encode_to_vec(),
@@ -53,7 +50,7 @@ fn unknown_status(error: impl std::fmt::Display) -> Status {
 }
 
 /// An in-process client that runs the recipes. Its reads take the memory of this connection.
-struct RecipeClient<'a>(&'a Caller, Option<SocketAddr>);
+struct RecipeClient<'a>(&'a Rpc);
 
 /// A client's key in the queue of a lock or election.
 struct QueueEntry {
@@ -245,8 +242,7 @@ impl RecipeClient<'_> {
         // A client that has waited through a stall of this member's disk must not fail at its end.
         let request = Bytes::from(request.encode_to_vec());
         loop {
-            match self.0.call_from(self.1, self.0.by.clone(), Method::Range, request.clone()).await
-            {
+            match self.0.call(Method::Range, request.clone()).await {
                 Err(Error::TimeoutWaitAppliedIndex) if !self.0.closes_channels() => {
                     time::sleep(STALL_RETRY).await;
                 }
@@ -268,36 +264,28 @@ impl RecipeClient<'_> {
     }
 }
 
-/// Streams the leader of an election: each value of the leader's key until it is deleted, then
-/// those of the next leader.
-pub fn observe(caller: &Caller, message: Bytes) -> Result<Body, Status> {
-    observer::observe(&caller.client_at(None).account, caller, message)
-}
-
 /// Removes a client's key from the queue if it stops waiting: it cancelled, timed out or hit an
 /// error.
 struct QueueGuard<'a> {
-    caller: &'a Caller,
-    origin: Origin,
+    rpc: &'a Rpc,
     cleanup: Option<pb::TxnRequest>,
 }
 
 impl<'a> QueueGuard<'a> {
-    fn new(caller: &'a Caller, entry: &QueueEntry) -> QueueGuard<'a> {
-        QueueGuard { caller, origin: caller.current_origin(), cleanup: Some(resign_txn(entry)) }
+    fn new(rpc: &'a Rpc, entry: &QueueEntry) -> QueueGuard<'a> {
+        QueueGuard { rpc, cleanup: Some(resign_txn(entry)) }
     }
 }
 
 impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
         if let Some(request) = self.cleanup.take() {
-            let (caller, origin) = (self.caller.clone(), self.origin.clone());
+            let rpc = self.rpc.clone();
             task::spawn_local(async move {
-                let call = pin!(caller.call(Method::Txn, request.encode_to_vec().into()));
                 // If the call fails, as on a member that cannot apply, the key is deleted when its
                 // lease expires. A retry could delete it while the client, which has gone on at
                 // another member with the same key, holds the lock.
-                let _ = caller.on_behalf_of(origin, call).await;
+                let _ = rpc.call(Method::Txn, request.encode_to_vec().into()).await;
             });
         }
     }

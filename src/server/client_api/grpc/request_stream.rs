@@ -12,7 +12,7 @@ use norn_node::Code;
 use super::Reply;
 use super::framing::{MessageReader, check_len, message_bytes_max};
 use crate::admission::fair_queue::Client;
-use crate::client_api::auth::{Caller, ExpiringToken};
+use crate::client_api::auth::{Caller, ExpiringToken, Rpc};
 use crate::connections::grpc_methods::METHODS;
 use crate::connections::http2_stream::RequestBody;
 use crate::connections::reply::{Body, Status};
@@ -88,6 +88,11 @@ impl RequestStream {
     pub(super) fn origin(&self) -> Origin {
         let certificate = self.certificate.clone();
         Origin { address: self.remote, certificate, rpc: Some(METHODS[self.route].name) }
+    }
+
+    pub(super) fn into_rpc(self) -> Rpc {
+        let origin = self.origin();
+        Rpc::new(self.caller, origin)
     }
 
     /// Makes a reply from the response stream that `open` returns, and attributes it to the client.

@@ -9,8 +9,6 @@ mod watch;
 
 pub use self::keep_alive::keep_alive;
 pub use self::message::{decode, validate_message};
-pub use self::range::range;
-pub(super) use self::range::range_from;
-pub use self::snapshot::snapshot;
+pub(crate) use self::range::range;
+pub(crate) use self::snapshot::snapshot;
 pub use self::watch::watch;
-pub use super::leader_calls::{downgrade, promote, time_to_live};

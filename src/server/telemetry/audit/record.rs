@@ -20,7 +20,7 @@ pub(crate) struct Origin {
     /// The CommonName of the connection's verified certificate. It is only reported: permissions
     /// depend on the call's `Credentials` alone.
     pub(crate) certificate: Option<Arc<str>>,
-    /// The client's RPC, if the request is only one step of it.
+    /// The client's RPC. The request may be only one step of it.
     pub(crate) rpc: Option<&'static str>,
 }
 

@@ -77,17 +77,7 @@ impl RequestInfo {
         RequestInfo { body: body.clone(), ..self }
     }
 
-    pub(crate) fn with_remote(self, remote: Option<std::net::SocketAddr>) -> RequestInfo {
-        RequestInfo { origin: Origin { address: remote, ..Origin::default() }, ..self }
-    }
-
-    /// Adds the credentials, and `outer`'s certificate. Without an address of its own, the request
-    /// is a step of `outer`'s RPC.
-    pub(crate) fn with_caller(self, by: &Credentials, outer: Origin) -> RequestInfo {
-        let origin = match self.origin.address {
-            None => outer,
-            address => Origin { address, rpc: None, ..outer },
-        };
+    pub(crate) fn with_caller(self, by: &Credentials, origin: Origin) -> RequestInfo {
         RequestInfo { origin, credentials: by.clone(), ..self }
     }
 

@@ -12,7 +12,7 @@ use super::unknown_status;
 use crate::admission::account::Account;
 use crate::admission::budget::Use;
 use crate::admission::upload::LARGE_BYTES;
-use crate::client_api::auth::Caller;
+use crate::client_api::auth::Rpc;
 use crate::connections::reply::{BodyPart, FRAME_HEAD_BYTES, Status, frame_lengths};
 use crate::event_loop::WatchResponses;
 
@@ -32,13 +32,9 @@ pub(super) struct InternalWatcher {
 }
 
 impl InternalWatcher {
-    pub(super) fn open(
-        caller: &Caller,
-        account: &Arc<Account>,
-        create: pb::WatchCreateRequest,
-    ) -> Self {
+    pub(super) fn open(rpc: &Rpc, account: &Arc<Account>, create: pb::WatchCreateRequest) -> Self {
         let (mut requests, parts) =
-            caller.core.watch(caller.client_at(None), caller.by.clone(), true);
+            rpc.core.watch(rpc.client_at(None), rpc.context.credentials.clone(), true);
         let request = pb::watch_request::RequestUnion::CreateRequest(create);
         requests.submit(pb::WatchRequest { request_union: Some(request) }.encode_to_vec().into());
         InternalWatcher { account: Arc::clone(account), parts, frames: Bytes::new() }

@@ -11,7 +11,7 @@ use super::internal_watcher::{InternalWatcher, watch_request};
 use super::{RecipeClient, oldest_key_request, prefix_end, queue_prefix, unknown_status};
 use crate::admission::account::{Account, READ_BYTES};
 use crate::admission::budget::Use;
-use crate::client_api::auth::Caller;
+use crate::client_api::auth::Rpc;
 use crate::client_api::grpc::streams;
 use crate::connections::reply::{Body, BodyPart, Status, framed};
 use crate::platform::runtime::sync::mpsc;
@@ -22,21 +22,17 @@ use crate::platform::runtime::{self, task};
 const OBSERVE_BUFFER: usize = 1;
 
 struct Observer {
-    caller: Caller,
+    rpc: Rpc,
     account: Arc<Account>,
     prefix: Bytes,
     sender: mpsc::Sender<BodyPart>,
 }
 
-pub(crate) fn observe(
-    account: &Arc<Account>,
-    caller: &Caller,
-    message: Bytes,
-) -> Result<Body, Status> {
+pub(crate) fn observe(account: &Arc<Account>, rpc: &Rpc, message: Bytes) -> Result<Body, Status> {
     let request: election::LeaderRequest = streams::decode(message)?;
     let (sender, parts) = mpsc::channel(OBSERVE_BUFFER);
-    let (caller, account) = (caller.clone(), Arc::clone(account));
-    let observer = Observer { caller, account, prefix: queue_prefix(&request.name), sender };
+    let (rpc, account) = (rpc.clone(), Arc::clone(account));
+    let observer = Observer { rpc, account, prefix: queue_prefix(&request.name), sender };
     task::spawn_local(async move {
         let status = runtime::select! {
             // It only ends with an error, and etcd has one message for all of them.
@@ -56,7 +52,7 @@ impl Observer {
             let key = Bytes::copy_from_slice(&kv.key);
             self.send(header, kv).await?;
             let create = watch_request(key, Bytes::new(), header.revision + 1);
-            let mut watcher = InternalWatcher::open(&self.caller, &self.account, create);
+            let mut watcher = InternalWatcher::open(&self.rpc, &self.account, create);
             let mut leads = true;
             while leads {
                 let response = watcher.next().await?;
@@ -76,7 +72,7 @@ impl Observer {
     async fn next_leader(&self) -> Result<(pb::ResponseHeader, mvccpb::KeyValue), Status> {
         // The read has its own memory, but nothing else would limit the responses that are unsent.
         let reserved = Arc::clone(&self.account).reserve(Use::Events, READ_BYTES.get()).await;
-        let client = RecipeClient(&self.caller, self.account.remote);
+        let client = RecipeClient(&self.rpc);
         let mut reply = client.range(oldest_key_request(&self.prefix)).await?;
         drop(reserved);
         let header = reply.header.unwrap_or_default();
@@ -84,7 +80,7 @@ impl Observer {
             return Ok((header, kv));
         }
         let create = watch_request(self.prefix.clone(), prefix_end(&self.prefix), header.revision);
-        let mut watcher = InternalWatcher::open(&self.caller, &self.account, create);
+        let mut watcher = InternalWatcher::open(&self.rpc, &self.account, create);
         loop {
             let response = watcher.next().await?;
             let header = response.header.unwrap_or_default();

@@ -11,6 +11,7 @@ use norn_proto::etcdserverpb as pb;
 
 use super::leaderless::wait_until_leaderless;
 use super::message::validate_message;
+use crate::client_api::auth::Rpc;
 use crate::client_api::grpc::generator::generate;
 use crate::client_api::grpc::leader_calls::renew;
 use crate::client_api::grpc::request_stream::RequestStream;
@@ -91,7 +92,7 @@ impl<L: Future<Output = ()>> KeepAliveStream<L> {
                 match received.map(|received| {
                     received.and_then(validate_message::<pb::LeaseKeepAliveRequest>)
                 }) {
-                    Some(Ok(message)) => renewals.push((requests_in.caller.clone(), message)),
+                    Some(Ok(message)) => renewals.push((Rpc::from(&requests_in.caller), message)),
                     Some(Err(status)) => {
                         core.grpc_metrics.borrow_mut().stream_failed(StreamFailure::LeaseReceive);
                         end = Some(status);
@@ -111,9 +112,9 @@ impl<L: Future<Output = ()>> KeepAliveStream<L> {
                 requests_in.release_ahead(more);
             }
             let span = requests_in.span.as_ref();
-            let renewed = renewals.into_iter().map(async |(caller, message)| {
+            let renewed = renewals.into_iter().map(async |(rpc, message)| {
                 let _span = span.map(|span| span.operation(&message));
-                renew(&caller, message).await
+                renew(&rpc, message).await
             });
             let mut replies = Vec::new();
             for reply in join_all(renewed).await {

@@ -1,6 +1,5 @@
 //! Serves a RangeStream.
 
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -14,7 +13,7 @@ use prost::encoding;
 
 use super::message::decode;
 use crate::admission::budget::Use;
-use crate::client_api::auth::Caller;
+use crate::client_api::auth::Rpc;
 use crate::connections::reply::{Body, BodyPart, Status, frame_head, frame_lengths};
 use crate::connections::threads::response_reader::{ResponseReader, Step};
 use crate::event_loop::UnaryResponse;
@@ -27,28 +26,20 @@ const PARTS_MAX: Knob<usize> = Knob::new(4, 1..=2);
 /// are smaller, and waking another thread costs as much as reading a hundred keys.
 const INLINE_CHUNKS: Knob<usize> = Knob::new(10, 1..=3);
 
-pub async fn range(caller: &Caller, message: Bytes) -> Result<Body, Status> {
-    range_from(None, caller, message).await
-}
-
-/// Serves a RangeStream for the client at `remote`.
-pub(crate) async fn range_from(
-    remote: Option<SocketAddr>,
-    caller: &Caller,
-    message: Bytes,
-) -> Result<Body, Status> {
+pub(crate) async fn range(rpc: &Rpc, message: Bytes) -> Result<Body, Status> {
     let encoded = message.clone();
     let request: pb::RangeRequest = decode(message)?;
     let mut stream = RangeStream::new(&request)?.with_length_prefix(frame_head);
     if request.limit < 0 {
-        return range_as_one_chunk(remote, caller, encoded).await;
+        return range_as_one_chunk(rpc, encoded).await;
     }
     if !stream.is_serializable {
-        caller.call(Method::Barrier, Bytes::new()).await?;
+        rpc.call(Method::Barrier, Bytes::new()).await?;
     }
-    caller.call(Method::MayRead, encoded).await?;
-    let (core, account) = (Rc::clone(&caller.core), Arc::clone(&caller.client_at(remote).account));
-    let mut reader = ResponseReader::new(caller.shared_node(), account);
+    rpc.call(Method::MayRead, encoded).await?;
+    let (core, account) =
+        (Rc::clone(&rpc.core), Arc::clone(&rpc.client_at(rpc.context.origin.address).account));
+    let mut reader = ResponseReader::new(rpc.shared_node(), account);
     // An error before the first chunk fails the whole call, so no stream is opened until then.
     let first = core.check_read_result(next_chunk(&mut reader, &mut stream).await)?;
     let (sender, mut parts) = mpsc::channel(PARTS_MAX.get());
@@ -68,21 +59,20 @@ pub(crate) async fn range_from(
 }
 
 /// With a negative limit, etcd sends the response of a Range as the only chunk.
-async fn range_as_one_chunk(
-    remote: Option<SocketAddr>,
-    caller: &Caller,
-    request: Bytes,
-) -> Result<Body, Status> {
+async fn range_as_one_chunk(rpc: &Rpc, request: Bytes) -> Result<Body, Status> {
     let chunk_prefix = |len: usize| {
         let mut field = Vec::new();
         encoding::encode_key(1, encoding::WireType::LengthDelimited, &mut field);
         encoding::encode_varint(len as u64, &mut field);
         [&frame_head(field.len() + len)[..], &field].concat()
     };
-    match caller.call_streamed(remote, caller.by.clone(), Method::Range, request).await? {
+    match rpc.call_streamed(rpc.context.clone(), Method::Range, request).await? {
         UnaryResponse::Whole(range) => {
             let chunk = [&chunk_prefix(range.len())[..], &range].concat().into();
-            let chunk = caller.client_at(remote).account.charge_buffer(Use::Responses, chunk);
+            let chunk = rpc
+                .client_at(rpc.context.origin.address)
+                .account
+                .charge_buffer(Use::Responses, chunk);
             Ok(Body::from_stream(iter([BodyPart::Message(chunk), BodyPart::End(Status::OK)])))
         }
         UnaryResponse::Parts(mut parts) => Ok(Body::from_stream(

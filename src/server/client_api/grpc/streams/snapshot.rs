@@ -9,7 +9,7 @@ use norn_node::Code;
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
-use crate::client_api::auth::Caller;
+use crate::client_api::auth::Rpc;
 use crate::connections::reply::{Body, BodyPart, FRAME_HEAD_BYTES, Status, frame_head};
 use crate::event_loop::Core;
 use crate::peers::export_reader::{ExportError, ExportReader};
@@ -25,12 +25,12 @@ const BLOB_BYTES: Knob<usize> = Knob::new(32 << 10, 1_000..=8_000);
 const NO_SPACE: &str = "etcdserver: the disk is full, and writes need the space of this snapshot: \
     free some space, or use another member";
 
-pub async fn snapshot(caller: &Caller) -> Result<Body, Status> {
+pub(crate) async fn snapshot(rpc: &Rpc) -> Result<Body, Status> {
     let began = Instant::now();
-    let export = caller.core.export(caller.by.clone()).await?;
-    let version = caller.with_node(|node| node.storage_version()).unwrap_or_default();
+    let export = rpc.core.export(rpc.context.clone()).await?;
+    let version = rpc.with_node(|node| node.storage_version()).unwrap_or_default();
     let (sender, parts) = mpsc::channel(PARTS_MAX.get());
-    let core = Rc::clone(&caller.core);
+    let core = Rc::clone(&rpc.core);
     task::spawn_local(async move {
         let status = runtime::select! {
             sent = send_blobs(&export, version, &sender) => match sent {

@@ -1,0 +1,39 @@
+//! The services as released: they take a [`Caller`], which does not know its connection.
+
+use bytes::Bytes;
+
+use crate::client_api::auth::{Caller, passwords};
+use crate::client_api::grpc::{leader_calls, locks_and_elections, streams};
+use crate::connections::grpc_methods::Recipe;
+use crate::connections::reply::{Body, Status};
+
+macro_rules! services {
+    ($($module:ident::$name:ident -> $response:ty,)*) => {$(
+        pub async fn $name(caller: &Caller, message: Bytes) -> Result<$response, Status> {
+            $module::$name(&caller.into(), message).await
+        }
+    )*};
+}
+
+services! {
+    passwords::add_user -> Bytes,
+    passwords::authenticate -> Bytes,
+    passwords::change_password -> Bytes,
+    leader_calls::downgrade -> Bytes,
+    leader_calls::promote -> Bytes,
+    leader_calls::time_to_live -> Bytes,
+    streams::range -> Body,
+}
+
+pub async fn snapshot(caller: &Caller) -> Result<Body, Status> {
+    streams::snapshot(&caller.into()).await
+}
+
+pub async fn run(caller: &Caller, recipe: Recipe, message: Bytes) -> Result<Bytes, Status> {
+    locks_and_elections::run(&caller.into(), recipe, message).await
+}
+
+pub fn observe(caller: &Caller, message: Bytes) -> Result<Body, Status> {
+    let account = &caller.client_at(None).account;
+    locks_and_elections::observer::observe(account, &caller.into(), message)
+}
