@@ -17,6 +17,7 @@ mod auditing;
 mod call_context;
 mod calls;
 mod clients;
+mod driver;
 mod exports;
 mod inbox;
 mod io_thread_reads;
@@ -45,9 +46,8 @@ use norn_flight::Recorder;
 use norn_node::{Host, Node, NodeInput, Time};
 
 use self::clients::Clients;
-use self::inbox::Inbox;
+use self::driver::EventLoop;
 use self::long_ranges::LongRanges;
-use self::outputs::TurnOutputs;
 use crate::config::MemberConfig;
 use crate::connections::threads::IoThreadPool;
 use crate::connections::threads::shared_node::SharedNode;
@@ -57,10 +57,10 @@ use crate::formats::jwt::JwtProvider;
 use crate::log::Log;
 use crate::log::throttle::LogThrottle;
 use crate::peers::{LocalMember, Transport};
+use crate::platform::runtime;
 use crate::platform::runtime::disk::{Disk, Reader};
 use crate::platform::runtime::sync::{Notify, watch};
 use crate::platform::runtime::time::{self, Instant};
-use crate::platform::runtime::{self, task};
 use crate::telemetry::metrics::{DiskMetrics, GrpcMetrics, HealthMetrics, TurnMetrics};
 use crate::telemetry::slow_log::SlowLog;
 use crate::telemetry::spans::RequestTracer;
@@ -83,15 +83,12 @@ pub enum Phase {
     Failed(String),
 }
 
+/// A running member: its event loop, and the services that its tasks share.
 pub struct Core {
-    node: Arc<SharedNode>,
-    disk: RefCell<Disk>,
-    outbox: RefCell<TurnOutputs>,
-    inbox: RefCell<Inbox>,
+    event_loop: EventLoop,
     clients: Clients,
     pub wake: Arc<Notify>,
     long_ranges: LongRanges,
-    started: Instant,
     pub log: Rc<Log>,
     pub disk_metrics: Arc<DiskMetrics>,
     pub grpc_metrics: RefCell<GrpcMetrics>,
@@ -138,15 +135,12 @@ impl Core {
         let slow_log = SlowLog::new(Rc::clone(&log), config);
         let slow_reads = SlowReads::new(slow_log.threshold());
         let (node, disk) = host.into_parts();
+        let node = SharedNode::with_slow_reads(node, slow_reads);
         Rc::new(Core {
-            node: Arc::new(SharedNode::with_slow_reads(node, slow_reads)),
-            disk: RefCell::new(disk),
-            outbox: RefCell::default(),
-            inbox: RefCell::default(),
+            event_loop: EventLoop::new(node, disk, Arc::clone(&wake), started),
             clients: Clients::new(config, &log),
             wake,
             long_ranges: LongRanges::default(),
-            started,
             log,
             disk_metrics,
             grpc_metrics: RefCell::new(GrpcMetrics::new(config.metrics_extensive)),
@@ -193,7 +187,7 @@ impl Core {
     pub(crate) fn start_recording(&self, recorder: Recorder) {
         // A replay could not tell which reads had missed the page cache.
         runtime::disk::disable_prefetch(&self.reader());
-        self.outbox.borrow_mut().flight = Some(Box::new(recorder));
+        self.event_loop.outputs.borrow_mut().flight = Some(Box::new(recorder));
     }
 
     pub(crate) fn telemetry(&self) -> Option<&Rc<RequestTracer>> {
@@ -201,11 +195,7 @@ impl Core {
     }
 
     pub fn now(&self) -> Time {
-        Time::from_ms(u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX))
-    }
-
-    fn now_us(&self) -> u64 {
-        u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)
+        self.event_loop.now()
     }
 
     /// Queues an input for the next turn.
@@ -221,12 +211,12 @@ impl Core {
     }
 
     pub fn with_node<T>(&self, f: impl FnOnce(&Node<Reader>) -> T) -> T {
-        self.node.read(f)
+        self.event_loop.node.read(f)
     }
 
     /// The node, for reads on other threads.
     pub(crate) fn shared_node(&self) -> Arc<SharedNode> {
-        Arc::clone(&self.node)
+        Arc::clone(&self.event_loop.node)
     }
 
     pub fn phase(&self) -> watch::Receiver<Phase> {
@@ -241,18 +231,7 @@ impl Core {
             if let Phase::Failed(_) = &*self.phase.borrow() {
                 return;
             }
-            let left = deadline.since(self.now());
-            if left == 0 {
-                // The node has more work right away: background work, or more input than fits in
-                // one turn. Let the connections run first.
-                task::yield_now().await;
-                continue;
-            }
-            sleep.as_mut().reset(Instant::now() + Duration::from_millis(left));
-            runtime::select! {
-                () = self.wake.notified() => {}
-                () = &mut sleep => {}
-            }
+            self.event_loop.wait(deadline, sleep.as_mut()).await;
         }
     }
 
@@ -272,13 +251,13 @@ impl Core {
 
     /// Returns another handle for reading the disk.
     pub fn reader(&self) -> Reader {
-        self.disk.borrow().reader()
+        self.event_loop.disk.borrow().reader()
     }
 
     /// Stops the flight recorder and waits for the disk to finish its work.
     pub fn close(&self) {
-        self.outbox.borrow_mut().flight = None;
-        self.disk.borrow_mut().close();
+        self.event_loop.outputs.borrow_mut().flight = None;
+        self.event_loop.disk.borrow_mut().close();
     }
 }
 

@@ -39,7 +39,7 @@ impl Core {
         order: Order,
     ) -> Option<TopResponse> {
         let measurement = self.diagnostics.activity.measure(depth, order)?;
-        let _reads = self.node.slow_reads.report_all();
+        let _reads = self.event_loop.node.slow_reads.report_all();
         time::sleep(duration).await;
         Some(measurement.finish(limit))
     }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use norn_node::{Credentials, JournalEvent, Node};
 
-use super::{Core, TurnOutputs};
+use super::Core;
+use super::outputs::TurnOutputs;
 use crate::config::MemberConfig;
 use crate::formats::prometheus::MetricsPage;
 use crate::platform::runtime::disk::Reader;
@@ -30,7 +31,7 @@ impl Core {
         config: &MemberConfig,
     ) -> Result<Option<CloseOnDrop>, AuditError> {
         let Some(config) = &config.audit_log else { return Ok(None) };
-        let mut node = self.node.lock_for_turn();
+        let mut node = self.event_loop.node.lock_for_turn();
         let (log, closer) = AuditLog::open(config, &self.log, node.raft().committed().0)?;
         node.enable_journal();
         self.diagnostics.auditing.replace(Some(Auditing { log, progress: progress(&node) }));

@@ -23,7 +23,7 @@ struct CancelOnDrop<'a> {
 impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
         if !self.is_done {
-            self.core.outbox.borrow_mut().calls.take(self.token);
+            self.core.event_loop.outputs.borrow_mut().calls.take(self.token);
             self.core.enqueue(NodeInput::Cancel { id: self.token });
         }
     }
@@ -75,7 +75,12 @@ impl Core {
         info: RequestInfo,
         deadline: Option<Time>,
     ) -> Result<CallId, Waiter> {
-        self.outbox.borrow_mut().calls.add_for(Some(client.begin_call()), waiter, info, deadline)
+        self.event_loop.outputs.borrow_mut().calls.add_for(
+            Some(client.begin_call()),
+            waiter,
+            info,
+            deadline,
+        )
     }
 
     /// Submits a client request to the node. The turn that produces the result sends it through the
@@ -105,8 +110,8 @@ impl Core {
         if self.is_removed() || self.must_redirect(method) {
             return response.redirect_to_other_member(&self.grpc_metrics);
         }
-        let deadline =
-            timeout.map(|after| pending_calls::client_deadline(self.started.elapsed(), after));
+        let deadline = timeout
+            .map(|after| pending_calls::client_deadline(self.event_loop.started.elapsed(), after));
         let info =
             RequestInfo::new(method, &body).with_body(&body).with_caller(&credentials, origin);
         let client = response.respond.client().cloned().unwrap_or_else(|| self.client_at(remote));
@@ -127,14 +132,14 @@ impl Core {
 
     /// Whether any call or snapshot export is in progress.
     pub fn has_calls_in_flight(&self) -> bool {
-        !self.outbox.borrow().calls.is_empty()
+        !self.event_loop.outputs.borrow().calls.is_empty()
             || self.long_ranges.are_running()
             || self.with_node(|node| node.export_count()) > 0
     }
 
     /// Fails all pending client calls with `Error::Stopped`.
     pub fn fail_pending_calls(&self) {
-        let calls = self.outbox.borrow_mut().calls.take_all();
+        let calls = self.event_loop.outputs.borrow_mut().calls.take_all();
         for waiter in calls.into_waiters() {
             if let Waiter::Client(response) = waiter {
                 response.finish(&self.grpc_metrics, Err(Error::Stopped.into()));

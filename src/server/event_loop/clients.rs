@@ -8,7 +8,7 @@ use std::sync::Arc;
 use norn_knobs::Knob;
 use norn_node::{Method, NodeInput};
 
-use super::{Core, inbox};
+use super::Core;
 use crate::admission::account::Account;
 use crate::admission::budget::MemoryBudget;
 use crate::admission::fair_queue::Client;
@@ -71,30 +71,12 @@ impl Core {
 
     /// Whether a client is active for which latency matters more than throughput.
     pub(crate) fn has_light_client(&self) -> bool {
-        self.inbox.borrow().requests.is_contended()
+        self.event_loop.inbox.borrow().requests.is_contended()
     }
 
     /// Queues an input of a connection.
     pub(crate) fn input_from(&self, client: &Rc<Client>, input: NodeInput) {
-        let mut inbox = self.inbox.borrow_mut();
-        if inbox::is_request(&input) {
-            let by = match &input {
-                NodeInput::Call { credentials: by, .. }
-                | NodeInput::WatchOpen { credentials: by, .. } => Some(by),
-                _ => None,
-            };
-            if let Some(by) = by {
-                inbox.requests.identify(client, by, || {
-                    self.with_node(|node| {
-                        node.user_name(by).filter(|_| node.is_auth_enabled()).map(Arc::from)
-                    })
-                });
-            }
-            inbox.requests.push(client, input);
-        } else {
-            inbox.push_urgent(input);
-        }
-        self.wake.notify_one();
+        self.event_loop.push(client, input);
     }
 
     /// Serves a connection's requests again once it has memory.
@@ -102,7 +84,7 @@ impl Core {
         let core = Rc::clone(self);
         task::spawn_local(async move {
             client.account.wait_to_start_call().await;
-            core.inbox.borrow_mut().requests.activate(client);
+            core.event_loop.inbox.borrow_mut().requests.activate(client);
             core.wake.notify_one();
         });
     }

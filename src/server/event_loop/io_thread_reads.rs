@@ -20,7 +20,7 @@ use crate::telemetry::slow_log::ResponseStats;
 impl ReadService for Core {
     fn node(&self) -> Option<Arc<SharedNode>> {
         // Distributed tracing measures each request on this thread.
-        self.telemetry().is_none().then(|| Arc::clone(&self.node))
+        self.telemetry().is_none().then(|| Arc::clone(&self.event_loop.node))
     }
 
     fn may_read(self: Rc<Self>, then: Box<dyn FnOnce(BarrierResult)>) {
@@ -42,7 +42,7 @@ impl ReadService for Core {
         }
         drop(metrics);
         self.turn_metrics.record_io_thread_reads(&calls);
-        for read in self.node.slow_reads.take() {
+        for read in self.event_loop.node.slow_reads.take() {
             let info = RequestInfo::new(Method::Range, &read.request).with_body(&read.request);
             let stats =
                 read.response.map(|(bytes, count)| ResponseStats { bytes, count, succeeded: true });

@@ -148,7 +148,7 @@ async fn read_if_short(
             return Ok(response);
         }
         drop(permits);
-        backoff.wait(&core.node).await;
+        backoff.wait(&core.event_loop.node).await;
     }
 }
 
@@ -169,7 +169,8 @@ async fn read_long(
     core: &Rc<Core>,
     UnreadResponse { token, waiter, client, info, range }: UnreadResponse,
 ) {
-    let reader = ResponseReader::new(Arc::clone(&core.node), Arc::clone(&client.account));
+    let reader =
+        ResponseReader::new(Arc::clone(&core.event_loop.node), Arc::clone(&client.account));
     let (account, method) = (Arc::clone(&client.account), info.method());
     let UnaryResponder { respond, call } = match waiter {
         Waiter::Client(responder) => responder,

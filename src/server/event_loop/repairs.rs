@@ -58,17 +58,17 @@ impl Core {
 
     /// Makes the node rewrite a damaged file.
     pub(crate) fn rewrite(&self, target: &ScrubTarget) {
-        if let Some(recorder) = self.outbox.borrow_mut().flight.take() {
+        if let Some(recorder) = self.event_loop.outputs.borrow_mut().flight.take() {
             let fields = [("error", "a repair cannot be replayed".into())];
             self.log.warn("the flight recorder has stopped; the member keeps running", &fields);
             drop(recorder);
         }
-        self.node.lock_for_turn().rewrite(target);
+        self.event_loop.node.lock_for_turn().rewrite(target);
         self.wake.notify_one();
     }
 
     pub(crate) fn presence(&self) -> impl Future<Output = Presence> + use<> {
-        disk::presence(&self.disk.borrow())
+        disk::presence(&self.event_loop.disk.borrow())
     }
 
     /// Moves the member's files to quarantine, unless a leader has written to its log. The server
@@ -76,13 +76,13 @@ impl Core {
     pub(crate) fn quarantine_if_unused(&self) -> Result<(), BootError> {
         let config = self.with_node(|node| node.config().clone());
         let inspection = Inspection::new(self.reader(), &config)?;
-        inspection.quarantine_if_unused(&mut *self.disk.borrow_mut(), &config)
+        inspection.quarantine_if_unused(&mut *self.event_loop.disk.borrow_mut(), &config)
     }
 
     /// Writes markers for the next start. The server must be closed. `is_suspect` means that a
     /// scrub found a damaged revision.
     pub(crate) fn write_restart_markers(&self, is_suspect: bool) -> Result<(), DiskError> {
-        let mut disk = self.disk.borrow_mut();
+        let mut disk = self.event_loop.disk.borrow_mut();
         // Drain the completions of the last batches.
         while norn_storage::Disk::poll(&mut *disk).is_some() {}
         self.with_node(|node| match is_suspect {

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use norn_node::{Error, Method, Node, NodeInput, Reader, Time};
 
-use super::{Core, TurnOutputs};
+use super::Core;
+use super::outputs::TurnOutputs;
 use crate::platform::runtime::sync::watch;
 use crate::platform::runtime::time;
 

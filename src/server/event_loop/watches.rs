@@ -48,7 +48,9 @@ impl WatchRequests {
     pub(crate) async fn respond(&self, response: impl FnOnce() -> Bytes) {
         self.core.wait_for_watch_capacity(self.stream).await;
         let response = response();
-        if let Some(sender) = self.core.outbox.borrow_mut().streams.get_mut(&self.stream) {
+        if let Some(sender) =
+            self.core.event_loop.outputs.borrow_mut().streams.get_mut(&self.stream)
+        {
             sender.push_server_response(&response);
         }
     }
@@ -64,7 +66,9 @@ impl WatchRequests {
 
     /// Records that the client wants the stream to end when the member is cut off.
     pub(crate) fn require_leader(&self) {
-        if let Some(sender) = self.core.outbox.borrow_mut().streams.get_mut(&self.stream) {
+        if let Some(sender) =
+            self.core.event_loop.outputs.borrow_mut().streams.get_mut(&self.stream)
+        {
             sender.requires_leader = true;
         }
     }
@@ -131,40 +135,45 @@ impl Core {
         accepts_batches: bool,
     ) -> (StreamId, mpsc::UnboundedReceiver<BodyPart>) {
         let (sender, receiver) = mpsc::unbounded_channel();
-        let mut outbox = self.outbox.borrow_mut();
-        outbox.next_stream += 1;
-        let stream = StreamId(outbox.next_stream);
-        outbox
+        let mut outputs = self.event_loop.outputs.borrow_mut();
+        outputs.next_stream += 1;
+        let stream = StreamId(outputs.next_stream);
+        outputs
             .streams
             .insert(stream, WatchSender::new(Rc::clone(&client), sender, accepts_batches));
-        drop(outbox);
+        drop(outputs);
         self.input_from(&client, NodeInput::WatchOpen { stream, credentials: by });
         (stream, receiver)
     }
 
     pub fn close_watch(&self, stream: StreamId) {
         self.enqueue(NodeInput::WatchClose { stream });
-        self.outbox.borrow_mut().streams.remove(&stream);
+        self.event_loop.outputs.borrow_mut().streams.remove(&stream);
     }
 
     /// Ends a watch stream with a status.
     pub fn end_watch(&self, stream: StreamId, status: Status) {
         self.enqueue(NodeInput::WatchClose { stream });
-        if let Some(completed) = self.outbox.borrow_mut().streams.remove(&stream) {
+        if let Some(completed) = self.event_loop.outputs.borrow_mut().streams.remove(&stream) {
             completed.end(status);
         }
     }
 
     pub(super) fn watch_client(&self, stream: StreamId) -> Option<Rc<Client>> {
-        self.outbox.borrow().streams.get(&stream).map(|parts| Rc::clone(&parts.client))
+        self.event_loop.outputs.borrow().streams.get(&stream).map(|parts| Rc::clone(&parts.client))
     }
 
     /// Records that the connection consumed one body part of a watch stream.
     pub fn watch_response_consumed(&self, stream: StreamId) {
-        let count =
-            self.outbox.borrow_mut().streams.get_mut(&stream).map(WatchSender::mark_consumed);
+        let count = self
+            .event_loop
+            .outputs
+            .borrow_mut()
+            .streams
+            .get_mut(&stream)
+            .map(WatchSender::mark_consumed);
         if let Some(count) = count {
-            self.inbox.borrow_mut().push_watch_drained(stream, count);
+            self.event_loop.inbox.borrow_mut().push_watch_drained(stream, count);
             self.wake.notify_one();
         }
     }
@@ -173,21 +182,21 @@ impl Core {
     /// stream has capacity for more responses or is closed.
     pub async fn wait_for_watch_capacity(&self, stream: StreamId) {
         let Some(client) = self.watch_client(stream) else { return };
-        let mut turned = self.node.next_turn_end();
+        let mut turned = self.event_loop.node.next_turn_end();
         let last = client.pushed();
         self.wake.notify_one();
         loop {
             turned.await;
             // Every consumed response triggers a turn, and with it another check.
-            turned = self.node.next_turn_end();
+            turned = self.event_loop.node.next_turn_end();
             if !client.has_taken(last) {
                 continue;
             }
-            let outbox = self.outbox.borrow();
+            let outputs = self.event_loop.outputs.borrow();
             let has_capacity = |parts: &WatchSender| {
                 parts.queued() < RESPONSES_IN_FLIGHT_MAX && !parts.is_within_response()
             };
-            if outbox.streams.get(&stream).is_none_or(has_capacity) {
+            if outputs.streams.get(&stream).is_none_or(has_capacity) {
                 return;
             }
         }
@@ -195,6 +204,6 @@ impl Core {
 
     /// Number of watch responses that their connections have not consumed yet.
     pub fn watch_responses_queued(&self) -> usize {
-        self.outbox.borrow().streams.values().map(WatchSender::queued).sum()
+        self.event_loop.outputs.borrow().streams.values().map(WatchSender::queued).sum()
     }
 }
