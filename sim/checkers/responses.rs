@@ -101,7 +101,7 @@ impl ResponseCheck {
             Ok(body) => outcome_of(request, body).ok_or_else(|| malformed(body))?,
             Err(error) => Err(error.clone()),
         };
-        api_coverage::record(request, actual.as_ref().err());
+        api_coverage::record(request.message_name(), || request.encode(), actual.as_ref().err());
         let problem = match self.find(model, exchange, &actual) {
             Ok(()) => {
                 return self.check_header(model, exchange, actual).map_err(|header| {

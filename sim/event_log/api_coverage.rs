@@ -32,11 +32,12 @@ pub(crate) fn collect_with_overlaps(run: impl FnOnce()) -> (ApiCoverage, BTreeSe
 }
 
 /// Records a request whose client has got a response, or this error.
-pub(crate) fn record(request: &Request, error: Option<&Error>) {
+/// `message` is the name of the request's type.
+pub(crate) fn record(message: &str, encode: impl FnOnce() -> Bytes, error: Option<&Error>) {
     COVERAGE.with_borrow_mut(|coverage| {
         let Some((coverage, _)) = coverage else { return };
-        let name = request.message_name().trim_end_matches("Request");
-        coverage.requests.insert((name.to_owned(), request.encode()));
+        let name = message.trim_end_matches("Request");
+        coverage.requests.insert((name.to_owned(), encode()));
         coverage.errors.extend(error.map(|error| format!("{error:?}")));
     });
 }

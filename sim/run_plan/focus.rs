@@ -3,8 +3,9 @@
 
 use crate::rng::{Rng, mix};
 use crate::run_plan::options::{MANY_WATCHERS, Options};
-use crate::run_plan::overlap::Activity;
+use crate::run_plan::overlap::{self, Activity};
 use crate::run_plan::profile::Profile;
+use crate::run_plan::reductions::{CLUSTER, COMPONENTS};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Focus {
@@ -38,6 +39,18 @@ impl Options {
             Profile::Swarm | Profile::Storm => *self.rng_for("focus").pick(&FOCUSES),
             _ => Everything,
         }
+    }
+
+    /// The pair that replaces the random faults of this seed.
+    pub(crate) fn overlap(&self) -> Option<overlap::Overlap> {
+        let nth = mix(self.seed ^ 0x5061_6972) as usize % overlap::all().count();
+        overlap::all().nth(nth).filter(|_| self.focus() == Overlap && self.has_drills)
+    }
+
+    /// A seed with an overlap ends as soon as that is checked.
+    pub(crate) fn has_components(&self) -> bool {
+        let off = &self.less.off;
+        !off.contains(&COMPONENTS) && (self.overlap().is_none() || off.contains(&CLUSTER))
     }
 
     /// An RNG for one purpose, which is independent of all others.

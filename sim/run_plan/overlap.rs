@@ -2,11 +2,6 @@
 //! pairs occur in less than one seed of a hundred. So some seeds hold the activity of one pair open
 //! until its event has happened.
 
-use crate::rng::mix;
-use crate::run_plan::focus::Focus;
-use crate::run_plan::options::Options;
-use crate::run_plan::reductions::{CLUSTER, COMPONENTS};
-
 macro_rules! listed {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident,)* }) => {
         $(#[$doc])*
@@ -59,18 +54,4 @@ pub(crate) type Overlap = (Activity, Interruption);
 pub(crate) fn all() -> impl Iterator<Item = Overlap> {
     let pairs = Activity::ALL.iter().flat_map(|a| Interruption::ALL.iter().map(|i| (*a, *i)));
     pairs.filter(|pair| *pair != (Activity::SendingSnapshot, Interruption::Installation))
-}
-
-impl Options {
-    /// The pair that replaces the random faults of this seed.
-    pub(crate) fn overlap(&self) -> Option<Overlap> {
-        let nth = mix(self.seed ^ 0x5061_6972) as usize % all().count();
-        all().nth(nth).filter(|_| self.focus() == Focus::Overlap && self.has_drills)
-    }
-
-    /// A seed with an overlap ends as soon as that is checked.
-    pub(crate) fn has_components(&self) -> bool {
-        let off = &self.less.off;
-        !off.contains(&COMPONENTS) && (self.overlap().is_none() || off.contains(&CLUSTER))
-    }
 }
