@@ -1,4 +1,4 @@
-# Takes over the release `store` of Bitnami's etcd chart, with that chart's defaults and three replicas. See docs/bitnami.md.
+# Takes over the release `store` of Bitnami's etcd chart, with that chart's defaults and three replicas. See docs/deploying/bitnami.md.
 
 # The name and the selector of the StatefulSet, and the size of its claims. None of them can change.
 fullnameOverride: store-etcd

@@ -11,7 +11,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: no member is reporting metrics"
           description: "All members are down, or Prometheus cannot reach them."
-          runbook: docs/runbooks.md#a-member-is-down
+          runbook: docs/operating/runbooks.md#a-member-is-down
 
       - alert: NornNoLeader
         expr: etcd_server_has_leader == 0
@@ -21,7 +21,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no leader"
           description: "This member cannot serve writes or linearizable reads. Check that a quorum of members is running, and that there is no network partition."
-          runbook: docs/runbooks.md#there-is-no-leader
+          runbook: docs/operating/runbooks.md#there-is-no-leader
 
       - alert: NornMemberMissing
         expr: count by (job) (etcd_server_has_leader) < max by (job) (sum by (job, instance) (etcd_network_known_peers))
@@ -31,7 +31,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: only {{ $value }} members report metrics"
           description: "The cluster has more members than Prometheus can scrape. Start the missing member, or replace it."
-          runbook: docs/runbooks.md#a-member-is-down
+          runbook: docs/operating/runbooks.md#a-member-is-down
 
       - alert: NornMemberWaiting
         expr: norn_member_waiting > 0
@@ -41,7 +41,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} waits to bootstrap, to join or for a quorum, or was removed"
           description: "Its log and its /readyz say whom it waits for, and what to do."
-          runbook: docs/runbooks.md#members-wait
+          runbook: docs/operating/runbooks.md#members-wait
 
       - alert: NornMemberReplaced
         expr: max by (job) (increase(norn_member_replacements_total[1h]) > 0 or (norn_member_replacements_total > 0 and on (job, instance) time() - process_start_time_seconds < 3600))
@@ -50,7 +50,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: a member has started with an empty data directory, and has replaced its predecessor"
           description: "The members' logs name it. If no disk was replaced, check that its volume is mounted: a majority that loses its data stops the cluster."
-          runbook: docs/membership.md#waiting-members
+          runbook: docs/internals/membership.md#waiting-members
 
       - alert: NornDataDiffers
         # Only the leader compares, and a new one needs some time to repeat the comparison.
@@ -60,7 +60,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: members hold different data at the same revision"
           description: "Clients get different results from different members. The leader's log names the member. Keep a copy of its directory, and replace it."
-          runbook: docs/backup.md#data-inconsistency
+          runbook: docs/operating/backup.md#data-inconsistency
 
       - alert: NornMemberCutOff
         # A removed member's series stays at 0, so the rule is restricted to known peers.
@@ -71,7 +71,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has lost its connection to peer {{ $labels.Remote }}"
           description: "Check for a network partition between the two members, and read both logs."
-          runbook: docs/runbooks.md#a-member-is-down
+          runbook: docs/operating/runbooks.md#a-member-is-down
 
       - alert: NornLeaderChangesOften
         expr: increase(etcd_server_leader_changes_seen_total[15m]) > 3
@@ -81,7 +81,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has seen {{ $value | humanize }} leader changes in 15 minutes"
           description: "Each election delays writes. Common causes are a slow disk, CPU starvation, or an election timeout that is too short for the network."
-          runbook: docs/runbooks.md#writes-are-slow
+          runbook: docs/operating/runbooks.md#writes-are-slow
 
       - alert: NornMembersSlowToAnswer
         expr: histogram_quantile(0.99, sum by (job, instance, To, le) (rate(etcd_network_peer_round_trip_time_seconds_bucket[10m]))) > 0.15
@@ -92,7 +92,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: p99 round-trip time to peer {{ $labels.To }} is {{ $value | humanizeDuration }}"
           description: "Every write waits for a quorum. Check the network latency between the members."
-          runbook: docs/runbooks.md#writes-are-slow
+          runbook: docs/operating/runbooks.md#writes-are-slow
 
   - name: norn-requests
     rules:
@@ -104,7 +104,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: {{ $value | humanize }} proposals failed in 15 minutes"
           description: "Proposals fail during leader elections, and when the quorum is lost."
-          runbook: docs/runbooks.md#there-is-no-leader
+          runbook: docs/operating/runbooks.md#there-is-no-leader
 
       - alert: NornCallsFail
         expr: |
@@ -116,7 +116,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of {{ $labels.grpc_method }} requests are failing"
           description: "These gRPC codes indicate a server-side error or overload. Check the member's log for warnings."
-          runbook: docs/troubleshooting.md#client-errors
+          runbook: docs/operating/troubleshooting.md#client-errors
 
       - alert: NornRequestsSlow
         expr: histogram_quantile(0.99, sum by (job, instance, type, le) (rate(etcd_server_request_duration_seconds_bucket{type=~"Put|Txn|DeleteRange|Range"}[5m]))) > 0.5
@@ -126,7 +126,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: p99 latency of {{ $labels.type }} requests is {{ $value | humanizeDuration }}"
           description: "Check the member's WAL fsync latency and CPU usage."
-          runbook: docs/runbooks.md#writes-are-slow
+          runbook: docs/operating/runbooks.md#writes-are-slow
 
       - alert: NornMemoryBudgetExhausted
         expr: sum by (job, instance) (increase(norn_memory_budget_backpressure_total{action=~"reject|close"}[10m])) > 0
@@ -136,7 +136,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps rejecting or disconnecting clients for lack of memory"
           description: "Its log names the clients. Limit them, or raise --memory-budget."
-          runbook: docs/runbooks.md#find-a-heavy-client
+          runbook: docs/operating/runbooks.md#find-a-heavy-client
 
       - alert: NornHeartbeatsLate
         expr: increase(etcd_server_heartbeat_send_failures_total[15m]) > 3
@@ -146,7 +146,7 @@ groups:
         annotations:
           summary: "Leader {{ $labels.instance }} is sending heartbeats late"
           description: "The member is starved of CPU. Longer delays will trigger a leader election."
-          runbook: docs/runbooks.md#writes-are-slow
+          runbook: docs/operating/runbooks.md#writes-are-slow
 
   - name: norn-disk
     rules:
@@ -158,7 +158,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: p99 WAL fsync latency is {{ $value | humanizeDuration }}"
           description: "Every write waits for an fsync. Move the WAL to a faster or dedicated disk (--wal-dir)."
-          runbook: docs/runbooks.md#writes-are-slow
+          runbook: docs/operating/runbooks.md#writes-are-slow
 
       - alert: NornDiskFull
         expr: max_over_time(norn_disk_full[1m]) > 0
@@ -168,7 +168,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the disk is full"
           description: "The member keeps new data in memory and in its WAL, and will soon stop accepting writes. Free space, or enlarge the disk."
-          runbook: docs/troubleshooting.md#disk-full
+          runbook: docs/operating/troubleshooting.md#disk-full
 
       - alert: NornDiskStalled
         expr: norn_disk_stall_seconds > 10
@@ -177,7 +177,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a disk write or fsync has been stalled for {{ $value | humanizeDuration }}"
           description: "The member serves no writes or linearizable reads until the disk responds. Check whether the disk is full or has failed."
-          runbook: docs/data-safety.md#disk-stalls-and-fsync-failures
+          runbook: docs/internals/data-safety.md#disk-stalls-and-fsync-failures
 
       - alert: NornDiskDamageRepaired
         expr: |
@@ -188,7 +188,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has repaired corrupt data from {{ $labels.source }}"
           description: "No data is lost, but the disk may be failing. The member's log names the file, and member/quarantine has a copy."
-          runbook: docs/data-safety.md#repair
+          runbook: docs/internals/data-safety.md#repair
 
       - alert: NornDiskDamageUnrepaired
         expr: norn_disk_unrepaired_files > 0
@@ -197,7 +197,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} files that it could not repair or verify"
           description: "The member will exit when it needs the corrupt data. nornctl scrub prints the reason and the remedy."
-          runbook: docs/runbooks.md#check-for-corruption
+          runbook: docs/operating/runbooks.md#check-for-corruption
 
       - alert: NornScrubOverdue
         expr: time() - norn_scrub_last_timestamp_seconds > 2 * 86400 and on (job, instance) time() - process_start_time_seconds > 2 * 86400
@@ -206,7 +206,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not completed a scrub in two days"
           description: "Disk corruption could go undetected. The disk is probably overloaded or stalled."
-          runbook: docs/data-safety.md#scrubbing
+          runbook: docs/internals/data-safety.md#scrubbing
 
       - alert: NornQuotaNearlyUsed
         expr: etcd_mvcc_db_total_size_in_bytes / (etcd_server_quota_backend_bytes > 0) > 0.8
@@ -216,7 +216,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its database quota"
           description: "At 100% the NOSPACE alarm is raised and puts are rejected. Compact old revisions, delete keys, or raise --quota-backend-bytes."
-          runbook: docs/runbooks.md#find-what-fills-the-database
+          runbook: docs/operating/runbooks.md#find-what-fills-the-database
 
       - alert: NornAlarm
         expr: max by (job, server_id, alarm_type) (etcd_debugging_server_alarms) > 0
@@ -225,7 +225,7 @@ groups:
         annotations:
           summary: "Member {{ $labels.server_id }} has raised the {{ $labels.alarm_type }} alarm"
           description: "The cluster rejects writes until the cause is fixed and the alarm is disarmed."
-          runbook: docs/monitoring.md#alarms
+          runbook: docs/operating/monitoring.md#alarms
 
       - alert: NornFilesNearlyUsedUp
         expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) etcd_server_has_leader
@@ -235,7 +235,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its file descriptors"
           description: "At the limit, new connections have to wait. Raise the file descriptor limit, or look for clients that leak connections."
-          runbook: docs/runbooks.md#find-a-heavy-client
+          runbook: docs/operating/runbooks.md#find-a-heavy-client
 
   - name: norn-tls
     rules:
@@ -247,7 +247,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a certificate in {{ $labels.file }} (--{{ $labels.flag }}) expires in {{ $value | humanizeDuration }}"
           description: "Replace the file; no restart is needed. If your certificates are short-lived by design, lower this threshold."
-          runbook: docs/security.md#certificate-rotation
+          runbook: docs/deploying/security.md#certificate-rotation
 
       - alert: NornCertificateExpiring
         expr: norn_tls_certificate_expiry_timestamp_seconds - time() < 86400
@@ -256,7 +256,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a certificate in {{ $labels.file }} (--{{ $labels.flag }}) has expired, or expires within a day"
           description: "New connections that depend on it fail once it has expired. Replace it, or remove it if it is an unused CA. No restart is needed."
-          runbook: docs/security.md#certificate-rotation
+          runbook: docs/deploying/security.md#certificate-rotation
 
       - alert: NornTlsReloadFails
         expr: norn_tls_reload_failed > 0
@@ -266,7 +266,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reload {{ $labels.file }} (--{{ $labels.flag }}) or its key"
           description: "With an invalid CRL, the member rejects all connections. For other files it uses the previous contents, and would fail to restart. Its log has the reason."
-          runbook: docs/security.md#certificate-rotation
+          runbook: docs/deploying/security.md#certificate-rotation
 
   # These assume one scrape job for the instances of nornbackup that follow a cluster.
   - name: norn-backup
@@ -280,7 +280,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: the latest revision cannot be restored"
           description: "`nornbackup status` and /readyz have the reason. If a snapshot takes longer to upload and read than this alert waits, raise that time."
-          runbook: docs/continuous-backup.md#health
+          runbook: docs/reference/continuous-backup.md#health
 
       - alert: NornBackupLags
         # A time in the future is from a wrong clock, and must not hide a lag. The alert also fires for a week after the last instance has gone.
@@ -291,7 +291,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: the backup is {{ $value | humanizeDuration }} behind the cluster"
           description: "A disaster would lose the changes since then. Check that nornbackup runs; its log says whether the cluster or the store fails."
-          runbook: docs/continuous-backup.md#health
+          runbook: docs/reference/continuous-backup.md#health
 
       - alert: NornBackupHasNoRecentSnapshot
         expr: time() - max by (job) (norn_backup_snapshot_timestamp_seconds) > 26 * 3600
@@ -301,4 +301,4 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: the backup has no recent snapshot"
           description: "Changes cannot be restored without a snapshot before them. The log of nornbackup has the reason. If --snapshot-interval is above a day, raise this threshold."
-          runbook: docs/continuous-backup.md#health
+          runbook: docs/reference/continuous-backup.md#health

@@ -30,7 +30,7 @@ What to run:
                               client: like storm, with requests made by norn-client
                               busy: no faults, and clients that never pause
   --bug NAME                  inject a bug into the harness, so that some seeds fail (core tier)
-  --plant NAME                enable a mutant (docs/simulator/mutants.md), so that some seeds fail
+  --plant NAME                enable a mutant: see docs/internals/simulator/mutants.md
   --less WHAT                 what to omit, in the syntax of a shrunk case; off=cluster leaves the component runs
 How:
   --jobs N                    number of processes or threads (sweep, bugs)

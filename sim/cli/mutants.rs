@@ -30,7 +30,7 @@ const ADDRESS_SPACE_MAX: u64 = 12 << 30;
 const RESULT_PREFIX: &str = "found";
 
 /// No known seed finds these, so they are searched for only with `--plant`. See
-/// docs/simulator/mutants.md.
+/// docs/internals/simulator/mutants.md.
 const UNDETECTED: [Mutant; 5] = [
     Mutant::ChangeAfterSnapshot,
     Mutant::MigrationIsProgress,

@@ -1,7 +1,7 @@
 //! File corruption, for both tiers.
 //!
 //! The last writes of the WAL are spared: corruption there is indistinguishable from a write torn
-//! by a power loss, and `docs/data-safety.md` lists it as undetectable.
+//! by a power loss, and `docs/internals/data-safety.md` lists it as undetectable.
 
 use norn_node::{Config, Node, Time};
 use norn_storage::wal::{RecordKind, Wal};

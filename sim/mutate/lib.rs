@@ -2,7 +2,7 @@
 //!
 //! Each file there is a [`Patch`]. A replacement keeps the original behaviour unless its
 //! `mutant!(Name)` switch is enabled at run time, so all patches are applied together and the copy
-//! is built once. docs/simulator/mutants.md describes the format.
+//! is built once. docs/internals/simulator/mutants.md describes the format.
 
 mod copy;
 mod patch;

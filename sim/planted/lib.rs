@@ -36,7 +36,7 @@ pub const fn is_switchable() -> bool {
 /// # Panics
 /// If this is not a build of the mutated copy, where the call would have no effect.
 pub fn only(mutant: Option<Mutant>) {
-    assert!(is_switchable(), "this build has no mutants: see docs/simulator/mutants.md");
+    assert!(is_switchable(), "this build has no mutants: see docs/internals/simulator/mutants.md");
     ENABLED.store(mutant.map_or(0, |mutant| mutant as u16 + 1), Ordering::SeqCst);
 }
 

@@ -18,7 +18,7 @@ pub(crate) const DRAWN_PER_CRATE: usize = 200;
 const NOT_THE_PRODUCT: [&str; 7] =
     ["tests", "tests.rs", "examples", "compat", "compat.rs", "build.rs", "main.rs"];
 /// Prefixes of the paths under `src` that no simulation runs, or that are part of the simulator.
-/// docs/simulator.md lists them under "Limitations".
+/// docs/internals/simulator.md lists them under "Limitations".
 const NOT_SIMULATED: [&str; 35] = [
     // Compiled only for TLA+ traces.
     "raft/trace.rs",

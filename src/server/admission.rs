@@ -1,5 +1,5 @@
 //! Admission control: how many connections are accepted, how much memory clients may hold, and in
-//! which order their requests are served. `docs/overload.md` has the rules.
+//! which order their requests are served. `docs/internals/overload.md` has the rules.
 //!
 //! ```text
 //!   socket ──> meter ──> upload ──> fair_queue ──> node ──> response ──> socket

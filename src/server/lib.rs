@@ -4,7 +4,8 @@
 //! (`event_loop`). When it is busy, I/O threads take over connections (see
 //! [`connections::threads`]). Two more threads write and sync (see [`platform::disk`]).
 //!
-//! Other programs run a server with [`embed`]. `docs/modules.md` lists the private modules too.
+//! Other programs run a server with [`embed`]. `docs/internals/modules.md` lists the private
+//! modules too.
 
 mod admission;
 mod bootstrap;

@@ -1,5 +1,5 @@
 //! Detects corruption, by scrubbing files and by comparing hashes with peers, and repairs the
-//! store. `docs/data-safety.md` describes it for operators.
+//! store. `docs/internals/data-safety.md` describes it for operators.
 
 pub(crate) mod corruption_alarms;
 pub(crate) mod corruption_check;

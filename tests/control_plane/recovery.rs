@@ -1,4 +1,5 @@
-//! The checklists of docs/kubernetes-recovery.md, as they are written, beside a running backup.
+//! The checklists of docs/operating/kubernetes-recovery.md, as they are written, beside a running
+//! backup.
 
 use std::collections::BTreeSet;
 
@@ -39,7 +40,7 @@ struct Operator {
 
 impl Operator {
     fn new(cluster: &ControlPlane) -> Operator {
-        let mut page = Page::open("kubernetes-recovery.md");
+        let mut page = Page::open("operating/kubernetes-recovery.md");
         page.install("nornbackup", nornbackup_path());
         page.install("kubectl", &cluster.kubectl);
         page.install("kubeadm", &cluster.kubectl.with_file_name("kubeadm"));

@@ -308,7 +308,7 @@ async fn existing_cluster_adopts_auto_and_keeps_its_etcd_member_and_its_learner(
 
 #[test]
 fn cluster_page() {
-    let mut page = Page::open("cluster.md");
+    let mut page = Page::open("operating/cluster.md");
     let clients = ["12379", "22379", "32379", "14379"].map(|port| {
         let address = page.replace_address(&format!("127.0.0.1:{port}"));
         page.replace(&format!(" {port}"), &format!(" {}", address.rsplit_once(':').unwrap().1));

@@ -1,4 +1,5 @@
-//! Every client that docs/clients.md names goes through one scenario, with Norn and with etcd.
+//! Every client that docs/developing/clients.md names goes through one scenario, with Norn and with
+//! etcd.
 //!
 //! A driver (`tests/drivers`, `tests/golang/driver.go`) runs one command per line with its library:
 //!

@@ -1,4 +1,4 @@
-//! Runs the programs of docs/clients.md, with the client libraries that the page names.
+//! Runs the programs of docs/developing/clients.md, with the client libraries that the page names.
 //! `.ci/clients` downloads them.
 
 use std::path::{Path, PathBuf};

@@ -55,7 +55,7 @@ impl Programs {
     fn check<I: Debug>(&self, table: &[(I, &str)], mut observe: impl FnMut(&I) -> String) {
         let mut wrong = Vec::new();
         for (input, outcomes) in table {
-            // A row with two outcomes is a difference, which docs/differences.md lists.
+            // A row with two outcomes is a difference, which docs/reference/differences.md lists.
             let (of_norn, of_etcd) =
                 outcomes.split_once(" | etcd: ").unwrap_or((outcomes, outcomes));
             let expected = if self.is_etcd { of_etcd } else { of_norn };

@@ -1,4 +1,4 @@
-//! docs/guarantees.md covers every RPC and flag, and names only checks that exist.
+//! docs/reference/guarantees.md covers every RPC and flag, and names only checks that exist.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +7,7 @@ use norn_tests::page::read;
 use prost_reflect::DescriptorPool;
 use regex::Regex;
 
-const PAGE: &str = "guarantees.md";
+const PAGE: &str = "reference/guarantees.md";
 
 fn captures(pattern: &str, text: &str) -> Vec<String> {
     let pattern = Regex::new(pattern).expect("a valid pattern");
@@ -35,7 +35,7 @@ fn every_rpc_and_flag_is_listed() {
     for service in pool.services().filter(|service| !service.full_name().starts_with("grpc.")) {
         names.extend(service.methods().map(|method| method.name().to_owned()));
     }
-    let flags = read("flags.md");
+    let flags = read("reference/flags.md");
     let effective: Vec<&str> = flags.lines().filter(|row| !row.contains("No effect")).collect();
     names.extend(captures(r"(?m)^\| `(--[a-z-]+)`", &effective.join("\n")));
     let page = read(PAGE);

@@ -139,7 +139,7 @@ fn prepare(page: &Page, name: &str) -> Server {
 
 impl Secured {
     fn start(members: usize, login: Login) -> Secured {
-        let page = Page::open("runbooks.md");
+        let page = Page::open("operating/runbooks.md");
         page.install("nornbackup", nornbackup_path());
         let ca = TestCa::new(page.dir(), "ca");
         ["server", "root", "nobody"].iter().for_each(|name| drop(ca.issue(name)));
@@ -335,7 +335,7 @@ fn runbook_brings_back_deleted_keys_with_a_certificate() {
         nornctl put /app/changed old && nornctl put /app/empty '' < /dev/null
         nornctl del --prefix /app/ && nornctl put /app/changed new
         nornctl lease revoke $(cat expired)");
-    let runbooks = page::read("runbooks.md");
+    let runbooks = page::read("operating/runbooks.md");
     let (_, section) = runbooks.split_once("## Bring back deleted keys").unwrap();
     let steps = page::blocks(section.split("\n## ").next().unwrap(), "sh");
     let output = secured.run(&steps.concat().replace("1233", "6"));

@@ -28,8 +28,8 @@ fn docs_dir() -> PathBuf {
 
 /// Output of a script, as its page shows it.
 fn documented_output(script: &str) -> String {
-    let page = read_doc("recipes.md");
-    let start = format!("(recipes/{script}) prints:\n\n```text\n");
+    let page = read_doc("developing/recipes.md");
+    let start = format!("(../recipes/{script}) prints:\n\n```text\n");
     let (_, rest) = page.split_once(&start).unwrap_or_else(|| panic!("no output of {script}"));
     rest.split_once("```").expect("the end of the output").0.to_owned()
 }
@@ -92,7 +92,7 @@ fn every_recipe_is_tested() {
     assert_eq!(files, tried.map(|script| (*script).to_owned()).collect());
 }
 
-/// The text of docs/flags.md, generated from `nornd --help`.
+/// The text of docs/reference/flags.md, generated from `nornd --help`.
 fn flags_page() -> String {
     let help = run(Command::new(server_path()).arg("--help"), TIMEOUT).ok();
     let (_, flags) = help.split_once("\nFlags:\n").expect("the flags");
@@ -120,11 +120,11 @@ fn flags_page_is_up_to_date() {
     }
     let page = flags_page();
     if std::env::var_os("NORN_WRITE_DOCS").is_some() {
-        fs::write(docs_dir().join("flags.md"), &page).expect("the page is written");
+        fs::write(docs_dir().join("reference/flags.md"), &page).expect("the page is written");
     }
     assert!(
-        read_doc("flags.md") == page,
-        "docs/flags.md is out of date: run this test with NORN_WRITE_DOCS=1"
+        read_doc("reference/flags.md") == page,
+        "docs/reference/flags.md is out of date: run this test with NORN_WRITE_DOCS=1"
     );
 }
 
@@ -223,7 +223,7 @@ async fn alerts_and_dashboard_read_metrics_that_exist() {
     let alarm = AlarmRequest { action, member_id: 1, alarm: AlarmType::Nospace.into() };
     client.alarm(alarm).await.expect("an alarm");
     let mut addresses: Vec<String> = cluster.servers.iter().map(Server::client_address).collect();
-    let mut page = Page::open("continuous-backup.md");
+    let mut page = Page::open("reference/continuous-backup.md");
     page.install("nornbackup", nornbackup_path());
     let metrics = page.replace_address("METRICS");
     let follow =
@@ -270,7 +270,7 @@ fn configuration_page_names_only_existing_flags() {
     }
     let help = run(Command::new(server_path()).arg("--help"), TIMEOUT).ok();
     let known: BTreeSet<&str> = help.split_whitespace().collect();
-    let page = read_doc("configuration.md");
+    let page = read_doc("reference/configuration.md");
     let flag = Regex::new("`(--[a-z0-9-]+)").expect("a pattern");
     let named: BTreeSet<&str> =
         flag.captures_iter(&page).map(|found| found.extract::<1>().1[0]).collect();

@@ -18,7 +18,7 @@ fn fails(page: &Page, commands: &str) -> bool {
 #[test]
 fn getting_started() {
     let server = Server::start();
-    let mut page = Page::open("getting-started.md");
+    let mut page = Page::open("getting-started/first-steps.md");
     // The README has written one key.
     page.sh(&format!(
         "export ETCDCTL_ENDPOINTS={}\nnornctl put greeting hello",
@@ -73,7 +73,7 @@ fn security() {
     if !["curl", "openssl"].into_iter().all(norn_tests::skip::require_program) {
         return;
     }
-    let mut page = Page::open("security.md");
+    let mut page = Page::open("deploying/security.md");
     page.replace_address("127.0.0.1:15379");
     page.replace_address("127.0.0.1:15380");
     page.replace(",https://127.0.0.1:2379", "");
@@ -132,7 +132,7 @@ fn migrating_from_etcd() {
     else {
         return;
     };
-    let mut page = Page::open("migrating-from-etcd.md");
+    let mut page = Page::open("deploying/migrating-from-etcd.md");
     page.install("etcd", &etcd);
     page.install("etcdctl", &etcdctl);
     page.replace("/var/lib/etcd", "etcd-data");
@@ -203,7 +203,7 @@ fn migrating_from_etcd() {
 
 /// The command of the static pod that this kubeadm writes for the page's configuration.
 fn kubeadm_command(page: &mut Page, kubeadm: &Path) -> String {
-    let documented = &page::blocks(&page::read("kubernetes.md"), "yaml")[0];
+    let documented = &page::blocks(&page::read("deploying/kubernetes.md"), "yaml")[0];
     let (dir, kubeadm) = (page.dir().display().to_string(), kubeadm.display());
     let version = page.sh(&format!("{kubeadm} version -o short"));
     let config = format!(
@@ -234,7 +234,7 @@ fn kubernetes(installed: &str) {
         return norn_tests::skip::skip("kubeadm is missing: run .ci/kubernetes");
     }
     let Some(etcd) = find_tool("NORN_TEST_ETCD_3_5", "etcd-3.5") else { return };
-    let mut page = Page::open("kubernetes.md");
+    let mut page = Page::open("deploying/kubernetes.md");
     page.install("etcd-3.5", &etcd);
     page.install("etcdctl", nornctl_path());
     let pod = kubeadm_command(&mut page, &kubeadm);
@@ -254,7 +254,7 @@ fn kubernetes(installed: &str) {
         assert_eq!(norn_tests::http::get(&metrics, probe).text(), "ok\n");
     }
     page.sh(&format!("{ctl} put /registry/k v"));
-    let cron_job = &page::blocks(&page::read("kubernetes.md"), "yaml")[1];
+    let cron_job = &page::blocks(&page::read("deploying/kubernetes.md"), "yaml")[1];
     let (_, backup) = cron_job.split_once("args:\n").expect("the command of the CronJob");
     let backup = backup.split_once("volumeMounts").expect("its end").0;
     page.sh(&backup.trim().trim_start_matches("- ").replace('\n', " "));

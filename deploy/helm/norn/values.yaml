@@ -1,4 +1,4 @@
-# The manual's page is docs/helm.md.
+# The manual's page is docs/deploying/helm.md.
 
 image:
   # Required. Build the image from deploy/Containerfile.
@@ -20,7 +20,7 @@ initialClusterState: ""
 
 # The name of the StatefulSet, and the prefix of all other names. It cannot change. The default is derived from the release's name.
 fullnameOverride: ""
-# The selector of a StatefulSet that this chart takes over. See docs/bitnami.md.
+# The selector of a StatefulSet that this chart takes over. See docs/deploying/bitnami.md.
 selectorOverride: {}
 clusterDomain: cluster.local
 
@@ -54,7 +54,7 @@ persistence:
   storageClass: ""
   size: 8Gi
 
-# A quarter of the memory limit is the budget for clients. See docs/sizing.md.
+# A quarter of the memory limit is the budget for clients. See docs/deploying/sizing.md.
 resources:
   requests: {cpu: 100m, memory: 512Mi}
   limits: {memory: 2Gi}

@@ -1,4 +1,5 @@
-//! Checks each claim of the safety table in `docs/membership.md` when the decision is made.
+//! Checks each claim of the safety table in `docs/internals/membership.md` when the decision is
+//! made.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -169,7 +169,7 @@ async fn read_response(request: &Request, call: &mut OpenCall) -> Result<Bytes, 
     }
 }
 
-/// Requests for which `docs/differences.md` lists a difference.
+/// Requests for which `docs/reference/differences.md` lists a difference.
 fn is_documented_difference(request: &Request) -> bool {
     matches!(request, Request::Alarm(r) if r.action > 2)
 }

@@ -1,5 +1,5 @@
-//! Format 1 of an archive: the names of its objects, and their bytes. `docs/file-formats.md`
-//! specifies it. Every parser here accepts arbitrary input.
+//! Format 1 of an archive: the names of its objects, and their bytes.
+//! `docs/reference/file-formats.md` specifies it. Every parser here accepts arbitrary input.
 
 mod defect;
 mod envelope;

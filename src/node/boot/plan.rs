@@ -1,5 +1,5 @@
 //! The startup decision: a pure function from the findings on disk to a plan or a refusal.
-//! `docs/data-safety.md` shows it as a table.
+//! `docs/internals/data-safety.md` shows it as a table.
 //!
 //! The WAL holds votes and acknowledgements that only this member knows, so nothing can replace it.
 //! The store holds results that every member has, so any state that the WAL continues can replace

@@ -1,4 +1,5 @@
-//! Names of a member's files that [`Config`] does not list. `docs/file-formats.md` describes them.
+//! Names of a member's files that [`Config`] does not list. `docs/reference/file-formats.md`
+//! describes them.
 
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 //!
 //! A follower whose leader seems to be down forgets it, which lets it vote, and starts a pre-vote.
 //! Members that still hear from the leader ignore the request, so only a majority can replace it.
-//! `docs/failover.md` explains why this is safe if the leader is in fact running.
+//! `docs/internals/failover.md` explains why this is safe if the leader is in fact running.
 
 use norn_raft::{Message, MessageKind, NodeId, RawNode, Role, Term};
 

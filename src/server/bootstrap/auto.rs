@@ -1,5 +1,5 @@
 //! Members that bootstrap, join and replace themselves: `--initial-cluster-state=auto` and `join`.
-//! `docs/membership.md` has the safety argument.
+//! `docs/internals/membership.md` has the safety argument.
 //!
 //! ```text
 //!   empty ── all listed members are empty, twice ──────────────> initial member

@@ -182,7 +182,7 @@ pub const FLAGS: &[Flag] = &[
         "feature-gates",
         FlagKind::Text,
         "",
-        "Comma-separated Name=true or Name=false pairs; docs/configuration.md lists the gates.",
+        "Comma-separated Name=true or Name=false pairs; docs/reference/configuration.md lists the gates.",
     ),
     // Clustering
     flag(

@@ -1,5 +1,5 @@
 //! Checks that the modules of each crate have no import cycles, and are layered as
-//! `docs/modules.md` shows.
+//! `docs/internals/modules.md` shows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -70,8 +70,8 @@ fn modules_have_no_import_cycles() {
 
 #[test]
 fn module_layering_matches_docs() {
-    let page = std::fs::read_to_string(repository_root().join("docs/modules.md"))
-        .expect("docs/modules.md");
+    let page = std::fs::read_to_string(repository_root().join("docs/internals/modules.md"))
+        .expect("docs/internals/modules.md");
     let mut problems = Vec::new();
     for source in SOURCES {
         let rows = documented_modules(&page, source.root);
@@ -81,9 +81,9 @@ fn module_layering_matches_docs() {
         let listed: BTreeSet<&String> = rows.iter().collect();
         for name in known.symmetric_difference(&listed) {
             let fault = if known.contains(name) {
-                "is not in docs/modules.md"
+                "is not in docs/internals/modules.md"
             } else {
-                "is in docs/modules.md only"
+                "is in docs/internals/modules.md only"
             };
             problems.push(format!("{}/{name} {fault}", source.root));
         }
@@ -97,7 +97,11 @@ fn module_layering_matches_docs() {
             }
         }
     }
-    assert!(problems.is_empty(), "docs/modules.md and the code disagree:\n{}", problems.join("\n"));
+    assert!(
+        problems.is_empty(),
+        "docs/internals/modules.md and the code disagree:\n{}",
+        problems.join("\n")
+    );
 }
 
 #[test]

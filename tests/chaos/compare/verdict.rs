@@ -1,5 +1,5 @@
-//! Compares a step of the server under test with the same step of etcd. `docs/testing.md` states
-//! the rule.
+//! Compares a step of the server under test with the same step of etcd. `docs/internals/testing.md`
+//! states the rule.
 //!
 //! Steps are compared one by one, and each has at most one cause for an election. Sums over a
 //! schedule would add up the randomness of several elections, and would let a fast failover hide an

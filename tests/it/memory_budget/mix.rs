@@ -1,5 +1,6 @@
 //! Seeded mixes of clients that hold memory. What the member allocates for them must follow from
-//! what it charges, by the formula of docs/sizing.md. `NORN_TEST_MIXES` sets the number of seeds.
+//! what it charges, by the formula of docs/deploying/sizing.md. `NORN_TEST_MIXES` sets the number
+//! of seeds.
 
 use super::*;
 

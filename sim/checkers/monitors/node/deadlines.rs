@@ -1,5 +1,5 @@
-//! A write ends at the member's request timeout, and does not time out before. docs/guarantees.md,
-//! Availability.
+//! A write ends at the member's request timeout, and does not time out before.
+//! docs/reference/guarantees.md, Availability.
 
 use norn_node::{Error, Method, Reader};
 

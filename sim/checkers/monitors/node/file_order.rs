@@ -1,5 +1,5 @@
 //! A file gets its name only when its content is durable, and the same batch makes that name
-//! durable. docs/data-safety.md.
+//! durable. docs/internals/data-safety.md.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
 //! A copy of a segment does not wait for space, because only the collector can free any. It is
-//! retried once, with the space of the spare WAL segment. docs/failover.md.
+//! retried once, with the space of the spare WAL segment. docs/internals/failover.md.
 
 use norn_storage::{BatchId, Completion, DiskBatch, DiskError, DiskOp, FileName};
 

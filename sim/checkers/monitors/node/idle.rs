@@ -1,5 +1,5 @@
 //! Nothing waits for unrelated traffic: a leader that has nothing in flight has nothing overdue.
-//! docs/guarantees.md, Availability.
+//! docs/reference/guarantees.md, Availability.
 
 use norn_node::Reader;
 

@@ -1,4 +1,5 @@
-//! A checkpoint does not shorten a lease. docs/guarantees.md: a lease never expires early.
+//! A checkpoint does not shorten a lease. docs/reference/guarantees.md: a lease never expires
+//! early.
 
 use norn_node::{Command, Reader, Time};
 use norn_raft::{Entry, Index, Message};

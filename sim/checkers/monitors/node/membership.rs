@@ -1,5 +1,5 @@
 //! The members follow from the log alone, whatever the flags of the member that applies it.
-//! docs/guarantees.md, Durability and consistency.
+//! docs/reference/guarantees.md, Durability and consistency.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! A refusal that is due is demanded, and a safe membership change is not refused. docs/flags.md,
-//! and etcd's rules for learners.
+//! A refusal that is due is demanded, and a safe membership change is not refused.
+//! docs/reference/flags.md, and etcd's rules for learners.
 
 use norn_node::{Error, Method, Node, Reader};
 use norn_proto::etcdserverpb as pb;

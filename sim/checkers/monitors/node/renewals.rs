@@ -1,5 +1,6 @@
 //! A lease is renewed only by a leader that a quorum has confirmed within half an election timeout,
-//! and a new leader extends every lease by a whole one. docs/failover.md has the argument.
+//! and a new leader extends every lease by a whole one. docs/internals/failover.md has the
+//! argument.
 
 use norn_node::{Method, Reader, Time};
 use norn_proto::etcdserverpb as pb;

@@ -1,4 +1,4 @@
-//! A member keeps as much of its log and its history as its flags say. docs/flags.md.
+//! A member keeps as much of its log and its history as its flags say. docs/reference/flags.md.
 
 use std::collections::VecDeque;
 

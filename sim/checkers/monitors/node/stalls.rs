@@ -1,4 +1,4 @@
-//! A member rejects its clients when it cannot apply, and only then. docs/failover.md.
+//! A member rejects its clients when it cannot apply, and only then. docs/internals/failover.md.
 
 use norn_node::Reader;
 

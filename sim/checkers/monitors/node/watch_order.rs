@@ -1,5 +1,5 @@
 //! The lagging watchers of a stream are fed oldest first, so that none starves. Only one that is
-//! far behind may be passed, so that its replay delays no other. docs/overload.md.
+//! far behind may be passed, so that its replay delays no other. docs/internals/overload.md.
 
 use std::collections::BTreeMap;
 

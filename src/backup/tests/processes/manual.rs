@@ -25,7 +25,7 @@ fn wait_saved(page: &Page, list: &str, revision: i64) {
 
 #[test]
 fn someone_deleted_everything_at_14_05() {
-    let (server, mut page) = (Server::start(), open("backup.md"));
+    let (server, mut page) = (Server::start(), open("operating/backup.md"));
     page.replace("/backup/norn", "backup");
     let restored = page.replace_address("127.0.0.1:16379");
     page.replace_address("127.0.0.1:16380");
@@ -44,7 +44,7 @@ fn someone_deleted_everything_at_14_05() {
     wait_saved(&page, "nornbackup list backup", 5);
 
     let diff = page.run("nornbackup list");
-    let documented = page::blocks(&page::read("backup.md"), "text");
+    let documented = page::blocks(&page::read("operating/backup.md"), "text");
     let deleted = "- \"/app/config\"\n- \"/app/owner\"\n- \"/jobs/7\"\n";
     assert!(diff.ends_with(deleted) && documented[0].contains(deleted), "{diff}");
     let undo = page.take("nornbackup undo");
@@ -78,7 +78,7 @@ fn someone_deleted_everything_at_14_05() {
 
 #[test]
 fn commands_of_the_reference_page_and_the_unit_work() {
-    let (server, mut page) = (Server::start(), open("continuous-backup.md"));
+    let (server, mut page) = (Server::start(), open("reference/continuous-backup.md"));
     page.replace("/backup/norn", "backup");
     page.replace("/var/lib/nornbackup", "backup");
     page.replace("/etc/norn/backup.key", "backup.key");
@@ -103,7 +103,7 @@ fn commands_of_the_reference_page_and_the_unit_work() {
 
 #[test]
 fn kubernetes_manifest_backs_up_a_member_with_mutual_tls() {
-    let mut page = open("continuous-backup.md");
+    let mut page = open("reference/continuous-backup.md");
     std::fs::create_dir(page.dir().join("pki")).unwrap();
     let ca = TestCa::new(&page.dir().join("pki"), "ca");
     let (member, client) = (ca.issue("member"), ca.issue("client"));

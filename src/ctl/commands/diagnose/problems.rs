@@ -18,59 +18,59 @@ macro_rules! problems {
 }
 
 problems! {
-    MEMBER_DOWN: "member-down", "runbooks.md#a-member-is-down",
+    MEMBER_DOWN: "member-down", "operating/runbooks.md#a-member-is-down",
         "Read the end of its log, and start or restart it. If its data is lost, replace it.";
-    UNREACHABLE: "endpoint-unreachable", "runbooks.md#a-member-is-down",
+    UNREACHABLE: "endpoint-unreachable", "operating/runbooks.md#a-member-is-down",
         "Check the address, the TLS flags, firewalls, and that the process is running.";
-    UNSTARTED: "member-unstarted", "manual-membership.md#add-a-member",
+    UNSTARTED: "member-unstarted", "reference/manual-membership.md#add-a-member",
         "Start the member, or remove it with `nornctl member remove`.";
-    WAITING: "member-waiting", "runbooks.md#members-wait",
+    WAITING: "member-waiting", "operating/runbooks.md#members-wait",
         "Start the members that it waits for, and check that their volumes are mounted.";
-    UNREADY: "member-unready", "failover.md#member-health",
+    UNREADY: "member-unready", "internals/failover.md#member-health",
         "Read the member's log, and check its disk and its connection to the leader.";
-    FOREIGN: "foreign-member", "runbooks.md#endpoints-of-different-clusters",
+    FOREIGN: "foreign-member", "operating/runbooks.md#endpoints-of-different-clusters",
         "Correct --endpoints. If the server should be a member, stop it and save its data first.";
-    DISCONNECTED: "peers-disconnected", "runbooks.md#there-is-no-leader",
+    DISCONNECTED: "peers-disconnected", "operating/runbooks.md#there-is-no-leader",
         "Check the peer URLs, firewalls and peer certificates between these members.";
-    NO_QUORUM: "no-quorum", "backup.md#recover-from-quorum-loss",
+    NO_QUORUM: "no-quorum", "operating/backup.md#recover-from-quorum-loss",
         "Start the missing voters with their data. If it is lost, run `nornutl recover`.";
-    NO_LEADER: "no-leader", "runbooks.md#there-is-no-leader",
+    NO_LEADER: "no-leader", "operating/runbooks.md#there-is-no-leader",
         "Check that a majority of the voters runs, and that they reach each other's peer URLs.";
-    ELECTIONS: "frequent-elections", "runbooks.md#writes-are-slow",
+    ELECTIONS: "frequent-elections", "operating/runbooks.md#writes-are-slow",
         "Unless restarts or move-leader explain them, check the disks, CPU limits and network.";
-    LAG: "member-lags", "runbooks.md#a-member-lags",
+    LAG: "member-lags", "operating/runbooks.md#a-member-lags",
         "Check the member's disk, CPU and connection to the leader.";
-    VERSIONS: "mixed-versions", "cluster.md#rolling-upgrade",
+    VERSIONS: "mixed-versions", "operating/cluster.md#rolling-upgrade",
         "Finish the upgrade or the migration, so that all members run the same build.";
-    DOWNGRADE: "downgrade-enabled", "cluster.md#downgrade",
+    DOWNGRADE: "downgrade-enabled", "operating/cluster.md#downgrade",
         "Finish the downgrade, or run `nornctl downgrade cancel`.";
-    NOSPACE: "alarm-nospace", "configuration.md#recover-from-nospace",
+    NOSPACE: "alarm-nospace", "reference/configuration.md#recover-from-nospace",
         "Free space on full disks. At the quota, delete keys, compact, defragment and disarm.";
-    CORRUPT: "alarm-corrupt", "backup.md#data-inconsistency",
+    CORRUPT: "alarm-corrupt", "operating/backup.md#data-inconsistency",
         "Keep a copy of the member's directory, replace the member, and disarm the alarm.";
-    QUOTA: "quota-nearly-used", "runbooks.md#find-what-fills-the-database",
+    QUOTA: "quota-nearly-used", "operating/runbooks.md#find-what-fills-the-database",
         "Delete keys and compact, or raise --quota-backend-bytes.";
-    FRAGMENTED: "needs-defrag", "configuration.md#recover-from-nospace",
+    FRAGMENTED: "needs-defrag", "reference/configuration.md#recover-from-nospace",
         "Run `nornctl defrag` on one member at a time.";
-    HISTORY: "history-not-compacted", "configuration.md#compaction-and-checkpoints",
+    HISTORY: "history-not-compacted", "reference/configuration.md#compaction-and-checkpoints",
         "Run `nornctl compaction`, and set or shorten --auto-compaction-retention.";
-    SLOW_DISK: "disk-slow", "runbooks.md#writes-are-slow",
+    SLOW_DISK: "disk-slow", "operating/runbooks.md#writes-are-slow",
         "Move the data directory to a faster disk, or other workloads off this one.";
-    FULL_DISK: "disk-full", "troubleshooting.md#disk-full",
+    FULL_DISK: "disk-full", "operating/troubleshooting.md#disk-full",
         "Free space on the member's disk, or enlarge it.";
-    STALLED_DISK: "disk-stalled", "data-safety.md#disk-stalls-and-fsync-failures",
+    STALLED_DISK: "disk-stalled", "internals/data-safety.md#disk-stalls-and-fsync-failures",
         "Check the disk's health and free space, and the kernel log.";
-    DAMAGE: "disk-damaged", "runbooks.md#check-for-corruption",
+    DAMAGE: "disk-damaged", "operating/runbooks.md#check-for-corruption",
         "Check the disk's health, and replace the member.";
-    EXPIRY: "certificate-expiry", "security.md#certificate-rotation",
+    EXPIRY: "certificate-expiry", "deploying/security.md#certificate-rotation",
         "Issue a new certificate, and replace the file.";
-    TLS_FILE: "tls-file-unusable", "security.md#certificate-rotation",
+    TLS_FILE: "tls-file-unusable", "deploying/security.md#certificate-rotation",
         "Repair the file before the member restarts. Its log has the error.";
-    HASHES: "hashes-differ", "backup.md#data-inconsistency",
+    HASHES: "hashes-differ", "operating/backup.md#data-inconsistency",
         "Keep a copy of the directory of the member that differs, and replace that member.";
-    HEAVY_CLIENT: "heavy-client", "runbooks.md#find-a-heavy-client",
+    HEAVY_CLIENT: "heavy-client", "operating/runbooks.md#find-a-heavy-client",
         "Confirm it with `nornctl top --cluster`, then stop or fix the client.";
-    LARGE_PREFIX: "large-prefix", "runbooks.md#find-what-fills-the-database",
+    LARGE_PREFIX: "large-prefix", "operating/runbooks.md#find-what-fills-the-database",
         "Measure it with `nornctl du`, then delete keys or raise --quota-backend-bytes.";
 }
 
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn manual_lists_every_code() {
-        let page = read("docs/diagnose.md");
+        let page = read("docs/reference/diagnose.md");
         for problem in ALL {
             assert!(page.contains(&format!("`{}`", problem.code)), "{}", problem.code);
         }

@@ -48,7 +48,7 @@ mod tests {
         let wanted = "\
 CRITICAL members: \\u{1b}[2J does not respond at http://n3:1: connection refused
   Remedy:  Read the end of its log, and start or restart it. If its data is lost, replace it.
-  Runbook: docs/runbooks.md#a-member-is-down
+  Runbook: docs/operating/runbooks.md#a-member-is-down
 
 Skipped leader, lag, versions, alarms, quota, compaction, disk, certificates, hashes, clients \
 (\\u{1b}[2J: it does not respond)

@@ -1,4 +1,5 @@
-//! The decisions of the health model, as pure functions. `docs/failover.md` shows them as tables.
+//! The decisions of the health model, as pure functions. `docs/internals/failover.md` shows them as
+//! tables.
 
 use std::cmp::Reverse;
 

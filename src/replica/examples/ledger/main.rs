@@ -1,4 +1,5 @@
-//! A replicated ledger, over TCP and in a simulation. docs/replicated-service.md walks through it.
+//! A replicated ledger, over TCP and in a simulation. docs/developing/replicated-service.md walks
+//! through it.
 
 #![allow(
     clippy::disallowed_types,
