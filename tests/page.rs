@@ -32,6 +32,13 @@ pub fn blocks(page: &str, language: &str) -> Vec<String> {
     blocks.map(|rest| rest.split_once("```").expect("a closing fence").0.to_owned()).collect()
 }
 
+/// The first `sh` block of a page that starts with `start`.
+#[track_caller]
+pub fn block(name: &str, start: &str) -> String {
+    let found = blocks(&read(name), "sh").into_iter().find(|block| block.starts_with(start));
+    found.unwrap_or_else(|| panic!("{name} has no block that starts with {start:?}"))
+}
+
 pub struct Page {
     remaining: VecDeque<String>,
     dir: TempDir,
@@ -138,6 +145,13 @@ impl Page {
         command.args(["-e", "-o", "pipefail", "-c", &script]).current_dir(self.dir());
         command.env("PATH", format!("{}/bin:{path}", self.dir().display()));
         command
+    }
+
+    /// Goes on with a page that builds on this one, whose blocks must all have been taken.
+    #[track_caller]
+    pub fn continue_with(&mut self, name: &str) {
+        self.finish();
+        self.remaining = blocks(&read(name), "sh").into();
     }
 
     /// Panics if the page has a block that the test has not taken.

@@ -50,7 +50,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: a member has started with an empty data directory, and has replaced its predecessor"
           description: "The members' logs name it. If no disk was replaced, check that its volume is mounted: a majority that loses its data stops the cluster."
-          runbook: docs/internals/membership.md#waiting-members
+          runbook: docs/operating/runbooks.md#a-member-was-replaced
 
       - alert: NornDataDiffers
         # Only the leader compares, and a new one needs some time to repeat the comparison.
@@ -60,7 +60,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: members hold different data at the same revision"
           description: "Clients get different results from different members. The leader's log names the member. Keep a copy of its directory, and replace it."
-          runbook: docs/operating/backup.md#data-inconsistency
+          runbook: docs/operating/runbooks.md#data-inconsistency
 
       - alert: NornMemberCutOff
         # A removed member's series stays at 0, so the rule is restricted to known peers.
@@ -116,7 +116,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of {{ $labels.grpc_method }} requests are failing"
           description: "These gRPC codes indicate a server-side error or overload. Check the member's log for warnings."
-          runbook: docs/operating/troubleshooting.md#client-errors
+          runbook: docs/operating/runbooks.md#requests-fail
 
       - alert: NornRequestsSlow
         expr: histogram_quantile(0.99, sum by (job, instance, type, le) (rate(etcd_server_request_duration_seconds_bucket{type=~"Put|Txn|DeleteRange|Range"}[5m]))) > 0.5
@@ -168,7 +168,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the disk is full"
           description: "The member keeps new data in memory and in its WAL, and will soon stop accepting writes. Free space, or enlarge the disk."
-          runbook: docs/operating/troubleshooting.md#disk-full
+          runbook: docs/operating/runbooks.md#a-disk-is-full
 
       - alert: NornDiskStalled
         expr: norn_disk_stall_seconds > 10
@@ -177,7 +177,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a disk write or fsync has been stalled for {{ $value | humanizeDuration }}"
           description: "The member serves no writes or linearizable reads until the disk responds. Check whether the disk is full or has failed."
-          runbook: docs/internals/data-safety.md#disk-stalls-and-fsync-failures
+          runbook: docs/operating/runbooks.md#a-disk-is-stalled
 
       - alert: NornDiskDamageRepaired
         expr: |
@@ -188,7 +188,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has repaired corrupt data from {{ $labels.source }}"
           description: "No data is lost, but the disk may be failing. The member's log names the file, and member/quarantine has a copy."
-          runbook: docs/internals/data-safety.md#repair
+          runbook: docs/operating/runbooks.md#check-for-corruption
 
       - alert: NornDiskDamageUnrepaired
         expr: norn_disk_unrepaired_files > 0
@@ -206,7 +206,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not completed a scrub in two days"
           description: "Disk corruption could go undetected. The disk is probably overloaded or stalled."
-          runbook: docs/internals/data-safety.md#scrubbing
+          runbook: docs/operating/runbooks.md#check-for-corruption
 
       - alert: NornQuotaNearlyUsed
         expr: etcd_mvcc_db_total_size_in_bytes / (etcd_server_quota_backend_bytes > 0) > 0.8
@@ -225,7 +225,7 @@ groups:
         annotations:
           summary: "Member {{ $labels.server_id }} has raised the {{ $labels.alarm_type }} alarm"
           description: "The cluster rejects writes until the cause is fixed and the alarm is disarmed."
-          runbook: docs/operating/monitoring.md#alarms
+          runbook: docs/operating/runbooks.md#an-alarm-is-raised
 
       - alert: NornFilesNearlyUsedUp
         expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) etcd_server_has_leader
@@ -247,7 +247,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a certificate in {{ $labels.file }} (--{{ $labels.flag }}) expires in {{ $value | humanizeDuration }}"
           description: "Replace the file; no restart is needed. If your certificates are short-lived by design, lower this threshold."
-          runbook: docs/deploying/security.md#certificate-rotation
+          runbook: docs/operating/runbooks.md#a-certificate-expires
 
       - alert: NornCertificateExpiring
         expr: norn_tls_certificate_expiry_timestamp_seconds - time() < 86400
@@ -256,7 +256,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a certificate in {{ $labels.file }} (--{{ $labels.flag }}) has expired, or expires within a day"
           description: "New connections that depend on it fail once it has expired. Replace it, or remove it if it is an unused CA. No restart is needed."
-          runbook: docs/deploying/security.md#certificate-rotation
+          runbook: docs/operating/runbooks.md#a-certificate-expires
 
       - alert: NornTlsReloadFails
         expr: norn_tls_reload_failed > 0
@@ -266,7 +266,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reload {{ $labels.file }} (--{{ $labels.flag }}) or its key"
           description: "With an invalid CRL, the member rejects all connections. For other files it uses the previous contents, and would fail to restart. Its log has the reason."
-          runbook: docs/deploying/security.md#certificate-rotation
+          runbook: docs/operating/runbooks.md#a-certificate-expires
 
   # These assume one scrape job for the instances of nornbackup that follow a cluster.
   - name: norn-backup
@@ -280,7 +280,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: the latest revision cannot be restored"
           description: "`nornbackup status` and /readyz have the reason. If a snapshot takes longer to upload and read than this alert waits, raise that time."
-          runbook: docs/reference/continuous-backup.md#health
+          runbook: docs/operating/runbooks.md#the-backup-is-unhealthy
 
       - alert: NornBackupLags
         # A time in the future is from a wrong clock, and must not hide a lag. The alert also fires for a week after the last instance has gone.
@@ -290,8 +290,8 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.job }}: the backup is {{ $value | humanizeDuration }} behind the cluster"
-          description: "A disaster would lose the changes since then. Check that nornbackup runs; its log says whether the cluster or the store fails."
-          runbook: docs/reference/continuous-backup.md#health
+          description: "A disaster would lose the changes since then. Check that nornbackup runs; its log says whether the cluster or the target fails."
+          runbook: docs/operating/runbooks.md#the-backup-is-unhealthy
 
       - alert: NornBackupHasNoRecentSnapshot
         expr: time() - max by (job) (norn_backup_snapshot_timestamp_seconds) > 26 * 3600
@@ -301,4 +301,4 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: the backup has no recent snapshot"
           description: "Changes cannot be restored without a snapshot before them. The log of nornbackup has the reason. If --snapshot-interval is above a day, raise this threshold."
-          runbook: docs/reference/continuous-backup.md#health
+          runbook: docs/operating/runbooks.md#the-backup-is-unhealthy

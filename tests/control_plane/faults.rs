@@ -86,7 +86,7 @@ async fn fault_under_load(
 }
 
 /// Writes large secrets until the store rejects one, then frees the space with the steps of
-/// docs/reference/configuration.md. Each secret has its own name: the apiserver compacts in the
+/// docs/operating/runbooks.md. Each secret has its own name: the apiserver compacts in the
 /// meantime, and would free the old values of a single name.
 async fn fill_and_clear_quota(cluster: &mut ControlPlane) -> Result<(), String> {
     let name = |n: u64| format!("large-{n}");

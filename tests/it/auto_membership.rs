@@ -308,7 +308,7 @@ async fn existing_cluster_adopts_auto_and_keeps_its_etcd_member_and_its_learner(
 
 #[test]
 fn cluster_page() {
-    let mut page = Page::open("operating/cluster.md");
+    let mut page = Page::open("getting-started/local-cluster.md");
     let clients = ["12379", "22379", "32379", "14379"].map(|port| {
         let address = page.replace_address(&format!("127.0.0.1:{port}"));
         page.replace(&format!(" {port}"), &format!(" {}", address.rsplit_once(':').unwrap().1));
@@ -316,8 +316,7 @@ fn cluster_page() {
         address
     });
     // Only the member of this test.
-    page.replace("pkill -9 -f 'nornd .*cluster/c '", "kill -9 %3; wait %3 || true");
-    page.take("nornd --initial-cluster-state auto");
+    page.replace("pkill -9 -f 'nornd .*cluster/n3 '", "kill -9 %3; wait %3 || true");
     let ready = |index: usize| {
         format!("until ETCDCTL_ENDPOINTS={} nornctl endpoint health; do :; done\n", clients[index])
     };

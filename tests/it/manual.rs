@@ -242,15 +242,17 @@ async fn alerts_and_dashboard_read_metrics_that_exist() {
 }
 
 #[test]
-fn every_alert_names_a_section_of_the_manual() {
+fn every_alert_has_a_runbook_that_names_it() {
+    let runbooks = read_doc("operating/runbooks.md");
     for alert in read_doc("monitoring/alerts.yml").split("- alert: ").skip(1) {
-        let runbook = alert.lines().find_map(|line| line.trim().strip_prefix("runbook: docs/"));
-        let (page, anchor) = runbook.and_then(|link| link.split_once('#')).expect(alert);
-        let has_anchor = |line: &str| {
-            let title = line.strip_prefix("##").map(|title| title.trim_start_matches(['#', ' ']));
-            title.is_some_and(|title| title.to_lowercase().replace(' ', "-") == anchor)
+        let prefix = "runbook: docs/operating/runbooks.md#";
+        let anchor = alert.lines().find_map(|line| line.trim().strip_prefix(prefix)).expect(alert);
+        let has_anchor = |section: &&str| {
+            section.lines().next().unwrap_or_default().to_lowercase().replace(' ', "-") == anchor
         };
-        assert!(read_doc(page).lines().any(has_anchor), "{alert}");
+        let section = runbooks.split("\n## ").find(has_anchor).expect(alert);
+        let name = alert.lines().next().unwrap_or_default();
+        assert!(section.contains(&format!("`{name}`")), "{alert}");
     }
 }
 

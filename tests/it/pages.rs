@@ -1,11 +1,11 @@
-//! The commands of the getting-started, security, migration and Kubernetes pages, as they are
-//! written there.
+//! The commands of the pages on first steps, production, security, migration and Kubernetes, as
+//! they are written there.
 
 use std::path::Path;
 use std::time::Duration;
 
 use norn_tests::Server;
-use norn_tests::command::{etcdctl, find_tool, nornctl_path, run};
+use norn_tests::command::{etcdctl, find_tool, nornbackup_path, nornctl_path, run};
 use norn_tests::page::{self, Page, Terminal};
 use norn_tests::poll::until;
 
@@ -19,11 +19,7 @@ fn fails(page: &Page, commands: &str) -> bool {
 fn getting_started() {
     let server = Server::start();
     let mut page = Page::open("getting-started/first-steps.md");
-    // The README has written one key.
-    page.sh(&format!(
-        "export ETCDCTL_ENDPOINTS={}\nnornctl put greeting hello",
-        server.client_url()
-    ));
+    page.sh(&format!("export ETCDCTL_ENDPOINTS={}", server.client_url()));
     assert!(page.run("nornctl put config/color blue").ends_with("config/size\nlarge\n1\n"));
 
     let watch = page.take("nornctl watch");
@@ -35,7 +31,7 @@ fn getting_started() {
     page.run("nornctl put config/color green");
     watch.wait_for("PUT\nconfig/color\ngreen\n");
 
-    let revisions = page.take("nornctl get config/color -w json");
+    let revisions = page.take("first=");
     page.spawn(&revisions)
         .wait_for("config/color\nblue\nPUT\nconfig/color\nblue\nPUT\nconfig/color\ngreen\n");
     assert!(page.run("nornctl txn").starts_with("SUCCESS"));
@@ -68,62 +64,88 @@ fn url_flags(scheme: &str, n: usize) -> String {
     )
 }
 
+/// The configuration file that the path to production installs.
+const CONFIG: &str = include_str!("../../deploy/systemd/nornd.yml");
+
+/// Starts the host `nN` as its unit would, with its own certificates, data directory and ports.
+/// The result is ready once all three hosts have started.
+fn start_host(page: &Page, n: usize, config: &str) -> Terminal {
+    let config = (config.replace("/etc/norn/tls", &format!("tls/n{n}")))
+        .replace("/var/lib/norn/data", &format!("data{n}"))
+        .replace("0.0.0.0:2379", &format!("n{n}:2379"))
+        .replace("127.0.0.1:2381", &format!("n{n}:2381"));
+    page.spawn(&format!(
+        "cat > n{n}.yml <<END\nname: n{n}\n{config}END\nexec nornd --config-file n{n}.yml"
+    ))
+}
+
 #[test]
-fn security() {
+fn production_and_security() {
     if !["curl", "openssl"].into_iter().all(norn_tests::skip::require_program) {
         return;
     }
-    let mut page = Page::open("deploying/security.md");
-    page.replace_address("127.0.0.1:15379");
-    page.replace_address("127.0.0.1:15380");
-    page.replace(",https://127.0.0.1:2379", "");
-    let machines = replace_machines(&mut page);
-    page.run("mkdir -p tls");
-    let single = page.take("nornd --name secure");
-    let _single = page.spawn(&single).ready();
-    assert_eq!(page.run("export ETCDCTL_ENDPOINTS"), "OK\n");
-    assert!(fails(
-        &page,
-        "env -u ETCDCTL_CERT -u ETCDCTL_KEY nornctl --command-timeout 1s get greeting"
-    ));
+    let mut page = Page::open("deploying/production.md");
+    page.install("nornbackup", nornbackup_path());
+    for n in 1..=3 {
+        for port in [2379, 2380, 2381] {
+            page.replace_address(&format!("n{n}:{port}"));
+        }
+    }
+    page.replace_address("0.0.0.0:2391");
+    page.replace("/etc/norn", "etc");
+    page.replace("/backup/norn", "backup");
+    page.replace("/usr/share/doc/norn", concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
+    // .ci/hosts runs the package with its user and its units.
+    page.replace("-o norn ", "");
+    page.replace("systemctl ", "true ");
+    page.take("apt install");
 
-    page.run("request -x509");
-    let first = page.take("nornd --name n1");
-    let members = [1, 2, 3].map(|n| {
-        let command = first.replace("/var/lib/norn", &format!("data{n}"));
-        let command = command
-            .replace("name n1", &format!("name n{n}"))
-            .replace("tls/n1", &format!("tls/n{n}"));
-        page.spawn(&command.replace("urls https://10.0.0.1", &format!("urls https://10.0.0.{n}")))
-    });
-    let _members = members.map(Terminal::ready);
-    page.sh("ETCDCTL_ENDPOINTS=https://10.0.0.2:2379 nornctl put k v");
-    let get_members = |name: &str| {
-        let peer = &machines[0].1;
-        format!(
-            "curl --fail --noproxy '*' --cacert tls/peer-ca.pem --cert tls/{name}.pem --key tls/{name}.key https://{peer}/members"
-        )
+    page.run("request()");
+    page.run("install -D");
+    let hosts = [1, 2, 3].map(|n| start_host(&page, n, CONFIG)).map(Terminal::ready);
+    assert!(page.run("export ETCDCTL_ENDPOINTS").ends_with("OK\n"));
+    assert!(fails(&page, "ETCDCTL_USER= nornctl get greeting"));
+    page.run("sed -i");
+    page.sh("grep '^initial-cluster-state: join' /etc/norn/nornd.yml");
+    page.run("install -d");
+    let follow = "source /etc/norn/nornbackup.env\nnornbackup follow $TARGET $FLAGS";
+    let follower = page.spawn(follow);
+    follower.wait_for("saved a snapshot");
+    page.run("nornbackup status");
+    drop(follower);
+    // A busy machine may cause warnings, which have the status 6.
+    let diagnose = page.take("nornctl diagnose");
+    page.sh(&format!("{} || test $? = 6", diagnose.trim()));
+
+    page.continue_with("deploying/security.md");
+    assert!(page.run("nornctl user add alice").ends_with("OK\n"));
+    assert!(fails(&page, "ETCDCTL_USER=alice:wonder nornctl put other x"));
+    page.run("openssl genpkey");
+    let section = "client-transport-security:\n";
+    let mutual_tls = &page::blocks(&page::read("deploying/security.md"), "yaml")[0];
+    let config = CONFIG.replace(section, &format!("{section}{mutual_tls}"))
+        + "auth-token: jwt,sign-method=EdDSA,priv-key=token.key\n";
+    hosts.into_iter().for_each(Terminal::stop);
+    let _hosts = [1, 2, 3].map(|n| start_host(&page, n, &config)).map(Terminal::ready);
+    assert!(fails(&page, "nornctl --command-timeout 1s get greeting"));
+    assert_eq!(page.run("issue tls/ca tls/alice"), "/app/color\nblue\n");
+    page.run("issue tls/ca tls/gateway");
+    page.sh("nornctl --cert tls/gateway.pem --key tls/gateway.key put k v");
+    page.finish();
+
+    let curl = |ca: &str, name: &str| {
+        let files = format!("--cacert tls/{ca}.pem --cert tls/{name}.pem --key tls/{name}.key");
+        format!("curl --fail --noproxy '*' {files}")
     };
-    assert!(page.sh(&get_members("n2-peer")).contains("\"n3\""));
-    for client in ["alice", "root", "server", "n2"] {
+    let log_in =
+        r#"https://n1:2379/v3/auth/authenticate -d '{"name":"alice","password":"wonder"}'"#;
+    page.sh(&format!("{} {log_in}", curl("ca", "gateway")));
+    assert!(fails(&page, &format!("{} {log_in}", curl("ca", "alice"))));
+    let get_members = |name: &str| format!("{} https://n1:2380/members", curl("peer-ca", name));
+    assert!(page.sh(&get_members("n2/peer")).contains("\"n3\""));
+    for client in ["alice", "gateway", "n2/server"] {
         assert!(fails(&page, &get_members(client)), "the peer port accepts {client}");
     }
-
-    page.run("nornctl user add root");
-    assert_eq!(page.run("nornctl --user alice"), "OK\nalice\nroot\n");
-    assert!(fails(&page, "nornctl --user alice:wonder put other x"));
-    assert!(page.run("nornctl user get alice").contains("Roles: app"));
-
-    page.replace_address("10.0.0.4:2379");
-    page.replace_address("10.0.0.4:2380");
-    let jwt = page
-        .take("openssl genpkey")
-        .replace("...", &format!("--name jwt {}", url_flags("http", 4)));
-    let _jwt = page.spawn(&jwt).ready();
-    page.sh("export ETCDCTL_ENDPOINTS=10.0.0.4:2379 ETCDCTL_CACERT= ETCDCTL_CERT= ETCDCTL_KEY=\n\
-             nornctl user add root:a; nornctl user grant-role root root; nornctl auth enable\n\
-             nornctl --user root:a put k v");
-    page.finish();
 }
 
 #[test]
@@ -137,15 +159,18 @@ fn migrating_from_etcd() {
     page.install("etcdctl", &etcdctl);
     page.replace("/var/lib/etcd", "etcd-data");
     let machines = replace_machines(&mut page);
-    page.replace("127.0.0.1:2379", &machines[0].0);
+    page.replace("n1:2379", &machines[0].0);
     page.replace_address("10.0.0.11:2379");
-    page.replace_address("10.0.0.11:2380");
+    let new_peer = page.replace_address("10.0.0.11:2380");
+    page.replace("m1:2380", &new_peer);
+    page.replace("n4:2380", &machines[1].1);
     let n1 = format!("{} --initial-cluster n1=http://10.0.0.1:2380", url_flags("http", 1));
     let get = |page: &mut Page, n: usize| {
         page.sh(&format!("ETCDCTL_ENDPOINTS=10.0.0.{n}:2379 nornctl get k --print-value-only"))
     };
 
-    let server = page.spawn(&format!("exec etcd --name n1 --data-dir /var/lib/etcd {n1}")).ready();
+    let start_etcd = format!("exec etcd --name n1 --data-dir /var/lib/etcd {n1}");
+    let server = page.spawn(&start_etcd).ready();
     page.sh("etcdctl --endpoints 10.0.0.1:2379 put k from-etcd");
     page.run("etcdctl --endpoints");
     server.stop();
@@ -159,9 +184,8 @@ fn migrating_from_etcd() {
 
     // The rollback comes before the live migration, which ends the member n1.
     let live = page.take("nornctl --endpoints");
-    let rollback =
-        page.take("nornutl export").replace("...", &n1).replace("\netcd ", "\nexec etcd ");
-    let _server = page.spawn(&rollback).ready();
+    page.run("nornutl export");
+    let _server = page.spawn(&start_etcd).ready();
     assert_eq!(get(&mut page, 1), "from-norn\n");
 
     let migration = page.spawn(&format!("echo yes | {live}"));
@@ -175,28 +199,20 @@ fn migrating_from_etcd() {
     migration.join();
     assert_eq!(get(&mut page, 11), "from-norn\n");
 
-    // Replaces a member that never started. With the same URL, within one second, it would get the
-    // ID that was just removed.
+    // The migrated cluster still has etcd's procedure for adding a member.
+    let by_hand = |start: &str| page::block("reference/manual-membership.md", start);
     page.sh("export ETCDCTL_ENDPOINTS=10.0.0.11:2379");
-    let added = page.sh("nornctl member add n2 --peer-urls=http://10.0.0.3:2380 --learner");
-    let lost = added.split_whitespace().nth(1).expect("an ID");
-    let n2 = format!(
-        "{} --initial-cluster m1=http://10.0.0.11:2380,n2=http://10.0.0.2:2380",
+    page.sh(&by_hand("nornctl member add"));
+    let n4 = format!(
+        "nornd --name n4 {} {cluster} m1=http://10.0.0.11:2380,n4=http://10.0.0.2:2380",
         url_flags("http", 2)
     );
-    let replace =
-        page.take("nornctl member remove").replace("88d4de49ca4359c2", lost).replace("...", &n2);
-    let [remove, add, start, promote] = replace.lines().collect::<Vec<_>>()[..] else {
-        panic!("{replace}")
-    };
-    page.sh(remove);
-    let added = page.sh(add);
-    let _n2 = page.spawn(start).ready();
-    let promote = promote.replace("NEW_ID", added.split_whitespace().nth(1).expect("an ID"));
+    let _n4 = page.spawn(&n4).ready();
+    let promote = by_hand("id=");
     until("the learner to catch up", TIMEOUT, || (!fails(&page, &promote)).then_some(()));
     // As in etcd, the response does not wait for the learner to apply its promotion.
     let read = "ETCDCTL_ENDPOINTS=10.0.0.2:2379 nornctl get k";
-    until("n2 to serve reads", TIMEOUT, || (!fails(&page, read)).then_some(()));
+    until("n4 to serve reads", TIMEOUT, || (!fails(&page, read)).then_some(()));
     assert_eq!(get(&mut page, 2), "from-norn\n");
     page.finish();
 }
@@ -261,7 +277,7 @@ fn kubernetes(installed: &str) {
     server.stop();
 
     // kubeadm 1.33 writes the flags of etcd 3.5, so its manifest also runs on that.
-    let export = page.take("nornutl export");
+    let export = page::block("deploying/migrating-from-etcd.md", "nornutl export");
     if pod.contains("--experimental-initial-corrupt-check") {
         page.sh(&export.replacen("export", "export --target-version 3.5", 1));
         let server = page.spawn(&pod.replacen("etcd", "etcd-3.5", 1)).ready();
@@ -274,7 +290,9 @@ fn kubernetes(installed: &str) {
     // .ci/control-plane runs kube-apiserver with these flags, on three members.
     assert!(page.take("kube-apiserver").contains("--etcd-servers="));
 
-    let restore = page.take("mv /var/lib/etcd");
+    let restore = page::block("operating/kubernetes-recovery.md", "mv /var/lib/etcd")
+        .replace("/var/tmp/restored.db", "backup.db")
+        .replace("1000000042", "1000000000");
     // The certificates are valid for 127.0.0.1, so the three members can share them.
     let members = [1, 2, 3].map(|n| {
         let on_node = |text: &str| {
@@ -286,7 +304,7 @@ fn kubernetes(installed: &str) {
             let text = text.replace("urls=https://10.0.0.1", &format!("urls=https://10.0.0.{n}"));
             text.replace("urls https://10.0.0.1", &format!("urls https://10.0.0.{n}"))
         };
-        page.sh(&format!("mkdir cp{n}-data\n{}", on_node(&restore)));
+        page.sh(&format!("mkdir -p cp{n}-data/member\n{}", on_node(&restore)));
         page.spawn(&on_node(&norn).replace("http://127.0.0.1:2381", ""))
     });
     let _members = members.map(Terminal::ready);

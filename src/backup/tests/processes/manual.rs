@@ -28,7 +28,8 @@ fn someone_deleted_everything_at_14_05() {
     let (server, mut page) = (Server::start(), open("operating/backup.md"));
     page.replace("/backup/norn", "backup");
     let restored = page.replace_address("127.0.0.1:16379");
-    page.replace_address("127.0.0.1:16380");
+    page.replace_address("n1:2380");
+    page.replace("/var/lib/norn/data", "restored");
     page.sh(&format!("export ETCDCTL_ENDPOINTS={}\nexport TZ=XYZ-5:30", server.client_address()));
     let follow = page.take("nornbackup follow");
     let follower = page.spawn(&follow);
@@ -59,7 +60,11 @@ fn someone_deleted_everything_at_14_05() {
     let output = page.run("nornbackup restore");
     assert!(output.starts_with("Restored revision 4 of timeline 1, the state at "), "{output}");
     page.sh(&output.lines().last().unwrap().replace("restored.etcd", "printed.etcd"));
+    let nornd = "nornd --name n1 --data-dir restored --listen-peer-urls http://n1:2380 \
+                 --listen-client-urls http://127.0.0.1:16379 \
+                 --advertise-client-urls http://127.0.0.1:16379";
     let start = page.take("nornutl snapshot restore");
+    let start = start.replace("https:", "http:").replace("systemctl start nornd", nornd);
     let _restored = page.spawn(&start).ready();
     let get = format!("ETCDCTL_ENDPOINTS={restored} nornctl get --prefix / --print-value-only");
     assert_eq!(page.sh(&get), "blue\nada\ndone\n");
@@ -90,7 +95,6 @@ fn commands_of_the_reference_page_and_the_unit_work() {
     let follow = page.take("nornbackup follow");
     page.spawn(&follow).wait_for("saved a snapshot");
     page.run("nornbackup verify");
-    page.take("systemctl");
     page.finish();
 
     let debian = concat!(env!("CARGO_MANIFEST_DIR"), "/../../.ci/package/debian");

@@ -26,7 +26,7 @@ problems! {
         "Start the member, or remove it with `nornctl member remove`.";
     WAITING: "member-waiting", "operating/runbooks.md#members-wait",
         "Start the members that it waits for, and check that their volumes are mounted.";
-    UNREADY: "member-unready", "internals/failover.md#member-health",
+    UNREADY: "member-unready", "operating/runbooks.md#a-member-lags",
         "Read the member's log, and check its disk and its connection to the leader.";
     FOREIGN: "foreign-member", "operating/runbooks.md#endpoints-of-different-clusters",
         "Correct --endpoints. If the server should be a member, stop it and save its data first.";
@@ -44,29 +44,29 @@ problems! {
         "Finish the upgrade or the migration, so that all members run the same build.";
     DOWNGRADE: "downgrade-enabled", "operating/cluster.md#downgrade",
         "Finish the downgrade, or run `nornctl downgrade cancel`.";
-    NOSPACE: "alarm-nospace", "reference/configuration.md#recover-from-nospace",
+    NOSPACE: "alarm-nospace", "operating/runbooks.md#an-alarm-is-raised",
         "Free space on full disks. At the quota, delete keys, compact, defragment and disarm.";
-    CORRUPT: "alarm-corrupt", "operating/backup.md#data-inconsistency",
+    CORRUPT: "alarm-corrupt", "operating/runbooks.md#data-inconsistency",
         "Keep a copy of the member's directory, replace the member, and disarm the alarm.";
     QUOTA: "quota-nearly-used", "operating/runbooks.md#find-what-fills-the-database",
         "Delete keys and compact, or raise --quota-backend-bytes.";
-    FRAGMENTED: "needs-defrag", "reference/configuration.md#recover-from-nospace",
+    FRAGMENTED: "needs-defrag", "operating/runbooks.md#an-alarm-is-raised",
         "Run `nornctl defrag` on one member at a time.";
     HISTORY: "history-not-compacted", "reference/configuration.md#compaction-and-checkpoints",
         "Run `nornctl compaction`, and set or shorten --auto-compaction-retention.";
     SLOW_DISK: "disk-slow", "operating/runbooks.md#writes-are-slow",
         "Move the data directory to a faster disk, or other workloads off this one.";
-    FULL_DISK: "disk-full", "operating/troubleshooting.md#disk-full",
+    FULL_DISK: "disk-full", "operating/runbooks.md#a-disk-is-full",
         "Free space on the member's disk, or enlarge it.";
-    STALLED_DISK: "disk-stalled", "internals/data-safety.md#disk-stalls-and-fsync-failures",
+    STALLED_DISK: "disk-stalled", "operating/runbooks.md#a-disk-is-stalled",
         "Check the disk's health and free space, and the kernel log.";
     DAMAGE: "disk-damaged", "operating/runbooks.md#check-for-corruption",
         "Check the disk's health, and replace the member.";
-    EXPIRY: "certificate-expiry", "deploying/security.md#certificate-rotation",
+    EXPIRY: "certificate-expiry", "operating/runbooks.md#a-certificate-expires",
         "Issue a new certificate, and replace the file.";
-    TLS_FILE: "tls-file-unusable", "deploying/security.md#certificate-rotation",
+    TLS_FILE: "tls-file-unusable", "operating/runbooks.md#a-certificate-expires",
         "Repair the file before the member restarts. Its log has the error.";
-    HASHES: "hashes-differ", "operating/backup.md#data-inconsistency",
+    HASHES: "hashes-differ", "operating/runbooks.md#data-inconsistency",
         "Keep a copy of the directory of the member that differs, and replace that member.";
     HEAVY_CLIENT: "heavy-client", "operating/runbooks.md#find-a-heavy-client",
         "Confirm it with `nornctl top --cluster`, then stop or fix the client.";
