@@ -206,7 +206,7 @@ async fn large_delete_under_stalled_watchers_is_streamed() {
     peak.assert_within_budget(0);
 }
 
-/// docs/internals/overload.md counts on this. The limit includes each watcher's share of its stream.
+/// docs/internals/overload.md counts on this. It includes each watcher's share of its stream.
 #[tokio::test]
 async fn idle_watchers_hold_little() {
     const STREAMS: u64 = 100;

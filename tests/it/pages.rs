@@ -64,9 +64,6 @@ fn url_flags(scheme: &str, n: usize) -> String {
     )
 }
 
-/// The configuration file that the path to production installs.
-const CONFIG: &str = include_str!("../../deploy/systemd/nornd.yml");
-
 /// Starts the host `nN` as its unit would, with its own certificates, data directory and ports.
 /// The result is ready once all three hosts have started.
 fn start_host(page: &Page, n: usize, config: &str) -> Terminal {
@@ -75,7 +72,7 @@ fn start_host(page: &Page, n: usize, config: &str) -> Terminal {
         .replace("0.0.0.0:2379", &format!("n{n}:2379"))
         .replace("127.0.0.1:2381", &format!("n{n}:2381"));
     page.spawn(&format!(
-        "cat > n{n}.yml <<END\nname: n{n}\n{config}END\nexec nornd --config-file n{n}.yml"
+        "cat > n{n}.yml <<'END'\nname: n{n}\n{config}END\nexec nornd --config-file n{n}.yml"
     ))
 }
 
@@ -102,7 +99,8 @@ fn production_and_security() {
 
     page.run("request()");
     page.run("install -D");
-    let hosts = [1, 2, 3].map(|n| start_host(&page, n, CONFIG)).map(Terminal::ready);
+    let config = std::fs::read_to_string(page.dir().join("etc/nornd.yml")).expect("the copy");
+    let hosts = [1, 2, 3].map(|n| start_host(&page, n, &config)).map(Terminal::ready);
     assert!(page.run("export ETCDCTL_ENDPOINTS").ends_with("OK\n"));
     assert!(fails(&page, "ETCDCTL_USER= nornctl get greeting"));
     page.run("sed -i");
@@ -123,7 +121,7 @@ fn production_and_security() {
     page.run("openssl genpkey");
     let section = "client-transport-security:\n";
     let mutual_tls = &page::blocks(&page::read("deploying/security.md"), "yaml")[0];
-    let config = CONFIG.replace(section, &format!("{section}{mutual_tls}"))
+    let config = config.replace(section, &format!("{section}{mutual_tls}"))
         + "auth-token: jwt,sign-method=EdDSA,priv-key=token.key\n";
     hosts.into_iter().for_each(Terminal::stop);
     let _hosts = [1, 2, 3].map(|n| start_host(&page, n, &config)).map(Terminal::ready);
