@@ -25,10 +25,11 @@ fn wait_saved(page: &Page, list: &str, revision: i64) {
 
 #[test]
 fn someone_deleted_everything_at_14_05() {
-    let (server, mut page) = (Server::start(), open("backup.md"));
+    let (server, mut page) = (Server::start(), open("operating/backup.md"));
     page.replace("/backup/norn", "backup");
     let restored = page.replace_address("127.0.0.1:16379");
-    page.replace_address("127.0.0.1:16380");
+    page.replace_address("n1:2380");
+    page.replace("/var/lib/norn/data", "restored");
     page.sh(&format!("export ETCDCTL_ENDPOINTS={}\nexport TZ=XYZ-5:30", server.client_address()));
     let follow = page.take("nornbackup follow");
     let follower = page.spawn(&follow);
@@ -44,7 +45,7 @@ fn someone_deleted_everything_at_14_05() {
     wait_saved(&page, "nornbackup list backup", 5);
 
     let diff = page.run("nornbackup list");
-    let documented = page::blocks(&page::read("backup.md"), "text");
+    let documented = page::blocks(&page::read("operating/backup.md"), "text");
     let deleted = "- \"/app/config\"\n- \"/app/owner\"\n- \"/jobs/7\"\n";
     assert!(diff.ends_with(deleted) && documented[0].contains(deleted), "{diff}");
     let undo = page.take("nornbackup undo");
@@ -59,7 +60,11 @@ fn someone_deleted_everything_at_14_05() {
     let output = page.run("nornbackup restore");
     assert!(output.starts_with("Restored revision 4 of timeline 1, the state at "), "{output}");
     page.sh(&output.lines().last().unwrap().replace("restored.etcd", "printed.etcd"));
+    let nornd = "nornd --name n1 --data-dir restored --listen-peer-urls http://n1:2380 \
+                 --listen-client-urls http://127.0.0.1:16379 \
+                 --advertise-client-urls http://127.0.0.1:16379";
     let start = page.take("nornutl snapshot restore");
+    let start = start.replace("https:", "http:").replace("systemctl start nornd", nornd);
     let _restored = page.spawn(&start).ready();
     let get = format!("ETCDCTL_ENDPOINTS={restored} nornctl get --prefix / --print-value-only");
     assert_eq!(page.sh(&get), "blue\nada\ndone\n");
@@ -78,7 +83,7 @@ fn someone_deleted_everything_at_14_05() {
 
 #[test]
 fn commands_of_the_reference_page_and_the_unit_work() {
-    let (server, mut page) = (Server::start(), open("continuous-backup.md"));
+    let (server, mut page) = (Server::start(), open("reference/continuous-backup.md"));
     page.replace("/backup/norn", "backup");
     page.replace("/var/lib/nornbackup", "backup");
     page.replace("/etc/norn/backup.key", "backup.key");
@@ -90,7 +95,6 @@ fn commands_of_the_reference_page_and_the_unit_work() {
     let follow = page.take("nornbackup follow");
     page.spawn(&follow).wait_for("saved a snapshot");
     page.run("nornbackup verify");
-    page.take("systemctl");
     page.finish();
 
     let debian = concat!(env!("CARGO_MANIFEST_DIR"), "/../../.ci/package/debian");
@@ -103,7 +107,7 @@ fn commands_of_the_reference_page_and_the_unit_work() {
 
 #[test]
 fn kubernetes_manifest_backs_up_a_member_with_mutual_tls() {
-    let mut page = open("continuous-backup.md");
+    let mut page = open("reference/continuous-backup.md");
     std::fs::create_dir(page.dir().join("pki")).unwrap();
     let ca = TestCa::new(&page.dir().join("pki"), "ca");
     let (member, client) = (ca.issue("member"), ca.issue("client"));
