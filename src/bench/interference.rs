@@ -142,34 +142,8 @@ fn measure(
     // server.
     rustix::fs::sync();
     let before = count_leader_instability(&options.endpoints)?;
-    // The baseline is measured again in each round, because disk speed varies over time.
     let mut compare = |name: &str, rounds: usize, long: &mut BackgroundOperation<'_>| {
-        let mut seen = Vec::new();
-        for _ in 0..rounds {
-            let stolen = machine::steal_time();
-            let (alone, _) = measure_put_latency(&options, &elsewhere, &mut |_| Ok(0.0))?;
-            let (waited, seconds) = measure_put_latency(&options, &elsewhere, long)?;
-            for (wait, what) in alone.into_iter().zip(LATENCY_LABELS) {
-                add(&format!("baseline, {what}"), "ms", wait);
-            }
-            let ratios = [0, 1, 2].map(|index| waited[index] / alone[index]);
-            seen.push((machine::steal_time().saturating_sub(stolen), ratios, seconds));
-        }
-        // A hypervisor that gives the CPUs to other guests stalls this one for up to a tenth of a
-        // second. That says nothing about the server, so only the half of the rounds with the least
-        // steal time counts.
-        seen.sort_by_key(|(stolen, ..)| *stolen);
-        seen.truncate(rounds / 2 + 1);
-        for (index, what) in LATENCY_LABELS.into_iter().enumerate() {
-            let ratio = median(seen.iter().map(|(_, ratios, _)| ratios[index]));
-            add(&format!("during {name}, {what}"), "x baseline", ratio);
-        }
-        add(
-            &format!("{name}, duration under put load"),
-            "s",
-            median(seen.iter().map(|(.., took)| *took)),
-        );
-        Ok::<_, BenchError>(())
+        compare_with_baseline((&options, &elsewhere), name, rounds, long, add)
     };
     for (name, long) in LONG_OPERATIONS.into_iter().filter(|(name, _)| plan.is_selected(name)) {
         let pause = if name == COMPACTION { COMPACT_INTERVAL } else { Duration::ZERO };
@@ -187,15 +161,9 @@ fn measure(
     }
     let name = "5,000 handshakes";
     if plan.is_selected(name) {
-        let secure = Options {
-            endpoints: servers.secure_endpoints(),
-            tls: Some(Arc::new(
-                TlsFiles { skip_verify: true, ..TlsFiles::default() }
-                    .connector()
-                    .map_err(BenchError::Tls)?,
-            )),
-            ..options.clone()
-        };
+        let tls = TlsFiles { skip_verify: true, ..TlsFiles::default() };
+        let tls = Some(Arc::new(tls.connector().map_err(BenchError::Tls)?));
+        let secure = Options { endpoints: servers.secure_endpoints(), tls, ..options.clone() };
         compare(name, plan.rounds, &mut |is_done| {
             repeat_until_done(is_done, Duration::ZERO, || block_on(connect_all(&secure)))
         })?;
@@ -208,10 +176,44 @@ fn measure(
             Ok(began.elapsed().as_secs_f64())
         })?;
     }
+    let instability = count_leader_instability(&options.endpoints)? - before;
+    add("leader changes and failed heartbeats", "", instability);
+    Ok(())
+}
+
+/// Reports how much `long` slows puts down. The baseline is measured again in each round, because
+/// disk speed varies over time.
+fn compare_with_baseline(
+    (options, elsewhere): (&Options, &Options),
+    name: &str,
+    rounds: usize,
+    long: &mut BackgroundOperation<'_>,
+    add: &mut impl FnMut(&str, &'static str, f64),
+) -> Result {
+    let mut seen = Vec::new();
+    for _ in 0..rounds {
+        let stolen = machine::steal_time();
+        let (alone, _) = measure_put_latency(options, elsewhere, &mut |_| Ok(0.0))?;
+        let (waited, seconds) = measure_put_latency(options, elsewhere, long)?;
+        for (wait, what) in alone.into_iter().zip(LATENCY_LABELS) {
+            add(&format!("baseline, {what}"), "ms", wait);
+        }
+        let ratios = [0, 1, 2].map(|index| waited[index] / alone[index]);
+        seen.push((machine::steal_time().saturating_sub(stolen), ratios, seconds));
+    }
+    // A hypervisor that gives the CPUs to other guests stalls this one for up to a tenth of a
+    // second. That says nothing about the server, so only the half of the rounds with the least
+    // steal time counts.
+    seen.sort_by_key(|(stolen, ..)| *stolen);
+    seen.truncate(rounds / 2 + 1);
+    for (index, what) in LATENCY_LABELS.into_iter().enumerate() {
+        let ratio = median(seen.iter().map(|(_, ratios, _)| ratios[index]));
+        add(&format!("during {name}, {what}"), "x baseline", ratio);
+    }
     add(
-        "leader changes and failed heartbeats",
-        "",
-        count_leader_instability(&options.endpoints)? - before,
+        &format!("{name}, duration under put load"),
+        "s",
+        median(seen.iter().map(|(.., took)| *took)),
     );
     Ok(())
 }

@@ -463,6 +463,25 @@ fn run_matrix(
     Ok(matrix::run(&plan, &selection.or_else(bad_args)?, &programs))
 }
 
+fn run_availability(
+    line: &CommandLine,
+    binaries: Vec<(String, PathBuf)>,
+    duration: Duration,
+) -> CommandResult<AvailabilityResults> {
+    let plan = availability::Plan {
+        binaries,
+        only: non_empty_values(line, "only"),
+        rounds: line.int("rounds").max(1) as usize,
+        duration,
+        shrink: line.int("shrink").max(1) as usize,
+        memory_cap: (line.int("memory-cap-mb").max(1) as u64).saturating_mul(1_000_000),
+    };
+    match line.text("matrix") {
+        "" => availability::run(&plan).map_err(error_exit),
+        _ => run_matrix(line, plan),
+    }
+}
+
 fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options) -> CommandResult {
     let binaries = binaries(line)?;
     if binaries.len() < 2 && name == "compare" {
@@ -471,18 +490,7 @@ fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options
     let mut failures = 0;
     let pages = match name {
         "availability" => {
-            let plan = availability::Plan {
-                binaries,
-                only: non_empty_values(line, "only"),
-                rounds: line.int("rounds").max(1) as usize,
-                duration: base.duration,
-                shrink: line.int("shrink").max(1) as usize,
-                memory_cap: (line.int("memory-cap-mb").max(1) as u64).saturating_mul(1_000_000),
-            };
-            let results = match line.text("matrix") {
-                "" => availability::run(&plan).map_err(error_exit)?,
-                _ => run_matrix(line, plan)?,
-            };
+            let results = run_availability(line, binaries, base.duration)?;
             failures = results.failures;
             publish::availability_report(&results.table, args)
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, ChildStderr, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -260,22 +260,7 @@ impl LocalCluster {
             let stderr = child.stderr.take().expect("stderr is piped");
             member.child = Some(child);
             let (ready_tx, name) = (ready_tx.clone(), member.name.clone());
-            // Read the log to its end, because a full pipe would block the server.
-            std::thread::spawn(move || {
-                let mut is_ready = false;
-                let mut last = String::new();
-                for line in BufReader::new(stderr).lines().map_while(Result::ok) {
-                    if !is_ready && line.contains("ready to serve client requests") {
-                        is_ready = true;
-                        let _ = ready_tx.send(Ok(()));
-                    }
-                    last = line;
-                }
-                if !is_ready {
-                    let _ = ready_tx
-                        .send(Err(BenchError::Exited { member: name, last_log_line: last }));
-                }
-            });
+            std::thread::spawn(move || report_readiness(stderr, name, &ready_tx));
         }
         let deadline = Instant::now() + READY_TIMEOUT;
         for _ in 0..started {
@@ -341,6 +326,27 @@ impl LocalCluster {
                 std::thread::sleep(Duration::from_millis(10));
             }
         }
+    }
+}
+
+/// Sends whether a member became ready or exited. Reads its log to the end, because a full pipe
+/// would block the server.
+fn report_readiness(
+    stderr: ChildStderr,
+    name: String,
+    ready_tx: &mpsc::Sender<Result<(), BenchError>>,
+) {
+    let mut is_ready = false;
+    let mut last = String::new();
+    for line in BufReader::new(stderr).lines().map_while(Result::ok) {
+        if !is_ready && line.contains("ready to serve client requests") {
+            is_ready = true;
+            let _ = ready_tx.send(Ok(()));
+        }
+        last = line;
+    }
+    if !is_ready {
+        let _ = ready_tx.send(Err(BenchError::Exited { member: name, last_log_line: last }));
     }
 }
 

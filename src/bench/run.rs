@@ -97,32 +97,7 @@ pub fn run_with_background<T: Send>(
 
 pub async fn run_workload(options: &Options) -> Result<Report, BenchError> {
     let shared = Rc::new(RunState::new(options));
-    let mut tasks = Vec::new();
-    let mut compactor: Option<JoinHandle<io::Result<()>>> = None;
-    match options.kind {
-        WorkloadKind::Watch => tasks.push(spawn_local(fan_out::run(Rc::clone(&shared)))),
-        WorkloadKind::KeepAlive => {
-            lease::grant(&shared).await?;
-            tasks = spawn_per_connection(&shared, lease::keep_alive);
-        }
-        WorkloadKind::Kube => {
-            compactor = Some(spawn_local(kube::compact_periodically(
-                Rc::clone(&shared),
-                kube::COMPACT_INTERVAL,
-            )));
-            tasks = spawn_per_connection(&shared, kube::run_connection);
-        }
-        WorkloadKind::Nodes => {
-            let apiservers = nodes::fill(&shared).await?;
-            compactor = Some(spawn_local(kube::compact_periodically(
-                Rc::clone(&shared),
-                options.compact_interval,
-            )));
-            tasks.extend(nodes::watches(&shared).map(spawn_local));
-            tasks.extend(apiservers.into_iter().map(|apiserver| spawn_local(apiserver.run())));
-        }
-        _ => tasks = spawn_per_connection(&shared, unary::run_connection),
-    }
+    let (mut tasks, compactor) = start_load(options, &shared).await?;
     let pids = &options.pids;
     let rss_max = Rc::new(Cell::new(0));
     let sampler = spawn_local(sample_peak_memory(pids.clone(), Rc::clone(&rss_max)));
@@ -166,6 +141,42 @@ pub async fn run_workload(options: &Options) -> Result<Report, BenchError> {
     }
     report.unanswered = shared.in_flight.get();
     Ok(report)
+}
+
+type LoadTask = JoinHandle<io::Result<()>>;
+
+/// Spawns the workload's clients, and its compactor if it has one.
+async fn start_load(
+    options: &Options,
+    shared: &Rc<RunState>,
+) -> Result<(Vec<LoadTask>, Option<LoadTask>), BenchError> {
+    let mut tasks = Vec::new();
+    let mut compactor = None;
+    match options.kind {
+        WorkloadKind::Watch => tasks.push(spawn_local(fan_out::run(Rc::clone(shared)))),
+        WorkloadKind::KeepAlive => {
+            lease::grant(shared).await?;
+            tasks = spawn_per_connection(shared, lease::keep_alive);
+        }
+        WorkloadKind::Kube => {
+            compactor = Some(spawn_local(kube::compact_periodically(
+                Rc::clone(shared),
+                kube::COMPACT_INTERVAL,
+            )));
+            tasks = spawn_per_connection(shared, kube::run_connection);
+        }
+        WorkloadKind::Nodes => {
+            let apiservers = nodes::fill(shared).await?;
+            compactor = Some(spawn_local(kube::compact_periodically(
+                Rc::clone(shared),
+                options.compact_interval,
+            )));
+            tasks.extend(nodes::watches(shared).map(spawn_local));
+            tasks.extend(apiservers.into_iter().map(|apiserver| spawn_local(apiserver.run())));
+        }
+        _ => tasks = spawn_per_connection(shared, unary::run_connection),
+    }
+    Ok((tasks, compactor))
 }
 
 /// Samples the servers' peak memory until it is aborted.

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::slice;
 use std::time::Duration;
 
 use norn_go as go;
@@ -209,84 +210,8 @@ impl CliSpec {
     }
 
     pub fn parse(&self, words: &[String], env: &[(String, String)]) -> CommandResult<ParseOutcome> {
-        let mut subs = self.commands;
-        let mut found: Option<&'static CommandSpec> = None;
-        let mut path = Vec::new();
-        let mut command_words = Vec::new();
-        let mut i = 0;
-        while i < words.len() {
-            let word = &words[i];
-            if word == "--" {
-                break;
-            }
-            if let Some(body) = word.strip_prefix('-').filter(|b| !b.is_empty()) {
-                // As in etcdctl, every option that is not known to be a bool takes the next word as
-                // its value.
-                let bare = body.trim_start_matches('-');
-                let is_bool = |f: &&Flag| f.kind == FlagKind::Bool;
-                let takes_value = match word.strip_prefix("--") {
-                    Some(_) => {
-                        !bare.contains('=')
-                            && bare != "help"
-                            && self
-                                .globals
-                                .iter()
-                                .find(|f| f.name == bare)
-                                .filter(is_bool)
-                                .is_none()
-                    }
-                    None => {
-                        body.chars().count() == 1
-                            && body != "h"
-                            && self
-                                .globals
-                                .iter()
-                                .find(|f| f.short == body.chars().next())
-                                .filter(is_bool)
-                                .is_none()
-                    }
-                };
-                let known_elsewhere = found
-                    .and_then(|s: &CommandSpec| s.flags.iter().find(|f| f.name == bare))
-                    .is_some_and(|f| f.kind == FlagKind::Bool);
-                i += if takes_value && !known_elsewhere { 2 } else { 1 };
-                continue;
-            }
-            let exact = subs.iter().find(|s| s.name == word);
-            let mut starting = subs.iter().filter(|s| s.name.starts_with(word.as_str()));
-            let next = exact.or_else(|| match (starting.next(), starting.next()) {
-                (Some(only), None) if !word.is_empty() => Some(only),
-                _ => None,
-            });
-            match next {
-                Some(spec) => {
-                    path.push(spec.name);
-                    command_words.push(i);
-                    subs = spec.subs;
-                    found = Some(spec);
-                    if subs.is_empty() {
-                        break;
-                    }
-                }
-                None if found.is_none() => {
-                    return Err(CommandError {
-                        after: format!("Run '{} --help' for usage.", self.program),
-                        ..CommandError::new(
-                            exit::ERROR,
-                            format!(
-                                "unknown command {} for {}{}",
-                                go::quote(word.as_bytes()),
-                                go::quote(self.program.as_bytes()),
-                                self.suggestions(word)
-                            ),
-                        )
-                    });
-                }
-                None => break,
-            }
-            i += 1;
-        }
-        let Some(spec) = found else {
+        let FoundCommand { spec, path, positions } = self.find_command(words)?;
+        let Some(spec) = spec else {
             let rest: Vec<String> = words.to_vec();
             self.parse_flags(&ROOT, Vec::new(), &rest).or_else(|e| {
                 if e.code == HELP_SENTINEL { Ok(empty_command_line()) } else { Err(e) }
@@ -296,7 +221,7 @@ impl CliSpec {
         let rest: Vec<String> = words
             .iter()
             .enumerate()
-            .filter(|(i, _)| !command_words.contains(i))
+            .filter(|(i, _)| !positions.contains(i))
             .map(|(_, w)| w.clone())
             .collect();
         let mut line = match self.parse_flags(spec, path.clone(), &rest) {
@@ -309,18 +234,90 @@ impl CliSpec {
             return Ok(ParseOutcome::Help(self.help(spec, &path)));
         }
         if spec.name == "help" {
-            let (mut subs, mut target, mut names) = (self.commands, None, Vec::new());
-            for word in &line.args {
-                target = subs.iter().find(|s| s.name == word);
-                let Some(spec) = target else { break };
-                names.push(spec.name);
-                subs = spec.subs;
-            }
-            let text = target.map_or_else(|| self.root_help(), |spec| self.help(spec, &names));
-            return Ok(ParseOutcome::Help(text));
+            return Ok(ParseOutcome::Help(self.help_on(&line.args)));
         }
         self.apply_env(&mut line, env)?;
         Ok(ParseOutcome::Run(line))
+    }
+
+    /// Follows the words that name a command and its subcommands, and skips the flags between them.
+    fn find_command(&self, words: &[String]) -> CommandResult<FoundCommand> {
+        let mut subs = self.commands;
+        let mut found: Option<&'static CommandSpec> = None;
+        let mut path = Vec::new();
+        let mut positions = Vec::new();
+        let mut i = 0;
+        while i < words.len() {
+            let word = &words[i];
+            if word == "--" {
+                break;
+            }
+            if let Some(body) = word.strip_prefix('-').filter(|b| !b.is_empty()) {
+                i += if self.takes_next_word(found, word, body) { 2 } else { 1 };
+                continue;
+            }
+            let exact = subs.iter().find(|s| s.name == word);
+            let mut starting = subs.iter().filter(|s| s.name.starts_with(word.as_str()));
+            let next = exact.or_else(|| match (starting.next(), starting.next()) {
+                (Some(only), None) if !word.is_empty() => Some(only),
+                _ => None,
+            });
+            match next {
+                Some(spec) => {
+                    path.push(spec.name);
+                    positions.push(i);
+                    subs = spec.subs;
+                    found = Some(spec);
+                    if subs.is_empty() {
+                        break;
+                    }
+                }
+                None if found.is_none() => return Err(self.unknown_command(word)),
+                None => break,
+            }
+            i += 1;
+        }
+        Ok(FoundCommand { spec: found, path, positions })
+    }
+
+    /// As in etcdctl, every option that is not known to be a bool takes the next word as its value.
+    /// `body` is `word` without its first dash.
+    fn takes_next_word(&self, command: Option<&CommandSpec>, word: &str, body: &str) -> bool {
+        let bare = body.trim_start_matches('-');
+        let is_bool = |flag: Option<&Flag>| flag.is_some_and(|f| f.kind == FlagKind::Bool);
+        let takes_value = if word.starts_with("--") {
+            let global = self.globals.iter().find(|f| f.name == bare);
+            !bare.contains('=') && bare != "help" && !is_bool(global)
+        } else {
+            let global = self.globals.iter().find(|f| f.short == body.chars().next());
+            body.chars().count() == 1 && body != "h" && !is_bool(global)
+        };
+        takes_value && !is_bool(command.and_then(|spec| spec.flags.iter().find(|f| f.name == bare)))
+    }
+
+    fn unknown_command(&self, word: &str) -> CommandError {
+        let message = format!(
+            "unknown command {} for {}{}",
+            go::quote(word.as_bytes()),
+            go::quote(self.program.as_bytes()),
+            self.suggestions(word)
+        );
+        CommandError {
+            after: format!("Run '{} --help' for usage.", self.program),
+            ..CommandError::new(exit::ERROR, message)
+        }
+    }
+
+    /// The output of the `help` command with these arguments.
+    fn help_on(&self, words: &[String]) -> String {
+        let (mut subs, mut target, mut names) = (self.commands, None, Vec::new());
+        for word in words {
+            target = subs.iter().find(|s| s.name == word);
+            let Some(spec) = target else { break };
+            names.push(spec.name);
+            subs = spec.subs;
+        }
+        target.map_or_else(|| self.root_help(), |spec| self.help(spec, &names))
     }
 
     /// Returns a "Did you mean" hint with the commands that are close to a mistyped one.
@@ -396,17 +393,6 @@ impl CliSpec {
         for f in self.globals.iter().chain(spec.flags) {
             line.defaults.insert(f.name, f.default);
         }
-        let usage = || {
-            if spec.name.is_empty() {
-                self.root_help()
-            } else {
-                self.usage(spec, &line_path(&line.path))
-            }
-        };
-        let fail = |message: String, usage: String| {
-            Err(CommandError { after: usage, ..CommandError::new(exit::ERROR, message) })
-        };
-        let usage = usage();
         let mut words = words.iter();
         while let Some(word) = words.next() {
             if word == "--" {
@@ -414,74 +400,90 @@ impl CliSpec {
                 line.args.extend(words.by_ref().cloned());
                 break;
             }
-            if let Some(body) = word.strip_prefix("--") {
-                let (name, given) = match body.split_once('=') {
-                    Some((name, value)) => (name, Some(value.to_owned())),
-                    None => (body, None),
-                };
-                let Some(flag) = spec.flags.iter().chain(self.globals).find(|f| f.name == name)
-                else {
-                    if name == "help" {
-                        return Err(CommandError::new(HELP_SENTINEL, ""));
-                    }
-                    return fail(format!("unknown flag: --{name}"), usage);
-                };
-                let value = match given {
-                    Some(value) => value,
-                    None if flag.kind == FlagKind::Bool => "true".into(),
-                    None => match words.next() {
-                        Some(value) => value.clone(),
-                        None => return fail(format!("flag needs an argument: --{name}"), usage),
-                    },
-                };
-                if let Err(e) = line.set(flag, &value) {
-                    return fail(invalid_argument_message(flag, &value, &*e), usage);
-                }
+            let parsed = if let Some(body) = word.strip_prefix("--") {
+                self.parse_long_flag(spec, body, &mut words, &mut line)
             } else if let Some(body) = word.strip_prefix('-').filter(|b| !b.is_empty()) {
-                let chars = body.char_indices();
-                for (at, c) in chars {
-                    let Some(flag) =
-                        spec.flags.iter().chain(self.globals).find(|f| f.short == Some(c))
-                    else {
-                        if c == 'h' {
-                            return Err(CommandError::new(HELP_SENTINEL, ""));
-                        }
-                        return fail(
-                            format!(
-                                "unknown shorthand flag: {} in -{}",
-                                quote_char(c),
-                                &body[at..]
-                            ),
-                            usage,
-                        );
-                    };
-                    let rest = &body[at + c.len_utf8()..];
-                    if flag.kind == FlagKind::Bool && !rest.starts_with('=') {
-                        line.set(flag, "true").expect("true is a bool");
-                        continue;
-                    }
-                    let value = match rest.strip_prefix('=').unwrap_or(rest) {
-                        "" => match words.next() {
-                            Some(value) => value.clone(),
-                            None => {
-                                return fail(
-                                    format!("flag needs an argument: {} in -{body}", quote_char(c)),
-                                    usage,
-                                );
-                            }
-                        },
-                        rest => rest.to_owned(),
-                    };
-                    if let Err(e) = line.set(flag, &value) {
-                        return fail(invalid_argument_message(flag, &value, &*e), usage);
-                    }
-                    break;
-                }
+                self.parse_short_flags(spec, body, &mut words, &mut line)
             } else {
                 line.args.push(word.clone());
-            }
+                Ok(())
+            };
+            parsed.map_err(|error| match error.code {
+                HELP_SENTINEL => error,
+                _ if spec.name.is_empty() => CommandError { after: self.root_help(), ..error },
+                _ => CommandError { after: self.usage(spec, &line.path), ..error },
+            })?;
         }
         Ok(line)
+    }
+
+    /// Parses `--name`, `--name=value` or `--name value`. `body` lacks the dashes.
+    fn parse_long_flag(
+        &self,
+        spec: &CommandSpec,
+        body: &str,
+        words: &mut slice::Iter<'_, String>,
+        line: &mut CommandLine,
+    ) -> CommandResult {
+        let (name, given) = match body.split_once('=') {
+            Some((name, value)) => (name, Some(value.to_owned())),
+            None => (body, None),
+        };
+        let Some(flag) = spec.flags.iter().chain(self.globals).find(|f| f.name == name) else {
+            if name == "help" {
+                return Err(CommandError::new(HELP_SENTINEL, ""));
+            }
+            return exit::failed(format!("unknown flag: --{name}"));
+        };
+        let value = match given {
+            Some(value) => value,
+            None if flag.kind == FlagKind::Bool => "true".into(),
+            None => match words.next() {
+                Some(value) => value.clone(),
+                None => return exit::failed(format!("flag needs an argument: --{name}")),
+            },
+        };
+        line.set(flag, &value)
+            .or_else(|e| exit::failed(invalid_argument_message(flag, &value, &*e)))
+    }
+
+    /// Parses a group of one-letter flags, of which the last may have a value.
+    fn parse_short_flags(
+        &self,
+        spec: &CommandSpec,
+        body: &str,
+        words: &mut slice::Iter<'_, String>,
+        line: &mut CommandLine,
+    ) -> CommandResult {
+        for (at, c) in body.char_indices() {
+            let Some(flag) = spec.flags.iter().chain(self.globals).find(|f| f.short == Some(c))
+            else {
+                if c == 'h' {
+                    return Err(CommandError::new(HELP_SENTINEL, ""));
+                }
+                let (c, rest) = (quote_char(c), &body[at..]);
+                return exit::failed(format!("unknown shorthand flag: {c} in -{rest}"));
+            };
+            let rest = &body[at + c.len_utf8()..];
+            if flag.kind == FlagKind::Bool && !rest.starts_with('=') {
+                line.set(flag, "true").expect("true is a bool");
+                continue;
+            }
+            let value = match rest.strip_prefix('=').unwrap_or(rest) {
+                "" => match words.next() {
+                    Some(value) => value.clone(),
+                    None => {
+                        let c = quote_char(c);
+                        return exit::failed(format!("flag needs an argument: {c} in -{body}"));
+                    }
+                },
+                rest => rest.to_owned(),
+            };
+            return line
+                .set(flag, &value)
+                .or_else(|e| exit::failed(invalid_argument_message(flag, &value, &*e)));
+        }
+        Ok(())
     }
 
     fn usage(&self, spec: &CommandSpec, path: &[&str]) -> String {
@@ -544,8 +546,12 @@ impl CliSpec {
     }
 }
 
-fn line_path(path: &[&'static str]) -> Vec<&'static str> {
-    path.to_vec()
+/// The command that a command line names.
+struct FoundCommand {
+    spec: Option<&'static CommandSpec>,
+    path: Vec<&'static str>,
+    /// Where the words of `path` are in the command line.
+    positions: Vec<usize>,
 }
 
 fn empty_command_line() -> CommandLine {

@@ -83,14 +83,7 @@ pub(super) async fn compare(
 
 /// Finds the timeline that the cluster continues, or begins a new one.
 async fn from_store(cx: &Context, catalog: &Catalog) -> Result<Start, Error> {
-    // One foreign object with another key must not stop the backup.
-    let is_readable = catalog.timelines.values().any(|t| t.head.is_some() || !t.chains.is_empty());
-    for problem in catalog.problems() {
-        if problem.defect.is_configuration() && !is_readable {
-            return Err(problem.into());
-        }
-        cx.host().log(Level::Warning, "an object is unusable", &[("error", &problem.to_string())]);
-    }
+    report_problems(cx, catalog)?;
     // This comes after the listing, or another writer's last segment could be ahead of it.
     let position = cx.position().await?;
     let is_candidate = |timeline: &&Timeline| match (&timeline.head, timeline.chains.last()) {
@@ -152,6 +145,19 @@ async fn from_store(cx: &Context, catalog: &Catalog) -> Result<Start, Error> {
         Some(head) => note_gap(cx, head, start),
         None => start,
     })
+}
+
+/// Logs unusable objects. Fails if a wrong configuration leaves nothing readable.
+fn report_problems(cx: &Context, catalog: &Catalog) -> Result<(), Error> {
+    // One foreign object with another key must not stop the backup.
+    let is_readable = catalog.timelines.values().any(|t| t.head.is_some() || !t.chains.is_empty());
+    for problem in catalog.problems() {
+        if problem.defect.is_configuration() && !is_readable {
+            return Err(problem.into());
+        }
+        cx.host().log(Level::Warning, "an object is unusable", &[("error", &problem.to_string())]);
+    }
+    Ok(())
 }
 
 /// How a cluster relates to a timeline whose end it can no longer show.

@@ -77,25 +77,10 @@ pub async fn migrate(c: &Context) -> CommandResult {
     let before = migration.fetch_statuses().await?;
     let replaced = migration.check_preconditions(&before, old, name).await?;
     let old = &replaced.member;
-    println!("The cluster is healthy: {}.", format_members(&before));
-    println!(
-        "\nThis will\n  1. add {name} ({}) as a learner\n  2. wait until you have started it",
-        urls.join(",")
-    );
-    println!("  3. wait until it has all data, and promote it");
-    match has_comparable_hashes(&before) {
-        true => println!("  4. compare its data with that of the others, unless it runs etcd 3.5"),
-        false => println!("  4. NOT compare its data: members before 3.6 hash theirs differently"),
-    }
-    let (old_name, old_id) = (&old.name, short_id(old.id));
-    let last = match needs_old_member(before.len()) {
-        true => format!("remove {old_name} ({old_id}), which then exits by itself"),
-        false => format!("wait until you have stopped {old_name} ({old_id}), and remove it"),
-    };
-    println!("  5. {last}\n");
+    print_plan(&before, old, name, &urls);
     let rise = VersionRise::find(&before, replaced);
     if let Some(rise) = &rise {
-        println!("{}\n", rise.warning(old_name, name));
+        println!("{}\n", rise.warning(&old.name, name));
     }
     if !c.line.bool("yes") && !confirm()? {
         return failed("nothing was changed");
@@ -137,6 +122,25 @@ pub async fn migrate(c: &Context) -> CommandResult {
         println!("etcd {from} can join only while the cluster version is {from}.");
     }
     Ok(())
+}
+
+fn print_plan(before: &[MemberStatus], old: &pb::Member, name: &str, urls: &[String]) {
+    println!("The cluster is healthy: {}.", format_members(before));
+    println!(
+        "\nThis will\n  1. add {name} ({}) as a learner\n  2. wait until you have started it",
+        urls.join(",")
+    );
+    println!("  3. wait until it has all data, and promote it");
+    match has_comparable_hashes(before) {
+        true => println!("  4. compare its data with that of the others, unless it runs etcd 3.5"),
+        false => println!("  4. NOT compare its data: members before 3.6 hash theirs differently"),
+    }
+    let (old_name, old_id) = (&old.name, short_id(old.id));
+    let last = match needs_old_member(before.len()) {
+        true => format!("remove {old_name} ({old_id}), which then exits by itself"),
+        false => format!("wait until you have stopped {old_name} ({old_id}), and remove it"),
+    };
+    println!("  5. {last}\n");
 }
 
 /// A rise of the cluster version to which a migration leads, unless a member holds the version.

@@ -6,7 +6,7 @@ use norn_proto::{authpb, mvccpb};
 use pb::response_op::Response;
 
 use super::simple::alarm_name;
-use super::{Reply, Unsupported, is_put};
+use super::{Health, Reply, Unsupported, is_put};
 
 struct FieldWriter<'a> {
     out: &'a mut Vec<u8>,
@@ -70,26 +70,8 @@ impl FieldWriter<'_> {
                 self.field("Deleted", r.deleted);
                 r.prev_kvs.iter().for_each(|kv| self.key_value("Prev", kv));
             }
-            Reply::Txn(r) => {
-                self.header(&r.header);
-                self.field("Succeeded", r.succeeded);
-                for op in &r.responses {
-                    match &op.response {
-                        Some(Response::ResponseRange(r)) => self.reply(&Reply::Get(r))?,
-                        Some(Response::ResponsePut(r)) => self.reply(&Reply::Put(r))?,
-                        Some(Response::ResponseDeleteRange(r)) => self.reply(&Reply::Delete(r))?,
-                        other => self.field("Unknown", go::quote(format!("{other:?}").as_bytes())),
-                    }
-                }
-            }
-            Reply::Watch(r) => {
-                self.header(&r.header);
-                for event in &r.events {
-                    self.field("Type", if is_put(event) { "PUT" } else { "DELETE" });
-                    event.prev_kv.iter().for_each(|kv| self.key_value("Prev", kv));
-                    self.key_value("", &event.kv.clone().unwrap_or_default());
-                }
-            }
+            Reply::Txn(r) => self.txn(r)?,
+            Reply::Watch(r) => self.watch(r),
             Reply::LeaseGrant(r) => {
                 self.header(&r.header);
                 self.lease_id(r.id);
@@ -100,71 +82,18 @@ impl FieldWriter<'_> {
                 self.lease_id(r.id);
                 self.field("TTL", r.ttl);
             }
-            Reply::TimeToLive(r, _) => {
-                self.header(&r.header);
-                self.lease_id(r.id);
-                self.field("TTL", r.ttl);
-                self.field("GrantedTTL", r.granted_ttl);
-                r.keys.iter().for_each(|key| self.quoted("Key", key));
-            }
+            Reply::TimeToLive(r, _) => self.time_to_live(r),
             Reply::Leases(r) => {
                 self.header(&r.header);
                 r.leases.iter().for_each(|l| self.lease_id(l.id));
             }
-            Reply::Alarm(r) => {
-                self.header(&r.header);
-                for a in &r.alarms {
-                    self.id("MemberID", a.member_id);
-                    self.field("AlarmType", alarm_name(a.alarm));
-                    self.blank_line();
-                }
-            }
-            Reply::MemberList(r) => {
-                self.header(&r.header);
-                for m in &r.members {
-                    self.id("ID", m.id);
-                    self.quoted("Name", m.name.as_bytes());
-                    m.peer_ur_ls.iter().for_each(|u| self.quoted("PeerURL", u.as_bytes()));
-                    m.client_ur_ls.iter().for_each(|u| self.quoted("ClientURL", u.as_bytes()));
-                    self.field("IsLearner", m.is_learner);
-                    self.blank_line();
-                }
-            }
-            Reply::Health(all) => {
-                for h in *all {
-                    self.quoted("Endpoint", h.endpoint.as_bytes());
-                    self.field("Health", h.healthy);
-                    self.field("Took", go::format_duration(h.took));
-                    self.field("Error", &h.error);
-                    self.blank_line();
-                }
-            }
+            Reply::Alarm(r) => self.alarms(r),
+            Reply::MemberList(r) => self.members(r),
+            Reply::Health(all) => all.iter().for_each(|h| self.health(h)),
             Reply::Status(all) => all.iter().for_each(|(endpoint, s)| self.status(endpoint, s)),
-            Reply::HashKv(all) => {
-                for (endpoint, h) in *all {
-                    self.header(&h.header);
-                    self.quoted("Endpoint", endpoint.as_bytes());
-                    self.field("Hash", h.hash);
-                    self.field("HashRevision", h.hash_revision);
-                    self.blank_line();
-                }
-            }
-            Reply::RoleGet(_, r) => {
-                self.header(&r.header);
-                for p in &r.perm {
-                    let kind = authpb::permission::Type::try_from(p.perm_type)
-                        .map_or_else(|_| p.perm_type.to_string(), |t| t.as_str_name().to_owned());
-                    self.field("PermType", format!(" {kind}"));
-                    self.quoted("Key", &p.key);
-                    self.quoted("RangeEnd", &p.range_end);
-                }
-            }
-            Reply::RoleList(r) => {
-                self.header(&r.header);
-                let roles: String =
-                    r.roles.iter().map(|s| format!(" {}", go::quote(s.as_bytes()))).collect();
-                self.out.extend_from_slice(format!("\"Roles\" :{roles}\n").as_bytes());
-            }
+            Reply::HashKv(all) => all.iter().for_each(|(endpoint, h)| self.hash_kv(endpoint, h)),
+            Reply::RoleGet(_, r) => self.role(r),
+            Reply::RoleList(r) => self.roles(r),
             Reply::LeaseRevoke(_, r) => self.header(&r.header),
             Reply::RoleAdd(_, r) => self.header(&r.header),
             Reply::RoleDelete(_, r) => self.header(&r.header),
@@ -186,6 +115,92 @@ impl FieldWriter<'_> {
             | Reply::UserList(_) => return Err(Unsupported),
         }
         Ok(())
+    }
+
+    fn txn(&mut self, r: &pb::TxnResponse) -> Result<(), Unsupported> {
+        self.header(&r.header);
+        self.field("Succeeded", r.succeeded);
+        for op in &r.responses {
+            match &op.response {
+                Some(Response::ResponseRange(r)) => self.reply(&Reply::Get(r))?,
+                Some(Response::ResponsePut(r)) => self.reply(&Reply::Put(r))?,
+                Some(Response::ResponseDeleteRange(r)) => self.reply(&Reply::Delete(r))?,
+                other => self.field("Unknown", go::quote(format!("{other:?}").as_bytes())),
+            }
+        }
+        Ok(())
+    }
+
+    fn watch(&mut self, r: &pb::WatchResponse) {
+        self.header(&r.header);
+        for event in &r.events {
+            self.field("Type", if is_put(event) { "PUT" } else { "DELETE" });
+            event.prev_kv.iter().for_each(|kv| self.key_value("Prev", kv));
+            self.key_value("", &event.kv.clone().unwrap_or_default());
+        }
+    }
+
+    fn time_to_live(&mut self, r: &pb::LeaseTimeToLiveResponse) {
+        self.header(&r.header);
+        self.lease_id(r.id);
+        self.field("TTL", r.ttl);
+        self.field("GrantedTTL", r.granted_ttl);
+        r.keys.iter().for_each(|key| self.quoted("Key", key));
+    }
+
+    fn alarms(&mut self, r: &pb::AlarmResponse) {
+        self.header(&r.header);
+        for a in &r.alarms {
+            self.id("MemberID", a.member_id);
+            self.field("AlarmType", alarm_name(a.alarm));
+            self.blank_line();
+        }
+    }
+
+    fn members(&mut self, r: &pb::MemberListResponse) {
+        self.header(&r.header);
+        for m in &r.members {
+            self.id("ID", m.id);
+            self.quoted("Name", m.name.as_bytes());
+            m.peer_ur_ls.iter().for_each(|u| self.quoted("PeerURL", u.as_bytes()));
+            m.client_ur_ls.iter().for_each(|u| self.quoted("ClientURL", u.as_bytes()));
+            self.field("IsLearner", m.is_learner);
+            self.blank_line();
+        }
+    }
+
+    fn health(&mut self, h: &Health) {
+        self.quoted("Endpoint", h.endpoint.as_bytes());
+        self.field("Health", h.healthy);
+        self.field("Took", go::format_duration(h.took));
+        self.field("Error", &h.error);
+        self.blank_line();
+    }
+
+    fn hash_kv(&mut self, endpoint: &str, h: &pb::HashKvResponse) {
+        self.header(&h.header);
+        self.quoted("Endpoint", endpoint.as_bytes());
+        self.field("Hash", h.hash);
+        self.field("HashRevision", h.hash_revision);
+        self.blank_line();
+    }
+
+    fn role(&mut self, r: &pb::AuthRoleGetResponse) {
+        self.header(&r.header);
+        for p in &r.perm {
+            let kind = authpb::permission::Type::try_from(p.perm_type)
+                .map_or_else(|_| p.perm_type.to_string(), |t| t.as_str_name().to_owned());
+            self.field("PermType", format!(" {kind}"));
+            self.quoted("Key", &p.key);
+            self.quoted("RangeEnd", &p.range_end);
+        }
+    }
+
+    fn roles(&mut self, r: &pb::AuthRoleListResponse) {
+        self.header(&r.header);
+        let roles: String =
+            r.roles.iter().map(|s| format!(" {}", go::quote(s.as_bytes()))).collect();
+        self.out.extend_from_slice(format!("\"Roles\" :{roles}\n").as_bytes());
     }
 
     fn lease_id(&mut self, id: i64) {

@@ -267,6 +267,48 @@ fn header_only(header: &Option<pb::ResponseHeader>) -> String {
     JsonObject::new().header(header).finish()
 }
 
+fn lease_grant(r: &pb::LeaseGrantResponse) -> String {
+    JsonObject::new()
+        .inline_header(&r.header)
+        .number_always("ID", r.id)
+        .number_always("TTL", r.ttl)
+        .raw("Error", &go::json_string(&r.error))
+        .finish()
+}
+
+fn time_to_live(r: &pb::LeaseTimeToLiveResponse) -> String {
+    JsonObject::new()
+        .inline_header(&r.header)
+        .number_always("id", r.id)
+        .number_always("ttl", r.ttl)
+        .number_always("granted-ttl", r.granted_ttl)
+        .raw("keys", &nullable(r.keys.iter().map(|k| base64(k)).collect()))
+        .finish()
+}
+
+fn leases(r: &pb::LeaseLeasesResponse) -> String {
+    let leases = r.leases.iter().map(|l| JsonObject::new().number_always("id", l.id).finish());
+    JsonObject::new().inline_header(&r.header).raw("leases", &array(leases.collect())).finish()
+}
+
+fn alarms(r: &pb::AlarmResponse) -> String {
+    let alarms = r.alarms.iter().map(|a| {
+        JsonObject::new().number("memberID", a.member_id).number("alarm", a.alarm).finish()
+    });
+    JsonObject::new().header(&r.header).list("alarms", alarms.collect()).finish()
+}
+
+fn role(r: &pb::AuthRoleGetResponse) -> String {
+    let perm = r.perm.iter().map(|p| {
+        JsonObject::new()
+            .number("permType", p.perm_type)
+            .bytes("key", &p.key)
+            .bytes("range_end", &p.range_end)
+            .finish()
+    });
+    JsonObject::new().header(&r.header).list("perm", perm.collect()).finish()
+}
+
 pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>, hex: bool) {
     let text = match reply {
         Reply::Get(r) => range(r),
@@ -274,52 +316,16 @@ pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>, hex: bool) {
         Reply::Delete(r) => delete(r),
         Reply::Txn(r) => txn(r),
         Reply::Watch(r) => watch(r),
-        Reply::LeaseGrant(r) => JsonObject::new()
-            .inline_header(&r.header)
-            .number_always("ID", r.id)
-            .number_always("TTL", r.ttl)
-            .raw("Error", &go::json_string(&r.error))
-            .finish(),
+        Reply::LeaseGrant(r) => lease_grant(r),
         Reply::KeepAlive(r) => JsonObject::new()
             .inline_header(&r.header)
             .number_always("ID", r.id)
             .number_always("TTL", r.ttl)
             .finish(),
-        Reply::TimeToLive(r, _) => JsonObject::new()
-            .inline_header(&r.header)
-            .number_always("id", r.id)
-            .number_always("ttl", r.ttl)
-            .number_always("granted-ttl", r.granted_ttl)
-            .raw("keys", &nullable(r.keys.iter().map(|k| base64(k)).collect()))
-            .finish(),
-        Reply::Leases(r) => JsonObject::new()
-            .inline_header(&r.header)
-            .raw(
-                "leases",
-                &array(
-                    r.leases
-                        .iter()
-                        .map(|l| JsonObject::new().number_always("id", l.id).finish())
-                        .collect(),
-                ),
-            )
-            .finish(),
+        Reply::TimeToLive(r, _) => time_to_live(r),
+        Reply::Leases(r) => leases(r),
         Reply::LeaseRevoke(_, r) => header_only(&r.header),
-        Reply::Alarm(r) => JsonObject::new()
-            .header(&r.header)
-            .list(
-                "alarms",
-                r.alarms
-                    .iter()
-                    .map(|a| {
-                        JsonObject::new()
-                            .number("memberID", a.member_id)
-                            .number("alarm", a.alarm)
-                            .finish()
-                    })
-                    .collect(),
-            )
-            .finish(),
+        Reply::Alarm(r) => alarms(r),
         Reply::MemberAdd(r) => JsonObject { hex, ..JsonObject::new() }
             .header(&r.header)
             .object("member", r.member.as_ref().map(|m| member(m, hex)))
@@ -341,16 +347,7 @@ pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>, hex: bool) {
             .bool("enabled", r.enabled)
             .number("authRevision", r.auth_revision)
             .finish(),
-        Reply::RoleGet(_, r) => {
-            let perm = r.perm.iter().map(|p| {
-                JsonObject::new()
-                    .number("permType", p.perm_type)
-                    .bytes("key", &p.key)
-                    .bytes("range_end", &p.range_end)
-                    .finish()
-            });
-            JsonObject::new().header(&r.header).list("perm", perm.collect()).finish()
-        }
+        Reply::RoleGet(_, r) => role(r),
         Reply::RoleList(r) => {
             JsonObject::new().header(&r.header).strings("roles", &r.roles).finish()
         }

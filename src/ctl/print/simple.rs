@@ -5,112 +5,37 @@ use norn_proto::etcdserverpb as pb;
 use norn_proto::{authpb, mvccpb};
 use pb::response_op::Response;
 
-use super::{Printer, Reply, hash_rows, is_put, member_rows, prefix_end, status_rows};
+use super::{Health, Printer, Reply, hash_rows, is_put, member_rows, prefix_end, status_rows};
 
 pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>, printer: &Printer) {
-    let mut line = |text: String| {
-        out.extend_from_slice(text.as_bytes());
-        out.push(b'\n');
-    };
+    let mut line = |text: String| write_line(out, &text);
     match reply {
-        Reply::Get(r) => {
-            for kv in &r.kvs {
-                write_key_value(out, kv, printer);
-            }
-        }
+        Reply::Get(r) => r.kvs.iter().for_each(|kv| write_key_value(out, kv, printer)),
         Reply::Put(r) => {
             line("OK".into());
-            if let Some(kv) = &r.prev_kv {
-                write_key_value(out, kv, printer);
-            }
+            r.prev_kv.iter().for_each(|kv| write_key_value(out, kv, printer));
         }
         Reply::Delete(r) => {
             line(r.deleted.to_string());
-            for kv in &r.prev_kvs {
-                write_key_value(out, kv, printer);
-            }
+            r.prev_kvs.iter().for_each(|kv| write_key_value(out, kv, printer));
         }
-        Reply::Txn(r) => {
-            line(if r.succeeded { "SUCCESS" } else { "FAILURE" }.into());
-            for op in &r.responses {
-                out.push(b'\n');
-                match &op.response {
-                    Some(Response::ResponseRange(r)) => render(out, &Reply::Get(r), printer),
-                    Some(Response::ResponsePut(r)) => render(out, &Reply::Put(r), printer),
-                    Some(Response::ResponseDeleteRange(r)) => {
-                        render(out, &Reply::Delete(r), printer);
-                    }
-                    other => {
-                        out.extend_from_slice(
-                            format!("unexpected response {other:?}\n").as_bytes(),
-                        );
-                    }
-                }
-            }
-        }
-        Reply::Watch(r) => {
-            if r.events.is_empty() && !r.canceled && !r.created {
-                line(format!("progress notify: {}", r.header.unwrap_or_default().revision));
-            }
-            for event in &r.events {
-                out.extend_from_slice(if is_put(event) { b"PUT\n" } else { b"DELETE\n" });
-                if let Some(kv) = &event.prev_kv {
-                    write_key_value(out, kv, printer);
-                }
-                write_key_value(out, &event.kv.clone().unwrap_or_default(), printer);
-            }
-        }
+        Reply::Txn(r) => write_txn(out, r, printer),
+        Reply::Watch(r) => write_watch(out, r, printer),
         Reply::LeaseGrant(r) => line(format!("lease {:016x} granted with TTL({}s)", r.id, r.ttl)),
         Reply::LeaseRevoke(id, _) => line(format!("lease {id:016x} revoked")),
         Reply::KeepAlive(r) => line(format!("lease {:016x} keepalived with TTL({})", r.id, r.ttl)),
-        Reply::TimeToLive(r, with_keys) => {
-            if r.granted_ttl == 0 && r.ttl == -1 {
-                return line(format!("lease {:016x} already expired", r.id));
-            }
-            let mut text = format!(
-                "lease {:016x} granted with TTL({}s), remaining({}s)",
-                r.id, r.granted_ttl, r.ttl
-            );
-            out.append(&mut std::mem::take(&mut text).into_bytes());
-            if *with_keys {
-                out.extend_from_slice(b", attached keys([");
-                out.extend_from_slice(&r.keys.join(&b' '));
-                out.extend_from_slice(b"])");
-            }
-            out.push(b'\n');
-        }
+        Reply::TimeToLive(r, with_keys) => write_time_to_live(out, r, *with_keys),
         Reply::Leases(r) => {
             line(format!("found {} leases", r.leases.len()));
             r.leases.iter().for_each(|l| line(format!("{:016x}", l.id)));
         }
-        Reply::Alarm(r) => {
-            for a in &r.alarms {
-                line(
-                    format!("memberID:{} alarm:{} ", a.member_id, alarm_name(a.alarm))
-                        .trim_end()
-                        .into(),
-                );
-            }
-        }
-        Reply::MemberAdd(r) => {
-            let member = r.member.clone().unwrap_or_default();
-            let how = if member.is_learner { " as learner" } else { "" };
-            let cluster = r.header.unwrap_or_default().cluster_id;
-            line(format!("Member {:>16x} added{how} to cluster {cluster:>16x}", member.id));
-        }
+        Reply::Alarm(r) => r.alarms.iter().for_each(|alarm| line(alarm_text(alarm))),
+        Reply::MemberAdd(r) => line(added_member_text(r)),
         Reply::MemberRemove(id, r) => member_line(out, *id, "removed from", r.header),
         Reply::MemberUpdate(id, r) => member_line(out, *id, "updated in", r.header),
         Reply::MemberPromote(id, r) => member_line(out, *id, "promoted in", r.header),
         Reply::MemberList(r) => member_rows(r).iter().for_each(|row| line(row.join(", "))),
-        Reply::Health(all) => {
-            for h in all.iter().filter(|h| h.healthy) {
-                line(format!(
-                    "{} is healthy: successfully committed proposal: took = {}",
-                    h.endpoint,
-                    go::format_duration(h.took)
-                ));
-            }
-        }
+        Reply::Health(all) => all.iter().filter(|h| h.healthy).for_each(|h| line(health_text(h))),
         Reply::Status(all) => status_rows(all).iter().for_each(|row| line(row.join(", "))),
         Reply::HashKv(all) => hash_rows(all).iter().for_each(|row| line(row.join(", "))),
         Reply::MoveLeader(from, to, _) => {
@@ -128,19 +53,7 @@ pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>, printer: &Printer) {
         Reply::RoleDelete(role, _) => line(format!("Role {role} deleted")),
         Reply::RoleList(r) => r.roles.iter().for_each(|role| line(role.clone())),
         Reply::RoleGrant(role, _) => line(format!("Role {role} updated")),
-        Reply::RoleRevoke(role, key, end, _) => {
-            let key = String::from_utf8_lossy(key);
-            line(match *end {
-                b"" => format!("Permission of key {key} is revoked from role {role}"),
-                b"\0" => {
-                    format!("Permission of range [{key}, <open ended> is revoked from role {role}")
-                }
-                end => format!(
-                    "Permission of range [{key}, {}) is revoked from role {role}",
-                    String::from_utf8_lossy(end)
-                ),
-            });
-        }
+        Reply::RoleRevoke(role, key, end, _) => line(revoked_permission_text(role, key, end)),
         Reply::UserAdd(user, _) => line(format!("User {user} created")),
         Reply::UserGet(user, r) => {
             line(format!("User: {user}"));
@@ -154,6 +67,84 @@ pub(super) fn render(out: &mut Vec<u8>, reply: &Reply<'_>, printer: &Printer) {
         Reply::UserRevoke(user, role, _) => {
             line(format!("Role {role} is revoked from user {user}"));
         }
+    }
+}
+
+fn write_line(out: &mut Vec<u8>, text: &str) {
+    out.extend_from_slice(text.as_bytes());
+    out.push(b'\n');
+}
+
+fn write_txn(out: &mut Vec<u8>, r: &pb::TxnResponse, printer: &Printer) {
+    write_line(out, if r.succeeded { "SUCCESS" } else { "FAILURE" });
+    for op in &r.responses {
+        out.push(b'\n');
+        match &op.response {
+            Some(Response::ResponseRange(r)) => render(out, &Reply::Get(r), printer),
+            Some(Response::ResponsePut(r)) => render(out, &Reply::Put(r), printer),
+            Some(Response::ResponseDeleteRange(r)) => {
+                render(out, &Reply::Delete(r), printer);
+            }
+            other => write_line(out, &format!("unexpected response {other:?}")),
+        }
+    }
+}
+
+fn write_watch(out: &mut Vec<u8>, r: &pb::WatchResponse, printer: &Printer) {
+    if r.events.is_empty() && !r.canceled && !r.created {
+        write_line(out, &format!("progress notify: {}", r.header.unwrap_or_default().revision));
+    }
+    for event in &r.events {
+        out.extend_from_slice(if is_put(event) { b"PUT\n" } else { b"DELETE\n" });
+        if let Some(kv) = &event.prev_kv {
+            write_key_value(out, kv, printer);
+        }
+        write_key_value(out, &event.kv.clone().unwrap_or_default(), printer);
+    }
+}
+
+fn write_time_to_live(out: &mut Vec<u8>, r: &pb::LeaseTimeToLiveResponse, with_keys: bool) {
+    if r.granted_ttl == 0 && r.ttl == -1 {
+        return write_line(out, &format!("lease {:016x} already expired", r.id));
+    }
+    let text =
+        format!("lease {:016x} granted with TTL({}s), remaining({}s)", r.id, r.granted_ttl, r.ttl);
+    out.extend_from_slice(text.as_bytes());
+    if with_keys {
+        out.extend_from_slice(b", attached keys([");
+        out.extend_from_slice(&r.keys.join(&b' '));
+        out.extend_from_slice(b"])");
+    }
+    out.push(b'\n');
+}
+
+fn alarm_text(alarm: &pb::AlarmMember) -> String {
+    format!("memberID:{} alarm:{}", alarm.member_id, alarm_name(alarm.alarm))
+}
+
+fn added_member_text(r: &pb::MemberAddResponse) -> String {
+    let member = r.member.clone().unwrap_or_default();
+    let how = if member.is_learner { " as learner" } else { "" };
+    let cluster = r.header.unwrap_or_default().cluster_id;
+    format!("Member {:>16x} added{how} to cluster {cluster:>16x}", member.id)
+}
+
+fn health_text(health: &Health) -> String {
+    let took = go::format_duration(health.took);
+    format!("{} is healthy: successfully committed proposal: took = {took}", health.endpoint)
+}
+
+fn revoked_permission_text(role: &str, key: &[u8], end: &[u8]) -> String {
+    let key = String::from_utf8_lossy(key);
+    match end {
+        b"" => format!("Permission of key {key} is revoked from role {role}"),
+        b"\0" => {
+            format!("Permission of range [{key}, <open ended> is revoked from role {role}")
+        }
+        end => format!(
+            "Permission of range [{key}, {}) is revoked from role {role}",
+            String::from_utf8_lossy(end)
+        ),
     }
 }
 
