@@ -218,11 +218,6 @@ impl LayeredReader {
 
     fn run(&self, op: &DiskOp) -> Result<(), DiskError> {
         self.check(op)?;
-        let grown = |file: &FileName, to: u64| -> Result<(), DiskError> {
-            let handle = self.open_writable(file)?;
-            let len = handle.metadata().map_err(|error| to_disk_error(file, "stat", &error))?.len();
-            handle.set_len(len.max(to)).map_err(|error| to_disk_error(file, "extend", &error))
-        };
         match op {
             DiskOp::MakeDir { dir } => entries::create_dir(&self.upper(dir))
                 .map_err(|error| to_disk_error(dir, "create", &error)),
@@ -239,25 +234,12 @@ impl LayeredReader {
                 .open_writable(file)?
                 .write_all_at(data, *offset)
                 .map_err(|error| to_disk_error(file, "write", &error)),
-            DiskOp::Zero { file, offset, len } => {
-                grown(file, offset + len)?;
-                let handle = self.open_writable(file)?;
-                let zeros = vec![0; 1 << 20];
-                let mut at = *offset;
-                while at < offset + len {
-                    let chunk = (offset + len - at).min(zeros.len() as u64);
-                    handle
-                        .write_all_at(&zeros[..chunk as usize], at)
-                        .map_err(|error| to_disk_error(file, "write", &error))?;
-                    at += chunk;
-                }
-                Ok(())
-            }
+            DiskOp::Zero { file, offset, len } => self.zero(file, *offset, *len),
             DiskOp::SetLen { file, len } => self
                 .open_writable(file)?
                 .set_len(*len)
                 .map_err(|error| to_disk_error(file, "truncate", &error)),
-            DiskOp::Reserve { file, len } => grown(file, *len),
+            DiskOp::Reserve { file, len } => self.grow(file, *len),
             DiskOp::Rename { from, to } => {
                 if self.path(from).is_none() && self.path(to).is_some() {
                     return Ok(());
@@ -294,6 +276,27 @@ impl LayeredReader {
                 .map_err(|error| to_disk_error(file, "sync", &error)),
             DiskOp::Sync { .. } | DiskOp::SyncDir { .. } | DiskOp::Close { .. } => Ok(()),
         }
+    }
+
+    fn grow(&self, file: &FileName, to: u64) -> Result<(), DiskError> {
+        let handle = self.open_writable(file)?;
+        let len = handle.metadata().map_err(|error| to_disk_error(file, "stat", &error))?.len();
+        handle.set_len(len.max(to)).map_err(|error| to_disk_error(file, "extend", &error))
+    }
+
+    fn zero(&self, file: &FileName, offset: u64, len: u64) -> Result<(), DiskError> {
+        self.grow(file, offset + len)?;
+        let handle = self.open_writable(file)?;
+        let zeros = vec![0; 1 << 20];
+        let mut at = offset;
+        while at < offset + len {
+            let chunk = (offset + len - at).min(zeros.len() as u64);
+            handle
+                .write_all_at(&zeros[..chunk as usize], at)
+                .map_err(|error| to_disk_error(file, "write", &error))?;
+            at += chunk;
+        }
+        Ok(())
     }
 }
 

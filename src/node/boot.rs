@@ -279,18 +279,23 @@ fn resume<D: Disk, R: Reader>(
         wal.wal.hold_all();
     }
     let applied = store.0.applied_index();
-    let text = match source {
-        StateSource::Empty => Some("rebuilding the revision log from the write-ahead log"),
-        StateSource::Fetched => Some("rebuilt the revision log from a peer's snapshot"),
-        StateSource::Store if applied < base => Some(
-            "the revision log is older than the last checkpoint; replaying the write-ahead log",
-        ),
-        StateSource::Store | StateSource::Database | StateSource::Received => None,
-    };
+    let text = recovery_note(source, applied < base);
     files.notes.extend(text.map(|text| (text, vec![("applied-index", applied.to_string())])));
     files.finish(states, &store.0)?;
     let identity = restart(files.disk, config, wal, (applied, &store.1.members), &mut files.notes)?;
     Ok((store, identity))
+}
+
+/// What the operator should know about the source of the state.
+fn recovery_note(source: StateSource, is_before_checkpoint: bool) -> Option<&'static str> {
+    match source {
+        StateSource::Empty => Some("rebuilding the revision log from the write-ahead log"),
+        StateSource::Fetched => Some("rebuilt the revision log from a peer's snapshot"),
+        StateSource::Store if is_before_checkpoint => Some(
+            "the revision log is older than the last checkpoint; replaying the write-ahead log",
+        ),
+        StateSource::Store | StateSource::Database | StateSource::Received => None,
+    }
 }
 
 fn open_wal<D: Disk, R: Reader>(

@@ -184,10 +184,7 @@ impl MemberConfig {
         let name = values.text("name").to_owned();
         let (urls, client_tls) = MemberUrls::from_flags(values, machine)?;
         let (tick_ms, election_ticks) = check_times(values)?;
-        let is_listening = values.is_set("listen-client-urls") && !values.is_file;
-        if is_listening && !values.is_set("advertise-client-urls") {
-            return Err(ConfigError::NoAdvertiseClientUrls);
-        }
+        check_client_urls_are_advertised(values)?;
         let auto_compaction = auto_compaction(values)?;
         if values.duration("compact-hash-check-time").is_zero() {
             return Err(ConfigError::ZeroCompactHashCheckTime);
@@ -197,20 +194,9 @@ impl MemberConfig {
             Discovery::Flags => urls.initial_cluster(values),
             _ => String::new(),
         };
-        let data_dir = match values.text("data-dir") {
-            "" => PathBuf::from(format!("{name}.etcd")),
-            path => PathBuf::from(path),
-        };
+        let data_dir = data_dir(values);
         let wal_dir = Some(values.text("wal-dir")).filter(|dir| !dir.is_empty());
-        // If one of the two is 0, the defaults of Go's gRPC count.
-        let (keepalive_ms, keepalive_timeout_ms) = match (
-            values.duration_ms("grpc-keepalive-interval"),
-            values.duration_ms("grpc-keepalive-timeout"),
-        ) {
-            (0, _) | (_, 0) => (2 * HOUR_MS, 20_000),
-            // Go's gRPC pings at most once a second.
-            (interval, timeout) => (interval.max(1_000), timeout),
-        };
+        let (keepalive_ms, keepalive_timeout_ms) = keepalive_ms(values);
         let gates = Gates::parse(values.text("feature-gates"))?;
         let mut config = MemberConfig {
             // Only a new member needs it, and reports the error.
@@ -242,25 +228,14 @@ impl MemberConfig {
             streams_max: streams_max(values.uint("max-concurrent-streams")),
             keepalive_ms,
             keepalive_timeout_ms,
-            keepalive_min: match values.duration("grpc-keepalive-min-time") {
-                Duration::ZERO => KEEPALIVE_MIN,
-                min => min,
-            },
+            keepalive_min: keepalive_min(values),
             snapshot_count: or_default(values.uint("snapshot-count"), 10_000),
             catch_up_entries: or_default(values.uint("snapshot-catchup-entries"), 5_000),
             wals_max: values.uint("max-wals") as usize,
             snapshots_max: values.uint("max-snapshots") as usize,
             auto_compaction,
-            watch_progress_interval_ms: ms_or_default(
-                values,
-                "watch-progress-notify-interval",
-                600_000,
-            )
-            .max(100),
-            compact_records: match usize::try_from(values.int("compaction-batch-limit")) {
-                Ok(0) | Err(_) => 1_000,
-                Ok(records) => records,
-            },
+            watch_progress_interval_ms: watch_progress_interval_ms(values),
+            compact_records: compact_records(values),
             compact_pause_ms: ms_or_default(values, "compaction-sleep-interval", 10),
             downgrade_check_ms: downgrade_check_ms(values),
             lease_checkpoint: gates.is_on("LeaseCheckpoint"),
@@ -268,20 +243,9 @@ impl MemberConfig {
             corrupt_check_time: values.duration("corrupt-check-time"),
             compact_hash_check_time: values.duration("compact-hash-check-time"),
             force_new_cluster: values.bool("force-new-cluster"),
-            auth_token_ttl_ms: match values.text("auth-token").split(',').next() {
-                Some("simple") => {
-                    or_default(values.uint("auth-token-ttl"), 300).saturating_mul(1_000)
-                }
-                Some("") | None => 0,
-                // JWTs carry their own expiry, so this value is not used for them.
-                Some("jwt") => 300_000,
-                Some(_) => return Err(ConfigError::UnknownTokenType),
-            },
+            auth_token_ttl_ms: auth_token_ttl_ms(values)?,
             jwt: JwtProvider::from_flag(values.text("auth-token"))?.map(Arc::new),
-            bcrypt_cost: u32::try_from(values.uint("bcrypt-cost"))
-                .ok()
-                .filter(|cost| (4..=31).contains(cost))
-                .unwrap_or(10),
+            bcrypt_cost: bcrypt_cost(values),
             no_fsync: values.bool("unsafe-no-fsync"),
             pprof: values.bool("enable-pprof"),
             is_debugging: Level::parse(values.text("log-level")) == Some(Level::Debug),
@@ -358,20 +322,7 @@ impl MemberConfig {
         if u64::from(self.bcrypt_cost) != values.uint("bcrypt-cost") {
             warn("--bcrypt-cost is not between 4 and 31: using 10");
         }
-        if values.is_set("max-snapshots") {
-            warn("--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.");
-        }
-        if values.text("discovery-fallback") == "proxy" {
-            warn(
-                "--discovery-fallback=proxy is deprecated and has no effect: the v2 proxy is gone",
-            );
-        }
-        if values.is_set("v2-deprecation") {
-            warn(
-                "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default \
-                 value is enforced, ignoring user input.",
-            );
-        }
+        deprecated_flag_warnings(values, &mut warn);
         if self.listen_client_http_urls.is_empty() {
             warn(
                 "Running http and grpc server on single port. This is not recommended for \
@@ -398,6 +349,81 @@ impl MemberConfig {
             warn(&format!("cipher suite {name} is not offered by norn"));
         }
     }
+}
+
+fn deprecated_flag_warnings(values: &FlagValues, warn: &mut impl FnMut(&str)) {
+    if values.is_set("max-snapshots") {
+        warn("--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.");
+    }
+    if values.text("discovery-fallback") == "proxy" {
+        warn("--discovery-fallback=proxy is deprecated and has no effect: the v2 proxy is gone");
+    }
+    if values.is_set("v2-deprecation") {
+        warn(
+            "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default \
+                 value is enforced, ignoring user input.",
+        );
+    }
+}
+
+fn check_client_urls_are_advertised(values: &FlagValues) -> Result<(), ConfigError> {
+    let is_listening = values.is_set("listen-client-urls") && !values.is_file;
+    if is_listening && !values.is_set("advertise-client-urls") {
+        return Err(ConfigError::NoAdvertiseClientUrls);
+    }
+    Ok(())
+}
+
+fn data_dir(values: &FlagValues) -> PathBuf {
+    match values.text("data-dir") {
+        "" => PathBuf::from(format!("{}.etcd", values.text("name"))),
+        path => PathBuf::from(path),
+    }
+}
+
+/// The interval and the timeout of pings. If one of the two is 0, the defaults of Go's gRPC count.
+fn keepalive_ms(values: &FlagValues) -> (u64, u64) {
+    match (
+        values.duration_ms("grpc-keepalive-interval"),
+        values.duration_ms("grpc-keepalive-timeout"),
+    ) {
+        (0, _) | (_, 0) => (2 * HOUR_MS, 20_000),
+        // Go's gRPC pings at most once a second.
+        (interval, timeout) => (interval.max(1_000), timeout),
+    }
+}
+
+fn keepalive_min(values: &FlagValues) -> Duration {
+    match values.duration("grpc-keepalive-min-time") {
+        Duration::ZERO => KEEPALIVE_MIN,
+        min => min,
+    }
+}
+
+fn watch_progress_interval_ms(values: &FlagValues) -> u64 {
+    ms_or_default(values, "watch-progress-notify-interval", 600_000).max(100)
+}
+
+fn compact_records(values: &FlagValues) -> usize {
+    match usize::try_from(values.int("compaction-batch-limit")) {
+        Ok(0) | Err(_) => 1_000,
+        Ok(records) => records,
+    }
+}
+
+fn auth_token_ttl_ms(values: &FlagValues) -> Result<u64, ConfigError> {
+    Ok(match values.text("auth-token").split(',').next() {
+        Some("simple") => or_default(values.uint("auth-token-ttl"), 300).saturating_mul(1_000),
+        Some("") | None => 0,
+        // JWTs carry their own expiry, so this value is not used for them.
+        Some("jwt") => 300_000,
+        Some(_) => return Err(ConfigError::UnknownTokenType),
+    })
+}
+
+fn bcrypt_cost(values: &FlagValues) -> u32 {
+    let cost = u32::try_from(values.uint("bcrypt-cost")).ok();
+    cost.filter(|cost| (4..=31).contains(cost)).unwrap_or(10)
 }
 
 /// `--memory-budget`, which the flag parser has validated.

@@ -227,18 +227,7 @@ async fn serve_connection(
     let remote = stream.remote_address().map(RemoteAddress);
     let (mut stream, flush) = WriteBuffer::new(stream);
     let is_secure = tls_peer.is_some();
-    let is_http2 = match serves {
-        ListenerKind::GrpcOnly => true,
-        ListenerKind::HttpOnly | ListenerKind::Metrics | ListenerKind::Peers => false,
-        ListenerKind::GrpcAndHttp => {
-            let begins = stream.begins_with(HTTP2_PREFACE);
-            match time::timeout(HEADER_TIMEOUT, begins).await {
-                Ok(Ok(is_http2)) => is_http2,
-                // The client was idle for too long, or has disconnected.
-                _ => return,
-            }
-        }
-    };
+    let Some(is_http2) = speaks_http2(serves, &mut stream).await else { return };
     // Boxed, so that a connection in its handshake is not as large as the largest future that it
     // may become.
     if is_http2 {
@@ -261,20 +250,36 @@ async fn serve_connection(
             (serves, is_scarce),
             stop,
         ));
-        let stall_timer = || async {
-            match serves {
-                ListenerKind::Peers => time::sleep(WRITE_STALL_TIMEOUT).await,
-                ListenerKind::Metrics => time::sleep(METRICS_WRITE_STALL_TIMEOUT).await,
-                // A client may pause for as long as nobody needs its memory.
-                _ => core.client_at(remote.map(|at| at.0)).account.wait_for_eviction().await,
-            }
-        };
-        flush.run_with_stall_timer(served, stall_timer).await;
+        flush.run_with_stall_timer(served, || write_stall(&core, serves, remote)).await;
     }
     if is_secure {
         permit.throttle_tls_close().await;
     }
     permit.wait_for_batch_slot().await;
+}
+
+/// `None` if the client was idle for too long, or has disconnected.
+async fn speaks_http2(
+    serves: ListenerKind,
+    stream: &mut WriteBuffer<MaybeTlsStream>,
+) -> Option<bool> {
+    match serves {
+        ListenerKind::GrpcOnly => Some(true),
+        ListenerKind::HttpOnly | ListenerKind::Metrics | ListenerKind::Peers => Some(false),
+        ListenerKind::GrpcAndHttp => {
+            time::timeout(HEADER_TIMEOUT, stream.begins_with(HTTP2_PREFACE)).await.ok()?.ok()
+        }
+    }
+}
+
+/// Completes when a connection whose writes stall is to be closed.
+async fn write_stall(core: &Rc<Core>, serves: ListenerKind, remote: Option<RemoteAddress>) {
+    match serves {
+        ListenerKind::Peers => time::sleep(WRITE_STALL_TIMEOUT).await,
+        ListenerKind::Metrics => time::sleep(METRICS_WRITE_STALL_TIMEOUT).await,
+        // A client may pause for as long as nobody needs its memory.
+        _ => core.client_at(remote.map(|at| at.0)).account.wait_for_eviction().await,
+    }
 }
 
 fn header_timeout(serves: ListenerKind, is_scarce: bool) -> Duration {
@@ -296,16 +301,7 @@ async fn serve_http1(
     let (stream, probes) = HalfCloseStream::new(shared.clone());
     let service = service_fn(move |mut request: Request<Incoming>| {
         let probe = probes.begin(&request);
-        // HTTP/1.0 has no chunks.
-        if request.version() == Version::HTTP_11 {
-            request.extensions_mut().insert(AllowsOwnChunks);
-        }
-        if let Some(remote) = remote {
-            request.extensions_mut().insert(remote);
-        }
-        if let Some(tls_peer) = &tls_peer {
-            request.extensions_mut().insert(tls_peer.clone());
-        }
+        add_connection_info(&mut request, remote, tls_peer.as_ref());
         let (core, config) = (Rc::clone(&node), Rc::clone(&config));
         let (upgrade, stream) = (Rc::clone(&kept), shared.clone());
         Box::pin(async move {
@@ -322,11 +318,7 @@ async fn serve_http1(
             Ok::<_, Infallible>(stream.respond(response))
         })
     });
-    let mut builder = http1::Builder::new();
-    builder.timer(HyperTimer::new()).header_read_timeout(header_timeout(serves, is_scarce));
-    builder.keep_alive(!is_scarce);
-    // Go writes header names in title case, and scripts look for them so.
-    builder.title_case_headers(true);
+    let builder = http1_builder(serves, is_scarce);
     let mut served = builder.serve_connection(TokioIo::new(stream), service);
     // Errors at the end of a connection concern only its client.
     let ended = runtime::select! {
@@ -355,6 +347,32 @@ async fn serve_http1(
             }
         }
     }
+}
+
+fn add_connection_info(
+    request: &mut Request<Incoming>,
+    remote: Option<RemoteAddress>,
+    tls_peer: Option<&TlsPeerIdentity>,
+) {
+    // HTTP/1.0 has no chunks.
+    if request.version() == Version::HTTP_11 {
+        request.extensions_mut().insert(AllowsOwnChunks);
+    }
+    if let Some(remote) = remote {
+        request.extensions_mut().insert(remote);
+    }
+    if let Some(tls_peer) = tls_peer {
+        request.extensions_mut().insert(tls_peer.clone());
+    }
+}
+
+fn http1_builder(serves: ListenerKind, is_scarce: bool) -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder.timer(HyperTimer::new()).header_read_timeout(header_timeout(serves, is_scarce));
+    builder.keep_alive(!is_scarce);
+    // Go writes header names in title case, and scripts look for them so.
+    builder.title_case_headers(true);
+    builder
 }
 
 /// Drains what a client still sends after an early rejection. Closing the connection first would

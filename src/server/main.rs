@@ -2,7 +2,7 @@
 
 use norn_go as go;
 use norn_server::config::file::{self as config_file, ConfigFileError};
-use norn_server::config::flags::{self, FlagsError, ParseArgsError};
+use norn_server::config::flags::{self, FlagValues, FlagsError, ParseArgsError};
 use norn_server::config::removed_flags::removed_flag_advice;
 use norn_server::config::{MemberConfig, default_host};
 use norn_server::log::{Level, Log, LogError, Value};
@@ -72,11 +72,7 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> ProcessExit {
         Err(error) => return usage_error(&error.to_string(), None),
     };
     if values.bool("version") {
-        println!("etcd Version: {}", norn_node::SERVER_VERSION);
-        println!("Git SHA: norn-{}", env!("CARGO_PKG_VERSION"));
-        println!("Go Version: none (Norn {}, Rust)", env!("CARGO_PKG_VERSION"));
-        println!("Go OS/Arch: {}/{}", std::env::consts::OS, norn_server::go_arch());
-        println!("Norn Commit: {}", norn_server::COMMIT);
+        print_version();
         return ProcessExit::Code(0);
     }
     let (values, file) = match values.text("config-file") {
@@ -107,13 +103,35 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> ProcessExit {
         }
     };
     panic_hook::log_to(&log);
+    let Some(mut config) = configure(&values, file.as_ref(), all, &log) else {
+        return ProcessExit::Code(1);
+    };
+    config.connections_max = open_files::raise_limit();
+    log.run_non_blocking(|| serve::run_member(config, log.clone()))
+}
+
+fn print_version() {
+    println!("etcd Version: {}", norn_node::SERVER_VERSION);
+    println!("Git SHA: norn-{}", env!("CARGO_PKG_VERSION"));
+    println!("Go Version: none (Norn {}, Rust)", env!("CARGO_PKG_VERSION"));
+    println!("Go OS/Arch: {}/{}", std::env::consts::OS, norn_server::go_arch());
+    println!("Norn Commit: {}", norn_server::COMMIT);
+}
+
+/// Validates the flags, and logs them with all warnings. `None` if they are invalid.
+fn configure(
+    values: &FlagValues,
+    file: Option<&String>,
+    all: &[String],
+    log: &Log,
+) -> Option<MemberConfig> {
     for (level, text, field, value) in &values.notes {
         let level = if *level == "warn" { Level::Warn } else { Level::Info };
         log.line(level, None, text, &[(field, value.into())]);
     }
     let host = default_host::detect();
-    let config = MemberConfig::from_flags_with_host(&values, host);
-    if let (Some(path), Ok(_)) = (&file, &config) {
+    let config = MemberConfig::from_flags_with_host(values, host);
+    if let (Some(path), Ok(_)) = (file, &config) {
         let text = "loaded server configuration, other configuration command line flags and environment \
                     variables will be ignored if provided";
         log.info(text, &[("path", path.into())]);
@@ -123,7 +141,7 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> ProcessExit {
         Ok(config) => config,
         Err(error) => {
             log.warn("failed to verify flags", &[("error", (&error.to_string()).into())]);
-            return ProcessExit::Code(1);
+            return None;
         }
     };
     for warning in &config.warnings {
@@ -141,8 +159,7 @@ fn run(all: &[String], variables: Vec<(String, String)>) -> ProcessExit {
             );
         }
     }
-    config.connections_max = open_files::raise_limit();
-    log.run_non_blocking(|| serve::run_member(config, log.clone()))
+    Some(config)
 }
 
 /// Logs a flag error that etcd reports through its log. The flags cannot be trusted, so the logger

@@ -70,14 +70,24 @@ const FIXTURE_LISTING: [&str; 4] = ["d/empty", "d/file 4", "d/full", "d/full/f 6
 /// # Panics
 /// If the disk violates the contract.
 pub fn check_operations<D: Disk>(mut open: impl FnMut() -> D) {
-    let after = |ops: &[DiskOp], open: &mut dyn FnMut() -> D| {
-        let mut disk = fixture(&mut || open());
-        for op in ops {
-            disk.execute(op).unwrap_or_else(|error| panic!("{op:?}: {error}"));
-        }
-        disk
-    };
-    let disk = after(&[], &mut open);
+    check_reads(&mut open);
+    check_no_ops(&mut open);
+    check_contents(&mut open);
+    check_names(&mut open);
+    check_invalid_operations(&mut open);
+}
+
+/// The fixture after `ops`.
+fn after<D: Disk>(ops: &[DiskOp], open: &mut impl FnMut() -> D) -> D {
+    let mut disk = fixture(open);
+    for op in ops {
+        disk.execute(op).unwrap_or_else(|error| panic!("{op:?}: {error}"));
+    }
+    disk
+}
+
+fn check_reads<D: Disk>(open: &mut impl FnMut() -> D) {
+    let disk = fixture(open);
     assert_eq!(listing(&disk), FIXTURE_LISTING);
     assert_eq!(disk.list(&name("nowhere")), Ok(vec![]), "an absent directory has no entries");
     assert_eq!(disk.len(&name("nowhere")), Ok(None));
@@ -86,8 +96,10 @@ pub fn check_operations<D: Disk>(mut open: impl FnMut() -> D) {
     for (offset, len, read) in [(0, 2, "te"), (1, 99, "ext"), (4, 1, ""), (9, 1, ""), (0, 0, "")] {
         assert_eq!(disk.read_at(&name("d/file"), offset, len).expect("a file"), read);
     }
+}
 
-    // Operations that change nothing.
+/// Operations that change nothing.
+fn check_no_ops<D: Disk>(open: &mut impl FnMut() -> D) {
     for op in [
         make_dir("d/full"),
         remove("d/nothing"),
@@ -97,14 +109,11 @@ pub fn check_operations<D: Disk>(mut open: impl FnMut() -> D) {
         DiskOp::Sync { file: name("d/file") },
         DiskOp::SyncDir { dir: name("d") },
     ] {
-        assert_eq!(
-            listing(&after(std::slice::from_ref(&op), &mut open)),
-            FIXTURE_LISTING,
-            "{op:?}"
-        );
+        assert_eq!(listing(&after(std::slice::from_ref(&op), open)), FIXTURE_LISTING, "{op:?}");
     }
+}
 
-    // Contents.
+fn check_contents<D: Disk>(open: &mut impl FnMut() -> D) {
     let read = |disk: &D, file: &str| disk.read_at(&name(file), 0, 99).expect("a file");
     let file = || name("d/file");
     for (op, content) in [
@@ -119,14 +128,15 @@ pub fn check_operations<D: Disk>(mut open: impl FnMut() -> D) {
         (DiskOp::Reserve { file: file(), len: 6 }, b"text\0\0"),
         (rename("d/full/f", "d/file"), b"inside"),
     ] {
-        let disk = after(std::slice::from_ref(&op), &mut open);
+        let disk = after(std::slice::from_ref(&op), open);
         assert_eq!(read(&disk, "d/file"), content, "{op:?}");
     }
     // Truncated bytes do not reappear.
     let cut = [DiskOp::SetLen { file: file(), len: 1 }, DiskOp::SetLen { file: file(), len: 3 }];
-    assert_eq!(read(&after(&cut, &mut open), "d/file"), &b"t\0\0"[..]);
+    assert_eq!(read(&after(&cut, open), "d/file"), &b"t\0\0"[..]);
+}
 
-    // Names.
+fn check_names<D: Disk>(open: &mut impl FnMut() -> D) {
     for (ops, left) in [
         (vec![rename("d/full", "d/new")], vec!["d/empty", "d/file 4", "d/new", "d/new/f 6"]),
         (vec![rename("d/full", "d/empty")], vec!["d/empty", "d/file 4", "d/empty/f 6"]),
@@ -136,10 +146,9 @@ pub fn check_operations<D: Disk>(mut open: impl FnMut() -> D) {
             vec!["d/file 4", "d/full", "d/new", "d/new/f 6"],
         ),
     ] {
-        let disk = after(&ops, &mut open);
+        let disk = after(&ops, open);
         assert_eq!(listing(&disk), left, "{ops:?}");
     }
-    check_invalid_operations(&mut open);
 }
 
 /// Tests operations that must fail and change nothing.

@@ -110,10 +110,7 @@ impl<R: Reader> Node<R> {
             },
             Method::Alarm => {
                 let r: pb::AlarmRequest = decode(body)?;
-                let Ok(action) = pb::alarm_request::AlarmAction::try_from(r.action) else {
-                    return Err(Error::UnknownMethod);
-                };
-                if action != pb::alarm_request::AlarmAction::Get {
+                if changes_alarms(&r)? {
                     state.check_root(turn)?;
                 }
                 Ok(Dispatch::Propose(Command::Alarm(r)))
@@ -130,11 +127,9 @@ impl<R: Reader> Node<R> {
             Method::Hash => calls.hashes.hash_all(token, body),
             Method::HashKv => calls.hashes.hash_kv(state, token, body),
             Method::MoveLeader => calls.transfers.begin(turn, raft, &state.members, token, body),
-            Method::Auth(call) => {
-                let malformed = |error: prost::DecodeError| Error::Malformed(error.to_string());
-                let request = AuthRequest::decode(call, body).map_err(malformed)?;
-                Ok(Dispatch::Propose(Command::Auth(request)))
-            }
+            Method::Auth(call) => AuthRequest::decode(call, body)
+                .map(|request| Dispatch::Propose(Command::Auth(request)))
+                .map_err(|error| Error::Malformed(error.to_string())),
             Method::Password => {
                 let name = String::from_utf8_lossy(&body).into_owned();
                 Ok(Dispatch::ReadIndex(ReadKind::Password(name)))
@@ -244,4 +239,10 @@ fn is_allowed_on_learner(method: Method, body: &Bytes) -> Result<bool, Error> {
         Method::Range => decode::<pb::RangeRequest>(body.clone())?.serializable,
         _ => false,
     })
+}
+
+fn changes_alarms(request: &pb::AlarmRequest) -> Result<bool, Error> {
+    let action = pb::alarm_request::AlarmAction::try_from(request.action)
+        .map_err(|_| Error::UnknownMethod)?;
+    Ok(action != pb::alarm_request::AlarmAction::Get)
 }

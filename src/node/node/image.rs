@@ -1,14 +1,15 @@
 //! Node images: serializes a whole node and restores it, so that a recording can start in the
 //! middle of a node's life.
 
+use norn_raft::NodeId;
 use norn_storage::DiskBatch;
 use norn_storage::revlog::{RevisionLog, Table};
 use norn_words::{Bytes, Codec, DecodeError, Image};
 
-use crate::auth::AuthStore;
+use crate::auth::{AuthStore, Credentials};
 use crate::backend::Backend;
 use crate::background::BackgroundTasks;
-use crate::calls::Calls;
+use crate::calls::{Calls, CallsAwaitingToken};
 use crate::input::NodeOutput;
 use crate::leases::calls::Leases;
 use crate::log::Log;
@@ -17,6 +18,7 @@ use crate::reads::long::{LongRanges, ReaderGuards};
 use crate::reconfiguration::Membership;
 use crate::snapshot::Snapshots;
 use crate::state::State;
+use crate::state::log_id::LogId;
 use crate::turn::Turn;
 use crate::turn::counters::Counters;
 use crate::turn::journal::Journal;
@@ -144,9 +146,8 @@ impl<R: Reader> Node<R> {
         let (id, cluster_id, now) = Codec::take(from)?;
         let log_id = Codec::take(from)?;
         let (next_tick, last_tick, doubt) = Codec::take(from)?;
-        let raft = Codec::take(from)?;
-        let wal = Codec::take(from)?;
-        let work = Codec::take(from)?;
+        let log =
+            Log { raft: Codec::take(from)?, wal: Codec::take(from)?, work: Codec::take(from)? };
         let checkpoints = Codec::take(from)?;
         let collector = Codec::take(from)?;
         let log_memory = Codec::take(from)?;
@@ -159,16 +160,7 @@ impl<R: Reader> Node<R> {
         let health = Codec::take(from)?;
         let failover = Codec::take(from)?;
         let confirmation = Codec::take(from)?;
-        let backend = Backend::resume(reader, from)?;
-        let store = Codec::take(from)?;
-        let lessor = Codec::take(from)?;
-        let members = Codec::take(from)?;
-        let auth = restore_auth(&backend.log, from)?;
-        let asker = Codec::take(from)?;
-        let awaiting_token = Codec::take(from)?;
-        let alarms = Codec::take(from)?;
-        let (applied, applied_term, replay_until) = Codec::take(from)?;
-        let cluster_version = Codec::take(from)?;
+        let (state, asker, awaiting_token) = restore_state(reader, (id, cluster_id, log_id), from)?;
         let ids = Codec::take(from)?;
         let proposals = Codec::take(from)?;
         let forwarded = Codec::take(from)?;
@@ -187,9 +179,7 @@ impl<R: Reader> Node<R> {
         let (is_serving, ticks_advanced) = Codec::take(from)?;
         let (next_scan, next_version_check, next_downgrade_check) = Codec::take(from)?;
         let (last_leader, leader_elected_at, keys_compacted) = Codec::take(from)?;
-        if !from.is_empty() {
-            return Err(DecodeError(format!("{} trailing bytes after the image", from.len())));
-        }
+        check_consumed(from)?;
         let mut node = Node {
             turn: Turn {
                 config,
@@ -206,22 +196,8 @@ impl<R: Reader> Node<R> {
                 journal: Journal::default(),
                 drops,
             },
-            log: Log { raft, wal, work },
-            state: State {
-                id,
-                cluster_id,
-                log_id,
-                backend,
-                store,
-                lessor,
-                members,
-                auth,
-                alarms,
-                applied,
-                applied_term,
-                cluster_version,
-                replay_until,
-            },
+            log,
+            state,
             liveness: PeerLiveness {
                 next_tick,
                 last_tick,
@@ -263,6 +239,48 @@ impl<R: Reader> Node<R> {
         node.log.raft.mute_stale_acks();
         Ok((node, readers))
     }
+}
+
+fn check_consumed(from: &Bytes) -> Result<(), DecodeError> {
+    if !from.is_empty() {
+        return Err(DecodeError(format!("{} trailing bytes after the image", from.len())));
+    }
+    Ok(())
+}
+
+/// Reads the state machine. The image has the turn's credentials and the calls that wait for a
+/// token among its fields, so these are returned too.
+fn restore_state<R: Reader>(
+    reader: R,
+    (id, cluster_id, log_id): (NodeId, u64, LogId),
+    from: &mut Bytes,
+) -> Result<(State<R>, Credentials, CallsAwaitingToken), DecodeError> {
+    let backend = Backend::resume(reader, from)?;
+    let store = Codec::take(from)?;
+    let lessor = Codec::take(from)?;
+    let members = Codec::take(from)?;
+    let auth = restore_auth(&backend.log, from)?;
+    let asker = Codec::take(from)?;
+    let awaiting_token = Codec::take(from)?;
+    let alarms = Codec::take(from)?;
+    let (applied, applied_term, replay_until) = Codec::take(from)?;
+    let cluster_version = Codec::take(from)?;
+    let state = State {
+        id,
+        cluster_id,
+        log_id,
+        backend,
+        store,
+        lessor,
+        members,
+        auth,
+        alarms,
+        applied,
+        applied_term,
+        cluster_version,
+        replay_until,
+    };
+    Ok((state, asker, awaiting_token))
 }
 
 /// Reads users and roles from the tables, and their tokens from the image.

@@ -19,12 +19,16 @@ pub struct ResourceUsage {
 impl<R: Reader> Node<R> {
     /// The usage and limit of every bounded resource.
     pub fn resource_usage(&self) -> [ResourceUsage; 15] {
+        let mut all = self.usage_in_items().into_iter().chain(self.usage_in_bytes());
+        std::array::from_fn(|_| all.next().expect("the lengths add up"))
+    }
+
+    fn usage_in_items(&self) -> [ResourceUsage; 8] {
         let limits = &self.turn.config.limits;
         let count = |what, count, limit| ResourceUsage { what, count, limit, is_bytes: false };
-        let bytes = |what, count, limit| ResourceUsage { what, count, limit, is_bytes: true };
         let (rounds, postponed) = self.log.raft.waiting_reads();
         let in_flight = || self.log.raft.progress().map(|(_, progress)| &progress.inflights);
-        let (responses, response_bytes) = self.watchers.max_in_flight();
+        let (responses, _) = self.watchers.max_in_flight();
         let watch = self.watchers.limits();
         [
             count("held proposals", self.calls.proposals.queued_count(), limits.held_proposals),
@@ -53,6 +57,16 @@ impl<R: Reader> Node<R> {
                 self.state.store.compaction_hash_count(),
                 norn_mvcc::COMPACTION_HASHES_MAX,
             ),
+        ]
+    }
+
+    fn usage_in_bytes(&self) -> [ResourceUsage; 7] {
+        let limits = &self.turn.config.limits;
+        let bytes = |what, count, limit| ResourceUsage { what, count, limit, is_bytes: true };
+        let in_flight = || self.log.raft.progress().map(|(_, progress)| &progress.inflights);
+        let (_, response_bytes) = self.watchers.max_in_flight();
+        let watch = self.watchers.limits();
+        [
             bytes(
                 "uncommitted proposals",
                 to_usize(self.log.raft.uncommitted_bytes()),

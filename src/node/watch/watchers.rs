@@ -238,19 +238,8 @@ impl Watchers {
     ) {
         let Some(state) = self.streams.get_mut(&stream) else { return };
         let range = watched_range(r);
-        let refused = if r.start_revision < 0 {
-            Some("etcdserver: mvcc: required revision has been compacted".to_owned())
-        } else if let Some(error) = refused {
-            // Go's gRPC prints errors in this form.
-            Some(format!("rpc error: code = {:?} desc = {error}", error.code()))
-        } else if range.is_empty() {
-            Some("mvcc: watcher range is empty".to_owned())
-        } else if r.watch_id != 0 && state.watchers.contains_key(&r.watch_id) {
-            Some("mvcc: duplicate watch ID provided on the WatchStream".to_owned())
-        } else {
-            None
-        };
-        if let Some(reason) = refused {
+        let is_id_taken = r.watch_id != 0 && state.watchers.contains_key(&r.watch_id);
+        if let Some(reason) = cancel_reason(r, &range, refused, is_id_taken) {
             let response = encode_response(header, WHOLE_STREAM, |w| {
                 w.bool(3, true);
                 w.bool(4, true);
@@ -408,6 +397,27 @@ impl Watchers {
     fn remove_from_indexes(&mut self, watcher: &Watcher, id: WatcherId) {
         self.catching_up.remove(&(id.0, watcher.next, id.1));
         self.synced.remove(&watcher.filter.range, &id);
+    }
+}
+
+/// Why a watcher cannot be created, with etcd's texts and in the order of its checks.
+fn cancel_reason(
+    r: &pb::WatchCreateRequest,
+    range: &KeyRange,
+    refused: Option<Error>,
+    is_id_taken: bool,
+) -> Option<String> {
+    if r.start_revision < 0 {
+        Some("etcdserver: mvcc: required revision has been compacted".to_owned())
+    } else if let Some(error) = refused {
+        // Go's gRPC prints errors in this form.
+        Some(format!("rpc error: code = {:?} desc = {error}", error.code()))
+    } else if range.is_empty() {
+        Some("mvcc: watcher range is empty".to_owned())
+    } else if is_id_taken {
+        Some("mvcc: duplicate watch ID provided on the WatchStream".to_owned())
+    } else {
+        None
     }
 }
 

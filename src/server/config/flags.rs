@@ -249,6 +249,25 @@ pub fn parse_args(
     args: &[String],
     env: impl IntoIterator<Item = (String, String)>,
 ) -> Result<FlagValues, ParseArgsError> {
+    let mut values = parse_command_line(args)?;
+    if values.bool("version") {
+        return Ok(values);
+    }
+    let given: Vec<&str> = values.explicit.keys().copied().collect();
+    variables::read(&mut values, env.into_iter().collect()).map_err(ParseArgsError::Invalid)?;
+    if values.text("config-file").is_empty() {
+        values.apply_deprecated();
+        return Ok(values);
+    }
+    for name in given {
+        if name != "config-file" && !find(name).is_some_and(Flag::is_norn_only) {
+            values.note_ignored_beside_file(format!("--{name}"));
+        }
+    }
+    Ok(values)
+}
+
+fn parse_command_line(args: &[String]) -> Result<FlagValues, ParseArgsError> {
     let mut values = FlagValues::default();
     let mut rest = args.iter();
     while let Some(arg) = rest.next() {
@@ -301,20 +320,6 @@ pub fn parse_args(
             return Err(ParseArgsError::Invalid(FlagsError::Usage(text)));
         }
         known.set(&mut values, value);
-    }
-    if values.bool("version") {
-        return Ok(values);
-    }
-    let given: Vec<&str> = values.explicit.keys().copied().collect();
-    variables::read(&mut values, env.into_iter().collect()).map_err(ParseArgsError::Invalid)?;
-    if values.text("config-file").is_empty() {
-        values.apply_deprecated();
-        return Ok(values);
-    }
-    for name in given {
-        if name != "config-file" && !find(name).is_some_and(Flag::is_norn_only) {
-            values.note_ignored_beside_file(format!("--{name}"));
-        }
     }
     Ok(values)
 }

@@ -82,19 +82,11 @@ impl Watchers {
             return Ok(());
         }
         debug_assert!(events.iter().all(|event| event.revision.main == main), "{events:?}");
-        // Pairs of a watcher and an event that it wants, by watcher, and then in order. A watcher
-        // has only one range, so no pair comes twice.
-        let mut wanted: Vec<(WatcherId, usize)> = Vec::new();
-        let is_complete = events.iter().enumerate().all(|(i, event)| {
-            let has_capacity = !is_selection && wanted.len() < MATCHES_MAX.get();
-            if has_capacity {
-                self.synced.for_each_match(&event.key, &mut |watcher| wanted.push((*watcher, i)));
-            }
-            has_capacity
-        });
+        let (mut wanted, is_complete) = self.match_events(&events, is_selection);
         let events = events.into_iter().map(EncodedEvent::new).collect();
         let mut delivery = self.delivery(events, header, (store, values));
         if is_complete {
+            // By watcher, and then in the order of the events.
             wanted.sort_unstable();
         } else {
             wanted.clear();
@@ -143,6 +135,24 @@ impl Watchers {
         }
         self.event_count += delivery.sent.0;
         Ok(())
+    }
+
+    /// Pairs of a synced watcher and the index of an event that it wants, and whether these are all
+    /// such pairs. A watcher has only one range, so no pair comes twice.
+    fn match_events(
+        &self,
+        events: &[Event],
+        is_selection: bool,
+    ) -> (Vec<(WatcherId, usize)>, bool) {
+        let mut wanted: Vec<(WatcherId, usize)> = Vec::new();
+        let is_complete = events.iter().enumerate().all(|(i, event)| {
+            let has_capacity = !is_selection && wanted.len() < MATCHES_MAX.get();
+            if has_capacity {
+                self.synced.for_each_match(&event.key, &mut |watcher| wanted.push((*watcher, i)));
+            }
+            has_capacity
+        });
+        (wanted, is_complete)
     }
 
     /// Feeds lagging watchers from history in one bounded step. Returns whether more can be done

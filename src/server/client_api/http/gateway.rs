@@ -130,19 +130,9 @@ where
         while let Some(Ok(_)) = body.frame().await {}
         head.method = method;
     }
-    let Some((service, method)) = method_for_path(head.uri.path()) else {
-        return error_response(&Status::new(Code::NotFound, "Not Found"));
-    };
-    if head.method != Method::POST {
-        return error_response(&Status::new(Code::Unimplemented, "Method Not Allowed"));
-    }
-    let descriptors = MethodTypes::lookup(service, method);
-    let at = grpc::route(&format!("/{service}/{method}"));
-    let (Some(descriptors), Ok(at)) = (descriptors, at) else {
-        return error_response(&Status::new(
-            Code::Internal,
-            format!("{service}/{method} has no descriptor"),
-        ));
+    let (descriptors, at) = match find_method(&head) {
+        Ok(found) => found,
+        Err(status) => return error_response(&status),
     };
     let GatewayMetadata { headers, deadline } = match read_metadata(&head.headers) {
         Ok(metadata) => metadata,
@@ -194,6 +184,20 @@ where
         }
         Err(status) => error_response(&status),
     }
+}
+
+/// The types and the route index of the method that a request names.
+fn find_method(head: &http::request::Parts) -> Result<(MethodTypes, usize), Status> {
+    let Some((service, method)) = method_for_path(head.uri.path()) else {
+        return Err(Status::new(Code::NotFound, "Not Found"));
+    };
+    if head.method != Method::POST {
+        return Err(Status::new(Code::Unimplemented, "Method Not Allowed"));
+    }
+    let descriptors = MethodTypes::lookup(service, method);
+    let at = grpc::route(&format!("/{service}/{method}"));
+    let missing = || Status::new(Code::Internal, format!("{service}/{method} has no descriptor"));
+    descriptors.zip(at.ok()).ok_or_else(missing)
 }
 
 /// The method in `X-HTTP-Method-Override`. It applies only to forms, whose clients can only send

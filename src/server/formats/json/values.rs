@@ -181,6 +181,21 @@ impl Scanner {
                 let is_whole = at + 1 == word.len();
                 if is_whole { ScanState::AfterValue } else { ScanState::Word(word, at + 1) }
             }
+            ScanState::AfterMinus
+            | ScanState::AfterZero
+            | ScanState::Digits
+            | ScanState::FirstDecimal
+            | ScanState::Decimals
+            | ScanState::AfterE
+            | ScanState::FirstOfExponent
+            | ScanState::Exponent => return self.step_number(byte),
+        };
+        self.expects = next;
+        Ok(ScanStep::More)
+    }
+
+    fn step_number(&mut self, byte: u8) -> Result<ScanStep, SyntaxError> {
+        let next = match self.expects {
             ScanState::AfterMinus => match byte {
                 b'0' => ScanState::AfterZero,
                 b'1'..=b'9' => ScanState::Digits,
@@ -209,7 +224,7 @@ impl Scanner {
                 return invalid_character(byte, "in exponent of numeric literal");
             }
             ScanState::Exponent if byte.is_ascii_digit() => ScanState::Exponent,
-            ScanState::Exponent => return self.after_value(byte),
+            _ => return self.after_value(byte),
         };
         self.expects = next;
         Ok(ScanStep::More)

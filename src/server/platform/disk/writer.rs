@@ -255,21 +255,7 @@ impl FileWriter {
                 self.root.metrics.record_sync(started.elapsed(), file.as_str());
                 result.map_err(|error| sync_failed(file, &error))
             }
-            DiskOp::Rename { from, to } => {
-                let source = self.root.paths.path(from);
-                let target = self.root.paths.path(to);
-                // An SMB share renames no directory in which a file is open.
-                let inside = format!("{from}/");
-                self.root.close_readers_under(&inside);
-                self.files.retain(|name, _| !name.as_str().starts_with(&inside));
-                match entries::rename(&source, &target) {
-                    // The file was renamed before, by a batch that is submitted again.
-                    Err(error) if error.kind() == io::ErrorKind::NotFound && target.exists() => {}
-                    result => result.map_err(|error| to_disk_error(from, "rename", &error))?,
-                }
-                self.move_handles(from, to);
-                self.lock.refresh_after_rename(&source).map_err(lock_error)
-            }
+            DiskOp::Rename { from, to } => self.rename(from, to),
             DiskOp::Remove { file } => {
                 self.files.remove(file);
                 self.root.close_reader(file);
@@ -297,6 +283,22 @@ impl FileWriter {
                 Ok(())
             }
         }
+    }
+
+    fn rename(&mut self, from: &FileName, to: &FileName) -> Result<(), DiskError> {
+        let source = self.root.paths.path(from);
+        let target = self.root.paths.path(to);
+        // An SMB share renames no directory in which a file is open.
+        let inside = format!("{from}/");
+        self.root.close_readers_under(&inside);
+        self.files.retain(|name, _| !name.as_str().starts_with(&inside));
+        match entries::rename(&source, &target) {
+            // The file was renamed before, by a batch that is submitted again.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && target.exists() => {}
+            result => result.map_err(|error| to_disk_error(from, "rename", &error))?,
+        }
+        self.move_handles(from, to);
+        self.lock.refresh_after_rename(&source).map_err(lock_error)
     }
 
     /// Moves the write handle of a renamed file, and closes the readers of both names.

@@ -97,17 +97,7 @@ impl Options {
     /// # Errors
     /// Flags contradict each other, or a certificate file cannot be used.
     pub fn from_flags(flags: &CommandFlags) -> Result<Options, FlagError> {
-        let (prefix, ttl_s) = (flags.string("resolver-prefix"), flags.str("resolver-ttl"));
-        let ttl_s =
-            norn_go::parse_int(ttl_s).ok_or_else(|| FlagError::ResolverTtl(ttl_s.to_string()))?;
-        let advertised = flags.string("advertise-client-url");
-        let resolver = match (prefix.is_empty(), ttl_s) {
-            (true, ..1) => None,
-            (true, _) => return Err(FlagError::NoResolverPrefix),
-            (false, ..1) => return Err(FlagError::ResolverTtl(ttl_s.to_string())),
-            (false, _) if advertised.is_empty() => return Err(FlagError::NoAdvertiseUrl),
-            (false, _) => Some(ResolverOptions { prefix, ttl_s }),
-        };
+        let resolver = resolver_options(flags)?;
         let upstream_tls = upstream_tls_options(flags)?;
         let is_secure = upstream_tls.has_certificate()
             || upstream_tls.trusts_everybody
@@ -149,7 +139,7 @@ impl Options {
                 timeout: flags.duration("dial-keepalive-timeout"),
                 without_calls: flags.bool("permit-without-stream"),
             },
-            advertised,
+            advertised: flags.string("advertise-client-url"),
             resolver,
             namespace: flags.string("namespace"),
             pprof_enabled: flags.bool("enable-pprof"),
@@ -169,6 +159,20 @@ impl Options {
             logs_calls: flags.bool("experimental-enable-grpc-logging"),
             is_verbose: flags.bool("debug"),
         })
+    }
+}
+
+fn resolver_options(flags: &CommandFlags) -> Result<Option<ResolverOptions>, FlagError> {
+    let (prefix, ttl_s) = (flags.string("resolver-prefix"), flags.str("resolver-ttl"));
+    let ttl_s =
+        norn_go::parse_int(ttl_s).ok_or_else(|| FlagError::ResolverTtl(ttl_s.to_string()))?;
+    let is_advertised = !flags.str("advertise-client-url").is_empty();
+    match (prefix.is_empty(), ttl_s) {
+        (true, ..1) => Ok(None),
+        (true, _) => Err(FlagError::NoResolverPrefix),
+        (false, ..1) => Err(FlagError::ResolverTtl(ttl_s.to_string())),
+        (false, _) if !is_advertised => Err(FlagError::NoAdvertiseUrl),
+        (false, _) => Ok(Some(ResolverOptions { prefix, ttl_s })),
     }
 }
 

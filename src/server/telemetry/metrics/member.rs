@@ -13,7 +13,8 @@ pub(super) fn write<R: Reader>(page: &mut MetricsPage, node: &Node<R>, io_thread
     let id = format!("{:x}", node.id());
     write_raft(page, node);
     write_identity(page, node, &id);
-    write_store(page, node, io_thread_ranges);
+    write_store_counters(page, node, io_thread_ranges);
+    write_store_gauges(page, node);
     write_leases(page, node.counters());
 }
 
@@ -150,10 +151,8 @@ fn write_identity<R: Reader>(page: &mut MetricsPage, node: &Node<R>, id: &str) {
     );
 }
 
-fn write_store<R: Reader>(page: &mut MetricsPage, node: &Node<R>, io_thread_ranges: u64) {
-    let c = node.counters();
-    let (db_bytes, used_bytes) = node.db_bytes();
-    let (store, watchers) = (node.store(), node.watchers());
+fn write_store_counters<R: Reader>(page: &mut MetricsPage, node: &Node<R>, io_thread_ranges: u64) {
+    let (c, watchers) = (node.counters(), node.watchers());
     let counters = [
         (
             "etcd_mvcc_range_total",
@@ -177,6 +176,12 @@ fn write_store<R: Reader>(page: &mut MetricsPage, node: &Node<R>, io_thread_rang
     for (name, help, value) in counters {
         page.counter(name, help, value);
     }
+}
+
+fn write_store_gauges<R: Reader>(page: &mut MetricsPage, node: &Node<R>) {
+    let c = node.counters();
+    let (db_bytes, used_bytes) = node.db_bytes();
+    let (store, watchers) = (node.store(), node.watchers());
     let gauges = [
         (
             "etcd_mvcc_db_total_size_in_bytes",

@@ -324,6 +324,12 @@ impl TurnMetrics {
     }
 
     pub(super) fn write(&self, page: &mut MetricsPage) {
+        self.write_latencies(page);
+        self.write_promotions(page);
+        self.write_maintenance(page);
+    }
+
+    fn write_latencies(&self, page: &mut MetricsPage) {
         let mut requests = page.histograms(
             "etcd_server_request_duration_seconds",
             "Response latency distribution in seconds for each type.",
@@ -356,6 +362,9 @@ impl TurnMetrics {
             "The total number of slow apply requests (likely overloaded from slow disk).",
             self.slow_applies.get(),
         );
+    }
+
+    fn write_promotions(&self, page: &mut MetricsPage) {
         page.counter(
             "etcd_server_learner_promote_successes",
             "The total number of successful learner promotions while this member is leader.",
@@ -369,7 +378,10 @@ impl TurnMetrics {
         for (reason, count) in self.failed_promotions.borrow().iter() {
             failed.sample(&[("Reason", reason)], *count as f64);
         }
-        drop(failed);
+    }
+
+    /// Compactions and hashes.
+    fn write_maintenance(&self, page: &mut MetricsPage) {
         page.gauge(
             "etcd_debugging_mvcc_db_compaction_last",
             "The unix time of the last db compaction. Resets to 0 on start.",

@@ -238,15 +238,7 @@ impl<D: DiskRead> Scanner<'_, D> {
             let found = damaged.iter().map(|at| Damage::at(&file, *at, "damaged records"));
             self.log.damage.extend(found);
         }
-        if name.generation > 0 {
-            self.has_all_tables = false;
-        } else if self.chain.zip(first_chain).is_some_and(|(before, first)| before != first) {
-            self.log
-                .damage
-                .push(Damage::whole_file(&file, "does not continue the segment before it"));
-            self.has_all_tables = false;
-            self.begin_gap(Bytes::new());
-        }
+        self.check_continuity(name, &file, first_chain);
         self.chain = (name.generation == 0 && damaged.is_empty()).then_some(chains[0]);
 
         let deaths = self.read_dead_records(name);
@@ -302,6 +294,20 @@ impl<D: DiskRead> Scanner<'_, D> {
             });
         }
         self.is_after_collected |= lacks_dead_records;
+    }
+
+    /// Begins a gap if a segment's header does not continue the checksum chain.
+    fn check_continuity(&mut self, name: SegmentName, file: &FileName, first_chain: Option<u32>) {
+        if name.generation > 0 {
+            self.has_all_tables = false;
+        } else if self.chain.zip(first_chain).is_some_and(|(before, first)| before != first) {
+            self.log
+                .damage
+                .damage
+                .push(Damage::whole_file(file, "does not continue the segment before it"));
+            self.has_all_tables = false;
+            self.begin_gap(Bytes::new());
+        }
     }
 
     fn process_item(&mut self, item: ScanItem, liveness: impl Fn(&Slot) -> Liveness) {

@@ -138,74 +138,7 @@ impl Cluster {
 
     fn add_nodes(&mut self, block: &Block) -> Outcome {
         let count: usize = nth_argument(block, 0)?.parse().map_err(|_| "a count is missing")?;
-        let mut start = NodeTemplate::new();
-        let mut has_snapshot = false;
-        for argument in &block.arguments[1..] {
-            let key = argument.key.as_str();
-            let config = &mut start.config;
-            match key {
-                "voters" | "learners" => {
-                    has_snapshot = true;
-                    let ids = argument
-                        .values
-                        .iter()
-                        .map(|v| parse_node_id(v))
-                        .collect::<Result<_, _>>()?;
-                    let state = &mut start.snapshot.conf_state;
-                    if key == "voters" {
-                        state.voters = ids;
-                    } else {
-                        state.learners = ids;
-                    }
-                }
-                "index" => {
-                    has_snapshot = true;
-                    start.snapshot.index = Index(block.value(key)?.unwrap_or_default());
-                }
-                "content" => {
-                    has_snapshot = true;
-                    let text: String = block.value(key)?.unwrap_or_default();
-                    start.snapshot.data = Bytes::from(text);
-                }
-                "inflight" => {
-                    config.inflight_messages_max = block.value(key)?.unwrap_or_default();
-                }
-                "async-storage-writes" => config.async_storage_writes = block.flag(key)?,
-                "prevote" => config.pre_vote = block.flag(key)?,
-                "checkquorum" => config.check_quorum = block.flag(key)?,
-                "max-committed-size-per-ready" => {
-                    config.committed_bytes_max = block.value(key)?.unwrap_or_default();
-                }
-                "disable-conf-change-validation" => {
-                    config.disable_conf_change_validation = block.flag(key)?;
-                }
-                "step-down-on-removal" => config.step_down_on_removal = block.flag(key)?,
-                "read-only" => {
-                    config.read_only = match argument.values.first().map(String::as_str) {
-                        Some("safe") => ReadOnly::Safe,
-                        Some("lease-based") => ReadOnly::LeaseBased,
-                        other => return Err(format!("invalid read-only option {other:?}")),
-                    }
-                }
-                // The next arguments are not in etcd's scripts.
-                "max-size-per-msg" => {
-                    config.message_bytes_max = block.value(key)?.unwrap_or_default();
-                }
-                "max-uncommitted-size" => {
-                    config.uncommitted_bytes_max = block.value(key)?.unwrap_or_default();
-                }
-                "disable-proposal-forwarding" => {
-                    config.disable_proposal_forwarding = block.flag(key)?;
-                }
-                _ => return Err(format!("unknown argument {key}")),
-            }
-        }
-        if has_snapshot {
-            if start.snapshot.index <= Index(1) {
-                return Err("index must be specified as > 1 due to bootstrap".to_owned());
-            }
-            start.snapshot.term = Term(1);
-        }
+        let start = parse_node_template(block)?;
         for _ in 0..count {
             self.add_node(&start)?;
         }
@@ -364,6 +297,76 @@ impl Cluster {
         };
         result.map_err(|error| error.to_string())
     }
+}
+
+/// Reads the arguments of `add-nodes` after the count.
+fn parse_node_template(block: &Block) -> Result<NodeTemplate, String> {
+    let mut start = NodeTemplate::new();
+    let mut has_snapshot = false;
+    for argument in &block.arguments[1..] {
+        let key = argument.key.as_str();
+        let config = &mut start.config;
+        match key {
+            "voters" | "learners" => {
+                has_snapshot = true;
+                let ids = argument.values.iter().map(|v| parse_node_id(v));
+                let ids = ids.collect::<Result<_, _>>()?;
+                let state = &mut start.snapshot.conf_state;
+                if key == "voters" {
+                    state.voters = ids;
+                } else {
+                    state.learners = ids;
+                }
+            }
+            "index" => {
+                has_snapshot = true;
+                start.snapshot.index = Index(block.value(key)?.unwrap_or_default());
+            }
+            "content" => {
+                has_snapshot = true;
+                let text: String = block.value(key)?.unwrap_or_default();
+                start.snapshot.data = Bytes::from(text);
+            }
+            "inflight" => {
+                config.inflight_messages_max = block.value(key)?.unwrap_or_default();
+            }
+            "async-storage-writes" => config.async_storage_writes = block.flag(key)?,
+            "prevote" => config.pre_vote = block.flag(key)?,
+            "checkquorum" => config.check_quorum = block.flag(key)?,
+            "max-committed-size-per-ready" => {
+                config.committed_bytes_max = block.value(key)?.unwrap_or_default();
+            }
+            "disable-conf-change-validation" => {
+                config.disable_conf_change_validation = block.flag(key)?;
+            }
+            "step-down-on-removal" => config.step_down_on_removal = block.flag(key)?,
+            "read-only" => {
+                config.read_only = match argument.values.first().map(String::as_str) {
+                    Some("safe") => ReadOnly::Safe,
+                    Some("lease-based") => ReadOnly::LeaseBased,
+                    other => return Err(format!("invalid read-only option {other:?}")),
+                }
+            }
+            // The next arguments are not in etcd's scripts.
+            "max-size-per-msg" => {
+                config.message_bytes_max = block.value(key)?.unwrap_or_default();
+            }
+            "max-uncommitted-size" => {
+                config.uncommitted_bytes_max = block.value(key)?.unwrap_or_default();
+            }
+            "disable-proposal-forwarding" => {
+                config.disable_proposal_forwarding = block.flag(key)?;
+            }
+            _ => return Err(format!("unknown argument {key}")),
+        }
+    }
+    if has_snapshot {
+        if start.snapshot.index <= Index(1) {
+            return Err("index must be specified as > 1 due to bootstrap".to_owned());
+        }
+        start.snapshot.term = Term(1);
+    }
+    Ok(start)
 }
 
 fn nth_argument(block: &Block, position: usize) -> Result<&str, String> {
