@@ -93,6 +93,16 @@ pub fn exam(args: &Args) -> Result<RunStatus, String> {
     println!("| mutant | mimics | tier, profile | violated invariant | seeds | CPU s | median |");
     println!("|---|---|---|---|---|---|---|");
 
+    Ok(summary(&run_trials(args, &runner, &mutants, &expected)?))
+}
+
+/// Runs all trials on `args.jobs` threads, and prints a mutant's row after its last one.
+fn run_trials(
+    args: &Args,
+    runner: &TrialRunner,
+    mutants: &[Mutant],
+    expected: &[Patch],
+) -> Result<Vec<Vec<Trial>>, String> {
     let trials: Vec<Mutex<Vec<Trial>>> = mutants.iter().map(|_| Mutex::default()).collect();
     let (next, error) = (AtomicUsize::new(0), Mutex::new(None));
     std::thread::scope(|scope| {
@@ -112,7 +122,7 @@ pub fn exam(args: &Args) -> Result<RunStatus, String> {
                                 trials[mutant].lock().expect("the mutex is not poisoned");
                             trials.push(trial);
                             if trials.len() == args.starts {
-                                println!("{}", row(mutants[mutant], &expected, &mut trials));
+                                println!("{}", row(mutants[mutant], expected, &mut trials));
                             }
                         }
                         Err(failed) => {
@@ -126,11 +136,10 @@ pub fn exam(args: &Args) -> Result<RunStatus, String> {
     if let Some(error) = error.into_inner().expect("the mutex is not poisoned") {
         return Err(error);
     }
-    let all: Vec<Vec<Trial>> = trials
+    Ok(trials
         .into_iter()
         .map(|trials| trials.into_inner().expect("the mutex is not poisoned"))
-        .collect();
-    Ok(summary(&all))
+        .collect())
 }
 
 /// `norn-sim hunt`: runs one trial in a build with mutants. The last line of its output is the

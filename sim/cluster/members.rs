@@ -292,18 +292,7 @@ fn inject_shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
                 }
             }
         }
-        Fault::Partition { draw, for_us } => {
-            let leader = state.leader();
-            let links =
-                Network::draw_partition(&mut Rng::new(draw), state.options.machines(), leader);
-            // A firewall that rejects gives members false evidence that their peers are down.
-            match crate::rng::mix(draw) % PARTITION_STYLES {
-                0 | 1 => world::reject(links.iter().copied()),
-                2 => links.iter().for_each(|(a, b)| world::silence_connections(*a, *b)),
-                _ => {}
-            }
-            partition(state, links, for_us);
-        }
+        Fault::Partition { draw, for_us } => inject_partition(state, draw, for_us),
         Fault::Pause { node, for_us } => {
             let node = state.pick_member(node);
             state.record(EventKind::Pause { node, for_us });
@@ -340,6 +329,18 @@ fn inject_shared(state: &Rc<State>, rng: &mut Rng, fault: Fault) {
             }
         }
     }
+}
+
+fn inject_partition(state: &Rc<State>, draw: u64, for_us: u64) {
+    let leader = state.leader();
+    let links = Network::draw_partition(&mut Rng::new(draw), state.options.machines(), leader);
+    // A firewall that rejects gives members false evidence that their peers are down.
+    match crate::rng::mix(draw) % PARTITION_STYLES {
+        0 | 1 => world::reject(links.iter().copied()),
+        2 => links.iter().for_each(|(a, b)| world::silence_connections(*a, *b)),
+        _ => {}
+    }
+    partition(state, links, for_us);
 }
 
 /// Called when a snapshot transfer starts. Breaks it with a chance of 30%, or always while

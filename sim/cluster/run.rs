@@ -235,9 +235,16 @@ async fn run_recovery_phase(state: &Rc<State>, rng: &mut Rng) {
         wait_for_leases_to_expire(state, rng).await;
     }
     state.quiet_revision.set(Some(state.raft.borrow().model.revision));
-    // Watchers get as long as the members had; the final check reports what one still
-    // misses. A watcher whose machine vanished silently notices only when it requests progress in
-    // the quiet period, and then reconnects.
+    wait_for_watchers(state, rng).await;
+    // Each member's whole state is compared in its next turn.
+    state.raft.borrow_mut().compare_states_again();
+    run_until(state, rng, State::now_us() + 1_000 * state.options.tick_ms).await;
+}
+
+/// Watchers get as long as the members had; the final check reports what one still misses. A
+/// watcher whose machine vanished silently notices only when it requests progress in the quiet
+/// period, and then reconnects.
+async fn wait_for_watchers(state: &Rc<State>, rng: &mut Rng) {
     let from = State::now_us();
     let has_time = || State::now_us() < from + CONVERGENCE_US && !state.has_failed();
     loop {
@@ -250,9 +257,6 @@ async fn run_recovery_phase(state: &Rc<State>, rng: &mut Rng) {
             break;
         }
     }
-    // Each member's whole state is compared in its next turn.
-    state.raft.borrow_mut().compare_states_again();
-    run_until(state, rng, State::now_us() + 1_000 * state.options.tick_ms).await;
 }
 
 /// Waits for all leases to expire, now that they are no longer renewed.

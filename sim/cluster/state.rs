@@ -256,13 +256,6 @@ impl State {
         let files = TempDir::new().expect("a directory for temporary files");
         let certificates =
             options.setting.has_tls.then(|| Certificates::new(files.path(), machines, user));
-        let abilities = Abilities {
-            guests: if options.setting.has_users { options.guests.max(1) } else { 0 },
-            has_guest_certificates: false,
-            allows_anonymous: !options.setting.has_tls,
-            has_fixed_members: !options.setting.moves_members
-                && options.machines() == options.nodes,
-        };
         let state = Rc::new(State {
             dialling: certificates.as_ref().map(Certificates::client_tls),
             certificates: RefCell::new(certificates),
@@ -294,7 +287,7 @@ impl State {
             relay: Relay::default(),
 
             styles: RefCell::new(Rng::new(options.seed ^ 0x0053_7479_6c65)),
-            calls: RefCell::new(CallGenerator::new(&options, abilities)),
+            calls: RefCell::new(CallGenerator::new(&options, Self::abilities(&options))),
             slow_links: RefCell::default(),
             in_turns: RefCell::default(),
             turn_bell: Notify::new(),
@@ -310,6 +303,17 @@ impl State {
         });
         STATE.set(Some(Rc::clone(&state)));
         state
+    }
+
+    /// What the deployment lets generated calls do.
+    fn abilities(options: &Options) -> Abilities {
+        Abilities {
+            guests: if options.setting.has_users { options.guests.max(1) } else { 0 },
+            has_guest_certificates: false,
+            allows_anonymous: !options.setting.has_tls,
+            has_fixed_members: !options.setting.moves_members
+                && options.machines() == options.nodes,
+        }
     }
 
     /// Real (undrifted) simulated time, in microseconds.

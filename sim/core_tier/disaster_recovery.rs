@@ -79,14 +79,7 @@ pub fn drill(seed: u64, now_us: u64, members: &[Member], raft: &RaftCheck) -> Ch
             state::check_data(place, survivor.host.node(), &raft.model, index)?;
         }
     }
-    // The member's disk may have been full, and the alarm must be disarmed before it accepts
-    // writes.
-    let alarms: pb::AlarmResponse = survivor.call(Method::Alarm, &pb::AlarmRequest::default())?;
-    for pb::AlarmMember { member_id, alarm } in alarms.alarms {
-        let action = pb::alarm_request::AlarmAction::Deactivate.into();
-        let over = pb::AlarmRequest { action, member_id, alarm };
-        let _: pb::AlarmResponse = survivor.call(Method::Alarm, &over)?;
-    }
+    survivor.disarm_alarms()?;
     let put = pb::PutRequest { key: Bytes::from_static(KEY), ..Default::default() };
     let _: pb::PutResponse = survivor.call(Method::Put, &put)?;
 
@@ -153,6 +146,18 @@ impl Survivor {
 
     fn wait_for_leadership(&mut self) -> CheckResult {
         self.run_until("leader", vec![], |node, _| node.is_leader().then_some(()))
+    }
+
+    /// The member's disk may have been full, and the alarm must be disarmed before it accepts
+    /// writes.
+    fn disarm_alarms(&mut self) -> CheckResult {
+        let alarms: pb::AlarmResponse = self.call(Method::Alarm, &pb::AlarmRequest::default())?;
+        for pb::AlarmMember { member_id, alarm } in alarms.alarms {
+            let action = pb::alarm_request::AlarmAction::Deactivate.into();
+            let over = pb::AlarmRequest { action, member_id, alarm };
+            let _: pb::AlarmResponse = self.call(Method::Alarm, &over)?;
+        }
+        Ok(())
     }
 
     fn call<M: prost::Message + Default>(

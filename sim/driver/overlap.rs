@@ -130,7 +130,6 @@ impl<C: Cluster> OverlapRun<'_, C> {
 
     async fn begin(&mut self) {
         let ((activity, interruption), subject) = (self.overlap, self.subject);
-        let (key, range_end) = (Bytes::from("o/"), Bytes::from("o0"));
         match activity {
             Activity::LongRange => self.fill(LONG_RANGE_BATCHES, LONG_RANGE_VALUE_BYTES).await,
             _ => self.fill(3, 0).await,
@@ -145,6 +144,21 @@ impl<C: Cluster> OverlapRun<'_, C> {
         } else {
             self.cluster.with_overlaps(|overlaps| overlaps.hold(subject, activity));
         }
+        self.send_activity().await;
+        self.wait(|run| {
+            let is_open = run.is_open();
+            if !is_open && activity == Activity::MembershipChange {
+                run.cluster.change_membership(subject);
+            }
+            is_open
+        })
+        .await;
+    }
+
+    /// Sends what makes the subject begin the activity.
+    async fn send_activity(&mut self) {
+        let ((activity, _), subject) = (self.overlap, self.subject);
+        let (key, range_end) = (Bytes::from("o/"), Bytes::from("o0"));
         let revision = self.cluster.with_model(|model| model.revision);
         match activity {
             Activity::SendingSnapshot => self.outrun(self.follower).await,
@@ -190,14 +204,6 @@ impl<C: Cluster> OverlapRun<'_, C> {
             }
             Activity::MembershipChange => {}
         }
-        self.wait(|run| {
-            let is_open = run.is_open();
-            if !is_open && activity == Activity::MembershipChange {
-                run.cluster.change_membership(subject);
-            }
-            is_open
-        })
-        .await;
     }
 
     async fn interrupt(&mut self) {

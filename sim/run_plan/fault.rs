@@ -319,22 +319,7 @@ pub fn draw(options: &Options, rng: &mut Rng) -> Vec<(u64, Fault)> {
             list.push((at, make(rng)));
         }
     };
-    every(options.crash_every_us, rng, &mut |rng| Fault::Crash {
-        node: rng.below(nodes) as usize,
-        power: rng.chance_permille(options.power_off_permille),
-        in_batches: if rng.chance_permille(options.crash_point_permille) {
-            rng.between(1, 6)
-        } else {
-            0
-        },
-        sends: rng.chance_permille(500),
-        down_us: rng.heavy_tailed(300_000),
-        boot_syncs: if rng.chance_permille(options.boot_crash_permille) {
-            rng.between(1, 8)
-        } else {
-            0
-        },
-    });
+    every(options.crash_every_us, rng, &mut |rng| draw_crash(options, rng));
     every(options.blackout_every_us, rng, &mut |rng| Fault::Blackout {
         power: rng.chance_permille(options.power_off_permille),
         down_us: rng.heavy_tailed(200_000),
@@ -375,6 +360,35 @@ pub fn draw(options: &Options, rng: &mut Rng) -> Vec<(u64, Fault)> {
         nth: rng.between(1, 20),
         draw: rng.next(),
     });
+    draw_upgrades(options, rng, &mut list);
+    if options.profile == Profile::Ruin {
+        list.iter_mut()
+            .filter(|_| rng.chance_permille(ENDLESS_PERMILLE))
+            .for_each(|(_, f)| f.make_permanent());
+    }
+    list
+}
+
+fn draw_crash(options: &Options, rng: &mut Rng) -> Fault {
+    Fault::Crash {
+        node: rng.below(options.nodes as u64) as usize,
+        power: rng.chance_permille(options.power_off_permille),
+        in_batches: if rng.chance_permille(options.crash_point_permille) {
+            rng.between(1, 6)
+        } else {
+            0
+        },
+        sends: rng.chance_permille(500),
+        down_us: rng.heavy_tailed(300_000),
+        boot_syncs: if rng.chance_permille(options.boot_crash_permille) {
+            rng.between(1, 8)
+        } else {
+            0
+        },
+    }
+}
+
+fn draw_upgrades(options: &Options, rng: &mut Rng, list: &mut Vec<(u64, Fault)>) {
     for node in 0..options.nodes {
         let (at, is_old) = (rng.below(options.safety_us), rng.chance_permille(500));
         let down_us = rng.heavy_tailed(200_000);
@@ -382,10 +396,4 @@ pub fn draw(options: &Options, rng: &mut Rng) -> Vec<(u64, Fault)> {
             list.push((at, Fault::Upgrade { node, down_us }));
         }
     }
-    if options.profile == Profile::Ruin {
-        list.iter_mut()
-            .filter(|_| rng.chance_permille(ENDLESS_PERMILLE))
-            .for_each(|(_, f)| f.make_permanent());
-    }
-    list
 }

@@ -194,6 +194,59 @@ pub(crate) fn watch_limits(responses: usize, revisions: usize) -> WatchLimits {
 
 impl Options {
     pub fn draw(seed: u64, profile: Profile, bug: Option<HarnessMutant>) -> Options {
+        let mut options = Options::draw_base(seed, profile, bug);
+        let calm = profile.is_fault_free();
+        options.draw_triggered_faults(&mut Rng::new(seed ^ 0x5769_6e64_6f77));
+        options.draw_members(&mut Rng::new(seed ^ 0x4f70_6572_6174));
+        options.draw_quota_and_rot(&mut Rng::new(seed ^ 0x0052_6f6f_6d73));
+        options.draw_workloads(&mut Rng::new(seed ^ 0x5374_6f72_6965));
+        options.draw_disks(&mut Rng::new(seed ^ 0x0044_6973_6b73));
+        options.is_mixed = Rng::new(seed ^ 0x004d_6978_6564).chance_permille(300);
+        let mut r = Rng::new(seed ^ 0x0055_7365_7273);
+        options.guests = if r.chance_permille(200) { r.between(1, 3) as usize } else { 0 };
+        options.goes_back = !calm && Rng::new(seed ^ 0x0042_6163_6b77).chance_permille(150);
+        let mut r = Rng::new(seed ^ 0x004c_6561_7365);
+        if !calm && r.chance_permille(300) {
+            options.last_pause_us = r.between(3, 7) * options.election_us();
+        }
+        options.has_inspector = mix(seed ^ 0x496e_7370_6563).is_multiple_of(2);
+        if mix(seed ^ 0x0057_6174_6368).is_multiple_of(8) {
+            options.watchers += MANY_WATCHERS;
+        }
+        if mix(seed ^ 0x0049_6d61_6765).is_multiple_of(20) {
+            // An image of hundreds of keys is slow.
+            options.image_every_turns = if options.has_inspector { 500 } else { 50 };
+        }
+        options.draw_message_corruption(&mut Rng::new(seed ^ 0x4761_7262_6c65));
+        options.draw_elections(&mut Rng::new(seed ^ 0x456c_6563_7473));
+        let mut r = Rng::new(seed ^ 0x0050_6965_6365);
+        options.compact_records = *r.pick(&[1_000, 1_000, 30, 3]) as usize;
+        options.compact_pause_ms = *r.pick(&[10, 10, 100, 0]);
+        let mut r = Rng::new(seed ^ 0x5061_7573_6573);
+        options.wal_spare_pieces = *r.pick(&[1, 3, 16]);
+        options.work_pause_ms = *r.pick(&[0, 0, 1, 5]);
+        options.draw_limits(&mut Rng::new(seed ^ 0x004c_696d_6974));
+        if !options.is_mixed && mix(seed ^ 0x004c_6f6e_6773).is_multiple_of(8) {
+            // The members' limits must then be large enough for them.
+            (options.has_long_values, options.limits) = (true, Limits::default());
+            (options.watch_responses, options.watch_revisions) = (128, 1_000);
+        }
+        // Make members time requests out while their clients still wait.
+        if !calm && mix(seed ^ 0x5061_7469_656e).is_multiple_of(4) {
+            options.limits.request_ms = 100;
+        }
+        if profile == Profile::Client {
+            options.drift_ppm = options.drift_ppm.min(CLIENT_DRIFT_PPM);
+        }
+        if profile == Profile::Busy {
+            options.saturate();
+        }
+        options.narrow_to_focus();
+        options
+    }
+
+    /// Draws the fields that share the seed's main RNG. Each other feature has an RNG of its own.
+    fn draw_base(seed: u64, profile: Profile, bug: Option<HarnessMutant>) -> Options {
         let mut rng = Rng::new(seed);
         let r = &mut rng;
         let calm = profile.is_fault_free();
@@ -216,7 +269,7 @@ impl Options {
         let blackout_every_us = fault(4 * seconds, 15 * seconds, 250);
         let transfer_every_us = fault(seconds, 8 * seconds, 250);
         let boot_crash_permille = fault(50, 500, 400);
-        let mut options = Options {
+        Options {
             seed,
             profile,
             bug,
@@ -302,54 +355,7 @@ impl Options {
             hardships: FaultRates::draw(profile, &mut Rng::new(seed ^ 0x4861_7264_7368)),
             setting: Deployment::draw(profile, &mut Rng::new(seed ^ 0x0053_6574_7570)),
             less: Reductions::default(),
-        };
-        options.draw_triggered_faults(&mut Rng::new(seed ^ 0x5769_6e64_6f77));
-        options.draw_members(&mut Rng::new(seed ^ 0x4f70_6572_6174));
-        options.draw_quota_and_rot(&mut Rng::new(seed ^ 0x0052_6f6f_6d73));
-        options.draw_workloads(&mut Rng::new(seed ^ 0x5374_6f72_6965));
-        options.draw_disks(&mut Rng::new(seed ^ 0x0044_6973_6b73));
-        options.is_mixed = Rng::new(seed ^ 0x004d_6978_6564).chance_permille(300);
-        let mut r = Rng::new(seed ^ 0x0055_7365_7273);
-        options.guests = if r.chance_permille(200) { r.between(1, 3) as usize } else { 0 };
-        options.goes_back = !calm && Rng::new(seed ^ 0x0042_6163_6b77).chance_permille(150);
-        let mut r = Rng::new(seed ^ 0x004c_6561_7365);
-        if !calm && r.chance_permille(300) {
-            options.last_pause_us = r.between(3, 7) * options.election_us();
         }
-        options.has_inspector = mix(seed ^ 0x496e_7370_6563).is_multiple_of(2);
-        if mix(seed ^ 0x0057_6174_6368).is_multiple_of(8) {
-            options.watchers += MANY_WATCHERS;
-        }
-        if mix(seed ^ 0x0049_6d61_6765).is_multiple_of(20) {
-            // An image of hundreds of keys is slow.
-            options.image_every_turns = if options.has_inspector { 500 } else { 50 };
-        }
-        options.draw_message_corruption(&mut Rng::new(seed ^ 0x4761_7262_6c65));
-        options.draw_elections(&mut Rng::new(seed ^ 0x456c_6563_7473));
-        let mut r = Rng::new(seed ^ 0x0050_6965_6365);
-        options.compact_records = *r.pick(&[1_000, 1_000, 30, 3]) as usize;
-        options.compact_pause_ms = *r.pick(&[10, 10, 100, 0]);
-        let mut r = Rng::new(seed ^ 0x5061_7573_6573);
-        options.wal_spare_pieces = *r.pick(&[1, 3, 16]);
-        options.work_pause_ms = *r.pick(&[0, 0, 1, 5]);
-        options.draw_limits(&mut Rng::new(seed ^ 0x004c_696d_6974));
-        if !options.is_mixed && mix(seed ^ 0x004c_6f6e_6773).is_multiple_of(8) {
-            // The members' limits must then be large enough for them.
-            (options.has_long_values, options.limits) = (true, Limits::default());
-            (options.watch_responses, options.watch_revisions) = (128, 1_000);
-        }
-        // Make members time requests out while their clients still wait.
-        if !calm && mix(seed ^ 0x5061_7469_656e).is_multiple_of(4) {
-            options.limits.request_ms = 100;
-        }
-        if profile == Profile::Client {
-            options.drift_ppm = options.drift_ppm.min(CLIENT_DRIFT_PPM);
-        }
-        if profile == Profile::Busy {
-            options.saturate();
-        }
-        options.narrow_to_focus();
-        options
     }
 
     /// How many of 256 knobs are tiny. With all of them, many paths for large batches would not

@@ -57,20 +57,7 @@ impl World {
                     }
                 }
             }
-            Fault::Partition { draw, for_us } => {
-                let leader = self.leader();
-                let mut rng = Rng::new(draw);
-                let links = Network::draw_partition(&mut rng, self.members.len(), leader);
-                // A firewall may reject instead of dropping. If the links then stay up, only the
-                // connections were reset, as by a proxy that restarts.
-                let style = mix(draw) % PARTITION_STYLES;
-                for (from, to) in links.iter().filter(|_| style <= 2) {
-                    self.report_down(*to, *from);
-                }
-                if style != 0 {
-                    self.partition(links, for_us);
-                }
-            }
+            Fault::Partition { draw, for_us } => self.inject_partition(draw, for_us),
             Fault::Pause { node, for_us } => self.pause_or_hang(self.fault_target(node), for_us),
             Fault::FailSync { node, nth } => {
                 let node = self.fault_target(node);
@@ -113,6 +100,21 @@ impl World {
             Fault::AtElection { .. } | Fault::Upon { .. } | Fault::PauseLeader { .. } => {
                 unreachable!("no longer drawn")
             }
+        }
+    }
+
+    fn inject_partition(&mut self, draw: u64, for_us: u64) {
+        let leader = self.leader();
+        let mut rng = Rng::new(draw);
+        let links = Network::draw_partition(&mut rng, self.members.len(), leader);
+        // A firewall may reject instead of dropping. If the links then stay up, only the
+        // connections were reset, as by a proxy that restarts.
+        let style = mix(draw) % PARTITION_STYLES;
+        for (from, to) in links.iter().filter(|_| style <= 2) {
+            self.report_down(*to, *from);
+        }
+        if style != 0 {
+            self.partition(links, for_us);
         }
     }
 

@@ -39,37 +39,10 @@ const FALLBACK_CAUSES: [&str; 2] = ["injected", "newer than the revision log"];
 
 impl World {
     pub(super) fn start(&mut self, node: usize) {
-        let member = &mut self.members[node];
-        if member.host.is_some() || !(member.is_member || member.is_leaving) {
+        if !self.prepare_start(node) {
             return;
         }
-        if !member.is_founder {
-            match self.membership.join(member.id) {
-                Some(start) => member.config.start = start,
-                None if member.was_open => {}
-                // The member was removed before its first start. It must not bootstrap a cluster of
-                // its own.
-                None => return,
-            }
-        }
-        member.config.seed = mix(member.config.seed);
-        if self.options.is_mixed {
-            draw_flags(&mut member.config, &self.options);
-        }
-        // Once the faults have ended, the operator lifts the quota.
-        if self.is_healed && self.options.quota_bytes > 0 {
-            member.config.quota_bytes = -1;
-        }
-        let boot_syncs = std::mem::take(&mut member.boot_syncs);
-        if boot_syncs > 0 && !self.is_healed {
-            member.disk.inner.freeze_at_sync(boot_syncs);
-            member.may_fail = true;
-        }
-        let boot_read = std::mem::take(&mut member.boot_read);
-        if boot_read > 0 && !self.is_healed {
-            member.disk.inner.fail_read(boot_read);
-        }
-        member.disk.inner.defer(false);
+        let member = &mut self.members[node];
         let mut disk = member.disk.clone();
         let (config, clock) = (member.config.clone(), member.clock);
         let (reader, now) = (disk.clone(), clock.time_at(self.now));
@@ -93,72 +66,9 @@ impl World {
         match opened {
             Ok(Ok(None)) => return self.fetch_state(node),
             Err(_) => return self.on_panic(node, "during startup"),
-            Ok(Err(error)) if member.disk.inner.is_frozen() => {
-                self.counts.boot_crashes += 1;
-                self.trace.record_with_detail(self.now, EventKind::StartCut { node }, || {
-                    error.to_string()
-                });
-                return self.crash(node, true, 100_000);
-            }
-            Ok(Err(error)) if member.disk.inner.unreadable().is_some() => {
-                self.trace.record_with_detail(self.now, EventKind::StartCut { node }, || {
-                    error.to_string()
-                });
-                return self.on_read_error(node, &error.to_string());
-            }
-            // There is no space for crash recovery. The operator frees some and retries.
-            Ok(Err(error)) if member.disk.inner.is_limited() => {
-                self.counts.boot_crashes += 1;
-                self.trace.record_with_detail(self.now, EventKind::StartCut { node }, || {
-                    error.to_string()
-                });
-                return self.schedule(500_000, ScheduledEvent::Start { node });
-            }
-            Ok(Err(error)) if self.damaged_wals.contains(&node) => {
-                if member.disk.inner.ops() != ops_before {
-                    let detail = format!("n{}: {error}", node + 1);
-                    return self
-                        .fail(Failure::new("A refused start leaves the disk unchanged.", detail));
-                }
-                self.counts.refused += 1;
-                self.trace.record_with_detail(self.now, EventKind::StartCut { node }, || {
-                    error.to_string()
-                });
-                return self.replace_member(node);
-            }
-            Ok(Err(error)) => {
-                let disk = &member.disk;
-                let files = ["member/wal", "member/snap", "member/rev"]
-                    .map(|dir| (dir, disk.list(&FileName::new(dir)).unwrap_or_default()));
-                return self.fail(Failure::new(
-                    "A member restarts after every crash.",
-                    format!("n{}: {error}\non its disk: {files:?}", node + 1),
-                ));
-            }
+            Ok(Err(error)) => return self.on_start_error(node, &error.to_string(), ops_before),
             Ok(Ok(Some(opened))) => {
-                member.disk.inner.defer(true);
-                let draw = crate::rng::mix(
-                    self.options.seed ^ (node as u64) << 48 ^ member.incarnation << 32,
-                );
-                // Like other disk faults, misses depend on what the member's own cache holds.
-                let Options {
-                    unreadable_every_us,
-                    rot_every_us,
-                    sync_failure_every_us,
-                    stray_every_us,
-                    ..
-                } = self.options;
-                if unreadable_every_us | rot_every_us | sync_failure_every_us | stray_every_us > 0 {
-                    member.disk.inner.miss_page_cache(
-                        PAGE_CACHE_MISSES[draw as usize % PAGE_CACHE_MISSES.len()],
-                    );
-                }
-                member.was_open = true;
-                member.incarnation += 1;
-                member.disk_armed = [false; 2];
-                member.inbox.clear();
-                member.paused_until = 0;
-                member.wake_at = u64::MAX;
+                begin_incarnation(member, node, &self.options);
                 member.host = Some(Host::streaming(opened, disk));
             }
         }
@@ -170,6 +80,80 @@ impl World {
         let mut inputs = vec![NodeInput::Wake];
         inputs.extend(self.connect_peers(node));
         self.turns(node, inputs);
+    }
+
+    /// Sets a member's flags, and arms the faults of its startup. Returns whether it may start.
+    fn prepare_start(&mut self, node: usize) -> bool {
+        let member = &mut self.members[node];
+        if member.host.is_some() || !(member.is_member || member.is_leaving) {
+            return false;
+        }
+        if !member.is_founder {
+            match self.membership.join(member.id) {
+                Some(start) => member.config.start = start,
+                None if member.was_open => {}
+                // The member was removed before its first start. It must not bootstrap a cluster of
+                // its own.
+                None => return false,
+            }
+        }
+        member.config.seed = mix(member.config.seed);
+        if self.options.is_mixed {
+            draw_flags(&mut member.config, &self.options);
+        }
+        // Once the faults have ended, the operator lifts the quota.
+        if self.is_healed && self.options.quota_bytes > 0 {
+            member.config.quota_bytes = -1;
+        }
+        let boot_syncs = std::mem::take(&mut member.boot_syncs);
+        if boot_syncs > 0 && !self.is_healed {
+            member.disk.inner.freeze_at_sync(boot_syncs);
+            member.may_fail = true;
+        }
+        let boot_read = std::mem::take(&mut member.boot_read);
+        if boot_read > 0 && !self.is_healed {
+            member.disk.inner.fail_read(boot_read);
+        }
+        member.disk.inner.defer(false);
+        true
+    }
+
+    /// Only an injected fault excuses a failed start. `ops_before` is the disk's count before it.
+    fn on_start_error(&mut self, node: usize, error: &str, ops_before: u64) {
+        let disk = &self.members[node].disk;
+        let mut record_cut = || {
+            self.trace
+                .record_with_detail(self.now, EventKind::StartCut { node }, || error.to_owned());
+        };
+        if disk.inner.is_frozen() {
+            self.counts.boot_crashes += 1;
+            record_cut();
+            self.crash(node, true, 100_000);
+        } else if disk.inner.unreadable().is_some() {
+            record_cut();
+            self.on_read_error(node, error);
+        } else if disk.inner.is_limited() {
+            // There is no space for crash recovery. The operator frees some and retries.
+            self.counts.boot_crashes += 1;
+            record_cut();
+            self.schedule(500_000, ScheduledEvent::Start { node });
+        } else if self.damaged_wals.contains(&node) {
+            if disk.inner.ops() != ops_before {
+                let detail = format!("n{}: {error}", node + 1);
+                return self
+                    .fail(Failure::new("A refused start leaves the disk unchanged.", detail));
+            }
+            self.counts.refused += 1;
+            record_cut();
+            self.replace_member(node);
+        } else {
+            let files = ["member/wal", "member/snap", "member/rev"]
+                .map(|dir| (dir, disk.list(&FileName::new(dir)).unwrap_or_default()));
+            self.fail(Failure::new(
+                "A member restarts after every crash.",
+                format!("n{}: {error}\non its disk: {files:?}", node + 1),
+            ));
+        }
     }
 
     pub(super) fn deliver_input_later(&mut self, node: usize, input: NodeInput) {
@@ -255,8 +239,6 @@ impl World {
         let queued = |disk: &SimDisk| QUEUES.iter().map(|q| disk.inner.waiting(*q)).sum::<usize>();
         let before = queued(&member.disk);
         let could_read = member.disk.inner.unreadable().is_none();
-        let is_export =
-            |input: &NodeInput| matches!(input, NodeInput::Call { method: Method::Export, .. });
         let had_exports = host.node().export_count() > 0 || inputs.iter().any(is_export);
         let mut outputs = TurnOutputs::default();
         let mut ports = MonitoredOutputs(&mut outputs, self.monitors.of(node));
@@ -270,17 +252,7 @@ impl World {
         let has_failed = host.node().has_failed();
         if let (true, false, Some(file)) = (could_read, has_failed, member.disk.inner.unreadable())
         {
-            // Only an export may fail without stopping the member. The real server then scrubs;
-            // here the disk is repaired.
-            let error = outputs.replies.iter().find_map(|(_, result)| match result {
-                Err(Error::Storage(reason)) if had_exports => Some(reason.clone()),
-                _ => None,
-            });
-            if let Some(reason) = error {
-                return self.on_read_error(node, &reason);
-            }
-            let detail = format!("n{} could not read {file}, but kept running", node + 1);
-            return self.fail(Failure::new("A member that cannot read its disk stops.", detail));
+            return self.on_survived_read_error(node, &file.to_string(), &outputs, had_exports);
         }
         // A failed member keeps its pending calls, and one that is resuming from a pause may not
         // know yet which clients are gone.
@@ -292,13 +264,12 @@ impl World {
             true => Ok(()),
             false => super::repair::scrub_new_files(host.node(), &member.disk.inner),
         };
-        if let Err(failure) = waiting
+        let checked = waiting
             .and_then(|()| self.raft.observe(host.node()))
             .and_then(|()| self.monitors.check(node, host.node()))
-            .and_then(|()| scrubbed())
-        {
-            self.fail(failure);
-            return;
+            .and_then(|()| scrubbed());
+        if let Err(failure) = checked {
+            return self.fail(failure);
         }
         self.times.observe(self.now, self.raft.model.applied);
         self.trace.record_status(self.now, node, NodeStatus::from_node(host.node()));
@@ -310,13 +281,7 @@ impl World {
         let submitted = queued(&member.disk).saturating_sub(before) as u64;
         let incarnation = member.incarnation;
         let wake_at = member.clock.sim_time_of(deadline).max(self.now + 60);
-        if wake_at < member.wake_at || member.wake_at <= self.now {
-            member.wake_at = wake_at;
-            self.schedule(
-                wake_at - self.now,
-                ScheduledEvent::Wake { node, incarnation, at: wake_at },
-            );
-        }
+        self.schedule_wake(node, wake_at);
         for due in due_steps {
             self.schedule(due.step.after_us, ScheduledEvent::RuleStep(due));
         }
@@ -329,6 +294,43 @@ impl World {
         {
             return self.fail(failure);
         }
+        self.finish_turn(node, incarnation, outputs, submitted);
+    }
+
+    /// Only an export may fail without stopping the member. The real server then scrubs; here the
+    /// disk is repaired.
+    fn on_survived_read_error(
+        &mut self,
+        node: usize,
+        file: &str,
+        outputs: &TurnOutputs,
+        had_exports: bool,
+    ) {
+        let error = outputs.replies.iter().find_map(|(_, result)| match result {
+            Err(Error::Storage(reason)) if had_exports => Some(reason.clone()),
+            _ => None,
+        });
+        if let Some(reason) = error {
+            return self.on_read_error(node, &reason);
+        }
+        let detail = format!("n{} could not read {file}, but kept running", node + 1);
+        self.fail(Failure::new("A member that cannot read its disk stops.", detail));
+    }
+
+    fn schedule_wake(&mut self, node: usize, wake_at: u64) {
+        let member = &mut self.members[node];
+        let incarnation = member.incarnation;
+        if wake_at < member.wake_at || member.wake_at <= self.now {
+            member.wake_at = wake_at;
+            self.schedule(
+                wake_at - self.now,
+                ScheduledEvent::Wake { node, incarnation, at: wake_at },
+            );
+        }
+    }
+
+    /// Sends a turn's outputs and starts its disk writes, unless a crash point comes first.
+    fn finish_turn(&mut self, node: usize, incarnation: u64, outputs: TurnOutputs, submitted: u64) {
         let crash = self.crash_point(node, submitted);
         if crash.is_none_or(|point| point.sends) {
             self.dispatch_outputs(node, outputs);
@@ -500,6 +502,31 @@ impl World {
     }
 }
 
+fn is_export(input: &NodeInput) -> bool {
+    matches!(input, NodeInput::Call { method: Method::Export, .. })
+}
+
+/// Resets what the world keeps about a member's process, after a successful start.
+fn begin_incarnation(member: &mut Member, node: usize, options: &Options) {
+    member.disk.inner.defer(true);
+    let draw = mix(options.seed ^ (node as u64) << 48 ^ member.incarnation << 32);
+    // Like other disk faults, misses depend on what the member's own cache holds.
+    let Options {
+        unreadable_every_us, rot_every_us, sync_failure_every_us, stray_every_us, ..
+    } = *options;
+    if unreadable_every_us | rot_every_us | sync_failure_every_us | stray_every_us > 0 {
+        member
+            .disk
+            .inner
+            .miss_page_cache(PAGE_CACHE_MISSES[draw as usize % PAGE_CACHE_MISSES.len()]);
+    }
+    member.was_open = true;
+    member.incarnation += 1;
+    member.disk_armed = [false; 2];
+    member.inbox.clear();
+    member.paused_until = 0;
+    member.wake_at = u64::MAX;
+}
 /// Draws the settings that may differ between the members of a cluster, and between their starts.
 fn draw_flags(config: &mut Config, options: &Options) {
     let rng = &mut Rng::new(config.seed);

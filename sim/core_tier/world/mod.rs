@@ -205,6 +205,19 @@ struct Watcher {
     fragment_revision: i64,
 }
 
+impl Watcher {
+    fn closed() -> Watcher {
+        Watcher {
+            stream: StreamId(0),
+            id: 0,
+            on: None,
+            span: None,
+            fragments: Vec::new(),
+            fragment_revision: 0,
+        }
+    }
+}
+
 /// Ids of the watches on a stream.
 #[derive(Default)]
 struct WatchIds {
@@ -342,20 +355,10 @@ impl World {
         let mut rng = Rng::new(options.seed ^ 0x0057_6f72_6c64);
         let network = Network::new(&options, rng.fork(1));
         let mut fault_rng = rng.fork(2);
-        let whole = options.unreduced();
         let clients = (0..options.clients).map(|i| Client::new(i, &options, rng.fork(3))).collect();
         let members = members::initial_members(&options, &mut rng);
         let by_id = members.iter().enumerate().map(|(i, m)| (m.id, i)).collect();
-        let watchers = (0..options.watchers)
-            .map(|_| Watcher {
-                stream: StreamId(0),
-                id: 0,
-                on: None,
-                span: None,
-                fragments: Vec::new(),
-                fragment_revision: 0,
-            })
-            .collect();
+        let watchers = (0..options.watchers).map(|_| Watcher::closed()).collect();
         let mut world = World {
             now: 0,
             number: 0,
@@ -407,42 +410,48 @@ impl World {
             failure: None,
             options,
         };
-        for node in 0..world.options.nodes {
-            let after = world.rng.below(50_000);
-            world.schedule(after, ScheduledEvent::Start { node });
-        }
-        for client in 0..world.options.clients {
-            let after = world.rng.below(whole.safety_us / 6);
-            if world.options.less.keeps_client(client) {
-                world.schedule(after, ScheduledEvent::Client { client });
-            }
-        }
-        for watcher in 0..world.options.watchers {
-            let after = world.rng.below(whole.safety_us / 2);
-            if world.options.less.keeps_watcher(watcher) {
-                world.schedule(after, ScheduledEvent::Watch { watcher });
-            }
-        }
-        let faults = fault::draw(&whole, &mut fault_rng);
-        let (rules, rule_count) = rules::draw(&world.options, faults.len());
-        (world.rules, world.counts.faults) = (ArmedRules::new(rules), faults.len() + rule_count);
-        for (at, fault) in Reductions::filter_faults(&world.options, faults, Fault::node) {
-            if let Fault::Upgrade { node, .. } = fault {
-                world.members[node].version = OLDER;
-            }
-            world.schedule(at, ScheduledEvent::Fault { fault });
-        }
-        world.schedule(0, ScheduledEvent::GenerateCall);
-        world.schedule(COMPARE_INTERVAL_US, ScheduledEvent::Compare);
-        world.schedule(repair::SCRUB_INTERVAL_US, ScheduledEvent::ScrubRandomMember);
-        world.schedule(COMPARE_INTERVAL_US, ScheduledEvent::ClearAlarms);
-        if world.options.goes_back {
-            world.schedule(COMPARE_INTERVAL_US, ScheduledEvent::Version);
-        }
-        if world.options.member_every_us > 0 {
-            world.schedule(world.options.member_every_us, ScheduledEvent::Operator);
-        }
+        world.schedule_first_events(&mut fault_rng);
         world
+    }
+
+    /// Schedules the starts of members, clients and watchers, all faults, and the periodic events.
+    fn schedule_first_events(&mut self, fault_rng: &mut Rng) {
+        let whole = self.options.unreduced();
+        for node in 0..self.options.nodes {
+            let after = self.rng.below(50_000);
+            self.schedule(after, ScheduledEvent::Start { node });
+        }
+        for client in 0..self.options.clients {
+            let after = self.rng.below(whole.safety_us / 6);
+            if self.options.less.keeps_client(client) {
+                self.schedule(after, ScheduledEvent::Client { client });
+            }
+        }
+        for watcher in 0..self.options.watchers {
+            let after = self.rng.below(whole.safety_us / 2);
+            if self.options.less.keeps_watcher(watcher) {
+                self.schedule(after, ScheduledEvent::Watch { watcher });
+            }
+        }
+        let faults = fault::draw(&whole, fault_rng);
+        let (rules, rule_count) = rules::draw(&self.options, faults.len());
+        (self.rules, self.counts.faults) = (ArmedRules::new(rules), faults.len() + rule_count);
+        for (at, fault) in Reductions::filter_faults(&self.options, faults, Fault::node) {
+            if let Fault::Upgrade { node, .. } = fault {
+                self.members[node].version = OLDER;
+            }
+            self.schedule(at, ScheduledEvent::Fault { fault });
+        }
+        self.schedule(0, ScheduledEvent::GenerateCall);
+        self.schedule(COMPARE_INTERVAL_US, ScheduledEvent::Compare);
+        self.schedule(repair::SCRUB_INTERVAL_US, ScheduledEvent::ScrubRandomMember);
+        self.schedule(COMPARE_INTERVAL_US, ScheduledEvent::ClearAlarms);
+        if self.options.goes_back {
+            self.schedule(COMPARE_INTERVAL_US, ScheduledEvent::Version);
+        }
+        if self.options.member_every_us > 0 {
+            self.schedule(self.options.member_every_us, ScheduledEvent::Operator);
+        }
     }
 
     /// Indexes of the machines that belong to the cluster, and whether each is a voter.
@@ -491,14 +500,7 @@ impl World {
                     self.turn(node, NodeInput::Wake);
                 }
             }
-            ScheduledEvent::Deliver { to, id, message } => {
-                let kind = match self.members[to].host {
-                    Some(_) => EventKind::Arrive { id, to },
-                    None => EventKind::Drop { id, is_cut: false },
-                };
-                self.trace.record(self.now, kind);
-                self.turn(to, NodeInput::Message(message));
-            }
+            ScheduledEvent::Deliver { to, id, message } => self.on_message_arrival(to, id, message),
             ScheduledEvent::Input { node, incarnation, input } => {
                 if self.members[node].incarnation == incarnation {
                     self.turn(node, input);
@@ -554,6 +556,15 @@ impl World {
                 self.schedule(COMPARE_INTERVAL_US * slowdown, ScheduledEvent::Compare);
             }
         }
+    }
+
+    fn on_message_arrival(&mut self, to: usize, id: u64, message: Message) {
+        let kind = match self.members[to].host {
+            Some(_) => EventKind::Arrive { id, to },
+            None => EventKind::Drop { id, is_cut: false },
+        };
+        self.trace.record(self.now, kind);
+        self.turn(to, NodeInput::Message(message));
     }
 }
 
