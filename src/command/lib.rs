@@ -8,6 +8,7 @@ pub mod exit;
 pub mod flags;
 pub mod log;
 pub mod program;
+pub mod prompt;
 pub mod table;
 pub mod temporary;
 

@@ -1,10 +1,9 @@
 //! `undo`: shows a plan that puts keys back, asks, and applies it.
 
-use std::io::Write as _;
-
 use bytes::Bytes;
 use norn_archive::{ExpiredLeases, History, UndoPlan};
 use norn_command::exit::{self, CommandResult};
+use norn_command::prompt::confirm;
 use norn_go as go;
 
 use super::print;
@@ -65,7 +64,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
         plan.revision
     );
     println!("If this is interrupted, repeat the command with: {resume}");
-    if !args.line.bool("yes") && !confirm().map_err(failure)? {
+    if !args.line.bool("yes") && !confirm("Apply this plan? [y/N] ").map_err(failure)? {
         return exit::failed("not confirmed, and nothing was changed: --yes skips the question");
     }
 
@@ -122,12 +121,4 @@ fn show_lines(lines: impl ExactSizeIterator<Item = String>, shown_max: usize) {
     if hidden > 0 {
         println!("  and {hidden} more, which --dry-run shows");
     }
-}
-
-fn confirm() -> std::io::Result<bool> {
-    print!("Apply this plan? [y/N] ");
-    std::io::stdout().flush()?;
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
-    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }

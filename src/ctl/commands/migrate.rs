@@ -5,11 +5,11 @@
 //! operator starts the new member and stops the old one; this command prints instructions and
 //! waits.
 
-use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use http::Uri;
 use norn_command::exit::{CommandError, CommandResult, bad_args, failed};
+use norn_command::prompt;
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 use tokio::net::TcpStream;
@@ -202,12 +202,7 @@ fn format_members(members: &[MemberStatus]) -> String {
 }
 
 fn confirm() -> CommandResult<bool> {
-    let failed = |error: std::io::Error| CommandError::new(norn_command::exit::ERROR, error);
-    print!("Type yes to do this: ");
-    std::io::stdout().flush().map_err(failed)?;
-    let mut response = String::new();
-    std::io::stdin().read_line(&mut response).map_err(failed)?;
-    Ok(response.trim() == "yes")
+    prompt::confirm("Type yes to do this: ").or_else(failed)
 }
 
 /// The flags that the new member needs. All others are the operator's choice.

@@ -2,12 +2,12 @@
 //! Nothing changes until the user confirms.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use norn_command::exit::{CommandResult, bad_args, failed};
 use norn_command::flags::CommandLine;
+use norn_command::prompt::confirm;
 use norn_command::table::render;
 use norn_command::temporary::{self, Temporary};
 use norn_go as go;
@@ -62,7 +62,7 @@ pub fn run(line: &CommandLine) -> CommandResult {
     }
     let plan = RecoveryPlan::new(line, &all[best], &loss)?;
     print!("{}", plan.describe(&loss));
-    if !line.bool("yes") && !confirm().map_err(command_error)? {
+    if !line.bool("yes") && !confirm("Type yes to do this: ").map_err(command_error)? {
         return failed("nothing was changed");
     }
     let kept = plan.execute(&source.path).map_err(command_error)?;
@@ -90,13 +90,6 @@ fn candidates_table(all: &[RecoveryInput]) -> String {
         })
         .collect();
     render(&["SOURCE", "ORIGIN", "TERM", "LAST ENTRY", "REVISION", "MEMBERS"], &rows)
-}
-
-fn confirm() -> std::io::Result<bool> {
-    print!("Type yes to do this: ");
-    let mut response = String::new();
-    std::io::stdout().flush().and_then(|()| std::io::stdin().read_line(&mut response))?;
-    Ok(response.trim() == "yes")
 }
 
 /// The recovery plan that the user has to confirm.

@@ -1,0 +1,35 @@
+//! Confirmation prompts. All tools accept the same answers.
+
+use std::io::{self, Write as _};
+
+/// Prints `prompt`, and reads a line from stdin. Only `y` and `yes` confirm, in any case. The end
+/// of the input declines.
+///
+/// # Errors
+/// The prompt cannot be written, or the answer cannot be read.
+pub fn confirm(prompt: &str) -> io::Result<bool> {
+    print!("{prompt}");
+    io::stdout().flush()?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    Ok(is_yes(&answer))
+}
+
+fn is_yes(answer: &str) -> bool {
+    ["y", "yes"].iter().any(|yes| answer.trim().eq_ignore_ascii_case(yes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_y_and_yes_confirm() {
+        for answer in ["y", "Y\n", "yes\n", " YES\r\n"] {
+            assert!(is_yes(answer), "{answer:?}");
+        }
+        for answer in ["", "\n", "n\n", "no\n", "ye\n", "yes, but\n"] {
+            assert!(!is_yes(answer), "{answer:?}");
+        }
+    }
+}
