@@ -31,7 +31,7 @@ fn run(program: &str, args: &[String]) -> CommandResult {
         return Ok(());
     }
     let env = spec.env_vars()?;
-    let line = match spec.parse(args, &env)? {
+    let line = match spec.parse_with_examples(args, &env, include_str!("examples.txt"))? {
         ParseOutcome::Run(line) => line,
         ParseOutcome::Help(text) => {
             print!("{text}");

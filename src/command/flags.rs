@@ -12,7 +12,7 @@ use std::time::Duration;
 use norn_go as go;
 
 use crate::exit::{self, CommandError, CommandResult};
-use crate::log;
+use crate::{examples, log};
 
 #[doc(hidden)]
 pub use crate::compat::in_flags::*;
@@ -210,6 +210,22 @@ impl CliSpec {
     }
 
     pub fn parse(&self, words: &[String], env: &[(String, String)]) -> CommandResult<ParseOutcome> {
+        self.parse_with_examples(words, env, "")
+    }
+
+    /// Like [`parse`](Self::parse), with examples in the help of each command.
+    ///
+    /// In `examples`, a line such as `[member add]` begins the examples of a command, and an empty
+    /// line ends them. `{program}` stands for the program's name.
+    ///
+    /// # Errors
+    /// The command or a flag is unknown, or a value is invalid.
+    pub fn parse_with_examples(
+        &self,
+        words: &[String],
+        env: &[(String, String)],
+        examples: &str,
+    ) -> CommandResult<ParseOutcome> {
         let FoundCommand { spec, path, positions } = self.find_command(words)?;
         let Some(spec) = spec else {
             let rest: Vec<String> = words.to_vec();
@@ -226,15 +242,15 @@ impl CliSpec {
             .collect();
         let mut line = match self.parse_flags(spec, path.clone(), &rest) {
             Err(e) if e.code == HELP_SENTINEL => {
-                return Ok(ParseOutcome::Help(self.help(spec, &path)));
+                return Ok(ParseOutcome::Help(self.help(spec, &path, examples)));
             }
             other => other?,
         };
         if !spec.subs.is_empty() {
-            return Ok(ParseOutcome::Help(self.help(spec, &path)));
+            return Ok(ParseOutcome::Help(self.help(spec, &path, examples)));
         }
         if spec.name == "help" {
-            return Ok(ParseOutcome::Help(self.help_on(&line.args)));
+            return Ok(ParseOutcome::Help(self.help_on(&line.args, examples)));
         }
         self.apply_env(&mut line, env)?;
         Ok(ParseOutcome::Run(line))
@@ -309,7 +325,7 @@ impl CliSpec {
     }
 
     /// The output of the `help` command with these arguments.
-    fn help_on(&self, words: &[String]) -> String {
+    fn help_on(&self, words: &[String], examples: &str) -> String {
         let (mut subs, mut target, mut names) = (self.commands, None, Vec::new());
         for word in words {
             target = subs.iter().find(|s| s.name == word);
@@ -317,7 +333,7 @@ impl CliSpec {
             names.push(spec.name);
             subs = spec.subs;
         }
-        target.map_or_else(|| self.root_help(), |spec| self.help(spec, &names))
+        target.map_or_else(|| self.root_help(), |spec| self.help(spec, &names, examples))
     }
 
     /// Returns a "Did you mean" hint with the commands that are close to a mistyped one.
@@ -504,9 +520,10 @@ impl CliSpec {
         )
     }
 
-    fn help(&self, spec: &CommandSpec, path: &[&str]) -> String {
+    fn help(&self, spec: &CommandSpec, path: &[&str], examples: &str) -> String {
         let mut out = format!("{}\n\n{}", spec.about, self.usage(spec, path));
         out.push('\n');
+        out.push_str(&examples::section(examples, &self.program, path));
         if !spec.subs.is_empty() {
             out.push_str(&format!(
                 "Use \"{} {} [command] --help\" for more information about a command.\n",

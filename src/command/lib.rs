@@ -4,6 +4,7 @@
 pub mod command_line;
 mod compat;
 pub mod completion;
+mod examples;
 pub mod exit;
 pub mod flags;
 pub mod log;

@@ -37,7 +37,8 @@ fn run_command(program: &str, args: &[String]) -> CommandResult {
         print!("{}", completion::candidates(&grammar, rest));
         return Ok(());
     }
-    let parsed = grammar.parse(args, &grammar.env_vars()?);
+    let parsed =
+        grammar.parse_with_examples(args, &grammar.env_vars()?, include_str!("examples.txt"));
     if !matches!(parsed, Ok(ParseOutcome::Run(_))) {
         moved_commands::reject(&grammar, args)?;
     }

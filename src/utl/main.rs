@@ -19,7 +19,7 @@ fn start(program: &str, words: &[String]) -> CommandResult {
         print!("{}", completion::candidates(&grammar, rest));
         return Ok(());
     }
-    match grammar.parse(words, &[])? {
+    match grammar.parse_with_examples(words, &[], include_str!("cli/examples.txt"))? {
         ParseOutcome::Help(text) => {
             print!("{text}");
             Ok(())

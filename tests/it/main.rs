@@ -50,6 +50,7 @@ mod gray_failures;
 mod grpc_requests;
 mod guarantees;
 mod headers;
+mod help_examples;
 mod http;
 mod http2_limits;
 mod http_stalls;

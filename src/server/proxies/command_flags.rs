@@ -103,7 +103,7 @@ impl CommandFlags {
 }
 
 fn help(command: &str, about: &str, table: &[Flag]) -> String {
-    let mut text = format!("{about}\n\nUsage:\n  etcd {command} start [flags]\n\nFlags:\n");
+    let mut text = format!("{about}\n\nUsage:\n  nornd {command} start [flags]\n\nFlags:\n");
     for Flag { name, default, help, .. } in table {
         text += &format!("      --{name:<34} {help} (default {default:?})\n");
     }
