@@ -4,10 +4,12 @@
 pub mod command_line;
 mod compat;
 pub mod completion;
+mod examples;
 pub mod exit;
 pub mod flags;
 pub mod log;
 pub mod program;
+pub mod prompt;
 pub mod table;
 pub mod temporary;
 
