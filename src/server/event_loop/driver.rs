@@ -98,7 +98,7 @@ impl EventLoop {
         let deadline =
             norn_node::run_turn(&mut node, &mut *disk, Node::install, now, inputs, outputs);
         drop(disk);
-        let recorder_error = record_turn(&mut outputs.flight, &mut node);
+        let recorder_error = record_turn(&mut outputs.flight, &node);
         self.flush_watch_streams(&node, outputs);
         let inspected = inspect(&mut node, outputs);
         drop(node);
@@ -145,7 +145,7 @@ impl EventLoop {
 }
 
 /// Completes the recording of a turn. After an error, which it returns, the recorder is stopped.
-fn record_turn(flight: &mut Option<Box<Recorder>>, node: &mut Node<Reader>) -> Option<String> {
+fn record_turn(flight: &mut Option<Box<Recorder>>, node: &Node<Reader>) -> Option<String> {
     let error = flight.as_mut()?.finish_turn(node).err()?;
     flight.take()?.abort();
     Some(error.to_string())

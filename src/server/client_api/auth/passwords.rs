@@ -53,7 +53,7 @@ pub(crate) async fn authenticate(rpc: &Rpc, message: Bytes) -> Result<Bytes, Sta
     let request: pb::AuthenticateRequest = decode(message)?;
     let issued = issue_token(rpc, &request).await;
     issued.inspect_err(|status| {
-        rpc.audit_failed_authentication(&rpc.context.origin, &request.name, &status.message)
+        rpc.audit_failed_authentication(&rpc.context.origin, &request.name, &status.message);
     })
 }
 
