@@ -17,7 +17,6 @@
 //! | `page` | runs the commands of a page of the manual |
 //! | `files` | sparse copies of data directories, and evidence that nothing was changed |
 //! | `port` | ports that no other program uses; the file is that of `norn-testing` |
-//! | `slow_link` | a TCP relay with latency and limited bandwidth |
 //! | `poll` | waiting for a condition |
 //! | `program` | options, runtime and end of the programs beside the tests |
 //! | `diff` | the driver of the programs that compare etcd and nornd |
@@ -42,7 +41,6 @@ pub mod req;
 pub mod rng;
 pub mod server;
 pub mod skip;
-pub mod slow_link;
 pub mod websocket;
 
 pub use client::{Client, WatchStream};

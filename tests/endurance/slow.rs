@@ -6,8 +6,8 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use norn_client::{Client, Error, Options, Watch};
+use norn_faults::relay::{Link, Relay};
 use norn_tests::forwarder::Forwarder;
-use norn_tests::slow_link::{LinkSetup, SlowLink};
 use norn_tests::{Cluster, ServerSetup, program};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -42,8 +42,10 @@ pub fn run(server: &Path, time: Duration, uses_proxy: bool) -> ExitCode {
 
     // With a proxy, each side of it has half of the latency.
     let delay = ROUND_TRIP / if uses_proxy { 4 } else { 2 };
-    let link_to = |target: &str| SlowLink::start(target, LinkSetup { delay, ..Default::default() });
-    let to_members: Vec<SlowLink> =
+    let link_to = |target: &str| {
+        Relay::start(target, Link { delay, ..Default::default() }).expect("a free port")
+    };
+    let to_members: Vec<Relay> =
         cluster.servers.iter().map(|server| link_to(&server.client_address())).collect();
     let mut proxy = uses_proxy.then(|| start_proxy(server, &to_members, dir.path()));
     let mut hops = vec![to_members];
@@ -74,7 +76,7 @@ async fn prepare(cluster: &Cluster) -> Result<(), Error> {
 }
 
 /// Runs the workload, and returns the problems. The client connects to the first of the `hops`.
-async fn endure(hops: &[Vec<SlowLink>], time: Duration) -> Vec<String> {
+async fn endure(hops: &[Vec<Relay>], time: Duration) -> Vec<String> {
     let client = Options::new(addresses(&hops[0]).as_str()).user("root", "secret").client();
     let client = client.expect("endpoints");
     let workload = Workload::start(&client, WATCHES, WRITERS).await;
@@ -94,7 +96,7 @@ async fn endure(hops: &[Vec<SlowLink>], time: Duration) -> Vec<String> {
 /// watch still delivers everything. Returns the number of resets.
 async fn stall_and_reset(
     client: &Client,
-    hops: &[Vec<SlowLink>],
+    hops: &[Vec<Relay>],
     time: Duration,
 ) -> Result<usize, Box<dyn std::error::Error>> {
     let (until, stall) = (Instant::now() + time, STALL.min(time / 2));
@@ -104,7 +106,7 @@ async fn stall_and_reset(
         let opening: JoinSet<_> = (0..STALLED_WATCHES).map(open).collect();
         let mut watches = opening.join_all().await.into_iter().collect::<Result<Vec<_>, _>>()?;
         sleep(stall).await;
-        hops[resets % hops.len()].iter().for_each(SlowLink::reset);
+        hops[resets % hops.len()].iter().for_each(Relay::close_connections);
         resets += 1;
         let versions = timeout(TIMEOUT, read_history(&mut watches[0])).await??;
         if !versions.iter().copied().eq(1..=BULK_VALUES) {
@@ -124,11 +126,11 @@ async fn read_history(watch: &mut Watch) -> Result<Vec<i64>, Error> {
     Ok(versions)
 }
 
-fn addresses(links: &[SlowLink]) -> String {
-    links.iter().map(SlowLink::address).collect::<Vec<_>>().join(",")
+fn addresses(links: &[Relay]) -> String {
+    links.iter().map(Relay::address).collect::<Vec<_>>().join(",")
 }
 
-fn start_proxy(server: &Path, members: &[SlowLink], dir: &Path) -> Forwarder {
+fn start_proxy(server: &Path, members: &[Relay], dir: &Path) -> Forwarder {
     Forwarder::start(
         Command::new(server)
             .args(["grpc-proxy", "start"])

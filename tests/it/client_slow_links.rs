@@ -4,14 +4,15 @@ use std::process::Command;
 use std::time::Duration;
 
 use norn_client::{Client, Options};
+use norn_faults::relay::{Link, Relay};
 use norn_tests::Server;
 use norn_tests::command::{nornctl_path, run, server_path};
-use norn_tests::slow_link::{LinkSetup, SlowLink};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 
-fn link_with_delay(server: &Server, delay: Duration) -> SlowLink {
-    SlowLink::start(&server.client_address(), LinkSetup { delay, ..Default::default() })
+fn link_with_delay(server: &Server, delay: Duration) -> Relay {
+    Relay::start(&server.client_address(), Link { delay, ..Default::default() })
+        .expect("a free port")
 }
 
 #[tokio::test]
@@ -30,8 +31,8 @@ async fn session_survives_a_round_trip_of_nearly_a_third_of_its_ttl() {
 #[tokio::test]
 async fn upload_may_outlast_the_keepalive_timeout() {
     let server = Server::start();
-    let setup = LinkSetup { bytes_per_second: Some(80_000), ..Default::default() };
-    let link = SlowLink::start(&server.client_address(), setup);
+    let setup = Link { bytes_per_second: Some(80_000), ..Default::default() };
+    let link = Relay::start(&server.client_address(), setup).expect("a free port");
     let options = Options::new(link.address()).keep_alive(TIMEOUT, Duration::from_millis(200));
     options.client().unwrap().put("k", vec![7; 300_000]).await.unwrap();
 }

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use norn_client::method::{Idempotency, PUT};
 use norn_client::{Client, EtcdError, Options, RelayedCall, prefix};
+use norn_faults::relay::{Link, Relay};
 use norn_tests::command::{find_tool, server_path};
 use norn_tests::poll::until_async;
-use norn_tests::slow_link::{LinkSetup, SlowLink};
 use norn_tests::{Server, ServerSetup};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
@@ -43,7 +43,7 @@ async fn replaces_expired_tokens(program: PathBuf) {
     let setup = ServerSetup::with_binary(program).with_short_timeouts();
     let server = Server::start_with(setup.flag(tokens).flag("--bcrypt-cost=4"));
     enable_auth(&server.client()).await;
-    let link = SlowLink::start(&server.client_address(), LinkSetup::default());
+    let link = Relay::start(&server.client_address(), Link::default()).expect("a free port");
 
     // Each kind of call gets its own client, so that none profits from another's new token.
     let root = async |address: String| {
@@ -61,7 +61,7 @@ async fn replaces_expired_tokens(program: PathBuf) {
 
     let mut next = || clients.pop().expect("enough clients");
     let mut opened = next().watch("k").await.unwrap();
-    link.reset();
+    link.close_connections();
     next().put("k", "v").await.unwrap();
     for watch in [&mut opened, &mut resumed] {
         let changes = timeout(TIMEOUT, watch.next()).await.expect("an event in time");

@@ -12,20 +12,12 @@ use norn_tests::poll::until_async;
 use norn_tests::req::{get, put};
 use norn_tests::{Cluster, Server, ServerSetup, files, skip};
 
+use crate::disk_faults::has_strace;
 use crate::salvage::path_str;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The names of `rename` on all architectures.
 const RENAME: &str = "?rename,?renameat,renameat2";
-
-fn has_strace() -> bool {
-    let status = Command::new("strace").args(["-o", "/dev/null", "true"]).status();
-    let works = status.is_ok_and(|status| status.success());
-    if !works {
-        skip::skip("strace is missing, or may not trace");
-    }
-    works
-}
 
 /// A server under `strace`. It is killed on drop.
 struct Traced<'a> {

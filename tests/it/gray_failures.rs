@@ -3,16 +3,17 @@
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use norn_faults::relay::{Link, Relay};
 use norn_tests::cluster::initial_cluster;
 use norn_tests::command::{etcdctl, nornctl_path, run};
 use norn_tests::pb::LeaseKeepAliveRequest;
 use norn_tests::poll::{until, until_async};
 use norn_tests::req::{get, put, watch};
-use norn_tests::slow_link::{LinkSetup, SlowLink};
 use norn_tests::{Cluster, Server, ServerSetup, http, skip};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 
+use crate::disk_faults::{hang_disk, has_strace, inject};
 use crate::failover::{id_of, metric, term_of, wait_for_streams};
 use crate::peer_relay::{start_behind, start_with_relays};
 use crate::recipes::{grant_leases, lock, wait_for_queue_len};
@@ -47,26 +48,6 @@ async fn leader_whose_large_packets_are_lost_steps_down() {
     cluster.servers[leader].wait_log("heartbeats arrive but appends do not");
 }
 
-pub fn has_strace() -> bool {
-    let status = Command::new("strace").args(["-o", "/dev/null", "true"]).status();
-    let works = status.is_ok_and(|status| status.success());
-    if !works {
-        skip::skip("strace is missing, or may not trace");
-    }
-    works
-}
-
-/// Injects a fault into system calls of a member. The returned process exits with the member.
-pub fn inject(server: &Server, calls: &str, fault: &str) -> Child {
-    Command::new("strace")
-        .args(["-f", "-o", "/dev/null", "-e", &format!("trace={calls}")])
-        .args(["-e", &format!("inject={calls}:{fault}")])
-        .args(["-p", &server.pid().to_string()])
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap()
-}
-
 #[tokio::test]
 async fn follower_that_cannot_apply_ends_watches_and_refuses_writes() {
     if !has_strace() {
@@ -81,7 +62,7 @@ async fn follower_that_cannot_apply_ends_watches_and_refuses_writes() {
     let waiter = stalled.client();
     let waiter = tokio::spawn(async move { lock(&waiter, "l", 2).await });
     wait_for_queue_len(&stalled.client(), "l", 2).await;
-    let mut strace = inject(stalled, "fdatasync", "delay_enter=60s");
+    let fault = inject(stalled, "fdatasync", "delay_enter=60s");
     let ended = until_async("the end of the watch", TIMEOUT, async || {
         healthy.put(put("k", "v")).await.unwrap();
         stream.next_within(Duration::from_millis(100)).await
@@ -100,8 +81,7 @@ async fn follower_that_cannot_apply_ends_watches_and_refuses_writes() {
     assert!(format!("{refused:?}").contains("REFUSED_STREAM"), "{refused:?}");
     assert_eq!(http::get(&stalled.client_address(), "/readyz").status, 503);
     assert_eq!(http::get(&stalled.client_address(), "/livez").status, 200);
-    strace.kill().unwrap();
-    strace.wait().unwrap();
+    drop(fault);
     let read =
         until_async("a read", TIMEOUT, async || stalled.client().range(get("refused")).await.ok());
     assert_eq!(read.await.count, 0);
@@ -122,7 +102,7 @@ async fn etcdctl_uses_the_other_members_while_one_is_full() {
     let waiter = full.client();
     let waiter = tokio::spawn(async move { lock(&waiter, "l", 2).await });
     wait_for_queue_len(&full.client(), "l", 2).await;
-    let mut strace = inject(full, "pwrite64,pwritev", "error=ENOSPC");
+    let fault = inject(full, "pwrite64,pwritev", "error=ENOSPC");
     let ended = until_async("the end of the watch", TIMEOUT, async || {
         healthy.put(put("k", "v")).await.unwrap();
         stream.next_within(Duration::from_millis(100)).await
@@ -144,8 +124,7 @@ async fn etcdctl_uses_the_other_members_while_one_is_full() {
     run(update.args(["--endpoints", &full_first, "member", "update", &id, &url]), TIMEOUT).ok();
     let mut status = Command::new(nornctl_path());
     run(status.args(["--endpoints", &full.client_url(), "endpoint", "status"]), TIMEOUT).ok();
-    strace.kill().unwrap();
-    strace.wait().unwrap();
+    drop(fault);
     let mut read = Command::new(&etcdctl);
     read.args(["--endpoints", &full.client_url(), "get", "k", "--print-value-only"]);
     assert_eq!(
@@ -178,7 +157,7 @@ async fn full_member_rejects_renewals_at_once_if_it_does_not_know_the_leader() {
     let mut responses = opened.await.unwrap().into_inner();
     responses.message().await.unwrap();
     let mut stream = full.client().watch(watch("other")).await;
-    let mut strace = inject(full, "pwrite64,pwritev", "error=ENOSPC");
+    let fault = inject(full, "pwrite64,pwritev", "error=ENOSPC");
     let ended = until_async("the end of the watch", TIMEOUT, async || {
         healthy.put(put("k", "v")).await.unwrap();
         stream.next_within(Duration::from_millis(100)).await
@@ -203,8 +182,7 @@ async fn full_member_rejects_renewals_at_once_if_it_does_not_know_the_leader() {
     healthy.move_leader(added.member.unwrap().id).await.unwrap();
     let rejected = until_async("a rejection", TIMEOUT, async || renew().await.err());
     assert!(rejected.await.message().contains("waiting for the applied index"));
-    strace.kill().unwrap();
-    strace.wait().unwrap();
+    drop(fault);
 }
 
 #[tokio::test]
@@ -215,7 +193,7 @@ async fn leader_with_a_slow_disk_transfers_the_leadership() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader().await;
     let id = id_of(&cluster.servers[leader]).await;
-    let mut strace = inject(&cluster.servers[leader], "fdatasync", "delay_enter=600ms");
+    let fault = inject(&cluster.servers[leader], "fdatasync", "delay_enter=600ms");
     let client = cluster.servers[(leader + 1) % 3].client();
     until_async("another leader", TIMEOUT, async || {
         client.put(put("k", "v")).await.unwrap();
@@ -224,16 +202,16 @@ async fn leader_with_a_slow_disk_transfers_the_leadership() {
     .await;
     cluster.servers[leader].wait_log("transferring the leadership, because the disk is");
     drop(cluster);
-    strace.wait().unwrap();
+    drop(fault);
 }
 
 #[tokio::test]
 async fn slow_links_cause_neither_an_election_nor_repeated_appends() {
     const VALUE_BYTES: usize = 750_000;
-    let setup = LinkSetup { bytes_per_second: Some(500_000), ..LinkSetup::default() };
+    let setup = Link { bytes_per_second: Some(500_000), ..Link::default() };
     let mut links = Vec::new();
     let mut cluster = start_behind(&ServerSetup::default(), |target| {
-        links.push(SlowLink::start(&target, setup));
+        links.push(Relay::start(&target, setup).expect("a free port"));
         links[links.len() - 1].address()
     });
     let leader = cluster.leader().await;
@@ -254,19 +232,6 @@ async fn slow_links_cause_neither_an_election_nor_repeated_appends() {
     assert_eq!(term_of(&cluster.servers[leader]).await, term);
 }
 
-/// Hangs these system calls in all threads of a member.
-pub fn hang_disk(server: &Server, calls: &str) -> Child {
-    let strace = inject(server, calls, "delay_enter=600s");
-    until("strace to attach", TIMEOUT, || {
-        let mut threads = std::fs::read_dir(format!("/proc/{}/task", server.pid())).ok()?;
-        let is_traced = |status: String| !status.contains("TracerPid:\t0\n");
-        let status =
-            |thread: std::fs::DirEntry| std::fs::read_to_string(thread.path().join("status"));
-        threads.all(|thread| thread.and_then(status).is_ok_and(is_traced)).then_some(())
-    });
-    strace
-}
-
 /// The peers are asked in the order of their IDs, so the first one's disk hangs.
 #[tokio::test]
 async fn repair_does_not_wait_for_a_peer_whose_disk_hangs() {
@@ -285,7 +250,7 @@ async fn repair_does_not_wait_for_a_peer_whose_disk_hangs() {
     damaged.kill();
     crate::damage::pretend_takeover(damaged);
     std::fs::write(damaged.data_dir().join("member/rev/checkpoint"), "corrupt").unwrap();
-    let mut strace = hang_disk(hung, "pwrite64,pwritev,fsync,fdatasync");
+    let fault = hang_disk(hung, "pwrite64,pwritev,fsync,fdatasync");
     // A snapshot needs no write, so only a client's write reveals the stall.
     let client = sound.client();
     until_async("a hung disk", TIMEOUT, async || {
@@ -301,6 +266,5 @@ async fn repair_does_not_wait_for_a_peer_whose_disk_hangs() {
     until("a failed probe", TIMEOUT, || {
         (http::get(&hung.client_address(), "/readyz").status == 503).then_some(())
     });
-    strace.kill().unwrap();
-    strace.wait().unwrap();
+    drop(fault);
 }

@@ -30,6 +30,7 @@ mod descriptors;
 mod diagnose;
 mod discovery;
 mod disk_crashes;
+mod disk_faults;
 mod downgrade;
 mod du;
 mod etcd_data_compat;

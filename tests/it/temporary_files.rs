@@ -16,7 +16,7 @@ use norn_tests::req::put;
 use norn_tests::{Server, ServerSetup, files};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::gray_failures::{hang_disk, has_strace, inject};
+use crate::disk_faults::{hang_disk, has_strace, inject};
 use crate::offline::nornutl;
 use crate::salvage::path_str;
 
@@ -89,7 +89,7 @@ async fn a_snapshot_whose_write_hangs_does_not_stop_the_member() {
     let server = Server::start_with(ServerSetup::single_member());
     let mut transfer = begin_transfer(&server, 20).await;
     // This call starts the writeback of the first 64 KiB.
-    let mut strace = hang_disk(&server, "/fadvise64");
+    let fault = hang_disk(&server, "/fadvise64");
     transfer.write_all(&[0; 100_000]).unwrap();
     until("the first write", TIMEOUT, || {
         // What arrives during a write is kept until more follows.
@@ -97,8 +97,7 @@ async fn a_snapshot_whose_write_hangs_does_not_stop_the_member() {
         temporary_files(&server).pop().filter(|file| file.metadata().unwrap().len() >= 64 << 10)
     });
     server.client().status().await.unwrap();
-    strace.kill().unwrap();
-    strace.wait().unwrap();
+    drop(fault);
 }
 
 #[tokio::test]
@@ -116,7 +115,7 @@ async fn an_unread_snapshot_gives_its_space_to_writes() {
     // The next download moves the rest of this one to a file.
     server.client().snapshot().await.unwrap();
     wait_for_temporary_files(&server, 1);
-    let mut strace = inject(&server, "pwrite64,pwritev", "error=ENOSPC");
+    let fault = inject(&server, "pwrite64,pwritev", "error=ENOSPC");
     until_async("the removal of the file", TIMEOUT, async || {
         let _ = tokio::time::timeout(Duration::from_millis(100), writer.put(put("k", "v"))).await;
         temporary_files(&server).is_empty().then_some(())
@@ -129,8 +128,7 @@ async fn an_unread_snapshot_gives_its_space_to_writes() {
         }
     };
     assert!(status.message().contains("the disk is full"), "{status}");
-    strace.kill().unwrap();
-    strace.wait().unwrap();
+    drop(fault);
 }
 
 #[tokio::test]
@@ -142,11 +140,10 @@ async fn a_snapshot_needs_no_disk_space() {
     for _ in 0..8 {
         server.client().put(put("k", &"v".repeat(1 << 20))).await.unwrap();
     }
-    let mut strace = inject(&server, "pwrite64,pwritev", "error=ENOSPC");
+    let fault = inject(&server, "pwrite64,pwritev", "error=ENOSPC");
     server.client().snapshot().await.unwrap();
     assert_eq!(temporary_files(&server), Vec::<PathBuf>::new());
-    strace.kill().unwrap();
-    strace.wait().unwrap();
+    drop(fault);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,17 +1,17 @@
 //! Scenarios in which the leader dies or degrades. The client is connected to a healthy follower.
 
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use norn_client::Client;
+use norn_faults::disk::{DiskFault, SYNCS};
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
 use super::lossy_link::LossyLinks;
-use super::servers::{POLL, Target, require_strace, status};
+use super::servers::{POLL, Target, status};
 use super::traffic::{block_on, poll, put_request};
 use super::{Cell, Result, Scenario, ScenarioError, Verdict, milliseconds};
-use crate::process::{Launch, status_field};
+use crate::process::Launch;
 use crate::requests::{KEEP_ALIVE, PUT};
 use crate::wire::GrpcConnection;
 
@@ -124,42 +124,11 @@ fn kill_leader(target: &Target<'_>) -> Result<Cell> {
     Ok(Cell { text: format!("{text} ({least} to {most})"), verdict: Verdict::TenthOfEtcd(median) })
 }
 
-/// A strace process that keeps every sync of a member from returning, until it is dropped.
-struct HungDisk(Child);
-
-impl HungDisk {
-    fn options() -> [String; 5] {
-        let inject = "--inject=fdatasync,fsync:delay_enter=3600s";
-        ["-f", "-qq", "--output=/dev/null", "--trace=fdatasync,fsync", inject].map(str::to_owned)
-    }
-
-    fn attach(pid: u32) -> Result<HungDisk> {
-        let mut command = Command::new("strace");
-        command.args(HungDisk::options()).arg(format!("--attach={pid}"));
-        let mut strace = HungDisk(command.stdin(Stdio::null()).stderr(Stdio::null()).spawn()?);
-        while status_field(pid, "TracerPid:") == Some(0) {
-            if strace.0.try_wait()?.is_some() {
-                let why = "not run: strace may not attach to the server; run as root";
-                return Err(ScenarioError::Unavailable(why.to_owned()));
-            }
-            std::thread::sleep(POLL);
-        }
-        Ok(strace)
-    }
-}
-
-impl Drop for HungDisk {
-    fn drop(&mut self) {
-        // Both fail only if it has exited.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 fn hang_disk(target: &Target<'_>) -> Result<Cell> {
-    require_strace(&HungDisk::options())?;
+    DiskFault::check_possible()
+        .map_err(|error| ScenarioError::Unavailable(format!("not run: strace: {error}")))?;
     let servers = target.start(3, Launch::default())?;
-    let inject = || HungDisk::attach(servers.pids()[0]);
+    let inject = || Ok(DiskFault::inject(servers.pids()[0], SYNCS, "delay_enter=3600s")?);
     block_on(observe_degraded(target, &servers.endpoints()[1], inject, drop))
 }
 

@@ -4,7 +4,6 @@
 mod cases;
 mod load;
 mod measure;
-mod relay;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -1,18 +1,19 @@
 //! A member's disk: a tmpfs that can be filled, and fsyncs that `strace` can delay.
 
-use std::fs::{DirEntry, File, read_dir, read_to_string};
+use std::fs::File;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use norn_tests::{poll, skip};
+use norn_faults::disk::{DiskFault, SYNCS};
+use norn_tests::skip;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
-use super::problem::{Problem, TIMEOUT};
+use super::problem::Problem;
 use super::schedule::DiskState;
 use super::tool;
 
@@ -45,7 +46,7 @@ impl Capabilities {
             let error = enter_namespace();
             skip::skip(&format!("full disks need unshare and the right to mount a tmpfs: {error}"));
         }
-        let traced = try_tracing();
+        let traced = DiskFault::check_possible();
         if let Err(error) = &traced {
             skip::skip(&format!("slow disks need strace and the right to trace: {error}"));
         }
@@ -79,15 +80,6 @@ fn enter_namespace() -> io::Error {
     }
 }
 
-/// Attaches to a child, because a system may allow tracing only of the tracer's own descendants.
-fn try_tracing() -> io::Result<()> {
-    let mut child = Command::new("cat").stdin(Stdio::piped()).spawn()?;
-    let attached = Tracer::attach(child.id(), Duration::ZERO).map(drop);
-    // This closes its input first.
-    child.wait()?;
-    attached
-}
-
 /// A mounted tmpfs. It also keeps other users of the machine's disk out of the measurements.
 pub struct Tmpfs(PathBuf);
 
@@ -108,7 +100,7 @@ impl Drop for Tmpfs {
 /// A disk fault, which lasts until this is dropped.
 pub enum ActiveFault {
     Full { _filler: Filler },
-    Delayed { _tracer: Tracer },
+    Delayed { _fault: DiskFault },
 }
 
 impl ActiveFault {
@@ -119,7 +111,8 @@ impl ActiveFault {
             DiskState::Slow(delay) | DiskState::Hiccup(delay) => delay,
             DiskState::Hung => HUNG_DELAY,
         };
-        Ok(ActiveFault::Delayed { _tracer: Tracer::attach(pid, delay)? })
+        let effect = format!("delay_enter={}ms", delay.as_millis());
+        Ok(ActiveFault::Delayed { _fault: DiskFault::inject(pid, SYNCS, &effect)? })
     }
 }
 
@@ -162,40 +155,5 @@ fn fill(file: &File, dir: &Path) -> io::Result<()> {
             Ok(()) | Err(Errno::NOSPC | Errno::INTR) => {}
             Err(error) => return Err(error.into()),
         }
-    }
-}
-
-/// `strace`, which works for Go too, whose system calls bypass the C library.
-pub struct Tracer(Child);
-
-impl Tracer {
-    fn attach(pid: u32, delay: Duration) -> io::Result<Tracer> {
-        let inject = format!("inject=fsync,fdatasync:delay_enter={}ms", delay.as_millis());
-        let mut command = Command::new("strace");
-        command.args(["-f", "-o", "/dev/null", "-e", "trace=fsync,fdatasync", "-e", &inject]);
-        let mut tracer = Tracer(command.arg(format!("-p{pid}")).stderr(Stdio::null()).spawn()?);
-        let line = format!("TracerPid:\t{}\n", tracer.0.id());
-        let is_attached = poll::within(TIMEOUT, || {
-            // It attaches to one thread after the other. One that has ended has no status.
-            let is_traced = |thread: DirEntry| {
-                read_to_string(thread.path().join("status")).map_or(true, |it| it.contains(&line))
-            };
-            let threads = read_dir(format!("/proc/{pid}/task"));
-            let is_attached = threads.is_ok_and(|threads| threads.flatten().all(is_traced));
-            (is_attached || !matches!(tracer.0.try_wait(), Ok(None))).then_some(is_attached)
-        });
-        if is_attached == Some(true) {
-            Ok(tracer)
-        } else {
-            Err(io::Error::other("it has not attached"))
-        }
-    }
-}
-
-impl Drop for Tracer {
-    /// The kernel detaches the member, and resumes its delayed calls.
-    fn drop(&mut self) {
-        drop(self.0.kill());
-        drop(self.0.wait());
     }
 }

@@ -113,12 +113,12 @@ pub async fn restart_proxies(
 ) -> Result<(), Problem> {
     let (members, start) = (run.resolve(targets), Instant::now());
     for member in &members {
-        run.members.proxies[*member].stop_listening().await;
-        run.members.proxies[*member].close_connections();
+        run.members.proxies[*member].relay.stop_listening();
+        run.members.proxies[*member].relay.close_connections();
     }
     sleep(down).await;
     for member in &members {
-        run.members.proxies[*member].listen().await.map_err(Problem::io("restart a proxy"))?;
+        run.members.proxies[*member].relay.listen().map_err(Problem::io("restart a proxy"))?;
     }
     run.end_step("proxy restart", silence_impact(run, targets, start.elapsed())).await.map(drop)
 }

@@ -97,7 +97,7 @@ impl Members {
                 .into(),
             ..ServerSetup::with_binary(&self.binary)
         });
-        let proxy = PeerProxy::new(server.peer_address(), self.isolated.clone());
+        let proxy = PeerProxy::new(&server.peer_address(), self.isolated.clone());
         self.proxies.push(proxy.map_err(Problem::io("reserve a port"))?);
         if self.can_mount {
             self.disks.push(Tmpfs::mount(server.dir())?);
@@ -124,7 +124,7 @@ impl Members {
 
     /// Starts a member that is not running, without waiting for it.
     pub async fn start(&mut self, member: usize) -> Result<(), Problem> {
-        self.proxies[member].listen().await.map_err(Problem::io("start a proxy"))?;
+        self.proxies[member].relay.listen().map_err(Problem::io("start a proxy"))?;
         let identity = self.identity_flags(member).to_vec();
         let server = &mut self.cluster.servers[member];
         server.setup.flags = [identity, self.settings.flags(), self.system.flags.clone()].concat();
@@ -139,7 +139,7 @@ impl Members {
     /// they would without a proxy.
     pub async fn kill(&mut self, members: &[usize]) {
         for member in members {
-            self.proxies[*member].stop_listening().await;
+            self.proxies[*member].relay.stop_listening();
         }
         self.signal(members, Signal::KILL);
     }

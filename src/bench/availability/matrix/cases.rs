@@ -1,5 +1,9 @@
 //! The dimensions of the matrix, and the cases that a run selects from them.
 
+use std::time::Duration;
+
+use norn_faults::relay;
+
 /// The values of a dimension, with their names in flags and in the table.
 type Names<T> = &'static [(&'static str, T)];
 
@@ -25,6 +29,17 @@ pub enum Link {
     Loopback,
     HighLatency,
     LowBandwidth,
+}
+
+impl Link {
+    pub fn shape(self) -> relay::Link {
+        let (delay, bytes_per_second) = match self {
+            Link::Loopback => (Duration::ZERO, None),
+            Link::LowBandwidth => (Duration::ZERO, Some(1_500_000)),
+            Link::HighLatency => (Duration::from_millis(40), None),
+        };
+        relay::Link { delay, bytes_per_second }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

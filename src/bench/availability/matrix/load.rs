@@ -14,8 +14,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
-use super::cases::{Case, Library, Link, Workload};
-use super::relay::BYTES_PER_SECOND;
+use super::cases::{Case, Library, Workload};
 use crate::availability::traffic::address;
 use crate::availability::{Plan, Result};
 
@@ -115,7 +114,7 @@ fn parse_results(line: &str) -> Option<LoadResults> {
 /// The sizes of a workload. Low bandwidth reduces them: the calls in flight must end soon after
 /// the plan's duration, and watchers are offered twice what the link carries.
 fn job(plan: &Plan, case: &Case) -> Value {
-    let rate = if case.link == Link::LowBandwidth { BYTES_PER_SECOND } else { f64::INFINITY };
+    let rate = case.link.shape().bytes_per_second.map_or(f64::INFINITY, f64::from);
     let calls = |count: usize, at_least: usize, bytes_each: usize| {
         let fitting = rate * plan.duration.as_secs_f64() / 2.0 / bytes_each as f64;
         plan.scaled(count).min((fitting as usize).max(at_least))

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use norn_client::{Client, method};
+use norn_faults::relay::{self, Relay};
 use norn_proto::etcdserverpb as pb;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
@@ -14,11 +15,10 @@ use super::cases::{Budget, Case, Link, SMALL_BUDGET, Workload};
 use super::load::{
     ClientPrograms, LISTED_KEYS, LISTED_VALUE_BYTES, Load, WATCHED_VALUE_BYTES, WRITES_PER_SECOND,
 };
-use super::relay::Relay;
 use crate::availability::Result;
 use crate::availability::memory::{BUDGET_FLAG, peak_memory};
 use crate::availability::servers::Target;
-use crate::availability::traffic::{block_on, fill, quiet_client};
+use crate::availability::traffic::{address, block_on, fill, quiet_client};
 use crate::process::Launch;
 
 /// Longest interval between compactions. Each keeps the history of one interval.
@@ -69,15 +69,17 @@ async fn run_clients(
     };
     let alone = quiet(case.has_quiet_client && target.is_norn, plan.duration / 2).await?;
 
-    let relay = (case.link != Link::Loopback).then(|| Relay::start(endpoint, case.link));
+    let relay = (case.link != Link::Loopback)
+        .then(|| Relay::start(address(endpoint), relay::Link::default()));
     let relay = relay.transpose()?;
     // The Go client creates the watchers of a stream one by one, each in a round trip.
     if case.workload != Workload::Watchers {
-        relay.iter().for_each(Relay::shape);
+        relay.iter().for_each(|relay| relay.set_link(case.link.shape()));
     }
-    let through = relay.as_ref().map_or(endpoint, |relay| &relay.endpoint);
+    let through = relay.as_ref().map(|relay| format!("http://{}", relay.address()));
+    let through = through.as_deref().unwrap_or(endpoint);
     let load = Load::start(plan, case, programs, through).await?;
-    relay.iter().for_each(Relay::shape);
+    relay.iter().for_each(|relay| relay.set_link(case.link.shape()));
 
     let others = OtherClients { client: Client::new(endpoint)?, errors: RefCell::default() };
     let measured =

@@ -1,0 +1,8 @@
+//! Faults for real processes, shared by the tests and the benchmarks. The API may change in any
+//! release.
+
+pub mod disk;
+pub mod relay;
+
+/// The interval at which a condition without a notification is checked.
+const POLL: std::time::Duration = std::time::Duration::from_millis(5);
