@@ -527,6 +527,7 @@ fn begin_incarnation(member: &mut Member, node: usize, options: &Options) {
     member.paused_until = 0;
     member.wake_at = u64::MAX;
 }
+
 /// Draws the settings that may differ between the members of a cluster, and between their starts.
 fn draw_flags(config: &mut Config, options: &Options) {
     let rng = &mut Rng::new(config.seed);

@@ -303,7 +303,6 @@ impl<D: DiskRead> Scanner<'_, D> {
         } else if self.chain.zip(first_chain).is_some_and(|(before, first)| before != first) {
             self.log
                 .damage
-                .damage
                 .push(Damage::whole_file(file, "does not continue the segment before it"));
             self.has_all_tables = false;
             self.begin_gap(Bytes::new());
