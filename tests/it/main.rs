@@ -91,6 +91,7 @@ mod peer_relay;
 mod peer_tls_files;
 mod peers;
 mod playground;
+mod production_clients;
 mod programs;
 mod proxy_auth;
 mod proxy_failover;
