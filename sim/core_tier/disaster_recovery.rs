@@ -25,7 +25,7 @@ struct Survivor {
     /// Index of the member, for messages.
     index: usize,
     now_ms: u64,
-    tokens: u64,
+    call_ids: u64,
 }
 
 /// Runs the drill with one of these members, which the seed selects.
@@ -117,7 +117,7 @@ impl Survivor {
         let node = Node::open(&mut disk, reader, config, now);
         let node = node.map_err(|error| violation(place, &error.to_string()))?;
         let host = Host::new(node, disk.clone());
-        Ok(Survivor { host, disk, index: place, now_ms, tokens: 0 })
+        Ok(Survivor { host, disk, index: place, now_ms, call_ids: 0 })
     }
 
     /// Runs the member until the closure returns a value.
@@ -165,12 +165,12 @@ impl Survivor {
         method: Method,
         request: &impl prost::Message,
     ) -> Result<M, Failure> {
-        self.tokens += 1;
-        let (token, body) = (CallId(self.tokens), request.encode_to_vec().into());
-        let call = NodeInput::Call { id: token, method, body, credentials: Credentials::Server };
+        self.call_ids += 1;
+        let (call_id, body) = (CallId(self.call_ids), request.encode_to_vec().into());
+        let call = NodeInput::Call { id: call_id, method, body, credentials: Credentials::Server };
         let response = self.run_until("response", vec![call], |_, seen| {
             let mut replies = seen.replies.into_iter();
-            replies.find(|(of, _)| *of == token).map(|(_, result)| result)
+            replies.find(|(of, _)| *of == call_id).map(|(_, result)| result)
         })?;
         let body = response.map_err(|error: Error| violation(self.index, &error.to_string()))?;
         Ok(M::decode(body).expect("a node's reply is the message it should be"))

@@ -116,12 +116,12 @@ impl Ports for TurnOutputs {
         self.sent.extend(messages);
     }
 
-    fn reply(&mut self, token: CallId, result: Result<Bytes, Error>) {
-        self.replies.push((token, result));
+    fn reply(&mut self, call_id: CallId, result: Result<Bytes, Error>) {
+        self.replies.push((call_id, result));
     }
 
-    fn range(&mut self, token: CallId, chunks: ChunkedRange) {
-        self.ranges.push((token, chunks));
+    fn range(&mut self, call_id: CallId, chunks: ChunkedRange) {
+        self.ranges.push((call_id, chunks));
     }
 
     fn watch(&mut self, stream: StreamId, response: Bytes) {
@@ -147,12 +147,12 @@ impl Ports for MonitoredOutputs<'_> {
         self.0.send(messages);
     }
 
-    fn reply(&mut self, token: CallId, result: Result<Bytes, Error>) {
-        self.0.reply(token, result);
+    fn reply(&mut self, call_id: CallId, result: Result<Bytes, Error>) {
+        self.0.reply(call_id, result);
     }
 
-    fn range(&mut self, token: CallId, chunks: ChunkedRange) {
-        self.0.range(token, chunks);
+    fn range(&mut self, call_id: CallId, chunks: ChunkedRange) {
+        self.0.range(call_id, chunks);
     }
 
     fn watch(&mut self, stream: StreamId, response: Bytes) {

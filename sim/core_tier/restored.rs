@@ -45,7 +45,7 @@ struct RestoredCluster {
     in_flight: Vec<Message>,
     replies: BTreeMap<CallId, Result<Bytes, Error>>,
     now_ms: u64,
-    tokens: u64,
+    call_ids: u64,
 }
 
 fn violation(why: impl ToString) -> Failure {
@@ -93,7 +93,7 @@ impl RestoredCluster {
             hosts.insert(node.id(), Host::new(node, disk));
         }
         let (on_their_way, replies) = (Vec::new(), BTreeMap::new());
-        Ok(RestoredCluster { hosts, in_flight: on_their_way, replies, now_ms: 1, tokens: 0 })
+        Ok(RestoredCluster { hosts, in_flight: on_their_way, replies, now_ms: 1, call_ids: 0 })
     }
 
     fn turn(&mut self, id: u64, inputs: Vec<NodeInput>) -> Result<(), Failure> {
@@ -129,16 +129,21 @@ impl RestoredCluster {
         let until = self.now_ms + REQUEST_TIMEOUT_MS;
         let mut last = None;
         while self.now_ms < until {
-            self.tokens += 1;
-            let (token, body) = (CallId(self.tokens), r.encode_to_vec().into());
+            self.call_ids += 1;
+            let (call_id, body) = (CallId(self.call_ids), r.encode_to_vec().into());
             self.turn(
                 id,
-                vec![NodeInput::Call { id: token, method, body, credentials: Credentials::Server }],
+                vec![NodeInput::Call {
+                    id: call_id,
+                    method,
+                    body,
+                    credentials: Credentials::Server,
+                }],
             )?;
-            while self.now_ms < until && !self.replies.contains_key(&token) {
+            while self.now_ms < until && !self.replies.contains_key(&call_id) {
                 self.step()?;
             }
-            match self.replies.remove(&token) {
+            match self.replies.remove(&call_id) {
                 Some(Ok(body)) => return Ok(M::decode(body).expect("a response of this method")),
                 Some(Err(error)) => last = Some(error.to_string()),
                 None => {}

@@ -113,7 +113,7 @@ impl HistoryRecorder {
         trace: &mut Trace,
     ) {
         match input {
-            NodeInput::Call { id: token, method, body, credentials: by }
+            NodeInput::Call { id: call_id, method, body, credentials: by }
                 if *by != Credentials::Server =>
             {
                 let Some(ask) = to_client_op(*method, body) else { return };
@@ -135,7 +135,7 @@ impl HistoryRecorder {
                     returned,
                     outcome,
                 });
-                self.open.insert((node, *token), op);
+                self.open.insert((node, *call_id), op);
             }
             NodeInput::WatchOpen { stream, .. } => {
                 let lane = self.watchers.allocate();
@@ -194,11 +194,11 @@ impl HistoryRecorder {
         &mut self,
         at: Timestamp,
         node: usize,
-        token: CallId,
+        call_id: CallId,
         result: Result<Bytes, Error>,
         trace: &mut Trace,
     ) {
-        let Some(op) = self.open.remove(&(node, token)) else { return };
+        let Some(op) = self.open.remove(&(node, call_id)) else { return };
         let entry = &mut self.history.ops[op];
         (entry.outcome, entry.returned) = (workload::decode_outcome(&entry.ask, result), Some(at));
         let (end, revision) = entry.outcome.end();
@@ -213,11 +213,11 @@ impl HistoryRecorder {
         &mut self,
         at: Timestamp,
         node: usize,
-        token: CallId,
+        call_id: CallId,
         revision: Option<i64>,
         trace: &mut Trace,
     ) {
-        let Some(op) = self.open.remove(&(node, token)) else { return };
+        let Some(op) = self.open.remove(&(node, call_id)) else { return };
         let client = self.history.ops[op].client;
         let end = if revision.is_some() { CallOutcome::Done } else { CallOutcome::Refused };
         trace.record(at.0, EventKind::Answer { op, client, end, revision: revision.unwrap_or(0) });

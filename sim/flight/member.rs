@@ -50,12 +50,12 @@ impl Ports for TurnOutputs {
         self.sent.extend(messages);
     }
 
-    fn reply(&mut self, token: CallId, result: Result<Bytes, Error>) {
-        self.replies.push((token, result));
+    fn reply(&mut self, call_id: CallId, result: Result<Bytes, Error>) {
+        self.replies.push((call_id, result));
     }
 
-    fn range(&mut self, token: CallId, chunks: ChunkedRange) {
-        self.ranges.insert(token, chunks);
+    fn range(&mut self, call_id: CallId, chunks: ChunkedRange) {
+        self.ranges.insert(call_id, chunks);
     }
 
     fn watch(&mut self, stream: StreamId, response: Bytes) {
@@ -404,9 +404,9 @@ impl RunningNode {
         outcome: Option<&TurnOutcome>,
         seen: &mut TurnOutputs,
     ) -> Result<bool, String> {
-        for token in outcome.iter().flat_map(|outcome| &outcome.ranges_over) {
-            seen.ranges.remove(token);
-            seen.readers.remove(token);
+        for call_id in outcome.iter().flat_map(|outcome| &outcome.ranges_over) {
+            seen.ranges.remove(call_id);
+            seen.readers.remove(call_id);
         }
         for input in &given.inputs {
             if let NodeInput::SnapshotReceived { file, .. } = input {

@@ -379,8 +379,8 @@ impl Replay {
         for message in seen.sent {
             self.record_send(now.0, node, &message);
         }
-        for (token, result) in seen.replies {
-            self.history.on_response(now, node, token, result, &mut self.trace);
+        for (call_id, result) in seen.replies {
+            self.history.on_response(now, node, call_id, result, &mut self.trace);
         }
         for (stream, response) in seen.watch {
             self.history.on_watch_response(now, node, stream, response, &mut self.trace);
@@ -413,12 +413,12 @@ impl Replay {
             self.summaries[node].id = message.from.0;
             self.record_send(now.0, node, message);
         }
-        for (token, is_done) in outcome.answered {
+        for (call_id, is_done) in outcome.answered {
             let revision = outcome.standing.revision;
             self.history.on_response_digest(
                 now,
                 node,
-                token,
+                call_id,
                 is_done.then_some(revision),
                 &mut self.trace,
             );

@@ -113,7 +113,7 @@ impl TurnObserver {
                 if self.keeps_outputs {
                     self.outcome.sent.extend(ready.messages.iter().cloned());
                     let results =
-                        ready.replies.iter().map(|(token, result)| (*token, result.is_ok()));
+                        ready.replies.iter().map(|(call_id, result)| (*call_id, result.is_ok()));
                     self.outcome.answered.extend(results);
                 }
             }
@@ -172,8 +172,8 @@ fn checksum_outputs(mut sum: u32, ready: &NodeOutput) -> u32 {
             sum = crc32c::crc32c_append(sum, data);
         }
     }
-    for (token, result) in &ready.replies {
-        sum = crc32c::crc32c_append(sum, &token.0.to_le_bytes());
+    for (call_id, result) in &ready.replies {
+        sum = crc32c::crc32c_append(sum, &call_id.0.to_le_bytes());
         sum = match result {
             Ok(bytes) => crc32c::crc32c_append(sum, bytes),
             Err(error) => crc32c::crc32c_append(sum, &[error.code() as u8]),

@@ -14,7 +14,7 @@ pub trait Ports {
     /// Sends messages to other members. Messages to one member should stay in order. They may get
     /// lost.
     fn send(&mut self, messages: Vec<Message>);
-    fn reply(&mut self, token: CallId, result: Result<Bytes, Error>);
+    fn reply(&mut self, call_id: CallId, result: Result<Bytes, Error>);
     /// Delivers a response whose key-value pairs must be read between turns. Only called after
     /// [`Host::with_long_ranges`].
     fn range(&mut self, id: CallId, _chunks: ChunkedRange) {
@@ -169,11 +169,11 @@ pub(crate) fn drive<D: Disk, R: Reader, P: Ports>(
             if !ready.messages.is_empty() {
                 ports.send(ready.messages);
             }
-            for (token, result) in ready.replies {
-                ports.reply(token, result);
+            for (call_id, result) in ready.replies {
+                ports.reply(call_id, result);
             }
-            for (token, chunks) in ready.ranges {
-                ports.range(token, chunks);
+            for (call_id, chunks) in ready.ranges {
+                ports.range(call_id, chunks);
             }
             for (stream, output) in ready.watch {
                 match output {

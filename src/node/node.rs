@@ -282,8 +282,8 @@ impl<R: Reader> Node<R> {
         }
         // Writes keep waiting: they may still succeed, and clients cannot retry them.
         if !health.serves_clients(turn) {
-            for token in self.reads.take_confirmed() {
-                turn.reply(token, Err(Error::TimeoutWaitAppliedIndex));
+            for call_id in self.reads.take_confirmed() {
+                turn.reply(call_id, Err(Error::TimeoutWaitAppliedIndex));
             }
         }
     }
@@ -403,8 +403,8 @@ impl<R: Reader> Node<R> {
             return;
         }
         if self.failover.on_leader_known(turn, leader, self.log.raft.term()) {
-            for token in self.reads.abort_round() {
-                turn.reply(token, Err(Error::LeaderChanged));
+            for call_id in self.reads.abort_round() {
+                turn.reply(call_id, Err(Error::LeaderChanged));
             }
         } else {
             self.reads.retry_now();

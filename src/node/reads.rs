@@ -28,7 +28,7 @@ const APPLY_WAIT_MS: u64 = 1_000;
 /// A pending read. `kind` is what it does when released.
 #[derive(Clone, Debug, norn_words::Codec)]
 pub(crate) struct PendingRead {
-    pub(crate) token: CallId,
+    pub(crate) call_id: CallId,
     pub(crate) started: Time,
     pub(crate) credentials: Credentials,
     pub(crate) kind: ReadKind,
@@ -36,8 +36,8 @@ pub(crate) struct PendingRead {
 
 impl PendingRead {
     /// A read for the current caller.
-    pub(crate) fn new(turn: &Turn, token: CallId, kind: ReadKind) -> PendingRead {
-        PendingRead { token, started: turn.now, credentials: turn.credentials.clone(), kind }
+    pub(crate) fn new(turn: &Turn, call_id: CallId, kind: ReadKind) -> PendingRead {
+        PendingRead { call_id, started: turn.now, credentials: turn.credentials.clone(), kind }
     }
 }
 
@@ -143,7 +143,7 @@ impl ReadQueue {
     pub(crate) fn take_apply_timeouts(&mut self, now: Time) -> Vec<CallId> {
         let is_late = |read: &mut PendingRead| now.since(read.started) >= APPLY_WAIT_MS;
         let late = self.awaiting_apply.values_mut().flat_map(|reads| reads.extract_if(.., is_late));
-        let late = late.map(|read| read.token).collect();
+        let late = late.map(|read| read.call_id).collect();
         self.awaiting_apply.retain(|_, reads| !reads.is_empty());
         late
     }
@@ -151,12 +151,16 @@ impl ReadQueue {
     /// Abandons the current round, whose result can no longer be trusted. Returns its calls.
     pub(crate) fn abort_round(&mut self) -> Vec<CallId> {
         let round = self.round.take();
-        round.into_iter().flat_map(|round| round.reads).map(|read| read.token).collect()
+        round.into_iter().flat_map(|round| round.reads).map(|read| read.call_id).collect()
     }
 
     /// Removes and returns the calls whose read index is confirmed, but not applied.
     pub(crate) fn take_confirmed(&mut self) -> Vec<CallId> {
-        std::mem::take(&mut self.confirmed).into_values().flatten().map(|read| read.token).collect()
+        std::mem::take(&mut self.confirmed)
+            .into_values()
+            .flatten()
+            .map(|read| read.call_id)
+            .collect()
     }
 
     /// Abandons the current round if it has timed out. Returns its calls.
@@ -167,12 +171,12 @@ impl ReadQueue {
         self.abort_round()
     }
 
-    pub(crate) fn cancel(&mut self, token: CallId) {
+    pub(crate) fn cancel(&mut self, call_id: CallId) {
         let round = self.round.iter_mut().map(|round| &mut round.reads);
         let waiting = std::iter::once(&mut self.waiting);
         let indexed = self.confirmed.values_mut().chain(self.awaiting_apply.values_mut());
         for reads in round.chain(waiting).chain(indexed) {
-            reads.retain(|read| read.token != token);
+            reads.retain(|read| read.call_id != call_id);
         }
     }
 
@@ -206,12 +210,12 @@ impl ReadQueue {
 
     /// Fails the reads that have timed out.
     pub(crate) fn expire(&mut self, turn: &mut Turn) {
-        for token in self.take_expired(turn.now, turn.config.request_timeout_ms()) {
+        for call_id in self.take_expired(turn.now, turn.config.request_timeout_ms()) {
             turn.counters.read_indexes_failed += 1;
-            turn.reply(token, Err(Error::Timeout));
+            turn.reply(call_id, Err(Error::Timeout));
         }
-        for token in self.take_apply_timeouts(turn.now) {
-            turn.reply(token, Err(Error::TimeoutWaitAppliedIndex));
+        for call_id in self.take_apply_timeouts(turn.now) {
+            turn.reply(call_id, Err(Error::TimeoutWaitAppliedIndex));
         }
         if self.oldest_start_time().is_some_and(|started| turn.now.since(started) > 1_000) {
             turn.counters.read_indexes_slow += 1;

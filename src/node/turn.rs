@@ -78,16 +78,16 @@ impl Turn {
         self.last_request_at + CLIENT_IDLE_MS >= self.now
     }
 
-    pub(crate) fn reply(&mut self, token: CallId, result: Result<Bytes, Error>) {
-        self.out.replies.push((token, result));
+    pub(crate) fn reply(&mut self, call_id: CallId, result: Result<Bytes, Error>) {
+        self.out.replies.push((call_id, result));
     }
 
     /// Fails a call. A storage error also stops the node, because its next response could be wrong.
-    pub(crate) fn fail_call(&mut self, token: CallId, error: Error) {
+    pub(crate) fn fail_call(&mut self, call_id: CallId, error: Error) {
         if let Error::Storage(reason) = &error {
             self.fail(reason);
         }
-        self.reply(token, Err(error));
+        self.reply(call_id, Err(error));
     }
 
     pub(crate) fn emit(&mut self, event: NodeEvent) {

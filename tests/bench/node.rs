@@ -51,7 +51,7 @@ struct SingleNode {
     host: Host<MemDisk, MemDisk>,
     sink: Sink,
     now: Time,
-    token: u64,
+    call_id: u64,
 }
 
 impl SingleNode {
@@ -67,7 +67,7 @@ impl SingleNode {
         let now = Time::from_ms(1);
         let node = Node::open(&mut disk, reader, config, now).expect("an empty disk");
         let mut single =
-            SingleNode { host: Host::new(node, disk), sink: Sink::default(), now, token: 0 };
+            SingleNode { host: Host::new(node, disk), sink: Sink::default(), now, call_id: 0 };
         while !single.host.node().lessor().is_primary() {
             single.now = single.now + 10;
             single.host.run_turn(single.now, [NodeInput::Wake], &mut single.sink);
@@ -80,13 +80,13 @@ impl SingleNode {
 
     /// Runs one turn with these requests. All complete within it, because this disk has no latency.
     fn run_calls(&mut self, method: Method, bodies: impl IntoIterator<Item = Bytes>) {
-        let token = &mut self.token;
+        let call_id = &mut self.call_id;
         let inputs = bodies.into_iter().map(|body| {
-            *token += 1;
-            NodeInput::Call { id: CallId(*token), method, body, credentials: Credentials::None }
+            *call_id += 1;
+            NodeInput::Call { id: CallId(*call_id), method, body, credentials: Credentials::None }
         });
         self.host.run_turn(self.now, inputs, &mut self.sink);
-        assert_eq!(self.sink.replies, self.token);
+        assert_eq!(self.sink.replies, self.call_id);
     }
 }
 

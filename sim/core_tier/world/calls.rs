@@ -22,7 +22,7 @@ const CHUNK_PAUSE_US: u64 = 500;
 
 /// A streamed range response that is being received.
 pub(super) struct StreamedRange {
-    token: u64,
+    call_id: u64,
     call: Box<Call>,
     stream: RangeStream,
     read: pb::RangeResponse,
@@ -80,7 +80,7 @@ impl World {
 
     pub(super) fn begin_exchange(
         &mut self,
-        token: u64,
+        call_id: u64,
         node: usize,
         request: Request,
         by: &Credentials,
@@ -90,11 +90,11 @@ impl World {
         let (credentials, path) = (by.clone(), Path::Node);
         let exchange =
             Exchange { request, credentials, path, member, applied, slowest: applied, newest };
-        self.exchanges.insert(token, exchange);
+        self.exchanges.insert(call_id, exchange);
     }
 
-    pub(super) fn end_exchange(&mut self, token: u64, result: &Result<Bytes, Error>) {
-        if let Some(exchange) = self.exchanges.remove(&token) {
+    pub(super) fn end_exchange(&mut self, call_id: u64, result: &Result<Bytes, Error>) {
+        if let Some(exchange) = self.exchanges.remove(&call_id) {
             self.raft
                 .check_response(&exchange, result)
                 .unwrap_or_else(|failure| self.fail(failure));
@@ -122,16 +122,16 @@ impl World {
             Caller::Token(token) => Credentials::Token(token.clone()),
             Caller::Anonymous => Credentials::None,
         };
-        self.next_token += 1;
-        let token = self.next_token;
-        self.begin_exchange(token, node, call.request.clone(), &credentials);
+        self.next_call_id += 1;
+        let call_id = self.next_call_id;
+        self.begin_exchange(call_id, node, call.request.clone(), &credentials);
         if let Request::RangeStream(range) = &call.request
             && let Err(error) = RangeStream::new(range)
         {
-            return self.complete_call(token, &call, &Err(error));
+            return self.complete_call(call_id, &call, &Err(error));
         }
         if let Request::Watch(create) = &call.request {
-            let (stream, body) = (StreamId(token), create_watch(create));
+            let (stream, body) = (StreamId(call_id), create_watch(create));
             let watch = HistoryWatch::new(node, create, &self.raft.model);
             self.generated_watches.insert(stream, (call, watch));
             let open = NodeInput::WatchOpen { stream, credentials };
@@ -141,22 +141,22 @@ impl World {
         // caller until it ends.
         let can_cancel = !matches!(method, Method::Export | Method::Compact);
         if let Some(after_us) = call.cancel_after_us.filter(|_| can_cancel) {
-            self.schedule(after_us, ScheduledEvent::CancelCall { token });
+            self.schedule(after_us, ScheduledEvent::CancelCall { call_id });
         }
-        self.waiting.insert(token, (node, PendingCall::Generated(Box::new(call))));
-        self.turn(node, NodeInput::Call { id: CallId(token), method, body, credentials });
+        self.waiting.insert(call_id, (node, PendingCall::Generated(Box::new(call))));
+        self.turn(node, NodeInput::Call { id: CallId(call_id), method, body, credentials });
     }
 
-    pub(super) fn cancel_call(&mut self, token: u64) {
-        if let Some((node, _)) = self.waiting.remove(&token) {
-            self.exchanges.remove(&token);
-            self.turn(node, NodeInput::Cancel { id: CallId(token) });
+    pub(super) fn cancel_call(&mut self, call_id: u64) {
+        if let Some((node, _)) = self.waiting.remove(&call_id) {
+            self.exchanges.remove(&call_id);
+            self.turn(node, NodeInput::Cancel { id: CallId(call_id) });
         }
     }
 
     pub(super) fn on_generated_reply(
         &mut self,
-        token: u64,
+        call_id: u64,
         call: Box<Call>,
         result: Result<Bytes, Error>,
     ) {
@@ -164,23 +164,23 @@ impl World {
         match (&call.request, &result) {
             (Request::RangeStream(range), Ok(_)) => {
                 let stream = RangeStream::new(range).expect("it was valid when it was sent");
-                self.next_chunk(StreamedRange { token, call, stream, read: Default::default() });
+                self.next_chunk(StreamedRange { call_id, call, stream, read: Default::default() });
             }
             (Request::Snapshot(_), Ok(name)) => {
                 let file = FileName::new(String::from_utf8_lossy(name));
                 // If the file cannot be read, the server sends nothing.
                 if let Ok(blob) = self.members[node].disk.read_at(&file, 0, usize::MAX) {
                     let response = pb::SnapshotResponse { blob, ..Default::default() };
-                    self.complete_call(token, &call, &Ok(response.encode_to_vec().into()));
+                    self.complete_call(call_id, &call, &Ok(response.encode_to_vec().into()));
                 }
                 self.deliver_input_later(node, NodeInput::ExportDone { file });
             }
-            _ => self.complete_call(token, &call, &result),
+            _ => self.complete_call(call_id, &call, &result),
         }
     }
 
-    fn complete_call(&mut self, token: u64, call: &Call, result: &Result<Bytes, Error>) {
-        self.end_exchange(token, result);
+    fn complete_call(&mut self, call_id: u64, call: &Call, result: &Result<Bytes, Error>) {
+        self.end_exchange(call_id, result);
         self.calls.on_response(call, result);
     }
 
@@ -206,7 +206,7 @@ impl World {
 
     /// Reads the next chunk of a streamed response. The member's state may change between chunks.
     pub(super) fn next_chunk(&mut self, mut streamed: StreamedRange) {
-        let (token, target) = (streamed.token, streamed.call.target);
+        let (call_id, target) = (streamed.call_id, streamed.call.target);
         let member = &self.members[target.node];
         let Some(host) = member.host.as_ref().filter(|_| member.incarnation == target.incarnation)
         else {
@@ -217,9 +217,9 @@ impl World {
             Ok(StreamStep::Message(bytes)) => wire::append_chunk(&mut streamed.read, bytes),
             Ok(StreamStep::Over) => {
                 let whole = Ok(streamed.read.encode_to_vec().into());
-                return self.complete_call(token, &streamed.call, &whole);
+                return self.complete_call(call_id, &streamed.call, &whole);
             }
-            Err(error) => return self.complete_call(token, &streamed.call, &Err(error)),
+            Err(error) => return self.complete_call(call_id, &streamed.call, &Err(error)),
         }
         let pause = self.rng.heavy_tailed(CHUNK_PAUSE_US);
         self.schedule(pause, ScheduledEvent::Chunk(Box::new(streamed)));

@@ -19,8 +19,8 @@ const LONG_DEADLINE_US: u64 = 12_000_000;
 
 impl World {
     pub fn call(&mut self, node: usize, waiting: CallPurpose, method: Method, body: Bytes) -> u64 {
-        self.next_token += 1;
-        let token = self.next_token;
+        self.next_call_id += 1;
+        let call_id = self.next_call_id;
         let waiting = match waiting {
             CallPurpose::Op(op) => PendingCall::Op { op },
             CallPurpose::Aside(op) => PendingCall::BackgroundOp { op },
@@ -29,15 +29,15 @@ impl World {
             CallPurpose::Content | CallPurpose::Change => PendingCall::Change,
         };
         if self.members[node].host.is_none() {
-            return token;
+            return call_id;
         }
-        self.waiting.insert(token, (node, waiting));
+        self.waiting.insert(call_id, (node, waiting));
         let by = self.root_credentials();
         if let Some(request) = Request::decode(method, &body) {
-            self.begin_exchange(token, node, request, &by);
+            self.begin_exchange(call_id, node, request, &by);
         }
-        self.turn(node, NodeInput::Call { id: CallId(token), method, body, credentials: by });
-        token
+        self.turn(node, NodeInput::Call { id: CallId(call_id), method, body, credentials: by });
+        call_id
     }
 
     pub(super) fn start_client_op(&mut self, client: usize) {
@@ -87,7 +87,7 @@ impl World {
         // The member may have restarted since the operation was made.
         self.ops[op].incarnation = self.members[node].incarnation;
         asking.attempts += 1;
-        asking.token = self.next_token + 1;
+        asking.call_id = self.next_call_id + 1;
         let (method, mut body) = workload::encode(&self.ops[op].ask);
         if let (Some(HarnessMutant::StaleRead), OpRequest::Get { key, .. }) =
             (self.options.bug, &self.ops[op].ask)
@@ -116,8 +116,8 @@ impl World {
     }
 
     pub(super) fn on_deadline(&mut self, op: usize) {
-        let Some(InFlightOp { token, .. }) = self.in_flight.get(&op).copied() else { return };
-        let pending = self.waiting.remove(&token);
+        let Some(InFlightOp { call_id, .. }) = self.in_flight.get(&op).copied() else { return };
+        let pending = self.waiting.remove(&call_id);
         let mut outcome = Outcome::Unknown;
         if self.options.bug == Some(HarnessMutant::LostWriteAcked) && self.ops[op].ask.is_write() {
             let revision = self.clients[self.ops[op].client].revision_seen + 1;
@@ -125,26 +125,26 @@ impl World {
         }
         self.complete_op(op, outcome);
         if let Some((node, _)) = pending {
-            let token = CallId(token);
+            let call_id = CallId(call_id);
             // A server that knows the call's deadline sees it expire. Otherwise it sees the client
             // cancel.
-            let reports_deadline = token.0.is_multiple_of(2);
+            let reports_deadline = call_id.0.is_multiple_of(2);
             let end = if reports_deadline {
-                NodeInput::DeadlineExceeded { id: token }
+                NodeInput::DeadlineExceeded { id: call_id }
             } else {
-                NodeInput::Cancel { id: token }
+                NodeInput::Cancel { id: call_id }
             };
             self.turn(node, end);
         }
     }
 
-    pub(super) fn on_reply(&mut self, node: usize, token: CallId, result: Result<Bytes, Error>) {
+    pub(super) fn on_reply(&mut self, node: usize, call_id: CallId, result: Result<Bytes, Error>) {
         self.trace.fold_response(&result);
-        let waiting = self.waiting.remove(&token.0);
+        let waiting = self.waiting.remove(&call_id.0);
         if let Some((_, PendingCall::Generated(call))) = waiting {
-            return self.on_generated_reply(token.0, call, result);
+            return self.on_generated_reply(call_id.0, call, result);
         }
-        self.end_exchange(token.0, &result);
+        self.end_exchange(call_id.0, &result);
         let Some((_, waiting)) = waiting else { return };
         match waiting {
             PendingCall::Op { op } => {
@@ -191,13 +191,13 @@ impl World {
     }
 
     pub fn last_token(&self) -> u64 {
-        self.next_token
+        self.next_call_id
     }
 
-    /// Checks that all calls up to a token have a response, if their member is running. Call it
+    /// Checks that all calls up to an ID have a response, if their member is running. Call it
     /// after all faults have ended.
     pub fn check_all_responded(&self, until: u64) -> CheckResult {
-        for (token, (node, waiting)) in self.waiting.range(..=until) {
+        for (call_id, (node, waiting)) in self.waiting.range(..=until) {
             let member = &self.members[*node];
             let may_be_lost = match waiting {
                 PendingCall::Change => true,
@@ -205,7 +205,7 @@ impl World {
                 _ => false,
             };
             if member.host.is_some() && member.is_member && !may_be_lost {
-                let detail = format!("n{}, token {token}: {waiting:?}", node + 1);
+                let detail = format!("n{}, call {call_id}: {waiting:?}", node + 1);
                 return Err(Failure::new(
                     "Every request to a running member gets a response.",
                     detail,

@@ -17,21 +17,21 @@ const SLOW_PAUSE_US: u64 = 100_000;
 const SLOW_ONE_IN: u64 = 4;
 
 pub(super) struct LongRange {
-    pub(super) token: CallId,
+    pub(super) call_id: CallId,
     pub(super) chunks: ChunkedRange,
     pub(super) read: Vec<u8>,
 }
 
 /// Whether the client of a call reads slowly during the fault phase.
-fn is_slow(token: CallId) -> bool {
-    token.0.is_multiple_of(SLOW_ONE_IN)
+fn is_slow(call_id: CallId) -> bool {
+    call_id.0.is_multiple_of(SLOW_ONE_IN)
 }
 
 impl World {
     pub(super) fn schedule_range_chunk(&mut self, node: usize, range: LongRange) {
         let incarnation = self.members[node].incarnation;
         let range = Box::new(range);
-        let is_slow = is_slow(range.token) && !self.is_healed;
+        let is_slow = is_slow(range.call_id) && !self.is_healed;
         let pause = self.rng.heavy_tailed(if is_slow { SLOW_PAUSE_US } else { PAUSE_US });
         self.schedule(pause, ScheduledEvent::Read { node, incarnation, range });
     }
@@ -61,6 +61,6 @@ impl World {
             }
             Err(error) => Err(error),
         };
-        self.on_reply(node, range.token, result);
+        self.on_reply(node, range.call_id, result);
     }
 }

@@ -195,10 +195,10 @@ impl World {
             .waiting
             .iter()
             .filter(|(_, (on, _))| *on == node)
-            .map(|(token, _)| *token)
+            .map(|(call_id, _)| *call_id)
             .collect();
-        for token in lost {
-            if let Some((_, PendingCall::Op { op })) = self.waiting.remove(&token)
+        for call_id in lost {
+            if let Some((_, PendingCall::Op { op })) = self.waiting.remove(&call_id)
                 && !self.try_retry(op, &AttemptError::Broken)
             {
                 self.complete_op(op, Outcome::Unknown);
@@ -400,11 +400,11 @@ impl World {
         for message in outputs.sent {
             self.send(node, message);
         }
-        for (token, result) in outputs.replies {
-            self.on_reply(node, token, result);
+        for (call_id, result) in outputs.replies {
+            self.on_reply(node, call_id, result);
         }
-        for (token, chunks) in outputs.ranges {
-            self.schedule_range_chunk(node, LongRange { token, chunks, read: Vec::new() });
+        for (call_id, chunks) in outputs.ranges {
+            self.schedule_range_chunk(node, LongRange { call_id, chunks, read: Vec::new() });
         }
         for (stream, response) in outputs.watch {
             self.on_watch_output(node, stream, response);

@@ -95,7 +95,7 @@ enum ScheduledEvent {
     Chunk(Box<StreamedRange>),
     GenerateCall,
     CancelCall {
-        token: u64,
+        call_id: u64,
     },
     DiskDone {
         node: usize,
@@ -181,7 +181,7 @@ enum PendingCall {
 struct InFlightOp {
     attempts: usize,
     /// Token of the current attempt.
-    token: u64,
+    call_id: u64,
 }
 
 struct SnapshotTransfer {
@@ -297,7 +297,7 @@ pub struct World {
     /// One more than the highest operation number that a client drew, whether or not the operation
     /// was sent.
     pub drawn: usize,
-    next_token: u64,
+    next_call_id: u64,
     waiting: BTreeMap<u64, (usize, PendingCall)>,
     /// Client operations that have no response yet, by index.
     in_flight: BTreeMap<usize, InFlightOp>,
@@ -327,7 +327,7 @@ pub struct World {
     damaged_wals: BTreeSet<usize>,
     corruption_rng: Rng,
     calls: CallGenerator,
-    /// What the model needs to know of each call without a response, by token.
+    /// What the model needs to know of each call without a response, by ID.
     exchanges: BTreeMap<u64, Exchange>,
     generated_watches: BTreeMap<StreamId, (Call, HistoryWatch)>,
     /// Whether the clients of long ranges have stopped reading.
@@ -372,7 +372,7 @@ impl World {
             clients,
             ops: Vec::new(),
             drawn: 0,
-            next_token: 0,
+            next_call_id: 0,
             waiting: BTreeMap::new(),
             in_flight: BTreeMap::new(),
             watchers,
@@ -513,7 +513,7 @@ impl World {
             }
             ScheduledEvent::Chunk(streamed) => self.next_chunk(*streamed),
             ScheduledEvent::GenerateCall => self.generate_call(),
-            ScheduledEvent::CancelCall { token } => self.cancel_call(token),
+            ScheduledEvent::CancelCall { call_id } => self.cancel_call(call_id),
             ScheduledEvent::DiskDone { node, incarnation, queue } => {
                 self.on_disk_completion(node, incarnation, queue);
             }

@@ -114,13 +114,13 @@ impl World {
         let host = self.members[donor].host.as_ref();
         let knows_it = host.is_some_and(|host| host.node().members().member(id).is_some());
         if knows_it && !self.network.is_cut(donor, node) {
-            self.next_token += 1;
-            self.waiting.insert(self.next_token, (donor, PendingCall::Donor { to: node }));
-            let (token, by) = (CallId(self.next_token), Credentials::Server);
+            self.next_call_id += 1;
+            self.waiting.insert(self.next_call_id, (donor, PendingCall::Donor { to: node }));
+            let (call_id, by) = (CallId(self.next_call_id), Credentials::Server);
             self.turn(
                 donor,
                 NodeInput::Call {
-                    id: token,
+                    id: call_id,
                     method: Method::Export,
                     body: Bytes::new(),
                     credentials: by,

@@ -41,8 +41,8 @@ impl World {
         if self.raft.model.compacted < revision || !self.run_until_true(leader, is_compacted) {
             return;
         }
-        let token = self.call(leader, CallPurpose::Change, Method::Defragment, Bytes::new());
-        if self.run_until_true(leader, |world| !world.waiting.contains_key(&token))
+        let call_id = self.call(leader, CallPurpose::Change, Method::Defragment, Bytes::new());
+        if self.run_until_true(leader, |world| !world.waiting.contains_key(&call_id))
             && let Err(failure) = self.check_files(leader, revision)
         {
             self.fail(failure);

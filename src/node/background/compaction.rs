@@ -44,16 +44,21 @@ pub(crate) struct CompactionTask {
 
 impl CompactionTask {
     /// Holds the reply to a physical compaction until all of its revisions are removed.
-    pub(crate) fn hold_reply(&mut self, revision: i64, token: CallId, reply: Result<Bytes, Error>) {
-        self.waiting.push((revision, token, reply));
+    pub(crate) fn hold_reply(
+        &mut self,
+        revision: i64,
+        call_id: CallId,
+        reply: Result<Bytes, Error>,
+    ) {
+        self.waiting.push((revision, call_id, reply));
     }
 
     pub(crate) fn callers(&self) -> impl ExactSizeIterator<Item = CallId> + '_ {
-        self.waiting.iter().map(|(_, token, _)| *token)
+        self.waiting.iter().map(|(_, call_id, _)| *call_id)
     }
 
-    pub(crate) fn cancel(&mut self, token: CallId) {
-        self.waiting.retain(|(_, other, _)| *other != token);
+    pub(crate) fn cancel(&mut self, call_id: CallId) {
+        self.waiting.retain(|(_, other, _)| *other != call_id);
     }
 
     /// Responds to the calls that wait, if a client's response has held the compaction back for too
@@ -61,9 +66,9 @@ impl CompactionTask {
     pub(super) fn release_callers(&mut self, turn: &mut Turn, is_held: bool) -> bool {
         self.held_since = self.held_since.or(Some(turn.now)).filter(|_| is_held);
         let is_late = self.is_held_too_long(turn);
-        for (_, token, reply) in self.waiting.extract_if(.., |_| is_late) {
+        for (_, call_id, reply) in self.waiting.extract_if(.., |_| is_late) {
             turn.warn(POSTPONED, Vec::new());
-            turn.reply(token, reply);
+            turn.reply(call_id, reply);
         }
         is_late
     }
@@ -158,11 +163,11 @@ impl CompactionTask {
                 ("current-db-size-in-use-bytes", used.to_string()),
             ],
         );
-        for (wanted, token, reply) in std::mem::take(&mut self.waiting) {
+        for (wanted, call_id, reply) in std::mem::take(&mut self.waiting) {
             if wanted <= main {
-                turn.reply(token, reply);
+                turn.reply(call_id, reply);
             } else {
-                self.waiting.push((wanted, token, reply));
+                self.waiting.push((wanted, call_id, reply));
             }
         }
     }

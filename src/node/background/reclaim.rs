@@ -69,10 +69,10 @@ impl SpaceReclaimer {
         }
     }
 
-    pub(crate) fn cancel(&mut self, token: CallId) {
+    pub(crate) fn cancel(&mut self, call_id: CallId) {
         let served = self.callers.iter().take(self.served);
-        self.served -= served.filter(|(other, _)| *other == token).count();
-        self.callers.retain(|(other, _)| *other != token);
+        self.served -= served.filter(|(other, _)| *other == call_id).count();
+        self.callers.retain(|(other, _)| *other != call_id);
     }
 
     pub(crate) fn waiting_count(&self) -> usize {
@@ -104,12 +104,12 @@ impl SpaceReclaimer {
         &mut self,
         turn: &mut Turn,
         state: &mut State<R>,
-        token: CallId,
+        call_id: CallId,
     ) {
         turn.info("defragmenting", size_log_fields(turn, state));
         // The operator may have freed space.
         state.backend.log.lift_gc_limit();
-        self.callers.push((token, state.store.compacted()));
+        self.callers.push((call_id, state.store.compacted()));
     }
 
     /// Number of leading `callers` whose compactions have ended.
@@ -121,10 +121,10 @@ impl SpaceReclaimer {
     /// Responds to the calls now, and runs their round when the compaction has ended.
     pub(super) fn postpone(&mut self, turn: &mut Turn) {
         self.served = 0;
-        for (token, _) in self.callers.drain(..) {
+        for (call_id, _) in self.callers.drain(..) {
             self.is_postponed = true;
             turn.warn(POSTPONED, Vec::new());
-            turn.reply(token, Ok(Bytes::new()));
+            turn.reply(call_id, Ok(Bytes::new()));
         }
     }
 
@@ -184,8 +184,8 @@ impl SpaceReclaimer {
             Ok(_) => turn.info("finished defragmenting directory", size_log_fields(turn, state)),
             Err(error) => turn.warn("failed to defragment", vec![("error", error.to_string())]),
         }
-        for (token, _) in self.callers.drain(..served) {
-            turn.reply(token, result.clone());
+        for (call_id, _) in self.callers.drain(..served) {
+            turn.reply(call_id, result.clone());
         }
         is_complete
     }

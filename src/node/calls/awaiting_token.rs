@@ -17,7 +17,7 @@ use crate::{Error, Reader, Time};
 /// A call whose auth token comes from the entry `index`.
 #[derive(Debug, norn_words::Codec)]
 pub(crate) struct CallAwaitingToken {
-    pub(crate) token: CallId,
+    pub(crate) call_id: CallId,
     pub(crate) method: Method,
     pub(crate) body: Bytes,
     pub(crate) credentials: Credentials,
@@ -39,7 +39,7 @@ impl CallsAwaitingToken {
         &mut self,
         turn: &mut Turn,
         state: &State<R>,
-        token: CallId,
+        call_id: CallId,
         method: Method,
         body: &Bytes,
     ) -> Result<bool, Error> {
@@ -57,7 +57,7 @@ impl CallsAwaitingToken {
         let (body, credentials) = (body.clone(), turn.credentials.clone());
         let unconfirmed_since = Some(turn.ids.next());
         self.waiting.push(CallAwaitingToken {
-            token,
+            call_id,
             method,
             body,
             credentials,
@@ -78,7 +78,7 @@ impl CallsAwaitingToken {
             let is_decided = call.unconfirmed_since.take_if(|since| *since < id).is_some();
             let is_invalid = is_decided && call.index > committed;
             if is_invalid {
-                turn.reply(call.token, Err(Error::InvalidAuthToken));
+                turn.reply(call.call_id, Err(Error::InvalidAuthToken));
             }
             !is_invalid
         });
@@ -90,7 +90,7 @@ impl CallsAwaitingToken {
         self.waiting.extract_if(.., due).collect()
     }
 
-    pub(crate) fn cancel(&mut self, token: CallId) {
-        self.waiting.retain(|call| call.token != token);
+    pub(crate) fn cancel(&mut self, call_id: CallId) {
+        self.waiting.retain(|call| call.call_id != call_id);
     }
 }

@@ -28,7 +28,7 @@ const APPLY_WAIT_MS_MAX: Knob<u64> = Knob::new(500, 1..=50);
 
 #[derive(Debug)]
 pub(crate) struct ColdCall {
-    pub(crate) token: CallId,
+    pub(crate) call_id: CallId,
     pub(crate) method: Method,
     pub(crate) body: Bytes,
     pub(crate) credentials: Credentials,
@@ -58,7 +58,7 @@ impl ColdCalls {
     pub(crate) fn hold(
         &mut self,
         turn: &Turn,
-        (token, method, body): (CallId, Method, Bytes),
+        (call_id, method, body): (CallId, Method, Bytes),
         earlier: Option<Retries>,
     ) -> Result<(), Error> {
         let (since, count) = earlier.map_or((turn.now, 0), |r| (r.since, r.count + 1));
@@ -72,7 +72,7 @@ impl ColdCalls {
         let backoff = if count < IMMEDIATE_RETRIES { 0 } else { 1 + waited / 8 };
         let retries = Retries { since, count, next_at: turn.now + backoff };
         let credentials = turn.credentials.clone();
-        self.waiting.push(ColdCall { token, method, body, credentials, retries });
+        self.waiting.push(ColdCall { call_id, method, body, credentials, retries });
         Ok(())
     }
 
@@ -86,8 +86,8 @@ impl ColdCalls {
         calls.chain(self.apply_waits_since).min().map(|at| at.max(now + 1))
     }
 
-    pub(crate) fn cancel(&mut self, token: CallId) {
-        self.waiting.retain(|call| call.token != token);
+    pub(crate) fn cancel(&mut self, call_id: CallId) {
+        self.waiting.retain(|call| call.call_id != call_id);
     }
 
     /// Forgets the entry that waited. Called before each attempt to apply entries.

@@ -40,7 +40,7 @@ enum HashTarget {
 
 #[derive(Debug)]
 struct RunningHash {
-    token: CallId,
+    call_id: CallId,
     target: HashTarget,
     /// The response header as of the start of the hash.
     header: Header,
@@ -65,13 +65,13 @@ impl HashQueue {
     /// Restarts the running hash, because the state was replaced.
     pub(crate) fn restart(&mut self) {
         if let Some(running) = self.running.take() {
-            self.waiting.push_front((running.token, running.target));
+            self.waiting.push_front((running.call_id, running.target));
         }
     }
 
-    pub(crate) fn cancel(&mut self, token: CallId) {
-        self.running.take_if(|running| running.token == token);
-        self.waiting.retain(|(other, _)| *other != token);
+    pub(crate) fn cancel(&mut self, call_id: CallId) {
+        self.running.take_if(|running| running.call_id == call_id);
+        self.waiting.retain(|(other, _)| *other != call_id);
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -82,27 +82,27 @@ impl HashQueue {
     pub(crate) fn hash_kv<R: Reader>(
         &mut self,
         state: &State<R>,
-        token: CallId,
+        call_id: CallId,
         body: Bytes,
     ) -> Result<Dispatch, Error> {
         let r: pb::HashKvRequest = decode(body)?;
         if let Ok(known) = state.store.hash(r.revision).map_err(Error::from_infallible)? {
             return Ok(Dispatch::Respond(hash_kv_reply(&state.header(), &known)));
         }
-        self.enqueue(token, HashTarget::At(r.revision))
+        self.enqueue(call_id, HashTarget::At(r.revision))
     }
 
     /// Handles a Hash call.
-    pub(crate) fn hash_all(&mut self, token: CallId, body: Bytes) -> Result<Dispatch, Error> {
+    pub(crate) fn hash_all(&mut self, call_id: CallId, body: Bytes) -> Result<Dispatch, Error> {
         decode::<pb::HashRequest>(body)?;
-        self.enqueue(token, HashTarget::All)
+        self.enqueue(call_id, HashTarget::All)
     }
 
-    fn enqueue(&mut self, token: CallId, target: HashTarget) -> Result<Dispatch, Error> {
+    fn enqueue(&mut self, call_id: CallId, target: HashTarget) -> Result<Dispatch, Error> {
         if self.waiting.len() >= WAITING_MAX {
             return Err(Error::TooManyRequests);
         }
-        self.waiting.push_back((token, target));
+        self.waiting.push_back((call_id, target));
         Ok(Dispatch::Deferred)
     }
 
@@ -134,26 +134,26 @@ impl HashQueue {
             return;
         };
         match result {
-            Ok(reply) => turn.reply(running.token, Ok(reply)),
-            Err(error) => turn.fail_call(running.token, error),
+            Ok(reply) => turn.reply(running.call_id, Ok(reply)),
+            Err(error) => turn.fail_call(running.call_id, error),
         }
     }
 
     /// Starts the next hash that must be computed. Earlier calls whose hash is already known get
     /// their response.
     fn start_next<R: Reader>(&mut self, turn: &mut Turn, state: &State<R>) -> Option<RunningHash> {
-        while let Some((token, target)) = self.waiting.pop_front() {
+        while let Some((call_id, target)) = self.waiting.pop_front() {
             let header = state.header();
             let HashTarget::At(revision) = target else {
                 let scan = Scan::All(StateHash::begin(&state.backend, state.store.current()));
-                return Some(RunningHash { token, target, header, scan });
+                return Some(RunningHash { call_id, target, header, scan });
             };
             match state.store.hash(revision).map_err(Error::from_infallible) {
                 Ok(Err(scan)) => {
-                    return Some(RunningHash { token, target, header, scan: Scan::At(scan) });
+                    return Some(RunningHash { call_id, target, header, scan: Scan::At(scan) });
                 }
-                Ok(Ok(known)) => turn.reply(token, Ok(hash_kv_reply(&header, &known))),
-                Err(error) => turn.reply(token, Err(error)),
+                Ok(Ok(known)) => turn.reply(call_id, Ok(hash_kv_reply(&header, &known))),
+                Err(error) => turn.reply(call_id, Err(error)),
             }
         }
         None

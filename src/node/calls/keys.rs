@@ -20,7 +20,7 @@ pub(crate) fn range<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
     long_ranges: &mut LongRanges,
-    token: CallId,
+    call_id: CallId,
     body: Bytes,
 ) -> Result<Dispatch, Error> {
     let r: pb::RangeRequest = decode(body)?;
@@ -29,7 +29,7 @@ pub(crate) fn range<R: Reader>(
         return Ok(Dispatch::ReadIndex(ReadKind::Range(request)));
     }
     state.check_range(turn, &request.range)?;
-    long_ranges.serve_range(turn, &state.view(), token, &request)
+    long_ranges.serve_range(turn, &state.view(), call_id, &request)
 }
 
 pub(crate) fn put<R: Reader>(
@@ -60,7 +60,7 @@ pub(crate) fn txn<R: Reader>(
     state: &mut State<R>,
     proposals: &mut Proposals,
     long_ranges: &mut LongRanges,
-    token: CallId,
+    call_id: CallId,
     body: Bytes,
 ) -> Result<Dispatch, Error> {
     let r: pb::TxnRequest = decode(body.clone())?;
@@ -78,7 +78,7 @@ pub(crate) fn txn<R: Reader>(
     }
     let caller = state.caller(turn)?;
     state.check_txn(&caller, &request)?;
-    long_ranges.serve_txn(turn, &state.view(), token, &request)
+    long_ranges.serve_txn(turn, &state.view(), call_id, &request)
 }
 
 /// Whether every range of a transaction may be served from local state. Also true for a transaction

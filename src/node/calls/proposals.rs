@@ -56,7 +56,7 @@ pub(crate) struct Proposals {
 pub(crate) struct Proposal {
     /// The call that waits for the response. `None` for an internal proposal, or if the caller is
     /// gone.
-    pub(crate) token: Option<CallId>,
+    pub(crate) call_id: Option<CallId>,
     pub(crate) started: Time,
     /// Whether this is a physical compaction, which responds only when the removal is complete.
     pub(crate) is_physical: bool,
@@ -67,8 +67,8 @@ pub(crate) struct Proposal {
 }
 
 impl Proposal {
-    fn new(token: Option<CallId>, started: Time, is_physical: bool) -> Proposal {
-        Proposal { token, started, is_physical, term: None, retained: None }
+    fn new(call_id: Option<CallId>, started: Time, is_physical: bool) -> Proposal {
+        Proposal { call_id, started, is_physical, term: None, retained: None }
     }
 }
 
@@ -100,7 +100,7 @@ impl Proposals {
         let mut callers = Vec::new();
         let pending = &mut self.pending;
         self.held.retain(|(id, _)| {
-            let caller = pending.get(id).and_then(|proposal| proposal.token);
+            let caller = pending.get(id).and_then(|proposal| proposal.call_id);
             let Some(caller) = caller.filter(|caller| predicate(*caller)) else { return true };
             pending.remove(id);
             callers.push(caller);
@@ -113,7 +113,7 @@ impl Proposals {
     pub(crate) fn remove_queued_internal(&mut self, predicate: impl Fn(&Command) -> bool) {
         let pending = &mut self.pending;
         self.held.retain(|(id, data)| {
-            let is_own = pending.get(id).is_some_and(|proposal| proposal.token.is_none());
+            let is_own = pending.get(id).is_some_and(|proposal| proposal.call_id.is_none());
             let command = is_own.then(|| Command::decode(data.clone()).ok()).flatten();
             let is_dropped = command.is_some_and(|(_, command)| predicate(&command));
             if is_dropped {
@@ -131,7 +131,7 @@ impl Proposals {
     ) -> Vec<(CallId, Time)> {
         let mut callers = Vec::new();
         for proposal in self.pending.values_mut() {
-            if let Some(caller) = proposal.token.take_if(|caller| predicate(caller)) {
+            if let Some(caller) = proposal.call_id.take_if(|caller| predicate(caller)) {
                 callers.push((caller, proposal.started));
             }
         }
@@ -146,7 +146,7 @@ impl Proposals {
         turn: &mut Turn,
         log: &Log,
         state: &mut State<R>,
-        token: CallId,
+        call_id: CallId,
         command: &Command,
     ) -> Result<(), Error> {
         let gap = log.raft.committed().since(state.applied);
@@ -164,9 +164,9 @@ impl Proposals {
         if data.len() > turn.config.request_bytes_max {
             return Err(Error::RequestTooLarge);
         }
-        turn.journal.record_proposal(token, id);
+        turn.journal.record_proposal(call_id, id);
         let is_physical = matches!(command, Command::Compaction(r) if r.physical);
-        let proposal = Proposal::new(Some(token), turn.now, is_physical);
+        let proposal = Proposal::new(Some(call_id), turn.now, is_physical);
         self.enqueue(turn, id, data, proposal);
         Ok(())
     }
@@ -247,7 +247,7 @@ impl Proposals {
         self.oldest_term.get_or_insert(term);
         // An internal proposal, such as the revocation of an expired lease, may be wrong under
         // another leader.
-        if proposal.token.is_some() && self.retained_bytes + data.len() <= RETAINED_BYTES_MAX {
+        if proposal.call_id.is_some() && self.retained_bytes + data.len() <= RETAINED_BYTES_MAX {
             self.retained_bytes += data.len();
             proposal.retained = Some(data.clone());
         }
@@ -266,7 +266,7 @@ impl Proposals {
             }
             let data = proposal.retained.take();
             self.retained_bytes -= data.as_ref().map_or(0, Bytes::len);
-            match data.filter(|_| proposal.token.is_some() && retried.len() < capacity) {
+            match data.filter(|_| proposal.call_id.is_some() && retried.len() < capacity) {
                 Some(data) => retried.push((*id, data)),
                 None => failed.push(*id),
             }
@@ -290,9 +290,9 @@ impl Proposals {
     fn fail(&mut self, turn: &mut Turn, id: u64, error: Error) {
         turn.counters.proposals_failed += 1;
         if let Some(proposal) = self.take(id)
-            && let Some(token) = proposal.token
+            && let Some(call_id) = proposal.call_id
         {
-            turn.reply(token, Err(error));
+            turn.reply(call_id, Err(error));
         }
     }
 

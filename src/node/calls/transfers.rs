@@ -23,7 +23,7 @@ impl LeaderTransfers {
         turn: &Turn,
         raft: &mut RawNode,
         members: &Members,
-        token: CallId,
+        call_id: CallId,
         body: Bytes,
     ) -> Result<Dispatch, Error> {
         let r: pb::MoveLeaderRequest = decode(body)?;
@@ -38,30 +38,30 @@ impl LeaderTransfers {
         }
         raft.transfer_leader(NodeId(r.target_id));
         let deadline = turn.now + turn.config.request_timeout_ms();
-        self.waiting.push((token, r.target_id, deadline));
+        self.waiting.push((call_id, r.target_id, deadline));
         Ok(Dispatch::Deferred)
     }
 
     /// Responds to the calls that requested this leader.
     pub(crate) fn leader_changed(&mut self, turn: &mut Turn, leader: NodeId) {
-        for (token, _, _) in self.waiting.extract_if(.., |(_, wanted, _)| *wanted == leader.0) {
+        for (call_id, _, _) in self.waiting.extract_if(.., |(_, wanted, _)| *wanted == leader.0) {
             // MoveLeader's response has no header.
-            turn.reply(token, Ok(Bytes::new()));
+            turn.reply(call_id, Ok(Bytes::new()));
         }
     }
 
     pub(crate) fn expire(&mut self, turn: &mut Turn) {
         let now = turn.now;
-        for (token, _, _) in self.waiting.extract_if(.., |(_, _, deadline)| *deadline <= now) {
-            turn.reply(token, Err(Error::TransferTimeout));
+        for (call_id, _, _) in self.waiting.extract_if(.., |(_, _, deadline)| *deadline <= now) {
+            turn.reply(call_id, Err(Error::TransferTimeout));
         }
     }
 
     pub(crate) fn callers(&self) -> impl Iterator<Item = CallId> + '_ {
-        self.waiting.iter().map(|(token, _, _)| *token)
+        self.waiting.iter().map(|(call_id, _, _)| *call_id)
     }
 
-    pub(crate) fn cancel(&mut self, token: CallId) {
-        self.waiting.retain(|(other, _, _)| *other != token);
+    pub(crate) fn cancel(&mut self, call_id: CallId) {
+        self.waiting.retain(|(other, _, _)| *other != call_id);
     }
 }

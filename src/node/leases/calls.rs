@@ -38,13 +38,13 @@ impl Leases {
     }
 
     /// Holds a renewal until the lease is revoked, or its checkpoint is reset.
-    pub(crate) fn hold(&mut self, id: LeaseId, token: CallId) {
-        self.waits.entry(id).or_default().push(token);
+    pub(crate) fn hold(&mut self, id: LeaseId, call_id: CallId) {
+        self.waits.entry(id).or_default().push(call_id);
     }
 
-    pub(crate) fn cancel(&mut self, token: CallId) {
-        for tokens in self.waits.values_mut() {
-            tokens.retain(|other| *other != token);
+    pub(crate) fn cancel(&mut self, call_id: CallId) {
+        for call_ids in self.waits.values_mut() {
+            call_ids.retain(|other| *other != call_id);
         }
     }
 
@@ -77,7 +77,8 @@ impl Leases {
             proposals.propose_internal(turn, &state.auth, &revoke);
         }
         // Raft may have dropped the first proposal.
-        for id in self.waits.iter().filter(|(_, tokens)| !tokens.is_empty()).map(|(id, _)| *id) {
+        for id in self.waits.iter().filter(|(_, call_ids)| !call_ids.is_empty()).map(|(id, _)| *id)
+        {
             if state.lessor.is_resetting(id.0) {
                 propose_reset(turn, state, proposals, id);
             }
@@ -114,8 +115,8 @@ impl Leases {
         }
         state.lessor.demote();
         let waits = std::mem::take(&mut self.waits);
-        for token in waits.into_values().flatten() {
-            turn.reply(token, Err(Error::NotPrimaryLessor));
+        for call_id in waits.into_values().flatten() {
+            turn.reply(call_id, Err(Error::NotPrimaryLessor));
         }
     }
 }

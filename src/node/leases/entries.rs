@@ -77,8 +77,8 @@ impl Leases {
         state.lessor.remove(id.0);
         state.backend.unset(Table::Lease, id.0.to_be_bytes().to_vec());
         let header = state.header();
-        for token in self.waits.remove(&id).unwrap_or_default() {
-            turn.reply(token, Ok(keep_alive_reply(&header, id, 0)));
+        for call_id in self.waits.remove(&id).unwrap_or_default() {
+            turn.reply(call_id, Ok(keep_alive_reply(&header, id, 0)));
         }
         Ok(convert::header_reply(&header))
     }
@@ -100,8 +100,8 @@ impl Leases {
             let granted = stored_ttl(&state.backend, LeaseId(id)).unwrap_or(ttl);
             store_lease(&mut state.backend, LeaseId(id), granted, remaining);
             if was_resetting && remaining == 0 && !state.lessor.is_expired(id, turn.now) {
-                for token in self.waits.remove(&LeaseId(id)).unwrap_or_default() {
-                    turn.reply(token, Ok(keep_alive_reply(&header, LeaseId(id), ttl)));
+                for call_id in self.waits.remove(&LeaseId(id)).unwrap_or_default() {
+                    turn.reply(call_id, Ok(keep_alive_reply(&header, LeaseId(id), ttl)));
                 }
             }
         }

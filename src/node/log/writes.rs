@@ -668,8 +668,8 @@ impl WriteQueues {
     fn release_durable_changes(&mut self, turn: &mut Turn, commit: Index) {
         while self.changes.front().is_some_and(|change| change.index <= commit) {
             let change = self.changes.pop_front().expect("checked above");
-            if let Some((token, result)) = change.reply {
-                turn.reply(token, result);
+            if let Some((call_id, result)) = change.reply {
+                turn.reply(call_id, result);
             }
         }
     }

@@ -148,10 +148,11 @@ impl<R: Reader> Node<R> {
         let proposal = self.calls.proposals.take(header.id);
         let op = command.op_index();
         let before = self.state.store.current();
-        let (position, call) = ((self.state.applied.0, before), proposal.as_ref().map(|p| p.token));
+        let (position, call) =
+            ((self.state.applied.0, before), proposal.as_ref().map(|p| p.call_id));
         self.turn.journal.begin_command(position, &header, &command, call);
         let caller = Caller { name: header.username, revision: header.auth_revision };
-        let is_local = proposal.as_ref().is_some_and(|proposal| proposal.token.is_some());
+        let is_local = proposal.as_ref().is_some_and(|proposal| proposal.call_id.is_some());
         let result = match self.apply_kv_command(&caller, &command, is_local) {
             Some(result) => result,
             None => self
@@ -168,22 +169,22 @@ impl<R: Reader> Node<R> {
         if let Err(Error::Storage(reason)) = &result {
             turn.fail(reason);
         }
-        let Some(Proposal { token, started, is_physical, .. }) = proposal else { return };
-        let Some(token) = token else {
+        let Some(Proposal { call_id, started, is_physical, .. }) = proposal else { return };
+        let Some(call_id) = call_id else {
             let took_ms = turn.now.since(started);
             return turn.emit(NodeEvent::Proposed { op: OPS[op], took_ms, is_ok });
         };
         let result = match result {
             Ok(Response::Encoded(response)) => Ok(response),
             Ok(Response::Unread(layout)) => {
-                return long_ranges.respond_to_write(turn, &state.view(), token, layout);
+                return long_ranges.respond_to_write(turn, &state.view(), call_id, layout);
             }
             Err(error) => Err(error),
         };
         if is_physical && state.store.is_compacting() {
-            tasks.compaction.hold_reply(state.store.compacted(), token, result);
+            tasks.compaction.hold_reply(state.store.compacted(), call_id, result);
         } else {
-            turn.reply(token, result);
+            turn.reply(call_id, result);
         }
     }
 

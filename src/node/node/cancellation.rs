@@ -11,21 +11,21 @@ use crate::{Error, Reader};
 
 impl<R: Reader> Node<R> {
     /// Ends a cancelled call without a response.
-    pub(super) fn cancel_call(&mut self, token: CallId) {
-        self.remove_waiter(token);
-        self.calls.ended.push((token, false));
+    pub(super) fn cancel_call(&mut self, call_id: CallId) {
+        self.remove_waiter(call_id);
+        self.calls.ended.push((call_id, false));
     }
 
-    fn remove_waiter(&mut self, token: CallId) {
-        self.calls.awaiting_token.cancel(token);
-        self.calls.cold.cancel(token);
-        self.reads.cancel(token);
-        self.calls.hashes.cancel(token);
-        self.tasks.reclaim.cancel(token);
-        self.calls.transfers.cancel(token);
-        self.membership.changes.cancel(token);
-        self.tasks.compaction.cancel(token);
-        self.leases.cancel(token);
+    fn remove_waiter(&mut self, call_id: CallId) {
+        self.calls.awaiting_token.cancel(call_id);
+        self.calls.cold.cancel(call_id);
+        self.reads.cancel(call_id);
+        self.calls.hashes.cancel(call_id);
+        self.tasks.reclaim.cancel(call_id);
+        self.calls.transfers.cancel(call_id);
+        self.membership.changes.cancel(call_id);
+        self.tasks.compaction.cancel(call_id);
+        self.leases.cancel(call_id);
     }
 
     /// Finishes the calls that ended in this turn: withdraws their queued proposals and responds to
@@ -36,25 +36,25 @@ impl<R: Reader> Node<R> {
         }
         let mut ended = std::mem::take(&mut self.calls.ended);
         ended.sort_unstable();
-        let find = |token: CallId| {
-            let at = ended.binary_search_by_key(&token, |(token, _)| *token).ok()?;
+        let find = |call_id: CallId| {
+            let at = ended.binary_search_by_key(&call_id, |(call_id, _)| *call_id).ok()?;
             Some(ended[at])
         };
-        let held = self.calls.proposals.remove_queued(|token| find(token).is_some());
+        let held = self.calls.proposals.remove_queued(|call_id| find(call_id).is_some());
         let changes = &mut self.membership.changes;
-        let held = held.into_iter().chain(changes.remove_queued(|token| find(token).is_some()));
+        let held = held.into_iter().chain(changes.remove_queued(|call_id| find(call_id).is_some()));
         let never_accepted =
-            held.filter(|token| find(*token).is_some_and(|(_, wants_reply)| wants_reply));
+            held.filter(|call_id| find(*call_id).is_some_and(|(_, wants_reply)| wants_reply));
         let mut errors: Vec<(CallId, Error)> =
-            never_accepted.map(|token| (token, Error::DeadlineExceeded)).collect();
+            never_accepted.map(|call_id| (call_id, Error::DeadlineExceeded)).collect();
         if ended.iter().any(|(_, wants_reply)| *wants_reply) {
             self.collect_timeout_errors(&find, &mut errors);
-            errors.sort_unstable_by_key(|(token, _)| *token);
-            for (token, _) in ended.iter().filter(|(_, wants_reply)| *wants_reply) {
-                let found = errors.binary_search_by_key(token, |(token, _)| *token);
+            errors.sort_unstable_by_key(|(call_id, _)| *call_id);
+            for (call_id, _) in ended.iter().filter(|(_, wants_reply)| *wants_reply) {
+                let found = errors.binary_search_by_key(call_id, |(call_id, _)| *call_id);
                 let error = found.map_or(Error::DeadlineExceeded, |at| errors[at].1.clone());
-                self.remove_waiter(*token);
-                self.turn.reply(*token, Err(error));
+                self.remove_waiter(*call_id);
+                self.turn.reply(*call_id, Err(error));
             }
         }
         ended.clear();
@@ -68,18 +68,19 @@ impl<R: Reader> Node<R> {
         errors: &mut Vec<(CallId, Error)>,
     ) {
         let Node { turn, log, state, liveness, calls, .. } = self;
-        let wants_reply = |token: &CallId| find(*token).is_some_and(|(_, wants_reply)| wants_reply);
+        let wants_reply =
+            |call_id: &CallId| find(*call_id).is_some_and(|(_, wants_reply)| wants_reply);
         let mut accepted = calls.proposals.detach_callers(wants_reply);
         accepted.extend(
-            self.membership.changes.submitted_calls().filter(|(token, _)| wants_reply(token)),
+            self.membership.changes.submitted_calls().filter(|(call_id, _)| wants_reply(call_id)),
         );
-        for (token, started) in accepted {
+        for (call_id, started) in accepted {
             let error = liveness.timeout_cause(turn, &log.raft, &state.members, started);
-            errors.push((token, error));
+            errors.push((call_id, error));
         }
         let compactions = self.tasks.compaction.callers().filter(wants_reply);
-        errors.extend(compactions.map(|token| (token, Error::Timeout)));
+        errors.extend(compactions.map(|call_id| (call_id, Error::Timeout)));
         let transfers = calls.transfers.callers().filter(wants_reply);
-        errors.extend(transfers.map(|token| (token, Error::TransferTimeout)));
+        errors.extend(transfers.map(|call_id| (call_id, Error::TransferTimeout)));
     }
 }

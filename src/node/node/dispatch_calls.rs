@@ -20,45 +20,46 @@ use crate::{Error, Reader};
 impl<R: Reader> Node<R> {
     pub(super) fn handle_call(
         &mut self,
-        token: CallId,
+        call_id: CallId,
         method: Method,
         body: Bytes,
         credentials: Credentials,
     ) {
         self.turn.credentials = credentials;
         let Node { turn, state, calls, .. } = self;
-        let response =
-            match calls.awaiting_token.defer_if_token_is_unknown(turn, state, token, method, &body)
-            {
-                Ok(false) => return self.dispatch_or_hold(token, method, body, None),
-                Ok(true) => Ok(Dispatch::Deferred),
-                Err(error) => Err(error),
-            };
-        self.respond_or_wait(token, response);
+        let response = match calls
+            .awaiting_token
+            .defer_if_token_is_unknown(turn, state, call_id, method, &body)
+        {
+            Ok(false) => return self.dispatch_or_hold(call_id, method, body, None),
+            Ok(true) => Ok(Dispatch::Deferred),
+            Err(error) => Err(error),
+        };
+        self.respond_or_wait(call_id, response);
     }
 
     /// Dispatches a call, or holds it while the values that it needs are prefetched.
     fn dispatch_or_hold(
         &mut self,
-        token: CallId,
+        call_id: CallId,
         method: Method,
         body: Bytes,
         retries: Option<Retries>,
     ) {
-        let response = match self.dispatch(token, method, body) {
+        let response = match self.dispatch(call_id, method, body) {
             Ok(Dispatch::WouldBlock(body)) => {
-                let held = self.calls.cold.hold(&self.turn, (token, method, body), retries);
+                let held = self.calls.cold.hold(&self.turn, (call_id, method, body), retries);
                 held.map(|()| Dispatch::Deferred)
             }
             response => response,
         };
-        self.respond_or_wait(token, response);
+        self.respond_or_wait(call_id, response);
     }
 
     pub(super) fn retry_cold_calls(&mut self) {
         for call in self.calls.cold.take_due(self.turn.now) {
             self.turn.credentials = call.credentials;
-            self.dispatch_or_hold(call.token, call.method, call.body, Some(call.retries));
+            self.dispatch_or_hold(call.call_id, call.method, call.body, Some(call.retries));
         }
     }
 
@@ -68,28 +69,33 @@ impl<R: Reader> Node<R> {
         let applied = self.state.applied;
         for call in self.calls.awaiting_token.take_due(self.turn.now, applied) {
             if call.index <= applied {
-                self.handle_call(call.token, call.method, call.body, call.credentials);
+                self.handle_call(call.call_id, call.method, call.body, call.credentials);
             } else {
-                self.turn.reply(call.token, Err(Error::InvalidAuthToken));
+                self.turn.reply(call.call_id, Err(Error::InvalidAuthToken));
             }
         }
     }
 
     /// Dispatches a call to its subsystem.
-    fn dispatch(&mut self, token: CallId, method: Method, body: Bytes) -> Result<Dispatch, Error> {
+    fn dispatch(
+        &mut self,
+        call_id: CallId,
+        method: Method,
+        body: Bytes,
+    ) -> Result<Dispatch, Error> {
         let Node { turn, log, state, liveness, calls, membership, .. } = self;
         if state.is_learner() && !is_allowed_on_learner(method, &body)? {
             return Err(Error::NotSupportedForLearner);
         }
         state.check_method(turn, method)?;
-        turn.journal.record_call(token, method);
+        turn.journal.record_call(call_id, method);
         let (raft, proposals, changes) =
             (&mut log.raft, &mut calls.proposals, &mut membership.changes);
         match method {
-            Method::Range => keys::range(turn, state, &mut self.long_ranges, token, body),
+            Method::Range => keys::range(turn, state, &mut self.long_ranges, call_id, body),
             Method::Put => keys::put(turn, state, proposals, body),
             Method::DeleteRange => keys::delete(body),
-            Method::Txn => keys::txn(turn, state, proposals, &mut self.long_ranges, token, body),
+            Method::Txn => keys::txn(turn, state, proposals, &mut self.long_ranges, call_id, body),
             Method::Compact => Ok(Dispatch::Propose(Command::Compaction(decode(body)?))),
             Method::LeaseGrant => leases::grant(turn, state, proposals, body),
             Method::LeaseRevoke => Ok(Dispatch::Propose(Command::LeaseRevoke(decode(body)?))),
@@ -98,11 +104,11 @@ impl<R: Reader> Node<R> {
             }
             Method::LeaseTimeToLive => leases::time_to_live(turn, raft, state, body),
             Method::LeaseLeases => leases::list(turn, state, body),
-            Method::MemberAdd => changes.add(turn, state, liveness, token, decode(body)?, false),
-            Method::MemberRemove => changes.remove(turn, state, liveness, token, decode(body)?),
-            Method::MemberUpdate => changes.update(turn, token, decode(body)?),
+            Method::MemberAdd => changes.add(turn, state, liveness, call_id, decode(body)?, false),
+            Method::MemberRemove => changes.remove(turn, state, liveness, call_id, decode(body)?),
+            Method::MemberUpdate => changes.update(turn, call_id, decode(body)?),
             Method::MemberPromote => {
-                changes.promote(turn, raft, &state.members, token, decode(body)?)
+                changes.promote(turn, raft, &state.members, call_id, decode(body)?)
             }
             Method::MemberList => match decode::<pb::MemberListRequest>(body)?.linearizable {
                 true => Ok(Dispatch::ReadIndex(ReadKind::MemberList)),
@@ -121,12 +127,12 @@ impl<R: Reader> Node<R> {
             }
             Method::Defragment => {
                 decode::<pb::DefragmentRequest>(body)?;
-                self.tasks.reclaim.enqueue_defragment(turn, state, token);
+                self.tasks.reclaim.enqueue_defragment(turn, state, call_id);
                 Ok(Dispatch::Deferred)
             }
-            Method::Hash => calls.hashes.hash_all(token, body),
-            Method::HashKv => calls.hashes.hash_kv(state, token, body),
-            Method::MoveLeader => calls.transfers.begin(turn, raft, &state.members, token, body),
+            Method::Hash => calls.hashes.hash_all(call_id, body),
+            Method::HashKv => calls.hashes.hash_kv(state, call_id, body),
+            Method::MoveLeader => calls.transfers.begin(turn, raft, &state.members, call_id, body),
             Method::Auth(call) => AuthRequest::decode(call, body)
                 .map(|request| Dispatch::Propose(Command::Auth(request)))
                 .map_err(|error| Error::Malformed(error.to_string())),
@@ -141,68 +147,68 @@ impl<R: Reader> Node<R> {
             }
             Method::Downgrade => downgrade::begin(state, &decode(body)?),
             Method::Barrier => Ok(Dispatch::ReadIndex(ReadKind::Barrier)),
-            Method::Export => self.snapshots.exports.enqueue_for_client(turn, token, &body),
+            Method::Export => self.snapshots.exports.enqueue_for_client(turn, call_id, &body),
         }
     }
 
     /// Responds to a call, or queues it where it waits for its response.
-    fn respond_or_wait(&mut self, token: CallId, response: Result<Dispatch, Error>) {
+    fn respond_or_wait(&mut self, call_id: CallId, response: Result<Dispatch, Error>) {
         let Node { turn, log, state, calls, reads, health, .. } = self;
         match response {
             Ok(Dispatch::Propose(_) | Dispatch::ReadIndex(_)) if !health.serves_clients(turn) => {
-                turn.fail_call(token, Error::TimeoutWaitAppliedIndex);
+                turn.fail_call(call_id, Error::TimeoutWaitAppliedIndex);
             }
-            Ok(Dispatch::Respond(reply)) => turn.reply(token, Ok(reply)),
+            Ok(Dispatch::Respond(reply)) => turn.reply(call_id, Ok(reply)),
             // Its entry would be refused too, after taking what is left of the WAL.
             Ok(Dispatch::Propose(command))
                 if health.space.is_out() && state.alarms.check(&command) == Err(Error::NoSpace) =>
             {
-                turn.fail_call(token, Error::NoSpace);
+                turn.fail_call(call_id, Error::NoSpace);
             }
             Ok(Dispatch::Propose(command)) => {
-                let proposed = calls.proposals.propose(turn, log, state, token, &command);
+                let proposed = calls.proposals.propose(turn, log, state, call_id, &command);
                 if let Err(error) = proposed {
-                    turn.fail_call(token, error);
+                    turn.fail_call(call_id, error);
                 }
             }
-            Ok(Dispatch::ReadIndex(kind)) => reads.add(PendingRead::new(turn, token, kind)),
+            Ok(Dispatch::ReadIndex(kind)) => reads.add(PendingRead::new(turn, call_id, kind)),
             Ok(Dispatch::WaitApplied(kind)) => {
-                reads.wait_applied(log.raft.committed(), PendingRead::new(turn, token, kind));
+                reads.wait_applied(log.raft.committed(), PendingRead::new(turn, call_id, kind));
             }
             Ok(Dispatch::HoldRenewal(lease)) => {
                 assert!(state.lessor.contains(lease.0), "{lease:?} is gone, and cannot be revoked");
-                self.leases.hold(lease, token);
+                self.leases.hold(lease, call_id);
             }
             Ok(Dispatch::Deferred) => {}
             Ok(Dispatch::WouldBlock(_)) => {
                 unreachable!("only a call that can be held returns this")
             }
-            Err(error) => turn.fail_call(token, error),
+            Err(error) => turn.fail_call(call_id, error),
         }
     }
 
     /// Serves the reads whose index has been applied.
     pub(super) fn release_reads(&mut self) {
         for read in self.reads.take_released(self.state.applied) {
-            let PendingRead { token, credentials, kind, started: _ } = read;
+            let PendingRead { call_id, credentials, kind, started: _ } = read;
             self.turn.credentials = credentials;
-            let response = self.serve_read(token, kind);
-            self.respond_or_wait(token, response);
+            let response = self.serve_read(call_id, kind);
+            self.respond_or_wait(call_id, response);
         }
     }
 
-    fn serve_read(&mut self, token: CallId, kind: ReadKind) -> Result<Dispatch, Error> {
+    fn serve_read(&mut self, call_id: CallId, kind: ReadKind) -> Result<Dispatch, Error> {
         let Node { turn, log, state, liveness, calls, long_ranges, .. } = self;
         let proposals = &mut calls.proposals;
         match kind {
             ReadKind::Range(request) => {
                 state.check_range(turn, &request.range)?;
-                long_ranges.serve_range(turn, &state.view(), token, &request)
+                long_ranges.serve_range(turn, &state.view(), call_id, &request)
             }
             ReadKind::Txn(request) => {
                 let caller = state.caller(turn)?;
                 state.check_txn(&caller, &request)?;
-                long_ranges.serve_txn(turn, &state.view(), token, &request)
+                long_ranges.serve_txn(turn, &state.view(), call_id, &request)
             }
             ReadKind::Password(name) => {
                 let hash = state.auth.password(&name)?;
@@ -212,7 +218,7 @@ impl<R: Reader> Node<R> {
             ReadKind::MemberList => Ok(Dispatch::Respond(changes::list_reply(state))),
             ReadKind::LearnerAdd(peer_ur_ls) => {
                 let request = pb::MemberAddRequest { peer_ur_ls, is_learner: true };
-                self.membership.changes.add(turn, state, liveness, token, request, true)
+                self.membership.changes.add(turn, state, liveness, call_id, request, true)
             }
             ReadKind::LeaseRenew(id) => {
                 leases::renew(turn, &log.raft, state, liveness, proposals, id, false)

@@ -134,13 +134,13 @@ impl LongRanges {
         &mut self,
         turn: &mut Turn,
         view: &ReadView<'_, R>,
-        token: CallId,
+        call_id: CallId,
         request: &RangeRequest,
     ) -> Result<Dispatch, Error> {
         turn.counters.add(&OpCounts::range());
         let read = read_range(view, request, self.limits(turn));
         turn.counters.range_calls[usize::from(read.is_ok())] += 1;
-        Ok(self.dispatch(turn, token, read?, false))
+        Ok(self.dispatch(turn, call_id, read?, false))
     }
 
     /// Serves a read-only transaction, or passes its response to the host.
@@ -148,7 +148,7 @@ impl LongRanges {
         &mut self,
         turn: &mut Turn,
         view: &ReadView<'_, R>,
-        token: CallId,
+        call_id: CallId,
         request: &TxnRequest,
     ) -> Result<Dispatch, Error> {
         let (succeeded, ranges) = request.choose_ranges(view.store, view.values)?;
@@ -161,7 +161,7 @@ impl LongRanges {
         let result = TxnResult { succeeded, revision, responses: vec![unread; scans.len()] };
         turn.counters.add(&OpCounts::txn(request, &result));
         let read = read_layout(view, Layout::txn(&view.header, &result, scans), self.limits(turn))?;
-        Ok(self.dispatch(turn, token, read, false))
+        Ok(self.dispatch(turn, call_id, read, false))
     }
 
     /// Responds to a write that was just applied, or passes its response to the host.
@@ -169,16 +169,16 @@ impl LongRanges {
         &mut self,
         turn: &mut Turn,
         view: &ReadView<'_, R>,
-        token: CallId,
+        call_id: CallId,
         layout: Layout,
     ) {
         match read_layout(view, layout, self.limits(turn)) {
             Ok(read) => {
-                if let Dispatch::Respond(response) = self.dispatch(turn, token, read, true) {
-                    turn.reply(token, Ok(response));
+                if let Dispatch::Respond(response) = self.dispatch(turn, call_id, read, true) {
+                    turn.reply(call_id, Ok(response));
                 }
             }
-            Err(error) => turn.fail_call(token, error),
+            Err(error) => turn.fail_call(call_id, error),
         }
     }
 
@@ -193,7 +193,13 @@ impl LongRanges {
         ReadLimits { keys, bytes, may_block: false }
     }
 
-    fn dispatch(&mut self, turn: &mut Turn, token: CallId, read: Read, is_write: bool) -> Dispatch {
+    fn dispatch(
+        &mut self,
+        turn: &mut Turn,
+        call_id: CallId,
+        read: Read,
+        is_write: bool,
+    ) -> Dispatch {
         let layout = match read {
             Read::Complete(response) => {
                 self.turn_bytes += response.len();
@@ -201,10 +207,10 @@ impl LongRanges {
             }
             Read::Unread(layout) => layout,
         };
-        assert!(self.is_chunking_enabled, "the host would not read the response to {token:?}");
-        let guard = self.register_reader(token, layout.oldest_main(), turn.now);
+        assert!(self.is_chunking_enabled, "the host would not read the response to {call_id:?}");
+        let guard = self.register_reader(call_id, layout.oldest_main(), turn.now);
         let records = turn.config.compact_records.min(RECORDS_PER_STEP.get());
-        turn.out.ranges.push((token, ChunkedRange::new(layout, records, is_write, guard)));
+        turn.out.ranges.push((call_id, ChunkedRange::new(layout, records, is_write, guard)));
         Dispatch::Deferred
     }
 }

@@ -53,15 +53,15 @@ impl PendingChanges {
     }
 
     /// Drops a cancelled call. A change that was already submitted may still be applied.
-    pub(crate) fn cancel(&mut self, token: CallId) {
-        self.held.retain(|(other, _, _)| *other != token);
-        self.proposed.retain(|_, (other, _)| *other != token);
+    pub(crate) fn cancel(&mut self, call_id: CallId) {
+        self.held.retain(|(other, _, _)| *other != call_id);
+        self.proposed.retain(|_, (other, _)| *other != call_id);
     }
 
     /// Removes the queued changes whose call satisfies `predicate`. Returns those calls.
     pub(crate) fn remove_queued(&mut self, predicate: impl Fn(CallId) -> bool) -> Vec<CallId> {
-        let predicate = |(token, _, _): &mut (CallId, Time, ConfChange)| predicate(*token);
-        self.held.extract_if(.., predicate).map(|(token, _, _)| token).collect()
+        let predicate = |(call_id, _, _): &mut (CallId, Time, ConfChange)| predicate(*call_id);
+        self.held.extract_if(.., predicate).map(|(call_id, _, _)| call_id).collect()
     }
 
     /// The calls of submitted changes, with their start times.
@@ -75,7 +75,7 @@ impl PendingChanges {
         turn: &mut Turn,
         state: &State<R>,
         liveness: &PeerLiveness,
-        token: CallId,
+        call_id: CallId,
         r: pb::MemberAddRequest,
         is_current: bool,
     ) -> Result<Dispatch, Error> {
@@ -96,7 +96,7 @@ impl PendingChanges {
         }
         let (id, context) = (member.id, ChangeContext { member, is_promote: false });
         if !r.is_learner {
-            return self.enqueue(turn, token, ConfChangeKind::AddNode, id, context.to_json());
+            return self.enqueue(turn, call_id, ConfChangeKind::AddNode, id, context.to_json());
         }
         let (kind, limit) = (ConfChangeKind::AddLearnerNode, turn.config.learners_max);
         match state.members.check(kind, id, &context, limit) {
@@ -105,7 +105,7 @@ impl PendingChanges {
             Err(Error::TooManyLearners) => {
                 Ok(Dispatch::ReadIndex(ReadKind::LearnerAdd(context.member.peer_urls)))
             }
-            _ => self.enqueue(turn, token, kind, id, context_with_limit(context, limit)),
+            _ => self.enqueue(turn, call_id, kind, id, context_with_limit(context, limit)),
         }
     }
 
@@ -114,7 +114,7 @@ impl PendingChanges {
         turn: &mut Turn,
         state: &State<R>,
         liveness: &PeerLiveness,
-        token: CallId,
+        call_id: CallId,
         r: pb::MemberRemoveRequest,
     ) -> Result<Dispatch, Error> {
         let member = state.members.member(r.id);
@@ -132,20 +132,20 @@ impl PendingChanges {
                 return Err(Error::Unhealthy);
             }
         }
-        self.enqueue(turn, token, ConfChangeKind::RemoveNode, r.id, String::new())
+        self.enqueue(turn, call_id, ConfChangeKind::RemoveNode, r.id, String::new())
     }
 
     pub(crate) fn update(
         &mut self,
         turn: &mut Turn,
-        token: CallId,
+        call_id: CallId,
         r: pb::MemberUpdateRequest,
     ) -> Result<Dispatch, Error> {
         let mut peer_urls = r.peer_ur_ls;
         peer_urls.sort();
         let member = Member { id: r.id, peer_urls, ..Member::default() };
         let context = ChangeContext { member, is_promote: false };
-        self.enqueue(turn, token, ConfChangeKind::UpdateNode, r.id, context.to_json())
+        self.enqueue(turn, call_id, ConfChangeKind::UpdateNode, r.id, context.to_json())
     }
 
     /// Promotes a learner. Only the leader knows the learner's progress. Other members return
@@ -155,7 +155,7 @@ impl PendingChanges {
         turn: &mut Turn,
         raft: &RawNode,
         members: &Members,
-        token: CallId,
+        call_id: CallId,
         r: pb::MemberPromoteRequest,
     ) -> Result<Dispatch, Error> {
         if !raft.is_leader() {
@@ -175,7 +175,7 @@ impl PendingChanges {
         }
         let member = Member { id: r.id, ..Member::default() };
         let context = ChangeContext { member, is_promote: true };
-        self.enqueue(turn, token, ConfChangeKind::AddNode, r.id, context.to_json())
+        self.enqueue(turn, call_id, ConfChangeKind::AddNode, r.id, context.to_json())
     }
 
     /// Queues a change for the end of the turn. Raft refuses a change while another is pending and
@@ -183,7 +183,7 @@ impl PendingChanges {
     fn enqueue(
         &mut self,
         turn: &mut Turn,
-        token: CallId,
+        call_id: CallId,
         kind: ConfChangeKind,
         id: u64,
         context: String,
@@ -193,19 +193,19 @@ impl PendingChanges {
         }
         let context = context.into();
         let change = ConfChange { id: turn.ids.next(), kind, node_id: NodeId(id), context };
-        self.held.push((token, turn.now, change));
+        self.held.push((call_id, turn.now, change));
         Ok(Dispatch::Deferred)
     }
 
     /// Submits the queued changes to raft, which must be accepting proposals.
     pub(crate) fn flush(&mut self, turn: &mut Turn, raft: &mut RawNode) {
-        for (token, started, change) in std::mem::take(&mut self.held) {
+        for (call_id, started, change) in std::mem::take(&mut self.held) {
             let id = change.id;
             if raft.propose_conf_change(change).is_err() {
-                turn.reply(token, Err(Error::ProposalDropped));
+                turn.reply(call_id, Err(Error::ProposalDropped));
                 continue;
             }
-            let other = self.proposed.insert(id, (token, started));
+            let other = self.proposed.insert(id, (call_id, started));
             assert!(other.is_none(), "request id {id:x} is taken by {other:?}");
         }
     }
@@ -291,15 +291,15 @@ impl PendingChanges {
             let agrees = raft.voters.contains(&change.node_id) == votes;
             assert!(agrees || is_superseded, "{id:x} votes: {votes}, and raft has {raft:?}");
         }
-        let token = self.proposed.remove(&change.id).map(|(token, _)| token);
+        let call_id = self.proposed.remove(&change.id).map(|(call_id, _)| call_id);
         let is_add =
             matches!(change.kind, ConfChangeKind::AddNode | ConfChangeKind::AddLearnerNode);
         let added = (is_add && !context.is_promote).then_some(id);
         let has_changed = result.is_ok();
         let reply = result.map(|()| change_reply(state, added));
-        match (has_changed, token) {
-            (true, _) => log.work.await_change(applied, token.map(|token| (token, reply))),
-            (false, Some(token)) => turn.reply(token, reply),
+        match (has_changed, call_id) {
+            (true, _) => log.work.await_change(applied, call_id.map(|call_id| (call_id, reply))),
+            (false, Some(call_id)) => turn.reply(call_id, reply),
             (false, None) => {}
         }
     }

@@ -102,14 +102,14 @@ impl Journal {
         }
     }
 
-    pub(crate) fn record_call(&mut self, token: CallId, method: Method) {
+    pub(crate) fn record_call(&mut self, call_id: CallId, method: Method) {
         if method.is_administrative() {
-            self.record(JournalEvent::Started { token });
+            self.record(JournalEvent::Started { token: call_id });
         }
     }
 
-    pub(crate) fn record_proposal(&mut self, token: CallId, request_id: u64) {
-        self.record(JournalEvent::Proposed { token, request_id });
+    pub(crate) fn record_proposal(&mut self, call_id: CallId, request_id: u64) {
+        self.record(JournalEvent::Proposed { token: call_id, request_id });
     }
 
     /// `proposal` is the call of this member's pending proposal for the command, if it has one.

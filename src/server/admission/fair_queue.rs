@@ -353,7 +353,7 @@ fn take_from(
         client.taken.set(client.taken.get() + 1);
         spent += 1;
         match &input {
-            NodeInput::Call { id: token, .. } if !is_wanted(*token) => continue,
+            NodeInput::Call { id: call_id, .. } if !is_wanted(*call_id) => continue,
             NodeInput::Call { body, .. } | NodeInput::WatchRequest { body, .. } => {
                 spent += units(body.len());
             }
@@ -401,14 +401,14 @@ mod tests {
             client
         }
 
-        /// Queues calls whose token is `label`.
+        /// Queues calls whose ID is `label`.
         fn push(&mut self, client: &Rc<Client>, label: u64, count: usize, bytes: usize) {
             for _ in 0..count {
                 self.calls.push(client.begin_call());
-                let (token, method, body) = (CallId(label), Method::Put, vec![0; bytes].into());
+                let (call_id, method, body) = (CallId(label), Method::Put, vec![0; bytes].into());
                 self.queue.push(
                     client,
-                    NodeInput::Call { id: token, method, body, credentials: Credentials::None },
+                    NodeInput::Call { id: call_id, method, body, credentials: Credentials::None },
                 );
             }
         }
@@ -419,8 +419,8 @@ mod tests {
             let (mut inputs, mut counts) = (Vec::new(), [0; N]);
             let blocked = self.queue.take(self.now, &mut inputs, |_| true);
             for input in inputs {
-                let NodeInput::Call { id: token, .. } = input else { unreachable!() };
-                counts[token.0 as usize] += 1;
+                let NodeInput::Call { id: call_id, .. } = input else { unreachable!() };
+                counts[call_id.0 as usize] += 1;
             }
             (counts, blocked)
         }

@@ -42,19 +42,20 @@ impl Core {
         let mut auditing = self.diagnostics.auditing.borrow_mut();
         let Some(Auditing { log, progress: before }) = &mut *auditing else { return };
         let completed: BTreeMap<_, _> =
-            outputs.completed.iter().map(|call| (call.token, &call.info)).collect();
-        let info = |token| outputs.calls.info(token).or_else(|| completed.get(&token).copied());
+            outputs.completed.iter().map(|call| (call.call_id, &call.info)).collect();
+        let info =
+            |call_id| outputs.calls.info(call_id).or_else(|| completed.get(&call_id).copied());
         let mut records = Vec::new();
         records.extend(describe_gap(std::mem::replace(before, progress(node)), progress(node)));
         // The calls whose failure already has a record.
         let mut recorded = BTreeSet::new();
         for event in node.take_journal() {
             match event {
-                JournalEvent::Started { token } => {
-                    records.extend(info(token).and_then(|info| describe(node, info, "started")));
+                JournalEvent::Started { token: call_id } => {
+                    records.extend(info(call_id).and_then(|info| describe(node, info, "started")));
                 }
-                JournalEvent::Proposed { token, request_id } => {
-                    let origin = info(token).map(|info| info.origin().clone());
+                JournalEvent::Proposed { token: call_id, request_id } => {
+                    let origin = info(call_id).map(|info| info.origin().clone());
                     log.remember_origin(request_id, origin.unwrap_or_default());
                 }
                 JournalEvent::Applied(applied) => {
@@ -67,7 +68,7 @@ impl Core {
                 _ => {}
             }
         }
-        for call in outputs.completed.iter().filter(|call| !recorded.contains(&call.token)) {
+        for call in outputs.completed.iter().filter(|call| !recorded.contains(&call.call_id)) {
             records.extend(match &call.result {
                 Ok(_) if call.info.method().is_administrative() => describe(node, &call.info, "ok"),
                 Ok(_) => None,

@@ -16,15 +16,15 @@ use crate::telemetry::spans;
 /// Cancels a call when its future is dropped.
 struct CancelOnDrop<'a> {
     core: &'a Core,
-    token: CallId,
+    call_id: CallId,
     is_done: bool,
 }
 
 impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
         if !self.is_done {
-            self.core.event_loop.outputs.borrow_mut().calls.take(self.token);
-            self.core.enqueue(NodeInput::Cancel { id: self.token });
+            self.core.event_loop.outputs.borrow_mut().calls.take(self.call_id);
+            self.core.enqueue(NodeInput::Cancel { id: self.call_id });
         }
     }
 }
@@ -58,10 +58,10 @@ impl Core {
             RequestInfo::new(method, &body).with_body(&body).with_caller(&credentials, origin);
         let client = self.client_at(info.remote());
         let added = self.add_call(&client, Waiter::Task(sender), info, None);
-        let Ok(token) = added else { return Err(Error::TooManyRequests) };
-        on_start(token);
-        let mut guard = CancelOnDrop { core: self, token, is_done: false };
-        self.input_from(&client, NodeInput::Call { id: token, method, body, credentials });
+        let Ok(call_id) = added else { return Err(Error::TooManyRequests) };
+        on_start(call_id);
+        let mut guard = CancelOnDrop { core: self, call_id, is_done: false };
+        self.input_from(&client, NodeInput::Call { id: call_id, method, body, credentials });
         let result = receiver.await;
         guard.is_done = true;
         result.unwrap_or(Err(Error::Stopped))
@@ -117,11 +117,14 @@ impl Core {
         let client = response.respond.client().cloned().unwrap_or_else(|| self.client_at(remote));
         let added = self.add_call(&client, Waiter::Client(response), info, deadline);
         match added {
-            Ok(token) => {
+            Ok(call_id) => {
                 if let (Some(telemetry), Some(request)) = (self.telemetry(), span) {
-                    telemetry.track(token, request);
+                    telemetry.track(call_id, request);
                 }
-                self.input_from(&client, NodeInput::Call { id: token, method, body, credentials });
+                self.input_from(
+                    &client,
+                    NodeInput::Call { id: call_id, method, body, credentials },
+                );
             }
             Err(Waiter::Client(response)) => {
                 response.finish(&self.grpc_metrics, Err(Error::TooManyRequests.into()));

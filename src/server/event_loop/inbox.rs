@@ -88,8 +88,8 @@ mod tests {
 
     #[test]
     fn urgent_inputs_come_first_and_cancelled_calls_are_dropped() {
-        let call = |token, method| NodeInput::Call {
-            id: CallId(token),
+        let call = |call_id, method| NodeInput::Call {
+            id: CallId(call_id),
             method,
             body: Bytes::new(),
             credentials: Credentials::None,
@@ -109,7 +109,7 @@ mod tests {
                 false => inbox.push_urgent(input),
             }
         }
-        let (inputs, _) = inbox.take(Time::default(), |token| token != CallId(1));
+        let (inputs, _) = inbox.take(Time::default(), |call_id| call_id != CallId(1));
         assert!(
             matches!(
                 inputs[..],

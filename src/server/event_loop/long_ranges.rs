@@ -55,7 +55,7 @@ impl LongRanges {
 
 /// A response that a turn has left unread.
 pub(super) struct UnreadResponse {
-    pub(super) token: CallId,
+    pub(super) call_id: CallId,
     pub(super) waiter: Waiter,
     pub(super) client: Rc<Client>,
     pub(super) info: RequestInfo,
@@ -167,7 +167,7 @@ fn finish(core: &Core, waiter: Waiter, info: &RequestInfo, response: Result<Byte
 
 async fn read_long(
     core: &Rc<Core>,
-    UnreadResponse { token, waiter, client, info, range }: UnreadResponse,
+    UnreadResponse { call_id, waiter, client, info, range }: UnreadResponse,
 ) {
     let reader =
         ResponseReader::new(Arc::clone(&core.event_loop.node), Arc::clone(&client.account));
@@ -175,7 +175,7 @@ async fn read_long(
     let UnaryResponder { respond, call } = match waiter {
         Waiter::Client(responder) => responder,
         Waiter::Task(mut waiter) => {
-            if let Some(parts) = core.long_ranges.streamed.begin(token, QUEUED_CHUNKS_MAX) {
+            if let Some(parts) = core.long_ranges.streamed.begin(call_id, QUEUED_CHUNKS_MAX) {
                 // The caller takes the parts when its call completes, and records their metrics.
                 drop(waiter.send(Ok(Bytes::new())));
                 let (stats, end) =

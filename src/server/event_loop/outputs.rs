@@ -46,7 +46,7 @@ pub(super) struct TurnOutputs {
 
 /// A call that a turn has completed.
 pub(super) struct CompletedCall {
-    pub(super) token: CallId,
+    pub(super) call_id: CallId,
     pub(super) info: RequestInfo,
     pub(super) result: Result<ResponseStats, Error>,
     /// False for a long range, whose response is read after the turn and logged then.
@@ -58,8 +58,8 @@ impl Ports for TurnOutputs {
         self.messages.extend(messages);
     }
 
-    fn reply(&mut self, token: CallId, result: Result<Bytes, Error>) {
-        let Some((waiter, info, call)) = self.calls.take_with_client(token) else { return };
+    fn reply(&mut self, call_id: CallId, result: Result<Bytes, Error>) {
+        let Some((waiter, info, call)) = self.calls.take_with_client(call_id) else { return };
         let stats = result.as_ref().map(|response| ResponseStats::of(info.method(), response));
         if let (Some(call), Ok(stats)) = (call, &stats) {
             let deleted =
@@ -67,7 +67,7 @@ impl Ports for TurnOutputs {
             call.client().charge_bytes(stats.bytes + deleted * DELETED_KEY_COST_BYTES);
         }
         self.completed.push(CompletedCall {
-            token,
+            call_id,
             info,
             result: stats.map_err(Error::clone),
             is_complete: true,
@@ -81,12 +81,12 @@ impl Ports for TurnOutputs {
         }
     }
 
-    fn range(&mut self, token: CallId, range: ChunkedRange) {
-        let Some((waiter, info, Some(call))) = self.calls.take_with_client(token) else { return };
+    fn range(&mut self, call_id: CallId, range: ChunkedRange) {
+        let Some((waiter, info, Some(call))) = self.calls.take_with_client(call_id) else { return };
         let client = Rc::clone(call.client());
-        self.ranges.push(UnreadResponse { token, waiter, client, info: info.clone(), range });
+        self.ranges.push(UnreadResponse { call_id, waiter, client, info: info.clone(), range });
         let result = Ok(ResponseStats::default());
-        self.completed.push(CompletedCall { token, info, result, is_complete: false });
+        self.completed.push(CompletedCall { call_id, info, result, is_complete: false });
     }
 
     fn watch(&mut self, stream: StreamId, response: Bytes) {

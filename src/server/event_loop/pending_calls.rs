@@ -49,7 +49,7 @@ impl Waiter {
 }
 
 struct PendingCall {
-    token: CallId,
+    call_id: CallId,
     waiter: Waiter,
     info: RequestInfo,
     deadline: Option<Time>,
@@ -101,47 +101,47 @@ impl PendingCalls {
             }
         };
         self.last_sequence += 1;
-        let token = CallId(self.last_sequence << SLOT_BITS | u64::from(slot));
+        let call_id = CallId(self.last_sequence << SLOT_BITS | u64::from(slot));
         self.slots[slot as usize] =
-            Some(PendingCall { token, waiter, info, deadline, is_overdue: false, client });
+            Some(PendingCall { call_id, waiter, info, deadline, is_overdue: false, client });
         if let Some(deadline) = deadline {
-            self.deadlines.insert((deadline, token));
+            self.deadlines.insert((deadline, call_id));
         }
-        Ok(token)
+        Ok(call_id)
     }
 
     pub fn is_empty(&self) -> bool {
         self.free.len() == self.slots.len()
     }
 
-    fn slot_index(token: CallId) -> usize {
-        (token.0 & ((1 << SLOT_BITS) - 1)) as usize
+    fn slot_index(call_id: CallId) -> usize {
+        (call_id.0 & ((1 << SLOT_BITS) - 1)) as usize
     }
 
     /// Whether the call is still pending and its deadline has not passed.
-    pub fn is_live(&self, token: CallId) -> bool {
-        let call = self.slots.get(PendingCalls::slot_index(token)).and_then(Option::as_ref);
-        call.is_some_and(|call| call.token == token && !call.is_overdue)
+    pub fn is_live(&self, call_id: CallId) -> bool {
+        let call = self.slots.get(PendingCalls::slot_index(call_id)).and_then(Option::as_ref);
+        call.is_some_and(|call| call.call_id == call_id && !call.is_overdue)
     }
 
-    pub(super) fn info(&self, token: CallId) -> Option<&RequestInfo> {
-        let call = self.slots.get(PendingCalls::slot_index(token))?.as_ref()?;
-        (call.token == token).then_some(&call.info)
+    pub(super) fn info(&self, call_id: CallId) -> Option<&RequestInfo> {
+        let call = self.slots.get(PendingCalls::slot_index(call_id))?.as_ref()?;
+        (call.call_id == call_id).then_some(&call.info)
     }
 
-    pub fn take(&mut self, token: CallId) -> Option<(Waiter, RequestInfo)> {
-        self.take_with_client(token).map(|(waiter, info, _)| (waiter, info))
+    pub fn take(&mut self, call_id: CallId) -> Option<(Waiter, RequestInfo)> {
+        self.take_with_client(call_id).map(|(waiter, info, _)| (waiter, info))
     }
 
     pub(super) fn take_with_client(
         &mut self,
-        token: CallId,
+        call_id: CallId,
     ) -> Option<(Waiter, RequestInfo, Option<ClientCall>)> {
-        let slot = PendingCalls::slot_index(token);
-        let call = self.slots.get_mut(slot)?.take_if(|call| call.token == token)?;
+        let slot = PendingCalls::slot_index(call_id);
+        let call = self.slots.get_mut(slot)?.take_if(|call| call.call_id == call_id)?;
         self.free.push(slot as u32);
         if let Some(deadline) = call.deadline {
-            self.deadlines.remove(&(deadline, token));
+            self.deadlines.remove(&(deadline, call_id));
         }
         Some((call.waiter, call.info, call.client))
     }
@@ -154,12 +154,12 @@ impl PendingCalls {
         }
         let (_, sequence) = std::mem::replace(&mut self.checked, (now, self.last_sequence));
         for call in self.slots.iter_mut().flatten() {
-            let is_old = call.deadline.is_none() && call.token.0 >> SLOT_BITS <= sequence;
+            let is_old = call.deadline.is_none() && call.call_id.0 >> SLOT_BITS <= sequence;
             if is_old
                 && matches!(&call.waiter, Waiter::Client(client) if client.respond.is_cancelled())
             {
                 call.deadline = Some(now);
-                self.deadlines.insert((now, call.token));
+                self.deadlines.insert((now, call.call_id));
             }
         }
     }
@@ -167,12 +167,12 @@ impl PendingCalls {
     /// Returns the next call whose deadline has passed, once. The call stays in the table until the
     /// node completes it.
     pub fn pop_overdue(&mut self, now: Time) -> Option<CallId> {
-        let (_, token) = *self.deadlines.first().filter(|(deadline, _)| *deadline <= now)?;
+        let (_, call_id) = *self.deadlines.first().filter(|(deadline, _)| *deadline <= now)?;
         self.deadlines.pop_first();
-        if let Some(call) = self.slots[PendingCalls::slot_index(token)].as_mut() {
+        if let Some(call) = self.slots[PendingCalls::slot_index(call_id)].as_mut() {
             call.is_overdue = true;
         }
-        Some(token)
+        Some(call_id)
     }
 
     /// The earliest deadline of all calls.

@@ -17,9 +17,9 @@ pub(super) struct StreamedCalls(RefCell<BTreeMap<CallId, Option<mpsc::Receiver<B
 
 impl StreamedCalls {
     /// Begins a long response, if the caller takes it in parts. The call must then be completed.
-    pub(super) fn begin(&self, token: CallId, capacity: usize) -> Option<mpsc::Sender<BodyPart>> {
+    pub(super) fn begin(&self, call_id: CallId, capacity: usize) -> Option<mpsc::Sender<BodyPart>> {
         let mut calls = self.0.borrow_mut();
-        let response = calls.get_mut(&token)?;
+        let response = calls.get_mut(&call_id)?;
         let (sender, parts) = mpsc::channel(capacity);
         *response = Some(parts);
         Some(sender)
@@ -35,12 +35,12 @@ pub(crate) enum UnaryResponse {
 /// Removes a call from [`StreamedCalls`] when its caller is gone.
 struct Registration<'a> {
     calls: &'a StreamedCalls,
-    token: Cell<Option<CallId>>,
+    call_id: Cell<Option<CallId>>,
 }
 
 impl Registration<'_> {
     fn remove(&self) -> Option<mpsc::Receiver<BodyPart>> {
-        self.calls.0.borrow_mut().remove(&self.token.take()?)?
+        self.calls.0.borrow_mut().remove(&self.call_id.take()?)?
     }
 }
 
@@ -58,10 +58,10 @@ impl Core {
         method: Method,
         body: Bytes,
     ) -> Result<UnaryResponse, Error> {
-        let call = Registration { calls: &self.long_ranges.streamed, token: Cell::new(None) };
-        let register = |token| {
-            call.token.set(Some(token));
-            call.calls.0.borrow_mut().insert(token, None);
+        let call = Registration { calls: &self.long_ranges.streamed, call_id: Cell::new(None) };
+        let register = |call_id| {
+            call.call_id.set(Some(call_id));
+            call.calls.0.borrow_mut().insert(call_id, None);
         };
         let response = self.call_in(context, method, body, register).await?;
         let Some(mut parts) = call.remove() else { return Ok(UnaryResponse::Whole(response)) };

@@ -60,10 +60,10 @@ impl Core {
         ranges.into_iter().for_each(|unread| long_ranges::spawn(self, unread));
         self.slow_log.log_turn(apply, completed.iter().map(|call| &call.info), &self.disk_metrics);
         self.count_responses(&completed);
-        for CompletedCall { token, info, result, is_complete } in completed.drain(..) {
+        for CompletedCall { call_id, info, result, is_complete } in completed.drain(..) {
             if let Some((telemetry, applied)) = applied {
                 let code = result.as_ref().err().map_or(0, |error| error.code() as u8);
-                telemetry.finish(token, info.body(), (began, applied), code);
+                telemetry.finish(call_id, info.body(), (began, applied), code);
             }
             if is_complete {
                 self.slow_log.log_request(&info, result.as_ref().ok().copied());

@@ -150,7 +150,7 @@ impl RequestTracer {
     }
 
     /// Starts tracing a request that is submitted to the node.
-    pub fn track(&self, token: CallId, request: SampledRequest) {
+    pub fn track(&self, call_id: CallId, request: SampledRequest) {
         let traced = RequestTrace {
             request,
             dequeued_at: None,
@@ -158,7 +158,7 @@ impl RequestTracer {
             synced_at: None,
             committed_at: None,
         };
-        self.traced.borrow_mut().insert(token, traced);
+        self.traced.borrow_mut().insert(call_id, traced);
     }
 
     /// Updates all traced requests after a turn. `began` is the start of the turn, and `disk_done`
@@ -188,12 +188,12 @@ impl RequestTracer {
     /// when that turn had applied it, and `code` is the gRPC status.
     pub fn finish(
         &self,
-        token: CallId,
+        call_id: CallId,
         message: &Bytes,
         (began, applied): (Instant, Instant),
         code: u8,
     ) {
-        let Some(traced) = self.traced.borrow_mut().remove(&token) else { return };
+        let Some(traced) = self.traced.borrow_mut().remove(&call_id) else { return };
         let (request, ended) = (traced.request, Instant::now());
         let taken = traced.dequeued_at.unwrap_or(began);
         let committed = traced.committed_at.unwrap_or(began);

@@ -51,8 +51,8 @@ struct CollectedOutputs {
 impl Ports for CollectedOutputs {
     fn send(&mut self, _: Vec<Message>) {}
 
-    fn reply(&mut self, token: CallId, result: Result<Bytes, Error>) {
-        self.replies.insert(token.0, result);
+    fn reply(&mut self, call_id: CallId, result: Result<Bytes, Error>) {
+        self.replies.insert(call_id.0, result);
     }
 
     fn watch(&mut self, _: StreamId, _: Bytes) {}
@@ -136,11 +136,11 @@ impl OfflineMember {
     /// # Errors
     /// The member refuses the call, or has stopped.
     pub fn request(&mut self, method: Method, body: Bytes) -> Result<Bytes, MemberError> {
-        let token = CallId(1);
-        let call = NodeInput::Call { id: token, method, body, credentials: Credentials::Server };
+        let call_id = CallId(1);
+        let call = NodeInput::Call { id: call_id, method, body, credentials: Credentials::Server };
         self.host.run_turn(self.now, [call], &mut self.outputs);
         loop {
-            if let Some(result) = self.outputs.replies.remove(&token.0) {
+            if let Some(result) = self.outputs.replies.remove(&call_id.0) {
                 return result.map_err(MemberError::Refused);
             }
             if let Some(reason) = self.outputs.failed.take() {

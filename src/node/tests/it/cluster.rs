@@ -485,11 +485,11 @@ fn renewal_waits_until_the_reset_of_its_checkpoint_is_committed() {
     world.run(302_000);
     world.call::<pb::LeaseKeepAliveResponse>(leader, Method::LeaseKeepAlive, &other).unwrap();
     let before = world.node(leader).applied();
-    let token = world.start_call(leader, Method::LeaseKeepAlive, &renew);
-    while !world.nodes[&leader].outputs.replies.contains_key(&token) {
+    let call_id = world.start_call(leader, Method::LeaseKeepAlive, &renew);
+    while !world.nodes[&leader].outputs.replies.contains_key(&call_id) {
         assert!(world.deliver(), "the renewal gets no response");
     }
     assert_eq!(world.node(leader).applied(), before + 1);
-    let renewed: pb::LeaseKeepAliveResponse = world.wait_for_response(leader, token).unwrap();
+    let renewed: pb::LeaseKeepAliveResponse = world.wait_for_response(leader, call_id).unwrap();
     assert_eq!(renewed.ttl, 1_000);
 }

@@ -49,7 +49,7 @@ fn write_in_flight_succeeds_soon_after_the_leader_is_killed() {
     {
         let (mut world, leader, mut followers) = cluster(count, |_| {});
         let (before, began, via) = (term(&world, leader), world.now, followers[0]);
-        let token = world.start_call(via, Method::Put, &put_request("k", "v"));
+        let call_id = world.start_call(via, Method::Put, &put_request("k", "v"));
         world.crash(leader, 1);
         if is_reversed {
             followers.reverse();
@@ -58,7 +58,7 @@ fn write_in_flight_succeeds_soon_after_the_leader_is_killed() {
             world.input(id, NodeInput::PeerDown { peer: leader });
             world.run(gap_ms);
         }
-        let reply: pb::PutResponse = world.wait_for_response(via, token).unwrap();
+        let reply: pb::PutResponse = world.wait_for_response(via, call_id).unwrap();
         assert!(world.now.since(began) <= 100, "{} ms", world.now.since(began));
         assert_eq!((reply.header.unwrap().revision, term(&world, via)), (2, before + 1));
         assert_eq!(changes(&world, via, "leader-down"), 1);
@@ -99,8 +99,8 @@ fn deposed_leader_promises_no_more_than_its_successor_keeps() {
     let query = world.start_call(old, Method::LeaseTimeToLive, &query);
     let mut promised = world.now;
     while world.node(old).is_leader() {
-        let token = world.start_call(old, Method::LeaseKeepAlive, &renew);
-        if world.nodes[&old].outputs.replies.get(&token).is_some_and(Result::is_ok) {
+        let call_id = world.start_call(old, Method::LeaseKeepAlive, &renew);
+        if world.nodes[&old].outputs.replies.get(&call_id).is_some_and(Result::is_ok) {
             promised = world.now + 5_000;
         }
         world.run(10);

@@ -61,9 +61,9 @@ fn deferred_txn_response_equals_the_one_read_in_its_turn() {
     let run = |records, miss_one_in| {
         let (mut world, id) = filled(10, 20, |config| config.compact_records = records);
         world.disks[&id].miss_page_cache(miss_one_in);
-        let token = world.start_call(id, Method::Txn, &request);
+        let call_id = world.start_call(id, Method::Txn, &request);
         world.run(20);
-        let is_chunked = world.is_chunked(id, token);
+        let is_chunked = world.is_chunked(id, call_id);
         // Neither later writes nor a compaction may show in the response.
         world
             .call::<pb::DeleteRangeResponse>(id, Method::DeleteRange, &delete("k", "l", false))
@@ -72,7 +72,7 @@ fn deferred_txn_response_equals_the_one_read_in_its_turn() {
         let compaction = pb::CompactionRequest { revision, physical: false };
         world.call::<pb::CompactionResponse>(id, Method::Compact, &compaction).unwrap();
         world.run(500);
-        (is_chunked, world.wait_for_response::<pb::TxnResponse>(id, token).unwrap())
+        (is_chunked, world.wait_for_response::<pb::TxnResponse>(id, call_id).unwrap())
     };
     let (is_chunked, expected) = run(1_000, 0);
     assert!(!is_chunked);
@@ -93,8 +93,8 @@ fn turn_reads_a_bounded_amount_however_many_reads_it_serves() {
     let (mut world, id) = filled(1, 60_000, |_| {});
     let body: bytes::Bytes =
         pb::RangeRequest { key: bytes("k00000"), ..Default::default() }.encode_to_vec().into();
-    let calls = (1_000..2_000).map(|token| NodeInput::Call {
-        id: norn_node::CallId(token),
+    let calls = (1_000..2_000).map(|call_id| NodeInput::Call {
+        id: norn_node::CallId(call_id),
         method: Method::Range,
         body: body.clone(),
         credentials: Credentials::None,
@@ -120,7 +120,7 @@ fn comparison_of_a_cold_value_waits_without_delaying_other_writes() {
         ..txn(vec![Request::RequestPut(put_request("a", ""))])
     };
     let before = world.node(id).store().current();
-    let token = world.start_call(id, Method::Txn, &request);
+    let call_id = world.start_call(id, Method::Txn, &request);
     assert_eq!(
         world.node(id).raft().last_index().0,
         world.node(id).applied(),
@@ -130,7 +130,7 @@ fn comparison_of_a_cold_value_waits_without_delaying_other_writes() {
         (world.node(id).store().current(), world.node(id).deadline()),
         (before, world.now + 1)
     );
-    assert!(world.wait_for_response::<pb::TxnResponse>(id, token).unwrap().succeeded);
+    assert!(world.wait_for_response::<pb::TxnResponse>(id, call_id).unwrap().succeeded);
 }
 
 fn open_watch(world: &mut TestCluster, id: u64, stream: u64, start: i64) {

@@ -26,8 +26,8 @@ fn immediate_error(
     method: Method,
     request: &impl prost::Message,
 ) -> Option<Error> {
-    let token = world.start_call(id, method, request);
-    world.nodes[&id].outputs.replies.get(&token).and_then(|reply| reply.clone().err())
+    let call_id = world.start_call(id, method, request);
+    world.nodes[&id].outputs.replies.get(&call_id).and_then(|reply| reply.clone().err())
 }
 
 fn apply_gap(world: &TestCluster, id: u64) -> u64 {
@@ -425,12 +425,12 @@ fn timed_out_put(world: &mut TestCluster, id: u64, slow: [u64; 2]) -> Error {
         world.disks[&disk].defer(true);
     }
     let began = world.now;
-    let token = world.start_call(id, Method::Put, &put_request("k", "v"));
+    let call_id = world.start_call(id, Method::Put, &put_request("k", "v"));
     world.deliver_all();
     let limit = world.configs[&id].request_timeout_ms();
     world.run(limit - 200);
-    assert!(!world.nodes[&id].outputs.replies.contains_key(&token), "too early");
-    let error = world.wait_for_response::<pb::PutResponse>(id, token).unwrap_err();
+    assert!(!world.nodes[&id].outputs.replies.contains_key(&call_id), "too early");
+    let error = world.wait_for_response::<pb::PutResponse>(id, call_id).unwrap_err();
     assert!(world.now.since(began) < limit + 200, "too late");
     for disk in slow {
         world.disks[&disk].defer(false);
@@ -458,11 +458,11 @@ fn write_timeout_error_names_the_likely_cause() {
     for disk in [a, b] {
         world.disks[&disk].defer(true);
     }
-    let token = world.start_call(leader, Method::Put, &put_request("k", "v"));
+    let call_id = world.start_call(leader, Method::Put, &put_request("k", "v"));
     world.run(1_000);
     set_peer_active(&mut world, leader, a, false);
     set_peer_active(&mut world, leader, a, true);
-    let lost = world.wait_for_response::<pb::PutResponse>(leader, token);
+    let lost = world.wait_for_response::<pb::PutResponse>(leader, call_id);
     assert_eq!(lost.unwrap_err(), Error::TimeoutDueToConnectionLost);
     for disk in [a, b] {
         world.disks[&disk].defer(false);
@@ -503,8 +503,8 @@ fn lose_the_leader(seed: u64) {
     let elected = world.now;
     assert!(calls.len() >= 10, "{}", calls.len());
     let count = i64::try_from(calls.len()).unwrap();
-    for (id, token) in calls {
-        world.wait_for_response::<pb::PutResponse>(id, token).expect("the retry succeeds");
+    for (id, call_id) in calls {
+        world.wait_for_response::<pb::PutResponse>(id, call_id).expect("the retry succeeds");
     }
     let limit = 2 * world.configs[&leader].election_ms();
     assert!(world.now.since(elected) < limit, "{} ms", world.now.since(elected));
@@ -523,8 +523,8 @@ fn a_write_for_a_dead_leader_waits_for_the_next_one() {
         assert!(world.node(id).has_leader(), "the others do not know yet that it is dead");
     }
     let calls = others.map(|id| (id, world.start_call(id, Method::Put, &put_request("k", "v"))));
-    for (id, token) in calls {
-        world.wait_for_response::<pb::PutResponse>(id, token).expect("the write is done");
+    for (id, call_id) in calls {
+        world.wait_for_response::<pb::PutResponse>(id, call_id).expect("the write is done");
     }
 }
 

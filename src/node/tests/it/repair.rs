@@ -37,9 +37,11 @@ pub fn damage_checkpoint(world: &TestCluster, id: u64) {
 
 /// Copies a snapshot of `donor` to where a server stores a fetched one.
 fn fetch_snapshot_from(world: &mut TestCluster, id: u64, donor: u64) {
-    let token = world.start_call_bytes(donor, Method::Export, Bytes::new());
-    world.run_until("the export", |world| world.nodes[&donor].outputs.replies.contains_key(&token));
-    let name = world.nodes[&donor].outputs.replies[&token].clone().unwrap();
+    let call_id = world.start_call_bytes(donor, Method::Export, Bytes::new());
+    world.run_until("the export", |world| {
+        world.nodes[&donor].outputs.replies.contains_key(&call_id)
+    });
+    let name = world.nodes[&donor].outputs.replies[&call_id].clone().unwrap();
     let export = FileName::new(String::from_utf8_lossy(&name));
     let data = world.disks[&donor].read_at(&export, 0, usize::MAX).unwrap();
     let file = world.configs[&id].fetched_database_file();
@@ -233,10 +235,10 @@ fn the_leader_stays_while_all_disks_stall() {
     let leader = world.run_until_serving();
     let term = world.node(leader).raft().term();
     world.disks.values().for_each(|disk| disk.defer(true));
-    let token = world.start_call(leader, Method::Put, &put_request("key", "value"));
+    let call_id = world.start_call(leader, Method::Put, &put_request("key", "value"));
     world.run(4_000);
     world.disks.values().for_each(|disk| disk.defer(false));
-    world.wait_for_response::<pb::PutResponse>(leader, token).unwrap();
+    world.wait_for_response::<pb::PutResponse>(leader, call_id).unwrap();
     assert_eq!((world.leader(), world.node(leader).raft().term()), (Some(leader), term));
 }
 

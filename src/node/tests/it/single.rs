@@ -219,8 +219,8 @@ fn invalid_requests_return_etcd_errors() {
         ..Default::default()
     };
     let mut refused = |method, request: &dyn Encode| {
-        let token = world.start_call_bytes(id, method, request.encoded());
-        world.wait_for_response::<pb::EmptyResponse>(id, token).unwrap_err()
+        let call_id = world.start_call_bytes(id, method, request.encoded());
+        world.wait_for_response::<pb::EmptyResponse>(id, call_id).unwrap_err()
     };
     assert_eq!(refused(Method::Put, &put_request("", "v")), Error::EmptyKey);
     assert_eq!(refused(Method::Put, &put_request("k", &big)), Error::RequestTooLarge);
@@ -577,7 +577,7 @@ fn long_range_reads_one_revision_and_delays_compaction() {
         Some(pb::response_op::Response::ResponseRange(range)) => range,
         other => panic!("{other:?}"),
     });
-    let alone = ranges.map(|token| world.wait_for_response(id, token).unwrap());
+    let alone = ranges.map(|call_id| world.wait_for_response(id, call_id).unwrap());
     for (reply, is_sorted) in alone.into_iter().chain(of_txn).zip([false, true, false, true]) {
         assert_eq!((reply.header.unwrap().revision, reply.count, reply.more), (301, 50, false));
         let values: Vec<u32> = reply
@@ -609,12 +609,12 @@ fn page_of_a_thousand_keys_is_read_in_one_pass() {
             limit,
             ..Default::default()
         };
-        let token = world.start_call(id, Method::Range, &part);
+        let call_id = world.start_call(id, Method::Range, &part);
         world.run(20);
         let running = world.nodes.get_mut(&id).unwrap();
-        let range = running.outputs.ranges.get_mut(&token).expect("too many keys for a turn");
+        let range = running.outputs.ranges.get_mut(&call_id).expect("too many keys for a turn");
         let at_once = range.try_read_all(running.host.node(), 1 << 20).unwrap();
-        let reply: pb::RangeResponse = world.wait_for_response(id, token).unwrap();
+        let reply: pb::RangeResponse = world.wait_for_response(id, call_id).unwrap();
         assert_eq!(at_once, is_short.then(|| reply.encode_to_vec().into()), "limit {limit}");
         assert_eq!((reply.count, reply.more), (1_002, limit > 0));
     }
@@ -655,6 +655,6 @@ fn a_node_that_cannot_read_its_disk_stops() {
     assert!(file.as_str().starts_with("member/rev/"), "{file}");
     assert!(error.to_string().contains(file.as_str()), "{error}");
     assert_eq!(world.nodes[&id].outputs.failed, Some(error.to_string()));
-    let token = world.start_call(id, Method::Range, &request);
-    assert!(!world.nodes[&id].outputs.replies.contains_key(&token));
+    let call_id = world.start_call(id, Method::Range, &request);
+    assert!(!world.nodes[&id].outputs.replies.contains_key(&call_id));
 }

@@ -32,7 +32,7 @@ pub struct TestCluster {
     /// Credentials of the next calls and watch streams.
     pub credentials: Credentials,
     pub network: VecDeque<Message>,
-    next_token: u64,
+    next_call_id: u64,
 }
 
 pub struct RunningNode {
@@ -63,12 +63,12 @@ impl Ports for NodeOutputs {
         self.sent.extend(messages);
     }
 
-    fn reply(&mut self, token: CallId, result: Result<Bytes, Error>) {
-        assert!(self.replies.insert(token, result).is_none(), "{token:?} got two responses");
+    fn reply(&mut self, call_id: CallId, result: Result<Bytes, Error>) {
+        assert!(self.replies.insert(call_id, result).is_none(), "{call_id:?} got two responses");
     }
 
-    fn range(&mut self, token: CallId, range: ChunkedRange) {
-        assert!(self.ranges.insert(token, range).is_none(), "{token:?} got two responses");
+    fn range(&mut self, call_id: CallId, range: ChunkedRange) {
+        assert!(self.ranges.insert(call_id, range).is_none(), "{call_id:?} got two responses");
     }
 
     fn watch(&mut self, stream: StreamId, response: Bytes) {
@@ -114,7 +114,7 @@ impl TestCluster {
             failed_snapshots: 0,
             credentials: Credentials::None,
             network: VecDeque::new(),
-            next_token: 0,
+            next_call_id: 0,
         };
         for member in &members {
             let mut config = Config::new(&member.name, &member.peer_urls[0]);
@@ -277,34 +277,34 @@ impl TestCluster {
     }
 
     pub fn start_call_bytes(&mut self, id: u64, method: Method, body: Bytes) -> CallId {
-        self.next_token += 1;
-        let token = CallId(self.next_token);
+        self.next_call_id += 1;
+        let call_id = CallId(self.next_call_id);
         self.input(
             id,
-            NodeInput::Call { id: token, method, body, credentials: self.credentials.clone() },
+            NodeInput::Call { id: call_id, method, body, credentials: self.credentials.clone() },
         );
-        token
+        call_id
     }
 
     /// Whether the response is a chunked range.
-    pub fn is_chunked(&self, id: u64, token: CallId) -> bool {
-        self.nodes[&id].outputs.ranges.contains_key(&token)
+    pub fn is_chunked(&self, id: u64, call_id: CallId) -> bool {
+        self.nodes[&id].outputs.ranges.contains_key(&call_id)
     }
 
-    pub fn has_response(&self, id: u64, token: CallId) -> bool {
-        self.is_chunked(id, token) || self.nodes[&id].outputs.replies.contains_key(&token)
+    pub fn has_response(&self, id: u64, call_id: CallId) -> bool {
+        self.is_chunked(id, call_id) || self.nodes[&id].outputs.replies.contains_key(&call_id)
     }
 
     pub fn wait_for_response<M: prost::Message + Default>(
         &mut self,
         id: u64,
-        token: CallId,
+        call_id: CallId,
     ) -> Result<M, Error> {
-        self.run_until("a reply", |world| world.has_response(id, token));
+        self.run_until("a reply", |world| world.has_response(id, call_id));
         let running = self.nodes.get_mut(&id).unwrap();
-        let reply = match running.outputs.ranges.remove(&token) {
+        let reply = match running.outputs.ranges.remove(&call_id) {
             Some(range) => read_chunked_range(running.host.node(), range),
-            None => running.outputs.replies.remove(&token).unwrap(),
+            None => running.outputs.replies.remove(&call_id).unwrap(),
         };
         reply.map(|bytes| M::decode(bytes).unwrap())
     }
@@ -315,8 +315,8 @@ impl TestCluster {
         method: Method,
         request: &impl prost::Message,
     ) -> Result<M, Error> {
-        let token = self.start_call(id, method, request);
-        self.wait_for_response(id, token)
+        let call_id = self.start_call(id, method, request);
+        self.wait_for_response(id, call_id)
     }
 
     pub fn put(&mut self, id: u64, key: &str, value: &str) -> i64 {
