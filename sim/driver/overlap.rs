@@ -131,7 +131,7 @@ impl<C: Cluster> OverlapRun<'_, C> {
     async fn begin(&mut self) {
         let ((activity, interruption), subject) = (self.overlap, self.subject);
         match activity {
-            Activity::LongRange => self.fill(LONG_RANGE_BATCHES, LONG_RANGE_VALUE_BYTES).await,
+            Activity::ChunkedRead => self.fill(LONG_RANGE_BATCHES, LONG_RANGE_VALUE_BYTES).await,
             _ => self.fill(3, 0).await,
         }
         let is_call = matches!(
@@ -185,7 +185,7 @@ impl<C: Cluster> OverlapRun<'_, C> {
                 };
                 self.cluster.send(subject, Request::Watch(watch));
             }
-            Activity::LongRange => {
+            Activity::ChunkedRead => {
                 self.cluster.send_held_range(
                     subject,
                     pb::RangeRequest { key, range_end, ..Default::default() },

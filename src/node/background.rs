@@ -20,12 +20,12 @@ use crate::background::log_memory::LogRetention;
 use crate::background::reclaim::SpaceReclaimer;
 use crate::calls::HashQueue;
 use crate::calls::quota::{is_overshoot_half_used, is_quota_used_up};
+use crate::chunked_reads::ChunkedReads;
 use crate::config::Config;
 use crate::log::Log;
 use crate::log::writes::{BulkPart, WriteQueues};
 use crate::peers::health::DiskMonitor;
 use crate::peers::liveness::PeerLiveness;
-use crate::reads::long::LongRanges;
 use crate::snapshot::export::{DiskSpace, Exports};
 use crate::snapshot::received::ReceivedDatabases;
 use crate::state::State;
@@ -233,7 +233,7 @@ impl BackgroundTasks {
         turn: &mut Turn,
         state: &State<R>,
         disk: &DiskMonitor,
-        (long_ranges, watchers): (&mut LongRanges, &Watchers),
+        (chunked_reads, watchers): (&mut ChunkedReads, &Watchers),
     ) {
         if self.compaction.is_held()
             && self.compaction.urgent_until < state.store.compacted()
@@ -241,12 +241,12 @@ impl BackgroundTasks {
                 || (self.compaction.is_held_too_long(turn) && is_space_short(turn, state, disk)))
         {
             self.compaction.urgent_until = state.store.compacted();
-            long_ranges.abandon_below(state.store.compacted());
+            chunked_reads.abandon_below(state.store.compacted());
             let text = "aborting unread responses, because the space of their revisions is needed";
             turn.warn(text, vec![("compact-revision", state.store.compacted().to_string())]);
         }
         let is_held = state.store.next_compaction().is_some_and(|at| {
-            long_ranges.reads_below(at, turn.now) || self.waits_for_watchers(turn, watchers, at)
+            chunked_reads.reads_below(at, turn.now) || self.waits_for_watchers(turn, watchers, at)
         });
         if self.compaction.release_callers(turn, is_held) {
             self.reclaim.postpone(turn);
@@ -265,13 +265,13 @@ impl BackgroundTasks {
         state: &State<R>,
         exports: &Exports,
         hashes: &HashQueue,
-        (long_ranges, watchers): (&LongRanges, &Watchers),
+        (chunked_reads, watchers): (&ChunkedReads, &Watchers),
     ) -> Option<Time> {
         let revision = state.store.next_compaction()?;
         let are_others_idle =
             !exports.is_busy() && !self.images.is_busy() && !self.checkpoints.is_saving;
         let is_read = hashes.reads_below(revision)
-            || long_ranges.reads_below(revision, turn.now)
+            || chunked_reads.reads_below(revision, turn.now)
             || self.waits_for_watchers(turn, watchers, revision);
         let must_yield = self.may_compaction_yield(state) && self.reclaim.is_overdue(turn, state);
         let can_run = !turn.is_failed && are_others_idle && !is_read && !must_yield;

@@ -34,6 +34,7 @@ use crate::backend::Backend;
 use crate::background::BackgroundTasks;
 use crate::background::index_images::IndexImages;
 use crate::calls::Calls;
+use crate::chunked_reads::ChunkedReads;
 use crate::config::Config;
 use crate::error::boot::BootError;
 use crate::input::NodeEvent;
@@ -48,7 +49,6 @@ use crate::peers::health::Health;
 use crate::peers::liveness::PeerLiveness;
 use crate::peers::outbox::Outbox;
 use crate::reads::ReadQueue;
-use crate::reads::long::LongRanges;
 use crate::reconfiguration::Membership;
 use crate::snapshot::Snapshots;
 use crate::snapshot::import::{DatabaseSummary, execute_ops};
@@ -383,7 +383,7 @@ impl<R: Reader> Node<R> {
             calls: Calls::default(),
             leases: Leases::new(now),
             reads: ReadQueue::default(),
-            long_ranges: LongRanges::default(),
+            chunked_reads: ChunkedReads::default(),
             watchers: config.watchers(),
             membership: Membership::new(&config, now, evidence),
             outbox: Outbox::default(),

@@ -8,6 +8,7 @@
 
 mod at_once;
 mod layout;
+pub(crate) mod stream;
 
 use std::sync::Arc;
 
@@ -21,6 +22,8 @@ use crate::backend::{LimitedError, LimitedValues, ReadLimits, ReadView, Unread};
 use crate::encoding::wire::{Writer, field_bytes};
 use crate::{Error, Reader};
 
+/// Records read per step: 0.05 ms, during which all other requests wait.
+pub(crate) const RECORDS_PER_STEP: Knob<usize> = Knob::new(200, 2..=10);
 /// Number of keys that can be visited in the time it takes to read one record.
 const KEYS_PER_RECORD: usize = 4;
 /// Maximum length of a gRPC message.

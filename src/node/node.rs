@@ -6,11 +6,11 @@
 mod apply_entries;
 mod between_turns;
 mod cancellation;
+mod chunked_reads;
 mod dispatch_calls;
 mod image;
 mod inspect;
 mod install_snapshot;
-mod long_responses;
 mod repair;
 pub(crate) mod resource_usage;
 
@@ -22,6 +22,7 @@ use norn_storage::Completion;
 use crate::background::{BackgroundTasks, collector};
 use crate::calls::quota::{disarm_no_space, raise_no_space};
 use crate::calls::{Calls, bind_to_term, watches};
+use crate::chunked_reads::ChunkedReads;
 use crate::input::{NodeEvent, NodeInput, NodeOutput};
 use crate::leases::calls::Leases;
 use crate::log::Log;
@@ -33,7 +34,6 @@ use crate::peers::health::Health;
 use crate::peers::liveness::PeerLiveness;
 use crate::peers::outbox::Outbox;
 use crate::reads::ReadQueue;
-use crate::reads::long::LongRanges;
 use crate::reconfiguration::{Membership, join};
 use crate::snapshot::Snapshots;
 use crate::state::State;
@@ -55,7 +55,7 @@ pub struct Node<R> {
     pub(crate) calls: Calls,
     pub(crate) leases: Leases,
     pub(crate) reads: ReadQueue,
-    pub(crate) long_ranges: LongRanges,
+    pub(crate) chunked_reads: ChunkedReads,
     pub(crate) watchers: Watchers,
     pub(crate) membership: Membership,
     pub(crate) outbox: Outbox,
@@ -85,7 +85,7 @@ impl<R: Reader> Node<R> {
         match input {
             NodeInput::Wake => {
                 self.outbox.begin_turn();
-                self.long_ranges.begin_turn(liveness.next_tick <= turn.now);
+                self.chunked_reads.begin_turn(liveness.next_tick <= turn.now);
                 state.backend.log.clear_miss();
                 watchers.has_stepped = false;
                 self.retry_cold_calls();
@@ -591,13 +591,13 @@ impl<R: Reader> Node<R> {
 
     fn next_compaction_step_at(&self) -> Option<Time> {
         let Node { turn, state, calls, snapshots, tasks, .. } = self;
-        let readers = (&self.long_ranges, &self.watchers);
+        let readers = (&self.chunked_reads, &self.watchers);
         tasks.next_compaction_step_at(turn, state, &snapshots.exports, &calls.hashes, readers)
     }
 
     /// Removes compacted revisions.
     fn compact(&mut self) {
-        let (readers, disk) = ((&mut self.long_ranges, &self.watchers), &self.health.disk);
+        let (readers, disk) = ((&mut self.chunked_reads, &self.watchers), &self.health.disk);
         self.tasks.limit_wait_for_readers(&mut self.turn, &self.state, disk, readers);
         if self.next_compaction_step_at().is_some_and(|due| due <= self.turn.now) {
             let Node { turn, log, state, tasks, .. } = self;

@@ -4,9 +4,6 @@
 //! One read-index round serves all reads that were registered before it began. Later reads form the
 //! next round.
 
-pub(crate) mod long;
-pub(crate) mod stream;
-
 use std::collections::BTreeMap;
 
 use bytes::Bytes;

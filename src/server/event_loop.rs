@@ -16,19 +16,18 @@ mod attribution;
 mod auditing;
 mod call_context;
 mod calls;
+pub(crate) mod chunked_reads;
 mod clients;
 mod driver;
 mod exports;
 mod inbox;
 mod io_thread_reads;
-mod long_ranges;
 mod metrics;
 mod node_events;
 mod outputs;
 pub mod pending_calls;
 mod repairs;
 mod responder;
-mod streamed_calls;
 mod turn;
 mod unavailable;
 mod version_rise;
@@ -45,9 +44,9 @@ use std::time::Duration;
 use norn_flight::Recorder;
 use norn_node::{Host, Node, NodeInput, Time};
 
+use self::chunked_reads::ChunkedReads;
 use self::clients::Clients;
 use self::driver::EventLoop;
-use self::long_ranges::LongRanges;
 use crate::config::MemberConfig;
 use crate::connections::threads::IoThreadPool;
 use crate::connections::threads::shared_node::SharedNode;
@@ -67,9 +66,9 @@ use crate::telemetry::spans::RequestTracer;
 use crate::telemetry::wait_status::WaitStatus;
 
 pub(crate) use self::call_context::CallContext;
+pub(crate) use self::chunked_reads::streamed_calls::UnaryResponse;
 pub(crate) use self::repairs::Repairs;
 pub use self::responder::UnaryResponder;
-pub(crate) use self::streamed_calls::UnaryResponse;
 pub(crate) use self::watch_sender::PREVIEW_FLAG;
 pub(crate) use self::watches::{WatchRequests, WatchResponses};
 
@@ -88,7 +87,7 @@ pub struct Core {
     event_loop: EventLoop,
     clients: Clients,
     pub wake: Arc<Notify>,
-    long_ranges: LongRanges,
+    chunked_reads: ChunkedReads,
     pub log: Rc<Log>,
     pub disk_metrics: Arc<DiskMetrics>,
     pub grpc_metrics: RefCell<GrpcMetrics>,
@@ -140,7 +139,7 @@ impl Core {
             event_loop: EventLoop::new(node, disk, Arc::clone(&wake), started),
             clients: Clients::new(config, &log),
             wake,
-            long_ranges: LongRanges::default(),
+            chunked_reads: ChunkedReads::default(),
             log,
             disk_metrics,
             grpc_metrics: RefCell::new(GrpcMetrics::new(config.metrics_extensive)),

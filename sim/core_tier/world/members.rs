@@ -7,7 +7,7 @@ use norn_node::{
 };
 use norn_storage::{DiskRead, FileName};
 
-use super::long_ranges::LongRange;
+use super::chunked_reads::ChunkedRead;
 use super::{PendingCall, QUEUES, ScheduledEvent, World};
 use crate::checkers::invariants::bounds;
 use crate::checkers::invariants::versions::NEWEST;
@@ -404,7 +404,7 @@ impl World {
             self.on_reply(node, call_id, result);
         }
         for (call_id, chunks) in outputs.ranges {
-            self.schedule_range_chunk(node, LongRange { call_id, chunks, read: Vec::new() });
+            self.schedule_range_chunk(node, ChunkedRead { call_id, chunks, read: Vec::new() });
         }
         for (stream, response) in outputs.watch {
             self.on_watch_output(node, stream, response);

@@ -3,13 +3,13 @@
 
 mod actions;
 mod calls;
+mod chunked_reads;
 mod clients;
 mod comparison;
 mod disk_corruption;
 mod driven;
 mod faults;
 mod images;
-mod long_ranges;
 mod members;
 mod message_corruption;
 mod operator;
@@ -30,7 +30,7 @@ use norn_raft::Message;
 use norn_storage::{DiskError, DiskQueue, FileName};
 
 use self::calls::StreamedRange;
-use self::long_ranges::LongRange;
+use self::chunked_reads::ChunkedRead;
 use self::operator::Membership;
 use crate::checkers::invariants::hash::HashCheck;
 use crate::checkers::invariants::lease::ApplyTimes;
@@ -89,7 +89,7 @@ enum ScheduledEvent {
     Read {
         node: usize,
         incarnation: u64,
-        range: Box<LongRange>,
+        range: Box<ChunkedRead>,
     },
     /// The next chunk of a streamed range response.
     Chunk(Box<StreamedRange>),

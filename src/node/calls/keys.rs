@@ -6,11 +6,11 @@ use norn_proto::etcdserverpb as pb;
 use super::Proposals;
 use super::cold::{put_would_block, txn_would_block};
 use super::quota::check_quota;
+use crate::chunked_reads::ChunkedReads;
 use crate::command::Command;
 use crate::command::cost::{put_cost, txn_cost};
 use crate::encoding::convert::{self, decode};
 use crate::ids::CallId;
-use crate::reads::long::LongRanges;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::turn::dispatch::{Dispatch, ReadKind};
@@ -19,7 +19,7 @@ use crate::{Error, Reader};
 pub(crate) fn range<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
-    long_ranges: &mut LongRanges,
+    chunked_reads: &mut ChunkedReads,
     call_id: CallId,
     body: Bytes,
 ) -> Result<Dispatch, Error> {
@@ -29,7 +29,7 @@ pub(crate) fn range<R: Reader>(
         return Ok(Dispatch::ReadIndex(ReadKind::Range(request)));
     }
     state.check_range(turn, &request.range)?;
-    long_ranges.serve_range(turn, &state.view(), call_id, &request)
+    chunked_reads.serve_range(turn, &state.view(), call_id, &request)
 }
 
 pub(crate) fn put<R: Reader>(
@@ -59,7 +59,7 @@ pub(crate) fn txn<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
     proposals: &mut Proposals,
-    long_ranges: &mut LongRanges,
+    chunked_reads: &mut ChunkedReads,
     call_id: CallId,
     body: Bytes,
 ) -> Result<Dispatch, Error> {
@@ -78,7 +78,7 @@ pub(crate) fn txn<R: Reader>(
     }
     let caller = state.caller(turn)?;
     state.check_txn(&caller, &request)?;
-    long_ranges.serve_txn(turn, &state.view(), call_id, &request)
+    chunked_reads.serve_txn(turn, &state.view(), call_id, &request)
 }
 
 /// Whether every range of a transaction may be served from local state. Also true for a transaction

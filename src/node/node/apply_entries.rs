@@ -159,7 +159,7 @@ impl<R: Reader> Node<R> {
                 .apply_command(&caller, command, entry, proposal.is_some())
                 .map(Response::Encoded),
         };
-        let Node { turn, state, long_ranges, tasks, .. } = self;
+        let Node { turn, state, chunked_reads, tasks, .. } = self;
         let (current, compacted) = (state.store.current(), state.store.compacted());
         assert!((before..=before + 1).contains(&current), "revision {current} after {before}");
         assert!(compacted <= current, "compacted at {compacted} of revision {current}");
@@ -177,7 +177,7 @@ impl<R: Reader> Node<R> {
         let result = match result {
             Ok(Response::Encoded(response)) => Ok(response),
             Ok(Response::Unread(layout)) => {
-                return long_ranges.respond_to_write(turn, &state.view(), call_id, layout);
+                return chunked_reads.respond_to_write(turn, &state.view(), call_id, layout);
             }
             Err(error) => Err(error),
         };

@@ -9,8 +9,8 @@ use norn_mvcc::{KeyRange, RangeRequest};
 use norn_proto::etcdserverpb as pb;
 
 use super::Node;
+use crate::chunked_reads::{Read, at_once_limits, read_range};
 use crate::encoding::convert::{self, decode};
-use crate::reads::long::{Read, at_once_limits, read_range};
 use crate::{Error, Reader};
 
 /// Bytes of values that [`ShortRange::try_serve`] reads at most.

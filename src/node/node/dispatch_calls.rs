@@ -92,10 +92,12 @@ impl<R: Reader> Node<R> {
         let (raft, proposals, changes) =
             (&mut log.raft, &mut calls.proposals, &mut membership.changes);
         match method {
-            Method::Range => keys::range(turn, state, &mut self.long_ranges, call_id, body),
+            Method::Range => keys::range(turn, state, &mut self.chunked_reads, call_id, body),
             Method::Put => keys::put(turn, state, proposals, body),
             Method::DeleteRange => keys::delete(body),
-            Method::Txn => keys::txn(turn, state, proposals, &mut self.long_ranges, call_id, body),
+            Method::Txn => {
+                keys::txn(turn, state, proposals, &mut self.chunked_reads, call_id, body)
+            }
             Method::Compact => Ok(Dispatch::Propose(Command::Compaction(decode(body)?))),
             Method::LeaseGrant => leases::grant(turn, state, proposals, body),
             Method::LeaseRevoke => Ok(Dispatch::Propose(Command::LeaseRevoke(decode(body)?))),
@@ -198,17 +200,17 @@ impl<R: Reader> Node<R> {
     }
 
     fn serve_read(&mut self, call_id: CallId, kind: ReadKind) -> Result<Dispatch, Error> {
-        let Node { turn, log, state, liveness, calls, long_ranges, .. } = self;
+        let Node { turn, log, state, liveness, calls, chunked_reads, .. } = self;
         let proposals = &mut calls.proposals;
         match kind {
             ReadKind::Range(request) => {
                 state.check_range(turn, &request.range)?;
-                long_ranges.serve_range(turn, &state.view(), call_id, &request)
+                chunked_reads.serve_range(turn, &state.view(), call_id, &request)
             }
             ReadKind::Txn(request) => {
                 let caller = state.caller(turn)?;
                 state.check_txn(&caller, &request)?;
-                long_ranges.serve_txn(turn, &state.view(), call_id, &request)
+                chunked_reads.serve_txn(turn, &state.view(), call_id, &request)
             }
             ReadKind::Password(name) => {
                 let hash = state.auth.password(&name)?;

@@ -10,11 +10,11 @@ use crate::auth::{AuthStore, Credentials};
 use crate::backend::Backend;
 use crate::background::BackgroundTasks;
 use crate::calls::{Calls, CallsAwaitingToken};
+use crate::chunked_reads::{ChunkedReads, ReaderGuards};
 use crate::input::NodeOutput;
 use crate::leases::calls::Leases;
 use crate::log::Log;
 use crate::peers::liveness::PeerLiveness;
-use crate::reads::long::{LongRanges, ReaderGuards};
 use crate::reconfiguration::Membership;
 use crate::snapshot::Snapshots;
 use crate::state::State;
@@ -55,7 +55,7 @@ impl<R: Reader> Node<R> {
             calls,
             leases,
             reads,
-            long_ranges,
+            chunked_reads,
             watchers,
             membership,
             outbox,
@@ -115,7 +115,7 @@ impl<R: Reader> Node<R> {
         image.push(forwarded);
         image.push(changes);
         image.push(reads);
-        image.push(&long_ranges.readers());
+        image.push(&chunked_reads.readers());
         image.push(transfers);
         image.push(waits);
         image.push(peers);
@@ -166,7 +166,7 @@ impl<R: Reader> Node<R> {
         let forwarded = Codec::take(from)?;
         let changes = Codec::take(from)?;
         let reads = Codec::take(from)?;
-        let (long_ranges, readers) = LongRanges::resume(Codec::take(from)?);
+        let (chunked_reads, readers) = ChunkedReads::resume(Codec::take(from)?);
         let transfers = Codec::take(from)?;
         let waits = Codec::take(from)?;
         let peers = Codec::take(from)?;
@@ -214,7 +214,7 @@ impl<R: Reader> Node<R> {
             calls: Calls { proposals, forwarded, awaiting_token, transfers, ..Calls::default() },
             leases: Leases { next_scan, waits },
             reads,
-            long_ranges,
+            chunked_reads,
             watchers,
             membership: Membership {
                 changes,

@@ -280,7 +280,7 @@ impl<R: Reader> Node<R> {
 
     /// Number of responses that the host is reading in chunks.
     pub fn long_read_count(&self) -> usize {
-        self.long_ranges.reader_count()
+        self.chunked_reads.reader_count()
     }
 
     /// The replicated state and everything that is derived from it, as text by name. Members that

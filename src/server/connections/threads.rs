@@ -7,7 +7,6 @@
 
 pub mod io_thread;
 mod reads;
-pub(crate) mod response_reader;
 pub mod shared_node;
 pub(crate) mod slow_reads;
 

@@ -91,7 +91,7 @@ impl Core {
     }
 
     /// Counts a long response to a call while it is sent, which may take longer than a measurement.
-    pub(super) fn count_long_response(self: &Rc<Core>, info: &RequestInfo, body: Body) -> Body {
+    pub(super) fn count_chunked_response(self: &Rc<Core>, info: &RequestInfo, body: Body) -> Body {
         let request = (Route::Unary(info.method()), info.body().clone());
         self.count_stream(info.origin().clone(), info.credentials(), request, body)
     }

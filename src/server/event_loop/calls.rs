@@ -136,7 +136,7 @@ impl Core {
     /// Whether any call or snapshot export is in progress.
     pub fn has_calls_in_flight(&self) -> bool {
         !self.event_loop.outputs.borrow().calls.is_empty()
-            || self.long_ranges.are_running()
+            || self.chunked_reads.are_running()
             || self.with_node(|node| node.export_count()) > 0
     }
 

@@ -13,7 +13,7 @@ use norn_raft::Message;
 use norn_storage::FileName;
 
 use super::UnaryResponder;
-use super::long_ranges::UnreadResponse;
+use super::chunked_reads::UnreadResponse;
 use super::pending_calls::{PendingCalls, Waiter};
 use super::watch_sender::{self, WatchSender};
 use crate::platform::runtime::{self, time::Instant};

@@ -8,7 +8,7 @@ use norn_node::{ExportPart, Time};
 
 use super::driver::TurnEnd;
 use super::outputs::CompletedCall;
-use super::{Core, long_ranges};
+use super::{Core, chunked_reads};
 use crate::connections::reply::Status;
 use crate::platform::runtime;
 use crate::platform::runtime::time::Instant;
@@ -57,7 +57,7 @@ impl Core {
         for (response, result) in responses.drain(..) {
             response.finish(&self.grpc_metrics, result.map_err(Status::from));
         }
-        ranges.into_iter().for_each(|unread| long_ranges::spawn(self, unread));
+        ranges.into_iter().for_each(|unread| chunked_reads::spawn(self, unread));
         self.slow_log.log_turn(apply, completed.iter().map(|call| &call.info), &self.disk_metrics);
         self.count_responses(&completed);
         for CompletedCall { call_id, info, result, is_complete } in completed.drain(..) {

@@ -46,7 +46,7 @@ impl Activity {
             Activity::Hash => "hash",
             Activity::Compaction => "compaction",
             Activity::WatchBacklog => "watch",
-            Activity::LongRange => "",
+            Activity::ChunkedRead => "",
             Activity::ForwardedCall | Activity::Login | Activity::MembershipChange => "apply",
         }
     }
@@ -71,7 +71,7 @@ impl Activity {
             Activity::Compaction => node.store().is_compacting(),
             Activity::Export => node.export_count() > 0,
             Activity::WatchBacklog => node.watchers().catching_up_count() > 0,
-            Activity::LongRange => node.long_read_count() > 0,
+            Activity::ChunkedRead => node.long_read_count() > 0,
             Activity::ForwardedCall => !node.is_leader() && has_call(&[Put]),
             Activity::Login => has_call(&[Password, Auth(AuthCall::Authenticate)]),
             Activity::MembershipChange => {

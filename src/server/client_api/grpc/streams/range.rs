@@ -15,8 +15,8 @@ use super::message::decode;
 use crate::admission::budget::Use;
 use crate::client_api::auth::Rpc;
 use crate::connections::reply::{Body, BodyPart, Status, frame_head, frame_lengths};
-use crate::connections::threads::response_reader::{ResponseReader, Step};
 use crate::event_loop::UnaryResponse;
+use crate::event_loop::chunked_reads::response_reader::{ResponseReader, Step};
 use crate::platform::runtime::sync::mpsc;
 use crate::platform::runtime::{self, task};
 

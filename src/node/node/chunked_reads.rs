@@ -5,9 +5,9 @@ use norn_proto::etcdserverpb as pb;
 use norn_storage::revlog::Table;
 use prost::Message as _;
 
+use crate::chunked_range::stream::{RangeStream, StreamStep};
 use crate::chunked_range::{ChunkedRange, RangeStep};
-use crate::reads::long::at_once_limits;
-use crate::reads::stream::{RangeStream, StreamStep};
+use crate::chunked_reads::at_once_limits;
 use crate::{AuthCall, CallId, Error, Method, Node, Reader};
 
 /// The tag and the length of a key in a response.
@@ -51,7 +51,7 @@ impl<R: Reader> Node<R> {
     /// Makes the node return large responses in [`Ready::ranges`](crate::Ready), to be read in
     /// chunks. Otherwise a single turn reads them, however long they are.
     pub fn enable_chunked_ranges(&mut self) {
-        self.long_ranges.enable_chunking();
+        self.chunked_reads.enable_chunking();
     }
 
     /// An estimate of the part of a call's response that grows with the state, and that a turn
@@ -81,6 +81,6 @@ impl<R: Reader> Node<R> {
     /// Calls whose [`ChunkedRange`] were dropped between the last two turns. The last turn depended
     /// only on these and on its inputs.
     pub fn finished_ranges(&self) -> &[CallId] {
-        self.long_ranges.finished_calls()
+        self.chunked_reads.finished_calls()
     }
 }

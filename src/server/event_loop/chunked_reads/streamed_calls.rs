@@ -7,8 +7,8 @@ use bytes::Bytes;
 use futures_util::stream;
 use norn_node::{CallId, Error, Method};
 
-use super::{CallContext, Core};
 use crate::connections::reply::{Body, BodyPart};
+use crate::event_loop::{CallContext, Core};
 use crate::platform::runtime::sync::mpsc;
 
 /// The calls in flight, each with its long response once that has begun.
@@ -58,7 +58,7 @@ impl Core {
         method: Method,
         body: Bytes,
     ) -> Result<UnaryResponse, Error> {
-        let call = Registration { calls: &self.long_ranges.streamed, call_id: Cell::new(None) };
+        let call = Registration { calls: &self.chunked_reads.streamed, call_id: Cell::new(None) };
         let register = |call_id| {
             call.call_id.set(Some(call_id));
             call.calls.0.borrow_mut().insert(call_id, None);

@@ -10,10 +10,10 @@ use futures_util::future::{BoxFuture, FutureExt as _, MaybeDone, maybe_done, pol
 use norn_knobs::Knob;
 use norn_node::Node;
 
-use super::shared_node::SharedNode;
 use crate::admission::account::{Account, Charge, READ_BYTES, hold_with};
 use crate::admission::budget::Use;
 use crate::admission::stall::CHECK_INTERVAL;
+use crate::connections::threads::shared_node::SharedNode;
 use crate::platform::runtime::disk::Reader;
 use crate::platform::runtime::sync::{Notify, OwnedSemaphorePermit};
 use crate::platform::runtime::{self, task, time};

@@ -7,10 +7,9 @@ use norn_mvcc::{RangeRequest, RangeScan, SortOrder, SortTarget};
 use norn_proto::etcdserverpb as pb;
 
 use crate::backend::ReadView;
-use crate::chunked_range::read_step;
+use crate::chunked_range::{RECORDS_PER_STEP, read_step};
 use crate::encoding::convert;
 use crate::encoding::wire::{Header, LengthPrefixFn};
-use crate::reads::long::RECORDS_PER_STEP;
 use crate::{Error, Reader};
 
 /// Keys of the first chunk. The next one has twice as many if this one was short, and half as many

@@ -16,7 +16,7 @@ const PAUSE_US: u64 = 300;
 const SLOW_PAUSE_US: u64 = 100_000;
 const SLOW_ONE_IN: u64 = 4;
 
-pub(super) struct LongRange {
+pub(super) struct ChunkedRead {
     pub(super) call_id: CallId,
     pub(super) chunks: ChunkedRange,
     pub(super) read: Vec<u8>,
@@ -28,7 +28,7 @@ fn is_slow(call_id: CallId) -> bool {
 }
 
 impl World {
-    pub(super) fn schedule_range_chunk(&mut self, node: usize, range: LongRange) {
+    pub(super) fn schedule_range_chunk(&mut self, node: usize, range: ChunkedRead) {
         let incarnation = self.members[node].incarnation;
         let range = Box::new(range);
         let is_slow = is_slow(range.call_id) && !self.is_healed;
@@ -36,7 +36,7 @@ impl World {
         self.schedule(pause, ScheduledEvent::Read { node, incarnation, range });
     }
 
-    pub(super) fn read_range_chunk(&mut self, node: usize, mut range: LongRange) {
+    pub(super) fn read_range_chunk(&mut self, node: usize, mut range: ChunkedRead) {
         let member = &self.members[node];
         let Some(host) = &member.host else { return };
         if member.paused_until > self.now || self.holds_readers {

@@ -2,6 +2,9 @@
 //! memory. A short one is then read on this thread. Helper threads read a long one in chunks, no
 //! faster than the client consumes them. Connections take turns in both.
 
+pub(crate) mod response_reader;
+pub(super) mod streamed_calls;
+
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -9,8 +12,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use norn_node::{CallId, ChunkedRange, Code, Error, Method, NodeInput, RangeStep};
 
+use self::response_reader::{PrefetchBackoff, ResponseReader, Step};
+use self::streamed_calls::StreamedCalls;
 use super::pending_calls::Waiter;
-use super::streamed_calls::StreamedCalls;
 use super::{Core, UnaryResponder};
 use crate::admission::account::{Account, Counted, READ_BYTES};
 use crate::admission::budget::Use;
@@ -18,7 +22,6 @@ use crate::admission::fair_queue::Client;
 use crate::admission::stall::CHECK_INTERVAL;
 use crate::connections::http2_stream;
 use crate::connections::reply::{Body, BodyPart, Status, frame_head, grpc_response};
-use crate::connections::threads::response_reader::{PrefetchBackoff, ResponseReader, Step};
 use crate::platform::runtime::sync::{Semaphore, mpsc};
 use crate::platform::runtime::{self, run_on_helper, task, time};
 use crate::telemetry::metrics::RequestInfo;
@@ -30,16 +33,16 @@ const QUEUED_CHUNKS_MAX: usize = 1 << 24;
 const WAITING_BYTES: usize = 2 << 10;
 const RUNNING_BYTES: usize = 5 << 10;
 
-pub(super) struct LongRanges {
+pub(super) struct ChunkedReads {
     running: Cell<usize>,
     /// Lets one short response be read between two passes over the connections.
     at_once: Semaphore,
-    pub(super) streamed: StreamedCalls,
+    streamed: StreamedCalls,
 }
 
-impl Default for LongRanges {
-    fn default() -> LongRanges {
-        LongRanges {
+impl Default for ChunkedReads {
+    fn default() -> ChunkedReads {
+        ChunkedReads {
             running: Cell::new(0),
             at_once: Semaphore::new(1),
             streamed: StreamedCalls::default(),
@@ -47,7 +50,7 @@ impl Default for LongRanges {
     }
 }
 
-impl LongRanges {
+impl ChunkedReads {
     pub(super) fn are_running(&self) -> bool {
         self.running.get() > 0
     }
@@ -67,14 +70,14 @@ struct RunningGuard(Rc<Core>);
 
 impl Drop for RunningGuard {
     fn drop(&mut self) {
-        let running = &self.0.long_ranges.running;
+        let running = &self.0.chunked_reads.running;
         running.set(running.get() - 1);
     }
 }
 
 /// Reads a response and sends it to its waiter.
 pub(super) fn spawn(core: &Rc<Core>, unread: UnreadResponse) {
-    let running = &core.long_ranges.running;
+    let running = &core.chunked_reads.running;
     running.set(running.get() + 1);
     let running = RunningGuard(Rc::clone(core));
     task::spawn_local(async move {
@@ -139,7 +142,7 @@ async fn read_if_short(
     loop {
         let turn = client.account.turn(Use::Responses).await;
         let reserved = turn.reserve(READ_BYTES.get()).await;
-        let permits = (turn, reserved, core.long_ranges.at_once.acquire().await);
+        let permits = (turn, reserved, core.chunked_reads.at_once.acquire().await);
         // While others wait for the permit, the connections and the node run in between.
         task::yield_now().await;
         let response = core.with_node(|node| range.try_read_all(node, READ_BYTES.get()))?;
@@ -175,7 +178,7 @@ async fn read_long(
     let UnaryResponder { respond, call } = match waiter {
         Waiter::Client(responder) => responder,
         Waiter::Task(mut waiter) => {
-            if let Some(parts) = core.long_ranges.streamed.begin(call_id, QUEUED_CHUNKS_MAX) {
+            if let Some(parts) = core.chunked_reads.streamed.begin(call_id, QUEUED_CHUNKS_MAX) {
                 // The caller takes the parts when its call completes, and records their metrics.
                 drop(waiter.send(Ok(Bytes::new())));
                 let (stats, end) =
@@ -193,7 +196,7 @@ async fn read_long(
         }
     };
     let (sender, parts) = mpsc::channel(QUEUED_CHUNKS_MAX);
-    let body = core.count_long_response(&info, Body::Stream(parts));
+    let body = core.count_chunked_response(&info, Body::Stream(parts));
     task::spawn_local(http2_stream::send(respond, grpc_response(body)));
     let (stats, end) =
         run_on_helper(stream_response(reader, (account, method), range, sender)).await;

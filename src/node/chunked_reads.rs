@@ -10,7 +10,7 @@ use norn_knobs::Knob;
 use norn_mvcc::{KeyRange, OpResult, RangeRequest, RangeResult, TxnRequest, TxnResult};
 
 use crate::backend::{LimitedValues, ReadLimits, ReadView, Unread};
-use crate::chunked_range::{ChunkedRange, Layout, PairsKind};
+use crate::chunked_range::{ChunkedRange, Layout, PairsKind, RECORDS_PER_STEP};
 use crate::encoding::convert;
 use crate::ids::CallId;
 use crate::turn::Turn;
@@ -29,8 +29,6 @@ const POLLED_EACH_TURN_MAX: Knob<usize> = Knob::new(256, 1..=3);
 /// Keys that the host reads in one pass: twice kube-apiserver's page size. They take a quarter of a
 /// millisecond.
 const AT_ONCE_KEYS: Knob<usize> = Knob::new(1_000, 1..=8);
-/// Records read per step: 0.05 ms, during which all other requests wait.
-pub(crate) const RECORDS_PER_STEP: Knob<usize> = Knob::new(200, 2..=10);
 /// How long a compaction waits for a reader: enough for 2 GB at 4 MB/s. The reader then gets an
 /// error.
 const COMPACTION_WAIT_MS_MAX: u64 = 600_000;
@@ -41,7 +39,7 @@ pub type ReaderGuards = BTreeMap<CallId, Arc<()>>;
 
 /// Long responses that are being read. They hold back compactions.
 #[derive(Debug, Default)]
-pub(crate) struct LongRanges {
+pub(crate) struct ChunkedReads {
     /// Whether the host reads long responses in chunks. If not, a single turn reads them.
     is_chunking_enabled: bool,
     /// Responses that are being read. Their end is only noticed at the start of a turn: readers can
@@ -61,7 +59,7 @@ struct ActiveReader {
     since: Time,
 }
 
-impl LongRanges {
+impl ChunkedReads {
     /// Collects the readers that have finished.
     pub(crate) fn begin_turn(&mut self, is_tick: bool) {
         self.turn_bytes = 0;
@@ -97,8 +95,8 @@ impl LongRanges {
     }
 
     /// Restores the readers from an image. Only nodes with chunked ranges have images.
-    pub(crate) fn resume(readers: Vec<(CallId, i64, Time)>) -> (LongRanges, ReaderGuards) {
-        let mut ranges = LongRanges { is_chunking_enabled: true, ..LongRanges::default() };
+    pub(crate) fn resume(readers: Vec<(CallId, i64, Time)>) -> (ChunkedReads, ReaderGuards) {
+        let mut ranges = ChunkedReads { is_chunking_enabled: true, ..ChunkedReads::default() };
         let hold = |(call, main, since)| (call, ranges.register_reader(call, main, since));
         let readers = readers.into_iter().map(hold).collect();
         (ranges, readers)
