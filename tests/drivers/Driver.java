@@ -1,4 +1,4 @@
-// Drives jetcd for tests/it/client_scenario.rs, which describes the commands.
+// Drives jetcd for tests/it/clients/client_scenario.rs, which describes the commands.
 import io.etcd.jetcd.ByteSequence;
 import io.etcd.jetcd.Client;
 import io.etcd.jetcd.common.exception.CompactedException;

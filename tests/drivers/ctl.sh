@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Drives $CTL, which is nornctl or etcdctl, for tests/it/client_scenario.rs, which describes the commands.
+# Drives $CTL, which is nornctl or etcdctl, for tests/it/clients/client_scenario.rs, which describes the commands.
 set -euo pipefail
 ctl() { "$CTL" --endpoints="$ENDPOINT" --command-timeout=60s "$@"; }
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Drives the JSON gateway with curl for tests/it/client_scenario.rs, which describes the commands.
+# Drives the JSON gateway with curl for tests/it/clients/client_scenario.rs, which describes the commands.
 set -euo pipefail
 post() { curl --silent --fail --no-buffer --noproxy '*' "http://$ENDPOINT/v3/$1" --data-binary @-; }
 encode() { printf %s "$1" | base64 -w0; }

@@ -1,4 +1,4 @@
-// Drives the npm package etcd3 for tests/it/client_scenario.rs, which describes the commands.
+// Drives the npm package etcd3 for tests/it/clients/client_scenario.rs, which describes the commands.
 import { createRequire } from 'node:module';
 import { createInterface } from 'node:readline';
 

@@ -1,4 +1,4 @@
-"""Drives etcd3gw for tests/it/client_scenario.rs, which describes the commands."""
+"""Drives etcd3gw for tests/it/clients/client_scenario.rs, which describes the commands."""
 import os, sys, threading
 from etcd3gw import Etcd3Client
 

@@ -9,7 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// driver runs the commands that tests/it/client_scenario.rs describes.
+// driver runs the commands that tests/it/clients/client_scenario.rs describes.
 func driver(s *suite) {
 	var lease clientv3.LeaseID
 	for {

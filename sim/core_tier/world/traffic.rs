@@ -74,8 +74,8 @@ impl World {
             let input = NodeInput::SnapshotSent { peer: message.to.0, is_ok: false };
             return self.deliver_input_later(from, input);
         };
-        self.next_token += 1;
-        let number = self.next_token;
+        self.next_call_id += 1;
+        let number = self.next_call_id;
         let delay = self.network.delay() * 2;
         let whole = match self.members[from].disk.read_at(&file, 0, usize::MAX) {
             Ok(body) => body,

@@ -50,8 +50,8 @@ impl World {
         let on = Some((node, incarnation));
         let host = self.watchers.iter().find(|other| shared && other.on == on);
         let shared = host.map(|other| other.stream);
-        self.next_token += 1;
-        let stream = shared.unwrap_or(StreamId(self.next_token));
+        self.next_call_id += 1;
+        let stream = shared.unwrap_or(StreamId(self.next_call_id));
         let id = self.choose_id(stream, watcher, bits >> 30);
         let span = self.spans.len();
         let (start, history) = (watch.start, WatchHistory { node, incarnation, ..watch });

@@ -8,7 +8,7 @@ use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
 use super::lossy_link::LossyLinks;
-use super::servers::{POLL, Target, status};
+use super::servers::{Target, status};
 use super::traffic::{block_on, poll, put_request};
 use super::{Cell, Result, Scenario, ScenarioError, Verdict, milliseconds};
 use crate::process::Launch;

@@ -44,7 +44,13 @@ impl FlagValues {
     pub fn text(&self, name: &str) -> &str {
         match self.set.get(name) {
             Some(value) => value,
-            None => find(name).map_or("", |flag| flag.default),
+            None => {
+                let flag =
+                    find(name).or((name == CLIENT_ALLOWED_CN.name).then_some(&CLIENT_ALLOWED_CN));
+                // Otherwise a typo in a lookup would mean 0 or false.
+                debug_assert!(flag.is_some(), "there is no flag --{name}");
+                flag.map_or("", |flag| flag.default)
+            }
         }
     }
 
@@ -184,6 +190,9 @@ pub fn nearest_of<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Optio
     let near = known.map(|known| (strsim::damerau_levenshtein(name, known), known));
     near.min().filter(|(distance, _)| *distance <= most).map(|(_, name)| name)
 }
+
+/// A setting for which etcd has no flag.
+pub(super) static CLIENT_ALLOWED_CN: Flag = flag("client-cert-allowed-cn", FlagKind::Text, "", "");
 
 pub fn find(name: &str) -> Option<&'static Flag> {
     FLAGS.iter().find(|flag| flag.name == name)

@@ -1,9 +1,6 @@
 //! The sections of the configuration file, whose keys are not the names of their flags.
 
-use crate::config::flags::{Flag, FlagKind, find, flag};
-
-/// A setting for which etcd has no flag.
-static CLIENT_ALLOWED_CN: Flag = flag("client-cert-allowed-cn", FlagKind::Text, "", "");
+use crate::config::flags::{CLIENT_ALLOWED_CN, Flag, find};
 
 /// Section, key in that section, and name of the flag. A dot separates nested sections.
 #[rustfmt::skip]

@@ -1,0 +1,4 @@
+//! `nornbench`.
+
+pub mod bench;
+pub mod bench_availability;

@@ -1,0 +1,64 @@
+//! `nornbench availability`, scaled down. Its scenarios must run; whether they meet their goals
+//! says nothing at this size.
+
+use std::process::Command;
+use std::time::Duration;
+
+use norn_tests::command::{find_tool, nornbench_path, run, server_path};
+
+use crate::documentation::first_steps::libraries_dir;
+
+/// Runs scenarios on Norn, and returns Norn's cell of each row.
+fn cells(only: &str) -> Vec<String> {
+    let mut command = Command::new(nornbench_path());
+    command.args(["availability", "--shrink=50", "--duration=300ms", "--rounds=1", "--only", only]);
+    let table = run(command.arg("--norn").arg(server_path()), Duration::from_secs(180)).ok();
+    let rows = table.lines().filter(|line| line.starts_with("| ")).skip(1);
+    rows.map(|row| row.split(" | ").nth(1).unwrap().to_owned()).collect()
+}
+
+#[test]
+fn leader_faults_are_measured() {
+    let cells = cells("killed,packets");
+    assert!(cells[0].contains(" ms (") && cells[1].ends_with("leases expired"), "{cells:?}");
+}
+
+#[test]
+fn top_names_the_client_of_each_flood() {
+    let cells = cells("flood");
+    assert_eq!(cells.len(), 8);
+    for pair in cells.chunks(2) {
+        assert!(pair[0].starts_with("p99 ") && pair[1].ends_with(" s"), "{cells:?}");
+    }
+}
+
+#[test]
+fn memory_growth_is_measured() {
+    let cells = cells("1x: 1800,1x: 30 stalled");
+    assert_eq!(cells.len(), 2);
+    assert!(
+        cells.iter().all(|cell| cell.starts_with('+') && !cell.contains("failed")),
+        "{cells:?}"
+    );
+}
+
+/// Norn also takes etcd's place, because it starts faster.
+#[test]
+fn matrix_runs_each_workload_through_a_slow_link() {
+    let Some(go) = find_tool("NORN_TEST_GOLANG", "norn-golang") else { return };
+    let Some(grpcio) = libraries_dir("grpcio") else { return };
+    let mut command = Command::new(nornbench_path());
+    command.args(["availability", "--matrix=diagonal", "--links=80ms", "--compaction=off"]);
+    command.args(["--shrink=100", "--duration=500ms", "--go-client"]).arg(go);
+    command.arg("--python").arg(grpcio.join("bin/python"));
+    command.arg("--norn").arg(server_path()).arg("--etcd").arg(server_path());
+    let output = run(&mut command, Duration::from_secs(180));
+    let rows = output.stdout.lines().filter(|line| line.starts_with("| ")).skip(1);
+    let rows: Vec<Vec<&str>> = rows.map(|row| row.split(" | ").collect()).collect();
+    assert_eq!(rows.len(), 5, "{output:#?}");
+    let rate = |row: &[&str]| row[7].split(',').next().unwrap().parse::<f64>().unwrap();
+    assert!(rows.iter().all(|row| row[6] == "none"), "{output:#?}");
+    // Ten puts in flight, each for a round trip of 80 ms.
+    assert!(rate(&rows[0]) > 0.0 && rate(&rows[0]) <= 125.0, "{output:#?}");
+    assert_eq!(output.status.success(), !output.stdout.contains("missed"), "{output:#?}");
+}

@@ -1,0 +1,8 @@
+//! A member that lacks memory, descriptors or time.
+
+pub mod availability;
+pub mod cold_reads;
+pub mod descriptors;
+pub mod gateway_budget;
+pub mod memory_budget;
+pub mod panics;

@@ -1,0 +1,105 @@
+//! `nornd grpc-proxy` serves nothing from shared state that a member would refuse to the client.
+
+use std::time::Duration;
+
+use norn_tests::command::{find_tool, server_is_etcd, server_path};
+use norn_tests::pb::watch_request::RequestUnion;
+use norn_tests::pb::*;
+use norn_tests::req::{get, put, watch};
+use norn_tests::{Client, Cluster, Server, ServerSetup};
+use tokio_stream::StreamExt as _;
+use tonic::{Code, Streaming};
+
+use crate::api::auth::{authenticate, enable_auth, with_metadata};
+use crate::assert_refused;
+use crate::proxies::forwarding::Forwarder;
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+const NO_USER: &str = "etcdserver: user name is empty";
+
+fn start_with_proxy(setup: ServerSetup, flags: &[&str]) -> (Cluster, Forwarder, Client) {
+    let server = Server::start_with(setup.with_short_timeouts().flag("--bcrypt-cost=4"));
+    let cluster = Cluster { servers: vec![server] };
+    let proxy = Forwarder::proxy(&cluster, flags);
+    let client = Client::new(&proxy.port.url());
+    (cluster, proxy, client)
+}
+
+/// Opens a watch of `a`, and returns its first response and its stream.
+async fn watch_as(client: &Client, token: &str) -> (WatchResponse, Streaming<WatchResponse>) {
+    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(watch("a"))) };
+    let requests = tokio_stream::once(create).chain(tokio_stream::pending());
+    let opened = async {
+        let stream = client.watch.clone().watch(with_metadata("token", token, requests)).await;
+        let mut stream = stream.unwrap().into_inner();
+        (stream.message().await.unwrap().unwrap(), stream)
+    };
+    tokio::time::timeout(TIMEOUT, opened).await.expect("a response in time")
+}
+
+fn serializable_get() -> RangeRequest {
+    RangeRequest { serializable: true, ..get("a") }
+}
+
+fn assert_metric(proxy: &Forwarder, line: &str) {
+    let metrics = norn_tests::http::get(&proxy.port.address(), "/proxy/metrics").text();
+    assert!(metrics.lines().any(|other| other == line), "no {line} in {metrics}");
+}
+
+#[tokio::test]
+async fn proxy_shared_state_requires_auth_once_enabled() {
+    if server_is_etcd() {
+        return; // etcd's proxy does not authorize cached reads.
+    }
+    let (cluster, _proxy, client) =
+        start_with_proxy(ServerSetup::default(), &["--advertise-client-url=proxy:1"]);
+    let member = cluster.servers[0].client();
+    member.put(put("a", "1")).await.unwrap();
+    member.lease_grant(7, 600).await.unwrap();
+    let _older = client.watch(watch("a")).await;
+    client.range(serializable_get()).await.unwrap();
+    client.keep_alive(7).await.unwrap();
+    client.member_list().await.unwrap();
+
+    enable_auth(&member).await;
+    let refused = client.open_watch().create(watch("a")).await;
+    let expected = member.open_watch().create(watch("a")).await;
+    assert!(refused.canceled, "{refused:?}");
+    assert_eq!(refused.cancel_reason, expected.cancel_reason);
+    assert_refused(client.range(serializable_get()).await, Code::InvalidArgument, NO_USER);
+    assert_refused(client.keep_alive(7).await, Code::InvalidArgument, NO_USER);
+    assert_refused(client.member_list().await, Code::InvalidArgument, NO_USER);
+}
+
+#[tokio::test]
+async fn a_user_shares_watches_and_cached_reads_until_access_is_revoked() {
+    if server_is_etcd() {
+        return; // As above.
+    }
+    let members = [Some(server_path().to_owned()), find_tool("NORN_TEST_ETCD", "etcd")];
+    for program in members.into_iter().flatten() {
+        let (cluster, proxy, client) = start_with_proxy(ServerSetup::with_binary(program), &[]);
+        let member = cluster.servers[0].client();
+        enable_auth(&member).await;
+        let root = authenticate(&member, "root", "secret").await.unwrap();
+        let alice = authenticate(&member, "alice", "wonder").await.unwrap();
+        let read = async || {
+            client.kv.clone().range(with_metadata("token", &alice, serializable_get())).await
+        };
+        let mut open = Vec::new();
+        for _ in 0..2 {
+            let (created, stream) = watch_as(&client, &alice).await;
+            assert!(created.created && !created.canceled, "{created:?}");
+            open.push(stream);
+            read().await.unwrap();
+        }
+        assert_metric(&proxy, "etcd_grpc_proxy_watchers_coalescing_total 1");
+        assert_metric(&proxy, "etcd_grpc_proxy_cache_hits_total 1");
+
+        let revoke = AuthUserRevokeRoleRequest { name: "alice".into(), role: "a".into() };
+        member.auth.clone().user_revoke_role(with_metadata("token", &root, revoke)).await.unwrap();
+        let (refused, _) = watch_as(&client, &alice).await;
+        assert!(refused.cancel_reason.contains("permission denied"), "{refused:?}");
+        assert_refused(read().await, Code::PermissionDenied, "etcdserver: permission denied");
+    }
+}

@@ -1,0 +1,9 @@
+//! TLS and logins.
+
+pub mod certificates;
+pub mod initial_auth;
+pub mod logins;
+pub mod member_certificates;
+pub mod peer_tls_files;
+pub mod rotation;
+pub mod tls;
