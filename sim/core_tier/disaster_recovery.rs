@@ -116,7 +116,7 @@ impl Survivor {
         let (reader, now) = (disk.clone(), norn_node::Time::from_ms(now_ms));
         let node = Node::open(&mut disk, reader, config, now);
         let node = node.map_err(|error| violation(place, &error.to_string()))?;
-        let host = Host::new(node, disk.clone());
+        let host = Host::streaming(node, disk.clone());
         Ok(Survivor { host, disk, index: place, now_ms, call_ids: 0 })
     }
 
@@ -133,6 +133,7 @@ impl Survivor {
             let mut seen = TurnOutputs::default();
             let now = norn_node::Time::from_ms(self.now_ms);
             self.host.run_turn(now, std::mem::take(&mut inputs), &mut seen);
+            seen.read_ranges(self.host.node());
             if let Some(found) = check(self.host.node(), seen) {
                 return Ok(found);
             }

@@ -111,6 +111,24 @@ pub struct TurnOutputs {
     pub events: Vec<NodeEvent>,
 }
 
+impl TurnOutputs {
+    /// Reads each chunked response at once, for a run that does not pace its clients.
+    pub(crate) fn read_ranges(&mut self, node: &norn_node::Node<impl norn_node::Reader>) {
+        for (call_id, mut range) in std::mem::take(&mut self.ranges) {
+            let mut response = Vec::new();
+            let result = loop {
+                match range.next(node) {
+                    Ok(norn_node::RangeStep::Bytes(bytes)) => response.extend_from_slice(&bytes),
+                    Ok(norn_node::RangeStep::Over) => break Ok(response.into()),
+                    Ok(_) => {}
+                    Err(error) => break Err(error),
+                }
+            };
+            self.replies.push((call_id, result));
+        }
+    }
+}
+
 impl Ports for TurnOutputs {
     fn send(&mut self, messages: Vec<Message>) {
         self.sent.extend(messages);

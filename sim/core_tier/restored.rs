@@ -90,7 +90,7 @@ impl RestoredCluster {
             let node = Node::open(&mut disk, reader, config, Time::from_ms(1));
             let node = node.map_err(|error| violation(format!("{name}: {error}")))?;
             state::check_data(hosts.len(), &node, model, index)?;
-            hosts.insert(node.id(), Host::new(node, disk));
+            hosts.insert(node.id(), Host::streaming(node, disk));
         }
         let (on_their_way, replies) = (Vec::new(), BTreeMap::new());
         Ok(RestoredCluster { hosts, in_flight: on_their_way, replies, now_ms: 1, call_ids: 0 })
@@ -100,6 +100,7 @@ impl RestoredCluster {
         let mut seen = TurnOutputs::default();
         let host = self.hosts.get_mut(&id).expect("a message to a member");
         host.run_turn(Time::from_ms(self.now_ms), inputs, &mut seen);
+        seen.read_ranges(host.node());
         self.in_flight.append(&mut seen.sent);
         self.replies.extend(seen.replies);
         seen.events.into_iter().try_for_each(|event| match event {

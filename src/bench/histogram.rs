@@ -1,4 +1,4 @@
-//! A latency histogram, in which every value is within 1%.
+//! A latency histogram, in which every value is within 1%, also the maximum.
 
 use std::time::Duration;
 

@@ -21,6 +21,8 @@ const LIMITED_CHUNK_BYTES: usize = 16 << 10;
 const CHUNKS_MAX: usize = 1_024;
 /// A member's request headers fit in this.
 const HEAD_BYTES: usize = 1 << 10;
+/// The header in which a Raft request names its sender.
+pub const SENDER_HEADER: &str = "x-server-from: ";
 
 /// The properties of each direction of each connection.
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,7 +36,8 @@ pub struct Link {
 /// Data that has arrived at the relay.
 #[derive(Clone, Copy, Debug)]
 pub struct Chunk<'a> {
-    /// The first bytes that the dialer has sent, in lower case. A member names itself there.
+    /// The start of the first request that names the dialing member, in lower case. Until there is
+    /// one, it is empty: a connection may begin with a probe, which names nobody.
     pub head: &'a str,
     pub is_from_dialer: bool,
     /// 0 is the end of the stream.
@@ -204,10 +207,11 @@ impl Shared {
                 set_socket_recv_buffer_size(source, 2 * capacity)?;
             }
             let len = source.read(&mut buffer[..capacity]).unwrap_or(0);
-            if from == 0 {
-                let head =
-                    || String::from_utf8_lossy(&buffer[..len.min(HEAD_BYTES)]).to_lowercase();
-                connection.head.get_or_init(head);
+            if from == 0 && connection.head.get().is_none() {
+                let head = String::from_utf8_lossy(&buffer[..len.min(HEAD_BYTES)]).to_lowercase();
+                if head.contains(SENDER_HEADER) {
+                    connection.head.get_or_init(|| head);
+                }
             }
             let mut allowed = len;
             if let Verdict::CloseAfter(limit) = self.judge(connection, from == 0, len) {
@@ -296,15 +300,17 @@ mod tests {
 
     #[test]
     fn held_data_waits_for_the_next_rule() {
-        let (relay, mut dialer, target) = connect(Link::default());
+        let (relay, mut dialer, mut target) = connect(Link::default());
+        dialer.write_all(b"probe").unwrap();
+        target.read_exact(&mut [0; 5]).unwrap();
         let (sender, heads) = mpsc::channel();
         relay.set_rule(move |chunk| {
             drop(sender.send(chunk.head.to_owned()));
             Verdict::Hold
         });
-        dialer.write_all(b"HELLO").unwrap();
-        assert_eq!(heads.recv().unwrap(), "hello");
+        dialer.write_all(b"X-Server-From: 1").unwrap();
+        assert_eq!(heads.recv().unwrap(), "x-server-from: 1");
         relay.set_rule(|_| Verdict::CloseAfter(2));
-        assert_eq!(io::read_to_string(target).unwrap(), "HE");
+        assert_eq!(io::read_to_string(target).unwrap(), "X-");
     }
 }

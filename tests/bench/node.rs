@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use norn_node::{
-    CallId, Config, Credentials, Error, Host, Member, Method, Node, NodeEvent, NodeInput, Ports,
-    Start, StreamId, Time,
+    CallId, ChunkedRange, Config, Credentials, Error, Host, Member, Method, Node, NodeEvent,
+    NodeInput, Ports, RangeStep, Start, StreamId, Time,
 };
 use norn_proto::etcdserverpb as pb;
 use norn_raft::Message;
@@ -30,6 +30,7 @@ const SNAPSHOT_COUNT: u64 = 10_000;
 #[derive(Default)]
 struct Sink {
     replies: u64,
+    ranges: Vec<ChunkedRange>,
 }
 
 impl Ports for Sink {
@@ -38,6 +39,10 @@ impl Ports for Sink {
     fn reply(&mut self, _: CallId, result: Result<Bytes, Error>) {
         result.expect("an accepted request");
         self.replies += 1;
+    }
+
+    fn range(&mut self, _: CallId, range: ChunkedRange) {
+        self.ranges.push(range);
     }
 
     fn watch(&mut self, _: StreamId, _: Bytes) {}
@@ -66,8 +71,12 @@ impl SingleNode {
         let reader = disk.clone();
         let now = Time::from_ms(1);
         let node = Node::open(&mut disk, reader, config, now).expect("an empty disk");
-        let mut single =
-            SingleNode { host: Host::new(node, disk), sink: Sink::default(), now, call_id: 0 };
+        let mut single = SingleNode {
+            host: Host::streaming(node, disk),
+            sink: Sink::default(),
+            now,
+            call_id: 0,
+        };
         while !single.host.node().lessor().is_primary() {
             single.now = single.now + 10;
             single.host.run_turn(single.now, [NodeInput::Wake], &mut single.sink);
@@ -86,6 +95,10 @@ impl SingleNode {
             NodeInput::Call { id: CallId(*call_id), method, body, credentials: Credentials::None }
         });
         self.host.run_turn(self.now, inputs, &mut self.sink);
+        for mut range in self.sink.ranges.drain(..) {
+            while !matches!(range.next(self.host.node()).expect("a chunk"), RangeStep::Over) {}
+            self.sink.replies += 1;
+        }
         assert_eq!(self.sink.replies, self.call_id);
     }
 }

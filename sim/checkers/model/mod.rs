@@ -216,7 +216,8 @@ impl Model {
     fn execute(&mut self, request: &Request, user: &User) -> Result<Response, Error> {
         self.tables.check_alarms(request)?;
         self.present().check_permissions(request, user)?;
-        let mut view = ModelView::of(&self.present());
+        let present = self.present();
+        let mut view = ModelView::of(self, present.revision, present.compacted);
         let response = match request {
             Request::Put(r) => Response::Put(view.put(r)?),
             Request::DeleteRange(r) => Response::DeleteRange(view.delete(r)),

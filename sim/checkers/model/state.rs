@@ -128,7 +128,8 @@ impl ModelState<'_> {
         if !matches!(request, Request::LeaseKeepAlive(_) | Request::LeaseTimeToLive(_)) {
             self.check_permissions(request, user)?;
         }
-        let (mut view, tables) = (ModelView::of(self), self.tables);
+        let (mut view, tables) =
+            (ModelView::of(self.model, self.revision, self.compacted), self.tables);
         Ok(self.with_header(match request {
             Request::Range(r) => Response::Range(view.checked_range(r)?),
             Request::RangeStream(r) => Response::RangeStream(view.checked_range(r)?),

@@ -14,7 +14,6 @@ use pb::request_op::Request;
 use pb::response_op::Response;
 
 use super::Model;
-use super::state::ModelState;
 use super::validation::has_filters;
 pub use crate::event_log::watch_history::range_contains;
 
@@ -67,9 +66,9 @@ impl<'a> ModelView<'a> {
     }
 
     /// Only the newest state may be written.
-    pub(super) fn of(state: &ModelState<'a>) -> ModelView<'a> {
-        let at = ModelView::at(state.model, state.revision);
-        ModelView { compacted: state.compacted, has_headers: true, may_reject: true, ..at }
+    pub(super) fn of(model: &'a Model, revision: i64, compacted: i64) -> ModelView<'a> {
+        let at = ModelView::at(model, revision);
+        ModelView { compacted, has_headers: true, may_reject: true, ..at }
     }
 
     /// A range on its own, for which a negative revision is the current one.

@@ -3,11 +3,13 @@
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
+use std::time::Duration;
 
 use bytes::Bytes;
 use norn_node::{Credentials, Error};
 use norn_proto::etcdserverpb as pb;
 use norn_tests::command::find_tool;
+use norn_tests::poll::until_async;
 use norn_tests::raw_grpc::{Connection, GrpcStatus, OpenCall, frame_message};
 use norn_tests::{Server, ServerSetup};
 use prost::Message;
@@ -144,7 +146,7 @@ impl Etcd {
 }
 
 fn expect(checked: CheckResult) {
-    checked.unwrap_or_else(|failure| println!("{}\n{}", failure.promise, failure.detail));
+    checked.unwrap_or_else(|failure| panic!("{}\n{}", failure.promise, failure.detail));
 }
 
 /// The response in the form of [`Request::decode_response`].
@@ -182,6 +184,13 @@ async fn run_seed(binary: &std::path::Path, seed: u64) {
         (Connection::open(&server.client_address()).await.unwrap(), File::open(wal).unwrap());
     let (model, check, root_token) = (Model::new(), ResponseCheck::default(), String::new());
     let mut etcd = Etcd { connection, wal, wal_offset: 0, model, check, root_token, applied: 0 };
+    // Until then, etcd differs as documented.
+    until_async("etcd's storage version", Duration::from_secs(60), async || {
+        let response = etcd.open(&Request::Status(pb::StatusRequest {}), "").await.next().await;
+        let version = pb::StatusResponse::decode(response.ok()?).ok()?.storage_version;
+        (version != "3.5.0").then_some(())
+    })
+    .await;
     etcd.follow_log();
     etcd.applied = etcd.model.applied;
     let id = *etcd.model.state(etcd.applied).tables.members.keys().next().unwrap();

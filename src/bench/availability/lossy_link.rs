@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use norn_faults::relay::{Link, Relay, SMALL_PACKET_BYTES, Verdict};
+use norn_faults::relay::{Link, Relay, SENDER_HEADER, SMALL_PACKET_BYTES, Verdict};
 
 use super::traffic::address;
 
@@ -28,7 +28,7 @@ impl LossyLinks {
 
     pub fn lose_large_packets(&self, peer_url: &str, id: u64) {
         for (url, relay) in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter() {
-            let (is_own, header) = (url == peer_url, format!("x-server-from: {id:x}\r\n"));
+            let (is_own, header) = (url == peer_url, format!("{SENDER_HEADER}{id:x}\r\n"));
             relay.set_rule(move |chunk| {
                 let is_victim =
                     if chunk.is_from_dialer { chunk.head.contains(&header) } else { is_own };

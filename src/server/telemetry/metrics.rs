@@ -1,5 +1,6 @@
 //! Metrics in Prometheus' text format, with etcd's names, help texts and buckets. Norn's own
-//! metrics start with `norn_`. A test restricts all other names to those in `tests/it/observability/metrics.txt`.
+//! metrics start with `norn_`. A test restricts all other names to those in
+//! `tests/it/observability/metrics.txt`.
 //!
 //! Some of etcd's metrics are missing here, or never change:
 //! - `go_*` is missing, because there is no Go runtime.

@@ -46,7 +46,8 @@ pub(crate) fn run(line: &CommandLine) -> CommandResult {
         "{}\nThe snapshot is {output}. If a majority of the members is healthy, replace this member instead of restoring.\n\
          To start a new cluster from the snapshot, stop all old members, and run:\n\n  \
          nornutl snapshot restore {output} --data-dir NEW-DIR --name {name} \\\n    \
-         --initial-cluster {} --initial-advertise-peer-urls {}{bump}\n",
+         --initial-cluster {} --initial-advertise-peer-urls {} \\\n    \
+         --initial-cluster-token NEW-TOKEN{bump}\n",
         salvaged.report,
         cluster.join(","),
         urls.join(","),

@@ -1,6 +1,6 @@
 //! A relay in front of each member's peer port, which acts as a faulty network.
 
-use norn_faults::relay::{Link, Relay, SMALL_PACKET_BYTES, Verdict};
+use norn_faults::relay::{Link, Relay, SENDER_HEADER, SMALL_PACKET_BYTES, Verdict};
 use norn_tests::{Cluster, Server, ServerSetup};
 
 pub struct PeerRelay(Relay);
@@ -10,7 +10,7 @@ impl PeerRelay {
     /// all members.
     pub fn reject(&self, id: Option<u64>) {
         let header =
-            format!("x-server-from: {}", id.map(|id| format!("{id:x}")).unwrap_or_default());
+            format!("{SENDER_HEADER}{}", id.map(|id| format!("{id:x}")).unwrap_or_default());
         let rejected = header.clone();
         self.0.set_rule(move |chunk| match chunk.head.contains(&rejected) {
             true => Verdict::CloseAfter(0),

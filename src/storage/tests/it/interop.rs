@@ -1,4 +1,5 @@
-//! Files that etcd has written. `tests/it/migrating/etcd_data_compat.rs` covers the other direction.
+//! Files that etcd has written. `tests/it/migrating/etcd_data_compat.rs` covers the other
+//! direction.
 
 use std::path::{Path, PathBuf};
 
