@@ -22,7 +22,7 @@ use norn_utl::snapshot::restore::RestoreOptions;
 use crate::checkers::invariants::hash::HashCheck;
 use crate::checkers::invariants::state;
 use crate::checkers::model::Model;
-use crate::checkers::responses::check_database;
+use crate::checkers::responses::check_forked_database;
 use crate::core_tier::disk::SimDisk;
 use crate::core_tier::member::TurnOutputs;
 use crate::core_tier::world::World;
@@ -63,12 +63,15 @@ impl RestoredCluster {
         lost: &Path,
         saved: &Path,
         gap: i64,
+        last_index: u64,
         model: &Model,
     ) -> Result<RestoredCluster, Failure> {
         let source = SourceDatabase::from_path(lost, EntryScope::Committed, Duration::ZERO)
             .map_err(violation)?;
         let database = Database::from_file(&source.path).map_err(violation)?;
-        let index = check_database(&expect_io(std::fs::read(&source.path)).into(), model, None)?;
+        // A sole voter elects itself also offline, and appends an entry.
+        let file = expect_io(std::fs::read(&source.path)).into();
+        let index = check_forked_database(&file, model, None, last_index)?;
         let url = |name: &str| format!("http://{name}:2380");
         let cluster = NAMES.map(|name| (name.to_owned(), vec![url(name)])).into();
         let mut hosts = BTreeMap::new();
@@ -242,9 +245,10 @@ pub fn restore(seed: u64) -> Result<usize, Failure> {
     let mut disk = SimDisk::wrapping(disk);
     let reader = disk.clone();
     let node = Node::open(&mut disk, reader, config, Time::default());
-    let commit = node.map_err(violation)?.raft().committed();
+    let node = node.map_err(violation)?;
+    let (commit, last_index) = (node.raft().committed(), node.raft().last_index().0);
     let least = world.raft.model.at_index.get(&commit.0).map_or(1, |(revision, _)| *revision);
     let gap = if seed.is_multiple_of(2) { 0 } else { REVISION_BUMP };
-    RestoredCluster::restore(&lost, &dir.path().join("saved"), gap, &world.raft.model)?
+    RestoredCluster::restore(&lost, &dir.path().join("saved"), gap, last_index, &world.raft.model)?
         .check_against_model(&world, least, gap)
 }

@@ -109,11 +109,12 @@ fn resuming_from_an_image_gives_the_same_trace() {
     assert!(images > 200, "{images}");
 }
 
-/// Each planted bug must be found within ten seeds. A check that finds nothing cannot be trusted.
+/// Each planted bug must be found within thirty seeds, half of which are short overlaps. A check
+/// that finds nothing cannot be trusted.
 #[test]
 fn planted_bugs_are_caught() {
     for (name, bug) in BUGS {
-        let caught = (0..10).find(|n| run_seed(*n, Profile::Swarm, Some(bug)).failure.is_some());
+        let caught = (0..30).find(|n| run_seed(*n, Profile::Swarm, Some(bug)).failure.is_some());
         assert!(caught.is_some(), "{name} went unnoticed");
     }
 }

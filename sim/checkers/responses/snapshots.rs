@@ -29,6 +29,16 @@ pub(crate) fn check_database(
     model: &Model,
     expected_index: Option<u64>,
 ) -> Result<u64, Failure> {
+    check_forked_database(file, model, expected_index, u64::MAX)
+}
+
+/// Like [`check_database`], for a log whose entries after `last_shared` are empty ones of its own.
+pub(crate) fn check_forked_database(
+    file: &Bytes,
+    model: &Model,
+    expected_index: Option<u64>,
+    last_shared: u64,
+) -> Result<u64, Failure> {
     let failure = |detail| Failure::new("A saved snapshot has the state of one entry.", detail);
     let damaged = |error: BoltError| failure(format!("{error:?}"));
     let reader = BoltReader::open(file.clone()).map_err(damaged)?;
@@ -39,6 +49,7 @@ pub(crate) fn check_database(
     if expected_index.is_some_and(|expected| expected != index) {
         return Err(failure(format!("it ends with entry {index}")));
     }
+    let index = index.min(last_shared);
     if !model.at_index.contains_key(&index) {
         return Ok(index);
     }
@@ -61,7 +72,10 @@ pub(crate) fn check_database(
         roles: state.tables.auth.roles.keys().cloned().map(Bytes::from).collect(),
     };
     expected.leases.sort();
-    if actual == expected { Ok(index) } else { Err(failure(first_difference(&actual, &expected))) }
+    if actual != expected {
+        return Err(failure(format!("at entry {index}, {}", first_difference(&actual, &expected))));
+    }
+    Ok(index)
 }
 
 fn rows(reader: &BoltReader<Bytes>, bucket: &str) -> Result<Vec<(Bytes, Bytes)>, BoltError> {

@@ -56,13 +56,13 @@ fn violated_invariant(output: &Output) -> String {
 fn failure_is_saved_shrunk_replayed_and_reported() {
     let dir = test_dir("story");
     let sweep =
-        ["sweep", "--seeds", "22..60", "--bug", "stale-read", "--quiet", "--keep", "failures"];
+        ["sweep", "--seeds", "29..60", "--bug", "stale-read", "--quiet", "--keep", "failures"];
     let swept = run_sim(&sweep, &dir);
     // Which seed fails first changes with the generator.
     let kept = std::fs::read_dir(dir.join("failures")).unwrap().next().unwrap().unwrap().path();
     let seed = SavedFailure::read(&kept).unwrap().case().unwrap().seed;
     assert_output(&swept, 2, &format!("replay: cargo sim run --seed {seed} --bug stale-read"));
-    assert_eq!(last_line(&swept), format!("passed {} of {}", seed - 22, seed - 21));
+    assert_eq!(last_line(&swept), format!("passed {} of {}", seed - 29, seed - 28));
     assert!(kept.ends_with(format!("core-swarm-{seed}-stale-read.case")));
 
     let kept = kept.to_str().unwrap();

@@ -147,7 +147,7 @@ impl<R: Reader> Node<R> {
                 let range = convert::range_request(&decode(body)?)?.range;
                 state.check_range(turn, &range).map(|()| Dispatch::Respond(Bytes::new()))
             }
-            Method::Downgrade => downgrade::begin(state, &decode(body)?),
+            Method::Downgrade => downgrade::begin(&decode(body)?),
             Method::Barrier => Ok(Dispatch::ReadIndex(ReadKind::Barrier)),
             Method::Export => self.snapshots.exports.enqueue_for_client(turn, call_id, &body),
         }

@@ -19,11 +19,8 @@ use crate::versions::parse_version;
 use crate::{Error, Reader};
 
 /// Starts a Downgrade call. This member may be lagging, so it needs a ReadIndex round to know
-/// whether a downgrade is in progress.
-pub(crate) fn begin<R: Reader>(
-    state: &State<R>,
-    r: &pb::DowngradeRequest,
-) -> Result<Dispatch, Error> {
+/// the cluster version, and whether a downgrade is in progress.
+pub(crate) fn begin(r: &pb::DowngradeRequest) -> Result<Dispatch, Error> {
     let target = || parse_target(&r.version).ok_or(Error::WrongDowngradeVersionFormat);
     let downgrade = match DowngradeAction::try_from(r.action) {
         Ok(DowngradeAction::Validate) => Downgrade::Validate(target()?),
@@ -31,9 +28,6 @@ pub(crate) fn begin<R: Reader>(
         Ok(DowngradeAction::Cancel) => Downgrade::Cancel,
         Err(_) => return Err(Error::UnknownMethod),
     };
-    if state.cluster_version.is_none() && downgrade != Downgrade::Cancel {
-        return Err(Error::ClusterVersionUnavailable);
-    }
     Ok(Dispatch::ReadIndex(ReadKind::Downgrade(downgrade)))
 }
 
@@ -52,8 +46,8 @@ pub(crate) fn handle_after_read_index<R: Reader>(
         }
         Downgrade::Cancel => return Err(Error::NoInflightDowngrade),
     };
-    let current = state.cluster_version.as_deref().and_then(parse_version);
-    if current.and_then(previous_minor) != Some(target) {
+    let current = state.cluster_version.as_deref().ok_or(Error::ClusterVersionUnavailable)?;
+    if parse_version(current).and_then(previous_minor) != Some(target) {
         return Err(Error::InvalidDowngradeTargetVersion);
     }
     if is_in_progress {
