@@ -21,7 +21,9 @@ use crate::event_log::api_coverage;
 use crate::event_log::difference::first_difference;
 use crate::event_log::history::{CheckResult, Failure};
 use crate::workload::rpc::{Request, Response};
-pub(crate) use snapshots::{check_database, check_forked_database};
+pub(crate) use snapshots::check_database;
+#[cfg(not(target_family = "wasm"))]
+pub(crate) use snapshots::check_forked_database;
 
 /// What lies between a client and the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -33,24 +33,27 @@
 //!     }
 //! }
 //!
-//! let mut disk = MemDisk::new();
-//! let options = Options::new(NodeId(1), vec![NodeId(1)], 42);
-//! let mut replica = Replica::<Text>::open(&mut disk, &options)?;
-//! while !replica.raft().is_leader() {
-//!     replica.tick();
-//!     replica.poll(&mut disk)?;
-//! }
-//! replica.propose("hello".into())?;
-//! assert!(matches!(replica.poll(&mut disk)?[..], [Event::Applied { output: 5, .. }]));
+//! fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let mut disk = MemDisk::new();
+//!     let options = Options::new(NodeId(1), vec![NodeId(1)], 42);
+//!     let mut replica = Replica::<Text>::open(&mut disk, &options)?;
+//!     while !replica.raft().is_leader() {
+//!         replica.tick();
+//!         replica.poll(&mut disk)?;
+//!     }
+//!     replica.propose("hello".into())?;
+//!     assert!(matches!(replica.poll(&mut disk)?[..], [Event::Applied { output: 5, .. }]));
 //!
-//! // The command survives a power loss.
-//! disk.crash(7);
-//! let mut replica = Replica::<Text>::open(&mut disk, &Options::new(NodeId(1), vec![NodeId(1)], 43))?;
-//! while replica.state().0 != b"hello" {
-//!     replica.tick();
-//!     replica.poll(&mut disk)?;
+//!     // The command survives a power loss.
+//!     disk.crash(7);
+//!     let options = Options::new(NodeId(1), vec![NodeId(1)], 43);
+//!     let mut replica = Replica::<Text>::open(&mut disk, &options)?;
+//!     while replica.state().0 != b"hello" {
+//!         replica.tick();
+//!         replica.poll(&mut disk)?;
+//!     }
+//!     Ok(())
 //! }
-//! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
 //! `examples/ledger` is a complete service, which runs over TCP and in a simulation.

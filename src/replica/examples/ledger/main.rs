@@ -35,14 +35,19 @@ fn run(args: &[&str]) -> Result<()> {
             let listener = listener.map_err(|error| format!("{}: {error}", addresses[id - 1]))?;
             tcp::serve(listener, &addresses, id as u64, dir.as_ref())
         }
-        ["call", addresses, ref words @ ..] if !words.is_empty() => {
-            println!("{}", tcp::call(&Vec::from_iter(addresses.split(',')), &words.join(" "))?);
+        ["call", addresses, ref words @ ..] if addresses.contains(':') && !words.is_empty() => {
+            let response = tcp::call(&Vec::from_iter(addresses.split(',')), &words.join(" "))?;
+            if let Some(reason) = response.strip_prefix(service::REFUSED) {
+                return Err(reason.into());
+            }
+            println!("{response}");
             Ok(())
         }
         ["simulate", seeds] => {
             let (first, end) = seeds.split_once("..").ok_or(USAGE)?;
+            let seeds = Some(first.parse()?..end.parse()?).filter(|it| !it.is_empty());
             let mut responses = 0;
-            for seed in first.parse()?..end.parse()? {
+            for seed in seeds.ok_or("END must be above FIRST")? {
                 responses +=
                     simulation::run(seed).map_err(|error| format!("seed {seed}: {error}"))?;
             }

@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::accounts::Accounts;
 
 pub const INITIAL_VOTERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+/// Begins the response to a command that has changed nothing.
+pub const REFUSED: &str = "refused: ";
 /// Requests that wait for a response. The oldest is dropped, and its client retries.
 const PENDING_MAX: usize = 1_000;
 /// Responses that are kept for retries. A retry must arrive before this many other commands do.
@@ -38,7 +40,7 @@ impl StateMachine for Ledger {
         if let Some((_, response)) = self.responses.iter().find(|(id, _)| *id == request.id) {
             return Some((request, response.clone()));
         }
-        let response = self.accounts.execute(&request.text).err().unwrap_or("ok").to_owned();
+        let response = describe(self.accounts.execute(&request.text));
         self.responses.drain(..self.responses.len().saturating_sub(REMEMBERED_MAX - 1));
         self.responses.push_back((request.id, response.clone()));
         Some((request, response))
@@ -126,6 +128,10 @@ impl<C> Service<C> {
         let voters = self.replica.raft().conf_state().voters;
         (voters.contains(&id) == is_voter).then(|| "ok".to_owned())
     }
+}
+
+pub fn describe(result: Result<(), &str>) -> String {
+    result.map_or_else(|reason| format!("{REFUSED}{reason}"), |()| "ok".to_owned())
 }
 
 fn membership_change(text: &str) -> Option<(NodeId, bool)> {

@@ -8,7 +8,7 @@ use norn_storage::MemDisk;
 
 use crate::Result;
 use crate::accounts::Accounts;
-use crate::service::{INITIAL_VOTERS, Request, Service};
+use crate::service::{INITIAL_VOTERS, Request, Service, describe};
 
 const MACHINES: u64 = 5;
 /// A step is a tick on every machine. After the faults, every request must get its response.
@@ -27,7 +27,7 @@ struct Simulation {
     calls: BTreeMap<u64, (Request, usize)>,
     /// The model after each command, with that command's index, and its responses by ID.
     history: Vec<(Index, Accounts)>,
-    expected: BTreeMap<u64, &'static str>,
+    expected: BTreeMap<u64, String>,
     responses: usize,
 }
 
@@ -132,7 +132,7 @@ impl Simulation {
     fn update_model(&mut self, (index, request): (Index, Request)) -> Result<()> {
         let (last, mut model) = self.history.last().expect("it begins with the empty one").clone();
         if index > last && !self.expected.contains_key(&request.id) {
-            self.expected.insert(request.id, model.execute(&request.text).err().unwrap_or("ok"));
+            self.expected.insert(request.id, describe(model.execute(&request.text)));
             model.check().map_err(|error| format!("after `{}`, {error}", request.text))?;
             self.history.push((index, model));
         }
@@ -147,7 +147,7 @@ impl Simulation {
         if actual == model {
             Ok(())
         } else {
-            Err(format!("{at} has\n{actual:?}, not\n{model:?}").into())
+            Err(format!("{at} has\n{actual:?}, but the model has\n{model:?}").into())
         }
     }
 
@@ -155,7 +155,7 @@ impl Simulation {
     fn check_response(&mut self, (id, response): (u64, String)) -> Result<()> {
         let Some((request, sent_at)) = self.calls.remove(&id) else { return Ok(()) };
         let reads = self.history[sent_at - 1..].iter().filter_map(|it| it.1.query(&request.text));
-        let allowed = Vec::from_iter(reads.chain(self.expected.get(&id).map(|it| it.to_string())));
+        let allowed = Vec::from_iter(reads.chain(self.expected.get(&id).cloned()));
         self.responses += 1;
         let wrong =
             || format!("`{}` got {response:?}, not one of {allowed:?}", request.text).into();

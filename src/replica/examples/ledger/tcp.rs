@@ -80,6 +80,9 @@ pub fn call(addresses: &[&str], text: &str) -> Result<String> {
         let sent = connect(address).and_then(|stream| write_frame(stream, CLIENT, &request));
         match sent.and_then(|mut stream| read_frame(&mut stream)) {
             Ok((_, response)) => return Ok(String::from_utf8(response)?),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                eprintln!("{address}: no response")
+            }
             Err(_) => std::thread::sleep(TICK),
         }
     }
