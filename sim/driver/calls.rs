@@ -205,8 +205,7 @@ impl HistoryWatch {
         self.history.responses.retain(|response| !(response.created && response.canceled));
         let events = self.history.responses.iter_mut().flat_map(|response| &mut response.events);
         for event in events.filter(|_| !self.has_previous) {
-            let before =
-                event.kv.as_ref().and_then(|kv| model.get_at(&kv.key, kv.mod_revision - 1));
+            let before = event.kv.as_ref().and_then(|kv| model.previous_of(kv));
             if std::mem::replace(&mut event.prev_kv, before).is_some() {
                 return Err(Failure::new(
                     "An event has prev_kv only on request.",

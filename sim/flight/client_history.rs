@@ -300,7 +300,7 @@ impl ClientHistory {
                 let events = span.responses.iter_mut().flat_map(|response| &mut response.events);
                 for event in events {
                     let kv = event.kv.as_ref();
-                    event.prev_kv = kv.and_then(|kv| model.get_at(&kv.key, kv.mod_revision - 1));
+                    event.prev_kv = kv.and_then(|kv| model.previous_of(kv));
                 }
             }
             watch::check(span, model, None)?;

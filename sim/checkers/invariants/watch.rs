@@ -98,8 +98,7 @@ pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckRes
                     what,
                 ));
             }
-            // A transaction may delete a key and create it again.
-            let before = model.get_at(&got.key, got.mod_revision - 1).filter(|_| got.version != 1);
+            let before = model.previous_of(&got);
             let may_miss = before.is_none() || got.mod_revision <= model.compacted;
             if event.prev_kv != before && !(event.prev_kv.is_none() && may_miss) {
                 let what = format!("{:?}, expected {before:?}", event.prev_kv);

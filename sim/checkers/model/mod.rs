@@ -131,6 +131,12 @@ impl Model {
         newest_value(self.states.get(key)?.range(..=revision).next_back())
     }
 
+    /// The `prev_kv` of an event. One that creates its key has none, even if the same transaction
+    /// has deleted that key.
+    pub(crate) fn previous_of(&self, kv: &KeyValue) -> Option<KeyValue> {
+        self.get_at(&kv.key, kv.mod_revision - 1).filter(|_| kv.create_revision != kv.mod_revision)
+    }
+
     /// For each key from this one on: its states by revision. Version 0 is a deletion.
     pub(crate) fn histories(&self, from: &str) -> impl Iterator<Item = &BTreeMap<i64, KeyValue>> {
         self.states.range(Bytes::copy_from_slice(from.as_bytes())..).map(|(_, states)| states)

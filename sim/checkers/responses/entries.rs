@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine as _};
 use norn_node::Error;
 use norn_proto::etcdserverpb as pb;
 use pb::downgrade_request::DowngradeAction;
@@ -58,8 +58,12 @@ impl ResponseCheck {
             }
             let is_match = self.comparable(&model.state(*index), exchange, actual, &logged.result)
                 == logged.result;
-            if is_match && self.learn_token(*index, &logged.request, actual) {
-                self.claimed.insert(*index);
+            if is_match && self.learn_token(&model.state(*index), &logged.request, actual) {
+                // A failed grant does not tell which ID its member had drawn, and so which entry.
+                if !matches!((&exchange.request, actual), (Request::LeaseGrant(r), Err(_)) if r.id == 0)
+                {
+                    self.claimed.insert(*index);
+                }
                 return Ok(());
             }
             closest = Some(Box::new((*index, logged.result.clone())));
@@ -89,10 +93,9 @@ impl ResponseCheck {
                         .then_some(Error::NoInflightDowngrade),
                 }
             }
-            Request::Downgrade(_) => state
-                .read(request, &User::default())
-                .err()
-                .filter(|_| is_current || tables.version.is_none()),
+            Request::Downgrade(_) => {
+                state.read(request, &User::default()).err().filter(|_| is_current)
+            }
             Request::MemberPromote(r) => match tables.members.get(&r.id) {
                 None => Some(Error::MemberNotFound),
                 Some(member) => (!member.is_learner).then_some(Error::MemberNotLearner),
@@ -159,17 +162,26 @@ impl ResponseCheck {
     }
 
     /// Remembers the token of a login. False if it is not that of this entry.
-    fn learn_token(&mut self, index: u64, logged: &Request, actual: &Outcome) -> bool {
+    fn learn_token(&mut self, state: &ModelState<'_>, logged: &Request, actual: &Outcome) -> bool {
         let (Request::Authenticate(r), Ok(Response::Authenticate(response))) = (logged, actual)
         else {
             return true;
         };
-        let (token, issued) = (response.token.clone(), (r.name.clone(), index));
-        (is_jwt(&token) || token.ends_with(&format!(".{}", index - 1))) && {
-            self.tokens.insert(token, issued);
-            true
+        let is_own = match is_jwt(&response.token) {
+            // A server logs in again if the users have changed meanwhile, which leaves two entries.
+            true => jwt_revision(&response.token) == Some(state.tables.auth.revision),
+            false => response.token.ends_with(&format!(".{}", state.index - 1)),
+        };
+        if is_own {
+            self.tokens.insert(response.token.clone(), (r.name.clone(), state.index));
         }
+        is_own
     }
+}
+
+fn jwt_revision(token: &str) -> Option<u64> {
+    let claims = BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
+    serde_json::from_slice::<serde_json::Value>(&claims).ok()?["revision"].as_u64()
 }
 
 /// Whether the entry of this request names the user who sent it.

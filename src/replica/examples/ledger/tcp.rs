@@ -81,7 +81,7 @@ pub fn call(addresses: &[&str], text: &str) -> Result<String> {
         match sent.and_then(|mut stream| read_frame(&mut stream)) {
             Ok((_, response)) => return Ok(String::from_utf8(response)?),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                eprintln!("{address}: no response")
+                eprintln!("{address}: no response");
             }
             Err(_) => std::thread::sleep(TICK),
         }
