@@ -70,6 +70,10 @@ impl ResponseCheck {
             {
                 true
             }
+            // Only the core tier passes a client's token on with its login.
+            Error::InvalidAuthToken if matches!(request, Request::Authenticate(_)) => {
+                exchange.path == Path::Node && matches!(exchange.credentials, Credentials::Token(_))
+            }
             Error::InvalidAuthToken => {
                 let mut states = model.table_changes(first.index);
                 self.may_lack_token(exchange) && states.any(|state| state.tables.auth.is_enabled)
