@@ -196,6 +196,12 @@ impl ResponseCheck {
             validate(request).err(),
             user.clone().and_then(|user| state.admit(request, &user)).err(),
             is_too_large.then_some(Error::RequestTooLarge),
+            // As in etcd, a watch's permission is checked before its range.
+            (user
+                .as_ref()
+                .ok()
+                .filter(|_| matches!(request, Request::Watch(_)) && validate(request).is_err()))
+            .and_then(|user| state.check_permissions(request, user).err()),
         ];
         errors.into_iter().flatten().collect()
     }

@@ -162,6 +162,7 @@ impl Cluster for DrivenCluster<'_> {
         let mut members = self.state.members.borrow_mut();
         if scenarios::can_repair(&self.state.options) && members.iter().all(|it| !it.is_rotten) {
             members[node].is_rotten = true;
+            self.state.counts.borrow_mut().flipped_bits += 1;
             damage::remove_store(&world::disk_of(node));
         }
     }

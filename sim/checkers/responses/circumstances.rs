@@ -3,7 +3,7 @@
 
 use norn_node::{Credentials, Error};
 
-use super::{Exchange, Path, ResponseCheck};
+use super::{Exchange, Path, ResponseCheck, is_jwt};
 use crate::checkers::model::Model;
 use crate::checkers::model::validation::{Consistency, consistency, needs_space};
 use crate::workload::rpc::Request;
@@ -69,6 +69,15 @@ impl ResponseCheck {
                 if exchange.path == Path::Library =>
             {
                 true
+            }
+            // A follower can forward only a simple token to the leader.
+            Error::UserEmpty if matches!(request, Request::MemberPromote(_)) => {
+                let is_forwardable =
+                    matches!(&exchange.credentials, Credentials::Token(it) if !is_jwt(it));
+                let mut states = model.table_changes(first.index);
+                exchange.path != Path::Node
+                    && !is_forwardable
+                    && states.any(|state| state.tables.auth.is_enabled)
             }
             // Only the core tier passes a client's token on with its login.
             Error::InvalidAuthToken if matches!(request, Request::Authenticate(_)) => {

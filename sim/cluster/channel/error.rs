@@ -61,8 +61,10 @@ impl CallError {
         let is_valid = match Error::FIXED.iter().find(|error| error.to_string() == message) {
             // Locks and elections lose the code.
             Some(error) => is(error.code()) || is(Code::Unknown),
-            // Storage errors name their file.
-            None if is(Code::Internal) => message.contains("member/"),
+            // Storage errors name their file, unless an installation has ended a download.
+            None if is(Code::Internal) => {
+                message.contains("member/") || message.ends_with("request the snapshot again")
+            }
             None => {
                 !(is(Code::InvalidArgument)
                     || is(Code::NotFound)
