@@ -10,14 +10,13 @@ use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue, Method as HttpMethod, Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::{Frame, Incoming};
-use norn_node::{
-    CLUSTER_VERSION, Credentials, Error, Method, NodeInput, SERVER_VERSION, parse_version,
-};
+use norn_node::{CLUSTER_VERSION, Error, Method, NodeInput, SERVER_VERSION, parse_version};
 use norn_proto::{etcdserverpb as pb, leasepb};
 use norn_raft::codec;
 use norn_storage::FileName;
 use prost::Message;
 
+use crate::client_api::auth::stream_credentials;
 use crate::client_api::http::routes;
 use crate::connections::dialer::CLUSTER_ID;
 use crate::connections::reply::{Body, JSON, PLAIN, page};
@@ -460,8 +459,8 @@ async fn promote(core: &Rc<Core>, id: &str, headers: &HeaderMap) -> Response<Bod
         return page(400, PLAIN, "member id is not a number\n");
     };
     let body = pb::MemberPromoteRequest { id }.encode_to_vec().into();
-    let token = headers.get(AUTHORIZATION).and_then(|token| token.to_str().ok());
-    let by = token.map_or(Credentials::None, |token| Credentials::Token(token.into()));
+    // The certificate of this connection is a peer's, and names no user.
+    let by = stream_credentials(core, headers, &http::Extensions::new());
     match core.call_as(by, Method::MemberPromote, body).await {
         Ok(_) => page(200, JSON, members_json(core)),
         Err(error @ Error::MemberNotFound) => page(404, PLAIN, format!("{error}\n")),

@@ -3,7 +3,7 @@
 
 use norn_node::{Credentials, Error};
 
-use super::{Exchange, Path, ResponseCheck, is_jwt};
+use super::{Exchange, Path, ResponseCheck};
 use crate::checkers::model::Model;
 use crate::checkers::model::validation::{Consistency, consistency, needs_space};
 use crate::workload::rpc::Request;
@@ -70,10 +70,9 @@ impl ResponseCheck {
             {
                 true
             }
-            // A follower can forward only a simple token to the leader.
+            // A follower can forward a token to the leader, but not a certificate.
             Error::UserEmpty if matches!(request, Request::MemberPromote(_)) => {
-                let is_forwardable =
-                    matches!(&exchange.credentials, Credentials::Token(it) if !is_jwt(it));
+                let is_forwardable = matches!(&exchange.credentials, Credentials::Token(_));
                 let mut states = model.table_changes(first.index);
                 exchange.path != Path::Node
                     && !is_forwardable

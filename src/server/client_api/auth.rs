@@ -5,6 +5,7 @@ pub mod passwords;
 mod rpc;
 mod user_from_certificate;
 
+pub(crate) use caller::token;
 pub use caller::{Caller, ExpiringToken, credentials, stream_credentials};
 pub(crate) use rpc::Rpc;
 pub use user_from_certificate::user_from_certificate;

@@ -31,7 +31,7 @@ use self::framing::MessageReader;
 use self::request_stream::MessageSource;
 pub use self::request_stream::RequestStream;
 use crate::client_api::auth::{
-    Caller, ExpiringToken, Rpc, credentials, passwords, stream_credentials,
+    Caller, ExpiringToken, Rpc, credentials, passwords, stream_credentials, token,
 };
 use crate::connections::compression::{Compression, FromHeaders as _};
 use crate::connections::grpc_deadline::Deadline;
@@ -149,11 +149,16 @@ fn request_stream(
     };
     let (caller, remote) = (Caller { core: Rc::clone(core), by }, RemoteAddress::of(extensions));
     let certificate = TlsPeerIdentity::common_name_of(extensions);
+    let forwarded_token = match METHODS[route].route {
+        Route::Promote => token(headers).map(Box::from),
+        _ => None,
+    };
     RequestStream {
         caller,
         route,
         source,
         expiring,
+        forwarded_token,
         remote,
         certificate,
         span: None,
@@ -355,7 +360,9 @@ async fn serve_message(
         Route::Unary(method) => Reply::Message(rpc.call(method, message).await?),
         Route::TimeToLive => Reply::Message(leader_calls::time_to_live(rpc, message).await?),
         Route::Downgrade => Reply::Message(leader_calls::downgrade(rpc, message).await?),
-        Route::Promote => Reply::Message(leader_calls::promote(rpc, message).await?),
+        Route::Promote => Reply::Message(
+            leader_calls::promote(rpc, message, request.forwarded_token.as_deref()).await?,
+        ),
         Route::HealthCheck => Reply::Message(health::check(message)?),
         Route::HealthList => Reply::Message(Bytes::from_static(health::LIST)),
         Route::Recipe(recipe) => {

@@ -20,9 +20,16 @@ services! {
     passwords::authenticate -> Bytes,
     passwords::change_password -> Bytes,
     leader_calls::downgrade -> Bytes,
-    leader_calls::promote -> Bytes,
     leader_calls::time_to_live -> Bytes,
     streams::range -> Body,
+}
+
+pub async fn promote(caller: &Caller, message: Bytes) -> Result<Bytes, Status> {
+    let token = match &caller.by {
+        norn_node::Credentials::Token(token) => Some(&**token),
+        _ => None,
+    };
+    leader_calls::promote(&caller.into(), message, token).await
 }
 
 pub async fn snapshot(caller: &Caller) -> Result<Body, Status> {

@@ -70,7 +70,7 @@ impl ExpiringToken {
 
 /// The first token in a call's metadata. A non-ASCII value counts as an empty token, which belongs
 /// to no user.
-fn token(headers: &impl Metadata) -> Option<&str> {
+pub(crate) fn token(headers: &impl Metadata) -> Option<&str> {
     let name = ["token", "authorization"].into_iter().find(|name| headers.value(name).is_some())?;
     let token = headers.text(name).unwrap_or_default();
     Some(token.strip_prefix("Bearer ").unwrap_or(token))

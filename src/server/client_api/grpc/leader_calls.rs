@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use norn_node::{Credentials, Error, Method};
+use norn_node::{Error, Method};
 use norn_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use norn_proto::{etcdserverpb as pb, leasepb};
 use prost::Message;
@@ -158,16 +158,17 @@ const PERMANENT_PROMOTION_ERRORS: [Error; 7] = [
     Error::AuthOldRevision,
 ];
 
-/// Promotes a learner. The leader decides, because only it knows the learner's progress.
-pub(crate) async fn promote(rpc: &Rpc, message: Bytes) -> Result<Bytes, Status> {
+/// Promotes a learner. The leader decides, because only it knows the learner's progress. It
+/// checks `token` itself.
+pub(crate) async fn promote(
+    rpc: &Rpc,
+    message: Bytes,
+    token: Option<&str>,
+) -> Result<Bytes, Status> {
     let id = pb::MemberPromoteRequest::decode(message.clone())
         .map_err(|error| Status::from(Error::Malformed(error.to_string())))?
         .id;
     let timeout_ms = rpc.with_node(|node| node.config().request_timeout_ms());
-    let token = match &rpc.context.credentials {
-        Credentials::Token(token) => Some(&**token),
-        _ => None,
-    };
     let attempts = async {
         loop {
             match rpc.call(Method::MemberPromote, message.clone()).await {

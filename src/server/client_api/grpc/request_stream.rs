@@ -27,6 +27,8 @@ pub struct RequestStream {
     pub(super) source: MessageSource,
     /// The caller's JWT, if it may expire before the last message arrives.
     pub(super) expiring: Option<ExpiringToken>,
+    /// The caller's token as it was sent, if the call may be forwarded to the leader with it.
+    pub(super) forwarded_token: Option<Box<str>>,
     pub(super) remote: Option<SocketAddr>,
     /// See [`Origin::certificate`].
     pub(super) certificate: Option<Arc<str>>,
