@@ -6,7 +6,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue, Method as HttpMethod, Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::{Frame, Incoming};
