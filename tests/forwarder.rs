@@ -1,23 +1,18 @@
 //! The process of a TCP gateway or a gRPC proxy.
 
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
+
+use norn_faults::process::ServerProcess;
 
 use crate::Cluster;
 use crate::command::server_path;
 use crate::port::Port;
+use crate::server::READY_TIMEOUT;
 
 /// `nornd gateway` or `nornd grpc-proxy`, killed when dropped.
 pub struct Forwarder {
-    child: Child,
+    process: ServerProcess,
     pub port: Port,
-}
-
-impl Drop for Forwarder {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
-    }
 }
 
 impl Forwarder {
@@ -29,31 +24,22 @@ impl Forwarder {
     /// Like [`start`](Self::start), with this host in `--listen-addr`.
     pub fn start_on(command: &mut Command, host: &str) -> Forwarder {
         let port = Port::reserve().expect("a free port");
-        let mut child = command
-            .arg(format!("--listen-addr={host}:{}", port.number))
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("the forwarder starts");
-        let mut lines = BufReader::new(child.stderr.take().expect("stderr is piped")).lines();
-        let mut log = String::new();
-        let is_ready = lines.any(|line| {
-            let line = line.unwrap_or_default();
-            log = format!("{log}{line}\n");
+        command.arg(format!("--listen-addr={host}:{}", port.number));
+        let process = ServerProcess::spawn(command).expect("the forwarder starts");
+        let ready = process.wait_line(READY_TIMEOUT, |line| {
             line.contains("ready to proxy client requests") || line.contains("started gRPC proxy")
         });
-        assert!(is_ready, "the forwarder is never ready: {log}");
-        // The output must be read, because a full pipe would block the forwarder.
-        std::thread::spawn(move || lines.for_each(drop));
-        Forwarder { child, port }
+        assert!(ready.is_ok(), "the forwarder is never ready: {:#?}", process.lines());
+        Forwarder { process, port }
     }
 
     pub fn pid(&self) -> u32 {
-        self.child.id()
+        self.process.pid()
     }
 
     /// `None` while the process runs.
     pub fn exit_status(&mut self) -> Option<std::process::ExitStatus> {
-        self.child.try_wait().ok()?
+        self.process.exit_status()
     }
 
     pub fn gateway(cluster: &Cluster) -> Forwarder {

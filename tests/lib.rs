@@ -16,7 +16,7 @@
 //! | `command` | a child process with a deadline; where the stock tools are |
 //! | `page` | runs the commands of a page of the manual |
 //! | `files` | sparse copies of data directories, and evidence that nothing was changed |
-//! | `port` | ports that no other program uses; the file is that of `norn-testing` |
+//! | `port` | ports that no other program uses |
 //! | `poll` | waiting for a condition |
 //! | `program` | options, runtime and end of the programs beside the tests |
 //! | `diff` | the driver of the programs that compare etcd and nornd |
@@ -33,8 +33,6 @@ pub mod forwarder;
 pub mod http;
 pub mod page;
 pub mod poll;
-#[path = "../src/testing/port.rs"]
-pub mod port;
 pub mod program;
 pub mod raw_grpc;
 pub mod req;
@@ -45,6 +43,7 @@ pub mod websocket;
 
 pub use client::{Client, WatchStream};
 pub use cluster::Cluster;
+pub use norn_faults::port;
 pub use norn_proto::etcdserverpb as pb;
 pub use norn_proto::mvccpb;
 pub use norn_proto::v3electionpb as electionpb;

@@ -1,13 +1,12 @@
 //! A server process: flags, log, signals, and restarts on the same ports and directory.
 
-use std::io::{BufRead, BufReader};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Arc, Mutex};
+use std::process::{Command, ExitStatus};
 use std::thread;
 use std::time::Duration;
 
+use norn_faults::process::{MemberFlags, MissingLine, READY_LINE, ServerProcess, server_command};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -17,8 +16,7 @@ use crate::poll;
 use crate::port::Port;
 
 /// How long to wait for the log line that reports readiness.
-const READY_TIMEOUT: Duration = Duration::from_secs(30);
-const READY_LINE: &str = "ready to serve client requests";
+pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Settings for the start of a server.
 #[derive(Debug, Clone)]
@@ -90,13 +88,11 @@ pub struct Server {
     pub setup: ServerSetup,
     pub client_port: Port,
     pub peer_port: Port,
+    /// The process, until it is killed or its exit is awaited.
+    process: Option<ServerProcess>,
+    /// The log of each process before that one.
+    earlier_logs: Vec<Vec<String>>,
     dir: TempDir,
-    child: Option<Child>,
-    /// Thread that reads the process's output until its end.
-    reader: Option<thread::JoinHandle<()>>,
-    log: Arc<Mutex<Vec<String>>>,
-    /// Length of the log when the current process was started, in lines.
-    log_start: usize,
 }
 
 impl Server {
@@ -126,10 +122,8 @@ impl Server {
             client_port,
             peer_port,
             dir: tempfile::Builder::new().prefix("norn-test-").tempdir().expect("a directory"),
-            child: None,
-            reader: None,
-            log: Arc::default(),
-            log_start: 0,
+            process: None,
+            earlier_logs: Vec::new(),
         }
     }
 
@@ -160,16 +154,18 @@ impl Server {
             .initial_cluster
             .clone()
             .unwrap_or_else(|| format!("{}={}", setup.name, self.peer_port.url()));
-        let mut arguments = vec![
-            format!("--name={}", setup.name),
-            format!("--data-dir={}", self.data_dir().display()),
-            format!("--listen-client-urls={}", self.client_url()),
-            format!("--advertise-client-urls={}", self.client_url()),
-            format!("--listen-peer-urls={}", self.peer_port.url()),
-            format!("--initial-advertise-peer-urls={}", self.peer_port.url()),
-            format!("--initial-cluster={cluster}"),
-            format!("--initial-cluster-state={}", if setup.existing { "existing" } else { "new" }),
-        ];
+        let (client_url, peer_url) = (self.client_url(), self.peer_port.url());
+        let mut arguments = MemberFlags {
+            name: &setup.name,
+            data_dir: &self.data_dir(),
+            listen_client_urls: &client_url,
+            advertise_client_urls: &client_url,
+            listen_peer_urls: &peer_url,
+            advertise_peer_urls: &peer_url,
+            initial_cluster: &cluster,
+            is_joining: setup.existing,
+        }
+        .arguments();
         arguments
             .retain(|word| !setup.omitted.iter().any(|name| word.starts_with(&format!("{name}="))));
         arguments.extend(setup.flags.iter().cloned());
@@ -178,7 +174,7 @@ impl Server {
 
     /// Command that starts the server, for tests in which it must fail.
     pub fn command(&self) -> Command {
-        let mut command = Command::new(&self.setup.binary);
+        let mut command = server_command(&self.setup.binary);
         command.args(self.arguments());
         if let Some(dir) = &self.setup.dir {
             command.current_dir(dir);
@@ -189,27 +185,14 @@ impl Server {
 
     /// Starts the process without waiting for anything.
     pub fn launch(&mut self) {
-        assert!(self.child.is_none(), "{} is already running", self.setup.name);
-        let mut child = self
-            .command()
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap_or_else(|e| panic!("{}: {e}", self.setup.binary.display()));
-        let stderr = child.stderr.take().expect("stderr is piped");
-        let log_start = self.lock_log().len();
-        self.log_start = log_start;
-        let log = Arc::clone(&self.log);
-        let reader = thread::spawn(move || {
-            for line in BufReader::new(stderr).split(b'\n') {
-                let Ok(line) = line else { return };
-                let line = String::from_utf8_lossy(&line).into_owned();
-                log.lock().expect("no holder of the log panics").push(line);
-            }
-        });
-        self.reader = Some(reader);
-        self.child = Some(child);
+        assert!(self.process.is_none(), "{} is already running", self.setup.name);
+        let process = ServerProcess::spawn(&mut self.command());
+        self.process =
+            Some(process.unwrap_or_else(|e| panic!("{}: {e}", self.setup.binary.display())));
+    }
+
+    fn process(&self) -> &ServerProcess {
+        self.process.as_ref().unwrap_or_else(|| panic!("{} is not running", self.setup.name))
     }
 
     pub fn wait_ready(&mut self) {
@@ -219,14 +202,11 @@ impl Server {
     /// Starts the process, and waits until it is ready or has ended.
     pub fn try_start(&mut self) -> Result<(), NotReady> {
         self.launch();
-        let is_ready = poll::within(READY_TIMEOUT, || {
-            let is_ready = self.lines().iter().any(|line| line.contains(READY_LINE));
-            (is_ready || !self.is_running()).then_some(is_ready)
-        });
-        let status = match is_ready {
-            Some(true) => return Ok(()),
-            Some(false) => Some(self.wait_exit(READY_TIMEOUT)),
-            None => None,
+        let status = match self.process().wait_line(READY_TIMEOUT, |line| line.contains(READY_LINE))
+        {
+            Ok(_) => return Ok(()),
+            Err(MissingLine::Exited) => Some(self.wait_exit(READY_TIMEOUT)),
+            Err(MissingLine::Timeout) => None,
         };
         self.kill();
         Err(NotReady { status, reason: self.exit_reason() })
@@ -241,51 +221,33 @@ impl Server {
 
     /// Waits for a log line of the current process that contains `text`, and returns it.
     pub fn wait_log(&mut self, text: &str) -> String {
-        let mut has_ended = false;
-        let found = poll::within(READY_TIMEOUT, || {
-            let found = self.lines().into_iter().find(|line| line.contains(text));
-            // After the process has ended and its output was read, the log is searched once more.
-            if found.is_some() || has_ended {
-                return Some(found);
-            }
-            let child = self.child.as_mut().expect("the server was launched");
-            if child.try_wait().expect("a child can be waited for").is_some() {
-                self.join_log_reader();
-                has_ended = true;
-            }
-            None
-        });
-        found.flatten().unwrap_or_else(|| {
-            let why = if has_ended { "ended" } else { "went on" };
-            panic!("{} {why} without a line {text:?}\n{}", self.setup.name, self.log_tail())
+        let found = self.process().wait_line(READY_TIMEOUT, |line| line.contains(text));
+        found.unwrap_or_else(|why| {
+            panic!("{} has no line {text:?}: {why:?}\n{}", self.setup.name, self.log_tail())
         })
-    }
-
-    /// Waits until all output of an exited process has been read.
-    fn join_log_reader(&mut self) {
-        if let Some(reader) = self.reader.take() {
-            reader.join().expect("the reader of a log does not panic");
-        }
     }
 
     /// Log lines of the current process, or of the last one.
     pub fn lines(&self) -> Vec<String> {
-        self.lock_log()[self.log_start..].to_vec()
+        let last = || self.earlier_logs.last().cloned().unwrap_or_default();
+        self.process.as_ref().map_or_else(last, ServerProcess::lines)
     }
 
     /// Number of lines that contain `text`, in the log of all processes of this server.
     pub fn count_lines(&self, text: &str) -> usize {
-        self.lock_log().iter().filter(|line| line.contains(text)).count()
+        self.whole_log().iter().filter(|line| line.contains(text)).count()
     }
 
-    fn lock_log(&self) -> std::sync::MutexGuard<'_, Vec<String>> {
-        self.log.lock().expect("no holder of the log panics")
+    /// The log of all processes of this server.
+    fn whole_log(&self) -> Vec<String> {
+        let current = self.process.iter().flat_map(ServerProcess::lines);
+        self.earlier_logs.iter().flatten().cloned().chain(current).collect()
     }
 
     /// The last lines of the log, for error messages. Backtrace frames are omitted because they
     /// would hide the cause.
     pub fn log_tail(&self) -> String {
-        let log = self.lock_log();
+        let log = self.whole_log();
         let lines: Vec<&str> =
             log.iter().map(String::as_str).filter(|line| !line.starts_with("  ")).collect();
         lines[lines.len().saturating_sub(40)..].join("\n")
@@ -293,13 +255,13 @@ impl Server {
 
     /// Writes the log of all processes of this server to a file.
     pub fn save_log(&self, path: &Path) {
-        let log = self.lock_log().join("\n");
+        let log = self.whole_log().join("\n");
         std::fs::write(path, log).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
     }
 
     /// Log lines about panics and fatal errors.
     pub fn panics(&self) -> Vec<String> {
-        let log = self.lock_log();
+        let log = self.whole_log();
         log.iter()
             .filter(|l| {
                 let fatal = ["\"level\":\"panic\"", "\"level\":\"fatal\"", "panicked at"];
@@ -310,14 +272,11 @@ impl Server {
     }
 
     pub fn pid(&self) -> u32 {
-        self.child.as_ref().expect("the server is running").id()
+        self.process().pid()
     }
 
     pub fn is_running(&mut self) -> bool {
-        match &mut self.child {
-            Some(child) => child.try_wait().expect("a child can be waited for").is_none(),
-            None => false,
-        }
+        self.process.as_mut().is_some_and(|process| process.exit_status().is_none())
     }
 
     pub fn signal(&self, signal: Signal) {
@@ -328,10 +287,9 @@ impl Server {
 
     /// Kills the process, as `kill -9` does.
     pub fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            drop(child.kill());
-            drop(child.wait());
-            self.join_log_reader();
+        if let Some(mut process) = self.process.take() {
+            process.kill();
+            self.earlier_logs.push(process.lines());
         }
     }
 
@@ -342,12 +300,11 @@ impl Server {
     }
 
     pub fn wait_exit(&mut self, limit: Duration) -> ExitStatus {
-        let mut child = self.child.take().expect("the server is running");
-        let Some(status) = poll::exit_within(limit, &mut child) else {
-            self.child = Some(child);
+        let process = self.process.as_mut().expect("the server is running");
+        let Some(status) = process.wait_exit(limit) else {
             panic!("{} still runs after {limit:?}\n{}", self.setup.name, self.log_tail());
         };
-        self.join_log_reader();
+        self.kill();
         status
     }
 
@@ -360,7 +317,7 @@ impl Server {
 
     /// Removes the data directory of a stopped server.
     pub fn wipe(&mut self) {
-        assert!(self.child.is_none(), "{} is running", self.setup.name);
+        assert!(self.process.is_none(), "{} is running", self.setup.name);
         std::fs::remove_dir_all(self.data_dir()).expect("the data directory can be removed");
     }
 

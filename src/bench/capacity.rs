@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::error::BenchError;
+use crate::local_cluster::LocalCluster;
 use crate::options::{Options, WorkloadKind};
-use crate::process::LocalCluster;
 use crate::run::{block_on, run_workload};
 
 const P99_MAX_US: f64 = 100_000.0;

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use norn_ctl::tls::TlsFiles;
 
 use crate::error::BenchError;
+use crate::local_cluster::LocalCluster;
 use crate::options::{Options, WorkloadKind};
-use crate::process::{LocalCluster, rss_sum};
+use crate::process::rss_sum;
 use crate::production::{self, Target, Workload};
 use crate::run::{Report, block_on, run_workload};
 use crate::table::Table;

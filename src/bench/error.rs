@@ -26,8 +26,8 @@ pub enum BenchError {
     Handshakes { count: usize, source: io::Error },
     #[error("{endpoint}: {source}")]
     Metrics { endpoint: String, source: io::Error },
-    #[error("no free port on 127.0.0.1")]
-    NoFreePort,
+    #[error("no free port on 127.0.0.1: {0}")]
+    NoFreePort(#[source] io::Error),
     #[error("cannot start a proxy: {0}")]
     Proxy(#[source] io::Error),
     #[error("{}: {source}", binary.display())]

@@ -5,8 +5,9 @@ use std::time::Instant;
 
 use crate::chart::Curve;
 use crate::error::BenchError;
+use crate::local_cluster::LocalCluster;
 use crate::options::{Options, WorkloadKind};
-use crate::process::{LocalCluster, rss_sum};
+use crate::process::rss_sum;
 use crate::run::{block_on, run_workload};
 use crate::whole_store;
 

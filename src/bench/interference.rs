@@ -12,9 +12,10 @@ use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
 use crate::error::BenchError;
+use crate::local_cluster::LocalCluster;
 use crate::machine;
 use crate::options::{Options, WorkloadKind};
-use crate::process::{LocalCluster, count_leader_instability};
+use crate::process::count_leader_instability;
 use crate::requests::{HASH_KV, RANGE, SCRUB};
 use crate::run::{Report, block_on, run_with_background, run_workload};
 use crate::shared::RunState;

@@ -13,6 +13,7 @@ mod interference;
 mod kube;
 mod lease;
 mod live_store;
+mod local_cluster;
 mod machine;
 mod nodes;
 mod options;

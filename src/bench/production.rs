@@ -5,7 +5,8 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::error::BenchError;
-use crate::process::{self, Launch, LocalCluster};
+use crate::local_cluster::{Launch, LocalCluster};
+use crate::process;
 
 pub struct Workload {
     pub name: &'static str,

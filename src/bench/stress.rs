@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::error::BenchError;
+use crate::local_cluster::LocalCluster;
 use crate::options::{Options, WorkloadKind};
-use crate::process::{LocalCluster, count_leader_instability};
+use crate::process::count_leader_instability;
 use crate::run::{Report, block_on, run_with_background, run_workload};
 use crate::table::Table;
 use crate::{machine, whole_store};

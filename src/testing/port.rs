@@ -1,5 +1,4 @@
-//! Ports that stay reserved while their server is down. This repository's own tests include this
-//! file, too.
+//! Ports that stay reserved while their server is down. `norn-faults` includes this file, too.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -10,7 +10,7 @@ use super::traffic::{
     quiet_client,
 };
 use super::{Cell, Result, Scenario, ScenarioError, Verdict, milliseconds};
-use crate::process::Launch;
+use crate::local_cluster::Launch;
 use crate::requests::{PUT, RANGE, WATCH, encode_watch_create};
 use crate::wire::GrpcConnection;
 

@@ -11,7 +11,7 @@ use super::lossy_link::LossyLinks;
 use super::servers::{Target, status};
 use super::traffic::{block_on, poll, put_request};
 use super::{Cell, Result, Scenario, ScenarioError, Verdict, milliseconds};
-use crate::process::Launch;
+use crate::local_cluster::Launch;
 use crate::requests::{KEEP_ALIVE, PUT};
 use crate::wire::GrpcConnection;
 

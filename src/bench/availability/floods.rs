@@ -17,7 +17,7 @@ use super::traffic::{
     Pipeline, address, block_on, connect_from, data_range, fill, poll, put_request, quiet_client,
 };
 use super::{Cell, Plan, Result, Scenario, Verdict, milliseconds};
-use crate::process::Launch;
+use crate::local_cluster::Launch;
 use crate::requests::{PUT, RANGE, WATCH, encode_watch_create};
 use crate::wire::{GrpcConnection, WINDOW_MAX};
 

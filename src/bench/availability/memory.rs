@@ -15,7 +15,8 @@ use tokio::time::{sleep, timeout};
 use super::servers::{POLL, Servers, Target, signal, status};
 use super::traffic::{Pipeline, address, block_on, data_key, data_range, fill, get_request, poll};
 use super::{Cell, Plan, Result, Scenario, Verdict};
-use crate::process::{Launch, rss, status_field};
+use crate::local_cluster::Launch;
+use crate::process::{rss, status_field};
 use crate::requests::{DELETE_RANGE, RANGE, TXN, WATCH, encode_watch_create, op_put};
 use crate::wire::{DEFAULT_WINDOW, GrpcConnection};
 

@@ -11,7 +11,7 @@ use norn_proto::etcdserverpb as pb;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{Plan, Result, ScenarioError};
-use crate::process::{Launch, LocalCluster};
+use crate::local_cluster::{Launch, LocalCluster};
 
 /// Time for a cluster to elect a leader, even with a long election timeout.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);

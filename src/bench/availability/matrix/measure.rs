@@ -19,7 +19,7 @@ use crate::availability::Result;
 use crate::availability::memory::{BUDGET_FLAG, peak_memory};
 use crate::availability::servers::Target;
 use crate::availability::traffic::{address, block_on, fill, quiet_client};
-use crate::process::Launch;
+use crate::local_cluster::Launch;
 
 /// Longest interval between compactions. Each keeps the history of one interval.
 const COMPACTION_INTERVAL_MAX: Duration = Duration::from_secs(1);
