@@ -349,7 +349,10 @@ impl RecordedMember {
                 self.outputs.readers = readers;
                 Ok(node)
             }
-            None => Node::open(&mut disk, reader, begin.config, begin.now),
+            None => {
+                let mut disk = life.part.startup_disk(&mut disk).map_err(|e| e.to_string())?;
+                Node::open(&mut disk, reader, begin.config, begin.now)
+            }
         };
         let node = match node {
             Ok(node) => node,

@@ -8,6 +8,7 @@
 //! ```text
 //!   DIR/n1/000001/         one run of the process of member n1
 //!     state/member/...     the data directory at startup
+//!     full-disk            the operations of the start that found no space, if any
 //!     received/...         databases that other members sent
 //!     000001.flight        the settings, and turn after turn; in several files
 //! ```
@@ -22,6 +23,7 @@ mod files;
 mod frames;
 mod reader;
 mod recorder;
+mod startup_disk;
 mod turn;
 
 pub use capture::{MemberDirs, WAL_PREFIX_BYTES};
@@ -32,6 +34,7 @@ pub use reader::{
     open_runs,
 };
 pub use recorder::{MirrorFn, RecordError, Recorder};
+pub use startup_disk::StartupDisk;
 pub use turn::{NodeStatus, RecordedTurn, TurnObserver, TurnOutcome};
 
 #[doc(hidden)]

@@ -6,9 +6,11 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use norn_node::{Config, Time};
+use norn_storage::Disk;
 
 use crate::capture::{STATE_DIR, received_path};
 use crate::frames;
+use crate::startup_disk::StartupDisk;
 use crate::turn::{RecordedTurn, TurnOutcome};
 use norn_words::{Codec, DecodeError};
 
@@ -172,6 +174,15 @@ impl RecordingPart {
     /// or the image is incomplete.
     pub fn image(&self) -> Option<PathBuf> {
         Some(self.0.join(IMAGE_FILE)).filter(|image| image.exists())
+    }
+
+    /// A disk on which the same operations find no space as when the member started.
+    ///
+    /// # Errors
+    /// The recording cannot be read.
+    pub fn startup_disk<'a>(&self, disk: &'a mut dyn Disk) -> Result<StartupDisk<'a>, ReadError> {
+        StartupDisk::load(disk, &self.0)
+            .map_err(|source| ReadError::Io { path: self.0.clone(), source })
     }
 
     /// Path of the n-th database that another member sent.

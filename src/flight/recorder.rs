@@ -22,6 +22,7 @@ use crate::digests::Redactor;
 use crate::files::{Options, RecordingWriter, create_private};
 use crate::frames;
 use crate::reader::{IMAGE_FILE, PartHeader, UNFINISHED_IMAGE_FILE, part_dir, part_numbers};
+use crate::startup_disk::StartupDisk;
 use crate::turn::{RecordedTurn, TurnObserver};
 
 /// Delay between writes under continuous load, so that the thread is not woken for every turn. If
@@ -226,6 +227,13 @@ impl Recorder {
             mirror(&self.directory.data_dir)?;
         }
         Ok(&self.directory)
+    }
+
+    /// Records what happened on the disk while the node was opened.
+    pub fn record_startup(&mut self, disk: &StartupDisk<'_>) {
+        if let Err(error) = disk.save(&self.dir()) {
+            self.shared.fail(RecordError::capture(self.dir(), error));
+        }
     }
 
     /// Records the inputs at the start of a turn.

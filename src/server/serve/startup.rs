@@ -78,8 +78,10 @@ impl OpenedMember {
             inspection.ids().map_or(applicant.is_some(), |(id, _)| is_generated_member_id(id));
         let node_config = Config { start, asks_founders: !has_generated_id, ..base.clone() };
         let now = Time::from_ms(1);
-        let recorder = flight::start_recorder(&config, &node_config, now, started, log)?;
-        let opened = inspection.open(&mut disk, node_config, now);
+        let mut recorder = flight::start_recorder(&config, &node_config, now, started, log)?;
+        let mut startup_disk = norn_flight::StartupDisk::new(&mut disk);
+        let opened = inspection.open(&mut startup_disk, node_config, now);
+        recorder.iter_mut().for_each(|recorder| recorder.record_startup(&startup_disk));
         let node = opened.map_err(|error| startup.with_directories(error))?;
         match placeholder::create(&mut disk, &node.config().etcd_database_file()) {
             // A full disk must not prevent a start. The WAL is locked all the same.
