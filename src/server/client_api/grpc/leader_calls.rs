@@ -216,10 +216,15 @@ pub(crate) async fn downgrade(rpc: &Rpc, message: Bytes) -> Result<Bytes, Status
         Err(error) if error != Error::NotSupportedForLearner => error,
         done => return Ok(done?),
     };
-    // A client without permission gets that error, whatever it asked for.
+    // A client without permission gets that error, whatever it asked for, so that it can log in
+    // again.
     if matches!(
         error,
-        Error::UserEmpty | Error::UserNotFound | Error::PermissionDenied | Error::InvalidAuthToken
+        Error::UserEmpty
+            | Error::UserNotFound
+            | Error::PermissionDenied
+            | Error::InvalidAuthToken
+            | Error::AuthOldRevision
     ) {
         return Err(error.into());
     }
