@@ -22,6 +22,11 @@ impl ResponseCheck {
         let (first, last) = (model.state(exchange.first_local_index()), model.state(model.applied));
         let is_lease_call =
             matches!(request, Request::LeaseKeepAlive(_) | Request::LeaseTimeToLive(_));
+        let was_auth_enabled_meanwhile = || {
+            let mut states = model.table_changes(first.index);
+            states.any(|it| !it.tables.auth.is_enabled)
+                && states.any(|it| it.tables.auth.is_enabled)
+        };
         match error {
             Error::Timeout
             | Error::DeadlineExceeded
@@ -70,6 +75,9 @@ impl ResponseCheck {
             {
                 true
             }
+            // A server discards the credentials of a call that arrives before authentication is
+            // enabled.
+            Error::UserEmpty if exchange.path != Path::Node && was_auth_enabled_meanwhile() => true,
             // A follower can forward a token to the leader, but not a certificate.
             Error::UserEmpty if matches!(request, Request::MemberPromote(_)) => {
                 let is_forwardable = matches!(&exchange.credentials, Credentials::Token(_));
