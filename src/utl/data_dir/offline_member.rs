@@ -106,6 +106,7 @@ impl OfflineMember {
         let node = Node::open(&mut disk, reader, config, Time::default())
             .map_err(|error| named(error.into()))?;
         let mut member = OfflineMember {
+            // `request` returns a whole response, so it has no use for chunks.
             host: Host::new(node, disk),
             outputs: CollectedOutputs::default(),
             now: Time::default(),
