@@ -68,8 +68,8 @@ pub(crate) struct Deployment {
 pub(crate) struct ResponseCheck {
     pub deployment: Deployment,
     cluster_id: Option<u64>,
-    /// The entries that explain earlier responses. None explains two.
-    claimed: BTreeSet<u64>,
+    /// The entries that explain earlier responses, each with all that would. None explains two.
+    claimed: BTreeMap<u64, Vec<u64>>,
     /// The user of each token, and the index of the entry that issued it.
     tokens: BTreeMap<String, (String, u64)>,
     passwords: entries::Passwords,
@@ -126,7 +126,7 @@ impl ResponseCheck {
     /// The index of the newest entry that explains a response.
     #[cfg(all(test, not(madsim)))]
     pub(crate) fn last_claimed(&self) -> u64 {
-        self.claimed.last().copied().unwrap_or(0)
+        self.claimed.keys().last().copied().unwrap_or(0)
     }
 
     /// Looks for an explanation of the outcome.

@@ -47,28 +47,40 @@ impl ResponseCheck {
         {
             return Ok(());
         }
-        let mut closest = None;
-        // The earliest entry that fits leaves most to later responses.
+        let (mut fitting, mut closest) = (Vec::new(), None);
         for (index, logged) in model.requests.range(exchange.newest + 1..) {
-            let is_own = !self.claimed.contains(index)
-                && (users.contains(&logged.user) || !has_user(&logged.request))
-                && self.is_logged_as(&model.state(*index), exchange, &logged.request);
+            let state = model.state(*index);
+            let is_own = (users.contains(&logged.user) || !has_user(&logged.request))
+                && self.is_logged_as(&state, exchange, &logged.request);
             if !is_own {
                 continue;
             }
-            let is_match = self.comparable(&model.state(*index), exchange, actual, &logged.result)
-                == logged.result;
-            if is_match && self.learn_token(&model.state(*index), &logged.request, actual) {
-                // A failed grant does not tell which ID its member had drawn, and so which entry.
-                if !matches!((&exchange.request, actual), (Request::LeaseGrant(r), Err(_)) if r.id == 0)
-                {
-                    self.claimed.insert(*index);
-                }
-                return Ok(());
+            let is_match =
+                self.comparable(&state, exchange, actual, &logged.result) == logged.result;
+            if is_match && self.learn_token(&state, &logged.request, actual) {
+                fitting.push(*index);
+            } else {
+                closest = Some(Box::new((*index, logged.result.clone())));
             }
-            closest = Some(Box::new((*index, logged.result.clone())));
         }
-        Err(closest)
+        let is_explained = match (&exchange.request, actual) {
+            // A failed grant does not tell which ID its member had drawn, and so which entry.
+            (Request::LeaseGrant(r), Err(_)) if r.id == 0 => !fitting.is_empty(),
+            _ => self.claim(&fitting, &mut BTreeSet::new()),
+        };
+        if is_explained { Ok(()) } else { Err(closest) }
+    }
+
+    /// Assigns one of the entries to a response. Equal requests may fit the same entries, so an
+    /// earlier response may have to move to another: an augmenting path in a bipartite matching.
+    fn claim(&mut self, fitting: &[u64], visited: &mut BTreeSet<u64>) -> bool {
+        let free = fitting.iter().find(|index| !self.claimed.contains_key(index));
+        let found = free.or_else(|| {
+            fitting.iter().find(|index| {
+                visited.insert(**index) && self.claim(&self.claimed[index].clone(), visited)
+            })
+        });
+        found.map(|index| self.claimed.insert(*index, fitting.to_vec())).is_some()
     }
 
     /// Whether a member in this state may respond like this instead of proposing the request.
