@@ -15,6 +15,8 @@ use crate::event_log::history::{CheckResult, Failure};
 
 /// Entries after which a member's whole state is compared again.
 const COMPARE_INTERVAL: u64 = 256;
+/// The same while users, members or alarms change, since the next change may hide a mistake.
+const TABLE_COMPARE_INTERVAL: u64 = 8;
 
 #[derive(Default)]
 pub struct RaftCheck {
@@ -170,10 +172,12 @@ impl RaftCheck {
         // It may also have applied these entries, and dropped them in the same turn.
         let has_installed = now.2 > before.2 && raft.storage().first_index().0 > before.2 + 1;
         self.observe_deployment(node, is_start || has_installed);
+        let has_table_changed = self.model.state_change_at(now.2) + TABLE_COMPARE_INTERVAL > now.2;
+        let interval = if has_table_changed { TABLE_COMPARE_INTERVAL } else { COMPARE_INTERVAL };
         let is_due = self.due.remove(&id)
             || is_start
             || has_installed
-            || now.2 / COMPARE_INTERVAL > before.2 / COMPARE_INTERVAL;
+            || now.2 / interval > before.2 / interval;
         if is_due && !self.has_real_members && self.lost_at.is_none() && !node.has_failed() {
             state::check(self.host_of(id).unwrap_or_default(), node, &self.model)?;
         }

@@ -75,14 +75,7 @@ impl RestoredState {
             (revision(b"finishedCompactRev"), revision(b"scheduledCompactRev"));
         let last = keys.last.max(log.last_main());
         let store = Store::restore(keys.index, last, finished, scheduled);
-        let mut alarms = BTreeSet::new();
-        for (key, _) in log.table(Table::Alarm).iter() {
-            let alarm = pb::AlarmMember::decode(key)
-                .map_err(|error| BootError(format!("stored alarm: {error}")))?;
-            alarms.insert((alarm.member_id, alarm.alarm));
-        }
-        let version = log.table(Table::Cluster).get(&b"clusterVersion"[..]);
-        let cluster_version = version.map(|v| String::from_utf8_lossy(&v).into_owned());
+        let cluster_version = stored_cluster_version(log);
         if let Some(version) = &cluster_version
             && parse_version(version) > parse_version(CLUSTER_VERSION)
         {
@@ -91,18 +84,12 @@ impl RestoredState {
                  {CLUSTER_VERSION} < {version}"
             )));
         }
-        let values = |table| log.table(table).iter().map(|(_, value)| value);
-        let auth = AuthStore::read(
-            |key| log.table(Table::Auth).get(key),
-            values(Table::AuthUsers),
-            values(Table::AuthRoles),
-        );
         Ok(RestoredState {
             store,
-            auth: auth.map_err(BootError)?,
+            auth: stored_auth(log)?,
             lessor: keys.lessor,
             members: stored_members(log)?,
-            alarms,
+            alarms: stored_alarms(log)?,
             cluster_version,
             image: None,
             scanned_bytes: keys.bytes,
@@ -126,6 +113,27 @@ impl<R: Reader> State<R> {
         self.alarms.raised = new.alarms;
         self.cluster_version = new.cluster_version;
     }
+}
+
+pub(super) fn stored_cluster_version<R: Reader>(log: &RevisionLog<R>) -> Option<String> {
+    let version = log.table(Table::Cluster).get(&b"clusterVersion"[..])?;
+    Some(String::from_utf8_lossy(&version).into_owned())
+}
+
+pub(super) fn stored_alarms<R: Reader>(
+    log: &RevisionLog<R>,
+) -> Result<BTreeSet<(u64, i32)>, BootError> {
+    let decode = |(key, _)| match pb::AlarmMember::decode(key) {
+        Ok(alarm) => Ok((alarm.member_id, alarm.alarm)),
+        Err(error) => Err(BootError(format!("stored alarm: {error}"))),
+    };
+    log.table(Table::Alarm).iter().map(decode).collect()
+}
+
+pub(super) fn stored_auth<R: Reader>(log: &RevisionLog<R>) -> Result<AuthStore, BootError> {
+    let values = |table| log.table(table).iter().map(|(_, value)| value);
+    let get = |key: &[u8]| log.table(Table::Auth).get(key);
+    AuthStore::read(get, values(Table::AuthUsers), values(Table::AuthRoles)).map_err(BootError)
 }
 
 pub(crate) fn stored_members<R: Reader>(log: &RevisionLog<R>) -> Result<Members, BootError> {

@@ -3,7 +3,7 @@
 //! Each part destructures its type without `..`. A new field therefore does not compile until it
 //! has a row, or a reason why members may differ in it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use norn_proto::leasepb;
 use norn_storage::revlog::Table;
@@ -11,7 +11,10 @@ use prost::Message as _;
 
 use super::State;
 use super::alarms::Alarms;
+use super::restored::{stored_alarms, stored_auth, stored_cluster_version, stored_members};
 use crate::Reader;
+use crate::auth::AuthStore;
+use crate::members::Members;
 
 impl<R: Reader> State<R> {
     pub(crate) fn rows(&self) -> BTreeMap<String, String> {
@@ -35,10 +38,8 @@ impl<R: Reader> State<R> {
         let mut rows = BTreeMap::new();
         let mut add = |name: String, value: String| drop(rows.insert(name, value));
         add("applied".into(), format!("{} in term {}", applied.0, applied_term.0));
-        add("cluster version".into(), format!("{cluster_version:?}"));
         add("storage version".into(), format!("{:?}", self.storage_version()));
         add("downgrade".into(), format!("{:?}", self.downgrade_target()));
-        raised.iter().for_each(|(id, kind)| add(format!("alarm {kind} of {id:x}"), String::new()));
         let mut checkpoints = BTreeMap::new();
         for (key, row) in backend.log.table(Table::Lease).iter() {
             let leasepb::Lease { id, ttl, remaining_ttl } =
@@ -49,8 +50,43 @@ impl<R: Reader> State<R> {
         }
         store.rows(&mut add);
         lessor.rows(&checkpoints, &mut add);
-        members.rows(&mut add);
-        auth.rows(&mut add);
+
+        // A row that a restart would change is added a second time.
+        let log = &backend.log;
+        let stored = (stored_members(log), stored_auth(log), stored_alarms(log));
+        let (Ok(stored_members), Ok(stored_auth), Ok(stored_alarms)) = stored else {
+            add("stored tables".into(), "invalid".into());
+            return rows;
+        };
+        let [live, stored] = [
+            table_rows(members, auth, raised, cluster_version.as_deref()),
+            table_rows(
+                &stored_members,
+                &stored_auth,
+                &stored_alarms,
+                stored_cluster_version(log).as_deref(),
+            ),
+        ];
+        for name in live.keys().chain(stored.keys()).filter(|it| live.get(*it) != stored.get(*it)) {
+            add(format!("{name}, after a restart"), format!("{:?}", stored.get(name)));
+        }
+        rows.extend(live);
         rows
     }
+}
+
+/// The rows of the parts that are both in memory and in the tables of the revision log.
+fn table_rows(
+    members: &Members,
+    auth: &AuthStore,
+    alarms: &BTreeSet<(u64, i32)>,
+    cluster_version: Option<&str>,
+) -> BTreeMap<String, String> {
+    let mut rows = BTreeMap::new();
+    let mut add = |name: String, value: String| drop(rows.insert(name, value));
+    add("cluster version".into(), format!("{cluster_version:?}"));
+    alarms.iter().for_each(|(id, kind)| add(format!("alarm {kind} of {id:x}"), String::new()));
+    members.rows(&mut add);
+    auth.rows(&mut add);
+    rows
 }
