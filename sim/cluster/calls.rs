@@ -16,9 +16,11 @@ use crate::driver::calls::{Call, Caller, HistoryWatch, create_watch};
 use crate::event_log::history::Failure;
 use crate::event_log::record::EventKind;
 use crate::workload::rpc::Request;
+use crate::workload::watch_cancel;
 
 /// Calls cost more in this tier than in the core tier, so there are this many times fewer.
 const SLOWDOWN: u64 = 2;
+const UNKNOWN_WATCH: i64 = 99;
 /// Time within which a member that has dropped its connections is seen to exit.
 const EXIT_DELAY: Duration = Duration::from_secs(2);
 
@@ -95,6 +97,8 @@ async fn watch(
 ) -> Result<(), CallError> {
     let (state, mut stream) = (state(), channel.watch());
     let mut watch = HistoryWatch::new(node, create, &state.raft.borrow().model);
+    // A request without a response, so that two arrive together.
+    stream.send(&watch_cancel(UNKNOWN_WATCH));
     stream.send(&create_watch(create));
     let first =
         async { Ok(stream.recv().await?.ok_or(CallError::Silence)?.encode_to_vec().into()) };

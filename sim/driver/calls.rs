@@ -85,7 +85,10 @@ impl CallGenerator {
     /// Time until the next call. `None`: this run has no such calls.
     pub(crate) fn pause_us(&mut self, options: &Options) -> Option<u64> {
         let is_active = options.has_inspector || self.abilities.guests > 0;
-        is_active.then(|| self.rng.heavy_tailed(CALL_INTERVAL_US))
+        let is_burst = self.rng.chance_permille(options.burst_permille());
+        let typical_us =
+            if is_burst { options.latency_us + options.disk_us } else { CALL_INTERVAL_US };
+        is_active.then(|| self.rng.heavy_tailed(typical_us.min(CALL_INTERVAL_US)))
     }
 
     /// Draws a call of the fault phase, to one of the members that run.

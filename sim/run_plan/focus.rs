@@ -69,6 +69,14 @@ impl Options {
         self.rng_for(name).below(one_in) == 0
     }
 
+    /// The share of generated calls that are sent while the one before is still in flight.
+    pub(crate) fn burst_permille(&self) -> u64 {
+        *self.rng_for("bursts").pick(match self.focus() {
+            Requests | Overlap => &[500, 700, 850],
+            _ => &[0, 0, 500],
+        })
+    }
+
     /// Whether the run waits until all leases have expired, which takes many heartbeats.
     pub(crate) fn waits_for_expiry(&self) -> bool {
         self.last_pause_us > 0 || self.has_part("expiry", 8, &[Leases])
@@ -151,7 +159,8 @@ impl Options {
         (self.pre_vote, self.is_mixed, self.hardships.has_mixed_flags) = (true, false, false);
         (self.limits, self.slow_disk_permille) = (norn_node::Limits::default(), 0);
         (self.snapshot_crash_permille, self.wal_segment_bytes) = (0, 16 << 10);
-        self.guests = r.below(4) as usize / 3;
+        (self.guests, self.has_inspector) = (r.below(2) as usize, r.below(2) == 0);
+        self.setting.has_users = self.guests > 0;
         if matches!(self.overlap(), Some((Activity::MembershipChange, _))) {
             // The operator's machines exist, but it makes no change of its own.
             self.member_every_us = 1 << 40;

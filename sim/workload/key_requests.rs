@@ -29,6 +29,8 @@ pub(crate) struct Past {
     pub pairs: Vec<KeyValue>,
     /// Present, former and unknown leases.
     pub leases: Vec<i64>,
+    /// The ranges that roles have permissions for.
+    pub permitted: Vec<(Bytes, Bytes)>,
 }
 
 pub(crate) struct KeyRequests<'a> {
@@ -67,10 +69,23 @@ impl KeyRequests<'_> {
     }
 
     fn key(&mut self) -> Bytes {
-        if self.is_invalid() { Bytes::new() } else { (*self.rng.pick(&KEYS)).into() }
+        match self.permitted_range().filter(|(key, _)| key != PREFIX) {
+            _ if self.is_invalid() => Bytes::new(),
+            Some((key, _)) => key,
+            None => (*self.rng.pick(&KEYS)).into(),
+        }
+    }
+
+    /// Without these, nearly every request of a guest would fail its first permission check.
+    fn permitted_range(&mut self) -> Option<(Bytes, Bytes)> {
+        let permitted = &self.past.permitted;
+        (!permitted.is_empty() && self.one_in(2)).then(|| self.rng.pick(permitted).clone())
     }
 
     pub(crate) fn key_range(&mut self) -> (Bytes, Bytes) {
+        if let Some(range) = self.permitted_range() {
+            return range;
+        }
         let (key, other) = (self.key(), Bytes::from(*self.rng.pick(&KEYS)));
         match self.rng.below(8) {
             0 | 1 => (PREFIX.into(), "~z".into()),

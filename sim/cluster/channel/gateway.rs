@@ -68,7 +68,11 @@ pub(super) async fn run(connection: Connection, exchange: TransportCall) -> Resu
         .expect("the headers are valid");
     let upload = async {
         while let Some(message) = requests.recv().await {
-            for part in style.split(to_json(&method, message, style.variant).into()) {
+            // Requests that are ready share a chunk.
+            let ready =
+                [message].into_iter().chain(std::iter::from_fn(|| requests.try_recv().ok()));
+            let text: String = ready.map(|it| to_json(&method, it, style.variant)).collect();
+            for part in style.split(text.into()) {
                 let _ = parts.send(Ok(Frame::data(part)));
                 style.pause_between_parts().await;
             }

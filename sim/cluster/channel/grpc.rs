@@ -79,7 +79,10 @@ async fn upload(
     style: CallStyle,
 ) -> Result<(), h2::Error> {
     while let Some(message) = requests.recv().await {
-        let mut parts = style.split(frame(&message, style.is_compressed));
+        // Requests that are ready share a frame.
+        let ready = [message].into_iter().chain(std::iter::from_fn(|| requests.try_recv().ok()));
+        let frames = Vec::from_iter(ready.map(|message| frame(&message, style.is_compressed)));
+        let mut parts = style.split(frames.concat().into());
         let last = parts.pop().expect("a message has a prefix");
         for part in parts {
             body.send_data(part, false)?;

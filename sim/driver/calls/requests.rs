@@ -44,11 +44,13 @@ impl CallGenerator {
     pub(super) fn past(&self, model: &Model) -> Past {
         let recent = model.histories(key_requests::PREFIX).flat_map(|it| it.values().rev().take(2));
         let leases = self.leases.iter().rev().take(4).chain(&LEASES[..2]).copied().collect();
+        let permissions = model.users.roles.values().flatten();
         Past {
             revision: model.revision,
             compacted: model.compacted,
             pairs: recent.cloned().collect(),
             leases,
+            permitted: permissions.map(|it| (it.key.clone(), it.range_end.clone())).collect(),
         }
     }
 
@@ -133,7 +135,11 @@ impl CallGenerator {
     pub(super) fn draw_inspection(&mut self, model: &Model) -> Request {
         let flag = self.rng.chance_permille(600);
         match self.rng.below(12) {
-            0 | 1 => Request::Status(Default::default()),
+            0 => Request::Status(Default::default()),
+            1 => Request::Watch(pb::WatchCreateRequest {
+                key: key_requests::PREFIX.into(),
+                ..Default::default()
+            }),
             2 => Request::LeaseLeases(Default::default()),
             3 | 4 => Request::LeaseTimeToLive(pb::LeaseTimeToLiveRequest {
                 id: self.pick_lease(model, true),
