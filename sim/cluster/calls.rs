@@ -21,6 +21,8 @@ use crate::workload::watch_cancel;
 /// Calls cost more in this tier than in the core tier, so there are this many times fewer.
 const SLOWDOWN: u64 = 2;
 const UNKNOWN_WATCH: i64 = 99;
+/// Longer than most round trips, and shorter than a run.
+const WATCH_PROBE_DELAY: Duration = Duration::from_millis(200);
 /// Time within which a member that has dropped its connections is seen to exit.
 const EXIT_DELAY: Duration = Duration::from_secs(2);
 
@@ -100,10 +102,22 @@ async fn watch(
     // A request without a response, so that two arrive together.
     stream.send(&watch_cancel(UNKNOWN_WATCH));
     stream.send(&create_watch(create));
-    let first =
-        async { Ok(stream.recv().await?.ok_or(CallError::Silence)?.encode_to_vec().into()) };
+    let mut is_late = false;
+    let first = async {
+        let received = match timeout(WATCH_PROBE_DELAY, stream.recv()).await {
+            Ok(received) => received,
+            // Responses are in order, so if the request was lost, that of a later one shows it.
+            Err(_) => {
+                is_late = true;
+                let later = pb::WatchCreateRequest { watch_id: UNKNOWN_WATCH, ..create.clone() };
+                stream.send(&create_watch(&later));
+                stream.recv().await
+            }
+        };
+        Ok(received?.ok_or(CallError::Silence)?.encode_to_vec().into())
+    };
     let mut response = decode(channel.checked(Some(Request::Watch(create.clone())), first).await?);
-    while !watch.receive(response) {
+    while !watch.receive(response) && !is_late {
         // A member ends its watches while it cannot apply.
         let Ok(Some(next)) = stream.recv().await else { break };
         response = next;

@@ -27,6 +27,7 @@ pub use self::style::Style;
 use self::style::{CallStyle, Entry};
 use super::credentials::{PASSWORD, ROOT};
 use super::state::try_state;
+use crate::event_log::history::Failure;
 use crate::rng::Rng;
 use crate::workload::rpc::Request;
 
@@ -215,7 +216,22 @@ impl Channel {
     ) -> Result<Bytes, CallError> {
         let (Some(state), Some(request)) = (try_state(), request) else { return call.await };
         let exchange = state.begin_exchange(Some(self.host), request, self.token.borrow().clone());
-        let result = call.await;
+        let (before, result) = (state.member_turns(self.host), call.await);
+        // I/O threads serve reads too, which the node's monitors do not see.
+        if let (Request::Range(range), Ok(_)) = (&exchange.request, &result)
+            && let Some((incarnation, sent, _)) = before.filter(|_| !range.serializable)
+            && let Some((now, _, confirmed)) = state.member_turns(self.host)
+            && now == incarnation
+            && confirmed <= sent
+        {
+            state.fail(Failure::new(
+                "A read is released only after a quorum has responded to a later heartbeat.",
+                format!(
+                    "n{}: {range:?} was sent after turn {sent}; confirmed: {confirmed}",
+                    self.host + 1
+                ),
+            ));
+        }
         state.end_exchange(&exchange, &result.clone().map_err(|broken| broken.error()));
         result
     }

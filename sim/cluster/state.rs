@@ -402,6 +402,14 @@ impl State {
         }
     }
 
+    /// The incarnation of the member on a host, its last turn, and its last confirmed turn.
+    pub(super) fn member_turns(&self, host: usize) -> Option<(u64, u64, u64)> {
+        let members = self.members.borrow();
+        let member = members.get(host).filter(|it| it.place.is_some() && !self.is_over.get())?;
+        let (last, confirmed) = self.monitors.borrow_mut().turns(host);
+        Some((member.incarnation, last, confirmed))
+    }
+
     pub(super) fn end_exchange(&self, exchange: &Exchange, result: &Result<Bytes, Error>) {
         if !self.is_over.get() {
             let checked = self.raft.borrow_mut().check_response(exchange, result);

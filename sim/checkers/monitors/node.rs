@@ -119,6 +119,13 @@ impl Monitors {
         self.members.get(&machine).map(|member| member.files.clone()).unwrap_or_default()
     }
 
+    /// The last turn of a member, and the last of which it knows that no newer leader existed.
+    #[cfg(madsim)]
+    pub(crate) fn turns(&mut self, machine: usize) -> (u64, u64) {
+        let raft = &self.of(machine).raft;
+        (raft.last_turn().turn, raft.confirmed().turn)
+    }
+
     pub(crate) fn of(&mut self, machine: usize) -> &mut MemberMonitors {
         self.members.entry(machine).or_default()
     }
