@@ -75,7 +75,8 @@ pub fn run(plan: &Plan) -> Result<ComparisonResults, BenchError> {
             if let Some(benchmark) = &plan.benchmark {
                 side.measure_production(binary, &dir, benchmark)?;
             }
-            if !plan.capacity_interval.is_zero() {
+            // The search is itself a series of runs, and takes as long as all the rest.
+            if round == 0 && !plan.capacity_interval.is_zero() {
                 side.measure_capacity(binary, &dir, plan.capacity_interval)?;
             }
         }
