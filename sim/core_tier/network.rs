@@ -1,6 +1,6 @@
 //! Links between members: delay, loss, late duplicates, and cuts in one or both directions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use norn_raft::{Message, MessageKind};
 
@@ -10,6 +10,8 @@ use crate::run_plan::options::Options;
 pub struct Network {
     /// Links that are cut, as (from, to).
     cut: BTreeSet<(usize, usize)>,
+    /// When the last append on each link arrives.
+    last_append_us: BTreeMap<(usize, usize), u64>,
     rng: Rng,
     latency_us: u64,
     loss_permille: u64,
@@ -24,6 +26,7 @@ impl Network {
     pub fn new(options: &Options, rng: Rng) -> Network {
         Network {
             cut: BTreeSet::new(),
+            last_append_us: BTreeMap::new(),
             rng,
             latency_us: options.latency_us,
             loss_permille: options.loss_permille,
@@ -90,6 +93,16 @@ impl Network {
             delays.push(self.delay());
         }
         delays
+    }
+
+    /// Without long delays, a link keeps appends in order, as their TCP stream does. A leader sends
+    /// its whole window again after each reordering, so catching up would take quadratic time.
+    pub(crate) fn keep_in_order(&mut self, link: (usize, usize), now_us: u64, delay_us: &mut u64) {
+        let last_us = self.last_append_us.entry(link).or_default();
+        if self.tail_permille == 0 {
+            *last_us = (now_us + *delay_us).max(*last_us + 1);
+            *delay_us = *last_us - now_us;
+        }
     }
 
     pub fn delay(&mut self) -> u64 {

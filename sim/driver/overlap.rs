@@ -114,8 +114,7 @@ impl<C: Cluster> OverlapRun<'_, C> {
         self.cluster.disrupt(node, Disruption::Reject, FOREVER_US);
         self.cluster.run_for(STEP_US).await;
         let needed = self.cluster.with_model(|model| model.applied) + 5;
-        // A leader may keep its log for a while. Meanwhile the backlog must not grow fast: on a
-        // network that reorders, the messages for catching up grow with its square.
+        // A leader may keep its log for a while. Meanwhile a long backlog would only cost time.
         let mut counts = std::iter::repeat_n(10, 10);
         self.wait(|run| {
             for key in 0..counts.next().unwrap_or(1) {

@@ -24,6 +24,9 @@ impl World {
         if !delays.is_empty() && self.maybe_corrupt_message(from, &message) {
             delays.clear();
         }
+        if let (MessageKind::App, Some(delay)) = (message.kind, delays.first_mut()) {
+            self.network.keep_in_order((from, to), self.now, delay);
+        }
         let copies = if is_blocked { 1 } else { delays.len() as u8 };
         let kind = EventKind::sent(id, from, to, &message, copies);
         self.trace.record_with_detail(self.now, kind, || {
