@@ -254,6 +254,7 @@ pub(super) fn pause(state: &Rc<State>, host: usize, for_us: u64) {
 
 pub(super) fn limit_disk(host: usize, bytes: u64, for_us: u64) {
     world::disk_of(host).limit_bytes(Some(bytes));
+    state().counts.borrow_mut().full_disks += 1;
     spawn_local(async move {
         madsim::time::sleep(Duration::from_micros(for_us)).await;
         world::disk_of(host).limit_bytes(None);

@@ -60,6 +60,8 @@ static SCENARIOS: [Scenario; 11] = [
 
 /// The default limit on in-flight responses per watch stream. A seed may choose fewer.
 const DEFAULT_WATCH_RESPONSES: usize = 128;
+/// Until its last measurement of a full disk has expired, a member may raise NOSPACE.
+const FREE_SPACE_DELAY_US: u64 = 5_200_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 struct Scenario {
@@ -103,6 +105,9 @@ pub(super) fn start_for_rule(state: &State, member: usize, draw: u64) {
 pub(super) async fn run_alone(state: &Rc<State>, cluster: &mut impl Cluster) -> CheckResult {
     let (options, mut rng) = (&state.options, state.options.rng_for("scenarios"));
     for scenario in possible_scenarios(options).filter(|it| (it.runs_alone)(options)) {
+        if state.counts.borrow().full_disks > 0 {
+            cluster.run_for(FREE_SPACE_DELAY_US).await;
+        }
         if outage::converge(cluster).await?.is_none() {
             break;
         }

@@ -117,6 +117,7 @@ pub struct Counts {
     pub ends: u64,
     pub partitions: u64,
     pub severed: u64,
+    pub(super) full_disks: u64,
     pub jumps: u64,
     pub pieces: u64,
     pub bytes: u64,
