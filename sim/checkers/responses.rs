@@ -5,6 +5,7 @@
 
 mod circumstances;
 mod entries;
+mod refused_writes;
 mod snapshots;
 mod variable_fields;
 
@@ -16,6 +17,7 @@ use norn_proto::etcdserverpb as pb;
 
 use super::model::Model;
 use super::model::state::{ModelState, User};
+use super::model::users::ROOT;
 use super::model::validation::{Consistency, consistency, validate};
 use crate::event_log::api_coverage;
 use crate::event_log::difference::first_difference;
@@ -61,7 +63,8 @@ pub(crate) struct Deployment {
     pub election_ms_max: u64,
     /// By member: the index from which on it has applied every entry since its start.
     pub bases: BTreeMap<u64, u64>,
-    pub leaders: BTreeSet<u64>,
+    /// By member: the last term that it has led.
+    pub leaders: BTreeMap<u64, u64>,
 }
 
 #[derive(Default)]
@@ -73,6 +76,7 @@ pub(crate) struct ResponseCheck {
     /// The user of each token, and the index of the entry that issued it.
     tokens: BTreeMap<String, (String, u64)>,
     passwords: entries::Passwords,
+    refused: refused_writes::RefusedWrites,
 }
 
 type Outcome = Result<Response, Error>;
@@ -104,6 +108,7 @@ impl ResponseCheck {
             Err(error) => Err(error.clone()),
         };
         api_coverage::record(request.message_name(), || request.encode(), actual.as_ref().err());
+        self.refused.check(model, exchange, &actual)?;
         let problem = match self.find(model, exchange, &actual) {
             Ok(()) => {
                 return self.check_header(model, exchange, actual).map_err(|header| {
@@ -164,7 +169,7 @@ impl ResponseCheck {
             let may_match =
                 !exchange.has_exact_revision() || revision.is_none_or(|it| it == state.revision);
             if may_match || (state.index == from && closest.is_none()) {
-                let expected = self.read(&state, exchange);
+                let expected = self.read(&state, exchange, actual.is_ok());
                 if self.comparable(&state, exchange, actual, &expected) == expected {
                     return Ok(());
                 }
@@ -206,10 +211,22 @@ impl ResponseCheck {
         errors.into_iter().flatten().collect()
     }
 
-    fn read(&self, state: &ModelState<'_>, exchange: &Exchange) -> Outcome {
-        let needs_user = !exchange.is_forwarded()
-            && !matches!(exchange.request, Request::MemberList(_) | Request::Downgrade(_));
-        let user = if needs_user { self.identify(state, exchange)? } else { User::default() };
+    fn read(&self, state: &ModelState<'_>, exchange: &Exchange, is_served: bool) -> Outcome {
+        let was_permitted = |earlier: ModelState<'_>| {
+            let user = self.identify(&earlier, exchange);
+            user.is_ok_and(|user| earlier.check_permissions(&exchange.request, &user).is_ok())
+        };
+        use Request::{Downgrade, Hash, HashKv, MemberList, RangeStream, Snapshot};
+        // Some are authorized on arrival, and may be served much later.
+        let is_authorized = match exchange.request {
+            MemberList(_) | Downgrade(_) | Hash(_) | HashKv(_) | Snapshot(_) => true,
+            RangeStream(_) if is_served && exchange.path == Path::Node => {
+                state.model.table_changes(exchange.applied).any(was_permitted)
+            }
+            _ => exchange.is_forwarded(),
+        };
+        let root = User { name: ROOT.to_owned(), revision: state.tables.auth.revision };
+        let user = if is_authorized { root } else { self.identify(state, exchange)? };
         let mut response = state.read(&exchange.request, &user)?;
         if let Response::Status(status) = &mut response {
             status.is_learner = exchange.is_at_learner(state);

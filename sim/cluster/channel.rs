@@ -27,6 +27,7 @@ pub use self::style::Style;
 use self::style::{CallStyle, Entry};
 use super::credentials::{PASSWORD, ROOT};
 use super::state::try_state;
+use crate::checkers::model::validation::{Consistency, consistency};
 use crate::event_log::history::Failure;
 use crate::rng::Rng;
 use crate::workload::rpc::Request;
@@ -218,8 +219,10 @@ impl Channel {
         let exchange = state.begin_exchange(Some(self.host), request, self.token.borrow().clone());
         let (before, result) = (state.member_turns(self.host), call.await);
         // I/O threads serve reads too, which the node's monitors do not see.
-        if let (Request::Range(range), Ok(_)) = (&exchange.request, &result)
-            && let Some((incarnation, sent, _)) = before.filter(|_| !range.serializable)
+        if let (Request::Range(_) | Request::RangeStream(_) | Request::Txn(_), Ok(_)) =
+            (&exchange.request, &result)
+            && consistency(&exchange.request) == Consistency::Linearizable
+            && let Some((incarnation, sent, _)) = before
             && let Some((now, _, confirmed)) = state.member_turns(self.host)
             && now == incarnation
             && confirmed <= sent
@@ -227,8 +230,9 @@ impl Channel {
             state.fail(Failure::new(
                 "A read is released only after a quorum has responded to a later heartbeat.",
                 format!(
-                    "n{}: {range:?} was sent after turn {sent}; confirmed: {confirmed}",
-                    self.host + 1
+                    "n{}: {:?} was sent after turn {sent}; confirmed: {confirmed}",
+                    self.host + 1,
+                    exchange.request
                 ),
             ));
         }

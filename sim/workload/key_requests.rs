@@ -14,6 +14,8 @@ pub(crate) const PREFIX: &str = "~";
 /// Only these are put with `ignore_value`. For the others, a value that occurs twice means that a
 /// write was applied twice.
 pub(crate) const IGNORE_VALUE_PREFIX: &[u8] = b"~i";
+/// Begins the values of generated calls.
+pub(crate) const CALL_TAG: &str = "call-";
 const KEYS: [&str; 8] = ["~a", "~a\0", "~ab", "~b", "~c", "~d", "~i0", "~i1"];
 const OPS_MAX: u64 = 4;
 const DEPTH_MAX: u32 = 2;

@@ -172,7 +172,8 @@ impl RaftCheck {
         // It may also have applied these entries, and dropped them in the same turn.
         let has_installed = now.2 > before.2 && raft.storage().first_index().0 > before.2 + 1;
         self.observe_deployment(node, is_start || has_installed);
-        let has_table_changed = self.model.state_change_at(now.2) + TABLE_COMPARE_INTERVAL > now.2;
+        let has_table_changed =
+            self.model.state_change_at(now.2) > before.2 - before.2 % TABLE_COMPARE_INTERVAL;
         let interval = if has_table_changed { TABLE_COMPARE_INTERVAL } else { COMPARE_INTERVAL };
         let is_due = self.due.remove(&id)
             || is_start
@@ -186,7 +187,7 @@ impl RaftCheck {
 
     fn observe_deployment<R: Reader>(&mut self, node: &Node<R>, has_new_state: bool) {
         let (known, config) = (&mut self.responses.deployment, node.config());
-        known.leaders.extend(node.is_leader().then_some(node.id()));
+        known.leaders.extend(node.is_leader().then_some((node.id(), node.raft().term().0)));
         if has_new_state {
             known.bases.insert(node.id(), node.applied());
             known.ttl_minimums.insert(config.lease_ttl_min());

@@ -1,5 +1,5 @@
-//! Errors whose cause is not in the log: timeouts, elections, limits and the disk. The monitors
-//! check when a member may return them.
+//! Errors whose cause is not in the log: timeouts, elections, limits and the disk. Most are always
+//! allowed: the monitors check a few, and liveness checks that they end with the faults.
 
 use norn_node::{Credentials, Error};
 

@@ -4,6 +4,7 @@ use norn_node::Error;
 use norn_proto::etcdserverpb as pb;
 
 use super::{Exchange, Outcome, ResponseCheck, snapshots};
+use crate::checkers::model::Model;
 use crate::checkers::model::state::ModelState;
 use crate::workload::rpc::{Request, Response};
 
@@ -19,7 +20,12 @@ impl ResponseCheck {
         let (mut actual, model) = (actual.clone()?, state.model);
         let Ok(expected) = expected else {
             // The hash that a compaction has computed stays available.
-            let is_kept = matches!((&actual, expected), (Response::HashKv(r), Err(Error::Compacted)) if r.compact_revision < r.hash_revision);
+            let is_kept = match (&exchange.request, &actual, expected) {
+                (Request::HashKv(sent), Response::HashKv(r), Err(Error::Compacted)) => {
+                    r.hash_revision == sent.revision && r.compact_revision < r.hash_revision
+                }
+                _ => false,
+            };
             return if is_kept { expected.clone() } else { Ok(actual) };
         };
         let wanted = expected.clone().header_mut().map_or(0, |header| header.revision);
@@ -78,7 +84,7 @@ impl ResponseCheck {
             (Response::Alarm(r), _) => r.alarms.sort_by_key(|alarm| (alarm.alarm, alarm.member_id)),
             (Response::Authenticate(r), _) => r.token.clear(),
             (Response::Status(r), Response::Status(wanted)) => {
-                self.accept_status(r, wanted, exchange);
+                self.accept_status(state.model, r, wanted, exchange);
             }
             // Hashes are compared between members.
             (Response::Hash(r), _) => r.hash = 0,
@@ -103,8 +109,9 @@ impl ResponseCheck {
                 }
             }
             (Response::MoveLeader(r), _) => {
+                let model = state.model;
                 let has_led =
-                    |r: &pb::MoveLeaderRequest| self.deployment.leaders.contains(&r.target_id);
+                    |r: &pb::MoveLeaderRequest| self.has_led(model, exchange, r.target_id);
                 if !matches!(&exchange.request, Request::MoveLeader(request) if has_led(request)) {
                     // No state has this response.
                     r.header = Some(Default::default());
@@ -114,8 +121,15 @@ impl ResponseCheck {
         }
     }
 
+    /// Whether a member has led in the term of the call, or later.
+    fn has_led(&self, model: &Model, exchange: &Exchange, id: u64) -> bool {
+        let since = model.state(exchange.applied).tables.term;
+        self.deployment.leaders.get(&id).is_some_and(|term| *term >= since)
+    }
+
     fn accept_status(
         &self,
+        model: &Model,
         r: &mut pb::StatusResponse,
         wanted: &pb::StatusResponse,
         exchange: &Exchange,
@@ -123,7 +137,7 @@ impl ResponseCheck {
         let no_leader = Error::NoLeader.to_string();
         let has_no_leader = r.errors.extract_if(.., |error| *error == no_leader).count() > 0;
         if has_no_leader == (r.leader == 0)
-            && (has_no_leader || self.deployment.leaders.contains(&r.leader))
+            && (has_no_leader || self.has_led(model, exchange, r.leader))
         {
             r.leader = 0;
         } else if r.leader == 0 {

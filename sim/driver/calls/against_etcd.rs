@@ -196,7 +196,7 @@ async fn run_seed(binary: &std::path::Path, seed: u64) {
     let id = *etcd.model.state(etcd.applied).tables.members.keys().next().unwrap();
     let known = &mut etcd.check.deployment;
     (known.ttl_minimums, known.request_limits) = ([1].into(), [3 << 19].into());
-    (known.bases, known.leaders) = ([(id, 0)].into(), [id].into());
+    (known.bases, known.leaders) = ([(id, 0)].into(), [(id, u64::MAX)].into());
 
     let options = Options {
         has_inspector: true,

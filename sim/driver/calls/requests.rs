@@ -60,7 +60,7 @@ impl CallGenerator {
         has_empty_ranges: bool,
     ) -> KeyRequests<'a> {
         let (tag, invalid_permille) =
-            (format!("call-{}", self.drawn), *self.rng.pick(&[0, 0, 0, 60]));
+            (format!("{}{}", key_requests::CALL_TAG, self.drawn), *self.rng.pick(&[0, 0, 0, 60]));
         KeyRequests {
             rng: &mut self.rng,
             past,

@@ -14,6 +14,7 @@ use super::alarms::Alarms;
 use super::restored::{stored_alarms, stored_auth, stored_cluster_version, stored_members};
 use crate::Reader;
 use crate::auth::AuthStore;
+use crate::error::boot::BootError;
 use crate::members::Members;
 
 impl<R: Reader> State<R> {
@@ -53,10 +54,10 @@ impl<R: Reader> State<R> {
 
         // A row that a restart would change is added a second time.
         let log = &backend.log;
-        let stored = (stored_members(log), stored_auth(log), stored_alarms(log));
-        let (Ok(stored_members), Ok(stored_auth), Ok(stored_alarms)) = stored else {
-            add("stored tables".into(), "invalid".into());
-            return rows;
+        let read = || Ok((stored_members(log)?, stored_auth(log)?, stored_alarms(log)?));
+        let (stored_members, stored_auth, stored_alarms) = match read() {
+            Ok(stored) => stored,
+            Err(BootError(reason)) => return BTreeMap::from([("stored tables".into(), reason)]),
         };
         let [live, stored] = [
             table_rows(members, auth, raised, cluster_version.as_deref()),
