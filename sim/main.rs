@@ -33,7 +33,7 @@ fn main() -> ExitCode {
     let result = match args::parse(words.into_iter()) {
         Ok(args) if is_coverage => coverage::report(&args),
         Ok(args) => command::execute(&args),
-        Err(error) => Err(format!("{error}\n{USAGE}")),
+        Err(error) => Err(format!("{error}\nsee --help")),
     };
     match result {
         Ok(exit) => exit.into(),

@@ -136,6 +136,11 @@ pub fn report(args: &Args) -> Result<RunStatus, String> {
     })?;
     let (counts, exit) = seeds.into_inner().expect("no job panics");
     let is_complete = print_matrix(&counts) & print_gaps(&counts, is_cluster);
+    if !is_complete {
+        println!(
+            "FAILED: {OVERLAPS_MIN}% of the overlaps are needed, and no gap without a reason. Run more seeds"
+        );
+    }
     Ok(if is_complete || exit != RunStatus::Pass { exit } else { RunStatus::Harness })
 }
 
@@ -174,9 +179,7 @@ fn print_gaps(seeds: &BTreeMap<String, usize>, is_cluster: bool) -> bool {
         names.retain(|name| is_cluster || !OF_SERVERS.contains(&name.as_str()));
     }
     for (name, reason) in NEVER_RETURNED {
-        unseen
-            .extract_if(.., |it| it == name)
-            .for_each(|_| println!("not expected: {name}: {reason}"));
+        unseen.extract_if(.., |it| it == name).for_each(|_| println!("excused: {name}: {reason}"));
     }
     let list =
         |names: &[String]| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
