@@ -60,8 +60,9 @@ impl DiskRead for StartupDisk<'_> {
 impl Disk for StartupDisk<'_> {
     fn execute(&mut self, op: &DiskOp) -> Result<(), DiskError> {
         self.executed += 1;
-        if let Some(file) = op.file().filter(|_| self.without_space.contains(&self.executed)) {
-            return Err(DiskError::NoSpace { file: file.clone() });
+        if self.without_space.contains(&self.executed) {
+            let file = op.file().cloned().unwrap_or_else(|| FileName::new("member"));
+            return Err(DiskError::NoSpace { file });
         }
         let result = self.disk.execute(op);
         if let Err(DiskError::NoSpace { .. }) = result {
