@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use norn_faults::process::ServerProcess;
+use norn_faults::process::{ServerProcess, server_command};
 
 use crate::Cluster;
 use crate::command::server_path;
@@ -43,14 +43,14 @@ impl Forwarder {
     }
 
     pub fn gateway(cluster: &Cluster) -> Forwarder {
-        let mut command = Command::new(server_path());
+        let mut command = server_command(server_path());
         command.args(["gateway", "start", "--retry-delay=100ms"]);
         Forwarder::start(command.arg(endpoints(cluster)))
     }
 
     /// Starts the proxy of the server under test.
     pub fn proxy(cluster: &Cluster, flags: &[&str]) -> Forwarder {
-        let mut command = Command::new(server_path());
+        let mut command = server_command(server_path());
         command.args(["grpc-proxy", "start"]).args(flags);
         Forwarder::start(command.arg(endpoints(cluster)))
     }

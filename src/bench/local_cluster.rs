@@ -1,7 +1,7 @@
 //! The servers that a comparison starts and stops.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use norn_faults::port::Port;
 use norn_faults::process::{MemberFlags, MissingLine, READY_LINE, ServerProcess, server_command};
@@ -74,11 +74,11 @@ impl Member {
         })
     }
 
-    fn wait_ready(&self) -> Result<(), BenchError> {
+    fn is_ready(&self) -> Result<bool, BenchError> {
         let process = self.process.as_ref().expect("the member was started");
-        match process.wait_line(READY_TIMEOUT, |line| line.contains(READY_LINE)) {
-            Ok(_) => Ok(()),
-            Err(MissingLine::Timeout) => Err(BenchError::NotReady),
+        match process.wait_line(EXIT_CHECK_INTERVAL, |line| line.contains(READY_LINE)) {
+            Ok(_) => Ok(true),
+            Err(MissingLine::Timeout) => Ok(false),
             Err(MissingLine::Exited) => {
                 let last_log_line = process.lines().pop().unwrap_or_default();
                 Err(BenchError::Exited { member: self.name.clone(), last_log_line })
@@ -91,6 +91,8 @@ impl Member {
 /// default of 2 GB.
 const QUOTA_BYTES: &str = "8589934592";
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// A member may be waiting for another that has exited.
+const EXIT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Longer than etcd waits for a leadership transfer.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -153,7 +155,15 @@ impl LocalCluster {
                 .map_err(|source| BenchError::Spawn { binary: self.binary.clone(), source })?;
             member.process = Some(process);
         }
-        self.members.iter().try_for_each(Member::wait_ready)
+        let deadline = Instant::now() + READY_TIMEOUT;
+        while Instant::now() < deadline {
+            let ready: Vec<bool> =
+                self.members.iter().map(Member::is_ready).collect::<Result<_, _>>()?;
+            if !ready.contains(&false) {
+                return Ok(());
+            }
+        }
+        Err(BenchError::NotReady)
     }
 
     pub fn endpoints(&self) -> Vec<String> {
