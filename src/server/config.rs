@@ -162,7 +162,7 @@ const ELECTION_MS_MAX: u64 = 50_000;
 /// Default of Go's gRPC server. The flag's value 0 stands for it.
 const KEEPALIVE_MIN: Duration = Duration::from_secs(300);
 const HOUR_MS: u64 = 3_600_000;
-/// Largest quota that was tested. `docs/reference/performance.md` has figures for this size.
+/// Largest quota that was tested.
 const QUOTA_TESTED_MAX: i64 = 28 << 30;
 const REQUEST_SUGGESTED_MAX: u64 = 10 << 20;
 
