@@ -189,7 +189,8 @@ impl<R: Reader> Inspection<R> {
         };
         let notes = files.notes;
         let owner = StoreIdentity::new(identity.id, identity.cluster_id, identity.wal.mark());
-        let mut work = WriteQueues::new(identity.saved, Index(store.0.applied_index()), owner);
+        let committed = identity.raft.storage().hard_state().commit;
+        let mut work = WriteQueues::new(identity.saved, committed, owner);
         let mut ops = Vec::new();
         work.update_identity(
             &config.rev_dir,

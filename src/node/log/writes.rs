@@ -228,11 +228,10 @@ impl PendingInstall {
 }
 
 impl WriteQueues {
-    /// Starts from the WAL's hard state. Entries that the revision log has applied are committed,
-    /// even if the WAL lost their commit index, which is not synced on its own. The WAL must have
-    /// that index before it records a snapshot, because a snapshot past the commit index is
-    /// ignored.
-    pub(crate) fn new(saved: WalHardState, applied: Index, identity: Identity) -> WriteQueues {
+    /// Starts from the WAL's hard state. The start may have found a higher commit index,
+    /// `committed`, since that is not synced on its own. The WAL must have that index before it
+    /// records a snapshot, because a snapshot past the commit index is ignored.
+    pub(crate) fn new(saved: WalHardState, committed: Index, identity: Identity) -> WriteQueues {
         WriteQueues {
             next_batch: 0,
             appends: VecDeque::new(),
@@ -243,8 +242,8 @@ impl WriteQueues {
             is_preparing_spare: false,
             saved,
             synced_commit: 0,
-            unsaved: (applied.0 > saved.commit)
-                .then_some(WalHardState { commit: applied.0, ..saved }),
+            unsaved: (committed.0 > saved.commit)
+                .then_some(WalHardState { commit: committed.0, ..saved }),
             changes: VecDeque::new(),
             has_applied: false,
             install: None,

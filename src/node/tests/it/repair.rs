@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use norn_node::{Config, Error, Host, Inspection, Method, Node, RepairSource};
 use norn_proto::etcdserverpb as pb;
+use norn_storage::wal::{Save, UnencodedEntry, Wal, WalHardState};
 use norn_storage::{Disk, DiskOp, DiskRead, FileName, MemDisk};
 
 use crate::world::{RunningNode, TestCluster, put_request};
@@ -268,4 +269,35 @@ fn wal_is_kept_until_a_rebuilt_store_has_a_checkpoint() {
     world.start(id);
     world.run_until_serving();
     assert_eq!(world.hash(id), hash);
+}
+
+/// A later membership change proves an entry committed, although the WAL's commit index is lower.
+/// The checkpoint of that entry used to panic (storm seed 13000273).
+#[test]
+fn checkpoint_follows_a_commit_index_that_only_the_log_proves() {
+    let mut original = TestCluster::new(3, |_| {});
+    original.run_until("a leader", |world| world.leader().is_some());
+    let id = original.leader().unwrap();
+    let log = original.node(id).raft().storage();
+    let adds = log.entries(log.first_index(), log.last_index(), u64::MAX).unwrap();
+
+    // The same member with nothing applied. Entries 4 and 5 add a member again, and are rejected.
+    let mut world = TestCluster::new(3, |config| {
+        (config.snapshot_count, config.checkpoint_interval_ms) = (1, 0);
+    });
+    world.nodes.clear();
+    let (mut disk, dir) = (world.disks[&id].clone(), world.configs[&id].wal_dir.clone());
+    let (mut wal, _) =
+        Wal::open(&mut disk, dir.clone(), Default::default(), Default::default()).unwrap();
+    let entries = (1..=5).map(|index| {
+        let add = &adds[(index as usize - 1) % 3];
+        UnencodedEntry::new(add.kind as u8, 1, index, &add.data)
+    });
+    let state = Some(WalHardState { term: 1, ..Default::default() });
+    let mut ops = Vec::new();
+    wal.append_unencoded(&Save { state, sync: true, ..Save::default() }, entries, &mut ops);
+    ops.iter().for_each(|op| disk.execute(op).unwrap());
+    world.start(id);
+    world.run(500);
+    assert_eq!(Wal::newest_snapshot(&disk, &dir).unwrap().map(|it| it.index), Some(4));
 }
