@@ -17,6 +17,8 @@ use norn_node::Error;
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
+#[cfg(madsim)]
+pub(crate) use self::requests::UNKNOWN_MEMBER;
 pub(crate) use self::users::ROOT_PASSWORD;
 use super::MemberView;
 use crate::checkers::invariants::watch;

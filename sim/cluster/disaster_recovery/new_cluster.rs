@@ -15,6 +15,7 @@ use crate::cluster::addresses::peer_url;
 use crate::cluster::channel::{CallError, Channel};
 use crate::cluster::state::{Event, State, state};
 use crate::cluster::{command_line, members};
+use crate::driver::calls::UNKNOWN_MEMBER;
 use crate::event_log::history::{CheckResult, Failure};
 use crate::event_log::record::EventKind;
 use crate::rng::Rng;
@@ -113,12 +114,12 @@ pub async fn call_with_retries<M: Message + Default>(
 }
 
 /// Writes to a member as soon as it accepts writes. The old cluster may have left a NOSPACE alarm,
-/// but no other.
+/// or one of a generated call.
 pub async fn check_writable(host: usize, value: &'static str) -> CheckResult {
     let raised = call_with_retries(host, Method::Alarm, &pb::AlarmRequest::default(), None).await?;
     let raised: pb::AlarmResponse = raised.unwrap_or_default();
     for pb::AlarmMember { member_id, alarm } in raised.alarms {
-        if alarm != pb::AlarmType::Nospace as i32 {
+        if alarm != pb::AlarmType::Nospace as i32 && member_id != UNKNOWN_MEMBER {
             let detail = format!("alarm {alarm} for {member_id:x}");
             return Err(Failure::new("The members of a new cluster agree on their data.", detail));
         }

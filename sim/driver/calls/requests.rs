@@ -20,7 +20,7 @@ const LONG_BYTES: usize = 4_000;
 const OVERSIZED_BYTES: usize = 1_600_000;
 /// IDs that callers choose for their leases. No other client uses them.
 const LEASES: [i64; 4] = [501, 502, 503, -504];
-const UNKNOWN_MEMBER: u64 = 0xbad;
+pub(crate) const UNKNOWN_MEMBER: u64 = 0xbad;
 
 impl CallGenerator {
     pub(super) fn draw_request(&mut self, options: &Options, model: &Model) -> (Request, Caller) {
