@@ -79,3 +79,30 @@ impl Disk for StartupDisk<'_> {
         self.disk.poll()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use norn_storage::MemDisk;
+
+    use super::*;
+
+    #[test]
+    fn replay_finds_no_space_where_the_start_found_none() {
+        let file = FileName::new("file");
+        let write =
+            |len| DiskOp::Write { file: file.clone(), offset: 0, data: vec![1; len].into() };
+        let ops = [DiskOp::Create { file: file.clone() }, write(100), write(5)];
+        let run = |disk: &mut StartupDisk<'_>| ops.each_ref().map(|op| disk.execute(op).is_ok());
+        let (mut small, part) = (MemDisk::new(), tempfile::tempdir().unwrap());
+        small.limit_bytes(Some(10));
+        let mut recorded = StartupDisk::new(&mut small);
+        assert_eq!(run(&mut recorded), [true, false, true]);
+        recorded.save(part.path()).unwrap();
+
+        let mut large = MemDisk::new();
+        assert_eq!(
+            run(&mut StartupDisk::load(&mut large, part.path()).unwrap()),
+            [true, false, true]
+        );
+    }
+}

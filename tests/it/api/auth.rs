@@ -171,6 +171,11 @@ async fn jwt_survives_restart_but_not_auth_change() {
     client.auth.clone().role_add(with_metadata("token", &root, role)).await.unwrap();
     let old = kv.put(with_metadata("token", &jwt, put("a", "4"))).await.map(|_| ());
     assert_refused(old, Code::InvalidArgument, "etcdserver: revision of auth store is old");
+    // The server hides other errors of this call.
+    let action = downgrade_request::DowngradeAction::Cancel.into();
+    let cancel = with_metadata("token", &root, DowngradeRequest { action, version: String::new() });
+    let old = server.client().maintenance.downgrade(cancel).await.map(|_| ());
+    assert_refused(old, Code::InvalidArgument, "etcdserver: revision of auth store is old");
 }
 
 /// A stream may outlive the token with which it was opened.
