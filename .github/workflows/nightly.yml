@@ -65,7 +65,7 @@ jobs:
         if: ${{ !cancelled() }}
       - run: fuzz/mutants
         if: ${{ !cancelled() }}
-      - run: .ci/run flight
+      - run: .ci/run flight crates
         if: ${{ !cancelled() }}
 
   fuzz:
