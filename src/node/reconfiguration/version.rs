@@ -104,7 +104,7 @@ impl Membership {
 fn record_original_version<R: Reader>(state: &mut State<R>, from: &str, to: &str) {
     let is_upgrade = (Some((3, 5))..parse_version(to)).contains(&parse_version(from));
     let key = Bytes::from_static(ORIGINAL_VERSION_KEY.as_bytes());
-    if is_upgrade && state.backend.log.table(Table::Meta).get(&key).is_none() {
+    if is_upgrade && state.backend.get(Table::Meta, &key).is_none() {
         state.backend.set(Table::Meta, key, Bytes::copy_from_slice(from.as_bytes()));
     }
 }

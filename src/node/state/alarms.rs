@@ -64,7 +64,7 @@ impl Alarms {
     pub(crate) fn of_full_disks<R: Reader>(&self, backend: &Backend<R>) -> Option<NodeId> {
         let kind = pb::AlarmType::Nospace.into();
         self.out_of_space().find(|member| {
-            let cause = backend.log.table(Table::Alarm).get(&alarm_key((member.0, kind)));
+            let cause = backend.get(Table::Alarm, &alarm_key((member.0, kind)));
             cause.is_some_and(|cause| cause == DISK_FULL)
         })
     }

@@ -22,9 +22,8 @@ struct StoredDowngrade {
 impl<R: Reader> State<R> {
     /// The target version of the downgrade, if one is enabled.
     pub(crate) fn downgrade_target(&self) -> Option<String> {
-        let table = self.backend.log.table(Table::Cluster);
-        let stored: StoredDowngrade =
-            serde_json::from_slice(&table.get(&b"downgrade"[..])?).ok()?;
+        let row = self.backend.get(Table::Cluster, b"downgrade")?;
+        let stored: StoredDowngrade = serde_json::from_slice(&row).ok()?;
         stored.enabled.then_some(stored.target_version)
     }
 
@@ -46,8 +45,7 @@ impl<R: Reader> State<R> {
 
     /// Version of the format of the data. `None`: it was never set.
     pub(crate) fn storage_version(&self) -> Option<String> {
-        let meta = self.backend.log.table(Table::Meta);
-        let version = meta.get(&b"storageVersion"[..])?;
+        let version = self.backend.get(Table::Meta, b"storageVersion")?;
         Some(String::from_utf8_lossy(&version).into_owned())
     }
 }

@@ -493,3 +493,29 @@ fn renewal_waits_until_the_reset_of_its_checkpoint_is_committed() {
     let renewed: pb::LeaseKeepAliveResponse = world.wait_for_response(leader, call_id).unwrap();
     assert_eq!(renewed.ttl, 1_000);
 }
+
+/// The follower applies the entry and serves the read in one turn (ruin seed 13002009).
+#[test]
+fn lagging_follower_sees_a_downgrade_that_it_has_just_applied() {
+    use pb::downgrade_request::DowngradeAction::{Enable, Validate};
+    let (mut world, leader) = three_node_cluster();
+    let followers = followers(&world, leader);
+    for peer in followers.clone() {
+        world.input(leader, NodeInput::PeerVersion { peer, version: Some((3, 7)) });
+    }
+    world.run(5_000);
+    let request = |action: pb::downgrade_request::DowngradeAction| pb::DowngradeRequest {
+        action: action as i32,
+        version: "3.6".into(),
+    };
+    world.blocked_links.insert((leader, followers[0]));
+    world.call::<pb::DowngradeResponse>(leader, Method::Downgrade, &request(Enable)).unwrap();
+    world.blocked_links.clear();
+    let call = world.start_call(followers[0], Method::Downgrade, &request(Validate));
+    // The read is confirmed before the entry arrives.
+    while world.deliver() {
+        world.network.retain(|message| message.kind != MessageKind::App);
+    }
+    let result = world.wait_for_response::<pb::DowngradeResponse>(followers[0], call);
+    assert_eq!(result, Err(Error::DowngradeInProcess));
+}
