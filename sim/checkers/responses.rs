@@ -145,7 +145,13 @@ impl ResponseCheck {
             return Ok(());
         }
         let (mut users, mut refusal) = (BTreeSet::new(), None);
-        for state in model.table_changes(exchange.first_local_index()) {
+        let first = exchange.first_local_index();
+        // The permissions of a lease call depend on the lease's keys, which any entry may change.
+        let states = match exchange.is_lease_call() && model.users.revision > 1 {
+            true => Vec::from_iter((first..=model.applied).map(|index| model.state(index))),
+            false => model.table_changes(first).collect(),
+        };
+        for state in states {
             let admitted = self.identify(&state, exchange);
             let errors = self.refusals(&state, exchange, &admitted);
             if actual.as_ref().is_err_and(|error| errors.contains(error)) {
@@ -281,8 +287,11 @@ impl ResponseCheck {
 impl Exchange {
     /// Whether a follower passes the request on to the leader, which checks it again.
     fn is_forwarded(&self) -> bool {
-        use Request::{LeaseKeepAlive, LeaseTimeToLive, MemberPromote};
-        matches!(self.request, LeaseKeepAlive(_) | LeaseTimeToLive(_) | MemberPromote(_))
+        self.is_lease_call() || matches!(self.request, Request::MemberPromote(_))
+    }
+
+    fn is_lease_call(&self) -> bool {
+        matches!(self.request, Request::LeaseKeepAlive(_) | Request::LeaseTimeToLive(_))
     }
 
     fn first_local_index(&self) -> u64 {

@@ -69,7 +69,7 @@ fn expected_rows(state: &ModelState<'_>, ttl_min: i64) -> Rows {
     let mut add = |name: String, value: String| drop(rows.insert(name, value));
     add("applied".into(), format!("{index} in term {}", tables.term));
     add("cluster version".into(), format!("{:?}", tables.version));
-    add("storage version".into(), format!("{:?}", tables.storage_version()));
+    add("storage version".into(), format!("{:?}", tables.storage_version));
     add("downgrade".into(), format!("{:?}", tables.downgrade));
     add("revision".into(), format!("{revision}, compacted {compacted}"));
     let [live, earlier] = [*revision, (revision - 1).max(*compacted)].map(|at| model.at(at));

@@ -207,6 +207,9 @@ impl Model {
             }
             Command::ClusterVersionSet(r) => {
                 self.version_at.insert(self.applied, r.ver.clone());
+                if validation::minor_version(&r.ver) >= Some((3, 5)) {
+                    self.tables.storage_version = Some(r.ver.clone());
+                }
                 self.tables.version = Some(r.ver);
             }
             Command::ClusterMemberAttrSet(r) => {

@@ -245,7 +245,7 @@ impl ModelState<'_> {
             raft_term: *term,
             raft_applied_index: self.index,
             errors: BTreeSet::from_iter(alarms.iter().map(describe)).into_iter().collect(),
-            storage_version: self.tables.storage_version().unwrap_or_default(),
+            storage_version: self.tables.storage_version.clone().unwrap_or_default(),
             downgrade_info: Some(pb::DowngradeInfo {
                 enabled: downgrade.is_some(),
                 target_version,

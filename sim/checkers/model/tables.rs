@@ -29,6 +29,8 @@ pub(crate) struct Tables {
     pub removed: BTreeSet<u64>,
     /// The cluster version, and the target of a downgrade, as `X.Y.0`.
     pub version: Option<String>,
+    /// The last version from 3.5 on. The format of the data has none before.
+    pub storage_version: Option<String>,
     pub downgrade: Option<String>,
 }
 
@@ -100,11 +102,6 @@ impl Tables {
         let version = self.version.as_deref().and_then(|version| version.strip_suffix(".0"));
         let version = version.unwrap_or_default().to_owned();
         Response::Downgrade(pb::DowngradeResponse { header: None, version })
-    }
-
-    /// The format of the data has no version before 3.5.
-    pub(crate) fn storage_version(&self) -> Option<String> {
-        self.version.clone().filter(|it| validation::minor_version(it) >= Some((3, 5)))
     }
 
     pub(crate) fn member_list(&self) -> pb::MemberListResponse {

@@ -20,8 +20,6 @@ impl ResponseCheck {
     ) -> bool {
         let request = &exchange.request;
         let (first, last) = (model.state(exchange.first_local_index()), model.state(model.applied));
-        let is_lease_call =
-            matches!(request, Request::LeaseKeepAlive(_) | Request::LeaseTimeToLive(_));
         let was_auth_enabled_meanwhile = || {
             let mut states = model.table_changes(first.index);
             states.any(|it| !it.tables.auth.is_enabled)
@@ -47,7 +45,7 @@ impl ResponseCheck {
                 let limit = self.deployment.request_limits.first();
                 limit.is_some_and(|limit| request.encode().len() + ENTRY_OVERHEAD_BYTES > *limit)
             }
-            Error::NotPrimaryLessor => is_lease_call && exchange.path == Path::Node,
+            Error::NotPrimaryLessor => exchange.is_lease_call() && exchange.path == Path::Node,
             Error::NotLeader => {
                 matches!(request, Request::MoveLeader(_) | Request::MemberPromote(_))
             }
@@ -100,12 +98,6 @@ impl ResponseCheck {
                     && consistency(request) != Consistency::Logged
                     && first.tables.auth.revision != last.tables.auth.revision
             }
-            // The permissions of a lease call are those of its keys when the call arrives.
-            Error::PermissionDenied if is_lease_call => (first.index..=last.index).any(|index| {
-                let state = model.state(index);
-                self.identify(&state, exchange)
-                    .is_ok_and(|user| state.admit(request, &user).is_err())
-            }),
             _ => false,
         }
     }

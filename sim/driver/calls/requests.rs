@@ -78,7 +78,8 @@ impl CallGenerator {
         match kind {
             0 if options.has_long_values => Request::Put(workload::put(
                 &"oversized".into(),
-                &vec![0; OVERSIZED_BYTES].into(),
+                // In JSON, zeros may be escaped, and exceed the limit of the text instead.
+                &vec![b'x'; OVERSIZED_BYTES].into(),
                 0,
             )),
             // The order of several chunks is unspecified if only a sort target is given.
