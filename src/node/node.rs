@@ -131,7 +131,8 @@ impl<R: Reader> Node<R> {
             NodeInput::SnapshotReceived { mut message, file } => {
                 let is_admitted = self.peer_filter.admits(turn, &log.raft, state, &message);
                 message.vote = NodeId::NONE;
-                self.snapshots.received.receive(turn, log, message, file, is_admitted);
+                let reader = state.backend.reader();
+                self.snapshots.received.receive(turn, log, reader, (message, file), is_admitted);
             }
             NodeInput::StreamSnapshots => self.snapshots.exports.streams_to_members = true,
             NodeInput::ExportRead { file } => self.snapshots.exports.on_read(turn.now, &file),

@@ -59,8 +59,8 @@ impl ReceivedDatabases {
         &mut self,
         turn: &mut Turn,
         log: &mut Log,
-        message: Message,
-        file: FileName,
+        reader: &impl DiskRead,
+        (message, file): (Message, FileName),
         is_admitted: bool,
     ) {
         let Some(snapshot) = &message.snapshot else { return };
@@ -71,6 +71,11 @@ impl ReceivedDatabases {
                 log.step_peer(turn, message);
             }
             return;
+        }
+        // Two leaders may send the same index. The removal of the first database may have hit this
+        // one, and have completed before this call.
+        if let Ok(None) = reader.len(&file) {
+            return turn.log_drop(DropReason::SnapshotBacklog, &message);
         }
         let has_capacity = self.waiting.len() < WAITING_MAX && !self.removing.contains(&file);
         let before = log.raft.committed().0;
