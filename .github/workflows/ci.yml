@@ -38,6 +38,15 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run helm hosts
 
+  long:
+    name: fuzzing, latency and further builds
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: .ci/run fuzz application raft-rs rustdoc latency
+
   msrv:
     name: minimum Rust version
     runs-on: ubuntu-latest
