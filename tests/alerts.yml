@@ -94,3 +94,14 @@ tests:
       - eval_time: 29m
         expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         exp_samples: [{labels: '{alertname="NornMemoryBudgetExhausted",instance="for good"}', value: 1}]
+
+  - name: dropped audit lines are reported for a while
+    interval: 1m
+    input_series:
+      - {series: 'norn_audit_lines_dropped_total{instance="a"}', values: 0x5 3x40}
+      - {series: 'norn_audit_lines_dropped_total{instance="b"}', values: 0x45}
+    promql_expr_test:
+      - eval_time: 10m
+        expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        exp_samples: [{labels: '{alertname="NornAuditLinesDropped",instance="a"}', value: 1}]
+      - {eval_time: 30m, expr: ALERTS, exp_samples: []}

@@ -237,6 +237,15 @@ groups:
           description: "At the limit, new connections have to wait. Raise the file descriptor limit, or look for clients that leak connections."
           runbook: docs/operating/runbooks.md#find-a-heavy-client
 
+      - alert: NornAuditLinesDropped
+        expr: increase(norn_audit_lines_dropped_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has dropped lines of its audit log"
+          description: "The disk of the audit log is full or too slow. The other members' logs have the changes, without the clients' addresses."
+          runbook: docs/operating/runbooks.md#a-disk-is-full
+
   - name: norn-tls
     rules:
       - alert: NornCertificateExpiresSoon

@@ -207,10 +207,11 @@ async fn alerts_and_dashboard_read_metrics_that_exist() {
         alerts.iter().chain(&dashboard).flat_map(|query| metric_names(query)).collect();
 
     // Some metrics appear only after the first event that they count: another member, requests, an
-    // alarm. Others need TLS.
+    // alarm. Others need TLS or an audit log.
     let dir = tempfile::tempdir().expect("a directory");
     let pair = norn_tests::authority::TestCa::new(dir.path(), "ca").issue("member");
     let setup = ServerSetup::default()
+        .flag("--audit-log=/dev/null")
         .flag(format!("--peer-cert-file={}", pair.cert))
         .flag(format!("--peer-key-file={}", pair.key))
         .flag(format!("--peer-trusted-ca-file={}", dir.path().join("ca.crt").display()));
