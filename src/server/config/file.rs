@@ -333,9 +333,9 @@ fn invalid_value(flag: &Flag, text: &str, error: &ValueError) -> ConfigFileError
             ConfigFileError::Line(format!("unexpected error setting up {name}: {error}"))
         }
         ValueError::Gates(_) => ConfigFileError::Verify(error.to_string()),
-        _ if name == "initial-cluster-state" => {
-            ConfigFileError::Verify(format!("unexpected clusterState {text:?}"))
-        }
+        _ if name == "initial-cluster-state" => ConfigFileError::Verify(format!(
+            "unexpected clusterState {text:?}: {name} must be new, existing, auto or join"
+        )),
         _ => ConfigFileError::Verify(format!("invalid value {text:?} for {name}: {error}")),
     }
 }
@@ -527,7 +527,11 @@ quota-backend-bytes: 0
             assert_eq!(verify_error(yaml), format!("{at}{text}"), "{yaml}");
         }
         assert!(verify_error("a: [").starts_with("error converting YAML to JSON: yaml: "));
-        assert_eq!(verify_error("initial-cluster-state: foo"), "unexpected clusterState \"foo\"");
+        assert_eq!(
+            verify_error("initial-cluster-state: foo"),
+            "unexpected clusterState \"foo\": initial-cluster-state must be new, existing, auto \
+             or join"
+        );
         assert_eq!(verify_error("feature-gates: Foo=true"), "unrecognized feature gate: Foo");
         let line = "unexpected error setting up listen-client-urls: URL scheme must be http, https, unix, or unixs: localhost:1";
         assert_eq!(
