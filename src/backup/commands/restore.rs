@@ -74,7 +74,8 @@ pub async fn run(args: &Arguments) -> CommandResult {
     }
     println!(
         "Next, for each member, with its --name, --initial-cluster and \
-         --initial-advertise-peer-urls:\n  nornutl snapshot restore {name} --data-dir restored.etcd \
+         --initial-advertise-peer-urls (with the state auto or join, for one member alone):\n  \
+         nornutl snapshot restore {name} --data-dir restored.etcd \
          --initial-cluster-token restore-{} --bump-revision {} --mark-compacted",
         host::now().0,
         summary.revision_bump,
