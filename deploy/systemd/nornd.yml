@@ -1,6 +1,6 @@
 # /etc/norn/nornd.yml for the hosts n1, n2 and n3. It is the same on all of them: each member finds its entry by its host name.
 data-dir: /var/lib/norn/data
-# Change it to `join` once the cluster runs, if an empty store would be worse than none.
+# Change it to `join` once the cluster runs, if an empty database would be worse than none.
 initial-cluster-state: auto
 initial-cluster: n1=https://n1:2380,n2=https://n2:2380,n3=https://n3:2380
 initial-cluster-token: norn-1

@@ -1,4 +1,4 @@
-// go get go.etcd.io/etcd/client/v3
+// go mod init example && go get go.etcd.io/etcd/client/v3
 package main
 
 import (

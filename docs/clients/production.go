@@ -1,4 +1,4 @@
-// go get go.etcd.io/etcd/client/v3
+// go mod init example && go get go.etcd.io/etcd/client/v3
 //
 // A worker that registers itself under a lease, and follows the keys under /config/.
 // Set ENDPOINTS (https URLs, separated by commas), CA_FILE, APP_USER and APP_PASSWORD.
