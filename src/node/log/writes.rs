@@ -281,8 +281,10 @@ impl WriteQueues {
 
     /// Whether the identity file in `dir` is complete. After an emitted write, it is not yet.
     pub(crate) fn has_identity_file(&self, dir: &FileName) -> bool {
-        let create = DiskOp::Create { file: dir.join(identity::FILE) };
-        let is_being_created = self.bulk.iter().any(|write| write.batch.ops.contains(&create));
+        // Only a creation syncs the file. A batch that waits for space has lost the operations
+        // that ran, so look for the one after the write.
+        let sync = DiskOp::Sync { file: dir.join(identity::FILE) };
+        let is_being_created = self.bulk.iter().any(|write| write.batch.ops.contains(&sync));
         self.identity_on_disk.is_some() && !is_being_created
     }
 }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use norn_node::{Config, Error, Host, Inspection, Method, Node, RepairSource};
 use norn_proto::etcdserverpb as pb;
+use norn_storage::scrub::ScrubTarget;
 use norn_storage::wal::{Save, UnencodedEntry, Wal, WalHardState};
 use norn_storage::{Disk, DiskOp, DiskRead, FileName, MemDisk};
 
@@ -34,6 +35,13 @@ fn inspect(world: &TestCluster, id: u64) -> Result<Inspection<MemDisk>, String> 
 
 pub fn damage_checkpoint(world: &TestCluster, id: u64) {
     assert!(world.disks[&id].flip_bit(&FileName::new("member/rev/checkpoint"), 30, 1));
+}
+
+fn rewrite(world: &mut TestCluster, id: u64, target: &ScrubTarget) {
+    let RunningNode { host, outputs } = world.nodes.remove(&id).unwrap();
+    let (mut node, disk) = host.into_parts();
+    node.rewrite(target);
+    world.nodes.insert(id, RunningNode { host: Host::new(node, disk), outputs });
 }
 
 /// Copies a snapshot of `donor` to where a server stores a fetched one.
@@ -185,10 +193,7 @@ fn every_file_is_rewritten_from_memory() {
         assert!(disk.flip_bit(target.file(), 30, 1));
         assert!(target.verify(&disk).unwrap_err().is_damage(), "{ending}");
         assert_eq!(target.verify_live_revisions(&disk), Ok(()));
-        let RunningNode { host, outputs: seen } = world.nodes.remove(&id).unwrap();
-        let (mut node, own_disk) = host.into_parts();
-        node.rewrite(target);
-        world.nodes.insert(id, RunningNode { host: Host::new(node, own_disk), outputs: seen });
+        rewrite(&mut world, id, target);
         world.run_until("the rewrite", |world| !world.node(id).is_rewriting());
         world.run(200);
         for target in world.node(id).scrub_targets() {
@@ -300,4 +305,25 @@ fn checkpoint_follows_a_commit_index_that_only_the_log_proves() {
     world.start(id);
     world.run(500);
     assert_eq!(Wal::newest_snapshot(&disk, &dir).unwrap().map(|it| it.index), Some(4));
+}
+
+/// A scrub used to report the empty file as damaged (ruin seed 15000969).
+#[test]
+fn identity_file_that_waits_for_space_is_not_scrubbed() {
+    let mut world = TestCluster::new(1, small_segments);
+    let id = world.run_until_serving();
+    put_keys(&mut world, id, 0..3);
+    let disk = world.disks[&id].clone();
+    let identity = ScrubTarget::for_identity(&world.configs[&id].rev_dir);
+    let is_scrubbed = |world: &TestCluster| {
+        world.node(id).scrub_targets().iter().any(|target| target.file() == identity.file())
+    };
+    disk.limit_bytes(Some(0));
+    rewrite(&mut world, id, &identity);
+    world.run_until("the empty file", |_| disk.len(identity.file()) == Ok(Some(0)));
+    world.run(500);
+    assert!(!is_scrubbed(&world));
+    disk.limit_bytes(None);
+    world.run_until("the rewrite", is_scrubbed);
+    assert_eq!(identity.verify(&disk), Ok(()));
 }
