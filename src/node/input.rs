@@ -115,7 +115,8 @@ pub enum NodeInput {
         peer: u64,
         is_ok: bool,
     },
-    /// A snapshot message from a leader, whose database was stored as `file` and synced.
+    /// A snapshot message from a leader, whose database was stored as `file` and synced. The node
+    /// reads the file in steps, so it must not be replaced until the node has removed it.
     SnapshotReceived {
         message: Message,
         file: FileName,

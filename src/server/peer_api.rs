@@ -396,7 +396,11 @@ async fn save_database(
         }
     }
     let began = Instant::now();
-    file.finish().await?;
+    let claims = &core.transport.database_claims;
+    claims.claim(&core.reader(), name)?;
+    let finished = file.finish().await;
+    claims.complete(name, finished.is_ok());
+    finished?;
     core.disk_metrics.received_sync.observe(began.elapsed());
     Ok(len)
 }

@@ -1,6 +1,7 @@
 //! Connections to other members, in the format of etcd's package rafthttp.
 
 pub mod codec;
+pub(crate) mod database_claims;
 pub(crate) mod export_reader;
 mod local_member;
 mod pool;

@@ -20,6 +20,7 @@ use norn_storage::FileName;
 
 use self::stream_reader::StreamReader;
 use super::codec::{ChunkedBuffer, Encoder, StreamKind};
+use super::database_claims::DatabaseClaims;
 use super::export_reader::{ExportParts, ExportReader};
 pub use super::local_member::LocalMember;
 use super::pool::ConnectionPool;
@@ -137,6 +138,7 @@ pub struct Transport {
     pub(crate) exports: Rc<ExportParts>,
     /// A permit for each snapshot that is being received.
     pub(crate) snapshot_receptions: Semaphore,
+    pub(crate) database_claims: DatabaseClaims,
     /// A permit for each request to join that is being checked.
     pub(crate) join_requests: Semaphore,
     id: Cell<u64>,
@@ -168,6 +170,7 @@ impl Transport {
             pool: ConnectionPool::default(),
             exports: Rc::default(),
             snapshot_receptions: Semaphore::new(SNAPSHOT_RECEPTIONS_MAX),
+            database_claims: DatabaseClaims::default(),
             join_requests: Semaphore::new(JOIN_REQUESTS_MAX),
             id: Cell::new(0),
             cluster_id: Cell::new(0),
