@@ -55,6 +55,19 @@ fn failed_transfers_are_retried_with_backoff() {
     assert_eq!(world.node(lagging).applied(), world.node(leader).applied());
 }
 
+/// Two leaders may send the same index, and the removal of the first database may hit the second.
+#[test]
+fn snapshot_whose_database_is_gone_is_sent_again() {
+    let (mut world, leader, Some(lagging)) = slow_exports(3) else { unreachable!() };
+    let paused = world.nodes.remove(&lagging).unwrap();
+    write_for(&mut world, leader, 2 * ELECTION_MS);
+    world.nodes.insert(lagging, paused);
+    world.loses_next_database = true;
+    world.run(70 * ELECTION_MS);
+    assert!(!world.loses_next_database);
+    assert_eq!(world.node(lagging).applied(), world.node(leader).applied());
+}
+
 #[test]
 fn compaction_proceeds_between_queued_exports() {
     let (mut world, id, _) = slow_exports(1);

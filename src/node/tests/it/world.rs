@@ -29,6 +29,8 @@ pub struct TestCluster {
     /// Members that cannot store a snapshot, and the number of transfers that have failed.
     pub refuses_snapshots: BTreeSet<u64>,
     pub failed_snapshots: usize,
+    /// Whether the next database is removed before its member learns that it was received.
+    pub loses_next_database: bool,
     /// Credentials of the next calls and watch streams.
     pub credentials: Credentials,
     pub network: VecDeque<Message>,
@@ -111,6 +113,7 @@ impl TestCluster {
             narrow_links: BTreeSet::new(),
             max_bytes_per_turn: BTreeMap::new(),
             refuses_snapshots: BTreeSet::new(),
+            loses_next_database: false,
             failed_snapshots: 0,
             credentials: Credentials::None,
             network: VecDeque::new(),
@@ -205,6 +208,9 @@ impl TestCluster {
                 DiskOp::SyncDir { dir: FileName::new("member/snap") },
             ] {
                 disk.execute(&op).unwrap();
+            }
+            if std::mem::take(&mut self.loses_next_database) {
+                disk.execute(&DiskOp::Remove { file: file.clone() }).unwrap();
             }
             self.input(to, NodeInput::SnapshotReceived { message, file });
         }
