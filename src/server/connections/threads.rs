@@ -16,6 +16,8 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
+use norn_knobs::Knob;
+
 use self::io_thread::ArrivingAccounts;
 use self::shared_node::SharedNode;
 use super::http2_link::ConnectionHandle;
@@ -38,7 +40,7 @@ pub use crate::compat::in_connections_threads::*;
 const REBALANCE_INTERVAL: Duration = Duration::from_millis(50);
 /// Number of connection polls between two reads of the clock, each of which costs a hundredth of a
 /// request.
-const POLLS_PER_CLOCK_READ: u32 = 32;
+const POLLS_PER_CLOCK_READ: Knob<u32> = Knob::new(32, 1..=3);
 /// Utilization in percent from which a thread counts as busy.
 const BUSY_PERCENT: u8 = 80;
 /// A thread only gets connections if its utilization is this many points below this thread's.
@@ -150,7 +152,7 @@ impl IoThreadPool {
     /// Counts connection activity, on this thread or another.
     fn record_activity(self: &Rc<IoThreadPool>) {
         self.polls.set(self.polls.get() + 1);
-        if self.polls.get() >= POLLS_PER_CLOCK_READ {
+        if self.polls.get() >= POLLS_PER_CLOCK_READ.get() {
             self.polls.set(0);
             self.rebalance();
         }

@@ -10,25 +10,33 @@ use super::{seed, task};
 #[doc(hidden)]
 pub use crate::platform::runtime::simulated::compat::in_machine_runtime_simulated_load::*;
 
+/// Least utilization of a saturated thread, in percent.
+const SATURATED_PERCENT: u64 = 90;
+
 #[derive(Debug, Default)]
-pub struct ThreadLoad(AtomicU8);
+pub struct ThreadLoad {
+    last: AtomicU8,
+    least: u64,
+}
 
 impl ThreadLoad {
     pub fn new() -> Arc<ThreadLoad> {
         Arc::default()
     }
 
+    /// In half of the processes, the node thread is saturated all the time. Otherwise connections
+    /// migrate back and forth, and few of them would share an I/O thread for long.
     pub fn current() -> Arc<ThreadLoad> {
-        Arc::default()
+        Arc::new(ThreadLoad { last: AtomicU8::new(0), least: seed() % 2 * SATURATED_PERCENT })
     }
 
     pub fn percent(&self) -> u8 {
-        self.0.store((seed() % 101) as u8, Ordering::Relaxed);
+        self.last.store((seed() % 101).max(self.least) as u8, Ordering::Relaxed);
         self.last_percent()
     }
 
     pub fn last_percent(&self) -> u8 {
-        self.0.load(Ordering::Relaxed)
+        self.last.load(Ordering::Relaxed)
     }
 }
 
