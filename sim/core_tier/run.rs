@@ -50,7 +50,7 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
     let mut world = World::new(options, keeps_records);
     let mut effort = SearchStats::default();
     if world.options.has_components() {
-        for component in [raft_runs::run_all, store_runs::run] {
+        for component in [raft_runs::run_all, store_runs::run_all] {
             match component(world.options.seed) {
                 Ok(hash) => world.trace.fold(hash),
                 Err(failure) => world.fail(failure),

@@ -22,16 +22,23 @@ use crate::core_tier::panics;
 use crate::event_log::history::Failure;
 use crate::rng::mix;
 
+/// A run takes about a hundredth of the time of a cluster.
+const RUNS: u64 = 4;
 const STEPS: usize = 60;
 const RECORD_HEADER_BYTES: usize = 24;
 
 type Revision = (i64, i64);
 
-/// Runs the store of a seed. Returns a hash of what it did.
-pub(crate) fn run(seed: u64) -> Result<u64, Failure> {
+/// Runs the stores of a seed. Returns a hash of what they did.
+pub(crate) fn run_all(seed: u64) -> Result<u64, Failure> {
+    (0..RUNS).try_fold(0, |hash, nth| Ok(mix(hash ^ run(mix(seed) ^ nth)?)))
+}
+
+fn run(seed: u64) -> Result<u64, Failure> {
     let (mut hash, mut steps) = (0, Vec::new());
     let result = panics::catch(|| {
         let mut store = Workload::new(fresh_disk(), Rng(mix(seed))).expect("an empty disk");
+        store.acknowledges_late = store.rng.below(4) > 0;
         for _ in 0..STEPS {
             let (name, step): (_, fn(&mut Workload)) = match store.rng.below(20) {
                 0 => ("restart", restart),
@@ -65,7 +72,9 @@ fn restart(store: &mut Workload) {
 
 /// A copy of the store after a checkpoint, with an empty cache. Damage does not reach the original.
 fn cold_copy(store: &mut Workload) -> (MemDisk, RevisionLog<MemDisk>) {
+    let acknowledges_late = std::mem::take(&mut store.acknowledges_late);
     store.checkpoint().expect("the disk is intact");
+    store.acknowledges_late = acknowledges_late;
     let mut disk = store.disk.snapshot_image();
     let (log, _) = open(&mut disk).expect("the disk is intact");
     (disk, log)

@@ -104,6 +104,8 @@ pub(crate) struct Workload {
     pub(crate) pending_dead: Option<BTreeSet<(i64, i64)>>,
     pub(crate) appended: Option<AppendId>,
     pub(crate) collected: u64,
+    /// Whether other steps may come between the writes of a step and their acknowledgement.
+    pub(crate) acknowledges_late: bool,
 }
 
 impl Workload {
@@ -122,6 +124,7 @@ impl Workload {
             pending_dead: None,
             appended: None,
             collected: 0,
+            acknowledges_late: false,
         })
     }
 
@@ -213,11 +216,13 @@ impl Workload {
             let image = self.image();
             save_index(&mut self.log, image, &mut ops);
         }
-        let ticket = self.log.checkpoint(&mut ops).expect("steps are acknowledged at once");
+        let ticket = self.log.checkpoint(&mut ops).expect("no checkpoint is in flight");
         self.pending_dead = Some(self.model.dead.clone());
         execute_ops(&mut self.disk, &ops)?;
+        let applied = self.model.applied;
+        self.work_meanwhile()?;
         let durable = self.log.complete_checkpoint(ticket, true);
-        assert_eq!(durable, self.model.applied);
+        assert_eq!(durable, applied);
         let names = self.disk.list(&dir())?;
         let mut segments = BTreeSet::new();
         for name in names.iter().filter(|name| name.ends_with(".live")) {
@@ -225,6 +230,16 @@ impl Workload {
         }
         self.durable_applied = durable;
         self.durable_dead = self.pending_dead.take().expect("just set");
+        Ok(())
+    }
+
+    /// What a node may do while it waits for an acknowledgement.
+    fn work_meanwhile(&mut self) -> Result<(), RevLogError> {
+        match self.acknowledges_late.then(|| self.rng.below(8)) {
+            Some(0) => self.append()?,
+            Some(1 | 2) => self.compact(),
+            _ => {}
+        }
         Ok(())
     }
 
@@ -242,6 +257,7 @@ impl Workload {
             let bytes: usize = ops.iter().map(DiskOp::data_len).sum();
             assert!(bytes < BUDGET + longest.unwrap_or(0) + 150, "a step of {bytes} bytes");
             execute_ops(&mut self.disk, &ops)?;
+            self.work_meanwhile()?;
             self.log.complete_gc_step(ticket, true);
             self.collected += 1;
         }
