@@ -11,6 +11,7 @@ use prost_reflect::{
 use super::args::Args;
 use super::case_result::CaseResult;
 use super::launch::Launcher;
+use super::parallel;
 use super::runner::run_core;
 use crate::event_log::api_coverage;
 use crate::event_log::report::RunStatus;
@@ -29,6 +30,11 @@ const NEVER_RETURNED: [(&str, &str); 5] = [
     ("MemberExists", "the ID of a new member comes from its URLs and the time"),
     ("NoInflightDowngrade", "a server reports every cancellation as a success"),
     ("NotCapable", "every simulated cluster has a known version"),
+];
+/// Errors that only the core tier must return.
+const OF_NODES: [(&str, &str); 2] = [
+    ("ClusterVersionUnavailable", "a server seldom serves before its cluster has a version"),
+    ("NotPrimaryLessor", "a server forwards the call to the leader instead"),
 ];
 /// Errors and fields that only a server handles, which the core tier lacks.
 const OF_SERVERS: [&str; 4] = [
@@ -113,26 +119,19 @@ pub fn report(args: &Args) -> Result<RunStatus, String> {
         Some(launcher) => launcher.run_with(case, &["--coverage".as_ref()]),
         None => Ok(with_facts(|| run_core(case, false).0)),
     };
-    let (cases, seeds) =
-        (Mutex::new(args.cases.iter()), Mutex::new((BTreeMap::new(), RunStatus::Pass)));
-    let work = || {
-        while let Some(case) = { cases.lock().expect("no job panics").next() } {
-            let ran = run(case)?;
-            let (counts, exit) = &mut *seeds.lock().expect("no job panics");
-            for line in ran.text.lines() {
-                match line.strip_prefix(PREFIX) {
-                    Some(fact) => *counts.entry(fact.to_owned()).or_default() += 1,
-                    None if ran.exit != RunStatus::Pass => println!("{line}"),
-                    None => {}
-                }
+    let seeds = Mutex::new((BTreeMap::new(), RunStatus::Pass));
+    parallel::for_each(args.jobs, args.cases.iter(), |case| {
+        let ran = run(case)?;
+        let (counts, exit) = &mut *seeds.lock().expect("no job panics");
+        for line in ran.text.lines() {
+            match line.strip_prefix(PREFIX) {
+                Some(fact) => *counts.entry(fact.to_owned()).or_default() += 1,
+                None if ran.exit != RunStatus::Pass => println!("{line}"),
+                None => {}
             }
-            *exit = ran.exit.max(*exit);
         }
-        Ok::<(), String>(())
-    };
-    std::thread::scope(|scope| {
-        let jobs = Vec::from_iter((0..args.jobs).map(|_| scope.spawn(work)));
-        jobs.into_iter().try_for_each(|job| job.join().expect("no job panics"))
+        *exit = ran.exit.max(*exit);
+        Ok(true)
     })?;
     let (counts, exit) = seeds.into_inner().expect("no job panics");
     let is_complete = print_matrix(&counts) & print_gaps(&counts, is_cluster);
@@ -178,7 +177,9 @@ fn print_gaps(seeds: &BTreeMap<String, usize>, is_cluster: bool) -> bool {
     for names in [&mut constant, &mut unseen] {
         names.retain(|name| is_cluster || !OF_SERVERS.contains(&name.as_str()));
     }
-    for (name, reason) in NEVER_RETURNED {
+    for (name, reason) in
+        NEVER_RETURNED.into_iter().chain(OF_NODES.into_iter().filter(|_| is_cluster))
+    {
         unseen.extract_if(.., |it| it == name).for_each(|_| println!("excused: {name}: {reason}"));
     }
     let list =

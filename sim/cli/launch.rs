@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
+use rustix::time::ClockId;
 
 use crate::cli::case_result::CaseResult;
 use crate::event_log::history::Failure;
@@ -36,6 +37,12 @@ pub(crate) fn limit_cpu_time() -> Result<(), String> {
     let current = Some(limits.current.map_or(CPU_SECONDS_MAX, |limit| limit.min(CPU_SECONDS_MAX)));
     setrlimit(Resource::Cpu, Rlimit { current, ..limits })
         .map_err(|error| format!("cannot limit the CPU time: {error}"))
+}
+
+/// The CPU time of this process or thread, in microseconds.
+pub(crate) fn cpu_us(clock: ClockId) -> u64 {
+    let cpu = rustix::time::clock_gettime(clock);
+    cpu.tv_sec.cast_unsigned() * 1_000_000 + cpu.tv_nsec.cast_unsigned() / 1000
 }
 
 /// A program that runs one case.

@@ -7,6 +7,7 @@ pub mod coverage;
 pub mod failure_file;
 pub mod launch;
 pub mod mutants;
+mod parallel;
 pub mod progress;
 mod regressions;
 pub mod runner;

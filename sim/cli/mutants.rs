@@ -7,14 +7,15 @@
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use norn_mutate::Patch;
 use norn_planted::{Detector, Mutant};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::time::ClockId;
 
 use crate::cli::args::Args;
-use crate::cli::launch::Launcher;
+use crate::cli::launch::{Launcher, cpu_us};
+use crate::cli::parallel;
 use crate::core_tier::restored::restore;
 use crate::core_tier::run::run;
 use crate::event_log::report::{self, RunStatus};
@@ -104,38 +105,16 @@ fn run_trials(
     expected: &[Patch],
 ) -> Result<Vec<Vec<Trial>>, String> {
     let trials: Vec<Mutex<Vec<Trial>>> = mutants.iter().map(|_| Mutex::default()).collect();
-    let (next, error) = (AtomicUsize::new(0), Mutex::new(None));
-    std::thread::scope(|scope| {
-        for _ in 0..args.jobs {
-            scope.spawn(|| {
-                loop {
-                    let at = next.fetch_add(1, Ordering::Relaxed);
-                    let (mutant, start) = (at / args.starts, at % args.starts);
-                    if mutant >= mutants.len()
-                        || error.lock().expect("the mutex is not poisoned").is_some()
-                    {
-                        return;
-                    }
-                    match runner.run_trial(mutants[mutant], start as u64) {
-                        Ok(trial) => {
-                            let mut trials =
-                                trials[mutant].lock().expect("the mutex is not poisoned");
-                            trials.push(trial);
-                            if trials.len() == args.starts {
-                                println!("{}", row(mutants[mutant], expected, &mut trials));
-                            }
-                        }
-                        Err(failed) => {
-                            error.lock().expect("the mutex is not poisoned").get_or_insert(failed);
-                        }
-                    }
-                }
-            });
+    let all = (0..mutants.len()).flat_map(|at| (0..args.starts as u64).map(move |nth| (at, nth)));
+    parallel::for_each(args.jobs, all, |(at, start)| {
+        let trial = runner.run_trial(mutants[at], start)?;
+        let mut trials = trials[at].lock().expect("the mutex is not poisoned");
+        trials.push(trial);
+        if trials.len() == args.starts {
+            println!("{}", row(mutants[at], expected, &mut trials));
         }
-    });
-    if let Some(error) = error.into_inner().expect("the mutex is not poisoned") {
-        return Err(error);
-    }
+        Ok(true)
+    })?;
     Ok(trials
         .into_iter()
         .map(|trials| trials.into_inner().expect("the mutex is not poisoned"))
@@ -163,7 +142,7 @@ pub fn hunt(args: &Args) -> Result<RunStatus, String> {
             _ => run(Case { seed, ..case.clone() }.options(), false).failure,
         };
         trial.seeds += 1;
-        trial.cpu_us = cpu_us();
+        trial.cpu_us = cpu_us(ClockId::ProcessCPUTime);
         if let Some(failure) = failure {
             if !args.is_quiet {
                 println!("{}", report::collapse_padding(&failure.detail));
@@ -288,10 +267,4 @@ fn summary(all: &[Vec<Trial>]) -> RunStatus {
     println!("within 30 CPU seconds: {fast}; median of all: {median:.1} CPU seconds");
     println!("caught {} of {}", caught.len(), all.len());
     if caught.len() == all.len() { RunStatus::Pass } else { RunStatus::Harness }
-}
-
-/// CPU time of this process, in microseconds.
-fn cpu_us() -> u64 {
-    let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
-    cpu.tv_sec.cast_unsigned() * 1_000_000 + cpu.tv_nsec.cast_unsigned() / 1000
 }

@@ -1,23 +1,20 @@
 //! Runner: runs cases of both tiers, in this process or in others.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::PathBuf;
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::path::Path;
+
+use rustix::time::ClockId::ThreadCPUTime;
 
 pub use crate::cli::case_result::CaseResult;
-use crate::cli::launch::Launcher;
+use crate::cli::launch::{Launcher, cpu_us};
 use crate::core_tier::panics;
 use crate::core_tier::run::{Report, run};
 use crate::event_log::recording::Recording;
 use crate::event_log::report::{RunStatus, Stats, describe_failure};
-use crate::event_log::tally::EventCounts;
 use crate::run_plan::case::{Case, Tier};
 
 /// The programs that run cases.
 #[derive(Default)]
 pub struct Runner {
-    own: OnceLock<Launcher>,
     /// Program of the core tier with mutants.
     mutated_core: Option<Launcher>,
     cluster: Option<Launcher>,
@@ -42,7 +39,7 @@ impl Runner {
         }
         let cluster = if needs_cluster { Some(Launcher::build(cluster_has_mutant)?) } else { None };
         let mutated_core = core_has_mutant.then(Launcher::build_planted_core).transpose()?;
-        Ok(Runner { own: OnceLock::new(), mutated_core, cluster })
+        Ok(Runner { mutated_core, cluster })
     }
 
     pub fn run(&self, case: &Case) -> Result<CaseResult, String> {
@@ -54,7 +51,7 @@ impl Runner {
 
     /// Runs a case in another process, whatever its tier.
     pub fn run_in_subprocess(&self, case: &Case) -> Result<CaseResult, String> {
-        self.launcher(case)?.run(case, None)
+        self.launch(case, None)
     }
 
     /// Runs a case and records all its events.
@@ -65,64 +62,39 @@ impl Runner {
         {
             return Ok((ran, recording));
         }
-        let file = temp_recording_path();
-        let ran = self.launcher(case)?.run(case, Some(&file));
-        let recording = Recording::read(&file);
-        // The file of a failed run may not exist, so errors are ignored.
-        let _ = std::fs::remove_file(&file);
-        Ok((ran?, recording?))
+        let file = tempfile::NamedTempFile::new().map_err(|error| error.to_string())?;
+        Ok((self.launch(case, Some(file.path()))?, Recording::read(file.path())?))
     }
 
-    fn launcher(&self, case: &Case) -> Result<&Launcher, String> {
-        match case.tier {
-            Tier::Cluster => self.cluster.as_ref().ok_or("the cluster tier was not built".into()),
+    fn launch(&self, case: &Case, recording: Option<&Path>) -> Result<CaseResult, String> {
+        let launcher = match case.tier {
+            Tier::Cluster => self.cluster.as_ref().ok_or("the cluster tier was not built")?,
             Tier::Core if case.plant.is_some() => {
-                self.mutated_core.as_ref().ok_or("the core tier was not built with mutants".into())
+                self.mutated_core.as_ref().ok_or("the core tier was not built with mutants")?
             }
-            Tier::Core => match self.own.get() {
-                Some(own) => Ok(own),
-                None => {
-                    let own = Launcher::own()?;
-                    Ok(self.own.get_or_init(|| own))
-                }
-            },
-        }
+            Tier::Core => &Launcher::own()?,
+        };
+        launcher.run(case, recording)
     }
-}
-
-/// Path of a temporary file that no other process or thread uses.
-fn temp_recording_path() -> PathBuf {
-    static COUNT: AtomicU64 = AtomicU64::new(0);
-    let number = COUNT.fetch_add(1, Ordering::Relaxed);
-    std::env::temp_dir().join(format!("norn-sim-{}-{number}.recording", std::process::id()))
 }
 
 /// Runs a case of the core tier in this thread.
 pub fn run_core(case: &Case, keeps_records: bool) -> (CaseResult, Option<Recording>) {
-    let started = cpu_us();
-    let report =
-        catch_unwind(AssertUnwindSafe(|| panics::capture(|| run(case.options(), keeps_records))));
-    let Ok(mut report) = report else {
-        let text = format!(
-            "FAILED seed {}: the simulator panicked\n{}\n",
-            case.seed,
-            panics::take_message()
-        );
-        let (stats, tally) = (Stats::default(), EventCounts::default());
-        return (CaseResult { exit: RunStatus::Harness, stats, tally, promise: None, text }, None);
+    let started = cpu_us(ThreadCPUTime);
+    let mut report = match panics::catch(|| run(case.options(), keeps_records)) {
+        Ok(report) => report,
+        Err(message) => {
+            let text = format!("FAILED seed {}: the simulator panicked\n{message}\n", case.seed);
+            let (exit, stats, tally) = (RunStatus::Harness, Stats::default(), Default::default());
+            return (CaseResult { exit, stats, tally, promise: None, text }, None);
+        }
     };
     let mut ran = summarize(&report);
-    ran.stats.cpu_us = cpu_us() - started;
+    ran.stats.cpu_us = cpu_us(ThreadCPUTime) - started;
     let recording = report.records.take().map(|records| {
         Recording::new(&report.options, report.trace_hash, report.failure.as_ref(), records)
     });
     (ran, recording)
-}
-
-/// CPU time of this thread, in microseconds.
-fn cpu_us() -> u64 {
-    let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
-    cpu.tv_sec.cast_unsigned() * 1_000_000 + cpu.tv_nsec.cast_unsigned() / 1000
 }
 
 fn summarize(report: &Report) -> CaseResult {

@@ -58,8 +58,7 @@ fn run_case() -> Result<RunStatus, String> {
 }
 
 fn summarize(report: &Report) -> CaseResult {
-    let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
-    let cpu_us = cpu.tv_sec.cast_unsigned() * 1_000_000 + cpu.tv_nsec.cast_unsigned() / 1000;
+    let cpu_us = crate::cli::launch::cpu_us(rustix::time::ClockId::ProcessCPUTime);
     let state = &report.state;
     let (seed, trace, ops) = (state.options.seed, state.trace.borrow(), state.ops.borrow());
     let unknown = ops.iter().filter(|op| matches!(op.outcome, Outcome::Unknown)).count();

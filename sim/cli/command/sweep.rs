@@ -3,12 +3,12 @@
 
 use std::path::Path;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Instant;
 
 use super::{format_result, git_commit};
 use crate::cli::args::{Args, Command};
 use crate::cli::failure_file::SavedFailure;
+use crate::cli::parallel;
 use crate::cli::progress::Progress;
 use crate::cli::runner::{CaseResult, Runner};
 use crate::core_tier::raft_runs::RUNS_PER_SEED;
@@ -32,7 +32,6 @@ struct SweepTotals {
     passed: usize,
     twice: usize,
     exit: Option<RunStatus>,
-    error: Option<String>,
 }
 
 pub fn sweep(args: &Args) -> Result<RunStatus, String> {
@@ -50,42 +49,23 @@ pub fn sweep(args: &Args) -> Result<RunStatus, String> {
     if let Some(dir) = &args.keep {
         std::fs::create_dir_all(dir).map_err(|error| format!("{dir}: {error}"))?;
     }
-    let (started, next, stop) = (Instant::now(), AtomicUsize::new(0), AtomicBool::new(false));
-    let sum = Mutex::new(SweepTotals::default());
+    let (started, sum) = (Instant::now(), Mutex::new(SweepTotals::default()));
     let progress = Progress::new(count);
-    let is_late = || args.time.is_some_and(|time| started.elapsed() >= time);
-    std::thread::scope(|scope| {
-        for _ in 0..args.jobs.min(count) {
-            scope.spawn(|| {
-                while !stop.load(Ordering::Relaxed) && !is_late() {
-                    let at = next.fetch_add(1, Ordering::Relaxed);
-                    let Some(case) = args.cases.get(at) else { break };
-                    let done = run_case(&runner, case, at);
-                    let mut sum = sum.lock().expect("the mutex is not poisoned");
-                    let reported = done.and_then(|(ran, is_twice)| {
-                        sum.twice += usize::from(is_twice);
-                        sum.add(&ran);
-                        progress.clear();
-                        report_case(args, case, &ran)?;
-                        Ok(ran.exit == RunStatus::Pass || args.keeps_going)
-                    });
-                    match reported {
-                        Ok(proceeds) => stop.fetch_or(!proceeds, Ordering::Relaxed),
-                        Err(error) => {
-                            sum.error.get_or_insert(error);
-                            stop.swap(true, Ordering::Relaxed)
-                        }
-                    };
-                    progress.report(sum.ran, sum.ran - sum.passed);
-                }
-            });
-        }
+    let has_time = |_: &_| args.time.is_none_or(|time| started.elapsed() < time);
+    let cases = args.cases.iter().enumerate().take_while(has_time);
+    let swept = parallel::for_each(args.jobs.min(count), cases, |(at, case)| {
+        let (ran, is_twice) = run_case(&runner, case, at)?;
+        let mut sum = sum.lock().expect("the mutex is not poisoned");
+        sum.twice += usize::from(is_twice);
+        sum.add(&ran);
+        progress.clear();
+        report_case(args, case, &ran)?;
+        progress.report(sum.ran, sum.ran - sum.passed);
+        Ok(ran.exit == RunStatus::Pass || args.keeps_going)
     });
     progress.clear();
+    swept?;
     let sum = sum.into_inner().expect("the mutex is not poisoned");
-    if let Some(error) = sum.error {
-        return Err(error);
-    }
     sum.print(args, started.elapsed().as_secs_f64());
     if sum.ran < count {
         println!("{} of {count} seeds were not started", count - sum.ran);
