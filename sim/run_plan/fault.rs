@@ -141,111 +141,61 @@ impl Direction {
     }
 }
 
-/// Kinds of faults in both tiers, to name and count them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub enum FaultKind {
-    Kill,
-    PowerLoss,
-    KillInBatch,
-    PowerLossInBatch,
-    CrashAndCutStart,
-    Blackout,
-    Partition,
-    Pause,
-    FailSync,
-    Transfer,
-    AtElection,
-    PauseLeader,
-    Rot,
-    Full,
-    Unreadable,
-    Stray,
-    Upgrade,
-    Garble,
-    Sever,
-    Deaf,
-    Jump,
-    Drift,
-    Nonsense,
-    Rolling,
-    LongPause,
-    SlowLinks,
-    Quota,
-    NarrowLinks,
-    SetBack,
-    SlowTurns,
+macro_rules! fault_kinds {
+    ($($kind:ident = $name:literal,)*) => {
+        /// Kinds of faults in both tiers, to name and count them.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+        pub enum FaultKind {
+            $($kind,)*
+        }
+
+        impl FaultKind {
+            pub const ALL: [FaultKind; 30] = [$(FaultKind::$kind),*];
+
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(FaultKind::$kind => $name,)*
+                }
+            }
+        }
+    };
+}
+
+fault_kinds! {
+    Kill = "kill",
+    PowerLoss = "power loss",
+    KillInBatch = "kill in a batch",
+    PowerLossInBatch = "power loss in a batch",
+    CrashAndCutStart = "crash, also while opening",
+    Blackout = "blackout",
+    Partition = "partition",
+    Pause = "pause",
+    FailSync = "failed sync",
+    Transfer = "transfer",
+    AtElection = "upon an election",
+    PauseLeader = "pause of a leader",
+    Rot = "damaged file",
+    Full = "full disk",
+    Unreadable = "failed read",
+    Stray = "misdirected write",
+    Upgrade = "upgrade",
+    Garble = "damaged message",
+    Sever = "reset connections",
+    Deaf = "client cut off",
+    Jump = "clock jump",
+    Drift = "clock rate",
+    Nonsense = "garbage between peers",
+    Rolling = "rolling restart",
+    LongPause = "long pause",
+    SlowLinks = "slow links",
+    Quota = "quota used up",
+    NarrowLinks = "low bandwidth",
+    SetBack = "wall clock set back",
+    SlowTurns = "slow turns",
 }
 
 impl FaultKind {
-    pub const ALL: [FaultKind; 30] = [
-        FaultKind::Kill,
-        FaultKind::PowerLoss,
-        FaultKind::KillInBatch,
-        FaultKind::PowerLossInBatch,
-        FaultKind::CrashAndCutStart,
-        FaultKind::Blackout,
-        FaultKind::Partition,
-        FaultKind::Pause,
-        FaultKind::FailSync,
-        FaultKind::Transfer,
-        FaultKind::AtElection,
-        FaultKind::PauseLeader,
-        FaultKind::Rot,
-        FaultKind::Full,
-        FaultKind::Unreadable,
-        FaultKind::Stray,
-        FaultKind::Upgrade,
-        FaultKind::Garble,
-        FaultKind::Sever,
-        FaultKind::Deaf,
-        FaultKind::Jump,
-        FaultKind::Drift,
-        FaultKind::Nonsense,
-        FaultKind::Rolling,
-        FaultKind::LongPause,
-        FaultKind::SlowLinks,
-        FaultKind::Quota,
-        FaultKind::NarrowLinks,
-        FaultKind::SetBack,
-        FaultKind::SlowTurns,
-    ];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            FaultKind::Kill => "kill",
-            FaultKind::PowerLoss => "power loss",
-            FaultKind::KillInBatch => "kill in a batch",
-            FaultKind::PowerLossInBatch => "power loss in a batch",
-            FaultKind::CrashAndCutStart => "crash, also while opening",
-            FaultKind::Blackout => "blackout",
-            FaultKind::Partition => "partition",
-            FaultKind::Pause => "pause",
-            FaultKind::FailSync => "failed sync",
-            FaultKind::Transfer => "transfer",
-            FaultKind::AtElection => "upon an election",
-            FaultKind::PauseLeader => "pause of a leader",
-            FaultKind::Rot => "damaged file",
-            FaultKind::Full => "full disk",
-            FaultKind::Sever => "reset connections",
-            FaultKind::Deaf => "client cut off",
-            FaultKind::Jump => "clock jump",
-            FaultKind::Drift => "clock rate",
-            FaultKind::Unreadable => "failed read",
-            FaultKind::Stray => "misdirected write",
-            FaultKind::Upgrade => "upgrade",
-            FaultKind::Garble => "damaged message",
-            FaultKind::Nonsense => "garbage between peers",
-            FaultKind::Rolling => "rolling restart",
-            FaultKind::LongPause => "long pause",
-            FaultKind::SlowLinks => "slow links",
-            FaultKind::Quota => "quota used up",
-            FaultKind::NarrowLinks => "low bandwidth",
-            FaultKind::SetBack => "wall clock set back",
-            FaultKind::SlowTurns => "slow turns",
-        }
-    }
-
-    /// Whether a tier has faults of this kind.
+    /// Whether a short sweep of a tier must have faults of this kind.
     pub fn occurs_in_tier(self, is_cluster: bool) -> bool {
         match self {
             FaultKind::AtElection | FaultKind::PauseLeader => false,
