@@ -41,16 +41,15 @@ pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckRes
     let mut last = start - 1;
     let mut shown = 0;
     for (at, r) in span.responses.iter().enumerate() {
+        let violated = |invariant, what| Err(violation(invariant, span, at, what));
         // A response that cancels the watch has no revision.
         let now = if r.canceled { shown } else { header_revision(r) };
         if now < shown || now > model.revision {
             let what = format!("revision {now} after {shown}; the log ends at {}", model.revision);
-            return Err(violation(
+            return violated(
                 "A watch's revision never decreases, and never exceeds the store's.",
-                span,
-                at,
                 what,
-            ));
+            );
         }
         shown = now;
         if r.created {
@@ -58,77 +57,51 @@ pub fn check(span: &WatchHistory, model: &Model, until: Option<i64>) -> CheckRes
         }
         if r.events.is_empty() && !r.canceled && now < last.max(start - 1) {
             let what = format!("progress at {now}, delivered up to {last}, start revision {start}");
-            return Err(violation(
+            return violated(
                 "A progress notification never lags the delivered events or the start revision.",
-                span,
-                at,
                 what,
-            ));
+            );
         }
         if r.canceled {
             let is_compacted = r.compact_revision <= model.compacted;
             if (r.compact_revision <= last + 1 || !is_compacted) && r.compact_revision > 0 {
                 let what = format!("cancelled as compacted at {}", r.compact_revision);
-                return Err(violation(
+                return violated(
                     "A watch is cancelled as compacted only if its next revision was compacted.",
-                    span,
-                    at,
                     what,
-                ));
+                );
             }
             return Ok(());
         }
         for event in &r.events {
             let got = event.kv.clone().unwrap_or_default();
             let Some(next) = wanted.next() else {
-                return Err(violation(
-                    "A watch delivers only committed events.",
-                    span,
-                    at,
-                    format!("{got:?}"),
-                ));
+                return violated("A watch delivers only committed events.", format!("{got:?}"));
             };
             let is_delete = event.r#type == i32::from(EventType::Delete);
             if *next != got || is_delete != (next.version == 0) {
                 let what = format!("got {got:?}\nexpected {next:?}");
-                return Err(violation(
-                    "A watch delivers every event once and in order.",
-                    span,
-                    at,
-                    what,
-                ));
+                return violated("A watch delivers every event once and in order.", what);
             }
             let before = model.previous_of(&got);
             let may_miss = before.is_none() || got.mod_revision <= model.compacted;
             if event.prev_kv != before && !(event.prev_kv.is_none() && may_miss) {
                 let what = format!("{:?}, expected {before:?}", event.prev_kv);
-                return Err(violation(
-                    "An event's prev_kv is the key's previous value.",
-                    span,
-                    at,
-                    what,
-                ));
+                return violated("An event's prev_kv is the key's previous value.", what);
             }
             last = got.mod_revision;
         }
         let rest: Option<&&KeyValue> = wanted.peek();
         if rest.is_some_and(|kv| kv.mod_revision == last) && !r.events.is_empty() {
             let what = format!("revision {last} is split");
-            return Err(violation(
-                "All events of a revision arrive in one response.",
-                span,
-                at,
-                what,
-            ));
+            return violated("All events of a revision arrive in one response.", what);
         }
         if r.events.is_empty() && rest.is_some_and(|kv| kv.mod_revision <= header_revision(r)) {
             let what = format!("progress at {}, undelivered: {rest:?}", header_revision(r));
-            return Err(violation(
+            return violated(
                 "A progress notification follows all events up to its revision.",
-                span,
-                at,
                 what,
-            ));
+            );
         }
     }
     if let Some(until) = until
