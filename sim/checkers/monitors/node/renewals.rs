@@ -49,9 +49,10 @@ impl Monitor {
             self.inherited = if turn.node.is_leader() { lessor.ids() } else { Vec::new() };
             return Ok(());
         }
-        // An entry after the leader's first may have granted a revoked lease's ID anew.
-        let raft = turn.node.raft();
-        if raft.term_at(norn_raft::Index(turn.node.applied()).prev()) == Some(raft.term()) {
+        // An entry after the leader's first may have granted a revoked lease's ID anew. The log may
+        // have dropped the entry that would tell.
+        let (raft, before) = (turn.node.raft(), norn_raft::Index(turn.node.applied()).prev());
+        if raft.term_at(before).is_none_or(|term| term == raft.term()) {
             self.inherited.clear();
         }
         for id in std::mem::take(&mut self.inherited) {
