@@ -61,6 +61,8 @@ pub(crate) struct Deployment {
     pub ttl_minimums: BTreeSet<i64>,
     pub request_limits: BTreeSet<usize>,
     pub election_ms_max: u64,
+    /// Whether it is known that no quota is small and no disk has been full.
+    pub has_ample_space: bool,
     /// By member: the index from which on it has applied every entry since its start.
     pub bases: BTreeMap<u64, u64>,
     /// By member: the last term that it has led.

@@ -12,7 +12,7 @@ use super::addresses::url;
 use super::channel::Channel;
 use super::members;
 use super::membership::PEER_PORT;
-use super::state::state;
+use super::state::{State, state};
 use crate::event_log::record::EventKind;
 use crate::rng::Rng;
 
@@ -24,32 +24,32 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Microseconds from the end of the member to its next start.
 const DOWN_US: u64 = 100_000;
 
-/// Moves a member several times, as long as there are faults.
+/// Moves a member several times, as long as there are faults. An overlap moves one by itself.
 pub async fn run(mut rng: Rng) {
     let state = state();
-    while state.options.setting.moves_members && !state.has_failed() {
+    let moves = state.options.setting.moves_members && state.options.overlap().is_none();
+    while moves && !state.has_failed() {
         state.sleep_part_of_run(&mut rng).await;
         if state.is_healed.get() {
             return;
         }
-        state.is_moving.set(true);
-        let host = state.pick_member(rng.below(1 << 32) as usize);
-        move_one(host, &mut rng).await;
-        state.is_moving.set(false);
+        move_member(state.pick_member(rng.below(1 << 32) as usize)).await;
     }
 }
 
-/// Moves the member once the cluster knows the new URL: before that, it could not be found.
-async fn move_one(host: usize, rng: &mut Rng) {
+/// Restarts the member once the cluster knows its new URL: before that, it could not be found.
+pub(super) async fn move_member(host: usize) {
     let state = state();
+    state.is_moving.set(true);
     if update_peer_url(host).await && world::is_running(host) {
-        members::crash(&state, rng, host, CrashKind::Process, DOWN_US);
+        members::crash(&state, &mut Rng::new(State::now_us()), host, CrashKind::Process, DOWN_US);
     }
+    state.is_moving.set(false);
 }
 
 /// Retries updating a member's peer URL until the cluster has it. Returns whether it does; the
 /// member then uses it from its next start.
-pub async fn update_peer_url(host: usize) -> bool {
+async fn update_peer_url(host: usize) -> bool {
     let state = state();
     let port = match state.members.borrow()[host].peer_port {
         PEER_PORT => OTHER_PORT,

@@ -29,8 +29,8 @@ const EXIT_DELAY: Duration = Duration::from_secs(2);
 /// Makes calls during the fault phase. Run it on a client's machine.
 pub(super) async fn run(pool: Rc<ChannelPool>) {
     let state = state();
-    loop {
-        let Some(pause_us) = state.calls.borrow_mut().pause_us(&state.options) else { return };
+    while state.calls.borrow().is_active(&state.options) {
+        let pause_us = state.calls.borrow_mut().pause_us(&state.options);
         madsim::time::sleep(Duration::from_micros(SLOWDOWN * pause_us)).await;
         if state.is_healed.get() || state.is_over.get() || state.has_failed() {
             return;

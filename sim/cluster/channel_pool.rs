@@ -12,7 +12,7 @@ use super::state::State;
 /// Longer than a member's own request timeout.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Connections without a call, by machine and incarnation.
+/// Connections that a call may use, by machine and incarnation.
 #[derive(Default)]
 pub(super) struct ChannelPool(RefCell<BTreeMap<(usize, u64), Vec<Channel>>>);
 
@@ -21,7 +21,8 @@ impl ChannelPool {
         self.0.take();
     }
 
-    /// Runs a call on a connection that no other call uses meanwhile, because each replaces the
+    /// Runs a call on a connection. In most seeds, the calls of the fault phase share gRPC
+    /// connections, as in a Go program. Those with tokens never do, because each replaces the
     /// connection's token when that has expired.
     pub(super) async fn with_channel(
         &self,
@@ -45,9 +46,21 @@ impl ChannelPool {
                 .await?
             }
         };
+        let is_shared = channel.is_grpc()
+            && !(state.is_healed.get() || state.uses_tokens())
+            && state.options.rng_for("shared connections").below(4) > 0;
+        let put_back = |channel| self.0.borrow_mut().entry(member).or_default().push(channel);
+        if is_shared && is_reusable {
+            put_back(channel.clone());
+        }
         let result = call(&channel).await;
-        if is_reusable && !matches!(result, Err(CallError::Silence | CallError::Untouched)) {
-            self.0.borrow_mut().entry(member).or_default().push(channel);
+        match result {
+            Err(CallError::Silence | CallError::Untouched) if is_shared => {
+                self.0.borrow_mut().remove(&member);
+            }
+            Err(CallError::Silence | CallError::Untouched) => {}
+            _ if is_reusable && !is_shared => put_back(channel),
+            _ => {}
         }
         result
     }

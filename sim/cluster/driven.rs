@@ -1,4 +1,4 @@
-//! The cluster tier as a [`Cluster`] for rules and outages.
+//! The cluster tier as a [`Cluster`] for the roles.
 
 use std::time::Duration;
 
@@ -13,19 +13,20 @@ use super::channel_pool::REQUEST_TIMEOUT;
 use super::events::{DrivenCluster, run_until};
 use super::relay_queue::Request;
 use super::state::{Event, State, state};
-use super::{members, scenarios};
+use super::{addresses, members, scenarios};
+use crate::checkers::invariants::raft::RaftCheck;
 use crate::checkers::model::Model;
 use crate::checkers::monitors::node::{FileHistory, Overlaps};
 use crate::core_tier::damage;
 use crate::driver::calls::{Call, CallGenerator};
+use crate::driver::operator::{MemberReport, Task};
 use crate::driver::{Cluster, MemberView};
+use crate::event_log::history::{OpRequest, Outcome};
+use crate::event_log::record::EventKind;
 use crate::run_plan::disruption::Disruption;
 use crate::run_plan::fault::Direction;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
-
-use crate::event_log::history::{OpRequest, Outcome};
-use crate::event_log::record::EventKind;
 
 /// Longer than the read timeout of peer streams, and the delay of a retransmission.
 const SETTLING_US: u64 = 7_000_000;
@@ -54,6 +55,10 @@ impl Cluster for DrivenCluster<'_> {
         self.state.has_failed()
     }
 
+    fn is_healed(&self) -> bool {
+        self.state.is_healed.get()
+    }
+
     fn members(&self) -> Vec<MemberView> {
         self.state.member_views()
     }
@@ -70,8 +75,13 @@ impl Cluster for DrivenCluster<'_> {
         self.state.monitors.borrow().file_history(node)
     }
 
-    fn with_model<T>(&self, read: impl FnOnce(&Model) -> T) -> T {
-        read(&self.state.raft.borrow().model)
+    fn report(&self, node: usize) -> Option<MemberReport> {
+        let member = &self.state.members.borrow()[node];
+        member.place.map(|_| member.report.clone())
+    }
+
+    fn with_log<T>(&self, read: impl FnOnce(&RaftCheck) -> T) -> T {
+        read(&self.state.raft.borrow())
     }
 
     /// Connections carry bytes, not messages, and a disk's queues are not told apart.
@@ -79,8 +89,13 @@ impl Cluster for DrivenCluster<'_> {
         !matches!(how, Disruption::LoseAppends | Disruption::HangBackgroundWrites)
     }
 
-    fn forwards_renewals(&self) -> bool {
+    fn forwards_to_leader(&self) -> bool {
         true
+    }
+
+    fn is_restart_pending(&self, node: usize) -> bool {
+        let member = &self.state.members.borrow()[node];
+        member.asked_to_end == Some(member.incarnation) || self.state.is_operator_busy()
     }
 
     fn is_healthy(&self, _: usize) -> bool {
@@ -97,8 +112,8 @@ impl Cluster for DrivenCluster<'_> {
         run_until(self.state, self.rng, State::now_us() + us).await;
     }
 
-    fn note(&mut self, node: usize, text: impl FnOnce() -> String) {
-        self.state.record_with_detail(EventKind::Log { node }, text);
+    fn record(&mut self, event: EventKind, detail: impl FnOnce() -> String) {
+        self.state.record_with_detail(event, detail);
     }
 
     fn disrupt(&mut self, node: usize, how: Disruption, for_us: u64) {
@@ -168,11 +183,31 @@ impl Cluster for DrivenCluster<'_> {
     }
 
     fn lose_next_snapshot(&mut self, is_lost: bool) {
-        self.state.loses_databases.set(is_lost.into());
+        self.state.loses_next_snapshot.set(is_lost);
     }
 
-    fn change_membership(&mut self, node: usize) {
-        self.state.relay.push(node, Request::ChangeMembership);
+    fn schedule_task(&mut self, after_us: u64, task: Task) {
+        self.state.push_event_later(after_us, Event::Operator(task));
+    }
+
+    fn spare_machine(&mut self) -> Option<usize> {
+        self.state.members.borrow().iter().position(|it| !it.is_member && !it.is_retired)
+    }
+
+    fn peer_url(&self, node: usize) -> String {
+        addresses::peer_url(node)
+    }
+
+    fn permit_removal(&mut self, id: u64) -> bool {
+        self.state.membership.borrow_mut().permit_removal(id, State::now_us())
+    }
+
+    async fn change_address(&mut self, node: usize) {
+        self.state.is_moving.set(true);
+        self.state.relay.push(node, Request::ChangeAddress);
+        while self.state.is_moving.get() && !self.has_failed() {
+            self.run_for(self.options().tick_ms * 1_000).await;
+        }
     }
 
     fn start_scenario(&mut self, node: usize, draw: u64) {
@@ -180,7 +215,7 @@ impl Cluster for DrivenCluster<'_> {
     }
 
     fn submit(&mut self, node: usize, request: OpRequest) -> usize {
-        let op = self.state.begin_op(node, request);
+        let op = self.state.begin_op(self.state.options.clients, node, request);
         self.state.relay.push(node, Request::Op(op));
         op
     }

@@ -12,11 +12,12 @@ use norn_server::platform::runtime::disk::Reader;
 use norn_server::platform::runtime::simulated::{Environment, Host};
 use norn_storage::Completion;
 
+use super::recordings;
 use super::state::{Event, State};
-use super::{operator, recordings};
 use crate::checkers::invariants::state::check_data;
 use crate::core_tier::member::CrashPoint;
 use crate::driver::MemberStatus;
+use crate::driver::operator::MemberReport;
 use crate::event_log::history::Failure;
 use crate::event_log::record::{EventKind, NodeStatus};
 use crate::rng::Rng;
@@ -173,6 +174,9 @@ impl Environment for SeededEnvironment {
         state.counts.borrow_mut().turns += 1;
         state.trace.borrow_mut().record_status(State::now_us(), host, NodeStatus::from_node(node));
         let mut members = state.members.borrow_mut();
+        if members[host].place.is_none_or(|(applied, ..)| applied != node.applied()) {
+            members[host].report = MemberReport::of(node);
+        }
         (members[host].place, members[host].was_open) = (Some(place), true);
         (members[host].id, members[host].last_status) = (node.id(), Some(MemberStatus::of(node)));
         if state.is_scenario_running.get() {
@@ -181,10 +185,6 @@ impl Environment for SeededEnvironment {
                 .into_iter()
                 .find(|held| held.what == "responses of a watch stream");
             members[host].held_responses = held.expect("a member lists them").count;
-        }
-        if state.options.goes_back {
-            members[host].cluster_version = node.cluster_version().map(str::to_owned);
-            members[host].goes_back = node.downgrade_target().is_some();
         }
         if let Some((for_us, until)) = members[host].slow_turns
             && State::now_us() < until
@@ -198,7 +198,7 @@ impl Environment for SeededEnvironment {
             due_steps.into_iter().for_each(|due| state.push_event(Event::RuleFired(due)));
         }
         drop(members);
-        operator::observe(state, node);
+        observe_membership(state, node);
         let mut raft = state.raft.borrow_mut();
         raft.set_host(node.id(), host);
         let seen = raft.observe(node).and_then(|()| state.monitors.borrow_mut().check(host, node));
@@ -265,16 +265,7 @@ impl Environment for SeededEnvironment {
             self.sent += 1;
             let id = self.sent;
             self.in_flight.entry(MessageKey::new(host, to, message)).or_default().push_back(id);
-            self.state.record(EventKind::Send {
-                id,
-                from: host,
-                to,
-                kind: message.kind as u8,
-                term: message.term.0,
-                index: message_index(message),
-                entries: message.entries.len(),
-                copies: 1,
-            });
+            self.state.record(EventKind::sent(id, host, to, message, 1));
         }
     }
 
@@ -319,6 +310,37 @@ impl Environment for SeededEnvironment {
             if !marks.is_empty() {
                 self.in_flight.insert(mark, marks);
             }
+        }
+    }
+}
+
+/// Updates the known membership after a member's turn.
+fn observe_membership(state: &State, node: &Node<Reader>) {
+    let mut known = state.membership.borrow_mut();
+    if node.applied() <= known.applied {
+        return;
+    }
+    known.applied = node.applied();
+    if node.members().iter().eq(&known.members) {
+        return;
+    }
+    known.members = node.members().iter().cloned().collect();
+    let mut machines = state.members.borrow_mut();
+    for (host, machine) in machines.iter_mut().enumerate() {
+        let member = known.member_on(host);
+        machine.is_learner = member.is_some_and(|member| member.is_learner);
+        match (machine.is_member, member.is_some()) {
+            (false, true) if !machine.is_retired => {
+                machine.is_member = true;
+                state.counts.borrow_mut().joins += 1;
+                // A task spawned from a member's own turn would die with that member.
+                state.push_event(Event::Joined { host });
+            }
+            (true, false) => {
+                (machine.is_member, machine.is_leaving, machine.is_retired) = (false, true, true);
+                state.counts.borrow_mut().leaves += 1;
+            }
+            _ => {}
         }
     }
 }

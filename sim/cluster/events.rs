@@ -3,15 +3,14 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use madsim::task::spawn_local;
 use norn_server::platform::runtime::simulated as world;
 
 use super::members;
 use super::state::{Event, State};
-use crate::driver::rules;
+use crate::driver::{operator, rules};
 use crate::rng::Rng;
 
-/// What rules and outages act on.
+/// What the roles act on.
 pub(super) struct DrivenCluster<'a> {
     pub state: &'a Rc<State>,
     pub rng: &'a mut Rng,
@@ -35,17 +34,15 @@ pub async fn run_until(state: &Rc<State>, rng: &mut Rng, until_us: u64) {
                 }
                 Event::Joined { host } => members::start_later(host, 100_000),
                 Event::SendsDatabase { from, to } => members::maybe_break_snapshot(state, from, to),
+                Event::Operator(_) if state.is_over.get() => {}
+                Event::Operator(task) => operator::run(&mut DrivenCluster { state, rng }, task),
                 Event::ScenarioEnded => {
                     world::kill(state.scenario_host.get(), world::CrashKind::Process, 0);
                     state.scenario_link.take();
                     state.is_scenario_running.set(false);
                 }
                 Event::RuleFired(due) if due.step.after_us > 0 => {
-                    let state = Rc::clone(state);
-                    spawn_local(async move {
-                        madsim::time::sleep(Duration::from_micros(due.step.after_us)).await;
-                        state.push_event(Event::RuleStep(due));
-                    });
+                    state.push_event_later(due.step.after_us, Event::RuleStep(due));
                 }
                 Event::RuleFired(due) | Event::RuleStep(due) => {
                     if !state.is_healed.get() {

@@ -11,9 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use norn_client::method::{self, Method};
-use norn_client::{Client, Error, Options, ResumedWatch, Session};
+use norn_client::{Client, Error, Options, Session};
 use norn_node::Method as Asked;
-use norn_proto::etcdserverpb as pb;
 use norn_server::connections::client_runtime::LocalClientRuntime;
 use norn_server::platform::runtime::net::address;
 use norn_server::platform::runtime::simulated as world;
@@ -24,8 +23,6 @@ use super::credentials::{PASSWORD, ROOT};
 use super::state::{State, state};
 use crate::checkers::invariants::queues;
 use crate::event_log::history::{Failure, OpRequest, Outcome};
-use crate::event_log::record::EventKind;
-use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
 use crate::workload;
 use crate::workload::lock::CLIENT_LOCK_PREFIX;
@@ -85,74 +82,6 @@ where
 {
     let request = Q::decode(body).expect("a valid request");
     Ok(client.call(method, &request).await?.encode_to_vec().into())
-}
-
-/// Runs a watcher that relies on the client to resume. A watch ends when its revisions are
-/// compacted, or is dropped at random.
-pub async fn run_watcher(number: usize, mut rng: Rng) {
-    let state = state();
-    madsim::time::sleep(Duration::from_micros(rng.below(5_000_000))).await;
-    let client = new_client(&state, &mut rng);
-    let mut next = state.draw_watch(None, &mut rng);
-    while !state.has_failed() {
-        let incarnation = u64::MAX - state.spans.borrow().len() as u64;
-        let node = 0;
-        let (start, span) = (next.start, WatchHistory { node, incarnation, ..next });
-        let request = workload::watch(&span, rng.chance_permille(500), 0, rng.chance_permille(500));
-        let request = pb::WatchRequest::decode(request).expect("a valid request");
-        let Some(pb::watch_request::RequestUnion::CreateRequest(request)) = request.request_union
-        else {
-            unreachable!("it creates a watch")
-        };
-        state.record(EventKind::Watch { watcher: number, node, start });
-        let at = state.spans.borrow().len();
-        state.spans.borrow_mut().push(span);
-        state.open.borrow_mut()[number] = Some(at);
-        let ended = receive_events(&state, (number, at), &client, request, &mut rng).await;
-        state.record(EventKind::Unwatch { watcher: number });
-        state.open.borrow_mut()[number] = None;
-        next = state.draw_watch(Some(at), &mut rng);
-        if let Err(error) = ended
-            && !matches!(error, Error::Compacted { .. })
-        {
-            let detail = format!("watch {number} from {start}: {error}");
-            return state.fail(Failure::new("A watch resumes after every failure.", detail));
-        }
-    }
-}
-
-async fn receive_events(
-    state: &State,
-    (number, at): (usize, usize),
-    client: &Client,
-    request: pb::WatchCreateRequest,
-    rng: &mut Rng,
-) -> Result<(), Error> {
-    let mut watch = ResumedWatch::open(client, request).await?;
-    let record = |response: pb::WatchResponse| {
-        let revision = response.header.as_ref().map_or(0, |header| header.revision);
-        let (node, events) = (0, response.events.len());
-        state.record_with_detail(
-            EventKind::Told { watcher: number, node, revision, events },
-            || format!("{response:?}"),
-        );
-        let moment = state.timestamp();
-        state.spans.borrow_mut()[at].record(moment, response);
-    };
-    record(watch.last_message().clone());
-    // After healing, keep the watch open: it must receive every event by the end.
-    while state.is_healed.get() || !rng.chance_permille(10) {
-        let next = watch.next().await.expect("it has not ended before");
-        let response = next.inspect_err(|_| record(watch.last_message().clone()))?;
-        record(response);
-        if !state.is_healed.get() && rng.chance_permille(state.options.slow_watcher_permille) {
-            madsim::time::sleep(Duration::from_micros(rng.heavy_tailed(400_000))).await;
-        }
-        if rng.chance_permille(100) {
-            let _ = watch.request_progress();
-        }
-    }
-    Ok(())
 }
 
 /// Keeps a session for as long as it is the one with this number, and records its loss.

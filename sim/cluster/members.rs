@@ -15,6 +15,7 @@ use super::state::{Event, State, state};
 use super::{command_line, rot};
 use crate::core_tier::member::CrashPoint;
 use crate::core_tier::network::Network;
+use crate::driver::operator::Task;
 use crate::event_log::history::Failure;
 use crate::event_log::record::EventKind;
 use crate::rng::Rng;
@@ -111,8 +112,8 @@ pub fn on_exit(state: &Rc<State>, rng: &mut Rng, host: usize, how: ProcessExit) 
         members[host].place = None;
         drop(members);
         world::kill(host, CrashKind::Power, rng.next());
-        spawn_local(rot::replace(host));
-        return;
+        state.counts.borrow_mut().replaced += 1;
+        return state.push_event(Event::Operator(Task::Replace { node: host }));
     }
     let is_joining = host >= state.options.nodes && !members[host].was_open;
     let is_disk_full = world::disk_of(host).is_limited();
@@ -254,6 +255,7 @@ pub(super) fn pause(state: &Rc<State>, host: usize, for_us: u64) {
 
 pub(super) fn limit_disk(host: usize, bytes: u64, for_us: u64) {
     world::disk_of(host).limit_bytes(Some(bytes));
+    state().raft.borrow_mut().set_ample_space(false);
     state().counts.borrow_mut().full_disks += 1;
     spawn_local(async move {
         madsim::time::sleep(Duration::from_micros(for_us)).await;
@@ -344,14 +346,11 @@ fn inject_partition(state: &Rc<State>, draw: u64, for_us: u64) {
     partition(state, links, for_us);
 }
 
-/// Called when a snapshot transfer starts. Breaks it with a chance of 30%, or always while
-/// snapshots are to be lost. The connections are reset, or go silent.
+/// Called when a snapshot transfer starts. Breaks it with a chance of 30%, or always if
+/// it is to be lost. The connections are reset, or go silent.
 pub fn maybe_break_snapshot(state: &Rc<State>, from: usize, to: usize) {
     let mut rng = Rng::new(state.options.seed ^ State::now_us());
-    let lost = state.loses_databases.get();
-    if lost > 0 {
-        state.loses_databases.set(lost - 1);
-    } else if state.is_healed.get() || !rng.chance_permille(300) {
+    if !state.loses_next_snapshot.take() && (state.is_healed.get() || !rng.chance_permille(300)) {
         return;
     }
     let after = Duration::from_micros(rng.heavy_tailed(8 * state.options.latency_us));

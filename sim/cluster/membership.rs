@@ -1,15 +1,24 @@
 //! The cluster's membership, according to the member that has applied most.
 
+use std::collections::BTreeMap;
+
 use norn_server::platform::runtime::net::address;
+
+/// The initial peer port of every member.
+pub const PEER_PORT: u16 = 2380;
+/// Started voters that must remain after a removal. A removed leader of two exits before the other
+/// is sure to learn of it, and so does the leader of three with a fourth that has not started.
+const VOTERS_MIN: usize = 3;
+/// Time after which a removal that has not taken effect counts as failed.
+const REMOVAL_US: u64 = 4_000_000;
 
 #[derive(Default)]
 pub struct Membership {
     pub applied: u64,
     pub members: Vec<norn_node::Member>,
+    /// Voters whose removal was requested, and until when it may take effect.
+    leaving: BTreeMap<u64, u64>,
 }
-
-/// The initial peer port of every member.
-pub const PEER_PORT: u16 = 2380;
 
 impl Membership {
     pub fn has_member_on(&self, host: usize) -> bool {
@@ -20,5 +29,15 @@ impl Membership {
     pub fn member_on(&self, host: usize) -> Option<&norn_node::Member> {
         let at = |url: &String| norn_go::urls::host(url) == address(host).to_string();
         self.members.iter().find(|member| member.peer_urls.first().is_some_and(at))
+    }
+
+    pub fn permit_removal(&mut self, id: u64, now_us: u64) -> bool {
+        self.leaving.retain(|_, until_us| *until_us > now_us);
+        // A member has a name once it has started.
+        let voters = self.members.iter().filter(|it| !it.is_learner && !it.name.is_empty());
+        let staying = voters.filter(|it| it.id != id && !self.leaving.contains_key(&it.id));
+        let is_permitted = staying.count() >= VOTERS_MIN;
+        self.leaving.extend(is_permitted.then_some((id, now_us + REMOVAL_US)));
+        is_permitted
     }
 }

@@ -30,7 +30,6 @@ mod holders;
 mod library;
 mod members;
 mod membership;
-mod operator;
 mod prober;
 mod program;
 mod proxy;
@@ -46,7 +45,6 @@ mod services;
 pub(crate) mod standalone;
 mod state;
 mod users;
-mod versions;
 mod watchers;
 
 pub use program::main;

@@ -1,9 +1,8 @@
-//! An external prober: does every member serve, and do all have the same data?
+//! The machine of the operator's tools. It also probes whether all members have the same data.
 
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use madsim::task::spawn_local;
 use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
@@ -12,7 +11,7 @@ use prost::Message;
 
 use super::channel::{CallError, Channel};
 use super::state::{State, state};
-use super::{address_changes, backups, calls, cert_rotation, operator, recipes, relay, versions};
+use super::{address_changes, backups, calls, cert_rotation, recipes, relay};
 use crate::event_log::history::OpRequest;
 use crate::event_log::record::EventKind;
 use crate::rng::Rng;
@@ -23,7 +22,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const PROBE_INTERVAL: Duration = Duration::from_millis(700);
 const IDLE_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
-pub fn start(host: usize, rng: Rng) {
+pub fn start(host: usize) {
     world::start(host, "prober", || async {
         let state = state();
         let pool = Rc::default();
@@ -32,10 +31,7 @@ pub fn start(host: usize, rng: Rng) {
         spawn_local(backups::save(Rng::new(state.options.seed ^ 0x4261_636b_7570)));
         spawn_local(cert_rotation::run(Rng::new(state.options.seed ^ 0x0052_656e_6577)));
         spawn_local(address_changes::run(Rng::new(state.options.seed ^ 0x004d_6f76_6573)));
-        spawn_local(versions::run(Rng::new(state.options.seed ^ 0x0042_6163_6b77)));
         spawn_local(relay::run(pool));
-        spawn_local(operator::run(rng));
-        spawn_local(operator::clear_alarms_loop());
         for node in 0..state.options.machines() {
             spawn_local(probe_loop(node));
         }
@@ -45,18 +41,11 @@ pub fn start(host: usize, rng: Rng) {
 
 async fn probe_loop(node: usize) {
     let state = state();
-    let mut probes = 0;
     while !state.has_failed() {
         madsim::time::sleep(PROBE_INTERVAL).await;
         let Ok(channel) = Channel::open(node, REQUEST_TIMEOUT).await else { continue };
         let mut checked = None;
         loop {
-            if needs_write_probe(&state, node) {
-                probes += 1;
-                if probe(&state, &channel, node, probes).await.is_err() {
-                    break;
-                }
-            }
             // The data changes only with an entry. A member that starts gets a new connection.
             let (applied, incarnation) =
                 (state.applied(node), state.members.borrow()[node].incarnation);
@@ -71,26 +60,6 @@ async fn probe_loop(node: usize) {
                 .await;
         }
     }
-}
-
-/// Whether the member still has to prove that it serves writes. A learner never does.
-fn needs_write_probe(state: &State, node: usize) -> bool {
-    let member = &state.members.borrow()[node];
-    state.is_healed.get() && member.is_member && !member.is_learner && !member.served
-}
-
-async fn probe(
-    state: &State,
-    channel: &Channel,
-    node: usize,
-    number: u64,
-) -> Result<(), CallError> {
-    let value = Bytes::from(format!("probe-{node}-{number}"));
-    let body = workload::put(&Bytes::from_static(b"probe"), &value, 0).encode_to_vec();
-    channel.call(Method::Put, body.into(), REQUEST_TIMEOUT, true).await?;
-    state.members.borrow_mut()[node].served = true;
-    state.record(EventKind::Served { node });
-    Ok(())
 }
 
 /// Checks the hash and contents of the member's own state.

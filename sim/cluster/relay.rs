@@ -1,5 +1,5 @@
-//! Sends the requests of rules and outages. They run outside of the simulated machines, so they
-//! cannot open connections themselves.
+//! Sends the requests of rules, outages and the operator. They run outside of the simulated
+//! machines, so they cannot open connections themselves.
 
 use std::rc::Rc;
 
@@ -11,7 +11,7 @@ use super::channel::CallError;
 use super::channel_pool::{ChannelPool, REQUEST_TIMEOUT};
 use super::relay_queue::Request;
 use super::state::{State, state};
-use super::{calls, library, operator};
+use super::{address_changes, calls, library};
 use crate::workload;
 
 /// Sends the queued requests. Run it on a client's machine.
@@ -45,8 +45,8 @@ async fn send(state: Rc<State>, pool: Rc<ChannelPool>, node: usize, request: Req
         }
         Request::Generated(call) => calls::send(state, pool, *call).await,
         Request::Session(ttl, number) => library::keep_session(&state, ttl, number).await,
+        Request::ChangeAddress => address_changes::move_member(node).await,
         Request::CloseIdleConnections => pool.clear(),
-        Request::ChangeMembership => operator::change_at(node).await,
     }
 }
 

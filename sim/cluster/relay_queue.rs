@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -13,7 +12,7 @@ pub(super) enum Request {
     /// An operation, by its index in the history.
     Op(usize),
     Generated(Box<Call>),
-    ChangeMembership,
+    ChangeAddress,
     CloseIdleConnections,
     /// Keeps a session with this TTL, which has this number.
     Session(Duration, u64),

@@ -12,17 +12,16 @@ use super::fault::{self, ClusterFault};
 use super::state::{State, WALL_CLOCK_START, add_exact_machine};
 use super::{
     auto, clients, disaster_recovery, library, members, prober, proxy, quiet_log, recordings,
-    scenarios, services, versions, watchers,
+    scenarios, services, watchers,
 };
-use crate::checkers::invariants::convergence::{self, ClusterStatus};
 use crate::checkers::invariants::linearizable::SearchStats;
-use crate::checkers::invariants::{lease, watch};
+use crate::checkers::invariants::watch;
 use crate::checkers::verdict::{self, RunHistory};
 use crate::components;
 use crate::core_tier::panics;
-use crate::core_tier::run::LEASE_EXPIRY_TIMEOUT_US;
+use crate::driver::recovery::{self, CONVERGENCE_US};
 use crate::driver::rules::ArmedRules;
-use crate::driver::{idle, outage, overlap};
+use crate::driver::{idle, operator, outage, overlap};
 use crate::event_log::history::Failure;
 use crate::rng::Rng;
 use crate::run_plan::options::Options;
@@ -30,9 +29,7 @@ use crate::run_plan::profile::Profile;
 use crate::run_plan::reductions::CLUSTER;
 use crate::run_plan::rules;
 
-/// How long a healed cluster may take until every member serves and all are equal.
-const CONVERGENCE_US: u64 = 60_000_000;
-/// A quiet period afterwards, to check that nothing else happens.
+/// A quiet period at the end, to check that nothing else happens.
 const QUIET_US: u64 = 1_500_000;
 
 pub struct Report {
@@ -143,7 +140,8 @@ async fn simulate(state: &Rc<State>) {
     }
     let is_library = options.profile == Profile::Client;
     let mut crashes = rng.fork(6);
-    prober::start(host, rng.fork(7));
+    prober::start(host);
+    operator::start(&mut DrivenCluster { state, rng: &mut crashes });
     let client_host = add_exact_machine();
     state.scenario_host.set(client_host);
     for _ in 0..if is_library { library::HOLDERS } else { 0 } {
@@ -186,34 +184,9 @@ async fn run_fault_phase(state: &Rc<State>, rng: &mut Rng, faults: Vec<(u64, Clu
 async fn run_recovery_phase(state: &Rc<State>, rng: &mut Rng) {
     let from = State::now_us();
     members::heal(state, rng);
-    loop {
-        run_until(state, rng, State::now_us() + 500_000).await;
-        if state.has_failed() {
-            return;
-        }
-        let members = state.members.borrow();
-        let standing = ClusterStatus {
-            waited_us: State::now_us() - from,
-            // A learner serves no writes.
-            members: members
-                .iter()
-                .filter(|m| m.is_member)
-                .map(|m| {
-                    let stays = m.asked_to_end != Some(m.incarnation);
-                    (stays && (m.served || m.is_learner), m.place)
-                })
-                .collect(),
-        };
-        drop(members);
-        if standing.is_converged() && !state.is_operator_busy() {
-            break;
-        }
-        if let Err(failure) = convergence::check(&standing, CONVERGENCE_US) {
-            return state.fail(failure);
-        }
-    }
     let drills = async {
         let mut cluster = DrivenCluster { state, rng };
+        recovery::wait_until_served(&mut cluster).await?;
         let had_scenario = state.is_scenario_running.get();
         if had_scenario {
             scenarios::wait_until_none_runs(state, &mut cluster).await;
@@ -221,18 +194,21 @@ async fn run_recovery_phase(state: &Rc<State>, rng: &mut Rng) {
         }
         let had_faults = idle::run_episodes(&mut cluster).await? || had_scenario;
         outage::run_all(&mut cluster, if had_faults { State::now_us() } else { from }).await?;
-        versions::wait_for_newest_version(state, cluster.rng).await;
+        if state.options.goes_back {
+            recovery::wait_for_newest_version(&mut cluster).await?;
+        }
         scenarios::run_alone(state, &mut cluster).await?;
         if state.options.overlap().is_none() {
             quiet_log::check_log(state, cluster.rng).await;
         }
-        idle::check_files(&mut cluster).await
+        idle::check_files(&mut cluster).await?;
+        if state.options.waits_for_expiry() {
+            recovery::wait_for_leases_to_expire(&mut cluster).await?;
+        }
+        Ok(())
     };
     if let Err(failure) = drills.await {
         return state.fail(failure);
-    }
-    if state.options.waits_for_expiry() {
-        wait_for_leases_to_expire(state, rng).await;
     }
     state.quiet_revision.set(Some(state.raft.borrow().model.revision));
     wait_for_watchers(state, rng).await;
@@ -257,26 +233,6 @@ async fn wait_for_watchers(state: &Rc<State>, rng: &mut Rng) {
             break;
         }
     }
-}
-
-/// Waits for all leases to expire, now that they are no longer renewed.
-async fn wait_for_leases_to_expire(state: &Rc<State>, rng: &mut Rng) {
-    let from = State::now_us();
-    while has_leases(state) && !state.has_failed() {
-        let waited_us = State::now_us() - from;
-        if waited_us >= LEASE_EXPIRY_TIMEOUT_US
-            && let Err(failure) =
-                lease::check_all_expired(&state.raft.borrow().model.lives, waited_us)
-        {
-            return state.fail(failure);
-        }
-        run_until(state, rng, State::now_us() + 1_000_000).await;
-    }
-}
-
-fn has_leases(state: &State) -> bool {
-    let raft = state.raft.borrow();
-    raft.lost_at.is_none() && !raft.model.leases.is_empty()
 }
 
 /// Whether every watcher has received every event.

@@ -12,10 +12,10 @@ mod latency;
 mod long_idle;
 mod metrics;
 mod paused_member;
+mod recorded_snapshots;
 mod repair;
 mod shared_connection;
 mod slow_reader;
-mod snapshot_catch_up;
 mod stalled_clients;
 mod top;
 mod unusual_requests;
@@ -49,7 +49,7 @@ static SCENARIOS: [Scenario; 11] = [
     client_library::SCENARIO,
     shared_connection::SCENARIO,
     slow_reader::SCENARIO,
-    snapshot_catch_up::SCENARIO,
+    recorded_snapshots::SCENARIO,
     long_idle::SCENARIO,
     unusual_requests::SCENARIO,
     latency::SCENARIO,
@@ -60,8 +60,6 @@ static SCENARIOS: [Scenario; 11] = [
 
 /// The default limit on in-flight responses per watch stream. A seed may choose fewer.
 const DEFAULT_WATCH_RESPONSES: usize = 128;
-/// Until its last measurement of a full disk has expired, a member may raise NOSPACE.
-const FREE_SPACE_DELAY_US: u64 = 5_200_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 struct Scenario {
@@ -106,7 +104,7 @@ pub(super) async fn run_alone(state: &Rc<State>, cluster: &mut impl Cluster) -> 
     let (options, mut rng) = (&state.options, state.options.rng_for("scenarios"));
     for scenario in possible_scenarios(options).filter(|it| (it.runs_alone)(options)) {
         if state.counts.borrow().full_disks > 0 {
-            cluster.run_for(FREE_SPACE_DELAY_US).await;
+            cluster.run_for(outage::FREE_SPACE_DELAY_US).await;
         }
         if outage::converge(cluster).await?.is_none() {
             break;

@@ -27,8 +27,9 @@ use crate::checkers::monitors::node::Monitors;
 use crate::checkers::responses::{Exchange, Path};
 use crate::core_tier::member::CrashPoint;
 use crate::driver::calls::{Abilities, CallGenerator};
+use crate::driver::operator::{MemberReport, Task};
 use crate::driver::rules::{ArmedRules, DueStep};
-use crate::driver::watches;
+use crate::driver::watcher::WatchContext;
 use crate::driver::{MemberStatus, MemberView};
 use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, Outcome};
 use crate::event_log::record::EventKind;
@@ -59,7 +60,6 @@ pub struct Member {
     pub held_responses: usize,
     /// Incremented at every start.
     pub incarnation: u64,
-    pub served: bool,
     /// It is in the cluster's membership.
     pub is_member: bool,
     pub is_learner: bool,
@@ -81,10 +81,7 @@ pub struct Member {
     pub is_replaced: bool,
     /// Time until which the member is paused.
     pub still_until_us: u64,
-    /// The cluster's version, as it knows it.
-    pub cluster_version: Option<String>,
-    /// Whether the member knows of a downgrade.
-    pub goes_back: bool,
+    pub(super) report: MemberReport,
     /// How long each of its turns takes, and until when.
     pub slow_turns: Option<(u64, u64)>,
     /// Disk batches until it crashes, and how.
@@ -156,6 +153,7 @@ pub enum Event {
     /// A rule has fired, and this step follows after its delay.
     RuleFired(DueStep),
     RuleStep(DueStep),
+    Operator(Task),
     ScenarioEnded,
 }
 
@@ -201,8 +199,7 @@ pub struct State {
     pub narrow_links: RefCell<BTreeMap<(usize, usize), (u64, u64)>>,
     /// Limits of the links to the scenarios' machine: bytes per socket, and per second.
     pub scenario_link: Cell<(Option<usize>, Option<u64>)>,
-    /// Number of upcoming snapshot transfers to break.
-    pub loses_databases: Cell<u32>,
+    pub loses_next_snapshot: Cell<bool>,
     pub holders: RefCell<LockHolders>,
     /// The number of the outage's session, and whether it was lost.
     pub(super) session: Cell<(u64, bool)>,
@@ -294,7 +291,7 @@ impl State {
             turn_bell: Notify::new(),
             narrow_links: RefCell::default(),
             scenario_link: Cell::default(),
-            loses_databases: Cell::new(0),
+            loses_next_snapshot: Cell::new(false),
             holders: RefCell::default(),
             session: Cell::default(),
             proxy: Cell::new(None),
@@ -302,6 +299,7 @@ impl State {
             sequence: Cell::new(0),
             options,
         });
+        state.raft.borrow_mut().set_ample_space(state.options.quota_bytes == 0);
         STATE.set(Some(Rc::clone(&state)));
         state
     }
@@ -431,9 +429,9 @@ impl State {
         members.iter().enumerate().filter(|(_, member)| member.is_member).map(view).collect()
     }
 
-    /// Adds an operation that belongs to no client, and returns its index in the history.
-    pub(super) fn begin_op(&self, node: usize, ask: OpRequest) -> usize {
-        let (client, called, outcome) = (self.options.clients, self.timestamp(), Outcome::Unknown);
+    /// Adds an operation, and returns its index in the history.
+    pub(super) fn begin_op(&self, client: usize, node: usize, ask: OpRequest) -> usize {
+        let (called, outcome) = (self.timestamp(), Outcome::Unknown);
         let mut ops = self.ops.borrow_mut();
         ops.push(Op { client, node, incarnation: 0, ask, called, returned: None, outcome });
         ops.len() - 1
@@ -461,6 +459,15 @@ impl State {
         self.bell.notify_one();
     }
 
+    /// Call it from the run's own task: one that a machine spawns would die with that machine.
+    pub fn push_event_later(self: &Rc<State>, after_us: u64, event: Event) {
+        let state = Rc::clone(self);
+        madsim::task::spawn_local(async move {
+            madsim::time::sleep(Duration::from_micros(after_us)).await;
+            state.push_event(event);
+        });
+    }
+
     pub fn push_log_line(&self, host: usize, line: &str) {
         let mut members = self.members.borrow_mut();
         let Some(member) = members.get_mut(host) else { return };
@@ -474,10 +481,15 @@ impl State {
         }
     }
 
-    /// The watch after the one whose history has the index `last`.
-    pub fn draw_watch(&self, last: Option<usize>, rng: &mut Rng) -> WatchHistory {
-        let (spans, raft, bits) = (self.spans.borrow(), self.raft.borrow(), rng.next());
-        watches::draw((&self.options, &raft.model), last.map(|at| &spans[at]), rng, bits)
+    pub(super) fn in_watch_context<T>(&self, act: impl FnOnce(WatchContext<'_>) -> T) -> T {
+        act(WatchContext {
+            options: &self.options,
+            model: &self.raft.borrow().model,
+            spans: &mut self.spans.borrow_mut(),
+            trace: &mut self.trace.borrow_mut(),
+            moment: self.timestamp(),
+            is_healed: self.is_healed.get(),
+        })
     }
 
     pub fn running_voters(&self) -> Vec<usize> {
@@ -490,18 +502,16 @@ impl State {
         self.members.borrow()[host].place.map_or(0, |(applied, ..)| applied)
     }
 
-    /// Picks a current member by a random number.
-    pub fn pick_member(&self, drawn: usize) -> usize {
+    /// The machines of the current members.
+    pub fn endpoints(&self) -> Vec<usize> {
         let members = self.members.borrow();
-        let hosts: Vec<usize> =
-            (0..members.len()).filter(|host| members[*host].is_member).collect();
-        if hosts.is_empty() { 0 } else { hosts[drawn % hosts.len()] }
+        (0..members.len()).filter(|host| members[*host].is_member).collect()
     }
 
-    /// Records that a client drew the operation with this number, whether or not it was sent.
-    pub fn record_drawn_op(&self, number: usize) {
-        let mut counts = self.counts.borrow_mut();
-        counts.drawn = counts.drawn.max(number + 1);
+    /// Picks a current member by a random number.
+    pub fn pick_member(&self, drawn: usize) -> usize {
+        let hosts = self.endpoints();
+        hosts[drawn % hosts.len()]
     }
 
     /// The leader of the highest term in which any member has one.

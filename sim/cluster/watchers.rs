@@ -1,128 +1,137 @@
-//! Watchers, each on its own machine. When a stream breaks, they resume on a random member.
+//! Carries the streams of the [watchers](crate::driver::watcher). Each has its own machine, and
+//! resumes on a random member, or lets `norn-client` resume.
 
+use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use madsim::time::{sleep, timeout};
+use norn_client::{Client, Error, ResumedWatch};
+use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::simulated as world;
 
-use super::channel::{CallError, Channel, Style, WatchStream};
+use super::channel::{CallError, Channel, Style, decode};
 use super::state::{State, state};
 use super::{library, proxy};
+use crate::driver::watcher::{self, Reaction, Watcher};
+use crate::event_log::history::Failure;
 use crate::event_log::record::EventKind;
-use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
 use crate::run_plan::profile::Profile;
 use crate::workload;
 
-/// Timeout for connecting, and for the response to a create request.
+/// Timeout for connecting, and for a response that is due.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub fn start(host: usize, number: usize, rng: Rng) {
-    if state().options.profile == Profile::Client {
-        return world::start(host, &format!("watcher {number}"), move || {
-            library::run_watcher(number, rng)
-        });
-    }
-    world::start(host, &format!("watcher {number}"), move || run(number, rng));
-}
-
-async fn run(number: usize, mut rng: Rng) {
-    let state = state();
-    madsim::time::sleep(Duration::from_micros(rng.below(state.options.unreduced().safety_us / 2)))
-        .await;
-    let mut last = None;
-    while !state.has_failed() {
-        let node = state.pick_member(rng.below(state.options.machines() as u64) as usize);
-        let place = proxy::host_for_client(&state, number).unwrap_or(node);
-        if let Ok(channel) =
-            Channel::open_in_style(place, REQUEST_TIMEOUT, Style::draw(&state, place)).await
-        {
-            // Why a stream ended does not matter, only what it delivered.
-            let _ = watch(&state, number, node, &channel, &mut last, &mut rng).await;
-            state.record(EventKind::Unwatch { watcher: number });
-            state.open.borrow_mut()[number] = None;
-        }
-        madsim::time::sleep(Duration::from_micros(rng.heavy_tailed(50_000))).await;
-    }
-}
-
-/// One stream from its creation to its end.
-async fn watch(
-    state: &State,
+struct WatcherMachine {
+    state: Rc<State>,
     number: usize,
-    node: usize,
-    channel: &Channel,
-    last: &mut Option<usize>,
-    rng: &mut Rng,
-) -> Result<(), CallError> {
-    let span = state.draw_watch(*last, rng);
-    let start = span.start;
-    let incarnation = match proxy::host_for_client(state, number) {
-        None => state.members.borrow()[node].incarnation,
-        // It is unknown which member responds.
-        Some(_) => u64::MAX - state.spans.borrow().len() as u64,
-    };
-    let mut stream = channel.watch();
-    let span = WatchHistory { node, incarnation, ..span };
-    stream.send(&workload::watch(&span, rng.chance_permille(500), 0, rng.chance_permille(500)));
-    state.record(EventKind::Watch { watcher: number, node, start });
-    let at = state.spans.borrow().len();
-    state.spans.borrow_mut().push(span);
-    *last = Some(at);
-    state.open.borrow_mut()[number] = Some(at);
-    loop {
-        let is_over = receive_one(state, (number, at), &mut stream, rng).await?;
-        if is_over || state.has_failed() {
-            return Ok(());
-        }
-    }
+    role: Watcher,
+    rng: Rng,
 }
 
-async fn receive_one(
-    state: &State,
-    (number, at): (usize, usize),
-    stream: &mut WatchStream,
-    rng: &mut Rng,
-) -> Result<bool, CallError> {
-    let is_new = state.spans.borrow()[at].responses.is_empty();
-    let quiet = Duration::from_micros(rng.between(1_000_000, 4_000_000));
-    let received =
-        if is_new { None } else { madsim::time::timeout(quiet, stream.recv()).await.ok() };
-    let received = match received {
-        Some(received) => received?,
-        // A quiet watch is normal, but its machine may have vanished silently: request progress.
-        None => {
-            if !is_new {
-                stream.send(&workload::watch_progress());
+pub fn start(host: usize, number: usize, mut rng: Rng) {
+    world::start(host, &format!("watcher {number}"), move || {
+        let role = Watcher::new(number, rng.fork(1));
+        WatcherMachine { state: state(), number, role, rng }.run()
+    });
+}
+
+impl WatcherMachine {
+    async fn run(mut self) {
+        let (state, number) = (Rc::clone(&self.state), self.number);
+        sleep(Duration::from_micros(self.role.first_pause_us(&state.options))).await;
+        let is_library = state.options.profile == Profile::Client;
+        let library = is_library.then(|| library::new_client(&state, &mut self.rng));
+        while !state.has_failed() {
+            match &library {
+                // Why a stream ended does not matter, only what it delivered.
+                None => drop(self.watch_member().await),
+                Some(client) => match self.watch_with_library(client).await {
+                    Ok(()) | Err(Error::Compacted { .. }) => {}
+                    Err(error) => state.fail(Failure::new(
+                        "A watch resumes after every failure.",
+                        format!("watcher {number}: {error}"),
+                    )),
+                },
             }
-            let result = madsim::time::timeout(REQUEST_TIMEOUT, stream.recv()).await;
-            result.map_err(|_| CallError::Silence)??
+            if state.open.borrow_mut()[number].take().is_some() {
+                state.record(EventKind::Unwatch { watcher: number });
+            }
+            sleep(Duration::from_micros(self.rng.heavy_tailed(50_000))).await;
         }
-    };
-    let Some(mut response) = received else { return Ok(true) };
-    while response.fragment {
-        let next = madsim::time::timeout(REQUEST_TIMEOUT, stream.recv()).await;
-        let mut next = next.map_err(|_| CallError::Silence)??.ok_or(CallError::Silence)?;
-        response.events.append(&mut next.events);
-        response.fragment = next.fragment;
     }
-    if !response.events.is_empty() && !state.is_healed.get() && rng.chance_permille(20) {
-        stream.send(&workload::watch_cancel(response.watch_id));
+
+    /// Returns the request for the next watch. `is_direct`: it is known that this member responds.
+    fn open(&mut self, node: usize, is_direct: bool) -> Bytes {
+        let incarnation = match is_direct {
+            true => self.state.members.borrow()[node].incarnation,
+            false => u64::MAX - self.state.spans.borrow().len() as u64,
+        };
+        let request =
+            self.state.in_watch_context(|run| self.role.open(run, (node, incarnation), 0));
+        self.state.open.borrow_mut()[self.number] = self.role.span;
+        request
     }
-    let revision = response.header.as_ref().map_or(0, |header| header.revision);
-    let (node, events) = (state.spans.borrow()[at].node, response.events.len());
-    let event = EventKind::Told { watcher: number, node, revision, events };
-    state.record_with_detail(event, || format!("{response:?}"));
-    let is_slow =
-        !state.is_healed.get() && rng.chance_permille(state.options.slow_watcher_permille);
-    let asks_progress = !response.events.is_empty() && rng.chance_permille(100);
-    let is_over = response.canceled;
-    let moment = state.timestamp();
-    state.spans.borrow_mut()[at].record(moment, response);
-    if is_slow {
-        madsim::time::sleep(Duration::from_micros(rng.heavy_tailed(400_000))).await;
+
+    async fn consume(&mut self, response: pb::WatchResponse) -> Reaction {
+        let state = &self.state;
+        let reaction = state.in_watch_context(|run| self.role.receive(run, response));
+        let delay_us = watcher::draw_delay_us(&state.options, state.is_healed.get(), &mut self.rng);
+        let reaction = reaction.map_err(|failure| state.fail(failure)).unwrap_or(Reaction::Reopen);
+        if let Some(delay_us) = delay_us {
+            sleep(Duration::from_micros(delay_us)).await;
+        }
+        reaction
     }
-    if asks_progress {
-        stream.send(&workload::watch_progress());
+
+    /// One stream from its creation to its end.
+    async fn watch_member(&mut self) -> Result<(), CallError> {
+        let node = *self.rng.pick(&self.state.endpoints());
+        let proxy = proxy::host_for_client(&self.state, self.number);
+        let place = proxy.unwrap_or(node);
+        let style = Style::draw(&self.state, place);
+        let mut stream = Channel::open_in_style(place, REQUEST_TIMEOUT, style).await?.watch();
+        stream.send(&self.open(node, proxy.is_none()));
+        let mut is_response_due = true;
+        loop {
+            let quiet = Duration::from_micros(self.rng.between(1_000_000, 4_000_000));
+            let within = if is_response_due { REQUEST_TIMEOUT } else { quiet };
+            let response = match timeout(within, stream.recv()).await {
+                Ok(received) => received?.ok_or(CallError::Silence)?,
+                Err(_) if is_response_due => return Err(CallError::Silence),
+                // A quiet watch is normal, but its member may have vanished silently.
+                Err(_) => {
+                    stream.send(&workload::watch_progress());
+                    is_response_due = true;
+                    continue;
+                }
+            };
+            let watch_id = response.watch_id;
+            match self.consume(response).await {
+                Reaction::Reopen => return Ok(()),
+                reaction => reaction.request(watch_id).iter().for_each(|it| stream.send(it)),
+            }
+            is_response_due = self.role.has_partial_response();
+        }
     }
-    Ok(is_over)
+
+    /// One watch, until its revisions are compacted or the watcher drops it.
+    async fn watch_with_library(&mut self, client: &Client) -> Result<(), Error> {
+        use pb::watch_request::RequestUnion::CreateRequest;
+        let request = decode::<pb::WatchRequest>(self.open(0, false)).request_union;
+        let Some(CreateRequest(request)) = request else { unreachable!("it creates a watch") };
+        let mut watch = ResumedWatch::open(client, request).await?;
+        let mut next = Ok(watch.last_message().clone());
+        loop {
+            let response = next.as_ref().unwrap_or(watch.last_message()).clone();
+            match (self.consume(response).await, next) {
+                (_, Err(error)) => return Err(error),
+                (Reaction::Cancel | Reaction::Reopen, _) => return Ok(()),
+                (Reaction::RequestProgress, _) => drop(watch.request_progress()),
+                (Reaction::Continue, _) => {}
+            }
+            next = watch.next().await.expect("it has not ended before");
+        }
+    }
 }

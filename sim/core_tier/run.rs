@@ -1,30 +1,21 @@
 //! A whole run: a fault phase, a recovery phase, and the final checks.
 
-use bytes::Bytes;
-use norn_node::Method;
-use prost::Message as _;
-
 use crate::checkers::invariants::linearizable::SearchStats;
-use crate::checkers::invariants::{convergence, lease};
 use crate::checkers::verdict::{self, RunHistory};
-use crate::core_tier::world::{CallPurpose, Counts, World};
+use crate::core_tier::world::{Counts, World};
 use crate::core_tier::{raft_runs, store_runs};
+use crate::driver::recovery;
 use crate::event_log::history::{Failure, Outcome};
 use crate::event_log::tally::EventCounts;
 use crate::run_plan::options::Options;
 use crate::run_plan::profile::Profile;
 use crate::run_plan::reductions::CLUSTER;
-use crate::workload;
 
-/// Time in which a healed cluster must serve through every member and have equal data on all.
-const CONVERGENCE_US: u64 = 60_000_000;
-
-/// Time in which all calls must get a response after that, however much work the members have.
+/// Time in which a recovered cluster must respond to all calls, however much work it has.
 const RESPONSE_TIMEOUT_US: u64 = 300_000_000;
 
-/// Time in which all leases must expire after that: the workload's longest TTL on the slowest
-/// clock, plus two leader changes.
-pub const LEASE_EXPIRY_TIMEOUT_US: u64 = 30_000_000;
+/// Time in which all leases must expire once no client renews them.
+pub const LEASE_EXPIRY_TIMEOUT_US: u64 = recovery::LEASE_EXPIRY_TIMEOUT_US;
 
 pub struct Report {
     pub options: Options,
@@ -111,35 +102,11 @@ fn run_cluster(world: &mut World, effort: &mut SearchStats) {
 }
 
 fn recover(world: &mut World) {
-    let from = world.now;
     world.heal();
-    let mut probes = 0;
-    loop {
-        // Probes are repeated, because each may fail in an election.
-        let voters: Vec<usize> =
-            world.current_members().filter(|(_, votes)| *votes).map(|(node, _)| node).collect();
-        for node in voters {
-            if !world.served[node] && world.members[node].host.is_some() {
-                probes += 1;
-                let value = Bytes::from(format!("probe-{probes}"));
-                let body = workload::put(&Bytes::from_static(b"probe"), &value, 0).encode_to_vec();
-                world.call(node, CallPurpose::Probe, Method::Put, body.into());
-            }
-        }
-        let until = world.now + 500_000;
-        world.run_until(until);
-        if world.failure.is_some() {
-            return;
-        }
-        let standing = cluster_status(world, from);
-        if standing.is_converged() {
-            break;
-        }
-        if let Err(failure) = convergence::check(&standing, CONVERGENCE_US) {
-            return world.fail(failure);
-        }
+    world.wait_until_served();
+    if world.failure.is_none() {
+        world.run_drills();
     }
-    world.run_drills();
     if world.failure.is_none() {
         world.check_space_is_reclaimed();
     }
@@ -147,7 +114,7 @@ fn recover(world: &mut World) {
         return;
     }
     if world.options.waits_for_expiry() {
-        wait_for_leases_to_expire(world);
+        world.wait_for_leases_to_expire();
     }
     world.check_version_recovers();
     world.check_leftover_files();
@@ -178,33 +145,4 @@ fn recover(world: &mut World) {
         }
     }
     world.compare_members();
-}
-
-/// Waits until all leases have expired, now that no client renews them.
-fn wait_for_leases_to_expire(world: &mut World) {
-    world.final_leader_pause();
-    let from = world.now;
-    while world.raft.lost_at.is_none() && !world.raft.model.leases.is_empty() {
-        let until = world.now + 1_000_000;
-        world.run_until(until);
-        if world.failure.is_some() {
-            return;
-        }
-        let waited_us = world.now - from;
-        if waited_us >= LEASE_EXPIRY_TIMEOUT_US
-            && let Err(failure) = lease::check_all_expired(&world.raft.model.lives, waited_us)
-        {
-            return world.fail(failure);
-        }
-    }
-}
-
-fn cluster_status(world: &World, from: u64) -> convergence::ClusterStatus {
-    // Learners serve no writes, and get none.
-    let members = world.current_members().map(|(slot, votes)| {
-        let node = world.members[slot].host.as_ref().map(|host| host.node());
-        let at = node.map(|n| (n.applied(), n.raft().term().0, n.raft().leader().0));
-        (world.served[slot] || !votes, at)
-    });
-    convergence::ClusterStatus { waited_us: world.now - from, members: members.collect() }
 }

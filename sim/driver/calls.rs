@@ -23,6 +23,7 @@ pub(crate) use self::users::ROOT_PASSWORD;
 use super::MemberView;
 use crate::checkers::invariants::watch;
 use crate::checkers::model::Model;
+use crate::checkers::model::validation::{Consistency, consistency};
 use crate::event_log::history::{CheckResult, Failure};
 use crate::event_log::watch_history::WatchHistory;
 use crate::rng::Rng;
@@ -31,6 +32,7 @@ use crate::workload::rpc::Request;
 
 /// Typical time between two calls.
 const CALL_INTERVAL_US: u64 = 15_000;
+const REPEAT_PERMILLE: u64 = 600;
 /// Tokens of each user that callers remember. All but the last may have become invalid.
 const TOKENS_MAX: usize = 3;
 
@@ -70,6 +72,10 @@ pub(crate) struct CallGenerator {
     rng: Rng,
     abilities: Abilities,
     drawn: u64,
+    /// Whether the next call is sent while the one before is still in flight.
+    is_burst: bool,
+    /// The last call, if it needs no log entry. A burst may repeat it, because members batch those.
+    repeatable: Option<Call>,
     /// By user, oldest first.
     tokens: BTreeMap<String, Vec<Arc<str>>>,
     /// The leases that were granted to these callers.
@@ -81,16 +87,21 @@ pub(crate) struct CallGenerator {
 impl CallGenerator {
     pub(crate) fn new(options: &Options, abilities: Abilities) -> CallGenerator {
         let (rng, tokens, unserved) = (options.rng_for("calls"), BTreeMap::new(), BTreeMap::new());
-        CallGenerator { rng, abilities, drawn: 0, tokens, leases: Vec::new(), unserved }
+        let (is_burst, repeatable, leases) = (false, None, Vec::new());
+        CallGenerator { rng, abilities, drawn: 0, is_burst, repeatable, tokens, leases, unserved }
     }
 
-    /// Time until the next call. `None`: this run has no such calls.
-    pub(crate) fn pause_us(&mut self, options: &Options) -> Option<u64> {
-        let is_active = options.has_inspector || self.abilities.guests > 0;
-        let is_burst = self.rng.chance_permille(options.burst_permille());
+    /// Whether this run has such calls in its fault phase.
+    pub(crate) fn is_active(&self, options: &Options) -> bool {
+        options.has_inspector || self.abilities.guests > 0
+    }
+
+    /// Time until the next call is drawn.
+    pub(crate) fn pause_us(&mut self, options: &Options) -> u64 {
+        self.is_burst = self.rng.chance_permille(options.burst_permille());
         let typical_us =
-            if is_burst { options.latency_us + options.disk_us } else { CALL_INTERVAL_US };
-        is_active.then(|| self.rng.heavy_tailed(typical_us.min(CALL_INTERVAL_US)))
+            if self.is_burst { options.latency_us + options.disk_us } else { CALL_INTERVAL_US };
+        self.rng.heavy_tailed(typical_us.min(CALL_INTERVAL_US))
     }
 
     /// Draws a call of the fault phase, to one of the members that run.
@@ -101,11 +112,21 @@ impl CallGenerator {
         members: &[MemberView],
     ) -> Option<Call> {
         let running = Vec::from_iter(members.iter().filter(|member| member.status.is_some()));
-        let target = **running.get(self.rng.below(running.len().max(1) as u64) as usize)?;
-        let (request, caller) = self.draw_request(options, model);
+        let mut target = **running.get(self.rng.below(running.len().max(1) as u64) as usize)?;
+        let last = self.repeatable.take().filter(|_| self.is_burst);
+        let (request, caller) = match last.filter(|_| self.rng.chance_permille(REPEAT_PERMILLE)) {
+            Some(last) => {
+                target = **running.iter().find(|it| it.node == last.target.node)?;
+                (last.request, last.caller)
+            }
+            None => self.draw_request(options, model),
+        };
         let delays_us = 4 * (options.latency_us + options.disk_us);
         let cancel_after_us = self.rng.chance_permille(80).then(|| self.rng.below(delays_us));
-        Some(Call { caller, cancel_after_us, ..self.call_of_root(target, request) })
+        let call = Call { caller, cancel_after_us, ..self.call_of_root(target, request) };
+        let is_unlogged = consistency(&call.request) != Consistency::Logged;
+        self.repeatable = is_unlogged.then(|| call.clone());
+        Some(call)
     }
 
     /// Draws an inspection that a member of a healthy majority must serve.

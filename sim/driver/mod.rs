@@ -1,15 +1,18 @@
-//! Drives a cluster of either tier: rules, generated calls, watches and the operator during the
-//! fault phase, and idle episodes and outages after it.
+//! Drives a cluster of either tier. Each role is written here once: clients, watchers, generated
+//! calls, rules and the operator during the fault phase; recovery, idle episodes and outages after
+//! it. A tier only carries their requests, and advances the time.
 
 pub(crate) mod calls;
+pub(crate) mod client;
 pub(crate) mod idle;
 pub(crate) mod operator;
 pub(crate) mod outage;
 mod outage_clients;
 pub(crate) mod overlap;
+pub(crate) mod recovery;
 pub(crate) mod rules;
 mod triggers;
-pub(crate) mod watches;
+pub(crate) mod watcher;
 
 use norn_node::{Node, Reader};
 use norn_proto::etcdserverpb as pb;
@@ -17,9 +20,12 @@ use norn_raft::ProgressState;
 use norn_storage::MemDisk;
 
 use self::calls::{Call, CallGenerator};
+use self::operator::{MemberReport, Task};
+use crate::checkers::invariants::raft::RaftCheck;
 use crate::checkers::model::Model;
 use crate::checkers::monitors::node::{FileHistory, Overlaps};
 use crate::event_log::history::{OpRequest, Outcome};
+use crate::event_log::record::EventKind;
 use crate::run_plan::disruption::Disruption;
 use crate::run_plan::options::Options;
 use crate::workload::rpc::Request;
@@ -57,20 +63,31 @@ impl MemberStatus {
     }
 }
 
-/// What a tier provides to rules and outages.
+/// What a tier provides to the roles.
 pub(crate) trait Cluster {
     fn options(&self) -> &Options;
     fn now_us(&self) -> u64;
     fn has_failed(&self) -> bool;
+    /// Whether the fault phase has ended.
+    fn is_healed(&self) -> bool;
     fn members(&self) -> Vec<MemberView>;
     fn leader(&self) -> Option<usize>;
     fn disk(&self, node: usize) -> MemDisk;
     fn file_history(&self, node: usize) -> FileHistory;
-    fn with_model<T>(&self, read: impl FnOnce(&Model) -> T) -> T;
+    /// `None`: the member does not run.
+    fn report(&self, node: usize) -> Option<MemberReport>;
+    fn with_log<T>(&self, read: impl FnOnce(&RaftCheck) -> T) -> T;
+    fn with_model<T>(&self, read: impl FnOnce(&Model) -> T) -> T {
+        self.with_log(|log| read(&log.model))
+    }
     /// Whether the tier can inject this disruption.
     fn supports(&self, how: Disruption) -> bool;
-    /// Whether followers forward lease renewals. That is done outside the node.
-    fn forwards_renewals(&self) -> bool {
+    /// Whether followers forward lease renewals and promotions. That is done outside the node.
+    fn forwards_to_leader(&self) -> bool {
+        false
+    }
+    /// Whether the member has been told to stop, or is about to be.
+    fn is_restart_pending(&self, _node: usize) -> bool {
         false
     }
     /// Whether the member reports itself as healthy. A degraded leader resigns only for such a one.
@@ -82,15 +99,25 @@ pub(crate) trait Cluster {
 
     /// Advances the simulated time.
     async fn run_for(&mut self, us: u64);
+    fn record(&mut self, event: EventKind, detail: impl FnOnce() -> String);
     /// Adds a line to the trace.
-    fn note(&mut self, node: usize, text: impl FnOnce() -> String);
+    fn note(&mut self, node: usize, text: impl FnOnce() -> String) {
+        self.record(EventKind::Log { node }, text);
+    }
     fn disrupt(&mut self, node: usize, how: Disruption, for_us: u64);
     /// Ends a disruption early. Those of the network all end together.
     fn end_disruption(&mut self, node: usize, how: Disruption);
     /// Removes the store of a member that is down, unless another disk has been corrupted.
     fn lose_store(&mut self, node: usize);
     fn lose_next_snapshot(&mut self, is_lost: bool);
-    fn change_membership(&mut self, node: usize);
+    fn schedule_task(&mut self, after_us: u64, task: Task);
+    /// A machine for a new member. It starts once the cluster has accepted it.
+    fn spare_machine(&mut self) -> Option<usize>;
+    fn peer_url(&self, node: usize) -> String;
+    /// Whether the operator may request the removal of this voter. If so, it does.
+    fn permit_removal(&mut self, id: u64) -> bool;
+    /// Gives a member another peer URL and restarts it there, if the tier has addresses.
+    async fn change_address(&mut self, _node: usize) {}
     /// Starts a program of an unusual client or an operator, if the tier has them.
     fn start_scenario(&mut self, _node: usize, _draw: u64) {}
 

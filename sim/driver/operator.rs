@@ -1,76 +1,193 @@
-//! What the operator of both tiers decides: membership changes and downgrades.
+//! The operator: changes the membership, toggles a downgrade, disarms alarms, and replaces members
+//! whose WAL is damaged. It waits for no response, because each outcome shows in the cluster's
+//! state.
 
-use bytes::Bytes;
-use norn_node::{Member, Method};
+use norn_node::{Node, Reader};
 use norn_proto::etcdserverpb as pb;
+use pb::alarm_request::AlarmAction;
 use pb::downgrade_request::DowngradeAction;
-use prost::Message as _;
 
-use crate::checkers::invariants::versions::OLDER;
+use super::Cluster;
+use crate::checkers::invariants::versions::{OLDER, is_newest};
+use crate::event_log::record::EventKind;
 use crate::rng::Rng;
-use crate::run_plan::options::Options;
+use crate::run_plan::fault::FaultKind;
+use crate::workload::rpc::Request;
 use crate::workload::weighted_index;
 
 /// Typical time after which a downgrade is enabled or cancelled.
-pub(crate) const DOWNGRADE_INTERVAL_US: u64 = 1_500_000;
+const DOWNGRADE_INTERVAL_US: u64 = 1_500_000;
+const POLL_INTERVAL_US: u64 = 700_000;
+const COMPACTION_US: u64 = 200_000;
+const REPLACE_RETRY_US: u64 = 1_000_000;
 
+/// All but `Disarm` repeat themselves for as long as they are needed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Change {
-    Add { is_learner: bool },
-    Promote(u64),
-    Remove(u64),
+pub(crate) enum Task {
+    ChangeMembership,
+    ToggleDowngrade,
+    /// Frees space if there is an alarm. `Disarm` follows, once the compaction has had time.
+    PollAlarms,
+    Disarm,
+    /// Removes a member and then adds a machine, as that member's error message advises.
+    Replace {
+        node: usize,
+    },
+    AddMachine {
+        node: usize,
+    },
 }
 
-impl Change {
-    /// Draws a change of these members, within what the tier can add and remove.
-    pub(crate) fn draw(
-        options: &Options,
-        members: &[Member],
-        (may_add, may_remove_voter): (bool, bool),
-        rng: &mut Rng,
-    ) -> Option<Change> {
-        // Each seed has its own mix, so that some pile up learners and others shrink.
-        let mix = &mut options.rng_for("operator");
-        let weights = [*mix.pick(&[1, 4, 12]), *mix.pick(&[0, 3, 6]), *mix.pick(&[1, 3, 12])];
-        let learner_permille = *mix.pick(&[300, 600, 1000]);
-        match weighted_index(rng, &weights) {
-            0 if may_add => Some(Change::Add { is_learner: rng.chance_permille(learner_permille) }),
-            1 => members.iter().find(|it| it.is_learner).map(|it| Change::Promote(it.id)),
-            2 if members.len() > 1 => {
-                let member = rng.pick(members);
-                (member.is_learner || may_remove_voter).then_some(Change::Remove(member.id))
-            }
-            _ => None,
+/// What an operator reads from a member's status.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MemberReport {
+    revision: i64,
+    /// As (member, kind).
+    alarms: Vec<(u64, i32)>,
+    pub version: Option<String>,
+    is_downgrading: bool,
+}
+
+impl MemberReport {
+    pub(crate) fn of<R: Reader>(node: &Node<R>) -> MemberReport {
+        MemberReport {
+            revision: node.store().current(),
+            alarms: node.alarms().collect(),
+            version: node.cluster_version().map(str::to_owned),
+            is_downgrading: node.downgrade_target().is_some(),
         }
     }
 
-    /// `new_machine` returns the peer URL for a member that is added.
-    pub(crate) fn encode(self, new_machine: impl FnOnce() -> String) -> (Method, Bytes) {
-        let (method, body) = match self {
-            Change::Add { is_learner } => {
-                let request = pb::MemberAddRequest { peer_ur_ls: vec![new_machine()], is_learner };
-                (Method::MemberAdd, request.encode_to_vec())
-            }
-            Change::Promote(id) => {
-                (Method::MemberPromote, pb::MemberPromoteRequest { id }.encode_to_vec())
-            }
-            Change::Remove(id) => {
-                (Method::MemberRemove, pb::MemberRemoveRequest { id }.encode_to_vec())
-            }
-        };
-        (method, body.into())
+    pub(crate) fn is_downgraded(&self) -> bool {
+        self.is_downgrading || !is_newest(self.version.as_deref())
     }
 }
 
-/// The time until the next membership change.
-pub(crate) fn draw_pause_us(options: &Options, rng: &mut Rng) -> u64 {
-    rng.between(options.member_every_us / 4, options.member_every_us * 7 / 4)
+/// Schedules the periodic tasks of a run.
+pub(crate) fn start(cluster: &mut impl Cluster) {
+    cluster.schedule_task(POLL_INTERVAL_US, Task::PollAlarms);
+    cluster.schedule_task(DOWNGRADE_INTERVAL_US / 2, Task::ToggleDowngrade);
+    let member_every_us = cluster.options().member_every_us;
+    if member_every_us > 0 {
+        cluster.schedule_task(member_every_us, Task::ChangeMembership);
+    }
 }
 
-/// A request that cancels the downgrade to the previous version if one `is_enabled`, and otherwise
-/// enables it.
-pub(crate) fn toggle_downgrade(is_enabled: bool) -> Bytes {
-    let action = if is_enabled { DowngradeAction::Cancel } else { DowngradeAction::Enable };
+pub(crate) fn run(cluster: &mut impl Cluster, task: Task) {
+    let (mut rng, members) = (rng_at(cluster), cluster.members());
+    // A learner would reject the operator's calls.
+    let running = members.iter().filter(|it| it.is_voter && it.status.is_some());
+    let running = Vec::from_iter(running.map(|it| it.node));
+    let at = (!running.is_empty()).then(|| *rng.pick(&running));
+    let pause_us = match task {
+        Task::ChangeMembership if cluster.is_healed() => return,
+        Task::ChangeMembership => {
+            at.into_iter().for_each(|at| change_membership(cluster, at));
+            let every_us = cluster.options().member_every_us;
+            rng.between(every_us / 4, every_us * 7 / 4)
+        }
+        Task::ToggleDowngrade => {
+            at.into_iter().for_each(|at| toggle_downgrade(cluster, at));
+            match cluster.is_healed() {
+                true => POLL_INTERVAL_US,
+                false => rng.heavy_tailed(DOWNGRADE_INTERVAL_US),
+            }
+        }
+        Task::PollAlarms => {
+            at.into_iter().for_each(|at| free_space(cluster, at));
+            POLL_INTERVAL_US
+        }
+        Task::Disarm => return at.into_iter().for_each(|at| disarm_alarms(cluster, at)),
+        Task::Replace { node } => {
+            let Some(old) = members.iter().find(|it| it.node == node) else {
+                let spare = cluster.spare_machine();
+                return spare.into_iter().for_each(|node| run(cluster, Task::AddMachine { node }));
+            };
+            let removal = Request::MemberRemove(pb::MemberRemoveRequest { id: old.id });
+            at.into_iter().for_each(|at| send(cluster, at, removal.clone()));
+            REPLACE_RETRY_US
+        }
+        Task::AddMachine { node } if members.iter().any(|it| it.node == node) => return,
+        Task::AddMachine { node } => {
+            at.into_iter().for_each(|at| add_machine(cluster, at, node, false));
+            REPLACE_RETRY_US
+        }
+    };
+    cluster.schedule_task(pause_us, task);
+}
+
+/// A task's draws depend on nothing but the time, so shrinking a run changes few of them.
+fn rng_at(cluster: &impl Cluster) -> Rng {
+    cluster.options().rng_for("operator's task").fork(cluster.now_us())
+}
+
+fn send(cluster: &mut impl Cluster, node: usize, request: Request) {
+    cluster.record(EventKind::Operate { node }, || format!("{request:?}"));
+    cluster.send(node, request);
+}
+
+/// Sends a member a random membership change.
+pub(crate) fn change_membership(cluster: &mut impl Cluster, at: usize) {
+    // Each seed has its own mix, so that some pile up learners and others shrink.
+    let mix = &mut cluster.options().rng_for("operator");
+    let weights = [*mix.pick(&[1, 4, 12]), *mix.pick(&[0, 3, 6]), *mix.pick(&[1, 3, 12])];
+    let learner_permille = *mix.pick(&[300, 600, 1000]);
+    let (mut rng, members) = (rng_at(cluster).fork(at as u64), cluster.members());
+    // The IDs are unknown until a member has applied its first entries.
+    if members.iter().any(|it| it.id == 0) {
+        return;
+    }
+    match weighted_index(&mut rng, &weights) {
+        0 => {
+            let Some(spare) = cluster.spare_machine() else { return };
+            add_machine(cluster, at, spare, rng.chance_permille(learner_permille));
+        }
+        1 => {
+            let Some(learner) = members.iter().find(|it| !it.is_voter) else { return };
+            let at = cluster.leader().filter(|_| !cluster.forwards_to_leader()).unwrap_or(at);
+            send(cluster, at, Request::MemberPromote(pb::MemberPromoteRequest { id: learner.id }));
+        }
+        _ => {
+            let member = rng.pick(&members);
+            if !member.is_voter || cluster.permit_removal(member.id) {
+                send(cluster, at, Request::MemberRemove(pb::MemberRemoveRequest { id: member.id }));
+            }
+        }
+    }
+}
+
+pub(super) fn add_machine(cluster: &mut impl Cluster, at: usize, machine: usize, is_learner: bool) {
+    let peer_ur_ls = vec![cluster.peer_url(machine)];
+    send(cluster, at, Request::MemberAdd(pb::MemberAddRequest { peer_ur_ls, is_learner }));
+}
+
+/// After the faults it only cancels, because a downgrade would block joining members. It keeps
+/// checking: a request that timed out may still take effect, and generated calls begin some too.
+fn toggle_downgrade(cluster: &mut impl Cluster, at: usize) {
+    let action = match cluster.report(at) {
+        Some(report) if report.is_downgrading => DowngradeAction::Cancel,
+        Some(_) if cluster.options().goes_back && !cluster.is_healed() => DowngradeAction::Enable,
+        _ => return,
+    };
     let version = format!("{}.{}.0", OLDER.0, OLDER.1);
-    pb::DowngradeRequest { action: action.into(), version }.encode_to_vec().into()
+    send(cluster, at, Request::Downgrade(pb::DowngradeRequest { action: action.into(), version }));
+}
+
+fn free_space(cluster: &mut impl Cluster, at: usize) {
+    if let Some(report) = cluster.report(at).filter(|report| !report.alarms.is_empty()) {
+        let compaction = pb::CompactionRequest { revision: report.revision, physical: false };
+        send(cluster, at, Request::Compact(compaction));
+        cluster.schedule_task(COMPACTION_US, Task::Disarm);
+    }
+}
+
+fn disarm_alarms(cluster: &mut impl Cluster, at: usize) {
+    if cluster.options().quota_bytes > 0 {
+        cluster.record(EventKind::Fault { kind: FaultKind::Quota, node: None }, String::new);
+        send(cluster, at, Request::Defragment(Default::default()));
+    }
+    for (member_id, alarm) in cluster.report(at).unwrap_or_default().alarms {
+        let action = AlarmAction::Deactivate.into();
+        send(cluster, at, Request::Alarm(pb::AlarmRequest { action, member_id, alarm }));
+    }
 }

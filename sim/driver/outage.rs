@@ -23,6 +23,8 @@ use crate::run_plan::options::Options;
 use crate::run_plan::outage::{self, Outage};
 use crate::workload;
 
+/// Until its last measurement of a full disk has expired, a member may consider itself full.
+pub(crate) const FREE_SPACE_DELAY_US: u64 = 5_200_000;
 /// Outlasts every outage.
 const FOREVER_US: u64 = 1 << 40;
 /// Time for a majority to take writes again. A leader that has resigned before waits for up to 64
@@ -32,6 +34,8 @@ const RECOVERY_TIMEOUT_US: u64 = 80_000_000;
 const RESPONSE_TIMEOUT_US: u64 = 10_000_000;
 /// Twice the time after which a member repeats its request for a read index.
 const READ_RETRY_US: u64 = 1_000_000;
+/// Longer than the interval at which members compare their data.
+const PERIODIC_CHECKS_US: u64 = 1_200_000;
 /// Network and disk delays that an election and a write take at most, with one repeated pre-vote.
 const FAILOVER_DELAYS: u64 = 40;
 /// Requests of a client per election timeout.
@@ -80,11 +84,20 @@ pub(crate) async fn run_all(cluster: &mut impl Cluster, mut healed_us: u64) -> C
             failure.detail += &format!("\nvictims, counted from 0: {victims:?}");
             return Err(failure);
         }
+        if let Some(leader) = cluster.leader().filter(|_| plan.ends_compacted) {
+            cluster.run_for(cluster.options().election_us() / STEPS_PER_ELECTION).await;
+            let revision = cluster.with_model(|model| model.revision);
+            cluster.submit(leader, OpRequest::Compact { revision });
+            cluster.run_for(cluster.options().election_us() / STEPS_PER_ELECTION).await;
+        }
         cluster.lose_next_snapshot(plan.loses_snapshot);
         victims.into_iter().for_each(|(node, how)| cluster.end_disruption(node, how));
         healed_us = cluster.now_us();
         let leader = converge(cluster).await?;
         cluster.lose_next_snapshot(false);
+        if plan.ends_compacted {
+            cluster.run_for(PERIODIC_CHECKS_US).await;
+        }
         if let Some(leader) = leader {
             cluster.submit(leader, OpRequest::Revoke { id: lease });
         }
@@ -219,7 +232,7 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
         let read = OpRequest::Query(pb::RangeRequest { key: KEY.into(), ..Default::default() });
         let node = *self.rng.pick(&self.healthy);
         let mut in_flight = vec![self.cluster.submit(node, read), self.submit_write()];
-        if self.cluster.forwards_renewals() {
+        if self.cluster.forwards_to_leader() {
             in_flight.push(self.cluster.submit(node, OpRequest::KeepAlive { id: self.lease }));
         }
         if hits_leader {

@@ -7,7 +7,7 @@ use pb::request_op::Request as TxnOp;
 
 use super::calls::ROOT_PASSWORD;
 use super::outage::converge;
-use super::{Cluster, rules};
+use super::{Cluster, operator, rules};
 use crate::checkers::model::users::ROOT;
 use crate::event_log::history::CheckResult;
 use crate::rng::Rng;
@@ -49,6 +49,11 @@ pub(crate) async fn run(cluster: &mut impl Cluster, overlap: Overlap) -> CheckRe
         | (_, Interruption::Installation) => others[0],
         _ => *rng.pick(&[leader, others[0]]),
     };
+    // The others may remember the old address of the member that will need a snapshot.
+    if cluster.options().setting.moves_members {
+        cluster.change_address(if subject == leader { follower } else { subject }).await;
+        converge(cluster).await?;
+    }
     cluster.note(subject, || format!("overlap: {:?} during {:?}", overlap.1, overlap.0));
     let mut run = OverlapRun { cluster, overlap, rng, subject, follower, written: 0 };
     run.begin().await;
@@ -150,7 +155,7 @@ impl<C: Cluster> OverlapRun<'_, C> {
         self.wait(|run| {
             let is_open = run.is_open();
             if !is_open && activity == Activity::MembershipChange {
-                run.cluster.change_membership(subject);
+                operator::change_membership(run.cluster, subject);
             }
             is_open
         })
@@ -237,6 +242,16 @@ impl<C: Cluster> OverlapRun<'_, C> {
                     revision,
                     physical,
                 }));
+            }
+            Interruption::MembershipChange => {
+                let Some(spare) = self.cluster.spare_machine() else { return };
+                let (at, is_learner) = (self.cluster.leader(), self.rng.below(2) == 0);
+                return operator::add_machine(
+                    self.cluster,
+                    at.unwrap_or(subject),
+                    spare,
+                    is_learner,
+                );
             }
             Interruption::Installation => return self.outrun(subject).await,
             Interruption::Restart => *self.rng.pick(&[Disruption::Kill, Disruption::PowerLoss]),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use norn_node::{Node, Reader};
 use norn_proto::etcdserverpb as pb;
 
-use super::{Cluster, triggers};
+use super::{Cluster, operator, triggers};
 use crate::event_log::history::OpRequest;
 use crate::rng::mix;
 use crate::run_plan::rules::{Action, Rule, Step, Target, Trigger};
@@ -144,7 +144,7 @@ fn act(cluster: &mut impl Cluster, node: usize, DueStep { step, number, .. }: Du
         Action::Defragment => cluster.send(node, Request::Defragment(Default::default())),
         Action::MoveLeader => move_leader(cluster, node),
         Action::ChangeMembership if cluster.options().member_every_us > 0 => {
-            cluster.change_membership(node);
+            operator::change_membership(cluster, node);
         }
         Action::ChangeMembership => {}
         Action::StartScenario { draw } => cluster.start_scenario(node, draw ^ number),

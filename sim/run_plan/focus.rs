@@ -3,7 +3,7 @@
 
 use crate::rng::{Rng, mix};
 use crate::run_plan::options::{MANY_WATCHERS, Options};
-use crate::run_plan::overlap::{self, Activity};
+use crate::run_plan::overlap::{self, Activity, Interruption};
 use crate::run_plan::profile::Profile;
 use crate::run_plan::reductions::{CLUSTER, COMPONENTS};
 
@@ -82,9 +82,10 @@ impl Options {
         self.last_pause_us > 0 || self.has_part("expiry", 8, &[Leases])
     }
 
-    /// Whether a cluster-tier run ends with a member that must catch up from a snapshot.
+    /// Whether the members of a cluster-tier run retain so few entries that one that returns must
+    /// catch up from a snapshot.
     pub fn has_snapshot_catch_up(&self) -> bool {
-        self.has_part("snapshot", 4, &[Storage])
+        self.has_part("snapshot", 4, &[Storage, Membership])
     }
 
     /// Removes what is outside of the focus from what was drawn, and intensifies the rest.
@@ -161,9 +162,12 @@ impl Options {
         (self.snapshot_crash_permille, self.wal_segment_bytes) = (0, 16 << 10);
         (self.guests, self.has_inspector) = (r.below(2) as usize, r.below(2) == 0);
         self.setting.has_users = self.guests > 0;
-        if matches!(self.overlap(), Some((Activity::MembershipChange, _))) {
+        if matches!(
+            self.overlap(),
+            Some((Activity::MembershipChange, _) | (_, Interruption::MembershipChange))
+        ) {
             // The operator's machines exist, but it makes no change of its own.
-            self.member_every_us = 1 << 40;
+            (self.member_every_us, self.strict_reconfig) = (1 << 40, false);
         }
     }
 
@@ -211,10 +215,10 @@ impl Options {
             (&mut setting.has_tls, &[Requests, Membership]),
             (&mut setting.has_users, &[Requests, Watches, Overlap]),
             (&mut setting.has_proxy, &[Requests, Watches, Leases]),
-            (&mut setting.compares_data, &[Storage, Membership]),
+            (&mut setting.compares_data, &[Storage, Membership, Overlap]),
             (&mut setting.has_backups, &[Storage, Membership]),
             (&mut setting.has_recorder, &[Storage, Requests]),
-            (&mut setting.moves_members, &[Membership]),
+            (&mut setting.moves_members, &[Membership, Overlap]),
         ];
         features.into_iter().for_each(|(is_on, homes)| *is_on &= homes.contains(&focus));
     }

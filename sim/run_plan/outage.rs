@@ -18,6 +18,8 @@ pub(crate) struct Outage {
     pub moves_leader_to_victim: bool,
     /// Whether an operator transfers the leadership to a healthy member at the end.
     pub moves_leader: bool,
+    /// Whether the victims miss a compaction of all history, after which nothing is written.
+    pub ends_compacted: bool,
     /// Whether the first snapshot is lost when the victims return.
     pub loses_snapshot: bool,
     /// If the first victim's disk hangs or is full: what a member of the majority goes through
@@ -62,6 +64,7 @@ pub(crate) fn draw(options: &Options) -> Vec<Outage> {
             is_long: rng.chance_permille(350) || options.profile == Profile::Client,
             moves_leader_to_victim: rng.chance_permille(250),
             loses_snapshot: rng.chance_permille(500),
+            ends_compacted: rng.chance_permille(500),
             seed: rng.next(),
             moves_leader: rng.chance_permille(400),
             handicap: *handicaps.pick(&[

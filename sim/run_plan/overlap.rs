@@ -34,11 +34,12 @@ listed! {
 }
 
 listed! {
-    /// What happens meanwhile. The first three happen anywhere, the others to that member.
+    /// What happens meanwhile. The first four happen anywhere, the others to that member.
     Interruption {
         Election,
         AuthChange,
         Compaction,
+        MembershipChange,
         Restart,
         /// For a member that is installing a snapshot: the arrival of another.
         Installation,

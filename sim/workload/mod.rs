@@ -56,7 +56,7 @@ pub struct Client {
     rng: Rng,
     number: usize,
     requests_sent: u64,
-    /// The member to which it sends all requests, or `None` for any member.
+    /// The position among its endpoints to which it sends all requests, or `None` for any.
     pub sticks_to: Option<usize>,
     pub revision_seen: i64,
     workload: Workload,

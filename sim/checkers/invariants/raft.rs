@@ -59,6 +59,11 @@ impl RaftCheck {
         RaftCheck { response_slack: bounds::RESPONSE_SLACK.max(2 * count), ..RaftCheck::new() }
     }
 
+    /// While members have ample space, only an alarm explains a request that fails for lack of it.
+    pub(crate) fn set_ample_space(&mut self, is_ample: bool) {
+        self.responses.deployment.has_ample_space = is_ample;
+    }
+
     /// A check for real members. Some of them may not be observed, or not from the beginning.
     pub fn for_real_members() -> RaftCheck {
         let mut check = RaftCheck {

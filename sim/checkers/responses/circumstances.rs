@@ -40,7 +40,7 @@ impl ResponseCheck {
                 consistency(request) != Consistency::Local || exchange.path != Path::Node
             }
             // The quota and the disk are each member's own.
-            Error::NoSpace => needs_space(request),
+            Error::NoSpace => needs_space(request) && !self.deployment.has_ample_space,
             Error::RequestTooLarge => {
                 let limit = self.deployment.request_limits.first();
                 limit.is_some_and(|limit| request.encode().len() + ENTRY_OVERHEAD_BYTES > *limit)

@@ -4,6 +4,7 @@ use h2::Reason;
 use norn_node::{Code, Error};
 
 use crate::cluster::state::try_state;
+use crate::driver::client::AttemptEnd;
 use crate::event_log::history::Failure;
 use crate::workload::retries::AttemptError;
 
@@ -99,12 +100,13 @@ impl CallError {
     }
 
     /// Classifies the error for the client's retry rules.
-    pub fn to_attempt_error(&self) -> AttemptError {
+    pub(crate) fn to_attempt_end(&self) -> AttemptEnd {
         match self {
-            CallError::Status(_) => AttemptError::Said(self.error()),
+            CallError::Status(_) => AttemptEnd::Failed(AttemptError::Said(self.error())),
             // The only error with this code.
-            CallError::Canceled => AttemptError::Said(Error::WatchCanceled),
-            CallError::Untouched | CallError::Silence => AttemptError::Broken,
+            CallError::Canceled => AttemptEnd::Failed(AttemptError::Said(Error::WatchCanceled)),
+            CallError::Untouched => AttemptEnd::Unprocessed,
+            CallError::Silence => AttemptEnd::Failed(AttemptError::Broken),
         }
     }
 }

@@ -86,9 +86,12 @@ async fn pause_json_watch(member: usize) -> Result<WatchStream, CallError> {
 async fn resume(mut paused: WatchStream) -> Result<(), CallError> {
     let mut events = 0;
     while events < PAUSED_EVENTS {
-        let response = paused.recv().await?.ok_or(CallError::Silence)?;
-        // An automatic compaction may have overtaken it.
-        events += if response.compact_revision > 0 { PAUSED_EVENTS } else { response.events.len() };
+        // An automatic compaction may have overtaken it, also in the middle of a response.
+        events += match paused.recv().await {
+            Ok(Some(response)) if response.compact_revision > 0 => PAUSED_EVENTS,
+            Err(CallError::Status(text)) if text.contains("was compacted") => PAUSED_EVENTS,
+            received => received?.ok_or(CallError::Silence)?.events.len(),
+        };
     }
     Ok(())
 }

@@ -11,7 +11,6 @@ use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::time::timeout;
 use pb::compare::TargetUnion;
 use pb::request_op::Request;
-use pb::response_op::Response;
 use prost::Message;
 
 use super::{
@@ -40,7 +39,6 @@ const TRIPS: u64 = 100;
 const LONG_KEY_BYTES: usize = 64 << 10;
 /// A key whose writers cancel before the response.
 const CANCELED_KEY: &[u8] = b"given up";
-const MISMATCH: &str = "Each response matches its request.";
 
 pub(super) const SCENARIO: Scenario = Scenario {
     invariant: "Every request on a shared connection gets a response.",
@@ -131,17 +129,8 @@ async fn write_and_read_back(channel: Channel, name: String, mut rng: Rng) -> Re
             let put = workload::put(&Bytes::from_static(CANCELED_KEY), &value, 0).encode_to_vec();
             let _ = channel.call(Method::Put, put.into(), cancel_after, false).await;
         }
-        let seen = call(&channel, Method::Txn, read_own.clone()).await.map_err(classify)?;
-        let seen = pb::TxnResponse::decode(seen);
-        let is_own = |response: &pb::ResponseOp| match &response.response {
-            Some(Response::ResponseRange(own)) => {
-                matches!(&own.kvs[..], [kv] if kv.key == key && kv.value == value)
-            }
-            _ => false,
-        };
-        if !seen.as_ref().is_ok_and(|seen| seen.responses.iter().any(is_own)) {
-            return Err(Stop::Wrong(Failure::new(MISMATCH, format!("{value:?}: {seen:?}"))));
-        }
+        // The channel checks the response.
+        call(&channel, Method::Txn, read_own.clone()).await.map_err(classify)?;
     }
     Ok(())
 }
@@ -164,7 +153,10 @@ async fn receive_all_events(mut stream: WatchStream) -> Result<WatchStream, Stop
             *version += 1;
             if *version != kv.version {
                 let detail = format!("expected version {version}: {kv:?}");
-                return Err(Stop::Wrong(Failure::new(MISMATCH, detail)));
+                return Err(Stop::Wrong(Failure::new(
+                    "A watch delivers every event once and in order.",
+                    detail,
+                )));
             }
         }
     }

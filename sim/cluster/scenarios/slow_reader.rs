@@ -1,5 +1,5 @@
 //! A client reads large responses through a small socket buffer, so that the member's writes are
-//! short and block repeatedly. Its link may be slow too, and a compaction may wait for it.
+//! short and block repeatedly. Its link may be slow too.
 
 use std::time::Duration;
 
@@ -11,11 +11,10 @@ use prost::Message;
 
 use super::{
     Context, DEFAULT_WATCH_RESPONSES, REQUEST_TIMEOUT, Scenario, Stop, call, open_when_serving,
-    put_probe,
 };
 use crate::cluster::channel::{CallError, Channel};
 use crate::cluster::command_line::has_short_keepalive;
-use crate::cluster::state::{State, state};
+use crate::cluster::state::state;
 use crate::event_log::history::Failure;
 use crate::event_log::watch_history::WatchHistory;
 use crate::run_plan::focus::Focus;
@@ -59,7 +58,7 @@ async fn run(Context { member, mut rng, id, .. }: Context) -> Result<(), Stop> {
     match write_and_read_back(member, id, factor * STEP_BYTES).await {
         Ok(true) => Ok(()),
         Ok(false) => {
-            let detail = format!("n{}: other values than were written", member + 1);
+            let detail = format!("n{}: other events than the writes", member + 1);
             Err(Stop::Wrong(Failure::new(SCENARIO.invariant, detail)))
         }
         // Some members have small limits.
@@ -75,7 +74,8 @@ async fn run(Context { member, mut rng, id, .. }: Context) -> Result<(), Stop> {
     }
 }
 
-/// Writes the values, and reads them as events and as ranges.
+/// Writes the values, and reads them as events and as ranges. Returns whether the events are right.
+/// The channel checks the ranges.
 async fn write_and_read_back(member: usize, id: u64, step_bytes: usize) -> Result<bool, CallError> {
     let (key, range_end) = (Bytes::from(format!("slow/{id}/")), Bytes::from(format!("slow/{id}0")));
     let channel = open_when_serving(member).await?;
@@ -102,7 +102,6 @@ async fn write_and_read_back(member: usize, id: u64, step_bytes: usize) -> Resul
         received
             .extend(response.events.into_iter().map(|event| event.kv.unwrap_or_default().value));
     }
-    let mut is_whole = values.starts_with(&received);
     let all =
         pb::RangeRequest { key: key.clone(), range_end: range_end.clone(), ..Default::default() };
     let mut reads = Vec::new();
@@ -110,32 +109,21 @@ async fn write_and_read_back(member: usize, id: u64, step_bytes: usize) -> Resul
         let range = pb::RangeRequest { limit: limit as i64, ..all.clone() }.encode_to_vec().into();
         let channel = channel.clone();
         let read = async move { channel.call(Method::Range, range, SCENARIO.timeout, false).await };
-        reads.push((limit, spawn_local(read)));
+        reads.push(spawn_local(read));
         // The next response is queued while this one is half written.
         madsim::time::sleep(Duration::from_micros(2 * state().options.latency_us)).await;
     }
-    let streamed = spawn_local({
-        let channel = channel.clone();
-        async move { channel.range_in_chunks(&all).await }
-    });
-    let direct = Channel::open(member, REQUEST_TIMEOUT).await?;
-    put_probe(&direct, &format!("slow at {}", State::now_us())).await?;
-    let compact =
-        pb::CompactionRequest { revision: state().raft.borrow().model.revision, physical: false };
-    // It may be compacted already.
-    let _ = call(&direct, Method::Compact, compact).await;
-    for (limit, read) in reads {
-        let read = read.await.map_err(|_| CallError::Silence)??;
-        let kvs = pb::RangeResponse::decode(read).expect("a range").kvs;
-        is_whole &= kvs.iter().map(|kv| &kv.value).eq(&values[..limit]);
-    }
-    match streamed.await.map_err(|_| CallError::Silence)? {
-        Ok(range) => is_whole &= range.kvs.iter().map(|kv| &kv.value).eq(&values),
+    match channel.range_in_chunks(&all).await {
         // The chunks are separate reads, and a stream is not retried with a new token.
-        Err(error) if error.error() == Error::Compacted || error.needs_new_token() => {}
-        Err(error) => return Err(error),
+        Err(error) if error.error() != Error::Compacted && !error.needs_new_token() => {
+            return Err(error);
+        }
+        _ => {}
+    }
+    for read in reads {
+        read.await.map_err(|_| CallError::Silence)??;
     }
     let delete = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
     call(&channel, Method::DeleteRange, delete).await?;
-    Ok(is_whole)
+    Ok(values.starts_with(&received))
 }

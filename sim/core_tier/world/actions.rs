@@ -46,8 +46,7 @@ impl World {
                 self.resume(member);
             }
             UserAction::Fill(member) => {
-                let disk = &self.members[member].disk.inner;
-                disk.limit_bytes(Some(disk.used_bytes()));
+                self.limit_disk(member, self.members[member].disk.inner.used_bytes(), FOREVER_US);
             }
             UserAction::Clear(member) => self.free_disk(member),
         }

@@ -102,14 +102,14 @@ impl World {
     }
 
     pub(super) fn generate_call(&mut self) {
-        let Some(pause) = self.calls.pause_us(&self.options).filter(|_| !self.is_healed) else {
+        if self.is_healed || !self.calls.is_active(&self.options) {
             return;
-        };
-        self.schedule(pause, ScheduledEvent::GenerateCall);
-        let members = self.members();
-        if let Some(call) = self.calls.draw(&self.options, &self.raft.model, &members) {
-            self.send_generated(call);
         }
+        let members = self.members();
+        let call = self.calls.draw(&self.options, &self.raft.model, &members);
+        let pause_us = self.calls.pause_us(&self.options);
+        self.schedule(pause_us, ScheduledEvent::GenerateCall);
+        call.into_iter().for_each(|call| self.send_generated(call));
     }
 
     pub(super) fn send_generated(&mut self, mut call: Call) {

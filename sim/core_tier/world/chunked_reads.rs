@@ -1,8 +1,6 @@
 //! Large range responses, which a server reads in chunks. The member's state may change between
 //! chunks.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
 use bytes::Bytes;
 use norn_node::{CallId, ChunkedRange, Error, NodeInput, RangeStep};
 
@@ -42,9 +40,9 @@ impl World {
         if member.paused_until > self.now || self.holds_readers {
             return self.schedule_range_chunk(node, range);
         }
-        let read = || panics::capture(|| range.chunks.next(host.node()));
-        let Ok(chunk) = catch_unwind(AssertUnwindSafe(read)) else {
-            return self.on_panic(node, "in a large range response");
+        let chunk = match panics::catch(|| range.chunks.next(host.node())) {
+            Ok(chunk) => chunk,
+            Err(message) => return self.on_panic(node, "in a large range response", &message),
         };
         let result = match chunk {
             Ok(RangeStep::Later | RangeStep::Length(_)) => {

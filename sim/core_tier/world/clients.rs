@@ -1,21 +1,16 @@
-//! Clients: their calls, with retries, deadlines and responses.
+//! Carries the calls of the [clients](crate::driver::client) and their responses.
 
 use bytes::Bytes;
 use norn_node::{CallId, Error, Method, NodeInput};
 
-use super::{CallPurpose, InFlightOp, PendingCall, SLOW_THINK_US, ScheduledEvent, World};
+use super::{CallPurpose, PendingCall, ScheduledEvent, World};
+use crate::driver::client::AttemptEnd;
 use crate::event_log::history::{CheckResult, Failure, Op, OpRequest, Outcome};
 use crate::event_log::record::EventKind;
-use crate::rng::mix;
 use crate::run_plan::options::HarnessMutant;
 use crate::workload;
-use crate::workload::retries::{self, AttemptError};
+use crate::workload::retries::AttemptError;
 use crate::workload::rpc::Request;
-
-/// One call in this many has a deadline longer than the server's own request timeout, so that the
-/// server's error reaches the client.
-const LONG_DEADLINE_ONE_IN: u64 = 8;
-const LONG_DEADLINE_US: u64 = 12_000_000;
 
 impl World {
     pub fn call(&mut self, node: usize, waiting: CallPurpose, method: Method, body: Bytes) -> u64 {
@@ -40,54 +35,47 @@ impl World {
         call_id
     }
 
+    /// The machines that clients know. A removed member may still run.
+    fn endpoints(&self) -> Vec<usize> {
+        let members = self.members.iter().enumerate();
+        members.filter(|(_, it)| it.is_member || it.is_leaving).map(|(node, _)| node).collect()
+    }
+
     pub(super) fn start_client_op(&mut self, client: usize) {
-        let number = self.clients[client].next_number(&self.options);
-        if self.is_healed || self.options.less.has_reached_op_limit(number) {
-            return;
-        }
-        let node = self.clients[client].choose_node(self.members.len());
-        if self.members[node].is_retired {
-            self.clients[client].sticks_to = None;
-        }
-        if self.members[node].host.is_none() {
-            let think = self.clients[client].think_us(&self.options);
-            self.schedule(think, ScheduledEvent::Client { client });
-            return;
-        }
-        let ask = self.clients[client].next_request(&self.options);
-        self.drawn = self.drawn.max(number + 1);
-        if !self.options.less.keeps_op(number) {
-            let think = self.clients[client].think_us(&self.options);
-            self.schedule(think, ScheduledEvent::Client { client });
-            return;
-        }
+        let (endpoints, role) = (self.endpoints(), &mut self.clients[client]);
+        let node = role.choose_endpoint(&self.options, &endpoints);
+        let Some(node) = node.filter(|_| !self.is_healed) else { return };
+        let host = self.members[node].host.as_ref();
+        let Some((ask, timeout_us)) = host.and_then(|_| role.draw(&self.options, &mut self.drawn))
+        else {
+            return self.schedule_client(client);
+        };
         let op = self.ops.len();
         self.trace.record_with_detail(self.now, EventKind::Ask { op, client, node }, || {
             format!("{ask:?}")
         });
         self.record_op(client, node, ask);
-        let deadline = self.rng.between(self.options.deadline_us / 2, self.options.deadline_us);
-        let is_patient = mix(number as u64).is_multiple_of(LONG_DEADLINE_ONE_IN);
-        self.schedule(
-            if is_patient { LONG_DEADLINE_US } else { deadline },
-            ScheduledEvent::Deadline { op },
-        );
-        self.in_flight.insert(op, InFlightOp::default());
+        self.schedule(timeout_us, ScheduledEvent::Deadline { op });
+        self.in_flight.insert(op, 0);
         self.attempt(op);
+    }
+
+    fn schedule_client(&mut self, client: usize) {
+        let pause_us = self.clients[client].pause_us(&self.options, self.ops.len());
+        self.schedule(pause_us, ScheduledEvent::Client { client });
     }
 
     /// Sends an operation to its member, for the first time or again.
     pub(super) fn attempt(&mut self, op: usize) {
         let node = self.ops[op].node;
-        let Some(asking) = self.in_flight.get_mut(&op) else { return };
+        let Some(call_id) = self.in_flight.get_mut(&op) else { return };
         if self.members[node].host.is_none() {
-            // The member does not run.
-            return self.schedule(retries::BACKOFF_US, ScheduledEvent::Retry { op });
+            self.try_retry(op, &AttemptEnd::Unreachable);
+            return;
         }
         // The member may have restarted since the operation was made.
         self.ops[op].incarnation = self.members[node].incarnation;
-        asking.attempts += 1;
-        asking.call_id = self.next_call_id + 1;
+        *call_id = self.next_call_id + 1;
         let (method, mut body) = workload::encode(&self.ops[op].ask);
         if let (Some(HarnessMutant::StaleRead), OpRequest::Get { key, .. }) =
             (self.options.bug, &self.ops[op].ask)
@@ -97,30 +85,22 @@ impl World {
         self.call(node, CallPurpose::Op(op), method, body);
     }
 
-    /// Retries an operation on the next member, if etcd's client would after this error. Returns
-    /// whether it did.
-    pub(super) fn try_retry(&mut self, op: usize, failed: &AttemptError) -> bool {
-        let Some(asking) = self.in_flight.get(&op) else { return false };
-        let made = asking.attempts;
-        if made >= retries::ATTEMPTS_MAX || !retries::should_retry(&self.ops[op].ask, failed) {
-            return false;
-        }
-        let (client, count) = (self.ops[op].client, self.members.len());
-        if self.clients[client].sticks_to.is_none() {
-            let others = (1..=count).map(|step| (self.ops[op].node + step) % count);
-            let next = { others }.find(|node| self.members[*node].host.is_some());
-            self.ops[op].node = next.unwrap_or(self.ops[op].node);
-        }
-        self.schedule(retries::backoff_us(made, self.options.nodes), ScheduledEvent::Retry { op });
+    /// Returns whether the client makes another attempt.
+    pub(super) fn try_retry(&mut self, op: usize, end: &AttemptEnd) -> bool {
+        let (endpoints, role) = (self.endpoints(), &mut self.clients[self.ops[op].client]);
+        let retry = role.retry(&self.options, (&self.ops[op], end), &endpoints);
+        let Some((node, backoff_us)) = retry else { return false };
+        self.ops[op].node = node;
+        self.schedule(backoff_us, ScheduledEvent::Retry { op });
         true
     }
 
     pub(super) fn on_deadline(&mut self, op: usize) {
-        let Some(InFlightOp { call_id, .. }) = self.in_flight.get(&op).copied() else { return };
+        let Some(&call_id) = self.in_flight.get(&op) else { return };
         let pending = self.waiting.remove(&call_id);
         let mut outcome = Outcome::Unknown;
         if self.options.bug == Some(HarnessMutant::LostWriteAcked) && self.ops[op].ask.is_write() {
-            let revision = self.clients[self.ops[op].client].revision_seen + 1;
+            let revision = self.clients[self.ops[op].client].revision_seen() + 1;
             outcome = Outcome::Ok { revision, answer: crate::event_log::history::OpResponse::Done };
         }
         self.complete_op(op, outcome);
@@ -149,15 +129,11 @@ impl World {
         match waiting {
             PendingCall::Op { op } => {
                 if let Err(error) = &result
-                    && self.try_retry(op, &AttemptError::Said(error.clone()))
+                    && self.try_retry(op, &AttemptEnd::Failed(AttemptError::Said(error.clone())))
                 {
                     return;
                 }
-                let ask = &self.ops[op].ask;
-                let made = self.in_flight.get(&op).map_or(1, |asking| asking.attempts);
-                let outcome =
-                    retries::final_outcome(made, ask, workload::decode_outcome(ask, result));
-                self.complete_op(op, outcome);
+                self.complete_op(op, workload::decode_outcome(&self.ops[op].ask, result));
             }
             PendingCall::BackgroundOp { op } => {
                 self.number += 1;
@@ -175,19 +151,10 @@ impl World {
 
     pub(super) fn complete_op(&mut self, op: usize, outcome: Outcome) {
         self.in_flight.remove(&op);
-        let client = self.ops[op].client;
-        let (end, revision) = outcome.end();
-        let what = EventKind::Answer { op, client, end, revision };
-        self.trace.record_with_detail(self.now, what, || format!("{outcome:?}"));
-        self.clients[client].observe(&self.ops[op].ask, &outcome);
         self.number += 1;
-        self.ops[op].outcome = outcome;
-        self.ops[op].returned = Some((self.now, self.number));
-        let mut think = self.clients[client].think_us(&self.options);
-        if self.ops.len() > self.options.ops_max {
-            think += SLOW_THINK_US;
-        }
-        self.schedule(think, ScheduledEvent::Client { client });
+        let (client, moment) = (self.ops[op].client, (self.now, self.number));
+        self.clients[client].complete((op, &mut self.ops[op]), outcome, moment, &mut self.trace);
+        self.schedule_client(client);
     }
 
     pub fn last_token(&self) -> u64 {

@@ -9,13 +9,11 @@ use norn_storage::{FileName, MisdirectedWrite};
 use super::{ScheduledEvent, World};
 use crate::core_tier::damage;
 use crate::core_tier::disk::sealed_files;
-use crate::driver::operator::Change;
+use crate::driver::operator::Task;
 use crate::event_log::record::EventKind;
 use crate::rng::{Rng, mix};
 use crate::run_plan::profile::Profile;
 
-/// Interval at which the operator retries the removal of a member.
-const REPLACE_RETRY_US: u64 = 1_000_000;
 const VOTERS_MIN: usize = 3;
 
 impl World {
@@ -84,20 +82,11 @@ impl World {
         voters >= VOTERS_MIN && is_only && self.members[node].host.is_some()
     }
 
-    /// Removes a member with a damaged disk and adds a new one, as that member's error message
-    /// advises.
+    /// Has the operator replace a member that refuses to start.
     pub(super) fn replace_member(&mut self, node: usize) {
-        if !self.members[node].is_member {
-            return;
+        let member = &mut self.members[node];
+        if member.is_member && !std::mem::replace(&mut member.is_replaced, true) {
+            self.schedule(0, ScheduledEvent::Operator(Task::Replace { node }));
         }
-        let id = self.members[node].id;
-        let running = (0..self.members.len()).find(|other| self.members[*other].host.is_some());
-        if let Some(at) = self.leader().or(running) {
-            self.request_change(at, Change::Remove(id));
-            if !std::mem::replace(&mut self.members[node].is_replaced, true) {
-                self.request_change(at, Change::Add { is_learner: false });
-            }
-        }
-        self.schedule(REPLACE_RETRY_US, ScheduledEvent::Replace { node });
     }
 }

@@ -1,17 +1,20 @@
-//! The core tier as a [`Cluster`] for rules and outages.
+//! The core tier as a [`Cluster`] for the roles.
 
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
+use norn_node::NodeInput;
 use norn_proto::etcdserverpb as pb;
 use norn_storage::MemDisk;
 
-use super::{ScheduledEvent, World};
+use super::{ScheduledEvent, World, members};
+use crate::checkers::invariants::raft::RaftCheck;
 use crate::checkers::model::Model;
 use crate::checkers::monitors::node::{FileHistory, Overlaps};
 use crate::core_tier::damage;
 use crate::driver::calls::{Call, CallGenerator};
-use crate::driver::{Cluster, MemberStatus, MemberView, idle, outage, overlap};
+use crate::driver::operator::{MemberReport, Task};
+use crate::driver::{Cluster, MemberStatus, MemberView, idle, outage, overlap, recovery};
 use crate::event_log::history::{OpRequest, Outcome};
 use crate::event_log::record::EventKind;
 use crate::run_plan::disruption::Disruption;
@@ -44,6 +47,31 @@ impl World {
         result.unwrap_or_else(|failure| self.fail(failure));
     }
 
+    pub(crate) fn wait_until_served(&mut self) {
+        match complete(recovery::wait_until_served(self)) {
+            Ok(served) => served.into_iter().for_each(|node| self.served[node] = true),
+            Err(failure) => self.fail(failure),
+        }
+    }
+
+    pub(crate) fn wait_for_leases_to_expire(&mut self) {
+        self.final_leader_pause();
+        complete(recovery::wait_for_leases_to_expire(self)).unwrap_or_else(|it| self.fail(it));
+    }
+
+    /// Checks that the cluster reaches the version that all members run. The operator cancels all
+    /// downgrades once the faults have ended.
+    pub fn check_version_recovers(&mut self) {
+        // Real servers poll each other's versions periodically.
+        for node in 0..self.members.len() {
+            let peers = self.members.iter().filter(|other| other.is_member);
+            let polled =
+                peers.map(|it| NodeInput::PeerVersion { peer: it.id, version: Some(it.version) });
+            self.turns(node, polled.collect());
+        }
+        complete(recovery::wait_for_newest_version(self)).unwrap_or_else(|it| self.fail(it));
+    }
+
     pub(crate) fn check_leftover_files(&mut self) {
         complete(idle::check_files(self)).unwrap_or_else(|failure| self.fail(failure));
     }
@@ -65,6 +93,10 @@ impl Cluster for World {
 
     fn has_failed(&self) -> bool {
         self.failure.is_some()
+    }
+
+    fn is_healed(&self) -> bool {
+        self.is_healed
     }
 
     fn members(&self) -> Vec<MemberView> {
@@ -92,8 +124,12 @@ impl Cluster for World {
         self.monitors.file_history(node)
     }
 
-    fn with_model<T>(&self, read: impl FnOnce(&Model) -> T) -> T {
-        read(&self.raft.model)
+    fn report(&self, node: usize) -> Option<MemberReport> {
+        self.members[node].host.as_ref().map(|host| MemberReport::of(host.node()))
+    }
+
+    fn with_log<T>(&self, read: impl FnOnce(&RaftCheck) -> T) -> T {
+        read(&self.raft)
     }
 
     fn supports(&self, _: Disruption) -> bool {
@@ -111,14 +147,15 @@ impl Cluster for World {
             *at < until || !matches!(event, ScheduledEvent::Deliver { .. })
         });
         self.run_until(until + self.options.election_us());
+        self.run_until(self.measured_us.map_or(0, |at| at + outage::FREE_SPACE_DELAY_US));
     }
 
     async fn run_for(&mut self, us: u64) {
         self.run_until(self.now + us);
     }
 
-    fn note(&mut self, node: usize, text: impl FnOnce() -> String) {
-        self.trace.record_with_detail(self.now, EventKind::Log { node }, text);
+    fn record(&mut self, event: EventKind, detail: impl FnOnce() -> String) {
+        self.trace.record_with_detail(self.now, event, detail);
     }
 
     fn disrupt(&mut self, node: usize, how: Disruption, for_us: u64) {
@@ -179,8 +216,20 @@ impl Cluster for World {
         self.loses_next_snapshot = is_lost;
     }
 
-    fn change_membership(&mut self, node: usize) {
-        self.change_members(node);
+    fn schedule_task(&mut self, after_us: u64, task: Task) {
+        self.schedule(after_us, ScheduledEvent::Operator(task));
+    }
+
+    fn spare_machine(&mut self) -> Option<usize> {
+        self.new_machine()
+    }
+
+    fn peer_url(&self, node: usize) -> String {
+        members::peer_url(node)
+    }
+
+    fn permit_removal(&mut self, _: u64) -> bool {
+        self.current_members().filter(|(_, is_voter)| *is_voter).count() > 1
     }
 
     fn submit(&mut self, node: usize, request: OpRequest) -> usize {

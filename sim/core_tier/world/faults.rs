@@ -1,10 +1,8 @@
 //! Injecting faults, and healing them.
 
-use norn_node::{Method, NodeInput};
-use norn_proto::etcdserverpb as pb;
-use prost::Message as _;
+use norn_node::NodeInput;
 
-use super::{CallPurpose, ScheduledEvent, World};
+use super::{ScheduledEvent, World};
 use crate::checkers::invariants::versions::NEWEST;
 use crate::core_tier::member::CrashPoint;
 use crate::core_tier::network::Network;
@@ -12,8 +10,6 @@ use crate::event_log::record::EventKind;
 use crate::rng::{Rng, mix};
 use crate::run_plan::fault::Fault;
 
-/// Interval at which the operator checks for alarms.
-const ALARM_CHECK_INTERVAL_US: u64 = 700_000;
 /// One in this many pauses hangs the disk instead of the process.
 const PAUSES_PER_HANG: u64 = 4;
 /// Of this many partitions, one only resets connections, and two reject them.
@@ -23,6 +19,7 @@ impl World {
     /// A short fault does not end a longer one that it overlaps.
     pub(super) fn limit_disk(&mut self, node: usize, bytes: u64, for_us: u64) {
         self.members[node].disk.inner.limit_bytes(Some(bytes));
+        self.raft.set_ample_space(false);
         let until = self.full.entry(node).or_default();
         *until = (*until).max(self.now + for_us);
         self.schedule(for_us, ScheduledEvent::FreeDiskSpace { node });
@@ -91,6 +88,7 @@ impl World {
                 self.counts.full_disks += 1;
                 // A server polls, so the write that fails may come first.
                 if room_bytes % 2 == 1 {
+                    self.measured_us = Some(self.now);
                     self.turn(node, NodeInput::FreeSpace { bytes: room_bytes });
                 }
             }
@@ -225,28 +223,6 @@ impl World {
             if self.members[node].host.is_some() {
                 self.crash(node, false, 1_000);
             }
-        }
-    }
-
-    /// Compacts the history and disarms alarms, so that there is space again.
-    pub(super) fn clear_alarms(&mut self) {
-        self.schedule(ALARM_CHECK_INTERVAL_US, ScheduledEvent::ClearAlarms);
-        // A learner would reject these calls.
-        let full = |node: &usize| {
-            let host = self.members[*node].host.as_ref();
-            host.is_some_and(|host| host.node().alarms().next().is_some())
-                && !self.membership.is_learner(self.members[*node].id)
-        };
-        let Some(node) = (0..self.members.len()).find(full) else { return };
-        let Some(host) = &self.members[node].host else { return };
-        let revision = host.node().store().current();
-        let alarms: Vec<(u64, i32)> = host.node().alarms().collect();
-        let body = pb::CompactionRequest { revision, physical: false }.encode_to_vec();
-        self.call(node, CallPurpose::Change, Method::Compact, body.into());
-        for (member_id, alarm) in alarms {
-            let action = pb::alarm_request::AlarmAction::Deactivate.into();
-            let body = pb::AlarmRequest { action, member_id, alarm }.encode_to_vec();
-            self.call(node, CallPurpose::Change, Method::Alarm, body.into());
         }
     }
 }

@@ -1,7 +1,5 @@
 //! Member lifecycle: starts, turns, disk completions and crashes.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
 use norn_node::{
     AutoCompaction, Config, Error, Host, Inspection, Method, NodeEvent, NodeInput, Start,
 };
@@ -14,6 +12,7 @@ use crate::checkers::invariants::versions::NEWEST;
 use crate::core_tier::disk::SimDisk;
 use crate::core_tier::member::{Clock, CrashPoint, Member, MonitoredOutputs, TurnOutputs};
 use crate::core_tier::{damage, panics};
+use crate::driver::client::AttemptEnd;
 use crate::event_log::history::{Failure, Outcome};
 use crate::event_log::record::{EventKind, NodeStatus};
 use crate::rng::{Rng, mix};
@@ -56,7 +55,7 @@ impl World {
             }
             inspection.open(&mut disk, config, now).map(Some)
         };
-        let opened = catch_unwind(AssertUnwindSafe(|| panics::capture(open)));
+        let opened = panics::catch(open);
         if let Ok(Ok(Some(_))) = opened
             && let Err(failure) =
                 damage::check_quarantine(&before, &member.disk.inner.snapshot_image())
@@ -65,7 +64,7 @@ impl World {
         }
         match opened {
             Ok(Ok(None)) => return self.fetch_state(node),
-            Err(_) => return self.on_panic(node, "during startup"),
+            Err(message) => return self.on_panic(node, "during startup", &message),
             Ok(Err(error)) => return self.on_start_error(node, &error.to_string(), ops_before),
             Ok(Ok(Some(opened))) => {
                 begin_incarnation(member, node, &self.options);
@@ -199,17 +198,15 @@ impl World {
             .collect();
         for call_id in lost {
             if let Some((_, PendingCall::Op { op })) = self.waiting.remove(&call_id)
-                && !self.try_retry(op, &AttemptError::Broken)
+                && !self.try_retry(op, &AttemptEnd::Failed(AttemptError::Broken))
             {
                 self.complete_op(op, Outcome::Unknown);
             }
         }
         for watcher in 0..self.watchers.len() {
             if self.watchers[watcher].on.is_some_and(|(on, _)| on == node) {
-                self.watchers[watcher].on = None;
-                self.trace.record(self.now, EventKind::Unwatch { watcher });
                 let delay = self.rng.heavy_tailed(200_000);
-                self.schedule(delay, ScheduledEvent::Watch { watcher });
+                self.reopen_watch(watcher, delay);
             }
         }
         let cut: Vec<u64> =
@@ -243,11 +240,9 @@ impl World {
         let mut outputs = TurnOutputs::default();
         let mut ports = MonitoredOutputs(&mut outputs, self.monitors.of(node));
         ports.1.on_inputs(&inputs);
-        let result = catch_unwind(AssertUnwindSafe(|| {
-            panics::capture(|| host.run_turn(now, inputs, &mut ports))
-        }));
-        let Ok(deadline) = result else {
-            return self.on_panic(node, "in a turn");
+        let deadline = match panics::catch(|| host.run_turn(now, inputs, &mut ports)) {
+            Ok(deadline) => deadline,
+            Err(message) => return self.on_panic(node, "in a turn", &message),
         };
         let has_failed = host.node().has_failed();
         if let (true, false, Some(file)) = (could_read, has_failed, member.disk.inner.unreadable())
@@ -490,10 +485,10 @@ impl World {
         }
     }
 
-    pub(super) fn on_panic(&mut self, node: usize, when: &str) {
+    pub(super) fn on_panic(&mut self, node: usize, when: &str, message: &str) {
         // After a panic, no code of the host may run, not even to drop it.
         std::mem::forget(self.members[node].host.take());
-        let detail = format!("n{} {when}: {}", node + 1, panics::take_message());
+        let detail = format!("n{} {when}: {message}", node + 1);
         self.fail(Failure::new("A node never panics.", detail));
     }
 

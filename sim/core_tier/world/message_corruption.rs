@@ -2,8 +2,6 @@
 //! so a corrupt message is never delivered: the connection closes and the message is lost. The
 //! decoder must still reject it without panicking.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
 use bytes::Bytes;
 use norn_raft::{Message, codec};
 
@@ -35,11 +33,8 @@ impl World {
         }
         self.corrupt_bytes(&mut bytes);
         let frame = Bytes::from(bytes);
-        let read = frame.clone();
-        let read =
-            catch_unwind(AssertUnwindSafe(|| panics::capture(|| codec::decode_message(read))));
-        if read.is_err() {
-            let detail = format!("{message:?}, corrupted: {frame:?}: {}", panics::take_message());
+        if let Err(panic) = panics::catch(|| codec::decode_message(frame.clone())) {
+            let detail = format!("{message:?}, corrupted: {frame:?}: {panic}");
             self.fail(Failure::new("A corrupt peer message is rejected.", detail));
         }
         true

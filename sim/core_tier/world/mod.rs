@@ -11,27 +11,26 @@ mod driven;
 mod faults;
 mod images;
 mod members;
+mod membership;
 mod message_corruption;
-mod operator;
 mod power_losses;
 mod repair;
 mod space;
 mod traffic;
 mod unreadable;
-mod versions;
 mod watchers;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use norn_node::{NodeInput, StreamId};
-use norn_proto::mvccpb;
 use norn_raft::Message;
 use norn_storage::{DiskError, DiskQueue, FileName};
 
 use self::calls::StreamedRange;
 use self::chunked_reads::ChunkedRead;
-use self::operator::Membership;
+use self::membership::Membership;
+use self::watchers::{WatchIds, WatchSlot};
 use crate::checkers::invariants::hash::HashCheck;
 use crate::checkers::invariants::lease::ApplyTimes;
 use crate::checkers::invariants::raft::RaftCheck;
@@ -43,6 +42,8 @@ use crate::core_tier::member::Member;
 use crate::core_tier::network::Network;
 use crate::driver;
 use crate::driver::calls::{Call, CallGenerator, HistoryWatch};
+use crate::driver::client::Client;
+use crate::driver::operator::{self, Task};
 use crate::driver::rules::{ArmedRules, DueStep};
 use crate::event_log::history::{CheckResult, Failure, Op};
 use crate::event_log::record::EventKind;
@@ -54,7 +55,6 @@ use crate::run_plan::focus::Focus;
 use crate::run_plan::options::Options;
 use crate::run_plan::reductions::Reductions;
 use crate::run_plan::{fault, rules};
-use crate::workload::Client;
 
 const QUEUES: [DiskQueue; 2] = [DiskQueue::Log, DiskQueue::Bulk];
 /// Time between two comparisons of all members.
@@ -64,7 +64,6 @@ const COMPARE_INTERVAL_US: u64 = 700_000;
 const EVENTS_MAX: u64 = 40_000_000;
 /// After the fault phase, the members' state changes little, and is compared this much less often.
 const HEALED_SLOWDOWN: u64 = 10;
-const SLOW_THINK_US: u64 = 400_000;
 
 enum ScheduledEvent {
     Start {
@@ -136,14 +135,8 @@ enum ScheduledEvent {
         watcher: usize,
     },
     Compare,
-
-    Operator,
-    Version,
-    ClearAlarms,
+    Operator(Task),
     FreeDiskSpace {
-        node: usize,
-    },
-    Replace {
         node: usize,
     },
     Retire {
@@ -176,54 +169,14 @@ enum PendingCall {
     Generated(Box<Call>),
 }
 
-/// Retry state of an operation that has no response yet.
-#[derive(Clone, Copy, Debug, Default)]
-struct InFlightOp {
-    attempts: usize,
-    /// Token of the current attempt.
-    call_id: u64,
-}
-
 struct SnapshotTransfer {
     id: u64,
     from: (usize, u64),
     to: usize,
     message: Message,
     file: FileName,
-}
-
-struct Watcher {
-    stream: StreamId,
-    /// ID of the watch on its stream, which may carry other watches too.
-    id: i64,
-    /// Member and incarnation of the open stream. `None`: there is none.
-    on: Option<(usize, u64)>,
-    span: Option<usize>,
-    /// Events of an incomplete fragmented response, and the revision that all of its fragments
-    /// share.
-    fragments: Vec<mvccpb::Event>,
-    fragment_revision: i64,
-}
-
-impl Watcher {
-    fn closed() -> Watcher {
-        Watcher {
-            stream: StreamId(0),
-            id: 0,
-            on: None,
-            span: None,
-            fragments: Vec::new(),
-            fragment_revision: 0,
-        }
-    }
-}
-
-/// Ids of the watches on a stream.
-#[derive(Default)]
-struct WatchIds {
-    used: BTreeSet<i64>,
-    /// Watchers whose ID the server chooses and has not sent yet.
-    awaiting_id: VecDeque<usize>,
+    /// The index of its database, once the receiver is storing that.
+    stored: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -299,9 +252,9 @@ pub struct World {
     pub drawn: usize,
     next_call_id: u64,
     waiting: BTreeMap<u64, (usize, PendingCall)>,
-    /// Client operations that have no response yet, by index.
-    in_flight: BTreeMap<usize, InFlightOp>,
-    watchers: Vec<Watcher>,
+    /// Client operations that have no response yet, by index, with the ID of their latest call.
+    in_flight: BTreeMap<usize, u64>,
+    watchers: Vec<WatchSlot>,
     pub spans: Vec<WatchHistory>,
     by_stream: BTreeMap<(StreamId, i64), usize>,
     watch_ids: BTreeMap<StreamId, WatchIds>,
@@ -318,6 +271,8 @@ pub struct World {
     hung: BTreeMap<usize, u64>,
     /// Members whose disk is full, and until when.
     full: BTreeMap<usize, u64>,
+    /// When a member was last told that its disk is nearly full.
+    measured_us: Option<u64>,
     /// Members whose appends are lost if they have entries, and until when.
     losing_appends: BTreeMap<usize, u64>,
     rules: ArmedRules,
@@ -358,7 +313,7 @@ impl World {
         let clients = (0..options.clients).map(|i| Client::new(i, &options, rng.fork(3))).collect();
         let members = members::initial_members(&options, &mut rng);
         let by_id = members.iter().enumerate().map(|(i, m)| (m.id, i)).collect();
-        let watchers = (0..options.watchers).map(|_| Watcher::closed()).collect();
+        let watchers = (0..options.watchers).map(|i| WatchSlot::new(i, rng.fork(4))).collect();
         let mut world = World {
             now: 0,
             number: 0,
@@ -386,6 +341,7 @@ impl World {
             stalled: None,
             hung: BTreeMap::new(),
             full: BTreeMap::new(),
+            measured_us: None,
             losing_appends: BTreeMap::new(),
             rules: ArmedRules::default(),
             errors: BTreeMap::new(),
@@ -410,6 +366,7 @@ impl World {
             failure: None,
             options,
         };
+        world.raft.set_ample_space(world.options.quota_bytes == 0);
         world.schedule_first_events(&mut fault_rng);
         world
     }
@@ -422,13 +379,13 @@ impl World {
             self.schedule(after, ScheduledEvent::Start { node });
         }
         for client in 0..self.options.clients {
-            let after = self.rng.below(whole.safety_us / 6);
+            let after = self.clients[client].first_pause_us(&self.options);
             if self.options.less.keeps_client(client) {
                 self.schedule(after, ScheduledEvent::Client { client });
             }
         }
         for watcher in 0..self.options.watchers {
-            let after = self.rng.below(whole.safety_us / 2);
+            let after = self.watchers[watcher].role.first_pause_us(&self.options);
             if self.options.less.keeps_watcher(watcher) {
                 self.schedule(after, ScheduledEvent::Watch { watcher });
             }
@@ -445,13 +402,7 @@ impl World {
         self.schedule(0, ScheduledEvent::GenerateCall);
         self.schedule(COMPARE_INTERVAL_US, ScheduledEvent::Compare);
         self.schedule(repair::SCRUB_INTERVAL_US, ScheduledEvent::ScrubRandomMember);
-        self.schedule(COMPARE_INTERVAL_US, ScheduledEvent::ClearAlarms);
-        if self.options.goes_back {
-            self.schedule(COMPARE_INTERVAL_US, ScheduledEvent::Version);
-        }
-        if self.options.member_every_us > 0 {
-            self.schedule(self.options.member_every_us, ScheduledEvent::Operator);
-        }
+        operator::start(self);
     }
 
     /// Indexes of the machines that belong to the cluster, and whether each is a voter.
@@ -535,20 +486,16 @@ impl World {
             ScheduledEvent::Snapshot { number, body } => self.on_snapshot_received(number, body),
             ScheduledEvent::Stored { number, result } => self.on_snapshot_stored(number, &result),
             ScheduledEvent::Watch { watcher } => self.open_watch(watcher),
-            ScheduledEvent::Replace { node } => self.replace_member(node),
             ScheduledEvent::Scrub { node } => self.scrub(node),
             ScheduledEvent::ScrubRandomMember => self.scrub_random_member(),
             ScheduledEvent::RuleStep(due) if !self.is_healed => driver::rules::execute(self, due),
             ScheduledEvent::RuleStep(_) => {}
-            ScheduledEvent::ClearAlarms => self.clear_alarms(),
             ScheduledEvent::FreeDiskSpace { node } => {
                 if self.full.get(&node).is_none_or(|until| *until <= self.now) {
                     self.free_disk(node);
                 }
             }
-
-            ScheduledEvent::Operator => self.run_operator_step(),
-            ScheduledEvent::Version => self.toggle_downgrade(),
+            ScheduledEvent::Operator(task) => operator::run(self, task),
             ScheduledEvent::Retire { node } => self.retire(node),
             ScheduledEvent::Compare => {
                 self.compare_members();

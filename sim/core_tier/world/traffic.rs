@@ -95,7 +95,8 @@ impl World {
         self.counts.messages += 1;
         let id = self.counts.messages;
         self.trace.record(self.now, EventKind::sent(id, from, to, &message, ok.into()));
-        let transfer = SnapshotTransfer { id, from: (from, incarnation), to, message, file };
+        let transfer =
+            SnapshotTransfer { id, from: (from, incarnation), to, message, file, stored: None };
         self.transfers.insert(number, transfer);
         let body = if ok { whole } else { Bytes::new() };
         self.schedule(delay, ScheduledEvent::Snapshot { number, body });
@@ -105,11 +106,18 @@ impl World {
         let Some(transfer) = self.transfers.get(&number) else { return };
         let to = transfer.to;
         let index = transfer.message.snapshot.as_ref().map_or(0, |s| s.index.0);
-        if body.is_empty() || self.members[to].host.is_none() {
+        let file = FileName::new(format!("member/snap/{index:016x}.snap.db"));
+        // A server never replaces a database that it has received.
+        let is_being_stored =
+            |other: &SnapshotTransfer| other.to == to && other.stored == Some(index);
+        let is_in_use = self.transfers.values().any(is_being_stored)
+            || (self.monitors.file_history(to).received.contains(&file)
+                && self.members[to].disk.inner.snapshot_image().len(&file) != Ok(None));
+        if body.is_empty() || self.members[to].host.is_none() || is_in_use {
             return self.finish_transfer(number, false);
         }
+        self.transfers.entry(number).and_modify(|transfer| transfer.stored = Some(index));
         self.trace.record(self.now, EventKind::Snapshot { node: to, index });
-        let file = FileName::new(format!("member/snap/{index:016x}.snap.db"));
         self.members[to].disk.store_snapshot(number, &file, body);
         self.schedule_disk_completions(to);
     }

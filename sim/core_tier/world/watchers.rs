@@ -1,32 +1,72 @@
-//! Watchers, which resume where their streams ended.
+//! Carries the streams of the [watchers](crate::driver::watcher), several of which may share one.
+
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use norn_node::{NodeInput, StreamId, WatchPart};
 use norn_proto::etcdserverpb as pb;
 use prost::Message as _;
 
-use super::{ScheduledEvent, Watcher, World};
-use crate::driver::watches;
+use super::{ScheduledEvent, World};
+use crate::driver::watcher::{self, Reaction, WatchContext, Watcher};
 use crate::event_log::history::Failure;
 use crate::event_log::record::EventKind;
-use crate::event_log::watch_history::WatchHistory;
-use crate::rng::mix;
+use crate::rng::Rng;
 use crate::run_plan::options::{HarnessMutant, MANY_WATCHERS};
-use crate::workload;
 
 /// Share of watches that use the stream of another, or of many watchers that do not: one in this
 /// many.
 const SHARED_ONE_IN: u64 = 3;
 /// With more watchers, those of a member all share one stream.
 const STREAMS_MAX: usize = 100;
-/// Share of responses after which the watcher cancels its watch: one in this many.
-const CANCELLED_ONE_IN: u64 = 50;
+/// Time for a connection to consume a response, unless its client is slow.
+const DRAIN_US: u64 = 100;
+const REOPEN_US: u64 = 10_000;
 
-/// Maximum time that a watcher needs to consume a response. All must be consumed by the time the
-/// run is checked.
-const DRAIN_MAX_US: u64 = 1_000_000;
+/// A watcher, and where its watch is.
+pub(super) struct WatchSlot {
+    pub role: Watcher,
+    stream: StreamId,
+    /// ID of the watch on its stream, which may carry other watches too.
+    id: i64,
+    /// Member and incarnation of the open stream. `None`: there is none.
+    pub on: Option<(usize, u64)>,
+}
+
+impl WatchSlot {
+    pub(super) fn new(number: usize, rng: Rng) -> WatchSlot {
+        WatchSlot { role: Watcher::new(number, rng), stream: StreamId(0), id: 0, on: None }
+    }
+}
+
+/// Ids of the watches on a stream.
+#[derive(Default)]
+pub(super) struct WatchIds {
+    used: BTreeSet<i64>,
+    /// Watchers whose ID the server chooses and has not sent yet.
+    awaiting_id: VecDeque<usize>,
+}
 
 impl World {
+    fn watcher_in_context(&mut self, watcher: usize) -> (&mut Watcher, WatchContext<'_>) {
+        self.number += 1;
+        let run = WatchContext {
+            options: &self.options,
+            model: &self.raft.model,
+            spans: &mut self.spans,
+            trace: &mut self.trace,
+            moment: (self.now, self.number),
+            is_healed: self.is_healed,
+        };
+        (&mut self.watchers[watcher].role, run)
+    }
+
+    pub(super) fn reopen_watch(&mut self, watcher: usize, after_us: u64) {
+        self.watchers[watcher].on = None;
+        self.trace.record(self.now, EventKind::Unwatch { watcher });
+        self.schedule(after_us, ScheduledEvent::Watch { watcher });
+    }
+
     pub(super) fn open_watch(&mut self, watcher: usize) {
         if self.watchers[watcher].on.is_some() {
             return;
@@ -40,10 +80,7 @@ impl World {
             let delay = self.rng.heavy_tailed(100_000);
             return self.schedule(delay, ScheduledEvent::Watch { watcher });
         }
-        // Not drawn from the world's RNG, so that later draws from it stay the same.
-        let bits = mix(self.options.seed ^ self.spans.len() as u64);
-        let before = self.watchers[watcher].span.map(|span| &self.spans[span]);
-        let watch = watches::draw((&self.options, &self.raft.model), before, &mut self.rng, bits);
+        let bits = self.rng.next();
         let incarnation = self.members[node].incarnation;
         let shared = (bits >> 20).is_multiple_of(SHARED_ONE_IN) != self.has_many_watchers()
             || self.watchers.len() > STREAMS_MAX;
@@ -53,15 +90,10 @@ impl World {
         self.next_call_id += 1;
         let stream = shared.unwrap_or(StreamId(self.next_call_id));
         let id = self.choose_id(stream, watcher, bits >> 30);
-        let span = self.spans.len();
-        let (start, history) = (watch.start, WatchHistory { node, incarnation, ..watch });
-        let may_split = bits & 0x4000 == 0;
-        let body = workload::watch(&history, self.rng.chance_permille(500), id, may_split);
-        self.spans.push(history);
-        self.trace.record(self.now, EventKind::Watch { watcher, node, start });
-        let (fragments, fragment_revision) = (Vec::new(), 0);
-        self.watchers[watcher] =
-            Watcher { stream, id, on, span: Some(span), fragments, fragment_revision };
+        let (role, run) = self.watcher_in_context(watcher);
+        let body = role.open(run, (node, incarnation), id);
+        let slot = &mut self.watchers[watcher];
+        (slot.stream, slot.id, slot.on) = (stream, id, on);
         let mut inputs = Vec::new();
         if shared.is_none() {
             inputs.push(NodeInput::WatchOpen { stream, credentials: self.root_credentials() });
@@ -86,11 +118,8 @@ impl World {
             self.watch_parts.remove(&stream);
             self.generated_watches.remove(&stream);
             for watcher in 0..self.watchers.len() {
-                if self.watchers[watcher].stream == stream
-                    && self.watchers[watcher].on.take().is_some()
-                {
-                    self.trace.record(self.now, EventKind::Unwatch { watcher });
-                    self.schedule(10_000, ScheduledEvent::Watch { watcher });
+                if self.watchers[watcher].stream == stream && self.watchers[watcher].on.is_some() {
+                    self.reopen_watch(watcher, REOPEN_US);
                 }
             }
         } else if let Some(response) = self.watch_parts.entry(stream).or_default().push(part) {
@@ -103,10 +132,8 @@ impl World {
 
     /// Lets the connection consume a response or a part. Returns after how long it does.
     pub(super) fn schedule_watch_drain(&mut self, node: usize, stream: StreamId) -> u64 {
-        let mut drain = 100;
-        if self.rng.chance_permille(self.options.slow_watcher_permille) && !self.is_healed {
-            drain = self.rng.heavy_tailed(400_000).min(DRAIN_MAX_US);
-        }
+        let delay = watcher::draw_delay_us(&self.options, self.is_healed, &mut self.rng);
+        let drain = delay.unwrap_or(DRAIN_US);
         let (incarnation, input) =
             (self.members[node].incarnation, NodeInput::WatchDrained { stream, count: 1 });
         self.schedule(drain, ScheduledEvent::Input { node, incarnation, input });
@@ -119,9 +146,7 @@ impl World {
         }
         let response = pb::WatchResponse::decode(response).expect("a watch response");
         let incarnation = self.members[node].incarnation;
-        let has_stream = |w: &Watcher| {
-            w.stream == stream && w.on == Some((node, incarnation)) && w.span.is_some()
-        };
+        let has_stream = |w: &WatchSlot| w.stream == stream && w.on == Some((node, incarnation));
         let listens = self.watchers.iter().any(has_stream);
         if response.created && !response.canceled {
             self.assign_watch_id(stream, response.watch_id);
@@ -146,17 +171,13 @@ impl World {
             return;
         }
         let drain = self.schedule_watch_drain(node, stream);
-        if !response.events.is_empty() && self.rng.chance_permille(100) {
-            let input = NodeInput::WatchRequest { stream, body: workload::watch_progress() };
-            self.schedule(drain, ScheduledEvent::Input { node, incarnation, input });
-        }
         if self.options.bug == Some(HarnessMutant::WatchResponseLost)
             && self.rng.chance_permille(20)
         {
             return;
         }
         for watcher in all {
-            self.deliver_to_watcher(node, watcher, response.clone());
+            self.deliver_to_watcher(watcher, response.clone(), drain);
         }
     }
 
@@ -204,50 +225,37 @@ impl World {
     }
 
     fn is_created(&self, watcher: usize) -> bool {
-        let span = self.watchers[watcher].span.map(|span| &self.spans[span]);
+        let span = self.watchers[watcher].role.span.map(|span| &self.spans[span]);
         span.is_some_and(|span| span.responses.iter().any(|response| response.created))
     }
 
-    fn deliver_to_watcher(&mut self, node: usize, watcher: usize, mut response: pb::WatchResponse) {
-        let w = &mut self.watchers[watcher];
-        let (stream, id, Some(span)) = (w.stream, w.id, w.span) else { return };
-        let revision = response.header.as_ref().map_or(0, |header| header.revision);
-        if !w.fragments.is_empty() && w.fragment_revision != revision {
-            let detail =
-                format!("a fragment of revision {}, then {response:?}", w.fragment_revision);
-            return self.fail(Failure::new("A fragmented watch response is complete.", detail));
-        }
-        if response.fragment {
-            w.fragment_revision = revision;
-            return w.fragments.append(&mut response.events);
-        }
-        if !w.fragments.is_empty() {
-            self.counts.pieces += 1;
-            let rest = std::mem::replace(&mut response.events, std::mem::take(&mut w.fragments));
-            response.events.extend(rest);
-        }
-        let kind = EventKind::Told { watcher, node, revision, events: response.events.len() };
-        self.trace.record_with_detail(self.now, kind, || format!("{response:?}"));
-        let one_in = if self.has_many_watchers() { CANCELLED_ONE_IN / 5 } else { CANCELLED_ONE_IN };
-        let (is_over, has_events) = (response.canceled, !response.events.is_empty());
-        self.number += 1;
-        self.spans[span].record((self.now, self.number), response);
-        if is_over {
-            self.trace.record(self.now, EventKind::Unwatch { watcher });
-            self.watchers[watcher].on = None;
-            self.by_stream.remove(&(stream, id));
-            self.schedule(10_000, ScheduledEvent::Watch { watcher });
-        } else if has_events && !self.is_healed && mix(self.number).is_multiple_of(one_in) {
-            let incarnation = self.members[node].incarnation;
-            let input = NodeInput::WatchRequest { stream, body: workload::watch_cancel(id) };
-            self.schedule(100, ScheduledEvent::Input { node, incarnation, input });
+    /// The watcher's own request follows after `drain_us`.
+    fn deliver_to_watcher(&mut self, watcher: usize, response: pb::WatchResponse, drain_us: u64) {
+        let WatchSlot { stream, id, on: Some((node, incarnation)), ref role } =
+            self.watchers[watcher]
+        else {
+            return;
+        };
+        self.counts.pieces += u64::from(role.has_partial_response() && !response.fragment);
+        let (role, run) = self.watcher_in_context(watcher);
+        match role.receive(run, response) {
+            Err(failure) => self.fail(failure),
+            Ok(Reaction::Reopen) => {
+                self.by_stream.remove(&(stream, id));
+                self.reopen_watch(watcher, REOPEN_US);
+            }
+            Ok(reaction) => {
+                let Some(body) = reaction.request(id) else { return };
+                let input = NodeInput::WatchRequest { stream, body };
+                self.schedule(drain_us, ScheduledEvent::Input { node, incarnation, input });
+            }
         }
     }
 
     /// Indexes of the watch histories whose watch is still open.
     pub fn open_watches(&self) -> Vec<usize> {
         // A removed member may still run, and gets no more entries.
-        let is_open = |w: &&Watcher| w.on.is_some_and(|(node, _)| self.members[node].is_member);
-        self.watchers.iter().filter(is_open).filter_map(|w| w.span).collect()
+        let is_open = |w: &&WatchSlot| w.on.is_some_and(|(node, _)| self.members[node].is_member);
+        self.watchers.iter().filter(is_open).filter_map(|w| w.role.span).collect()
     }
 }

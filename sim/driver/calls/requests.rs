@@ -30,7 +30,7 @@ impl CallGenerator {
         let caller = self.draw_caller();
         let users = if self.abilities.guests > 0 { 8 } else { 0 };
         let bulk = u64::from(options.has_inspector);
-        let request = match weighted_index(&mut self.rng, &[12, bulk, 4, 4, 4, users]) {
+        let request = match weighted_index(&mut self.rng, &[16, bulk, 4, 4, 4, users]) {
             0 => self.draw_key_request(options, model, &caller),
             1 => self.draw_bulk_request(options, model),
             2 => self.draw_inspection(model),
@@ -101,6 +101,8 @@ impl CallGenerator {
                     fragment: rng.chance_permille(500),
                 })
             }
+            // Most calls of real clients are reads, and they have the most paths through a server.
+            100..250 => Request::Range(keys.range()),
             _ => match keys.draw() {
                 TxnOp::RequestRange(r) => Request::Range(r),
                 TxnOp::RequestPut(r) => Request::Put(r),
@@ -175,7 +177,7 @@ impl CallGenerator {
             }),
             8..11 => {
                 let version = *self.rng.pick(&["3.6", "3.6.0", "3.6.0", "3.5", "3.7.0", "three"]);
-                // Only a run whose operator cancels downgrades may begin one.
+                // Most runs keep their version, because no member can join during a downgrade.
                 let may_begin = options.goes_back || !version.starts_with("3.6");
                 let action = *self.rng.pick(&[0, 0, i32::from(may_begin), 2, 9]);
                 Request::Downgrade(pb::DowngradeRequest { action, version: version.to_owned() })

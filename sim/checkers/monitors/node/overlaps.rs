@@ -14,8 +14,9 @@ const HUNG_MS: u64 = 500;
 #[derive(Default)]
 pub(crate) struct Overlaps {
     members: BTreeMap<usize, Member>,
-    /// The highest term, auth revision and compacted revision of any member.
-    highest: [u64; 3],
+    /// The highest term, auth revision, compacted revision and number of members that any member
+    /// has had.
+    highest: [u64; 4],
     /// The activity to hold as soon as it is open on this machine.
     armed: Option<(usize, Activity)>,
     reached: BTreeSet<Overlap>,
@@ -129,8 +130,8 @@ impl Overlaps {
         calls: impl Iterator<Item = &'a Call> + Clone,
         mut noticed: Noticed,
     ) {
-        let now =
-            [node.raft().term().0, node.auth_revision(), node.store().compacted().max(0) as u64];
+        let (compacted, members) = (node.store().compacted().max(0), node.members().iter().count());
+        let now = [node.raft().term().0, node.auth_revision(), compacted as u64, members as u64];
         for (at, event) in Interruption::ALL[..now.len()].iter().enumerate() {
             if now[at] > self.highest[at] {
                 self.highest[at] = now[at];

@@ -1,10 +1,8 @@
-//! Membership changes: an operator adds, promotes and removes members, and starts and stops their
-//! machines.
+//! Tracks the membership, and starts and stops the machines of members that join and leave.
 
 use norn_node::{NodeInput, Start};
 
-use super::{CallPurpose, ScheduledEvent, World, members};
-use crate::driver::operator::{self, Change};
+use super::{ScheduledEvent, World, members};
 use crate::event_log::record::EventKind;
 use crate::rng::Rng;
 
@@ -22,12 +20,11 @@ pub(super) struct Membership {
     applied: u64,
     cluster_id: u64,
     members: Vec<norn_node::Member>,
-    added: usize,
 }
 
 impl Membership {
     pub fn new(rng: Rng) -> Membership {
-        Membership { rng, applied: 0, cluster_id: 0, members: Vec::new(), added: 0 }
+        Membership { rng, applied: 0, cluster_id: 0, members: Vec::new() }
     }
 
     pub fn has(&self, id: u64) -> bool {
@@ -47,50 +44,16 @@ impl Membership {
 }
 
 impl World {
-    /// Makes the operator's next change, without waiting for the response to the previous one.
-    pub(super) fn run_operator_step(&mut self) {
-        if self.is_healed {
-            return;
-        }
-        let after = operator::draw_pause_us(&self.options, &mut self.membership.rng);
-        self.schedule(after, ScheduledEvent::Operator);
-        let running: Vec<usize> =
-            (0..self.members.len()).filter(|node| self.members[*node].host.is_some()).collect();
-        if running.is_empty() {
-            return;
-        }
-        let node = *self.membership.rng.pick(&running);
-        self.change_members(node);
-    }
-
-    /// Sends a member a random membership change.
-    pub(super) fn change_members(&mut self, mut node: usize) {
-        let Membership { members, added, rng, .. } = &mut self.membership;
-        let may_add = members.len() < MEMBERS_MAX && *added < ADDED_MAX;
-        let limits = (may_add, members.iter().filter(|member| !member.is_learner).count() > 1);
-        let Some(change) = Change::draw(&self.options, members, limits, rng) else { return };
-        if let Change::Promote(_) = change {
-            // A real server forwards this request to the leader.
-            node = self.leader().unwrap_or(node);
-        }
-        self.request_change(node, change);
-    }
-
-    pub(super) fn request_change(&mut self, node: usize, change: Change) {
-        let (method, body) = change.encode(|| self.new_machine());
-        self.trace
-            .record_with_detail(self.now, EventKind::Operate { node }, || format!("{method:?}"));
-        self.call(node, CallPurpose::Change, method, body);
-    }
-
-    /// Adds a machine, and returns its peer URL. It starts once the cluster has accepted it.
-    fn new_machine(&mut self) -> String {
-        self.membership.added += 1;
+    /// Adds a machine, unless the cluster is large enough.
+    pub(super) fn new_machine(&mut self) -> Option<usize> {
         let number = self.members.len();
-        let rng = &mut self.membership.rng;
-        self.members.push(members::empty_machine(&self.options, number, rng));
+        if self.membership.members.len() >= MEMBERS_MAX || number >= self.options.nodes + ADDED_MAX
+        {
+            return None;
+        }
+        self.members.push(members::empty_machine(&self.options, number, &mut self.membership.rng));
         self.served.push(false);
-        members::peer_url(number)
+        Some(number)
     }
 
     /// Records a membership change that a member has applied.
