@@ -39,13 +39,13 @@ jobs:
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run helm hosts
 
   long:
-    name: fuzzing, latency and further builds
+    name: fuzzing, latency, outages and further builds
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - run: .ci/run fuzz application raft-rs rustdoc latency
+      - run: .ci/run fuzz application raft-rs rustdoc latency faults
 
   msrv:
     name: minimum Rust version
