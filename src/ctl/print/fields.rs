@@ -218,7 +218,6 @@ impl FieldWriter<'_> {
         self.field("Leader", s.leader);
         self.field("IsLearner", s.is_learner);
         self.field("RaftIndex", s.raft_index);
-        self.field("RaftTerm", s.raft_term);
         self.field("RaftAppliedIndex", s.raft_applied_index);
         self.field("Errors", format!("[{}]", s.errors.join(" ")));
         self.quoted("Endpoint", endpoint.as_bytes());

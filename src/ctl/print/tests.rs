@@ -224,6 +224,7 @@ fn endpoint_status_output_matches_etcdctl() {
         ..Default::default()
     };
     let all = [("127.0.0.1:23790".to_owned(), s)];
+    assert_eq!(render("fields", false, &Reply::Status(&all)).matches("RaftTerm").count(), 1);
     assert_eq!(
         render("simple", false, &Reply::Status(&all)),
         "127.0.0.1:23790, 2e1259d415f2a040, 3.7.1, 3.7.0, 20 kB, 16 kB, 20%, 2.1 GB, true, false, 2, 21, 21, , , false\n"

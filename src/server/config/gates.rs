@@ -27,7 +27,7 @@ const fn beta(name: &'static str) -> Gate {
     Gate { name, stage: Stage::Beta, is_on: true, requires: None }
 }
 
-/// The gates of etcd 3.7.
+/// The gates of etcd 3.7 and 3.8.
 static GATES: &[Gate] = &[
     alpha("StopGRPCServiceOnDefrag"),
     beta("TxnModeWriteWithSharedBuffer"),
@@ -38,6 +38,7 @@ static GATES: &[Gate] = &[
     alpha("SetMemberLocalAddr"),
     beta("FastLeaseKeepAlive"),
     alpha("PriorityRequest"),
+    beta("NonBlockingDefrag"),
     alpha("AllAlpha"),
     Gate { is_on: false, ..beta("AllBeta") },
 ];
@@ -48,6 +49,7 @@ pub const NO_EFFECT: &[(&str, &str)] = &[
     ("TxnModeWriteWithSharedBuffer", "transactions copy no buffer"),
     ("FastLeaseKeepAlive", "a renewal waits only for a lease that is not known yet"),
     ("PriorityRequest", "urgent requests never wait for others"),
+    ("NonBlockingDefrag", "a defragmentation never blocks requests"),
 ];
 
 /// The feature gates, each on or off.
@@ -101,6 +103,12 @@ mod tests {
                 .contains("requires")
         );
         assert!(Gates::parse("LeaseCheckpointPersist=true,LeaseCheckpoint=true").is_ok());
+    }
+
+    #[test]
+    fn gate_of_etcd_3_8_is_accepted() {
+        assert!(Gates::parse("NonBlockingDefrag=true").is_ok());
+        assert!(Gates::parse("NonBlockingDefrag=false").is_ok());
     }
 
     #[test]

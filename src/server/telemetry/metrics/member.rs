@@ -6,7 +6,8 @@ use norn_proto::etcdserverpb::AlarmType;
 use crate::formats::prometheus::{Histogram, MetricsPage};
 
 /// Feature gates that etcd reports as enabled by default: the stable ones of this version.
-const DEFAULT_ENABLED_GATES: &[&str] = &["FastLeaseKeepAlive", "TxnModeWriteWithSharedBuffer"];
+const DEFAULT_ENABLED_GATES: &[&str] =
+    &["FastLeaseKeepAlive", "NonBlockingDefrag", "TxnModeWriteWithSharedBuffer"];
 
 /// `io_thread_ranges` counts the ranges served on I/O threads, which the node does not count.
 pub(super) fn write<R: Reader>(page: &mut MetricsPage, node: &Node<R>, io_thread_ranges: u64) {
