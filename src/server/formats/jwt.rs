@@ -9,15 +9,20 @@ use aws_lc_rs::signature::{EcdsaKeyPair, EcdsaSigningAlgorithm, Ed25519KeyPair, 
 use aws_lc_rs::signature::{RsaParameters, VerificationAlgorithm};
 use aws_lc_rs::{hmac, rsa};
 use base64::Engine as _;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use norn_go as go;
-use norn_trust::{SmallRsa, SmallRsaPublic};
+use norn_trust::{RsaPssKey, SmallRsa, SmallRsaPublic};
 use rustls::SignatureScheme;
+use serde_json::Value;
 
 #[doc(hidden)]
 pub use crate::compat::in_formats_jwt::*;
 
 const DEFAULT_TTL: Duration = Duration::from_secs(5 * 60);
+
+/// The encoding of a token's parts. As in Go, the unused bits of the last digit are ignored.
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&base64::alphabet::URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
 const INVALID: &str = "auth: invalid auth options: --auth-token";
 
@@ -119,6 +124,8 @@ enum Signer {
 enum Verifier {
     Public(UnparsedPublicKey<Vec<u8>>),
     SmallRsa(SmallRsaPublic, SignatureScheme),
+    /// The first key is several times faster, but accepts only the usual length of salt.
+    RsaPss(UnparsedPublicKey<Vec<u8>>, RsaPssKey, SignatureScheme),
     Hmac(hmac::Key),
 }
 
@@ -231,31 +238,48 @@ impl JwtProvider {
         Some(format!("{signed}.{}", BASE64.encode(signature)))
     }
 
-    /// Verifies a token. `None` if it was not signed with our key and method, or has expired.
+    /// Verifies a token. `None` if it was not signed with our key and method, has expired, or is
+    /// not valid yet.
     pub fn claims(&self, token: &str, now: Duration) -> Option<Claims> {
         self.claims_and_expiry(token, now).map(|(claims, _)| claims)
     }
 
-    /// Verifies a token, and also returns its expiry as Unix time.
+    /// Verifies a token, and also returns its expiry as Unix time. That is `Duration::MAX` for a
+    /// token that never expires.
     pub fn claims_and_expiry(&self, token: &str, now: Duration) -> Option<(Claims, Duration)> {
+        let body = self.authentic_body(token)?;
+
+        // etcd checks only these two of the registered claims. It ignores `iat`, `aud` and `iss`.
+        let not_before = time_claim(body.get("nbf"), Duration::ZERO)?;
+        let expiry = time_claim(body.get("exp"), Duration::MAX)?;
+        if now < not_before || now >= expiry {
+            return None;
+        }
+
+        let user = body.get("username")?.as_str()?.to_owned();
+        // Some libraries write every number with a fraction or an exponent.
+        let revision = body.get("revision")?;
+        let revision = revision.as_u64().or_else(|| Some(revision.as_f64()? as u64))?;
+
+        Some((Claims { user, revision }, expiry))
+    }
+
+    /// The body of a token, if it was signed with our key and method.
+    fn authentic_body(&self, token: &str) -> Option<Value> {
         let (signed, signature) = token.rsplit_once('.')?;
         let (header, body) = signed.split_once('.')?;
-        let json = |part: &str| -> Option<serde_json::Value> {
-            serde_json::from_slice(&BASE64.decode(part).ok()?).ok()
-        };
+
         // The method comes from our flags: a token must not choose how it is checked.
-        if json(header)?.get("alg")?.as_str()? != self.method
-            || !self.is_valid_signature(signed.as_bytes(), &BASE64.decode(signature).ok()?)
-        {
+        if decode_json(header)?.get("alg")?.as_str()? != self.method {
             return None;
         }
-        let body = json(body)?;
-        let end = Duration::try_from_secs_f64(body.get("exp")?.as_f64()?).ok()?;
-        if end <= now {
+
+        let signature = BASE64.decode(signature).ok()?;
+        if !self.is_valid_signature(signed.as_bytes(), &signature) {
             return None;
         }
-        let user = body.get("username")?.as_str()?.to_owned();
-        Some((Claims { user, revision: body.get("revision")?.as_u64()? }, end))
+
+        decode_json(body)
     }
 
     fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
@@ -277,6 +301,10 @@ impl JwtProvider {
         match &self.verifier {
             Verifier::Public(key) => key.verify(message, signature).is_ok(),
             Verifier::SmallRsa(key, scheme) => key.is_valid_signature(*scheme, message, signature),
+            Verifier::RsaPss(usual_salt, any_salt, scheme) => {
+                usual_salt.verify(message, signature).is_ok()
+                    || any_salt.is_valid_signature(*scheme, message, signature)
+            }
             Verifier::Hmac(key) => hmac::verify(key, message, signature).is_ok(),
         }
     }
@@ -286,16 +314,54 @@ impl SigningFamily {
     /// Makes the verifier for a public key.
     fn verifier(self, key: Vec<u8>) -> Verifier {
         let algorithm: &dyn VerificationAlgorithm = match self {
-            SigningFamily::Rsa(parameters, _, scheme) => match SmallRsaPublic::read(&key) {
-                Some(key) => return Verifier::SmallRsa(key, scheme),
-                None => parameters,
-            },
+            SigningFamily::Rsa(parameters, _, scheme) => {
+                return rsa_verifier(parameters, scheme, key);
+            }
             SigningFamily::Ecdsa(_, algorithm) => algorithm,
             SigningFamily::Ed25519 => &algorithms::ED25519,
             SigningFamily::Hmac(_) => unreachable!("a secret is not a public key"),
         };
         Verifier::Public(UnparsedPublicKey::new(algorithm, key))
     }
+}
+
+fn rsa_verifier(
+    parameters: &'static RsaParameters,
+    scheme: SignatureScheme,
+    key: Vec<u8>,
+) -> Verifier {
+    let is_pss = matches!(
+        scheme,
+        SignatureScheme::RSA_PSS_SHA256
+            | SignatureScheme::RSA_PSS_SHA384
+            | SignatureScheme::RSA_PSS_SHA512
+    );
+    if is_pss && let Some(any_salt) = RsaPssKey::parse(&key) {
+        return Verifier::RsaPss(UnparsedPublicKey::new(parameters, key), any_salt, scheme);
+    }
+
+    match SmallRsaPublic::read(&key) {
+        Some(small) => Verifier::SmallRsa(small, scheme),
+        None => Verifier::Public(UnparsedPublicKey::new(parameters, key)),
+    }
+}
+
+fn decode_json(part: &str) -> Option<Value> {
+    serde_json::from_slice(&BASE64.decode(part).ok()?).ok()
+}
+
+/// Reads the claim `exp` or `nbf` as Unix time. As in etcd, fractions of a second are dropped, and
+/// a claim of zero counts as absent. Returns `None` if the claim is not a time.
+fn time_claim(claim: Option<&Value>, if_absent: Duration) -> Option<Duration> {
+    let Some(claim) = claim else { return Some(if_absent) };
+    let seconds = claim.as_f64()?;
+
+    if seconds == 0.0 {
+        return Some(if_absent);
+    }
+
+    // Go's times have signed seconds of 64 bits. The cast turns a negative time into the epoch.
+    (seconds < i64::MAX as f64).then(|| Duration::from_secs(seconds as u64))
 }
 
 impl Signer {
@@ -366,6 +432,51 @@ mod tests {
         (file("public", key.public_key_pem()), file("private", key.serialize_pem()))
     }
 
+    /// A well-formed token for root, with the signature of another user's token. Only the check of
+    /// the signature can reject it.
+    fn forge(tokens: &JwtProvider) -> String {
+        let roots = tokens.issue(&claims(), NOW).unwrap();
+        let alices = tokens.issue(&Claims { user: "alice".to_owned(), ..claims() }, NOW).unwrap();
+
+        let (signed, _) = roots.rsplit_once('.').unwrap();
+        let (_, signature) = alices.rsplit_once('.').unwrap();
+        format!("{signed}.{signature}")
+    }
+
+    #[test]
+    fn small_rsa_key_rejects_a_forgery() {
+        let key = concat!(env!("CARGO_MANIFEST_DIR"), "/../trust/fixtures/small.key");
+
+        for method in ["RS256", "RS384", "RS512", "PS256", "PS384"] {
+            let flag = format!("jwt,sign-method={method},priv-key={key}");
+            let tokens = JwtProvider::from_flag(&flag).unwrap().unwrap();
+            let token = tokens.issue(&claims(), NOW).unwrap();
+
+            assert_eq!(tokens.claims(&token, NOW), Some(claims()), "{method}");
+            assert_eq!(tokens.claims(&forge(&tokens), NOW), None, "{method}");
+        }
+    }
+
+    #[test]
+    fn token_is_valid_from_nbf_until_before_exp() {
+        let dir = tempfile::tempdir().unwrap();
+        let (_, secret) = write_key_pair(dir.path(), &rcgen::PKCS_ED25519);
+        let flag = format!("jwt,sign-method=HS256,priv-key={secret}");
+        let tokens = JwtProvider::from_flag(&flag).unwrap().unwrap();
+
+        let header = BASE64.encode(r#"{"alg":"HS256"}"#);
+        let body = BASE64.encode(r#"{"username":"root","revision":7,"nbf":100.9,"exp":200.9}"#);
+        let signed = format!("{header}.{body}");
+        let token = format!("{signed}.{}", BASE64.encode(tokens.sign(signed.as_bytes()).unwrap()));
+
+        for (now_ms, is_valid) in
+            [(99_999, false), (100_000, true), (199_999, true), (200_000, false)]
+        {
+            let verified = tokens.claims(&token, Duration::from_millis(now_ms));
+            assert_eq!(verified.is_some(), is_valid, "at {now_ms} ms");
+        }
+    }
+
     #[test]
     fn every_method_signs_and_verifies() {
         for (methods, algorithm) in [
@@ -387,8 +498,7 @@ mod tests {
                 let token = tokens.issue(&claims(), NOW).unwrap();
                 assert_eq!(tokens.claims(&token, NOW), Some(claims()), "{method}");
                 assert_eq!(tokens.claims(&token, NOW + Duration::from_secs(60)), None);
-                let forged = token.replacen('.', ".x", 1);
-                assert_eq!(tokens.claims(&forged, NOW), None);
+                assert_eq!(tokens.claims(&forge(&tokens), NOW), None, "{method}");
                 assert!(read(&format!("priv-key={private}")).unwrap().is_some());
                 if !method.starts_with("HS") {
                     let reader = read(&format!("pub-key={public}")).unwrap().unwrap();

@@ -244,7 +244,12 @@ async fn jwt_supports_1024_bit_rsa_keys() {
         enable_auth(&client).await;
         let jwt = authenticate(&client, "root", "secret").await.unwrap();
         client.kv.clone().put(with_metadata("token", &jwt, put("a", "1"))).await.expect(method);
-        let forged = jwt.replacen('.', ".x", 1);
+
+        // Root's claims with the signature of another user's token.
+        let alices = authenticate(&client, "alice", "wonder").await.unwrap();
+        let (signed, _) = jwt.rsplit_once('.').unwrap();
+        let (_, signature) = alices.rsplit_once('.').unwrap();
+        let forged = format!("{signed}.{signature}");
         let refused = client.kv.clone().put(with_metadata("token", &forged, put("a", "2"))).await;
         assert_refused(refused, Code::Unauthenticated, "etcdserver: invalid auth token");
     }
