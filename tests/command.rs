@@ -150,8 +150,7 @@ const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/etcd-tools")
 /// Path of one of etcd's tools: the value of the variable, or the one in `TOOLS`. If it does not
 /// exist, reports the test as skipped and returns `None`.
 pub fn find_tool(variable: &str, name: &str) -> Option<PathBuf> {
-    let usual = || PathBuf::from(TOOLS).join(name);
-    let path = std::env::var_os(variable).map_or_else(usual, PathBuf::from);
+    let path = tool_path(variable, name);
     if path.exists() {
         return Some(path);
     }
@@ -160,6 +159,30 @@ pub fn find_tool(variable: &str, name: &str) -> Option<PathBuf> {
         path.display()
     ));
     None
+}
+
+/// Like [`find_tool`], for a tool that CI builds only in its long step `old-etcd`.
+///
+/// # Panics
+/// If the name of the current test does not contain that of the tool, such as `etcd_3_6`. The step
+/// selects its tests by these names.
+pub fn find_old_tool(variable: &str, name: &str) -> Option<PathBuf> {
+    let marker = name.replace(['-', '.'], "_");
+    let thread = std::thread::current();
+    let test = thread.name().unwrap_or_default();
+    assert!(test.contains(&marker), "CI would never run {test}: put {marker} into its name");
+
+    let path = tool_path(variable, name);
+    if path.exists() {
+        return Some(path);
+    }
+
+    crate::skip::leave_to_long_step("old-etcd", name);
+    None
+}
+
+fn tool_path(variable: &str, name: &str) -> PathBuf {
+    std::env::var_os(variable).map_or_else(|| Path::new(TOOLS).join(name), PathBuf::from)
 }
 
 pub fn etcdctl() -> Option<PathBuf> {

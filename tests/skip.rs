@@ -10,6 +10,9 @@ use std::sync::OnceLock;
 /// If set and not empty, a skipped test fails. `.ci/run` sets it.
 const FAIL_ON_SKIP: &str = "NORN_FAIL_ON_SKIP";
 
+/// The name of the long step of `.ci/run` that runs these tests, if one does.
+const LONG_STEP: &str = "NORN_LONG_STEP";
+
 /// Reports that the current test is skipped. `reason` names what is missing, and how to get it.
 ///
 /// # Panics
@@ -23,6 +26,18 @@ pub fn skip(reason: &str) {
         let line = format!("SKIPPED: {}: {reason}\n", thread.name().unwrap_or("a test"));
         let log = std::fs::File::options().create(true).append(true).open(path);
         log.and_then(|mut log| log.write_all(line.as_bytes())).expect("NORN_SKIP_LOG is writable");
+    }
+}
+
+/// Reports that the current test is skipped, because only the long step `step` of `.ci/run` builds
+/// what it needs. Only in that step does this count as a check that could not run.
+pub fn leave_to_long_step(step: &str, missing: &str) {
+    let reason = format!("{missing} is missing: run .ci/run {step}");
+
+    if std::env::var_os(LONG_STEP).is_some_and(|running| running == step) {
+        skip(&reason);
+    } else {
+        let _ = summary().write_all(format!("{reason}\n").as_bytes());
     }
 }
 

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use norn_tests::cluster::initial_cluster;
-use norn_tests::command::{find_tool, run};
+use norn_tests::command::{find_old_tool, run};
 use norn_tests::req::*;
 use norn_tests::{Cluster, Server, ServerSetup};
 
@@ -66,9 +66,7 @@ fn restore_member(server: &Server, backup: &Path, program: Option<&Path>, size: 
 }
 
 /// The old entries would be applied to the restored keys a second time.
-#[tokio::test]
-async fn restored_member_refuses_the_old_wal() {
-    let old_etcdctl = find_tool("NORN_TEST_ETCDCTL_3_4", "etcdctl-3.4");
+async fn assert_restored_member_refuses_the_old_wal(program: Option<&Path>) {
     // Whether the old WAL is from a restore too, and the size and token of the new cluster.
     let cases = [
         (false, 1, DEFAULT_TOKEN),
@@ -78,39 +76,49 @@ async fn restored_member_refuses_the_old_wal() {
         (true, 1, "new"),
         (true, 3, DEFAULT_TOKEN),
     ];
-    for program in [None].into_iter().chain(old_etcdctl.as_deref().map(Some)) {
-        for (was_restored, size, token) in cases {
-            println!("{program:?}, restored before: {was_restored}, {size} members, {token}");
-            let (mut server, backup) = stopped_server().await;
-            if was_restored {
-                server.wipe();
-                restore_member(&server, &backup, program, 1, DEFAULT_TOKEN);
-                server.launch();
-                server.wait_ready();
-                fill(&server.client(), 3).await;
-                server.kill();
-            }
-            let old = server.dir().join("old");
-            fs::rename(server.data_dir(), &old).unwrap();
-            restore_member(&server, &backup, program, size, token);
-            server.setup.flags.push(format!("--wal-dir={}", old.join("member/wal").display()));
-            let before = read_tree(&old);
-            server.launch();
-            server.wait_log("pass the --wal-dir that the restore has written");
-            assert!(!server.wait_exit(TIMEOUT).success());
-            assert!(before == read_tree(&old), "the old WAL has changed");
-            *server.setup.flags.last_mut().unwrap() = "--force-new-cluster".to_owned();
+
+    for (was_restored, size, token) in cases {
+        println!("restored before: {was_restored}, {size} members, {token}");
+        let (mut server, backup) = stopped_server().await;
+        if was_restored {
+            server.wipe();
+            restore_member(&server, &backup, program, 1, DEFAULT_TOKEN);
             server.launch();
             server.wait_ready();
-            assert_has_keys(&server.client(), 3).await;
+            fill(&server.client(), 3).await;
+            server.kill();
         }
+        let old = server.dir().join("old");
+        fs::rename(server.data_dir(), &old).unwrap();
+        restore_member(&server, &backup, program, size, token);
+        server.setup.flags.push(format!("--wal-dir={}", old.join("member/wal").display()));
+        let before = read_tree(&old);
+        server.launch();
+        server.wait_log("pass the --wal-dir that the restore has written");
+        assert!(!server.wait_exit(TIMEOUT).success());
+        assert!(before == read_tree(&old), "the old WAL has changed");
+        *server.setup.flags.last_mut().unwrap() = "--force-new-cluster".to_owned();
+        server.launch();
+        server.wait_ready();
+        assert_has_keys(&server.client(), 3).await;
     }
+}
+
+#[tokio::test]
+async fn restored_member_refuses_the_old_wal() {
+    assert_restored_member_refuses_the_old_wal(None).await;
+}
+
+#[tokio::test]
+async fn member_restored_by_etcdctl_3_4_refuses_the_old_wal() {
+    let Some(program) = find_old_tool("NORN_TEST_ETCDCTL_3_4", "etcdctl-3.4") else { return };
+    assert_restored_member_refuses_the_old_wal(Some(&program)).await;
 }
 
 /// A crash has left the imported database beside the store. It still has the old members.
 #[tokio::test]
 async fn interrupted_first_start_after_a_restore_by_etcdctl_3_4_is_repeated() {
-    let Some(program) = find_tool("NORN_TEST_ETCDCTL_3_4", "etcdctl-3.4") else { return };
+    let Some(program) = find_old_tool("NORN_TEST_ETCDCTL_3_4", "etcdctl-3.4") else { return };
     let (mut server, backup) = stopped_server().await;
     server.wipe();
     restore_member(&server, &backup, Some(&program), 1, "new");

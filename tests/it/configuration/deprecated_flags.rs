@@ -1,7 +1,12 @@
 //! Flags of etcd 3.5 and 3.6 that etcd 3.7 has removed.
 
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
 use norn_server::config::flags::{FlagsError, parse};
 use norn_server::config::{MemberConfig, file};
+use norn_tests::command::{find_old_tool, find_tool, run};
 
 fn config(args: &[&str], env: &[(&str, &str)]) -> Result<MemberConfig, FlagsError> {
     let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
@@ -79,27 +84,31 @@ fn v2_flags_are_accepted_only_if_they_turn_v2_off() {
     }
 }
 
-/// The flags are taken from the help of the real programs.
-#[test]
-fn every_flag_of_etcd_3_5_and_3_6_is_accepted() {
-    use norn_tests::command::{find_tool, run};
+/// The flags are taken from the help of the real program.
+fn assert_every_flag_is_accepted(etcd: &Path) {
+    let help = run(Command::new(etcd).arg("--help"), Duration::from_secs(30));
+    let help = help.stdout + &help.stderr;
     let flag = regex::Regex::new(r"(?m)^\s+(--[a-z0-9-]+)").unwrap();
-    for (variable, name) in [("NORN_TEST_ETCD_3_5", "etcd-3.5"), ("NORN_TEST_ETCD_3_6", "etcd-3.6")]
-    {
-        let Some(etcd) = find_tool(variable, name) else { return };
-        let help =
-            run(std::process::Command::new(etcd).arg("--help"), std::time::Duration::from_secs(30));
-        let help = help.stdout + &help.stderr;
-        let flags: Vec<&str> =
-            flag.captures_iter(&help).map(|found| found.extract::<1>().1[0]).collect();
-        let is_accepted = |flag: &str| {
-            let values = [
-                "", "false", "off", "1", "1s", "new", "exit", "periodic", "basic", "zap", "json",
-                "array",
-            ];
-            values.iter().any(|value| parse(&[format!("{flag}={value}")], []).is_ok())
-        };
-        let refused: Vec<_> = flags.iter().filter(|flag| !is_accepted(flag)).collect();
-        assert!(flags.len() > 80 && refused.is_empty(), "{name}: {refused:?} of {}", flags.len());
-    }
+    let flags: Vec<&str> =
+        flag.captures_iter(&help).map(|found| found.extract::<1>().1[0]).collect();
+
+    let values =
+        ["", "false", "off", "1", "1s", "new", "exit", "periodic", "basic", "zap", "json", "array"];
+    let is_accepted =
+        |flag: &str| values.iter().any(|value| parse(&[format!("{flag}={value}")], []).is_ok());
+
+    let refused: Vec<_> = flags.iter().filter(|flag| !is_accepted(flag)).collect();
+    assert!(flags.len() > 80 && refused.is_empty(), "{refused:?} of {}", flags.len());
+}
+
+#[test]
+fn every_flag_of_etcd_3_5_is_accepted() {
+    let Some(etcd) = find_tool("NORN_TEST_ETCD_3_5", "etcd-3.5") else { return };
+    assert_every_flag_is_accepted(&etcd);
+}
+
+#[test]
+fn every_flag_of_etcd_3_6_is_accepted() {
+    let Some(etcd) = find_old_tool("NORN_TEST_ETCD_3_6", "etcd-3.6") else { return };
+    assert_every_flag_is_accepted(&etcd);
 }

@@ -114,7 +114,7 @@ impl Drop for BrowserPage {
 /// Path of Chromium. `None`: the page or Chromium is missing, which is printed.
 fn find_chromium() -> Option<PathBuf> {
     if !PathBuf::from(PAGE).exists() {
-        norn_tests::skip::skip(&format!("{PAGE} is missing: run .ci/playground"));
+        norn_tests::skip::leave_to_long_step("playground", "the page of the playground");
         return None;
     }
     let path = std::env::var_os("PATH").unwrap_or_default();

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use norn_tests::command::{etcdutl, find_tool, run, server_path};
+use norn_tests::command::{etcdutl, find_old_tool, find_tool, run, server_path};
 use norn_tests::mvccpb::KeyValue;
 use norn_tests::poll::until;
 use norn_tests::req::*;
@@ -293,10 +293,10 @@ async fn recorded_etcd_data_dir_opens_with_same_hash() {
 /// Compares the log by entries, and the database by records, with the database that etcd itself
 /// makes of the log.
 #[tokio::test]
-async fn etcds_dump_tools_read_what_norn_wrote() {
+async fn etcd_dump_logs_and_etcd_dump_db_read_what_norn_wrote() {
     let etcd = find_tool("NORN_TEST_ETCD", "etcd");
-    let logs = find_tool("NORN_TEST_ETCD_DUMP_LOGS", "etcd-dump-logs");
-    let db = find_tool("NORN_TEST_ETCD_DUMP_DB", "etcd-dump-db");
+    let logs = find_old_tool("NORN_TEST_ETCD_DUMP_LOGS", "etcd-dump-logs");
+    let db = find_old_tool("NORN_TEST_ETCD_DUMP_DB", "etcd-dump-db");
     let (Some(etcd), Some(logs), Some(db)) = (etcd, logs, db) else { return };
     let (mut case, _) = RecoveryCase::new(Server::start(), &mut Rng::new(4), 150, 0, "norn").await;
     let opened = case.open(server_path(), |_| ()).await;

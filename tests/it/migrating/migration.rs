@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use norn_tests::cluster::initial_cluster;
-use norn_tests::command::{find_tool, finish, nornctl_path, run, server_path};
+use norn_tests::command::{find_old_tool, find_tool, finish, nornctl_path, run, server_path};
 use norn_tests::http::get;
 use norn_tests::poll::{exit_within, until};
 use norn_tests::{Cluster, Server, ServerSetup, req};
@@ -126,14 +126,14 @@ async fn a_cluster_moves_from_etcd_to_norn_and_back_under_load() {
 
 #[tokio::test]
 async fn a_cluster_of_etcd_3_6_moves_to_norn_and_back_under_load() {
-    let Some(etcd) = find_tool("NORN_TEST_ETCD_3_6", "etcd-3.6") else { return };
+    let Some(etcd) = find_old_tool("NORN_TEST_ETCD_3_6", "etcd-3.6") else { return };
     move_to_norn_and_back(etcd, "3.6.0").await;
 }
 
 /// Its log is still complete, with the entry that has set version 3.7.
 #[tokio::test]
 async fn an_idle_cluster_moves_to_etcd_3_6() {
-    let Some(etcd) = find_tool("NORN_TEST_ETCD_3_6", "etcd-3.6") else { return };
+    let Some(etcd) = find_old_tool("NORN_TEST_ETCD_3_6", "etcd-3.6") else { return };
     let mut cluster = Cluster::start(1);
     wait_version(&cluster.servers[0], "3.7.0");
     let mut command = Command::new(nornctl_path());

@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use norn_tests::command::{Output, find_tool, nornctl_path, nornutl_path, run, server_path};
+use norn_tests::command::{
+    Output, find_old_tool, find_tool, nornctl_path, nornutl_path, run, server_path,
+};
 use norn_tests::http::get;
 use norn_tests::poll::until;
 use norn_tests::{Cluster, Server, ServerSetup, req};
@@ -15,10 +17,9 @@ const WILL_RISE: &str = "the cluster version will rise";
 fn etcd(version: &str) -> Option<PathBuf> {
     match version {
         "3.7" => find_tool("NORN_TEST_ETCD", "etcd"),
-        _ => find_tool(
-            &format!("NORN_TEST_ETCD_{}", version.replace('.', "_")),
-            &format!("etcd-{version}"),
-        ),
+        "3.6" => find_old_tool("NORN_TEST_ETCD_3_6", "etcd-3.6"),
+        "3.5" => find_tool("NORN_TEST_ETCD_3_5", "etcd-3.5"),
+        _ => panic!("there is no etcd {version} among the tools"),
     }
 }
 
@@ -154,8 +155,8 @@ async fn version_rises_only_when_the_flag_is_removed() {
     server.wait_log("already above --max-cluster-version");
 }
 
-#[tokio::test]
-async fn backup_of_norn_reaches_every_etcd() {
+async fn backup_of_norn_reaches(version: &str) {
+    let Some(etcd) = etcd(version) else { return };
     let mut cluster = Cluster::start_with(1, &ServerSetup::single_member());
     write(&cluster, "norn").await;
     let server = &cluster.servers[0];
@@ -163,25 +164,35 @@ async fn backup_of_norn_reaches_every_etcd() {
     let mut save = Command::new(nornctl_path());
     run(save.args(["--endpoints", &server.client_url(), "snapshot", "save"]).arg(&backup), TIMEOUT)
         .ok();
-    for version in ["3.5", "3.6", "3.7"] {
-        let Some(etcd) = etcd(version) else { return };
-        let server = &mut cluster.servers[0];
-        server.kill();
-        server.wipe();
-        let (peer, mut restore) = (server.peer_port.url(), Command::new(nornutl_path()));
-        restore.args(["snapshot", "restore", "--name=n1", "--initial-advertise-peer-urls", &peer]);
-        restore
-            .arg(format!("--initial-cluster=n1={peer}"))
-            .arg("--data-dir")
-            .arg(server.data_dir());
-        run(restore.arg(&backup), TIMEOUT).ok();
-        for wrong in ["3.4", "3.8", "three"] {
-            assert!(!export(server, &["--target-version", wrong]).status.success());
-        }
-        switch_to_etcd(server, &etcd, &["--target-version", version]);
-        crate::security::tls::start_all(&mut cluster);
-        assert_keys(&cluster, 1).await;
+
+    let server = &mut cluster.servers[0];
+    server.kill();
+    server.wipe();
+    let (peer, mut restore) = (server.peer_port.url(), Command::new(nornutl_path()));
+    restore.args(["snapshot", "restore", "--name=n1", "--initial-advertise-peer-urls", &peer]);
+    restore.arg(format!("--initial-cluster=n1={peer}")).arg("--data-dir").arg(server.data_dir());
+    run(restore.arg(&backup), TIMEOUT).ok();
+    for wrong in ["3.4", "3.8", "three"] {
+        assert!(!export(server, &["--target-version", wrong]).status.success());
     }
+    switch_to_etcd(server, &etcd, &["--target-version", version]);
+    crate::security::tls::start_all(&mut cluster);
+    assert_keys(&cluster, 1).await;
+}
+
+#[tokio::test]
+async fn backup_of_norn_reaches_etcd_3_5() {
+    backup_of_norn_reaches("3.5").await;
+}
+
+#[tokio::test]
+async fn backup_of_norn_reaches_etcd_3_6() {
+    backup_of_norn_reaches("3.6").await;
+}
+
+#[tokio::test]
+async fn backup_of_norn_reaches_etcd_3_7() {
+    backup_of_norn_reaches("3.7").await;
 }
 
 #[tokio::test]

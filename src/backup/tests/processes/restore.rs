@@ -5,7 +5,7 @@ use std::process::Command;
 
 use norn_client::method;
 use norn_proto::etcdserverpb as pb;
-use norn_tests::command::{etcdutl, find_tool, nornutl_path, run, server_path};
+use norn_tests::command::{etcdutl, find_old_tool, find_tool, nornutl_path, run, server_path};
 use norn_tests::{Server, req};
 
 use crate::support::{Backup, Kv, TIMEOUT, restore_server, start};
@@ -110,7 +110,7 @@ fn restores_of_etcd_3_7_have_its_hash() {
 
 #[test]
 fn restores_of_etcd_3_6_have_its_hash() {
-    let Some(etcd) = find_tool("NORN_TEST_ETCD_3_6", "etcd-3.6") else { return };
+    let Some(etcd) = find_old_tool("NORN_TEST_ETCD_3_6", "etcd-3.6") else { return };
     restores_equal_the_cluster(&etcd, nornutl_path());
 }
 
