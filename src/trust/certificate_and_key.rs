@@ -39,7 +39,7 @@ impl KeyPairPaths {
         let signing = private_key(key_file).map_err(|error| LoadError::invalid(key, error))?;
         let public = signing.public_key();
         let public = public.as_ref().map_or(&[][..], |public| public.as_ref());
-        if !leaf.key.matches(public) {
+        if leaf.key.info != public {
             let (cert, key) = (cert.clone(), key.clone());
             return Err(match leaf.key.has_same_algorithm(public) {
                 true => LoadError::KeyMismatch { cert, key },

@@ -120,3 +120,18 @@ pub enum ParseError {
     #[error("x509: IP constraint contained value of length {length}")]
     IpConstraint { length: usize },
 }
+
+impl ParseError {
+    pub(crate) fn malformed(field: &'static str) -> ParseError {
+        ParseError::Encoding(Arc::new(InvalidField(field)))
+    }
+
+    pub(crate) fn public_key(field: &'static str) -> ParseError {
+        ParseError::PublicKey(Arc::new(InvalidField(field)))
+    }
+}
+
+/// Names the part of a certificate that cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid {0}")]
+pub(crate) struct InvalidField(pub(crate) &'static str);

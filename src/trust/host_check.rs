@@ -29,7 +29,7 @@ impl Certificate {
     /// # Errors
     /// The certificate is not valid for the host. The message is Go's.
     pub fn verify_host(&self, host: &str) -> Result<(), HostError> {
-        if let Ok(address) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
+        if let Ok(address) = without_brackets(host).parse::<IpAddr>() {
             let address = address.to_canonical();
             if self.ip_addresses.iter().any(|own| own.to_canonical() == address) {
                 return Ok(());
@@ -55,7 +55,7 @@ impl Certificate {
     }
 
     fn matches_legacy_common_name(&self, host: &str) -> bool {
-        !self.has_alternative_names
+        self.alternative_names().encoded.is_empty()
             && self.common_name.as_deref().is_some_and(|name| matches_pattern(host, name))
     }
 }
@@ -73,18 +73,32 @@ fn describe_mismatch<T: Display>(what: &str, own: &[T], host: &T) -> String {
     }
 }
 
+fn without_brackets(host: &str) -> &str {
+    host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host)
+}
+
 /// Whether a host matches a pattern. A wildcard matches exactly the leftmost label.
 fn matches_pattern(host: &str, pattern: &str) -> bool {
-    let host = host.strip_suffix('.').unwrap_or(host);
-    if host.is_empty() || pattern == "*" {
-        return false;
+    let relative_host = host.strip_suffix('.').unwrap_or(host);
+    let wildcard_parent = pattern.strip_prefix("*.");
+
+    // Go compares names that are not valid host names literally.
+    if !is_host_name(relative_host) || !is_host_name(wildcard_parent.unwrap_or(pattern)) {
+        return !matches!(host, "" | ".") && host.eq_ignore_ascii_case(pattern);
     }
-    match (pattern.strip_prefix("*."), host.split_once('.')) {
-        (Some(pattern), Some((first, rest))) => {
-            !first.is_empty() && rest.eq_ignore_ascii_case(pattern)
-        }
-        _ => host.eq_ignore_ascii_case(pattern),
+
+    match (wildcard_parent, relative_host.split_once('.')) {
+        (Some(wildcard_parent), Some((_, parent))) => parent.eq_ignore_ascii_case(wildcard_parent),
+        _ => relative_host.eq_ignore_ascii_case(pattern),
     }
+}
+
+fn is_host_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    let is_label =
+        |label: &str| !label.is_empty() && !label.starts_with('-') && label.bytes().all(is_allowed);
+
+    name.split('.').all(is_label)
 }
 
 #[cfg(test)]

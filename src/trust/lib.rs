@@ -3,24 +3,33 @@
 //! The rules are those of Go's `crypto/tls` and `crypto/x509`, because etcd's servers and clients
 //! follow them. Operators who migrate from etcd bring old certificates and search the log for
 //! familiar messages. `rustls` implements the protocol. Its own verifier, `webpki`, targets the
-//! public web and rejects many certificates from private CAs.
+//! public web and rejects many certificates from private CAs, so it is consulted only with
+//! [`Verification::Strict`].
 
 mod certificate;
 mod certificate_and_key;
 mod compat;
 mod constraints;
+mod der;
 mod error;
 mod error_messages;
+mod extensions;
 mod host_check;
+mod key;
+mod name_syntax;
 mod pem;
+mod policies;
+mod policy_validation;
 mod private_key;
 mod reloading;
 mod reloading_trust_store;
 mod revocation_list;
+mod rsa_pss;
 mod signature;
 mod small_rsa;
 mod trust_store;
 mod verifier;
+mod webpki;
 
 pub use certificate::Certificate;
 pub use certificate_and_key::{KeyPairPaths, ReloadingKeyPair};
@@ -29,9 +38,10 @@ pub use host_check::HostError;
 pub use pem::{Block, blocks};
 pub use reloading_trust_store::ReloadingTrustStore;
 pub use revocation_list::RevocationList;
+pub use rsa_pss::RsaPssKey;
 pub use small_rsa::{SmallRsa, SmallRsaPublic};
 pub use trust_store::{Purpose, TrustStore, VerifyError};
-pub use verifier::{CertPolicy, CertVerifier};
+pub use verifier::{CertPolicy, CertVerifier, Verification};
 
 #[doc(hidden)]
 pub use compat::*;

@@ -1,24 +1,29 @@
 //! Checks signatures of certificates and of handshakes.
 
-use std::sync::Arc;
-
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::pki_types::alg_id;
+use rustls::pki_types::{AlgorithmIdentifier, SignatureVerificationAlgorithm, alg_id};
 use rustls::{CertificateError, DigitallySignedStruct, Error, PeerMisbehaved, SignatureScheme};
-use x509_parser::der_parser::asn1_rs::{Any, FromDer as _};
-use x509_parser::public_key::PublicKey;
-use x509_parser::x509::SubjectPublicKeyInfo;
 
-use crate::error::ParseError;
+use crate::der::{self, Algorithm, Reader};
+use crate::key::{Key, KeyKind};
 use crate::{provider, small_rsa};
 
 /// Smallest RSA key in bits for `aws-lc-rs`. Smaller ones are left to [`small_rsa`].
 const AWS_LC_RSA_BITS_MIN: usize = 2_048;
-pub const RSA_BITS_MAX: usize = 8_192;
+pub(crate) const RSA_BITS_MAX: usize = 8_192;
+
+/// The OID 1.2.840.113549.1.1, below which are the algorithms with RSA.
+const PKCS1: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1];
+/// The OID 1.2.840.10045.4, below which are the algorithms with ECDSA.
+const ECDSA: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 4];
+/// The OID 2.16.840.1.101.3.4.2, below which are the SHA-2 hashes.
+const SHA2: &[u8] = &[0x60, 0x86, 0x48, 1, 101, 3, 4, 2];
+/// The OID 1.3.101.112.
+const ED25519: &[u8] = &[0x2b, 101, 112];
 
 /// Why the signature of a certificate is rejected. The messages are Go's.
 #[derive(Debug, thiserror::Error)]
-pub enum SignatureError {
+pub(crate) enum SignatureError {
     #[error("x509: invalid signature: parent certificate cannot sign this kind of certificate")]
     NotAnAuthority,
     #[error("x509: cannot verify signature: insecure algorithm {0}")]
@@ -31,86 +36,40 @@ pub enum SignatureError {
     Invalid,
 }
 
-/// A public key from a certificate.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Key {
-    /// The whole `SubjectPublicKeyInfo`.
-    info: Vec<u8>,
-    /// The key algorithm: the content of an `AlgorithmIdentifier`.
-    algorithm: Vec<u8>,
-    bits: Vec<u8>,
-    pub rsa_bits: Option<usize>,
-}
-
 impl Key {
-    /// # Errors
-    /// The key is malformed. The message is Go's.
-    pub fn read(info: &SubjectPublicKeyInfo<'_>) -> Result<Key, ParseError> {
-        let algorithm = spki_algorithm(info.raw).ok_or(ParseError::KeyInfo)?;
-        let rsa_bits = match info.parsed() {
-            Ok(PublicKey::RSA(_)) if algorithm != alg_id::RSA_ENCRYPTION.as_ref() => {
-                return Err(ParseError::RsaParameters);
-            }
-            Ok(PublicKey::RSA(key)) => {
-                let modulus = key.modulus.iter().skip_while(|byte| **byte == 0);
-                let first = modulus.clone().next().map_or(0, |byte| byte.leading_zeros() as usize);
-                Some(modulus.count() * 8 - first)
-            }
-            Ok(_) => None,
-            Err(error) => return Err(ParseError::PublicKey(Arc::new(error))),
-        };
-        let bits = info.subject_public_key.data.to_vec();
-        Ok(Key { info: info.raw.to_vec(), algorithm: algorithm.to_vec(), bits, rsa_bits })
-    }
-
-    /// Whether `info` is this key.
-    pub fn matches(&self, info: &[u8]) -> bool {
-        self.info == info
-    }
-
-    /// Whether `info` is a key for the same algorithm.
-    pub fn has_same_algorithm(&self, info: &[u8]) -> bool {
-        spki_algorithm(info) == Some(&self.algorithm)
-    }
-
     fn is_small_rsa(&self) -> bool {
-        self.rsa_bits.is_some_and(|bits| bits < AWS_LC_RSA_BITS_MIN)
+        matches!(self.kind, KeyKind::Rsa { bits } if bits < AWS_LC_RSA_BITS_MIN)
+    }
+
+    fn suits(&self, algorithm: &dyn SignatureVerificationAlgorithm) -> bool {
+        self.kind.algorithm_id() == Some(algorithm.public_key_alg_id())
     }
 
     /// Verifies a certificate's signature. `algorithm_id` is the signature algorithm named in the
     /// certificate.
-    ///
-    /// # Errors
-    /// The signature is invalid, or its algorithm is insecure or unknown. The message is Go's.
-    pub fn verify_signature(
+    pub(crate) fn verify_signature(
         &self,
         algorithm_id: &[u8],
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), SignatureError> {
-        let wrong = || match self.rsa_bits {
-            Some(_) => SignatureError::InvalidRsa,
-            None => SignatureError::Invalid,
+        let (algorithm_id, scheme) = identify(algorithm_id)?;
+
+        let is_valid = if self.is_small_rsa() {
+            small_rsa::is_valid_signature(&self.bytes, scheme, message, signature)
+        } else {
+            let algorithms = provider().signature_verification_algorithms.all;
+            let algorithm = algorithms
+                .iter()
+                .find(|known| known.signature_alg_id() == algorithm_id && self.suits(**known))
+                .ok_or(SignatureError::UnknownAlgorithm)?;
+            algorithm.verify_signature(&self.bytes, message, signature).is_ok()
         };
-        if let Some((_, name)) = INSECURE.iter().find(|(oid, _)| algorithm_id.starts_with(oid)) {
-            return Err(SignatureError::InsecureAlgorithm(name));
-        }
-        if self.is_small_rsa()
-            && let Some((_, scheme)) = RSA.iter().find(|(id, _)| id.as_ref() == algorithm_id)
-        {
-            return match small_rsa::is_valid_signature(&self.bits, *scheme, message, signature) {
-                true => Ok(()),
-                false => Err(wrong()),
-            };
-        }
-        let algorithms = provider().signature_verification_algorithms.all;
-        let mut known =
-            algorithms.iter().filter(|known| *known.signature_alg_id() == *algorithm_id);
-        match known.find(|known| *known.public_key_alg_id() == *self.algorithm) {
-            Some(known) => {
-                known.verify_signature(&self.bits, message, signature).map_err(|_| wrong())
-            }
-            None => Err(SignatureError::UnknownAlgorithm),
+
+        match self.kind {
+            _ if is_valid => Ok(()),
+            KeyKind::Rsa { .. } => Err(SignatureError::InvalidRsa),
+            _ => Err(SignatureError::Invalid),
         }
     }
 
@@ -119,7 +78,7 @@ impl Key {
     /// # Errors
     /// The signature was made with another key, or with an algorithm that this version of TLS does
     /// not have.
-    pub fn verify_handshake_signature(
+    pub(crate) fn verify_handshake_signature(
         &self,
         is_tls13: bool,
         message: &[u8],
@@ -134,45 +93,108 @@ impl Key {
         if is_tls13 && is_pkcs1 {
             return Err(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme.into());
         }
+
         let is_valid = if self.is_small_rsa() {
-            small_rsa::is_valid_signature(&self.bits, signed.scheme, message, signed.signature())
+            small_rsa::is_valid_signature(&self.bytes, signed.scheme, message, signed.signature())
         } else {
-            let schemes = provider().signature_verification_algorithms.mapping;
-            let known = schemes.iter().find(|(scheme, _)| *scheme == signed.scheme);
-            let known = known.map_or(&[][..], |(_, algorithms)| algorithms);
-            // TLS 1.3 allows only one curve for each hash. That one is the first.
-            let known = if is_tls13 { &known[..known.len().min(1)] } else { known };
-            known.iter().any(|known| {
-                *known.public_key_alg_id() == *self.algorithm
-                    && known.verify_signature(&self.bits, message, signed.signature()).is_ok()
+            handshake_algorithms(signed.scheme, is_tls13).iter().any(|algorithm| {
+                self.suits(*algorithm)
+                    && algorithm.verify_signature(&self.bytes, message, signed.signature()).is_ok()
             })
         };
-        match is_valid {
-            true => Ok(HandshakeSignatureValid::assertion()),
-            false => Err(CertificateError::BadSignature.into()),
+
+        if is_valid {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
         }
     }
 }
 
-/// Extracts the algorithm identifier from a `SubjectPublicKeyInfo`.
-fn spki_algorithm(info: &[u8]) -> Option<&[u8]> {
-    let (_, info) = Any::from_der(info).ok()?;
-    let (_, algorithm) = Any::from_der(info.data).ok()?;
-    Some(algorithm.data)
+fn handshake_algorithms(
+    scheme: SignatureScheme,
+    is_tls13: bool,
+) -> &'static [&'static dyn SignatureVerificationAlgorithm] {
+    let schemes = provider().signature_verification_algorithms.mapping;
+
+    match schemes.iter().find(|(known, _)| *known == scheme) {
+        // TLS 1.3 allows only one curve for each hash. That one is the first.
+        Some((_, algorithms)) if is_tls13 => &algorithms[..algorithms.len().min(1)],
+        Some((_, algorithms)) => algorithms,
+        None => &[],
+    }
 }
 
-const RSA: [(rustls::pki_types::AlgorithmIdentifier, SignatureScheme); 6] = [
-    (alg_id::RSA_PKCS1_SHA256, SignatureScheme::RSA_PKCS1_SHA256),
-    (alg_id::RSA_PKCS1_SHA384, SignatureScheme::RSA_PKCS1_SHA384),
-    (alg_id::RSA_PKCS1_SHA512, SignatureScheme::RSA_PKCS1_SHA512),
-    (alg_id::RSA_PSS_SHA256, SignatureScheme::RSA_PSS_SHA256),
-    (alg_id::RSA_PSS_SHA384, SignatureScheme::RSA_PSS_SHA384),
-    (alg_id::RSA_PSS_SHA512, SignatureScheme::RSA_PSS_SHA512),
-];
+/// A signature algorithm, by the two names that `rustls` has for it.
+type KnownAlgorithm = (AlgorithmIdentifier, SignatureScheme);
 
-/// Identifiers of insecure algorithms: 1.2.840.113549.1.1.4 and .5, and 1.2.840.10045.4.1.
-const INSECURE: [(&[u8], &str); 3] = [
-    (&[6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 4], "MD5-RSA"),
-    (&[6, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 5], "SHA1-RSA"),
-    (&[6, 7, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 1], "ECDSA-SHA1"),
-];
+/// Identifies the signature algorithm of a certificate. CAs encode the same algorithm in several
+/// ways, so comparing the bytes is not enough.
+fn identify(algorithm_id: &[u8]) -> Result<KnownAlgorithm, SignatureError> {
+    use SignatureScheme as Scheme;
+
+    let algorithm = Algorithm::parse(algorithm_id).ok_or(SignatureError::UnknownAlgorithm)?;
+
+    if let Some(suffix) = algorithm.oid.strip_prefix(PKCS1) {
+        return match suffix {
+            [4] => Err(SignatureError::InsecureAlgorithm("MD5-RSA")),
+            [5] => Err(SignatureError::InsecureAlgorithm("SHA1-RSA")),
+            [10] => identify_pss(algorithm.parameters).ok_or(SignatureError::UnknownAlgorithm),
+            [11] => Ok((alg_id::RSA_PKCS1_SHA256, Scheme::RSA_PKCS1_SHA256)),
+            [12] => Ok((alg_id::RSA_PKCS1_SHA384, Scheme::RSA_PKCS1_SHA384)),
+            [13] => Ok((alg_id::RSA_PKCS1_SHA512, Scheme::RSA_PKCS1_SHA512)),
+            _ => Err(SignatureError::UnknownAlgorithm),
+        };
+    }
+
+    if let Some(suffix) = algorithm.oid.strip_prefix(ECDSA) {
+        return match suffix {
+            [1] => Err(SignatureError::InsecureAlgorithm("ECDSA-SHA1")),
+            [3, 2] => Ok((alg_id::ECDSA_SHA256, Scheme::ECDSA_NISTP256_SHA256)),
+            [3, 3] => Ok((alg_id::ECDSA_SHA384, Scheme::ECDSA_NISTP384_SHA384)),
+            [3, 4] => Ok((alg_id::ECDSA_SHA512, Scheme::ECDSA_NISTP521_SHA512)),
+            _ => Err(SignatureError::UnknownAlgorithm),
+        };
+    }
+
+    if algorithm.oid == ED25519 && algorithm.parameters.is_empty() {
+        return Ok((alg_id::ED25519, Scheme::ED25519));
+    }
+
+    Err(SignatureError::UnknownAlgorithm)
+}
+
+/// Go accepts RSA-PSS only with the same hash for the message and the mask, and with a salt of that
+/// hash's length.
+fn identify_pss(parameters: &[u8]) -> Option<KnownAlgorithm> {
+    const MGF1: &[u8] = &[8];
+
+    let mut fields = Reader::new(parameters).nested(der::SEQUENCE)?;
+    let hash = read_hash(fields.nested(der::constructed(0))?)?;
+    let mask = Algorithm::parse(fields.nested(der::constructed(1))?.contents(der::SEQUENCE)?)?;
+    let salt_len = fields.nested(der::constructed(2))?.integer(der::INTEGER)?;
+
+    let mask_hash = read_hash(Reader::new(mask.parameters))?;
+    if mask.oid.strip_prefix(PKCS1)? != MGF1 || mask_hash != hash {
+        return None;
+    }
+
+    // The trailer field has only one valid value.
+    let mut trailer = fields.optional(der::constructed(3))?;
+    if !trailer.is_empty() && trailer.integer(der::INTEGER)? != 1 {
+        return None;
+    }
+
+    match (hash.strip_prefix(SHA2)?, salt_len) {
+        ([1], 32) => Some((alg_id::RSA_PSS_SHA256, SignatureScheme::RSA_PSS_SHA256)),
+        ([2], 48) => Some((alg_id::RSA_PSS_SHA384, SignatureScheme::RSA_PSS_SHA384)),
+        ([3], 64) => Some((alg_id::RSA_PSS_SHA512, SignatureScheme::RSA_PSS_SHA512)),
+        _ => None,
+    }
+}
+
+/// Returns the OID of a hash algorithm, whose parameters may be absent or `NULL`.
+fn read_hash(mut field: Reader<'_>) -> Option<&[u8]> {
+    let algorithm = Algorithm::parse(field.contents(der::SEQUENCE)?)?;
+    matches!(algorithm.parameters, [] | der::NULL).then_some(algorithm.oid)
+}

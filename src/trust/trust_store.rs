@@ -1,17 +1,26 @@
 //! The trust store and certificate chain verification, following Go's rules.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 
 use rustls::DistinguishedName;
 
 use crate::constraints::Violation;
 use crate::error::LoadError;
+use crate::policy_validation::has_valid_policies;
 use crate::signature::SignatureError;
+use crate::webpki::WebPkiVerifiers;
 use crate::{Certificate, pem, read_file};
 
 /// Maximum number of signature checks per verification. Otherwise a client could send many
 /// certificates to waste our CPU.
 const SIGNATURES_MAX: usize = 100;
+
+const INVALID_POLICIES: &str =
+    "x509: no valid chains built: candidate chains with invalid policies";
+const INCOMPATIBLE_USAGE: &str = "x509: certificate specifies an incompatible key usage";
+const NAME_NOT_AUTHORIZED: &str =
+    "x509: a root or intermediate certificate is not authorized to sign for this name";
 
 /// Trusted certificates: CAs and individual leaf certificates.
 #[derive(Debug, Default)]
@@ -19,6 +28,8 @@ pub struct TrustStore {
     by_subject: BTreeMap<Vec<u8>, Vec<Certificate>>,
     /// Subjects of the CAs. A server sends them to clients so that they can choose a certificate.
     pub(crate) names: Vec<DistinguishedName>,
+    /// Built for the first strict verification.
+    webpki: OnceLock<WebPkiVerifiers>,
 }
 
 /// The extended key usage that a certificate is verified for.
@@ -104,6 +115,14 @@ impl TrustStore {
         self.by_subject.entry(certificate.subject.clone()).or_default().push(certificate);
     }
 
+    fn contains(&self, certificate: &Certificate) -> bool {
+        self.with_subject(&certificate.subject).iter().any(|trusted| trusted.der == certificate.der)
+    }
+
+    pub(crate) fn webpki(&self) -> &WebPkiVerifiers {
+        self.webpki.get_or_init(|| WebPkiVerifiers::new(self.by_subject.values().flatten()))
+    }
+
     fn with_subject<'a>(&'a self, subject: &[u8]) -> &'a [Certificate] {
         self.by_subject.get(subject).map_or(&[], Vec::as_slice)
     }
@@ -125,48 +144,43 @@ impl TrustStore {
         if let Some(host) = host {
             leaf.verify_host(host).map_err(|error| error.to_string())?;
         }
-        let is_trusted = |trusted: &Certificate| {
-            trusted.tbs_certificate == leaf.tbs_certificate && trusted.signature == leaf.signature
-        };
-        let chains = if self.with_subject(&leaf.subject).iter().any(is_trusted) {
+
+        let chains = if self.contains(leaf) {
             vec![vec![leaf]]
         } else {
             ChainBuilder { authorities: self, intermediates, now, signatures: 0 }
                 .build_chains(&[leaf])?
         };
+
+        // One valid chain is enough. Otherwise Go reports a violated name constraint before any
+        // other problem.
         let mut failure = None;
         for chain in chains {
-            let is_for = |certificate: &&Certificate| match (certificate.purposes, purpose) {
-                (None, _) => true,
-                (Some(purposes), Purpose::Server) => purposes.is_server,
-                (Some(purposes), Purpose::Client) => purposes.is_client,
-            };
-            if !chain.iter().all(is_for) {
-                let text = "x509: certificate specifies an incompatible key usage";
-                failure.get_or_insert_with(|| VerifyError::from(text.to_owned()));
-                continue;
-            }
-            match check_constraints(&chain) {
-                Ok(()) => return Ok(()),
-                Err(error) => {
-                    let text = "x509: a root or intermediate certificate is not authorized to sign \
-                                for this name";
-                    failure = Some(format!("{text}: {error}").into());
-                }
+            if !has_valid_policies(&chain) {
+                failure.get_or_insert_with(|| INVALID_POLICIES.to_owned());
+            } else if !chain.iter().all(|certificate| certificate.allows(purpose)) {
+                failure.get_or_insert_with(|| INCOMPATIBLE_USAGE.to_owned());
+            } else if let Err(violation) = check_name_constraints(&chain) {
+                failure = Some(format!("{NAME_NOT_AUTHORIZED}: {violation}"));
+            } else {
+                return Ok(());
             }
         }
-        Err(failure.unwrap_or_else(|| unknown_authority_error(None)))
+
+        Err(failure.map_or_else(|| unknown_authority_error(None), VerifyError::from))
     }
 }
 
 /// Applies the name constraints of each certificate in the chain to all certificates before it.
-fn check_constraints(chain: &[&Certificate]) -> Result<(), Violation> {
-    for (at, authority) in chain.iter().enumerate() {
-        let Some(constraints) = &authority.constraints else { continue };
-        chain[..at]
-            .iter()
-            .try_for_each(|certificate| constraints.check(&certificate.alternative_names()))?;
+fn check_name_constraints(chain: &[&Certificate]) -> Result<(), Violation> {
+    for (position, authority) in chain.iter().enumerate() {
+        let Some(constraints) = &authority.extensions.name_constraints else { continue };
+
+        for descendant in &chain[..position] {
+            constraints.check(descendant.alternative_names())?;
+        }
     }
+
     Ok(())
 }
 
@@ -201,6 +215,13 @@ impl Certificate {
         self.validity.1
     }
 
+    fn allows(&self, purpose: Purpose) -> bool {
+        self.extensions.purposes.is_none_or(|purposes| match purpose {
+            Purpose::Server => purposes.is_server,
+            Purpose::Client => purposes.is_client,
+        })
+    }
+
     /// Validates this certificate for its role in a chain. `descendants` are the certificates
     /// before it, starting with the leaf.
     fn validate_for_role(
@@ -209,17 +230,17 @@ impl Certificate {
         descendants: &[&Certificate],
         now: i64,
     ) -> Result<(), VerifyError> {
-        if self.has_unhandled_critical_extension {
+        if self.extensions.has_unhandled_critical {
             return Err("x509: unhandled critical extension".to_owned().into());
         }
         self.check_validity(now)?;
-        let authority = self.basic_constraints;
+        let authority = self.extensions.basic_constraints;
         if role == ChainRole::Intermediate && !authority.is_some_and(|authority| authority.is_ca) {
             let text = "x509: certificate is not authorized to sign other certificates";
             return Err(text.to_owned().into());
         }
         let length = authority.and_then(|authority| authority.max_path_len);
-        if length.is_some_and(|length| descendants.len().saturating_sub(1) > length as usize) {
+        if length.is_some_and(|length| descendants.len().saturating_sub(1) as u64 > length) {
             let text = "x509: too many intermediates for path length constraint";
             return Err(text.to_owned().into());
         }
@@ -227,11 +248,11 @@ impl Certificate {
     }
 
     fn check_signature_from(&self, authority: &Certificate) -> Result<(), SignatureError> {
-        let is_not_ca = match authority.basic_constraints {
+        let is_not_ca = match authority.extensions.basic_constraints {
             Some(basic) => !basic.is_ca,
             None => authority.is_version_3,
         };
-        if is_not_ca || authority.signs_certificates == Some(false) {
+        if is_not_ca || authority.extensions.forbids_signing_certificates {
             return Err(SignatureError::NotAnAuthority);
         }
         authority.key.verify_signature(
@@ -256,15 +277,16 @@ impl<'a> ChainBuilder<'a> {
         partial_chain: &[&'a Certificate],
     ) -> Result<Vec<Chain<'a>>, VerifyError> {
         let Some(last) = partial_chain.last() else { return Ok(Vec::new()) };
-        let trusted =
-            self.authorities.with_subject(&last.issuer).iter().map(|one| (ChainRole::Root, one));
-        let intermediates = self.intermediates.iter().filter(|one| one.subject == last.issuer);
+        let trusted = possible_issuers(last, self.authorities.with_subject(&last.issuer));
+        let trusted = trusted.into_iter().map(|issuer| (ChainRole::Root, issuer));
+        let intermediates = possible_issuers(last, self.intermediates);
+        let intermediates =
+            intermediates.into_iter().map(|issuer| (ChainRole::Intermediate, issuer));
+
         let mut chains = Vec::new();
         // The last error of a candidate issuer, and a hint for the "unknown authority" error.
         let (mut failure, mut hint) = (None, None);
-        for (role, candidate) in
-            trusted.chain(intermediates.map(|one| (ChainRole::Intermediate, one)))
-        {
+        for (role, candidate) in trusted.chain(intermediates) {
             self.signatures += 1;
             if self.signatures > SIGNATURES_MAX {
                 let text = "x509: signature check attempts limit reached while verifying \
@@ -304,14 +326,35 @@ impl<'a> ChainBuilder<'a> {
     }
 }
 
+/// The distinct candidates whose subject is the issuer of `certificate`. Those with a matching key
+/// identifier come first, so that the limit on signature checks is not spent on the others.
+fn possible_issuers<'a>(
+    certificate: &Certificate,
+    candidates: &'a [Certificate],
+) -> Vec<&'a Certificate> {
+    let mut seen = BTreeSet::new();
+    let mut issuers: Vec<&Certificate> = candidates
+        .iter()
+        .filter(|candidate| candidate.subject == certificate.issuer && seen.insert(&candidate.der))
+        .collect();
+
+    let wanted = &certificate.extensions.authority_key_id;
+    issuers.sort_by_key(|issuer| match &issuer.extensions.subject_key_id {
+        key_id if key_id == wanted => 0,
+        key_id if key_id.is_empty() || wanted.is_empty() => 1,
+        _ => 2,
+    });
+
+    issuers
+}
+
 impl Certificate {
     /// Whether two certificates have the same subject, key and names. A chain must not contain a
     /// cycle, even through another certificate for the same key.
     fn has_same_identity(&self, other: &Certificate) -> bool {
         self.subject == other.subject
             && self.key == other.key
-            && self.dns_names == other.dns_names
-            && self.ip_addresses == other.ip_addresses
+            && self.alternative_names().encoded == other.alternative_names().encoded
     }
 }
 

@@ -10,6 +10,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
+use crate::key::KeyKind;
 use crate::signature::RSA_BITS_MAX;
 use crate::trust_store::VerifyErrorKind;
 use crate::{Certificate, Purpose, TrustStore, VerifyError, error_messages, provider};
@@ -23,12 +24,31 @@ pub trait CertPolicy: Debug + Send + Sync {
     fn check(&self, presented: &[Certificate]) -> Result<(), String>;
 }
 
+/// Which verifiers must accept a peer's certificate.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Verification {
+    /// Only ours, which accepts what etcd accepts.
+    #[default]
+    Compatible,
+    /// Both ours and that of `rustls`. The latter rejects leaves of version 1 or with `CA:TRUE`,
+    /// and RSA keys under 2,048 bits.
+    Strict,
+}
+
 #[derive(Debug, Default)]
 pub struct CertVerifier {
     /// Trusted CAs. With `None`, any certificate is accepted if the peer holds its key.
     trust_store: Option<Arc<TrustStore>>,
     policy: Option<Arc<dyn CertPolicy>>,
+    verification: Verification,
     rejection: OnceLock<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TlsVersion {
+    Tls12,
+    Tls13,
 }
 
 impl CertVerifier {
@@ -36,7 +56,13 @@ impl CertVerifier {
         authorities: Option<Arc<TrustStore>>,
         rule: Option<Arc<dyn CertPolicy>>,
     ) -> CertVerifier {
-        CertVerifier { trust_store: authorities, policy: rule, rejection: OnceLock::new() }
+        CertVerifier { trust_store: authorities, policy: rule, ..CertVerifier::default() }
+    }
+
+    /// Selects the verifiers. This has no effect without trusted CAs.
+    #[must_use]
+    pub fn with_verification(self, verification: Verification) -> CertVerifier {
+        CertVerifier { verification, ..self }
     }
 
     /// Describes why the handshake failed, with Go's message.
@@ -47,40 +73,102 @@ impl CertVerifier {
             .unwrap_or_else(|| error_messages::describe_handshake_error(error))
     }
 
-    fn check(
+    /// Checks the chain of the server `name`, or of a client if there is no name.
+    fn check_chain(
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        purpose: Purpose,
-        host: Option<&str>,
+        name: Option<&ServerName<'_>>,
         now: UnixTime,
     ) -> Result<(), Error> {
-        let Some(authorities) = &self.trust_store else { return Ok(()) };
-        let verified = (|| {
-            let presented = [leaf]
-                .into_iter()
-                .chain(intermediates)
-                .map(|der| parse_peer_certificate(der, purpose));
-            let presented = presented.collect::<Result<Vec<_>, VerifyError>>()?;
-            let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-            authorities.verify(&presented[0], &presented[1..], purpose, host, now).map_err(
-                |refusal| {
-                    let text = format!("tls: failed to verify certificate: {}", refusal.text);
-                    VerifyError { text, ..refusal }
-                },
-            )?;
-            Ok(self.policy.as_ref().map_or(Ok(()), |rule| rule.check(&presented))?)
-        })();
-        verified.map_err(|VerifyError { text, kind }| {
-            let _ = self.rejection.set(text);
-            match (purpose, kind) {
-                (Purpose::Client, VerifyErrorKind::Unknown) => CertificateError::UnknownIssuer,
-                (Purpose::Client, VerifyErrorKind::Expired) => CertificateError::Expired,
+        let Some(trust_store) = &self.trust_store else { return Ok(()) };
+
+        if let Err(error) = self.check_by_go_rules(trust_store, leaf, intermediates, name, now) {
+            let _ = self.rejection.set(error.text);
+
+            let is_client = name.is_none();
+            return Err(match error.kind {
+                VerifyErrorKind::Unknown if is_client => CertificateError::UnknownIssuer.into(),
+                VerifyErrorKind::Expired if is_client => CertificateError::Expired.into(),
                 // The peer gets a "bad certificate" alert, as from Go.
-                _ => CertificateError::BadEncoding,
-            }
-            .into()
-        })
+                _ => CertificateError::BadEncoding.into(),
+            });
+        }
+
+        if self.verification == Verification::Strict {
+            let verified = trust_store.webpki().verify(leaf, intermediates, name, now);
+            verified.map_err(|error| self.reject_as_strict(&error))?;
+        }
+
+        Ok(())
+    }
+
+    fn check_by_go_rules(
+        &self,
+        trust_store: &TrustStore,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: Option<&ServerName<'_>>,
+        now: UnixTime,
+    ) -> Result<(), VerifyError> {
+        let purpose = if name.is_some() { Purpose::Server } else { Purpose::Client };
+        let host = name.map(ServerName::to_str);
+        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+
+        let mut presented = vec![parse_peer_certificate(leaf, purpose)?];
+        for intermediate in intermediates {
+            presented.push(parse_peer_certificate(intermediate, purpose)?);
+        }
+
+        let verified =
+            trust_store.verify(&presented[0], &presented[1..], purpose, host.as_deref(), now);
+        if let Err(error) = verified {
+            let text = format!("tls: failed to verify certificate: {}", error.text);
+            return Err(VerifyError { text, ..error });
+        }
+
+        if let Some(policy) = &self.policy {
+            policy.check(&presented)?;
+        }
+
+        Ok(())
+    }
+
+    /// Checks that the peer holds the private key of its certificate.
+    fn check_handshake_signature(
+        &self,
+        version: TlsVersion,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let parsed =
+            Certificate::parse(certificate).map_err(|error| Error::General(error.to_string()))?;
+        let is_tls13 = version == TlsVersion::Tls13;
+        let valid = parsed.key.verify_handshake_signature(is_tls13, message, signed)?;
+
+        if self.verification == Verification::Strict && self.trust_store.is_some() {
+            let verify = match version {
+                TlsVersion::Tls12 => rustls::crypto::verify_tls12_signature,
+                TlsVersion::Tls13 => rustls::crypto::verify_tls13_signature,
+            };
+            let algorithms = provider().signature_verification_algorithms;
+            verify(message, certificate, signed, &algorithms)
+                .map_err(|error| self.reject_as_strict(&error))?;
+        }
+
+        Ok(valid)
+    }
+
+    /// Records that only `rustls` has rejected the peer, and returns the error for the alert.
+    fn reject_as_strict(&self, error: &Error) -> Error {
+        let _ = self.rejection.set(format!(
+            "tls: etcd would accept this certificate, but strict verification does not ({error}): \
+             issue one of version 3 without CA:TRUE, from a CA, with no RSA key under 2,048 bits \
+             in its chain, or turn off --strict-cert-verification"
+        ));
+
+        CertificateError::BadEncoding.into()
     }
 }
 
@@ -94,8 +182,8 @@ fn parse_peer_certificate(
     };
     let certificate = Certificate::parse(der)
         .map_err(|error| format!("tls: failed to parse {parsed}: {error}"))?;
-    match certificate.key.rsa_bits {
-        Some(bits) if bits > RSA_BITS_MAX => {
+    match certificate.key.kind {
+        KeyKind::Rsa { bits } if bits > RSA_BITS_MAX => {
             let text = "sent certificate containing RSA key larger than";
             Err(format!("tls: {sent} {text} {RSA_BITS_MAX} bits").into())
         }
@@ -103,19 +191,8 @@ fn parse_peer_certificate(
     }
 }
 
-fn check_signature(
-    is_tls13: bool,
-    message: &[u8],
-    certificate: &CertificateDer<'_>,
-    signed: &DigitallySignedStruct,
-) -> Result<HandshakeSignatureValid, Error> {
-    let certificate =
-        Certificate::parse(certificate).map_err(|error| Error::General(error.to_string()))?;
-    certificate.key.verify_handshake_signature(is_tls13, message, signed)
-}
-
 /// The handshake signature methods, which are the same for client and server verifiers.
-macro_rules! judges_handshakes {
+macro_rules! handshake_signature_methods {
     () => {
         fn verify_tls12_signature(
             &self,
@@ -123,7 +200,7 @@ macro_rules! judges_handshakes {
             certificate: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            check_signature(false, message, certificate, signed)
+            self.check_handshake_signature(TlsVersion::Tls12, message, certificate, signed)
         }
 
         fn verify_tls13_signature(
@@ -132,7 +209,7 @@ macro_rules! judges_handshakes {
             certificate: &CertificateDer<'_>,
             signed: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            check_signature(true, message, certificate, signed)
+            self.check_handshake_signature(TlsVersion::Tls13, message, certificate, signed)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -152,11 +229,11 @@ impl ClientCertVerifier for CertVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.check(leaf, intermediates, Purpose::Client, None, now)?;
+        self.check_chain(leaf, intermediates, None, now)?;
         Ok(ClientCertVerified::assertion())
     }
 
-    judges_handshakes!();
+    handshake_signature_methods!();
 }
 
 impl ServerCertVerifier for CertVerifier {
@@ -168,9 +245,9 @@ impl ServerCertVerifier for CertVerifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.check(leaf, intermediates, Purpose::Server, Some(&name.to_str()), now)?;
+        self.check_chain(leaf, intermediates, Some(name), now)?;
         Ok(ServerCertVerified::assertion())
     }
 
-    judges_handshakes!();
+    handshake_signature_methods!();
 }

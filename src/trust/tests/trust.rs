@@ -4,13 +4,21 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use norn_trust::{CertVerifier, Certificate, KeyPairPaths, Purpose, TrustStore, provider};
+use norn_trust::{
+    CertVerifier, Certificate, KeyPairPaths, Purpose, SmallRsa, TrustStore, Verification, provider,
+};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, CustomExtension, DnType,
-    ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, KeyPair, NameConstraints, SignatureAlgorithm,
-    date_time_ymd,
+    ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, KeyPair, NameConstraints, PublicKeyData,
+    SignatureAlgorithm, date_time_ymd,
 };
-use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection, version};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{
+    CertificateError, ClientConfig, ClientConnection, ServerConfig, ServerConnection, version,
+};
+use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures");
 /// 2026-12-17
@@ -204,15 +212,13 @@ fn accepts_v1_certificates_and_small_keys() {
     let now = 2_000_000_000;
     for name in ["version-1", "small"] {
         let file = format!("{FIXTURES}/{name}.pem");
-        let own = rustls::pki_types::CertificateDer::from_pem_file(file).unwrap();
+        let own = CertificateDer::from_pem_file(file).unwrap();
         let own = Certificate::parse(&own).unwrap();
         assert_eq!(store.verify(&own, &[], Purpose::Client, None, now), Ok(()), "{name}");
         let result = TrustStore::default().verify(&own, &[], Purpose::Client, None, now);
         assert_rejected(result, "x509: certificate signed by unknown authority");
     }
 }
-
-use rustls::pki_types::pem::PemObject as _;
 
 fn write_key_pair(dir: &Path, name: &str, cert: &str, key: &str) -> KeyPairPaths {
     let file = |end: &str, text: &str| {
@@ -223,58 +229,211 @@ fn write_key_pair(dir: &Path, name: &str, cert: &str, key: &str) -> KeyPairPaths
     KeyPairPaths { cert: file("pem", cert), key: file("key", key) }
 }
 
-/// Runs a handshake in which both sides present and trust this certificate.
-fn handshake(pair: &KeyPairPaths, version: &'static rustls::SupportedProtocolVersion) {
+/// One side of a handshake. It trusts the certificates in `ca_file`.
+struct Party<'a> {
+    identity: Arc<SingleCertAndKey>,
+    ca_file: &'a str,
+    verification: Verification,
+}
+
+impl Party<'_> {
+    /// A party that presents and trusts the certificate of `pair`.
+    fn honest(pair: &KeyPairPaths) -> Party<'_> {
+        let identity = pair.load().unwrap();
+        Party { identity, ca_file: &pair.cert, verification: Verification::Compatible }
+    }
+
+    /// Presents the certificate of `pair` without having its key.
+    fn impostor<'a>(pair: &'a KeyPairPaths, other_key: &str) -> Party<'a> {
+        let certificate = CertificateDer::from_pem_file(&pair.cert).unwrap();
+        let der = PrivateKeyDer::from_pem_slice(other_key.as_bytes()).unwrap();
+        let key = match provider().key_provider.load_private_key(der.clone_key()) {
+            Ok(key) => key,
+            Err(_) => Arc::new(SmallRsa::read(der.secret_der()).unwrap()),
+        };
+
+        let identity = Arc::new(CertifiedKey::new(vec![certificate], key).into());
+        Party { identity, ..Party::honest(pair) }
+    }
+
+    fn verifier(&self) -> Arc<CertVerifier> {
+        let store = Arc::new(TrustStore::load(self.ca_file).unwrap());
+        Arc::new(CertVerifier::new(Some(store), None).with_verification(self.verification))
+    }
+}
+
+/// Runs a handshake with mutual authentication.
+fn handshake(
+    client: &Party<'_>,
+    server: &Party<'_>,
+    version: &'static rustls::SupportedProtocolVersion,
+) -> Result<(), rustls::Error> {
     let provider = Arc::new(provider());
-    let store = Arc::new(TrustStore::load(&pair.cert).unwrap());
-    let verifier = || Arc::new(CertVerifier::new(Some(Arc::clone(&store)), None));
     let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
-        .with_protocol_versions(&[version])
-        .unwrap()
-        .with_client_cert_verifier(verifier())
-        .with_cert_resolver(pair.load().unwrap());
+        .with_protocol_versions(&[version])?
+        .with_client_cert_verifier(server.verifier())
+        .with_cert_resolver(server.identity.clone());
     let client = ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[version])
-        .unwrap()
+        .with_protocol_versions(&[version])?
         .dangerous()
-        .with_custom_certificate_verifier(verifier())
-        .with_client_cert_resolver(pair.load().unwrap());
-    let mut client = ClientConnection::new(client.into(), "localhost".try_into().unwrap()).unwrap();
-    let mut server = ServerConnection::new(server.into()).unwrap();
+        .with_custom_certificate_verifier(client.verifier())
+        .with_client_cert_resolver(client.identity.clone());
+
+    let mut client = ClientConnection::new(client.into(), "localhost".try_into().unwrap())?;
+    let mut server = ServerConnection::new(server.into())?;
     while client.is_handshaking() || server.is_handshaking() {
         let mut sent = Vec::new();
         client.write_tls(&mut sent).unwrap();
         server.read_tls(&mut sent.as_slice()).unwrap();
-        server.process_new_packets().unwrap();
+        server.process_new_packets()?;
+
         let mut sent = Vec::new();
         server.write_tls(&mut sent).unwrap();
         client.read_tls(&mut sent.as_slice()).unwrap();
-        client.process_new_packets().unwrap();
+        client.process_new_packets()?;
     }
+
     assert!(server.peer_certificates().is_some());
+    Ok(())
+}
+
+const KEY_TYPES: [&SignatureAlgorithm; 5] = [
+    &rcgen::PKCS_ECDSA_P256_SHA256,
+    &rcgen::PKCS_ECDSA_P384_SHA384,
+    &rcgen::PKCS_ECDSA_P521_SHA512,
+    &rcgen::PKCS_ED25519,
+    &rcgen::PKCS_RSA_SHA256,
+];
+
+fn assert_only_the_owner_completes_a_handshake(pair: &KeyPairPaths, other_key: &str) {
+    let owner = Party::honest(pair);
+    let impostor = Party::impostor(pair, other_key);
+    let bad_signature = Err(CertificateError::BadSignature.into());
+
+    for version in [&version::TLS12, &version::TLS13] {
+        assert_eq!(handshake(&owner, &owner, version), Ok(()), "{}", pair.cert);
+        assert_eq!(handshake(&impostor, &owner, version), bad_signature, "{}", pair.cert);
+        assert_eq!(handshake(&owner, &impostor, version), bad_signature, "{}", pair.cert);
+    }
 }
 
 #[test]
-fn handshake_works_with_every_key_type() {
+fn handshake_needs_the_private_key_of_every_key_type() {
     let dir = tempfile::tempdir().unwrap();
-    let small = fs::read_to_string(format!("{FIXTURES}/small.pem")).unwrap();
-    let mut pairs = vec![
-        write_key_pair(dir.path(), "pkcs1", &small, &fixture("small-pkcs1.key")),
-        write_key_pair(dir.path(), "pkcs8", &small, &fixture("small.key")),
-    ];
-    for (name, algorithm) in [
-        ("P-256", &rcgen::PKCS_ECDSA_P256_SHA256 as &'static SignatureAlgorithm),
-        ("P-384", &rcgen::PKCS_ECDSA_P384_SHA384),
-        ("P-521", &rcgen::PKCS_ECDSA_P521_SHA512),
-        ("Ed25519", &rcgen::PKCS_ED25519),
-    ] {
-        let key = KeyPair::generate_for(algorithm).unwrap();
-        let cert = params(name, |_| {}).self_signed(&key).unwrap().pem();
-        pairs.push(write_key_pair(dir.path(), name, &cert, &key.serialize_pem()));
+
+    for (name, key_file) in [("pkcs1", "small-pkcs1.key"), ("pkcs8", "small.key")] {
+        let pair = write_key_pair(dir.path(), name, &fixture("small.pem"), &fixture(key_file));
+        assert_only_the_owner_completes_a_handshake(&pair, &fixture("small-other.key"));
     }
-    for pair in &pairs {
-        handshake(pair, &version::TLS12);
-        handshake(pair, &version::TLS13);
+
+    for (number, algorithm) in KEY_TYPES.into_iter().enumerate() {
+        let key = KeyPair::generate_for(algorithm).unwrap();
+        let cert = params("own", |_| {}).self_signed(&key).unwrap().pem();
+        let pair = write_key_pair(dir.path(), &number.to_string(), &cert, &key.serialize_pem());
+
+        let other_key = KeyPair::generate_for(algorithm).unwrap().serialize_pem();
+        assert_only_the_owner_completes_a_handshake(&pair, &other_key);
+    }
+}
+
+/// Changes the last byte of the signature, which leaves the certificate well-formed.
+fn with_wrong_signature(der: &[u8]) -> Certificate {
+    let mut forged = der.to_vec();
+    *forged.last_mut().unwrap() ^= 1;
+
+    Certificate::parse(&forged).unwrap()
+}
+
+#[test]
+fn wrong_signature_is_rejected_for_every_key_type() {
+    let leaf_key = KeyPair::generate().unwrap();
+
+    for algorithm in KEY_TYPES {
+        let key = KeyPair::generate_for(algorithm).unwrap();
+        let root = CertifiedIssuer::self_signed(params("root", make_ca), key).unwrap();
+        let store = trust_store_with(&[&root]);
+        let verify = |own: &Certificate, presented: &[Certificate]| {
+            store.verify(own, presented, Purpose::Client, None, NOW)
+        };
+
+        let issued = params("leaf", |_| {}).signed_by(&leaf_key, &root).unwrap();
+        assert_eq!(verify(&Certificate::parse(issued.der()).unwrap(), &[]), Ok(()));
+        assert_rejected(verify(&with_wrong_signature(issued.der()), &[]), "verification");
+
+        let intermediate = intermediate_ca(&root, |_| {});
+        let own = leaf(&intermediate, |_| {});
+        assert_eq!(verify(&own, &[parse_cert(&intermediate)]), Ok(()));
+        assert_rejected(verify(&own, &[with_wrong_signature(intermediate.der())]), "verification");
+    }
+
+    let store = TrustStore::load(&format!("{FIXTURES}/authority-1.pem")).unwrap();
+    let issued = CertificateDer::from_pem_slice(fixture("version-1.pem").as_bytes()).unwrap();
+    let forged = with_wrong_signature(&issued);
+    let result = store.verify(&forged, &[], Purpose::Client, None, 2_000_000_000);
+    assert_rejected(result, "crypto/rsa: verification error");
+}
+
+/// `rustls` rejects one of the unusual certificates for its chain, and the other for the signature
+/// of its handshake.
+#[test]
+fn strict_verification_needs_the_consent_of_rustls() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = root_ca(|_| {});
+    let ca_file = write_key_pair(dir.path(), "root", &root.pem(), "").cert;
+    let identity = |name: &str, cert: rcgen::Certificate, key: &str| {
+        write_key_pair(dir.path(), name, &cert.pem(), key).load().unwrap()
+    };
+
+    let key = KeyPair::generate().unwrap();
+    let ordinary = params("ordinary", |_| {}).signed_by(&key, &root).unwrap();
+    let marked_as_ca = params("marked", make_ca_with_sans).signed_by(&key, &root).unwrap();
+    let small = params("small", |_| {}).signed_by(&SmallPublicKey::of_fixture(), &root).unwrap();
+
+    let ordinary = identity("ordinary", ordinary, &key.serialize_pem());
+    let unusual = [
+        identity("marked", marked_as_ca, &key.serialize_pem()),
+        identity("small", small, &fixture("small.key")),
+    ];
+
+    let party = |identity: &Arc<SingleCertAndKey>, verification| Party {
+        identity: Arc::clone(identity),
+        ca_file: &ca_file,
+        verification,
+    };
+    let strict = party(&ordinary, Verification::Strict);
+    let compatible = party(&ordinary, Verification::Compatible);
+    for version in [&version::TLS12, &version::TLS13] {
+        assert_eq!(handshake(&strict, &strict, version), Ok(()));
+
+        for identity in &unusual {
+            let unusual = party(identity, Verification::Compatible);
+            assert_eq!(handshake(&unusual, &compatible, version), Ok(()));
+            assert_eq!(handshake(&compatible, &unusual, version), Ok(()));
+            assert!(handshake(&unusual, &strict, version).is_err());
+            assert!(handshake(&strict, &unusual, version).is_err());
+        }
+    }
+}
+
+/// A 1,024-bit RSA key in PKCS#1. `rcgen` can issue a certificate for it, but cannot load it.
+struct SmallPublicKey(Vec<u8>);
+
+impl SmallPublicKey {
+    fn of_fixture() -> SmallPublicKey {
+        let der = CertificateDer::from_pem_slice(fixture("small.pem").as_bytes()).unwrap();
+        let (_, certificate) = X509Certificate::from_der(&der).unwrap();
+
+        SmallPublicKey(certificate.public_key().subject_public_key.data.to_vec())
+    }
+}
+
+impl PublicKeyData for SmallPublicKey {
+    fn der_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    fn algorithm(&self) -> &'static SignatureAlgorithm {
+        &rcgen::PKCS_RSA_SHA256
     }
 }
 
