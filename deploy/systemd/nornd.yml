@@ -7,6 +7,8 @@ initial-cluster-token: norn-1
 listen-client-urls: https://0.0.0.0:2379
 listen-metrics-urls: http://127.0.0.1:2381
 auto-compaction-retention: 1h
+# Two independent verifiers must accept each certificate.
+strict-cert-verification: true
 
 # The user norn must be able to read these files. The certificates are the host's own, and must be valid for its name.
 initial-root-password-file: /etc/norn/root-password

@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use norn_go::{parse_duration_ns, urls as url};
 use norn_node::AutoCompaction;
+use norn_trust::Verification;
 
 use self::discovery::Discovery;
 pub use self::error::{ConfigError, GateError};
@@ -277,6 +278,15 @@ impl MemberConfig {
     /// `None` unless `--initial-cluster-state` is `auto` or `join`.
     pub(crate) fn auto_mode(&self) -> Option<AutoMode> {
         AutoMode::read(&self.flags)
+    }
+
+    /// Which verifiers must accept the certificates of clients and peers.
+    pub(crate) fn cert_verification(&self) -> Verification {
+        if self.flags.bool("strict-cert-verification") {
+            Verification::Strict
+        } else {
+            Verification::Compatible
+        }
     }
 
     /// The limit on memory that is held for clients, in bytes.

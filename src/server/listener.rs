@@ -32,6 +32,7 @@ use crate::platform::runtime::time::HyperTimer;
 use crate::platform::runtime::write_buffer::WriteBuffer;
 use crate::platform::runtime::{self, task, time};
 use norn_go::urls::{address, socket_address, socket_path};
+use norn_trust::Verification;
 
 /// The first bytes of an HTTP/2 connection. No other request begins like them.
 pub(crate) const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -105,6 +106,19 @@ impl ListenerContext {
         options: &tls::Options,
         reuse_port: bool,
     ) -> Result<ListenerContext, ListenError> {
+        let verification = Verification::Compatible;
+        ListenerContext::bind_with_verification(url, serves, options, verification, reuse_port)
+            .await
+    }
+
+    /// Like [`bind_with_reuse`](Self::bind_with_reuse), with a choice of certificate verifiers.
+    pub(crate) async fn bind_with_verification(
+        url: &str,
+        serves: ListenerKind,
+        options: &tls::Options,
+        verification: Verification,
+        reuse_port: bool,
+    ) -> Result<ListenerContext, ListenError> {
         // A socket file for members has no TLS, even if its URL says `unixs`, as in etcd.
         let is_secure = match serves {
             ListenerKind::Peers => url.starts_with("https:"),
@@ -113,7 +127,9 @@ impl ListenerContext {
         if is_secure && !options.has_certificate() {
             return Err(ListenError::NoCertificate { address: address(url).to_owned() });
         }
-        let tls = is_secure.then(|| Acceptor::from_options(options, serves)).transpose()?;
+        let tls = is_secure
+            .then(|| Acceptor::with_verification(options, serves, verification))
+            .transpose()?;
         Ok(ListenerContext {
             listener: bind(url, reuse_port).await?,
             serves,

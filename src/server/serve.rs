@@ -174,6 +174,7 @@ async fn run_once(
     }
 
     let applicant = Applicant::new(&config, &log);
+    let verification = config.cert_verification();
     let opening = async {
         if let Some(applicant) = applicant.as_ref().filter(|_| process.is_removed) {
             match shutdown::report_removal(&applicant.status).await {}
@@ -183,7 +184,7 @@ async fn run_once(
     };
     let member = runtime::select! {
         member = opening => member?,
-        never = waiting::serve(listeners.all(), &tls.client, applicant.as_deref(), &log) => match never {},
+        never = waiting::serve(listeners.all(), &tls.client, verification, applicant.as_deref(), &log) => match never {},
         _ = trigger.requested() => return Ok(CANCELLED),
     };
     let OpenedMember { core, config, .. } = &member;
@@ -196,7 +197,7 @@ async fn run_once(
     let clients = client_listeners.listeners.iter();
     let reached = runtime::select! {
         reached = member.wait_until_ready() => reached?,
-        never = waiting::serve(clients, &tls.client, applicant.as_deref(), &log) => match never {},
+        never = waiting::serve(clients, &tls.client, verification, applicant.as_deref(), &log) => match never {},
         _ = trigger.requested() => {
             core.close();
             return Ok(CANCELLED);

@@ -59,7 +59,8 @@ resources:
   requests: {cpu: 100m, memory: 512Mi}
   limits: {memory: 2Gi}
 
-# Flags of nornd, without the dashes. An empty string omits one.
+# Flags of nornd, without the dashes. An empty string omits one. A new release with generated certificates also gets
+# strict-cert-verification, unless it is listed here.
 flags:
   auto-compaction-mode: periodic
   auto-compaction-retention: 1h

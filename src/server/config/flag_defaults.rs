@@ -50,7 +50,7 @@ const FALLBACKS: &[&str] = &["exit", "proxy"];
 const DEPRECATIONS: &[&str] =
     &["", "not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"];
 
-/// Every flag of etcd 3.7.1, in its groups.
+/// Every flag of etcd 3.7, in its groups.
 pub const FLAGS: &[Flag] = &[
     // Member
     flag("name", FlagKind::Text, "default", "Human-readable name of this member."),
@@ -587,6 +587,12 @@ pub const FLAGS: &[Flag] = &[
         "Norn only: enables authentication before any client is served. The file has the password for the user root, unless that user exists.",
     ),
     flag(
+        "strict-cert-verification",
+        FlagKind::Bool,
+        "false",
+        "Norn only: the verifier of rustls must also accept the certificates of clients and peers. It rejects some that etcd accepts.",
+    ),
+    flag(
         "audit-log",
         FlagKind::Text,
         "",
@@ -660,7 +666,7 @@ pub(super) const IGNORED: &[&str] = &[
     "test.outputdir",
 ];
 
-/// Feature gates of etcd 3.7. Some have no effect here.
+/// Feature gates of etcd 3.7 and 3.8. Some have no effect here.
 pub const GATES: &[&str] = &[
     "StopGRPCServiceOnDefrag",
     "TxnModeWriteWithSharedBuffer",
@@ -671,6 +677,7 @@ pub const GATES: &[&str] = &[
     "SetMemberLocalAddr",
     "FastLeaseKeepAlive",
     "PriorityRequest",
+    "NonBlockingDefrag",
     "AllAlpha",
     "AllBeta",
 ];

@@ -62,6 +62,10 @@ impl Dialer {
         Dialer { local, ..self }
     }
 
+    pub(crate) fn with_verification(self, verification: norn_trust::Verification) -> Dialer {
+        Dialer { tls: self.tls.with_verification(verification), ..self }
+    }
+
     /// # Errors
     /// The member cannot be reached, or one side does not trust the other's certificate.
     pub async fn dial(&self, url: &str) -> Result<MaybeTlsStream, DialError> {

@@ -37,14 +37,15 @@ impl Listeners {
         config: &MemberConfig,
         log: &Log,
     ) -> Result<(Listeners, TlsSetup, Dialer), ServeError> {
-        let (fixtures, reuse) = (config.data_dir.join("fixtures"), config.reuse_port);
+        let fixtures = config.data_dir.join("fixtures");
         let urls = config.listen_peer_urls.as_slice();
         log.info("configuring peer listeners", &[("listen-peer-urls", urls.into())]);
         let peer = tls::ensure_certificate(&config.peer_tls, &fixtures.join("peer"), urls, log)?;
         peer.warn_of_plain_text(log, "peer-url", urls);
-        let dialer =
-            Dialer::from_options(&peer)?.with_local_address(member_local_address(config, log));
-        let peers = open_listeners(urls, ListenerKind::Peers, &peer, reuse).await?;
+        let dialer = Dialer::from_options(&peer)?
+            .with_verification(config.cert_verification())
+            .with_local_address(member_local_address(config, log));
+        let peers = open_listeners(urls, ListenerKind::Peers, &peer, config).await?;
 
         let (urls, http_urls) =
             (config.listen_client_urls.as_slice(), &config.listen_client_http_urls);
@@ -55,10 +56,10 @@ impl Listeners {
         client.warn_of_plain_text(log, "client-url", &all_urls);
         let kind =
             if http_urls.is_empty() { ListenerKind::GrpcAndHttp } else { ListenerKind::GrpcOnly };
-        let mut clients = open_listeners(urls, kind, &client, reuse).await?;
-        clients.extend(open_listeners(http_urls, ListenerKind::HttpOnly, &client, reuse).await?);
+        let mut clients = open_listeners(urls, kind, &client, config).await?;
+        clients.extend(open_listeners(http_urls, ListenerKind::HttpOnly, &client, config).await?);
         let metrics =
-            open_listeners(&config.listen_metrics_urls, ListenerKind::Metrics, &client, reuse)
+            open_listeners(&config.listen_metrics_urls, ListenerKind::Metrics, &client, config)
                 .await?;
         Ok((Listeners { peers, metrics, clients }, TlsSetup { peer, client }, dialer))
     }
@@ -151,8 +152,10 @@ async fn open_listeners(
     urls: &[String],
     kind: ListenerKind,
     options: &tls::Options,
-    reuses_port: bool,
+    config: &MemberConfig,
 ) -> Result<Vec<ListenerContext>, ListenError> {
+    let verification = config.cert_verification();
+
     let mut listeners = Vec::new();
     for url in urls {
         // An `http` and an `https` URL may share a port. The TLS listener then accepts plaintext
@@ -169,7 +172,14 @@ async fn open_listeners(
         if is_covered_by_wildcard(url, urls) {
             continue;
         }
-        let listener = ListenerContext::bind_with_reuse(url, kind, options, reuses_port).await?;
+        let listener = ListenerContext::bind_with_verification(
+            url,
+            kind,
+            options,
+            verification,
+            config.reuse_port,
+        )
+        .await?;
         listeners.push(ListenerContext { takes_plain_text: is_shared, ..listener });
     }
     Ok(listeners)

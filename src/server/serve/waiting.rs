@@ -10,6 +10,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use norn_trust::Verification;
 
 use crate::bootstrap::auto::Applicant;
 use crate::connections::reply::{Body, PLAIN, page};
@@ -31,6 +32,7 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) async fn serve<'a>(
     listeners: impl Iterator<Item = &'a ListenerContext>,
     client_tls: &tls::Options,
+    verification: Verification,
     applicant: Option<&Applicant>,
     log: &Log,
 ) -> Infallible {
@@ -39,7 +41,8 @@ pub(super) async fn serve<'a>(
         // Further connections wait in the backlog.
         let connections_max = FdBudget::current().clients.div_ceil(listeners.len().max(1));
         // It does not offer HTTP/2, which probes would prefer.
-        let for_probes = Acceptor::from_options(client_tls, ListenerKind::HttpOnly).ok();
+        let for_probes =
+            Acceptor::with_verification(client_tls, ListenerKind::HttpOnly, verification).ok();
         let serve = async |context: &ListenerContext| {
             let acceptor = match (&context.tls, context.serves) {
                 (Some(_), ListenerKind::GrpcAndHttp) => {

@@ -154,6 +154,7 @@ const FLAGS: &[(&str, FlagEvidence)] = &[
     ("connection-threads", In("connections/threads.rs")),
     ("memory-budget", In("overload/memory_budget.rs")),
     ("initial-root-password-file", In("security/initial_auth.rs")),
+    ("strict-cert-verification", In("security/strict_verification.rs")),
     ("audit-log", In("observability/audit_log.rs")),
     ("audit-log-rotation-config-json", In("observability/audit_log.rs")),
     ("flight-recorder", In("observability/flight.rs")),

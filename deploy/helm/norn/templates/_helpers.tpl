@@ -84,6 +84,28 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{ (get $root.Values.tls (last .)).existingSecret | default (printf "%s-%s-tls" (include "norn.name" $root) (last .)) }}
 {{- end -}}
 
+{{/*
+Not empty if the chart sets --strict-cert-verification. The flag rejects some certificates that work without it, so the chart
+turns it on only for a new release whose certificates it generates. An upgrade keeps what the members have.
+*/}}
+{{- define "norn.verifiesStrictly" -}}
+{{- $tls := .Values.tls }}
+{{- $existing := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "norn.name" .) }}
+{{- if hasKey (.Values.flags | default dict) "strict-cert-verification" }}
+{{- /* The user has decided, and `norn.flags` renders the value. */}}
+{{- else if $existing }}
+{{- range $existing.spec.template.spec.containers }}
+{{- if has "--strict-cert-verification" (.args | default list) }}true{{ end }}
+{{- end }}
+{{- else }}
+{{- $hasTls := or $tls.client.enabled $tls.peer.enabled }}
+{{- $hasOwnCertificates := or $tls.client.existingSecret $tls.peer.existingSecret }}
+{{- /* Without `lookup`, a running release that uses cert-manager cannot be told from a new one. */}}
+{{- $mayBeRunning := and $tls.certManager.enabled (not (include "norn.readsCluster" .)) }}
+{{- if and .Release.IsInstall $hasTls (not $hasOwnCertificates) (not $mayBeRunning) }}true{{ end }}
+{{- end }}
+{{- end -}}
+
 {{/* The variables with which nornctl and nornbackup log in as root. */}}
 {{- define "norn.clientEnvironment" -}}
 {{- if .Values.tls.client.enabled }}

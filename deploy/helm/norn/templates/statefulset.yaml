@@ -81,6 +81,9 @@ spec:
             # A pod's address changes, and its reverse DNS record lags. Only members have a certificate of the peer CA.
             - --peer-skip-client-san-verification
             {{- end }}
+            {{- if include "norn.verifiesStrictly" . }}
+            - --strict-cert-verification
+            {{- end }}
             {{- if .Values.auth.enabled }}
             - --initial-root-password-file=/etc/norn/root/password
             {{- end }}

@@ -6,7 +6,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use norn_trust::{CertVerifier, Certificate, ReloadingKeyPair, ReloadingTrustStore, TrustStore};
+use norn_trust::{
+    CertVerifier, Certificate, ReloadingKeyPair, ReloadingTrustStore, TrustStore, Verification,
+};
 use rustls::AlertDescription;
 use rustls::crypto::CryptoProvider;
 use rustls::server::{Acceptor as Hello, NoServerSessionStorage};
@@ -51,6 +53,7 @@ struct HandshakeConfig {
     protocols: Vec<Vec<u8>>,
     /// CAs and policy for client certificates. `None` if clients need no certificate.
     client_auth: Option<(ReloadingTrustStore, PeerCertPolicy)>,
+    verification: Verification,
     /// Reads the files if handshakes run on the node thread.
     loader: Option<FileLoader<FileContents>>,
 }
@@ -116,6 +119,15 @@ impl Acceptor {
     /// # Errors
     /// A file is missing or invalid.
     pub fn from_options(options: &Options, serves: ListenerKind) -> Result<Acceptor, SetupError> {
+        Acceptor::with_verification(options, serves, Verification::Compatible)
+    }
+
+    /// Like [`from_options`](Self::from_options), with a choice of verifiers.
+    pub(crate) fn with_verification(
+        options: &Options,
+        serves: ListenerKind,
+        verification: Verification,
+    ) -> Result<Acceptor, SetupError> {
         options.check_pairs()?;
         // The certificate is reloaded for every handshake. Reading it here reports a bad file at
         // startup.
@@ -140,6 +152,7 @@ impl Acceptor {
             versions: options.protocol_versions(),
             protocols: protocols.iter().map(|protocol| protocol.to_vec()).collect(),
             client_auth,
+            verification,
             loader: None,
         };
         if matches!(serves, ListenerKind::Peers) {
@@ -286,7 +299,8 @@ impl HandshakeConfig {
         };
         let files = files.map_err(|error| HandshakeFailure::new(&name, error))?;
         let verifier = files.client_auth.map(|(trust_store, policy)| {
-            Arc::new(CertVerifier::new(Some(trust_store), Some(policy)))
+            let verifier = CertVerifier::new(Some(trust_store), Some(policy));
+            Arc::new(verifier.with_verification(self.verification))
         });
         let config = self.config(files.certificate, verifier.clone());
         let config = config.map_err(|error| HandshakeFailure::new(&name, error))?;

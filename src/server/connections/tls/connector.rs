@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-use norn_trust::{CertVerifier, ReloadingKeyPair, ReloadingTrustStore, TrustStore};
+use norn_trust::{CertVerifier, ReloadingKeyPair, ReloadingTrustStore, TrustStore, Verification};
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
@@ -20,6 +20,7 @@ use crate::platform::runtime::net::Stream;
 pub struct PeerTlsConnector {
     files: Arc<Files>,
     loader: FileLoader<FileContents>,
+    verification: Verification,
 }
 
 /// What one handshake needs from files.
@@ -75,7 +76,15 @@ impl PeerTlsConnector {
             files.trust_store()?;
             initial = files.read().ok();
         }
-        Ok(PeerTlsConnector { files: Arc::new(files), loader: FileLoader::new(initial) })
+        Ok(PeerTlsConnector {
+            files: Arc::new(files),
+            loader: FileLoader::new(initial),
+            verification: Verification::Compatible,
+        })
+    }
+
+    pub(crate) fn with_verification(self, verification: Verification) -> PeerTlsConnector {
+        PeerTlsConnector { verification, ..self }
     }
 
     /// Runs the handshake with the member at `host`.
@@ -88,7 +97,8 @@ impl PeerTlsConnector {
         let FileContents { certificate, authorities } =
             self.loader.load(move || files.read()).await.map_err(io::Error::other)?;
         let rules = PeerCertPolicy::for_outgoing(&self.files.options);
-        let verifier = Arc::new(CertVerifier::new(authorities, Some(Arc::new(rules))));
+        let verifier = CertVerifier::new(authorities, Some(Arc::new(rules)));
+        let verifier = Arc::new(verifier.with_verification(self.verification));
         let config = self.config(certificate, Arc::clone(&verifier)).map_err(io::Error::other)?;
         let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
         let stream = connected
