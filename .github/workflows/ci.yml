@@ -13,58 +13,68 @@ concurrency:
   cancel-in-progress: true
 
 env:
-  # Pinned, because .ci/run denies clippy's warnings and each release of clippy adds some.
-  RUSTUP_TOOLCHAIN: "1.95.0"
+  NORN_FAIL_ON_SKIP: "1"
 
+# The runner's version is pinned, because the checks depend on its packages, and ubuntu-latest changes without a commit.
 jobs:
   test:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
-      # Installs kube-apiserver for the last step.
-      - uses: mamba-org/setup-micromamba@v2
-      # Root can create the network namespaces of the Kubernetes test.
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
+      - run: .ci/runner/as-root .ci/run
 
   deployments:
     name: Helm chart, compose file and systemd units
-    runs-on: ubuntu-latest
-    timeout-minutes: 60
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - uses: mamba-org/setup-micromamba@v2
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run helm hosts
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
+      - run: .ci/runner/as-root .ci/run helm-full hosts
 
-  long:
-    name: fuzzing, latency, outages and further builds
-    runs-on: ubuntu-latest
+  timing:
+    name: latency and outages
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - run: .ci/run fuzz application raft-rs rustdoc latency faults
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
+      - run: .ci/runner/as-root .ci/run latency faults-full
+
+  old-etcd:
+    name: older releases of etcd
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
+      - run: .ci/runner/as-root .ci/run old-etcd
+
+  builds:
+    name: playground and further builds
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
+      - run: .ci/runner/as-root .ci/run playground application raft-rs rustdoc
 
   msrv:
     name: minimum Rust version
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 30
-    env:
-      RUSTUP_TOOLCHAIN: "1.89.0"
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - run: cargo check --locked --workspace
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
+      - run: .ci/msrv
 
   dependencies:
     name: licences and advisories
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v4
-      - uses: EmbarkStudios/cargo-deny-action@v2
-        with:
-          rust-version: ${{ env.RUSTUP_TOOLCHAIN }}
-          command-arguments: --config .github/deny.toml
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
+      - run: .ci/deny

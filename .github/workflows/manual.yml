@@ -10,19 +10,22 @@ permissions:
 
 concurrency: pages
 
+env:
+  NORN_FAIL_ON_SKIP: "1"
+
 jobs:
   publish:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 15
     environment:
       name: github-pages
       url: ${{ steps.deploy.outputs.page_url }}
     steps:
-      - uses: actions/checkout@v4
-      - uses: mamba-org/setup-micromamba@v2
-      - run: NORN_FAIL_ON_SKIP=1 .ci/manual
-      - uses: actions/upload-pages-artifact@v3
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
+      - run: .ci/manual
+      - uses: actions/upload-pages-artifact@v5
         with:
           path: target/manual
       - id: deploy
-        uses: actions/deploy-pages@v4
+        uses: actions/deploy-pages@v5

@@ -10,11 +10,12 @@ permissions:
 
 env:
   CARGO_TERM_COLOR: never
+  NORN_FAIL_ON_SKIP: "1"
 
 jobs:
   seeds:
     name: seeds (${{ matrix.tier }}, ${{ matrix.profile }})
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 120
     strategy:
       fail-fast: false
@@ -22,77 +23,77 @@ jobs:
         tier: [core, cluster]
         profile: [swarm, storm, ruin]
     steps:
-      - uses: actions/checkout@v4
-      - name: Sweep seeds that no earlier run has tried
-        # The range follows from the run number, so a rerun repeats it. The time limit ends the sweep first.
-        run: |
-          first=$((1000000 + GITHUB_RUN_NUMBER * 100000))
-          cargo sim sweep --tier ${{ matrix.tier }} --profile ${{ matrix.profile }} --seeds "$first..$((first + 100000))" \
-            --time 2700 --jobs 4 --quiet --keep-going --keep failures
-      - name: Shrink the first failures
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
+      - run: .ci/nightly/seeds ${{ matrix.tier }} ${{ matrix.profile }} "$GITHUB_RUN_NUMBER"
+      - run: .ci/nightly/shrink
         if: failure()
-        # The failures of one night usually have one cause.
-        run: |
-          cases=(failures/*.case)
-          for case in "${cases[@]:0:5}"; do
-            cargo sim shrink "$case" --time 300 --out "${case%.case}-small.case" || true
-            cargo sim report "${case%.case}-small.case" --out "${case%.case}.html" || true
-          done
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: failures-${{ matrix.tier }}-${{ matrix.profile }}
-          path: failures
+          path: target/failures
           if-no-files-found: ignore
 
   mutants:
-    runs-on: ubuntu-latest
+    name: mutants (${{ matrix.part }})
+    runs-on: ubuntu-24.04
     timeout-minutes: 180
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [search, regressions, coverage, reverted, fuzz]
     steps:
-      - uses: actions/checkout@v4
-      - run: cargo sim mutants --starts 1 --budget-s 300 --jobs 4
-      # Any change of behaviour makes seeds stale, so that is not a failure. A mutant that no seed finds is.
-      - run: cargo sim mutants sim/seeds.txt
-        if: ${{ !cancelled() }}
-      - uses: actions/upload-artifact@v4
-        if: ${{ !cancelled() }}
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
+      - run: .ci/nightly/mutants ${{ matrix.part }}
+      - uses: actions/upload-artifact@v7
+        if: ${{ !cancelled() && matrix.part == 'regressions' }}
         with:
           name: current-seeds
           path: sim/seeds.txt
-      - run: cargo sim coverage --seeds 0..2000 --jobs 4 --tier cluster
-        if: ${{ !cancelled() }}
-      - run: sim/ci/reverted
-        if: ${{ !cancelled() }}
-      - run: fuzz/mutants
-        if: ${{ !cancelled() }}
-      - run: .ci/run flight crates
-        if: ${{ !cancelled() }}
+
+  builds:
+    name: flight recorder and published crates
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
+      - run: .ci/runner/as-root .ci/run flight crates
 
   fuzz:
-    runs-on: ubuntu-latest
-    timeout-minutes: 120
+    runs-on: ubuntu-24.04
+    # On the two cores of a private repository's runner, the targets alone take more than two hours.
+    timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
       - name: Continue from the inputs of earlier runs
-        uses: actions/cache@v4
+        uses: actions/cache/restore@v5
         with:
           path: fuzz/found
-          key: fuzz-found-${{ github.run_id }}
+          key: fuzz-found-${{ github.run_id }}-${{ github.run_attempt }}
           restore-keys: fuzz-found-
       - run: fuzz/run 900
-      - uses: actions/upload-artifact@v4
+      # actions/cache would save only after a success, so one finding would discard the progress of all targets.
+      - uses: actions/cache/save@v5
+        if: ${{ !cancelled() }}
+        with:
+          path: fuzz/found
+          key: fuzz-found-${{ github.run_id }}-${{ github.run_attempt }}
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: fuzz-artifacts
           path: fuzz/artifacts
           if-no-files-found: ignore
 
+  # An advisory can appear without a commit.
   advisories:
-    # An advisory can appear without a commit.
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v4
-      - uses: EmbarkStudios/cargo-deny-action@v2
-        with:
-          command-arguments: --config .github/deny.toml advisories
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
+      - run: .ci/deny advisories
