@@ -38,6 +38,7 @@ const SOURCES: &[CrateSource] = &[
     CrateSource { root: "src/mvcc", excluded: &["tests"], state: "Store" },
     CrateSource { root: "src/storage", excluded: &["tests"], state: "RevisionLog" },
     CrateSource { root: "src/trust", excluded: &["tests"], state: "" },
+    CrateSource { root: "src/text", excluded: &[], state: "" },
     CrateSource { root: "src/flight", excluded: &[], state: "" },
     CrateSource { root: "src/words", excluded: &[], state: "" },
     CrateSource { root: "src/go", excluded: &[], state: "" },
