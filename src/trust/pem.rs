@@ -1,6 +1,6 @@
 //! Parses PEM as leniently as Go: text around blocks, empty lines and truncated blocks are skipped,
 //! and CRLF is accepted. The available libraries fail on one of these or do not return a block's
-//! label.
+//! label. Unlike Go, it also finds the blocks after a byte order mark, and those in UTF-16.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -16,9 +16,12 @@ pub struct Block {
 }
 
 pub fn blocks(file: &[u8]) -> Vec<Block> {
+    // If a file lacks its last line ending, `cat` joins its last marker with the next file's first.
+    let text = norn_text::decode_ascii(file).replace("----------BEGIN ", "-----\n-----BEGIN ");
+
     let mut blocks = Vec::new();
     let mut open: Option<(Block, String)> = None;
-    for line in String::from_utf8_lossy(file).lines().map(str::trim_end) {
+    for line in text.lines().map(str::trim_end) {
         if let Some(label) = marker(line, "-----BEGIN ") {
             open = Some((Block { label: label.to_owned(), ..Block::default() }, String::new()));
         } else if let Some(label) = marker(line, "-----END ") {
@@ -59,6 +62,27 @@ mod tests {
         let seen: Vec<_> =
             blocks.iter().map(|b| (b.label.as_str(), b.is_encrypted, &b.bytes[..])).collect();
         assert_eq!(seen, [("A", false, &[1, 2, 3][..]), ("RSA PRIVATE KEY", true, &[4])]);
+    }
+
+    #[test]
+    fn concatenated_files_keep_all_their_blocks() {
+        let plain = "-----BEGIN A-----\nAQID\n-----END A-----";
+        let marked = format!("\u{feff}{}\r\n", plain.replace('\n', "\r\n"));
+        let files: [Vec<u8>; 5] = [
+            plain.into(),
+            plain.replace('\n', "\r").into(),
+            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            marked.into(),
+        ];
+
+        for first in &files {
+            for second in &files {
+                let found = blocks(&[&first[..], &second[..]].concat());
+                let contents: Vec<&[u8]> = found.iter().map(|block| &block.bytes[..]).collect();
+                assert_eq!(contents, [[1, 2, 3]; 2], "{first:?} {second:?}");
+            }
+        }
     }
 
     #[test]

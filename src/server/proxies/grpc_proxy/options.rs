@@ -1,11 +1,10 @@
 //! The flags of `nornd grpc-proxy`.
 
+use std::error::Error;
 use std::time::Duration;
 
 use norn_go::urls;
-use norn_trust::KeyPairPaths;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
+use norn_trust::{Certificate, ContentError, KeyPairPaths};
 
 use crate::client_api::http2::Http2Limits;
 use crate::config::flags::{Flag, FlagKind, flag};
@@ -182,11 +181,8 @@ fn upstream_tls_options(flags: &CommandFlags) -> Result<tls::Options, FlagError>
         // A certificate with a common name would authenticate every client of the proxy as that
         // user.
         let file = &own.cert;
-        let invalid = |source| FlagError::Certificate { path: file.clone(), source };
-        let certificate =
-            CertificateDer::from_pem_file(file).map_err(|error| invalid(error.into()))?;
-        let certificate =
-            norn_trust::Certificate::parse(&certificate).map_err(|error| invalid(error.into()))?;
+        let certificate = first_certificate(file)
+            .map_err(|source| FlagError::Certificate { path: file.clone(), source })?;
         if certificate.common_name.is_some_and(|name| !name.is_empty()) {
             return Err(FlagError::CommonName { path: file.clone() });
         }
@@ -198,6 +194,14 @@ fn upstream_tls_options(flags: &CommandFlags) -> Result<tls::Options, FlagError>
         speaks_http2: true,
         ..tls::Options::default()
     })
+}
+
+fn first_certificate(path: &str) -> Result<Certificate, Box<dyn Error + Send + Sync>> {
+    let blocks = norn_trust::blocks(&std::fs::read(path)?);
+    let block = blocks.iter().find(|block| block.label == "CERTIFICATE");
+    let block = block.ok_or(ContentError::NoPemInCertificateFile)?;
+
+    Ok(Certificate::parse(&block.bytes)?)
 }
 
 fn listener_tls_options(flags: &CommandFlags) -> Result<tls::Options, FlagError> {
