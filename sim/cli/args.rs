@@ -226,7 +226,7 @@ impl Selection {
             Command::Bugs => {
                 let file = seed_file.unwrap_or_else(|| "sim/seeds.txt".to_owned());
                 let text =
-                    std::fs::read_to_string(&file).or_else(|e| reject(format!("{file}: {e}")))?;
+                    norn_text::read_text_file(&file).or_else(|e| reject(format!("{file}: {e}")))?;
                 let all = parse_seed_file(&text).map_err(UsageError::Rejected)?;
                 let cases =
                     all.into_iter().filter(|case| tier.is_none_or(|tier| tier == case.tier));

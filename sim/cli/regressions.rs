@@ -13,7 +13,7 @@ use crate::run_plan::reductions::Reductions;
 
 pub(crate) fn refresh(args: &Args, file: &str) -> Result<RunStatus, String> {
     let with_path = |error: std::io::Error| format!("{file}: {error}");
-    let text = std::fs::read_to_string(file).map_err(with_path)?;
+    let text = norn_text::read_text_file(file).map_err(with_path)?;
     let only = args.cases.first().and_then(|case| case.plant);
     let is_wanted = |case: &Case| case.plant.is_some() && (only.is_none() || only == case.plant);
     let cases: Vec<Case> = parse_seed_file(&text)?.into_iter().filter(is_wanted).collect();

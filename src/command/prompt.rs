@@ -10,13 +10,13 @@ use std::io::{self, Write as _};
 pub fn confirm(prompt: &str) -> io::Result<bool> {
     print!("{prompt}");
     io::stdout().flush()?;
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
+
+    let answer = norn_text::read_stdin_line()?;
     Ok(is_yes(&answer))
 }
 
 fn is_yes(answer: &str) -> bool {
-    ["y", "yes"].iter().any(|yes| answer.trim().eq_ignore_ascii_case(yes))
+    ["y", "yes"].iter().any(|yes| norn_text::trim(answer).eq_ignore_ascii_case(yes))
 }
 
 #[cfg(test)]
@@ -25,7 +25,7 @@ mod tests {
 
     #[test]
     fn only_y_and_yes_confirm() {
-        for answer in ["y", "Y\n", "yes\n", " YES\r\n"] {
+        for answer in ["y", "Y\n", "yes\n", " YES\r\n", "\u{feff}y\r\n"] {
             assert!(is_yes(answer), "{answer:?}");
         }
         for answer in ["", "\n", "n\n", "no\n", "ye\n", "yes, but\n"] {

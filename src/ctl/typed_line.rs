@@ -1,6 +1,6 @@
 //! Lines that a user types into a command: transactions, and interactive watches.
 
-use std::io::{self, BufRead, Cursor};
+use std::io::{self, BufRead};
 
 use norn_go as go;
 
@@ -10,24 +10,7 @@ pub use crate::compat::in_typed_line::*;
 /// Returns the input as UTF-8. A file that was saved on Windows may begin with a byte order mark,
 /// and may be UTF-16.
 pub fn decode_to_utf8(input: &mut dyn BufRead) -> io::Result<Box<dyn BufRead + '_>> {
-    let from_bytes: fn([u8; 2]) -> u16 = match input.fill_buf()? {
-        [0xef, 0xbb, 0xbf, ..] => {
-            input.consume(3);
-            return Ok(Box::new(input));
-        }
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return Ok(Box::new(input)),
-    };
-    input.consume(2);
-    let mut bytes = Vec::new();
-    input.read_to_end(&mut bytes)?;
-    let (pairs, rest) = bytes.as_chunks();
-    let units: Vec<u16> = pairs.iter().map(|pair| from_bytes(*pair)).collect();
-    match String::from_utf16(&units) {
-        Ok(text) if rest.is_empty() => Ok(Box::new(Cursor::new(text))),
-        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "the input is not valid UTF-16")),
-    }
+    Ok(Box::new(norn_text::TextReader::new(input)))
 }
 
 /// Splits a line into words. Each is in double quotes with escapes, in single quotes without, or

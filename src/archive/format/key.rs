@@ -4,6 +4,7 @@ use aws_lc_rs::aead::{AES_256_GCM_SIV, LessSafeKey, UnboundKey};
 use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use norn_text::DecodeError;
 
 const SECRET_BYTES: usize = 32;
 pub(super) const KEY_ID_BYTES: usize = 8;
@@ -50,13 +51,11 @@ impl Key {
 }
 
 fn decode_text(file: &[u8]) -> Option<String> {
-    let unit: fn([u8; 2]) -> u16 = match file {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8(file.to_vec()).ok(),
-    };
-    let units: Vec<u16> = file.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
-    String::from_utf16(&units).ok()
+    match norn_text::decode(file) {
+        // A stray last byte is not part of the key, and archives exist that such a file encrypted.
+        Err(DecodeError::TruncatedUtf16) => norn_text::decode(&file[..file.len() - 1]).ok(),
+        text => text.ok(),
+    }
 }
 
 #[cfg(test)]
@@ -67,13 +66,14 @@ mod tests {
     fn key_file_spellings_give_the_same_key() {
         let id = |file: &[u8]| Key::parse(file).map(|key| key.id);
         let hex = "ab".repeat(32);
-        let utf16 =
+        let utf16: Vec<u8> =
             format!("\u{feff}{hex}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
         let expected = id(hex.as_bytes()).unwrap();
         for file in [
             format!("\u{feff} {}\r\n\n", hex.to_uppercase()).into_bytes(),
             format!("{}\n{}\n", &hex[..60], &hex[60..]).into_bytes(),
             BASE64_STANDARD.encode([0xab; 32]).into_bytes(),
+            [&utf16[..], b"\x1a"].concat(),
             utf16,
         ] {
             assert_eq!(id(&file), Ok(expected), "{file:?}");

@@ -103,9 +103,13 @@ impl Bucket {
     }
 }
 
-/// The value of a variable, without the line break that a secret made with `echo` ends with.
+/// The value of a variable, without the line break or byte order mark of a secret that was made
+/// from a file.
 fn variable(name: &str) -> Option<String> {
-    Some(std::env::var(name).ok()?.trim().to_owned()).filter(|value| !value.is_empty())
+    let value = std::env::var(name).ok()?;
+    let value = norn_text::trim(&value);
+
+    (!value.is_empty()).then(|| value.to_owned())
 }
 
 /// The library panics on values that do not fit into a header or a URL, so they are checked here.

@@ -27,6 +27,8 @@ const TOO_LARGE: [&str; 2] = ["request is too large", "larger than max"];
 enum InputError {
     #[error(transparent)]
     Read(#[from] std::io::Error),
+    #[error(transparent)]
+    Encoding(#[from] norn_text::DecodeError),
     #[error("{0}: expected the output of `get --write-out=json`")]
     Syntax(#[from] serde_json::Error),
     #[error("it has no \"kvs\": expected the output of a `get --write-out=json` that found keys")]
@@ -101,8 +103,9 @@ fn read(path: &str) -> Result<Vec<pb::PutRequest>, InputError> {
     parse(&text)
 }
 
-fn parse(text: &[u8]) -> Result<Vec<pb::PutRequest>, InputError> {
-    let response: Value = serde_json::from_slice(text)?;
+fn parse(file: &[u8]) -> Result<Vec<pb::PutRequest>, InputError> {
+    let text = norn_text::decode(file)?;
+    let response: Value = serde_json::from_str(&text)?;
     if response["more"] == true {
         return Err(InputError::Truncated);
     }
@@ -149,6 +152,16 @@ async fn create(client: &Client, put: pb::PutRequest) -> Result<Outcome, CallFai
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn output_that_powershell_redirected_is_accepted() {
+        let text = "\u{feff}{\"kvs\":[{\"key\":\"YQ==\"}]}\r\n\r\n";
+        let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+
+        for file in [text.as_bytes(), &utf16] {
+            assert_eq!(parse(file).unwrap()[0].key, "a");
+        }
+    }
 
     #[test]
     fn only_a_complete_response_is_accepted() {

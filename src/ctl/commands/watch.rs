@@ -3,6 +3,7 @@
 
 use std::ffi::OsString;
 use std::future::poll_fn;
+use std::io::{self, BufRead as _};
 use std::ops::ControlFlow;
 use std::os::unix::ffi::OsStringExt as _;
 use std::task::Poll;
@@ -13,7 +14,8 @@ use norn_command::exit::{self, CommandError, CommandResult, bad_args, failed};
 use norn_command::flags::{CliSpec, CommandLine};
 use norn_go as go;
 use norn_proto::{etcdserverpb as pb, mvccpb};
-use tokio::io::{AsyncBufReadExt as _, BufReader};
+use norn_text::TextReader;
+use tokio::sync::mpsc;
 
 use crate::connect::{CallFailure, Client};
 use crate::context::Context;
@@ -160,9 +162,29 @@ fn parse_watch_args(line: &CommandLine) -> CommandResult<WatchArgs> {
     })
 }
 
+/// Reads the lines of stdin on another thread, so that events are printed while it blocks.
+fn read_lines_in_background() -> mpsc::Receiver<io::Result<String>> {
+    let (sender, receiver) = mpsc::channel(1);
+
+    tokio::task::spawn_blocking(move || {
+        for line in TextReader::new(io::stdin().lock()).lines() {
+            let is_last = line.is_err();
+            if sender.blocking_send(line).is_err() || is_last {
+                break;
+            }
+        }
+    });
+
+    receiver
+}
+
+fn unreadable_line(cause: impl std::fmt::Display) -> CommandError {
+    CommandError::new(exit::INVALID_INPUT, format!("error reading watch request line: {cause}"))
+}
+
 async fn interactive(c: &Context) -> CommandResult {
     let client = c.client().await?;
-    let mut lines = BufReader::new(tokio::io::stdin()).lines();
+    let mut lines = read_lines_in_background();
     let mut watches: Vec<(ResumedWatch, Vec<String>)> = Vec::new();
     loop {
         let item = poll_fn(|cx| {
@@ -175,10 +197,9 @@ async fn interactive(c: &Context) -> CommandResult {
         });
         tokio::select! {
             biased;
-            line = lines.next_line() => {
-                let Ok(Some(line)) = line else {
-                    return Err(CommandError::new(exit::INVALID_INPUT, "error reading watch request line: EOF"));
-                };
+            line = lines.recv() => {
+                let line = line.ok_or_else(|| unreadable_line("EOF"))?;
+                let line = line.map_err(unreadable_line)?;
                 match parse_interactive_command(line.trim_ascii())? {
                     InteractiveCommand::Watch(watch_args) => {
                         let WatchArgs { request, command } = *watch_args;

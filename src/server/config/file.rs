@@ -70,7 +70,13 @@ pub fn load(path: &str, flags: &FlagValues) -> Result<FlagValues, ConfigFileErro
         let text = format!("open {path}: {len} bytes are more than {FILE_BYTES_MAX}");
         return Err(ConfigFileError::Verify(text));
     }
-    let (mut values, ignored) = parse(&decode_text(std::fs::read(path).map_err(failed)?)?)?;
+
+    let bytes = std::fs::read(path).map_err(failed)?;
+    let yaml = norn_text::decode(&bytes).map_err(|error| {
+        ConfigFileError::Verify(format!("error converting YAML to JSON: yaml: {path}: {error}"))
+    })?;
+
+    let (mut values, ignored) = parse(&yaml)?;
     for key in ignored.iter().take(IGNORED_KEYS_MAX) {
         let text = "ignoring a key of the configuration file";
         values.notes.push(("warn", text, "reason", format!("{path}: {key}")));
@@ -91,23 +97,6 @@ pub fn load(path: &str, flags: &FlagValues) -> Result<FlagValues, ConfigFileErro
         values.set(flag, beside.to_owned());
     }
     Ok(values)
-}
-
-/// Decodes a file's text. It is UTF-8, or UTF-16 with a byte order mark, which editors on Windows
-/// write.
-fn decode_text(bytes: Vec<u8>) -> Result<String, ConfigFileError> {
-    let units = |of: fn([u8; 2]) -> u16| -> Vec<u16> {
-        bytes[2..].chunks_exact(2).map(|pair| of([pair[0], pair[1]])).collect()
-    };
-    let text = match bytes.get(..2) {
-        Some([0xff, 0xfe]) => String::from_utf16(&units(u16::from_le_bytes)).ok(),
-        Some([0xfe, 0xff]) => String::from_utf16(&units(u16::from_be_bytes)).ok(),
-        _ => String::from_utf8(bytes).ok(),
-    };
-    text.ok_or_else(|| {
-        let what = "yaml: invalid leading UTF-8 octet (save the file as UTF-8)";
-        ConfigFileError::Verify(format!("error converting YAML to JSON: {what}"))
-    })
 }
 
 /// Formats an I/O error as Go does.
@@ -412,12 +401,27 @@ mod tests {
         );
         assert!(verify_error("pre-vote: \"off\"\n").contains("cannot unmarshal string"));
         assert!(verify_error("name: yes\n").contains("cannot unmarshal bool"));
-        let utf16 = |text: &str| -> Vec<u8> {
-            let units = std::iter::once(0xfeff).chain(text.encode_utf16());
-            units.flat_map(u16::to_le_bytes).collect()
+    }
+
+    #[test]
+    fn file_is_read_as_it_was_saved() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("nornd.yml").display().to_string();
+        let load_bytes = |bytes: &[u8]| {
+            std::fs::write(&path, bytes).unwrap();
+            load(&path, &FlagValues::for_file())
         };
-        assert_eq!(decode_text(utf16("name: a\n")).unwrap(), "name: a\n");
-        assert!(decode_text(vec![b'a', 0xff, b'b']).is_err());
+
+        let text = "\u{feff}data-dir: d\r\n\u{feff}name: a\r\n\r\n";
+        let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [text.as_bytes(), &utf16] {
+            assert_eq!(load_bytes(bytes).unwrap().text("name"), "a");
+        }
+
+        let Err(ConfigFileError::Verify(message)) = load_bytes(b"name: a\n# caf\xe9\n") else {
+            panic!("Latin-1 is accepted");
+        };
+        assert!(message.contains("nornd.yml: line 2 is not valid UTF-8"), "{message}");
     }
 
     #[test]
