@@ -40,6 +40,8 @@ pub enum EtcdError {
     TooManyRequests,
     /// The member lags behind its cluster, because its disk is full or slow.
     NotApplied,
+    /// The user does not exist, or has another password.
+    AuthFailed,
 }
 
 impl Status {
@@ -61,6 +63,7 @@ impl Status {
             "requested lease not found" => EtcdError::LeaseNotFound,
             "mvcc: database space exceeded" => EtcdError::NoSpace,
             "permission denied" => EtcdError::PermissionDenied,
+            "authentication failed, invalid user ID or password" => EtcdError::AuthFailed,
             "invalid auth token" => EtcdError::InvalidAuthToken,
             "revision of auth store is old" => EtcdError::AuthOldRevision,
             "user name is empty" => EtcdError::UserEmpty,

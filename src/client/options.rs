@@ -92,7 +92,8 @@ impl Options {
     }
 
     /// Sets a user name and password. The client fetches an auth token, and refreshes it when it
-    /// expires.
+    /// expires. If the password is refused, and has a byte order mark or a line ending as the
+    /// content of a file may, it is tried again without them.
     #[must_use]
     pub fn user(mut self, name: impl Into<String>, password: impl Into<String>) -> Options {
         self.credentials = Some((name.into(), password.into()));

@@ -1,24 +1,24 @@
 //! Passwords that the user types on the terminal.
 
-use std::io::{BufRead as _, Write as _};
+use std::io::Write as _;
 
 use rustix::termios;
 
 #[doc(hidden)]
 pub use crate::compat::in_password_prompt::*;
 
-/// Prints the prompt on stdout, and reads a line without echo.
+/// Prints the prompt on stdout, and reads a line without echo. A byte order mark is kept, because
+/// an existing password may begin with one. The client also tries the password without it.
 pub fn read_password(prompt: &str) -> std::io::Result<String> {
     print!("{prompt}");
     std::io::stdout().flush()?;
     let quiet = NoEcho::new();
-    let mut line = String::new();
-    let result = std::io::stdin().lock().read_line(&mut line);
+    let line = norn_text::read_stdin_line();
     if quiet.is_some() {
         println!();
     }
-    result?;
-    Ok(line.trim_end_matches(['\n', '\r']).to_owned())
+
+    Ok(line?.trim_end_matches(['\n', '\r']).to_owned())
 }
 
 /// Turns the terminal's echo off until it is dropped.

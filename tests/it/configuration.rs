@@ -8,3 +8,4 @@ pub mod flags;
 pub mod go_behaviour;
 pub mod programs;
 pub mod setting_sources;
+pub mod text_input;

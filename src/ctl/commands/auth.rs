@@ -1,9 +1,7 @@
 //! auth, user and role commands.
 
-use std::io::BufRead as _;
-
 use bytes::Bytes;
-use norn_command::exit::{CommandError, CommandResult, bad_args};
+use norn_command::exit::{CommandResult, bad_args};
 use norn_go as go;
 use norn_proto::authpb;
 use norn_proto::etcdserverpb as pb;
@@ -114,12 +112,14 @@ pub async fn user(c: &Context, action: &str) -> CommandResult {
 
 fn new_password(c: &Context, name: &str) -> CommandResult<String> {
     if !c.line.bool("interactive") {
-        let mut line = String::new();
-        std::io::stdin().lock().read_line(&mut line).or_else(bad_args)?;
-        return Ok(line.split_whitespace().next().unwrap_or_default().to_owned());
+        let line = norn_text::read_stdin_line().or_else(bad_args)?;
+        let word = norn_text::trim(&line).split_whitespace().next();
+        return Ok(word.unwrap_or_default().to_owned());
     }
-    let ask = |prompt: String| {
-        read_password(&prompt).map_err(|e| CommandError::new(norn_command::exit::BAD_ARGS, e))
+
+    let ask = |prompt: String| -> CommandResult<String> {
+        let line = read_password(&prompt).or_else(bad_args)?;
+        Ok(norn_text::single_line(&line).unwrap_or_default().to_owned())
     };
     let first = ask(format!("Password of {name}: "))?;
     if first.is_empty() {

@@ -24,6 +24,8 @@ const FLAG: &str = "initial-root-password-file";
 const ROOT: &str = "root";
 /// A step fails when the leader changes, so this is about a heartbeat interval.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// No password file is longer. The limit guards against a path such as `/dev/urandom`.
+const FILE_BYTES_MAX: usize = 4096;
 
 #[derive(Debug, thiserror::Error)]
 #[error("--{FLAG} {path}: {problem}")]
@@ -36,10 +38,24 @@ pub(super) struct PasswordFileError {
 enum Problem {
     #[error("{0}; name a readable text file")]
     Unreadable(#[from] io::Error),
-    #[error("it must have one line, with a password of 1 to {PASSWORD_BYTES_MAX} bytes")]
-    Malformed,
+    #[error(transparent)]
+    Encoding(#[from] norn_text::DecodeError),
+    #[error("it must have one line, with a password of 1 to {PASSWORD_BYTES_MAX} bytes, but {0}")]
+    Malformed(Malformed),
     #[error("{}", .0.message)]
     Hash(Status),
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Malformed {
+    #[error("it is empty")]
+    Empty,
+    #[error("it has text after the first line")]
+    SeveralLines,
+    #[error("its line has {0} bytes")]
+    LongLine(usize),
+    #[error("it has more than {FILE_BYTES_MAX} bytes")]
+    LongFile,
 }
 
 /// Completes once this member has applied the entry that enables authentication, or at once
@@ -53,9 +69,10 @@ pub(super) async fn enable(
     if is_done() {
         return Ok(());
     }
-    let hashed = async { passwords::hash(core, read_password(path)?).await.map_err(Problem::Hash) };
-    let hashed =
-        hashed.await.map_err(|problem| PasswordFileError { path: path.into(), problem })?;
+
+    let hashed = hash_password(core, path).await;
+    let hashed = hashed.map_err(|problem| PasswordFileError { path: path.into(), problem })?;
+
     let mut last_error = None;
     while !is_done() {
         let Err(error) = take_steps(core, &hashed).await else { continue };
@@ -69,13 +86,39 @@ pub(super) async fn enable(
     Ok(())
 }
 
-fn read_password(path: &Path) -> Result<String, Problem> {
-    let mut text = String::new();
-    // More than any valid file has, even with its line ending.
-    File::open(path)?.take(2 * PASSWORD_BYTES_MAX as u64).read_to_string(&mut text)?;
-    match Vec::from_iter(text.lines())[..] {
-        [line] if (1..=PASSWORD_BYTES_MAX).contains(&line.len()) => Ok(line.to_owned()),
-        _ => Err(Problem::Malformed),
+async fn hash_password(core: &Rc<Core>, path: &Path) -> Result<String, Problem> {
+    let text = read_text(path)?;
+    let password = parse_password(&text).map_err(Problem::Malformed)?;
+
+    // The file never changes an existing user, so a surprise must show at the first start.
+    let warn = |message| core.log.warn(message, &[("path", (&path.display().to_string()).into())]);
+    if !text.starts_with(password) {
+        warn("the byte order mark of the root password file is not part of the password");
+    }
+    if password.trim() != password {
+        warn("the root password begins or ends with white space, which is part of it");
+    }
+
+    passwords::hash(core, password.to_owned()).await.map_err(Problem::Hash)
+}
+
+fn read_text(path: &Path) -> Result<String, Problem> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(Problem::Malformed(Malformed::LongFile));
+    }
+
+    Ok(norn_text::decode_verbatim(&bytes)?)
+}
+
+fn parse_password(text: &str) -> Result<&str, Malformed> {
+    let line = norn_text::single_line(text).ok_or(Malformed::SeveralLines)?;
+
+    match line.len() {
+        0 => Err(Malformed::Empty),
+        1..=PASSWORD_BYTES_MAX => Ok(line),
+        len => Err(Malformed::LongLine(len)),
     }
 }
 

@@ -16,6 +16,7 @@ fn the_client_identifies_each_error_by_the_servers_message() {
         (Error::LeaseNotFound, EtcdError::LeaseNotFound),
         (Error::NoSpace, EtcdError::NoSpace),
         (Error::PermissionDenied, EtcdError::PermissionDenied),
+        (Error::AuthFailed, EtcdError::AuthFailed),
         (Error::InvalidAuthToken, EtcdError::InvalidAuthToken),
         (Error::AuthOldRevision, EtcdError::AuthOldRevision),
         (Error::UserEmpty, EtcdError::UserEmpty),

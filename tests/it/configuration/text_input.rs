@@ -1,0 +1,123 @@
+//! Files and standard input as editors and shells save them.
+
+use std::fs::{self, File};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use norn_tests::authority::TestCa;
+use norn_tests::command::{Output, finish, nornctl_path};
+use norn_tests::{Server, ServerSetup};
+
+use crate::security::tls::{cert_flags, prepare_tls_server, run_ctl};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The text as Windows PowerShell saves it.
+fn utf16(text: &str) -> Vec<u8> {
+    let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    text.encode_utf16().flat_map(u16::to_le_bytes).collect()
+}
+
+/// Runs `nornctl` with arguments that are separated by commas, and with a file as its input.
+fn nornctl(server: &Server, args: &str, input: &[u8]) -> Output {
+    let path = server.dir().join("input");
+    fs::write(&path, input).unwrap();
+
+    let mut command = Command::new(nornctl_path());
+    command.args(["--endpoints", &server.client_url()]).args(args.split(','));
+    command.stdin(File::open(path).unwrap()).stdout(Stdio::piped()).stderr(Stdio::piped());
+
+    finish(command.spawn().unwrap(), TIMEOUT, args)
+}
+
+fn prepare_with_password_file(content: &[u8]) -> Server {
+    let mut server = Server::prepare(ServerSetup::default().flag("--bcrypt-cost=4"));
+    let path = server.dir().join("password");
+    fs::write(&path, content).unwrap();
+
+    server.setup.flags.push(format!("--initial-root-password-file={}", path.display()));
+    server
+}
+
+#[test]
+fn member_and_nornctl_read_the_same_password_from_a_file() {
+    for file in [b"secret\n\n".to_vec(), "\u{feff}secret\r\n".into(), utf16("secret\n\n")] {
+        let mut server = prepare_with_password_file(&file);
+        server.try_start().unwrap();
+
+        nornctl(&server, "--user,root:secret,get,k", b"").ok();
+        nornctl(&server, "--user,root,get,k", &file).ok();
+
+        // A Kubernetes secret passes on the whole file.
+        if let Ok(whole) = str::from_utf8(&file) {
+            nornctl(&server, &format!("--user,root,--password,{whole},get,k"), b"").ok();
+        }
+    }
+}
+
+#[test]
+fn passwords_with_invisible_characters_keep_working() {
+    let mut server = prepare_with_password_file(b"secret \n");
+    server.try_start().unwrap();
+    server.wait_log("begins or ends with white space");
+    assert!(!nornctl(&server, "--user,root:secret,get,k", b"").status.success());
+
+    // Release 0.3.0 made such a password from a file with a byte order mark.
+    nornctl(&server, "--user,root:secret ,user,add,old:\u{feff}word", b"").ok();
+    nornctl(&server, "--user,old,user,get,old", "\u{feff}word\r\n".as_bytes()).ok();
+}
+
+#[test]
+fn password_file_in_a_code_page_is_refused_with_the_cause() {
+    let mut server = prepare_with_password_file(b"caf\xe9\n");
+
+    let reason = server.try_start().unwrap_err().reason;
+    assert!(reason.contains("password: line 1 is not valid UTF-8"), "{reason}");
+}
+
+#[test]
+fn new_passwords_are_read_from_utf16() {
+    let mut server = prepare_with_password_file(b"secret");
+    server.try_start().unwrap();
+
+    nornctl(&server, "--user,root,user,add,ann", &utf16("secret\nпароль\nпароль\n")).ok();
+    nornctl(&server, "--user,ann:пароль,user,get,ann", b"").ok();
+
+    nornctl(&server, "--user,root:secret,user,passwd,ann,--interactive=false", &utf16("new\n"))
+        .ok();
+    nornctl(&server, "--user,ann:new,user,get,ann", b"").ok();
+}
+
+#[test]
+fn commands_are_decoded_and_values_are_not() {
+    let server = Server::start();
+
+    let value = "\u{feff}value\r\n\n";
+    nornctl(&server, "put,k", value.as_bytes()).ok();
+    assert_eq!(nornctl(&server, "get,k,--print-value-only", b"").ok(), format!("{value}\n"));
+
+    let watch = nornctl(&server, "watch,-i", &utf16("watch k --nonsense\n"));
+    assert!(watch.stderr.contains("unknown flag: --nonsense"), "{watch:?}");
+
+    let watch = nornctl(&server, "watch,-i", b"watch caf\xe9\n");
+    assert!(watch.stderr.contains("line 1 is not valid UTF-8"), "{watch:?}");
+}
+
+#[test]
+fn certificates_are_read_from_utf16_and_from_concatenated_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let ours = TestCa::new(dir.path(), "ours");
+    let other = TestCa::new(dir.path(), "other");
+    let read = |path: &str| fs::read_to_string(path).unwrap();
+
+    let pair = ours.issue("server");
+    for path in [&pair.cert, &pair.key] {
+        fs::write(path, utf16(&read(path))).unwrap();
+    }
+    fs::write(&ours.file, format!("{}\u{feff}{}", read(&other.file), read(&ours.file))).unwrap();
+
+    let mut server = prepare_tls_server(cert_flags(&pair));
+    server.launch();
+    server.wait_ready();
+    run_ctl(nornctl_path(), &server, &ours.file, None, &["get", "k"]).ok();
+}
