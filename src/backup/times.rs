@@ -1,24 +1,38 @@
 //! Parses the times, revisions and durations that users type.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use jiff::civil::DateTime;
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
 use jiff::{Span, SpanRelativeTo};
 use norn_archive::{Target, Timestamp};
 
+use crate::time_spellings::{self, SpellingError};
+
+/// The offsets of all time zones, in seconds. Any other is a mistyped time, as in `14:05-18`.
+const OFFSETS: RangeInclusive<i32> = -12 * 3600..=14 * 3600;
+
 #[derive(Debug, thiserror::Error)]
 pub enum TimeError {
-    #[error(
-        "expected a revision, `latest`, `2026-12-25T14:05:00Z`, `2026-12-25 14:05` or `10m ago`"
-    )]
-    UnknownForm,
+    #[error(transparent)]
+    Spelling(#[from] SpellingError),
     #[error("the time of day is missing, as in `2026-12-25 14:05`")]
     NoTimeOfDay,
     #[error("{0}; add an offset, such as Z or +01:00")]
     UnknownZone(#[source] jiff::Error),
     #[error("the local clock skipped or repeated this time: add an offset, such as Z or +01:00")]
     Ambiguous,
+    #[error(
+        "{0} is not the local time zone at that time, and abbreviations are not unique: replace it \
+         with an offset, such as +01:00"
+    )]
+    ForeignAbbreviation(String),
+    #[error("no time zone has this offset: write the time of day with colons, as in 14:05:18")]
+    ImpossibleOffset,
+    #[error("that date is on another day of the week: correct one of them")]
+    WrongWeekday,
     #[error("expected a positive duration, such as 30s, 1h30m or 7d")]
     InvalidDuration,
 }
@@ -29,37 +43,84 @@ pub fn parse_target(
     now: Timestamp,
     local_zone: impl FnOnce() -> Result<TimeZone, jiff::Error>,
 ) -> Result<Target, TimeError> {
-    let text = text.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase();
+    let words: Vec<&str> = norn_text::trim(text).split_whitespace().collect();
+    let text = words.join(" ").to_lowercase();
+
     if text == "latest" {
         return Ok(Target::Latest);
     }
     if text.bytes().all(|byte| byte.is_ascii_digit()) {
         let revision = text.parse().ok().filter(|revision| *revision > 0);
-        return revision.map(Target::Revision).ok_or(TimeError::UnknownForm);
+        return revision.map(Target::Revision).ok_or(SpellingError::UnknownForm.into());
     }
     if let Some(age) = text.strip_suffix(" ago") {
         let age = u64::try_from(parse_duration(age)?.as_millis()).unwrap_or(u64::MAX);
         return Ok(Target::Time(Timestamp(now.0.saturating_sub(age))));
     }
-    let text = text.replace(" utc", "z").replace(" z", "z").replace(" +", "+").replace(" -", "-");
-    let text = text.to_uppercase();
-    let pieces = Pieces::parse(&text).map_err(|_| TimeError::UnknownForm)?;
+
+    let instant = parse_time(&text, local_zone)?;
+    Ok(Target::Time(Timestamp(u64::try_from(instant.as_millisecond()).unwrap_or(0))))
+}
+
+fn parse_time(
+    text: &str,
+    local_zone: impl FnOnce() -> Result<TimeZone, jiff::Error>,
+) -> Result<jiff::Timestamp, TimeError> {
+    let iso = time_spellings::to_iso(text)?;
+    let pieces = Pieces::parse(&iso.text).map_err(|_| SpellingError::UnknownForm)?;
     let time = pieces.time().ok_or(TimeError::NoTimeOfDay)?;
+    let datetime = pieces.date().to_datetime(time);
+
+    let weekday = datetime.weekday().to_monday_zero_offset() as usize;
+    if iso.weekday.is_some_and(|typed| typed != weekday) {
+        return Err(TimeError::WrongWeekday);
+    }
+
     let zone = match (pieces.to_numeric_offset(), pieces.to_time_zone()) {
-        (Some(offset), _) => Ok(offset.to_time_zone()),
+        (Some(offset), _) if OFFSETS.contains(&offset.seconds()) => Ok(offset.to_time_zone()),
+        (Some(_), _) => return Err(TimeError::ImpossibleOffset),
         (None, Ok(Some(zone))) => Ok(zone),
         (None, Ok(None)) => local_zone(),
         (None, Err(error)) => Err(error),
     };
     let zone = zone.map_err(TimeError::UnknownZone)?;
-    let instant = zone.to_ambiguous_timestamp(pieces.date().to_datetime(time)).unambiguous();
-    let instant = instant.map_err(|_| TimeError::Ambiguous)?;
-    Ok(Target::Time(Timestamp(u64::try_from(instant.as_millisecond()).unwrap_or(0))))
+
+    match iso.abbreviation {
+        Some(abbreviation) => resolve_abbreviation(&zone, datetime, abbreviation),
+        None => zone.to_ambiguous_timestamp(datetime).unambiguous().or(Err(TimeError::Ambiguous)),
+    }
+}
+
+/// Finds the instant at which the clock of `zone` showed `datetime` with this abbreviation. That
+/// also tells apart the two passes through the hour that the end of daylight saving time repeats.
+fn resolve_abbreviation(
+    zone: &TimeZone,
+    datetime: DateTime,
+    abbreviation: String,
+) -> Result<jiff::Timestamp, TimeError> {
+    let candidates = zone.to_ambiguous_timestamp(datetime);
+    let mut instants: Vec<_> =
+        [candidates.earlier(), candidates.later()].into_iter().flatten().collect();
+    instants.dedup();
+
+    instants.retain(|instant| zone.to_datetime(*instant) == datetime);
+    if instants.is_empty() {
+        return Err(TimeError::Ambiguous);
+    }
+
+    instants.retain(|instant| {
+        zone.to_offset_info(*instant).abbreviation().eq_ignore_ascii_case(&abbreviation)
+    });
+    match instants[..] {
+        [] => Err(TimeError::ForeignAbbreviation(abbreviation)),
+        [instant] => Ok(instant),
+        _ => Err(TimeError::Ambiguous),
+    }
 }
 
 /// Parses a positive duration. A day has 24 hours.
 pub fn parse_duration(text: &str) -> Result<Duration, TimeError> {
-    let span = text.trim().parse::<Span>().ok();
+    let span = norn_text::trim(text).parse::<Span>().ok();
     let duration = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
     let duration = duration.and_then(|duration| Duration::try_from(duration).ok());
     let duration = duration.filter(|duration| !duration.is_zero());
@@ -90,6 +151,27 @@ mod tests {
             " 2026-12-25\u{a0} 14:05:00\r\n",
             "2026-12-25 13:05 UTC",
             "2026-12-25 14:05:00 +0100",
+            "20261225T130500Z",
+            "2026-12-25 14:05[Europe/Berlin]",
+            "2026-12-25 14:05:00,000",
+            "2026-12-25 08:05:00-05",
+            "2026-12-25 8:05 -05:00",
+            "2026-12-25T8:05:00-0500",
+            "\u{feff}2026/12/25 14:05:00",
+            "2026-12-25 2:05 pm",
+            "2026-12-25 2:05PM",
+            "2026-12-25 12:05 pm -0100",
+            "2026-12-25 13:05:00 +0000 UTC",
+            "2026-12-25 14:05:00.0001 +0100 CET m=+1.500000001",
+            "2026-12-25 16:05:00 +0300 +03",
+            "Fri Dec 25 13:05:00 UTC 2026",
+            "Fri Dec 25 02:05:00 PM CET 2026",
+            "Fri 25 Dec 2026 02:05:00 PM CET",
+            "Fri Dec 25 16:05:00 +03 2026",
+            "Fri Dec 25 14:05:00 2026 +0100",
+            "Fri, 25 Dec 2026 13:05:00 GMT",
+            "Fri 2026-12-25 14:05:00 CET",
+            "December 25, 2026, 14:05",
             "10m ago",
             "10 Minutes Ago",
             "9m60s ago",
@@ -105,15 +187,40 @@ mod tests {
     }
 
     #[test]
+    fn short_fields_midnight_and_the_repeated_hour_are_read() {
+        for (text, iso) in [
+            ("2020-3-2 9:05", "2020-03-02T08:05Z"),
+            ("Mon Mar  2 12:05:00 AM UTC 2020", "2020-03-02T00:05Z"),
+            ("2020-03-02 9am", "2020-03-02T08:00Z"),
+            ("2020-03-02T09-05:00", "2020-03-02T14:00Z"),
+            ("2026-10-25 02:30 CEST", "2026-10-25T00:30Z"),
+            ("2026-10-25 02:30 CET", "2026-10-25T01:30Z"),
+        ] {
+            assert_eq!(parse(text).unwrap(), parse(iso).unwrap(), "{text}");
+        }
+    }
+
+    #[test]
     fn ambiguous_times_are_rejected() {
         for (text, problem) in [
             ("2026-10-25 02:30", "skipped or repeated"),
             ("2026-03-29 02:30", "skipped or repeated"),
             ("2026-12-25", "time of day is missing"),
-            ("14:05", "expected a revision"),
+            ("14:05", "date is missing"),
             ("01/02/2026 14:05", "expected a revision"),
-            ("2026-12-25 2:05 pm", "expected a revision"),
-            ("2026-12-25 14:05 CST", "expected a revision"),
+            ("2026-12-25 14:05 pm", "expected a revision"),
+            ("2026-12-25 14:05 +0100 UTC", "expected a revision"),
+            ("2026-12-25 14:05 UTC+1", "expected a revision"),
+            ("2026-12-25 14.05", "expected a revision"),
+            ("Dec 25 14:05:00", "expected a revision"),
+            ("2026-12-25 14:05 CST", "CST is not the local time zone"),
+            ("2026-12-25 14:05 CEST", "CEST is not the local time zone"),
+            ("2026-03-29 02:30 CET", "skipped or repeated"),
+            ("2026-12-25 15-18", "use a colon"),
+            ("2026-12-25 09-05", "use a colon"),
+            ("2026-12-25T09-05-00Z", "use a colon"),
+            ("2026-12-25 14:05-18", "no time zone has this offset"),
+            ("Mon Dec 25 13:05:00 UTC 2026", "another day of the week"),
             ("10m", "expected a revision"),
             ("0", "expected a revision"),
             ("", "expected a revision"),
