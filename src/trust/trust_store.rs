@@ -96,13 +96,24 @@ impl TrustStore {
     /// Loads the system's trusted CAs.
     pub fn from_system() -> TrustStore {
         let mut authorities = TrustStore::default();
-        for der in rustls_native_certs::load_native_certs().certs {
+
+        let native = rustls_native_certs::load_native_certs().certs;
+        let native = native.iter().map(|der| der.to_vec());
+
+        // A user may have saved this file in an encoding that the library does not read.
+        let named_file =
+            std::env::var_os("SSL_CERT_FILE").and_then(|path| std::fs::read(path).ok());
+        let named = pem::blocks(&named_file.unwrap_or_default());
+        let named = named.into_iter().filter(|block| block.label == "CERTIFICATE");
+
+        for der in native.chain(named.map(|block| block.bytes)) {
             // A certificate that cannot be read is skipped: it matters only to clients that depend
             // on it.
             if let Ok(certificate) = Certificate::parse(&der) {
                 authorities.add(certificate);
             }
         }
+
         authorities
     }
 
