@@ -73,3 +73,8 @@ fn data_dir_of_version_6008ddf4_opens() {
 fn data_dir_of_version_c1dab5f5_opens() {
     assert_opens_with_all_data("norn-c1dab5f5", 1_237_088_154, false);
 }
+
+#[test]
+fn data_dir_of_version_d2d24ba3_opens() {
+    assert_opens_with_all_data("norn-d2d24ba3", 4_026_632_861, false);
+}

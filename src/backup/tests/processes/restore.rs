@@ -173,16 +173,48 @@ fn archive_of_the_first_release_is_restored_verified_and_continued() {
     assert_eq!(backup.hash("--to=latest"), kv.hash(6));
 }
 
-/// Release 0.2.0 has written this one, with merged segments and two snapshots. The file beside it
-/// has the HashKV that the member reported for each revision.
+/// A backup that a release has written, with two snapshots. Its first 32 segments exist only in
+/// their merged form.
+struct ReleaseSample {
+    directory: &'static str,
+    /// Lines with a revision, and the HashKV that the member reported for it.
+    hashes: &'static str,
+    last_revision: i64,
+    /// What `verify` counts.
+    counts: &'static str,
+    lease: i64,
+}
+
 #[test]
 fn archive_of_release_0_2_is_restored_verified_and_continued() {
-    let mut backup = crate::errors::fixture("release-0.2.0");
+    restore_verify_and_continue(&ReleaseSample {
+        directory: "release-0.2.0",
+        hashes: include_str!("../format-1/release-0.2.0.hashes"),
+        last_revision: 43,
+        counts: "Intact segments: 49. Replayed snapshots: 2. Matching hashes: 7.",
+        lease: 0x694d_f89d_87c0_542b,
+    });
+}
+
+#[test]
+fn archive_of_release_0_3_is_restored_verified_and_continued() {
+    restore_verify_and_continue(&ReleaseSample {
+        directory: "release-0.3.0",
+        hashes: include_str!("../format-1/release-0.3.0.hashes"),
+        last_revision: 42,
+        counts: "Intact segments: 52. Replayed snapshots: 2. Matching hashes: 13.",
+        lease: 0x694d_7280_2b98_3f80,
+    });
+}
+
+fn restore_verify_and_continue(sample: &ReleaseSample) {
+    let mut backup = crate::errors::fixture(sample.directory);
     assert!(backup.path("backup/timeline-1/packs/00000000/000000000001-000000000032").exists());
+
     let verified = backup.run("verify").ok();
-    let counts = "Intact segments: 49. Replayed snapshots: 2. Matching hashes: 7.";
-    assert!(verified.contains("2 to 43") && verified.contains(counts), "{verified}");
-    for line in include_str!("../format-1/release-0.2.0.hashes").lines() {
+    let revisions = format!("2 to {}", sample.last_revision);
+    assert!(verified.contains(&revisions) && verified.contains(sample.counts), "{verified}");
+    for line in sample.hashes.lines() {
         let (revision, hash) = line.split_once(' ').unwrap();
         assert_eq!(backup.hash(&format!("--to={revision}")).to_string(), hash, "{revision}");
     }
@@ -190,7 +222,7 @@ fn archive_of_release_0_2_is_restored_verified_and_continued() {
     // The lease of this revision is only in the merged segments, and the user in the snapshot.
     let server = revive(&mut backup, "--to=30");
     let kv = Kv::new(&server.client_address());
-    let request = pb::LeaseTimeToLiveRequest { id: 0x694d_f89d_87c0_542b, keys: true };
+    let request = pb::LeaseTimeToLiveRequest { id: sample.lease, keys: true };
     let lease = kv.wait(kv.client.call(&method::LEASE_TIME_TO_LIVE, &request)).unwrap();
     assert_eq!((lease.granted_ttl, lease.keys), (100_000, vec![req::bytes("session")]));
     let request = pb::AuthUserGetRequest { name: "reader".to_owned() };
@@ -203,7 +235,7 @@ fn archive_of_release_0_2_is_restored_verified_and_continued() {
     follower.wait_for("restorable", 1.0);
     follower.stop();
     backup.run("verify").ok();
-    assert_eq!(backup.hash("--to=latest"), kv.hash(44));
+    assert_eq!(backup.hash("--to=latest"), kv.hash(sample.last_revision + 1));
 }
 
 /// Either may be the real one: the second is of a restore, which may have been a trial.
