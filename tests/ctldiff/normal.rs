@@ -28,6 +28,8 @@ static ALWAYS: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
         ),
         (r#""(RaftTerm|RaftIndex|RaftAppliedIndex|DBSize|DBSizeInUse|Took)" : .*"#, r#""$1" : N"#),
         (r"current term: \d+", "current term: N"),
+        // Norn reports an earlier patch release, as documented.
+        (r"\b3\.7\.[1-9]\d*\b", "3.7.PATCH"),
         // An interrupt can come during a call, which is then logged, or between two calls.
         (r"(?m)^\{[^\n]*retrying of unary invoker failed[^\n]*context canceled[^\n]*\n?", ""),
         // So can an election, on either server. The client retries the read.

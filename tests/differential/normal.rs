@@ -99,6 +99,8 @@ impl Normalize for StatusResponse {
         self.header.normal();
         self.leader = u64::from(self.leader != 0);
         self.raft_term = u64::from(self.raft_term != 0);
+        // Norn reports an earlier patch release, as documented.
+        self.version.truncate(self.version.rfind('.').unwrap_or(0));
         // Sizes and raft's indexes may differ.
         (self.db_size, self.db_size_in_use) = (0, 0);
         (self.raft_index, self.raft_applied_index) = (0, 0);

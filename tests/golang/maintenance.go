@@ -3,6 +3,7 @@ package main
 import (
 	"crypto/sha256"
 	"io"
+	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -26,7 +27,7 @@ func maintenance(s *suite) {
 			status, err = s.client.Status(s.ctx, endpoint)
 		}
 		must("status", err)
-		equal("the version", status.Version, "3.7.1")
+		check("the version is 3.7", strings.HasPrefix(status.Version, "3.7."))
 		check("a leader", status.Leader != 0 && (leader == 0 || leader == status.Leader))
 		leader = status.Leader
 		// After a linearizable read, the member has applied all earlier writes.

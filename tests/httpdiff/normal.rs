@@ -93,6 +93,10 @@ fn normalize_json(value: &mut Value) {
                 values.sort_by_key(Value::to_string);
             }
         }
+        // Norn reports an earlier patch release, as documented. Cluster versions end in 0.
+        Value::String(text) if text.starts_with("3.7.") && text != "3.7.0" => {
+            "3.7.PATCH".clone_into(text);
+        }
         Value::String(text) if text.starts_with("http://127.0.0.1:") => {
             "http://127.0.0.1".clone_into(text);
         }

@@ -151,6 +151,9 @@ fn expect(checked: CheckResult) {
 
 /// The response in the form of [`Request::decode_response`].
 async fn read_response(request: &Request, call: &mut OpenCall) -> Result<Bytes, GrpcStatus> {
+    if matches!(request, Request::Status(_)) {
+        return call.next().await.map(with_patch_release_of_norn);
+    }
     if !matches!(request, Request::RangeStream(_) | Request::Snapshot(_)) {
         return call.next().await;
     }
@@ -169,6 +172,15 @@ async fn read_response(request: &Request, call: &mut OpenCall) -> Result<Bytes, 
             }
         }
     }
+}
+
+/// Norn reports an earlier patch release than etcd, as documented.
+fn with_patch_release_of_norn(status: Bytes) -> Bytes {
+    let mut status = pb::StatusResponse::decode(status).unwrap();
+    assert!(status.version.starts_with("3.7."), "etcd has version {}", status.version);
+
+    status.version = norn_node::SERVER_VERSION.to_owned();
+    status.encode_to_vec().into()
 }
 
 /// Requests for which `docs/reference/differences.md` lists a difference.
