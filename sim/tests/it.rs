@@ -7,6 +7,9 @@ mod failures;
 #[path = "it/restore.rs"]
 mod restore;
 
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
+
 use norn_files::{DataDirPaths, LayeredDisk};
 use norn_sim::core_tier::disk::SimDisk;
 use norn_sim::flight::disk::RecordedDisk;
@@ -40,32 +43,46 @@ fn simulated_disks_satisfy_the_disk_contract() {
     contract::check_operations(&mut open);
 }
 
+/// Runs the seeds below `end` on all cores. Their lengths differ widely, so each thread takes the
+/// next seed when it is free.
+fn assert_seeds_pass(profile: Profile, end: u64) {
+    let next_seed = AtomicU64::new(0);
+    let run_remaining_seeds = || {
+        loop {
+            let seed = next_seed.fetch_add(1, Ordering::Relaxed);
+            if seed >= end {
+                return;
+            }
+            assert_passed(&run_seed(seed, profile, None));
+        }
+    };
+
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    thread::scope(|scope| {
+        for _ in 0..cores {
+            scope.spawn(run_remaining_seeds);
+        }
+    });
+}
+
 #[test]
 fn swarm_seeds_pass() {
-    for n in 0..50 {
-        assert_passed(&run_seed(n, Profile::Swarm, None));
-    }
+    assert_seeds_pass(Profile::Swarm, 50);
 }
 
 #[test]
 fn storm_seeds_pass() {
-    for n in 0..50 {
-        assert_passed(&run_seed(n, Profile::Storm, None));
-    }
+    assert_seeds_pass(Profile::Storm, 50);
 }
 
 #[test]
 fn ruin_seeds_pass() {
-    for n in 0..50 {
-        assert_passed(&run_seed(n, Profile::Ruin, None));
-    }
+    assert_seeds_pass(Profile::Ruin, 50);
 }
 
 #[test]
 fn calm_seeds_pass() {
-    for n in 0..30 {
-        assert_passed(&run_seed(n, Profile::Calm, None));
-    }
+    assert_seeds_pass(Profile::Calm, 30);
 }
 
 #[test]

@@ -59,7 +59,11 @@ fn node_example_works() {
 fn java_example_works() {
     let Some(libraries) = libraries_dir("java") else { return };
     let program = repository_root().join("docs/clients/First.java");
-    assert_example_works(Command::new("java").arg("-cp").arg(libraries.join("*")).arg(program));
+
+    // The optimizing compiler costs a short program more time than it saves.
+    let mut java = Command::new("java");
+    java.args(["-XX:TieredStopAtLevel=1", "-cp"]).arg(libraries.join("*"));
+    assert_example_works(java.arg(program));
 }
 
 #[test]

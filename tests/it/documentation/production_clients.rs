@@ -53,7 +53,12 @@ fn example_command(language: &str) -> Option<Command> {
         "python" => (libraries.join("bin/python"), vec![sources.join("production.py")]),
         "java" => (
             "java".into(),
-            vec!["-cp".into(), libraries.join("*"), sources.join("Production.java")],
+            vec![
+                "-XX:TieredStopAtLevel=1".into(),
+                "-cp".into(),
+                libraries.join("*"),
+                sources.join("Production.java"),
+            ],
         ),
         _ => {
             // Node.js looks for modules next to the program.

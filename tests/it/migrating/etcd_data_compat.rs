@@ -103,7 +103,16 @@ fn log_end(dir: &Path) -> (PathBuf, usize) {
     let paths = entries.map(|entry| entry.unwrap().path());
     let newest = paths.filter(|path| path.extension().is_some_and(|e| e == "wal")).max().unwrap();
     let bytes = fs::read(&newest).unwrap();
-    let end = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
+
+    // Most of the segment is preallocated, and comparing whole sectors skips that part quickly.
+    let sectors = bytes
+        .chunks(SECTOR_BYTES)
+        .rposition(|sector| *sector != [0; SECTOR_BYTES][..sector.len()])
+        .unwrap()
+        + 1;
+    let written = &bytes[..bytes.len().min(sectors * SECTOR_BYTES)];
+    let end = written.iter().rposition(|byte| *byte != 0).unwrap() + 1;
+
     (newest.strip_prefix(dir).unwrap().to_owned(), end)
 }
 

@@ -5,6 +5,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread;
 use std::time::Duration;
 
 use norn_tests::ServerSetup;
@@ -112,9 +113,12 @@ fn client_cert_validation_matches_etcd() {
                 let output = put(pair);
                 assert!(output.status.success(), "{}: {output:#?}", pair.cert);
             }
-            for (pair, _) in &refused {
-                assert!(!put(pair).status.success(), "{}", pair.cert);
-            }
+            // A client gives up only after its timeout, so they all wait at the same time.
+            thread::scope(|scope| {
+                for (pair, _) in &refused {
+                    scope.spawn(|| assert!(!put(pair).status.success(), "{}", pair.cert));
+                }
+            });
         }
         for (_, text) in &refused {
             let line = server.wait_log(text);
@@ -173,12 +177,17 @@ fn server_cert_validation_matches_etcd() {
         // The client rejects these, but only after its timeout, so one server is enough.
         for (pair, text) in refused.iter().filter(|_| server.setup.binary == server_path()) {
             install(pair);
-            for program in ctl_binaries() {
+            let assert_rejected = |program: PathBuf| {
                 let output = put(&program);
                 assert!(!output.status.success(), "{}", pair.cert);
                 // etcdctl prints the text twice, in nested quotes.
                 assert!(output.stderr.contains(text), "no {text} in {output:#?}");
-            }
+            };
+            thread::scope(|scope| {
+                for program in ctl_binaries() {
+                    scope.spawn(|| assert_rejected(program));
+                }
+            });
         }
         if server.setup.binary == server_path() {
             server.wait_log("remote error: tls: bad certificate");

@@ -353,14 +353,19 @@ mod tests {
             how: &str,
             slices: &[IoSlice<'_>],
         ) -> Poll<std::io::Result<usize>> {
-            let all: Vec<u8> = slices.iter().flat_map(|slice| slice.iter().copied()).collect();
-            let count = match self.capacity {
-                Some(0) => return Poll::Pending,
-                Some(capacity) => all.len().min(capacity),
-                None => all.len(),
-            };
+            if self.capacity == Some(0) {
+                return Poll::Pending;
+            }
+
+            let capacity = self.capacity.unwrap_or(usize::MAX);
+            let mut count = 0;
+            for slice in slices {
+                let accepted = &slice[..slice.len().min(capacity - count)];
+                self.got.extend_from_slice(accepted);
+                count += accepted.len();
+            }
+
             self.capacity = self.capacity.map(|capacity| capacity - count);
-            self.got.extend_from_slice(&all[..count]);
             if self.capacity.is_none() {
                 self.calls.push(format!("{how} {count}"));
             }

@@ -34,7 +34,18 @@ fn log_matches_model_before_and_after_restart() {
 
 #[test]
 fn recovers_from_a_crash_at_every_sync_point() {
-    for k in 1.. {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+
+    std::thread::scope(|scope| {
+        for first in 1..=cores as u64 {
+            scope.spawn(move || crash_at_syncs((first..).step_by(cores)));
+        }
+    });
+}
+
+/// Crashes the workload at each of these syncs, until one is beyond its end.
+fn crash_at_syncs(syncs: impl Iterator<Item = u64>) {
+    for k in syncs {
         let disk = fresh_disk();
         disk.freeze_at_sync(k);
         let Ok(mut workload) = Workload::new(disk.clone(), Rng(5)) else {
