@@ -52,6 +52,8 @@ enum Malformed {
     Empty,
     #[error("it has text after the first line")]
     SeveralLines,
+    #[error("it has control characters, as UTF-16 without a byte order mark does; save it as UTF-8")]
+    ControlCharacters,
     #[error("its line has {0} bytes")]
     LongLine(usize),
     #[error("it has more than {FILE_BYTES_MAX} bytes")]
@@ -113,7 +115,16 @@ fn read_text(path: &Path) -> Result<String, Problem> {
 }
 
 fn parse_password(text: &str) -> Result<&str, Malformed> {
+    // Text in another encoding can be valid UTF-8 by chance, and nobody could type that password.
+    let is_unusual = |character: char| character.is_ascii_control() && !character.is_whitespace();
+    if text.contains(is_unusual) {
+        return Err(Malformed::ControlCharacters);
+    }
+
     let line = norn_text::single_line(text).ok_or(Malformed::SeveralLines)?;
+    if line.contains('\r') {
+        return Err(Malformed::SeveralLines);
+    }
 
     match line.len() {
         0 => Err(Malformed::Empty),

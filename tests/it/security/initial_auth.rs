@@ -83,7 +83,10 @@ fn unusable_file_refuses_the_start() {
     let file = dir.path().join("password");
     let mut server = Server::prepare(setup(&file));
     assert!(server.try_start().unwrap_err().reason.contains("name a readable text file"));
-    for text in ["", "\n", "two\nlines\n", &"x".repeat(73)] {
+
+    // The Cyrillic letters are in UTF-16 without a byte order mark.
+    let cyrillic = "\x04\x3f\x04\x30\0\n";
+    for text in ["", "\n", "two\nlines\n", "two\rlines\r", cyrillic, &"x".repeat(73)] {
         std::fs::write(&file, text).unwrap();
         let reason = server.try_start().unwrap_err().reason;
         assert!(reason.contains("password: it must have one line"), "{text:?}: {reason}");
