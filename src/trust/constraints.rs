@@ -59,6 +59,10 @@ impl AlternativeNames {
     }
 }
 
+/// Limit on the comparisons of a name with a constraint, for one verification. Each name is
+/// compared with each constraint, so one handshake could otherwise cost seconds of CPU time.
+pub(crate) const COMPARISONS_MAX: usize = 250_000;
+
 /// A name that the constraints do not allow.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Violation {
@@ -68,6 +72,8 @@ pub(crate) enum Violation {
     Excluded { kind: &'static str, name: String },
     #[error("{kind} {name:?} cannot be matched against constraints")]
     Malformed { kind: &'static str, name: String },
+    #[error("the names and constraints need more than {COMPARISONS_MAX} comparisons")]
+    TooManyComparisons,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -127,6 +133,14 @@ impl Constraints {
         Some(())
     }
 
+    /// How many comparisons [`check`](Self::check) may need for these names.
+    pub(crate) fn comparisons(&self, names: &AlternativeNames) -> usize {
+        names.dns_names.len() * self.dns_names.len()
+            + names.ip_addresses.len() * self.ip_addresses.len()
+            + names.emails.len() * self.emails.len()
+            + names.uris.len() * self.uris.len()
+    }
+
     /// Checks the names of a certificate below this CA. As in Go, a malformed name is a violation
     /// even if no constraint has its kind.
     pub(crate) fn check(&self, names: &AlternativeNames) -> Result<(), Violation> {
@@ -141,13 +155,14 @@ impl Constraints {
             if !is_valid_domain(name) {
                 return Err(malformed("DNS name", name));
             }
+            let lower = name.to_ascii_lowercase();
             self.dns_names
-                .check("DNS name", name, |domain, effect| domain.matches(name, effect))?;
+                .check("DNS name", name, |domain, effect| domain.matches(&lower, effect))?;
         }
 
         for uri in &names.uris {
-            let host = uri_host(uri).ok_or_else(|| malformed("URI", uri))?;
-            self.uris.check("URI", uri, |domain, effect| domain.matches(host, effect))?;
+            let host = uri_host(uri).ok_or_else(|| malformed("URI", uri))?.to_ascii_lowercase();
+            self.uris.check("URI", uri, |domain, effect| domain.matches(&host, effect))?;
         }
 
         for email in &names.emails {
@@ -182,6 +197,10 @@ impl<T> Default for Subtrees<T> {
 }
 
 impl<T> Subtrees<T> {
+    fn len(&self) -> usize {
+        self.permitted.len() + self.excluded.len()
+    }
+
     fn add(&mut self, effect: Effect, constraint: T) {
         match effect {
             Effect::Permit => self.permitted.push(constraint),
@@ -220,11 +239,10 @@ impl Domain {
         is_valid.then(|| Domain(text.to_ascii_lowercase()))
     }
 
+    /// `name` is in lower case.
     fn matches(&self, name: &str, effect: Effect) -> bool {
-        let name = name.to_ascii_lowercase();
-
         // A wildcard is excluded if any name that it covers is excluded.
-        if effect == Effect::Exclude && name.starts_with('*') && self.has_same_parent(&name) {
+        if effect == Effect::Exclude && name.starts_with('*') && self.has_same_parent(name) {
             return true;
         }
 
@@ -309,7 +327,7 @@ mod tests {
     use super::*;
 
     fn matches(name: &str, domain: &str, effect: Effect) -> bool {
-        Domain::parse(domain).unwrap().matches(name, effect)
+        Domain::parse(domain).unwrap().matches(&name.to_ascii_lowercase(), effect)
     }
 
     #[test]

@@ -18,6 +18,8 @@ const P256: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 3, 1, 7];
 const P384: &[u8] = &[0x2b, 0x81, 4, 0, 34];
 const P521: &[u8] = &[0x2b, 0x81, 4, 0, 35];
 
+/// Go parses a key with a larger exponent, but verifies no signature with it.
+const RSA_EXPONENT_MAX: i64 = i32::MAX as i64;
 const ED25519_KEY_BYTES: usize = 32;
 /// The first byte of a point that has both of its coordinates.
 const UNCOMPRESSED_POINT: u8 = 4;
@@ -96,7 +98,11 @@ fn rsa_kind(key: &[u8]) -> Option<KeyKind> {
     let exponent = fields.integer(der::INTEGER)?;
 
     let bits = modulus.len() * 8 - modulus[0].leading_zeros() as usize;
-    (exponent > 0).then_some(KeyKind::Rsa { bits })
+    match exponent {
+        ..=0 => None,
+        1..=RSA_EXPONENT_MAX => Some(KeyKind::Rsa { bits }),
+        _ => Some(KeyKind::Unsupported),
+    }
 }
 
 fn ecdsa_kind(parameters: &[u8], point: &[u8]) -> Result<KeyKind, ParseError> {

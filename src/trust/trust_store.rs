@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 
 use rustls::DistinguishedName;
 
-use crate::constraints::Violation;
+use crate::constraints::{COMPARISONS_MAX, Violation};
 use crate::error::LoadError;
 use crate::policy_validation::has_valid_policies;
 use crate::signature::SignatureError;
@@ -166,12 +166,13 @@ impl TrustStore {
         // One valid chain is enough. Otherwise Go reports a violated name constraint before any
         // other problem.
         let mut failure = None;
+        let mut comparisons = 0;
         for chain in chains {
             if !has_valid_policies(&chain) {
                 failure.get_or_insert_with(|| INVALID_POLICIES.to_owned());
             } else if !chain.iter().all(|certificate| certificate.allows(purpose)) {
                 failure.get_or_insert_with(|| INCOMPATIBLE_USAGE.to_owned());
-            } else if let Err(violation) = check_name_constraints(&chain) {
+            } else if let Err(violation) = check_name_constraints(&chain, &mut comparisons) {
                 failure = Some(format!("{NAME_NOT_AUTHORIZED}: {violation}"));
             } else {
                 return Ok(());
@@ -183,12 +184,22 @@ impl TrustStore {
 }
 
 /// Applies the name constraints of each certificate in the chain to all certificates before it.
-fn check_name_constraints(chain: &[&Certificate]) -> Result<(), Violation> {
+/// `comparisons` counts the work over all chains of one verification.
+fn check_name_constraints(
+    chain: &[&Certificate],
+    comparisons: &mut usize,
+) -> Result<(), Violation> {
     for (position, authority) in chain.iter().enumerate() {
         let Some(constraints) = &authority.extensions.name_constraints else { continue };
 
         for descendant in &chain[..position] {
-            constraints.check(descendant.alternative_names())?;
+            let names = descendant.alternative_names();
+            *comparisons += constraints.comparisons(names);
+            if *comparisons > COMPARISONS_MAX {
+                return Err(Violation::TooManyComparisons);
+            }
+
+            constraints.check(names)?;
         }
     }
 

@@ -24,6 +24,9 @@ const DEFAULT_TTL: Duration = Duration::from_secs(5 * 60);
 const BASE64: GeneralPurpose =
     GeneralPurpose::new(&base64::alphabet::URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
+/// Go counts seconds from the year 1 in 64 bits, so a later Unix time overflows in etcd.
+const TIME_CLAIM_MAX: f64 = (i64::MAX - 62_135_596_800) as f64;
+
 const INVALID: &str = "auth: invalid auth options: --auth-token";
 
 /// Why the options of `--auth-token=jwt` are rejected.
@@ -360,8 +363,8 @@ fn time_claim(claim: Option<&Value>, if_absent: Duration) -> Option<Duration> {
         return Some(if_absent);
     }
 
-    // Go's times have signed seconds of 64 bits. The cast turns a negative time into the epoch.
-    (seconds < i64::MAX as f64).then(|| Duration::from_secs(seconds as u64))
+    // The cast turns a negative time into the epoch.
+    (seconds < TIME_CLAIM_MAX).then(|| Duration::from_secs(seconds as u64))
 }
 
 impl Signer {

@@ -52,7 +52,9 @@ enum Malformed {
     Empty,
     #[error("it has text after the first line")]
     SeveralLines,
-    #[error("it has control characters, as UTF-16 without a byte order mark does; save it as UTF-8")]
+    #[error(
+        "it has control characters, as UTF-16 without a byte order mark does; save it as UTF-8"
+    )]
     ControlCharacters,
     #[error("its line has {0} bytes")]
     LongLine(usize),

@@ -187,6 +187,25 @@ fn verifies_chains_and_intermediate_constraints() {
     assert_rejected(result, "too many intermediates for path length constraint");
 }
 
+#[test]
+fn work_for_name_constraints_is_limited() {
+    let issuer = root_ca(|params| {
+        let excluded = (0..501).map(|number| GeneralSubtree::DnsName(format!("{number}.test")));
+        params.name_constraints = Some(NameConstraints {
+            permitted_subtrees: Vec::new(),
+            excluded_subtrees: excluded.collect(),
+        });
+    });
+    let store = trust_store_with(&[&issuer]);
+    let verify = |own: &Certificate| store.verify(own, &[], Purpose::Client, None, NOW);
+    assert_eq!(verify(&leaf(&issuer, |_| {})), Ok(()));
+
+    let many_names = leaf(&issuer, |params| {
+        params.subject_alt_names = vec![params.subject_alt_names[0].clone(); 500];
+    });
+    assert_rejected(verify(&many_names), "more than 250000 comparisons");
+}
+
 /// The certificate has no issuer, or none that is trusted.
 #[test]
 fn directly_trusted_certificate_is_accepted() {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/ed25519"
@@ -9,8 +10,10 @@ import (
 	_ "crypto/sha1"
 	_ "crypto/sha512"
 	"crypto/x509"
+	"io"
 	"math/big"
 	"math/rand/v2"
+	"slices"
 )
 
 // All keys and signatures follow from the seed, so that a seed always gives the same bytes.
@@ -56,6 +59,8 @@ func generateKey(id keyID) crypto.Signer {
 		return rsaKey(source, 2048, 65537)
 	case "RSA-2048 with exponent 3":
 		return rsaKey(source, 2048, 3)
+	case "RSA-2048 with a large exponent":
+		return textbookRSA{rsaKey(source, 2048, 1<<32+15).(*rsa.PrivateKey)}
 	}
 	panic("unknown kind of key: " + id.kind)
 }
@@ -102,6 +107,17 @@ func rsaPrime(source *rand.ChaCha8, bits int, exponent *big.Int) *big.Int {
 			return candidate
 		}
 	}
+}
+
+// textbookRSA signs with PKCS #1 v1.5 and SHA-256, also with keys that crypto/rsa refuses.
+type textbookRSA struct{ *rsa.PrivateKey }
+
+func (key textbookRSA) Sign(_ io.Reader, digest []byte, _ crypto.SignerOpts) ([]byte, error) {
+	digestInfo := sequence(sequence(oid(2, 16, 840, 1, 101, 3, 4, 2, 1), null), element(tagOctetString, digest))
+	padding := bytes.Repeat([]byte{0xff}, key.Size()-len(digestInfo)-3)
+	message := new(big.Int).SetBytes(slices.Concat([]byte{0, 1}, padding, []byte{0}, digestInfo))
+
+	return message.Exp(message, key.D, key.N).FillBytes(make([]byte, key.Size())), nil
 }
 
 func publicKeyInfo(key crypto.Signer) []byte {

@@ -22,6 +22,7 @@ var variations = []variation{
 	{"algorithm", varyAlgorithm},
 	{"P-224", useP224},
 	{"public key", varyPublicKey},
+	{"large exponent", useLargeExponent},
 	{"forged signature", forgeSignature},
 	{"forged signature", forgeSignature},
 	{"basic constraints", varyBasicConstraints},
@@ -186,6 +187,11 @@ func varyPublicKey(c *chain) {
 		sequence(sequence(oid(1, 2, 3, 4)), bitString(point)),
 	)
 	pick(c, c.leaf(), c.anyCertificate()).keyInfo = keyInfo
+}
+
+// useLargeExponent signs with an RSA key that is sound, but whose exponent Go does not support.
+func useLargeExponent(c *chain) {
+	c.anyAuthority().key = c.key("RSA-2048 with a large exponent")
 }
 
 // forgeSignature leaves a well-formed certificate, which only the check of its signature rejects.
