@@ -85,25 +85,28 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- end -}}
 
 {{/*
-Not empty if the chart sets --strict-cert-verification. The flag rejects some certificates that work without it, so the chart
-turns it on only for a new release whose certificates it generates. An upgrade keeps what the members have.
+Not empty if the generated CAs were created for strict verification, which rejects some certificates that work without it. An
+annotation records that, and the CAs outlive the release. So neither an upgrade nor a reinstallation changes the answer.
 */}}
+{{- define "norn.hasStrictCas" -}}
+{{- $isNew := .Release.IsInstall }}
+{{- $isMarked := false }}
+{{- range $kind := list "client" "peer" }}
+{{- with lookup "v1" "Secret" $.Release.Namespace (printf "%s-%s-ca" (include "norn.name" $) $kind) }}
+{{- $isNew = false }}
+{{- $isMarked = or $isMarked (dig "metadata" "annotations" "norn/strict-cert-verification" "" .) }}
+{{- end }}
+{{- end }}
+{{- if or $isNew $isMarked }}true{{ end }}
+{{- end -}}
+
+{{/* Not empty if the chart sets --strict-cert-verification: it has generated all certificates, and `flags` does not decide. */}}
 {{- define "norn.verifiesStrictly" -}}
 {{- $tls := .Values.tls }}
-{{- $existing := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "norn.name" .) }}
-{{- if hasKey (.Values.flags | default dict) "strict-cert-verification" }}
-{{- /* The user has decided, and `norn.flags` renders the value. */}}
-{{- else if $existing }}
-{{- range $existing.spec.template.spec.containers }}
-{{- if has "--strict-cert-verification" (.args | default list) }}true{{ end }}
-{{- end }}
-{{- else }}
 {{- $hasTls := or $tls.client.enabled $tls.peer.enabled }}
-{{- $hasOwnCertificates := or $tls.client.existingSecret $tls.peer.existingSecret }}
-{{- /* Without `lookup`, a running release that uses cert-manager cannot be told from a new one. */}}
-{{- $mayBeRunning := and $tls.certManager.enabled (not (include "norn.readsCluster" .)) }}
-{{- if and .Release.IsInstall $hasTls (not $hasOwnCertificates) (not $mayBeRunning) }}true{{ end }}
-{{- end }}
+{{- $hasOtherCertificates := or $tls.client.existingSecret $tls.peer.existingSecret $tls.certManager.enabled }}
+{{- $isChosen := hasKey (.Values.flags | default dict) "strict-cert-verification" }}
+{{- if and $hasTls (not $hasOtherCertificates) (not $isChosen) }}{{ include "norn.hasStrictCas" . }}{{ end }}
 {{- end -}}
 
 {{/* The variables with which nornctl and nornbackup log in as root. */}}

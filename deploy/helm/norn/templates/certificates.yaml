@@ -66,8 +66,12 @@ apiVersion: v1
 kind: Secret
 metadata:
   {{- include "norn.metadata" (list $ (printf "-%s-ca" $kind)) | nindent 2 }}
-  # Clients keep trusting it after a reinstallation.
-  annotations: {helm.sh/resource-policy: keep}
+  annotations:
+    # Clients keep trusting it after a reinstallation.
+    helm.sh/resource-policy: keep
+    {{- if include "norn.hasStrictCas" $ }}
+    norn/strict-cert-verification: "true"
+    {{- end }}
 type: kubernetes.io/tls
 # As for the password: a render without `lookup` must fail.
 immutable: true
