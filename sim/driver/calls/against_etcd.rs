@@ -196,11 +196,11 @@ async fn run_seed(binary: &std::path::Path, seed: u64) {
         (Connection::open(&server.client_address()).await.unwrap(), File::open(wal).unwrap());
     let (model, check, root_token) = (Model::new(), ResponseCheck::default(), String::new());
     let mut etcd = Etcd { connection, wal, wal_offset: 0, model, check, root_token, applied: 0 };
-    // Until then, etcd differs as documented.
+    // Until then, etcd differs as documented. Before its first commit it reports no version at all.
     until_async("etcd's storage version", Duration::from_secs(60), async || {
         let response = etcd.open(&Request::Status(pb::StatusRequest {}), "").await.next().await;
         let version = pb::StatusResponse::decode(response.ok()?).ok()?.storage_version;
-        (version != "3.5.0").then_some(())
+        (version == "3.7.0").then_some(())
     })
     .await;
     etcd.follow_log();
