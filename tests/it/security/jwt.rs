@@ -10,7 +10,7 @@ use aws_lc_rs::{hmac, signature::RsaEncoding};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use norn_tests::authority::OpensslCerts;
-use norn_tests::req::get;
+use norn_tests::req::put;
 use norn_tests::{Server, ServerSetup};
 use norn_trust::SmallRsa;
 use rustls::SignatureScheme;
@@ -19,7 +19,8 @@ use tonic::Code;
 use crate::api::auth::{enable_auth, with_metadata};
 use crate::security::certificates::server_binaries;
 
-/// The claims of a valid token. Its revision is above any that the test reaches.
+/// The claims of a valid token. Its revision is above any that the test reaches, which both
+/// servers accept for a write.
 const ROOT: &str = r#""username":"root","revision":100"#;
 
 /// A time claim is this far from the present, so that no test depends on its own speed.
@@ -248,7 +249,8 @@ async fn assert_verdicts(binary: &Path, method: &str, key: &Key, cases: &[Case])
     enable_auth(&client).await;
 
     for case in cases {
-        let response = client.kv.clone().range(with_metadata("token", &case.token, get("a"))).await;
+        let request = with_metadata("token", &case.token, put("a", "1"));
+        let response = client.kv.clone().put(request).await;
 
         let code = response.map_or_else(|status| status.code(), |_| Code::Ok);
         let expected = if case.is_valid { Code::Ok } else { Code::Unauthenticated };
