@@ -42,6 +42,7 @@ pub use rsa_pss::RsaPssKey;
 pub use small_rsa::{SmallRsa, SmallRsaPublic};
 pub use trust_store::{Purpose, TrustStore, VerifyError};
 pub use verifier::{CertPolicy, CertVerifier, Verification};
+pub use webpki::StrictError;
 
 #[doc(hidden)]
 pub use compat::*;

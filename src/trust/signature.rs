@@ -37,7 +37,7 @@ pub(crate) enum SignatureError {
 }
 
 impl Key {
-    fn is_small_rsa(&self) -> bool {
+    pub(crate) fn is_small_rsa(&self) -> bool {
         matches!(self.kind, KeyKind::Rsa { bits } if bits < AWS_LC_RSA_BITS_MIN)
     }
 

@@ -2,14 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
+use std::time::Duration;
 
-use rustls::DistinguishedName;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::{CertificateError, DistinguishedName};
 
 use crate::constraints::{COMPARISONS_MAX, Violation};
 use crate::error::LoadError;
 use crate::policy_validation::has_valid_policies;
 use crate::signature::SignatureError;
-use crate::webpki::WebPkiVerifiers;
+use crate::webpki::{StrictError, WebPkiVerifiers};
 use crate::{Certificate, pem, read_file};
 
 /// Maximum number of signature checks per verification. Otherwise a client could send many
@@ -136,6 +138,34 @@ impl TrustStore {
 
     fn with_subject<'a>(&'a self, subject: &[u8]) -> &'a [Certificate] {
         self.by_subject.get(subject).map_or(&[], Vec::as_slice)
+    }
+
+    /// Why strict verification would reject `chain`, if [`verify`](Self::verify) accepts it. A
+    /// server can check its own certificate with this before its peers do. The chain starts with
+    /// the leaf, and `now` is Unix time.
+    pub fn strict_error(
+        &self,
+        chain: &[Certificate],
+        purpose: Purpose,
+        now: Duration,
+    ) -> Option<StrictError> {
+        let (leaf, intermediates) = chain.split_first()?;
+        self.verify(leaf, intermediates, purpose, None, now.as_secs().cast_signed()).ok()?;
+
+        // A handshake would fail at the signature of this key.
+        if leaf.key.is_small_rsa() {
+            return Some(StrictError { source: CertificateError::BadSignature.into() });
+        }
+
+        let encoded: Vec<CertificateDer<'_>> =
+            chain.iter().map(|certificate| certificate.der.as_slice().into()).collect();
+        let now = UnixTime::since_unix_epoch(now);
+        let verified = match purpose {
+            Purpose::Server => self.webpki().verify_server(&encoded[0], &encoded[1..], None, now),
+            Purpose::Client => self.webpki().verify_client(&encoded[0], &encoded[1..], now),
+        };
+
+        verified.err().map(|source| StrictError { source })
     }
 
     /// Verifies a leaf certificate. `intermediates` are the other certificates that the peer

@@ -13,6 +13,7 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 use crate::key::KeyKind;
 use crate::signature::RSA_BITS_MAX;
 use crate::trust_store::VerifyErrorKind;
+use crate::webpki::StrictError;
 use crate::{Certificate, Purpose, TrustStore, VerifyError, error_messages, provider};
 
 /// An additional check for certificates whose chain is trusted.
@@ -96,8 +97,12 @@ impl CertVerifier {
         }
 
         if self.verification == Verification::Strict {
-            let verified = trust_store.webpki().verify(leaf, intermediates, name, now);
-            verified.map_err(|error| self.reject_as_strict(&error))?;
+            let webpki = trust_store.webpki();
+            let verified = match name {
+                Some(_) => webpki.verify_server(leaf, intermediates, name, now),
+                None => webpki.verify_client(leaf, intermediates, now),
+            };
+            verified.map_err(|error| self.reject_as_strict(error))?;
         }
 
         Ok(())
@@ -154,19 +159,15 @@ impl CertVerifier {
             };
             let algorithms = provider().signature_verification_algorithms;
             verify(message, certificate, signed, &algorithms)
-                .map_err(|error| self.reject_as_strict(&error))?;
+                .map_err(|error| self.reject_as_strict(error))?;
         }
 
         Ok(valid)
     }
 
     /// Records that only `rustls` has rejected the peer, and returns the error for the alert.
-    fn reject_as_strict(&self, error: &Error) -> Error {
-        let _ = self.rejection.set(format!(
-            "tls: etcd would accept this certificate, but strict verification does not ({error}): \
-             issue one of version 3 without CA:TRUE, from a CA, with no RSA key under 2,048 bits \
-             in its chain, or turn off --strict-cert-verification"
-        ));
+    fn reject_as_strict(&self, source: Error) -> Error {
+        let _ = self.rejection.set(format!("tls: {}", StrictError { source }));
 
         CertificateError::BadEncoding.into()
     }

@@ -3,11 +3,10 @@
 
 use std::sync::Arc;
 
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::ServerCertVerifier as _;
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, Error, RootCertStore};
 
 use crate::{Certificate, provider};
@@ -15,8 +14,9 @@ use crate::{Certificate, provider};
 /// The verifiers of `rustls` for one set of trusted certificates.
 #[derive(Debug)]
 pub(crate) struct WebPkiVerifiers {
+    roots: Arc<RootCertStore>,
     /// `None` if `rustls` can use none of the certificates, and so trusts nobody.
-    verifiers: Option<(Arc<dyn ClientCertVerifier>, Arc<WebPkiServerVerifier>)>,
+    for_clients: Option<Arc<dyn ClientCertVerifier>>,
 }
 
 impl WebPkiVerifiers {
@@ -27,31 +27,57 @@ impl WebPkiVerifiers {
         );
 
         let roots = Arc::new(roots);
-        let provider = Arc::new(provider());
         let for_clients =
-            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
-        let for_servers = WebPkiServerVerifier::builder_with_provider(roots, provider);
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::new(provider()));
 
-        WebPkiVerifiers { verifiers: for_clients.build().ok().zip(for_servers.build().ok()) }
+        WebPkiVerifiers { roots, for_clients: for_clients.build().ok() }
     }
 
-    /// Verifies the chain of the server `name`, or of a client if there is no name.
-    pub(crate) fn verify(
+    pub(crate) fn verify_client(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let verifier = self.for_clients.as_ref().ok_or(CertificateError::UnknownIssuer)?;
+        verifier.verify_client_cert(leaf, intermediates, now)?;
+
+        Ok(())
+    }
+
+    /// Without a name, only the chain is verified.
+    pub(crate) fn verify_server(
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: Option<&ServerName<'_>>,
         now: UnixTime,
     ) -> Result<(), Error> {
-        let Some((for_clients, for_servers)) = &self.verifiers else {
-            return Err(CertificateError::UnknownIssuer.into());
-        };
+        let leaf = ParsedCertificate::try_from(leaf)?;
+        let algorithms = provider().signature_verification_algorithms.all;
+        verify_server_cert_signed_by_trust_anchor(
+            &leaf,
+            &self.roots,
+            intermediates,
+            now,
+            algorithms,
+        )?;
 
         match name {
-            Some(name) => {
-                for_servers.verify_server_cert(leaf, intermediates, name, &[], now).map(drop)
-            }
-            None => for_clients.verify_client_cert(leaf, intermediates, now).map(drop),
+            Some(name) => verify_server_name(&leaf, name),
+            None => Ok(()),
         }
     }
+}
+
+/// Only the verifier of `rustls` rejects a certificate.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error(
+    "etcd would accept this certificate, but strict verification does not ({source}). The usual \
+     causes are version 1, CA:TRUE, an RSA key under 2,048 bits and an unusual critical extension. \
+     Issue another certificate, or turn off the setting strict-cert-verification"
+)]
+#[non_exhaustive]
+pub struct StrictError {
+    pub(crate) source: Error,
 }

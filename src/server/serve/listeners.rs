@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use norn_go::urls::host;
+use norn_trust::Verification;
 
 use super::error::ServeError;
 use crate::admission::connection_limiter::ConnectionLimiter;
@@ -42,6 +43,9 @@ impl Listeners {
         log.info("configuring peer listeners", &[("listen-peer-urls", urls.into())]);
         let peer = tls::ensure_certificate(&config.peer_tls, &fixtures.join("peer"), urls, log)?;
         peer.warn_of_plain_text(log, "peer-url", urls);
+        if config.cert_verification() == Verification::Strict {
+            peer.warn_of_strict_errors(log);
+        }
         let dialer = Dialer::from_options(&peer)?
             .with_verification(config.cert_verification())
             .with_local_address(member_local_address(config, log));

@@ -76,4 +76,9 @@ async fn peer_is_rejected_in_both_directions() {
     cluster.servers[0].wait_log("rejected connection on peer endpoint");
     let line = cluster.servers[2].wait_log("rejected connection on peer endpoint");
     assert!(line.contains("remote error: tls: bad certificate"), "{line}");
+
+    // An alert gives no reason, so the member checks its own certificate.
+    assert!(line.contains(REASON), "{line}");
+    let line = cluster.servers[2].wait_log("peers that verify strictly will reject this member");
+    assert!(line.contains(&marked_as_ca.cert), "{line}");
 }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use norn_trust::{
-    CertVerifier, Certificate, ReloadingKeyPair, ReloadingTrustStore, TrustStore, Verification,
+    CertVerifier, Certificate, Purpose, ReloadingKeyPair, ReloadingTrustStore, TrustStore,
+    Verification,
 };
 use rustls::AlertDescription;
 use rustls::crypto::CryptoProvider;
@@ -269,6 +270,17 @@ impl Acceptor {
                 error.text
             ));
         }
+
+        // Members share their CA and their settings, so a peer has verified the certificate as we would.
+        if self.is_for_members
+            && self.handshakes.verification == Verification::Strict
+            && let Some((trust_store, _)) = &self.handshakes.client_auth
+            && let Some(error) =
+                trust_store.current().strict_error(&chain, Purpose::Server, time::unix())
+        {
+            return Some(format!("the other side does not accept our certificate {file}: {error}"));
+        }
+
         let names = CertNames::from(chain.into_iter().next()?);
         let ip_addresses = names.ip_addresses.iter().map(ToString::to_string);
         let names: Vec<String> = names.dns_names.iter().cloned().chain(ip_addresses).collect();

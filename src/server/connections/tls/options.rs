@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use norn_trust::KeyPairPaths;
+use norn_trust::{KeyPairPaths, Purpose, ReloadingKeyPair, TrustStore};
 use rustls::crypto::CryptoProvider;
 use rustls::{SupportedProtocolVersion, version};
 
 use super::error::{OptionsError, SetupError};
 use crate::log::{Log, Value};
+use crate::platform::runtime::time;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Options {
@@ -126,6 +127,25 @@ impl Options {
                 );
                 log.warn(&text, &fields);
             }
+        }
+    }
+
+    /// Warns about this member's own peer certificates, if strict peers would reject them.
+    /// Otherwise the first member to verify strictly would not reveal that.
+    pub(crate) fn warn_of_strict_errors(&self, log: &Log) {
+        // A file that cannot be loaded is reported where it is used.
+        let Ok(trust_store) = TrustStore::load(&self.trusted_ca_file) else { return };
+        let dialling = if self.dialling.is_empty() { &self.own } else { &self.dialling };
+
+        for (pair, purpose) in [(&self.own, Purpose::Server), (dialling, Purpose::Client)] {
+            let chain = ReloadingKeyPair::new(pair).load_chain().unwrap_or_default();
+            let Some(error) = trust_store.strict_error(&chain, purpose, time::unix()) else {
+                continue;
+            };
+
+            let error = error.to_string();
+            let fields = [("path", Value::from(&pair.cert)), ("error", Value::from(&error))];
+            log.warn("peers that verify strictly will reject this member", &fields);
         }
     }
 
