@@ -77,7 +77,7 @@ fn parse_time(
     }
 
     let zone = match (pieces.to_numeric_offset(), pieces.to_time_zone()) {
-        (Some(offset), _) if OFFSETS.contains(&offset.seconds()) => Ok(offset.to_time_zone()),
+        (Some(offset), _) if is_zone_offset(offset.seconds()) => Ok(offset.to_time_zone()),
         (Some(_), _) => return Err(TimeError::ImpossibleOffset),
         (None, Ok(Some(zone))) => Ok(zone),
         (None, Ok(None)) => local_zone(),
@@ -116,6 +116,11 @@ fn resolve_abbreviation(
         [instant] => Ok(instant),
         _ => Err(TimeError::Ambiguous),
     }
+}
+
+/// Every zone's offset is a whole number of quarter hours.
+fn is_zone_offset(seconds: i32) -> bool {
+    OFFSETS.contains(&seconds) && seconds % (15 * 60) == 0
 }
 
 /// Parses a positive duration. A day has 24 hours.
@@ -220,6 +225,7 @@ mod tests {
             ("2026-12-25 09-05", "use a colon"),
             ("2026-12-25T09-05-00Z", "use a colon"),
             ("2026-12-25 14:05-18", "no time zone has this offset"),
+            ("2026-12-25 09:05-10:05", "no time zone has this offset"),
             ("Mon Dec 25 13:05:00 UTC 2026", "another day of the week"),
             ("10m", "expected a revision"),
             ("0", "expected a revision"),
