@@ -261,9 +261,11 @@ fn nornctl_flags_match_etcdctl() {
     let cases = tool_cases(&norn_ctl::flag_defaults::grammar("nornctl"), &global_commands);
     check(cases, [nornctl_path(), &etcdctl], |program, case| {
         let address = server.client_address();
+        // A process that is killed keeps its lock until its lease expires, so none shares one.
+        let lock = format!("{} {}", program.display(), case.argument());
         let args: &[&str] = match case.command.as_str() {
             "get" => &["k", "--prefix"],
-            "lock" => &["job", "true"],
+            "lock" => &[&lock, "true"],
             "watch" if case.flag == "rev" => &["k1", "--", "false"],
             "watch" => &["k1", "--rev=1", "--", "false"],
             "snapshot save" => &["snapshot.db"],
