@@ -3,9 +3,11 @@
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use norn_trust::{
-    CertVerifier, Certificate, KeyPairPaths, Purpose, SmallRsa, TrustStore, Verification, provider,
+    CertVerifier, Certificate, KeyPairPaths, Purpose, SmallRsa, StrictError, TrustStore,
+    Verification, provider,
 };
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, CustomExtension, DnType,
@@ -431,6 +433,24 @@ fn strict_verification_needs_the_consent_of_rustls() {
             assert!(handshake(&unusual, &strict, version).is_err());
             assert!(handshake(&strict, &unusual, version).is_err());
         }
+    }
+}
+
+#[test]
+fn strict_error_is_reported_only_for_an_otherwise_valid_chain() {
+    let root = root_ca(|_| {});
+    let store = trust_store_with(&[&root]);
+
+    for purpose in [Purpose::Server, Purpose::Client] {
+        let check = |own: Certificate| -> Option<StrictError> {
+            store.strict_error(&[own], purpose, Duration::from_secs(NOW as u64))
+        };
+
+        assert!(check(leaf(&root, |_| {})).is_none());
+        assert!(check(leaf(&root_ca(|_| {}), make_ca_with_sans)).is_none());
+
+        let error = check(leaf(&root, make_ca_with_sans)).unwrap();
+        assert!(error.to_string().contains("CaUsedAsEndEntity"), "{error}");
     }
 }
 

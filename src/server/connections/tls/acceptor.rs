@@ -271,7 +271,7 @@ impl Acceptor {
             ));
         }
 
-        // Members share their CA and their settings, so a peer has verified the certificate as we would.
+        // Members share their CA and settings, so a peer has verified the certificate as we would.
         if self.is_for_members
             && self.handshakes.verification == Verification::Strict
             && let Some((trust_store, _)) = &self.handshakes.client_auth
