@@ -168,7 +168,9 @@ async fn backup_of_norn_reaches(version: &str) {
     let server = &mut cluster.servers[0];
     server.kill();
     server.wipe();
-    let (peer, mut restore) = (server.peer_port.url(), Command::new(nornutl_path()));
+
+    let peer = server.peer_port.url();
+    let mut restore = Command::new(nornutl_path());
     restore.args(["snapshot", "restore", "--name=n1", "--initial-advertise-peer-urls", &peer]);
     restore.arg(format!("--initial-cluster=n1={peer}")).arg("--data-dir").arg(server.data_dir());
     run(restore.arg(&backup), TIMEOUT).ok();
