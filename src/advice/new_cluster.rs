@@ -1,0 +1,81 @@
+//! The check that a restored or recovered cluster must pass before it serves.
+
+use crate::situation::{Activity, Data, Directory, Server, Situation};
+
+/// Why a new cluster must not serve yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Obstacle<'a> {
+    /// This peer's cluster has a leader, or can elect one.
+    Available(&'a Server),
+    /// This peer may hold writes that the new cluster lacks.
+    NewerData(&'a Server),
+    /// This peer was restored or recovered too, and goes first.
+    Rival(&'a Server),
+}
+
+/// Finds what keeps the member itself from serving as a new cluster. A peer that does not respond
+/// is no obstacle: after a disaster, it may never respond again.
+pub fn find_obstacle(situation: &Situation) -> Option<Obstacle<'_>> {
+    let own = situation.own.data()?;
+    let others = || situation.peers.iter().filter(|peer| !is_restored_with(own, peer));
+
+    if let Some(peer) = others().find(|peer| is_available(situation, peer)) {
+        return Some(Obstacle::Available(peer));
+    }
+
+    let with_newer_data = others().filter(|peer| has_newer_data(own, peer));
+    if let Some(peer) = with_newer_data.max_by_key(|peer| peer.data().map(|data| data.position)) {
+        return Some(Obstacle::NewerData(peer));
+    }
+
+    others().find(|peer| goes_first(&situation.own, own, peer)).map(Obstacle::Rival)
+}
+
+/// Whether a peer is one of several members that were restored as one cluster. A sole voter has no
+/// such peer: one with its cluster ID is from before the recovery.
+fn is_restored_with(own: &Data, peer: &Server) -> bool {
+    own.voters().count() > 1 && peer.data().is_some_and(|data| data.cluster == own.cluster)
+}
+
+fn is_available(situation: &Situation, peer: &Server) -> bool {
+    match &peer.directory {
+        Directory::Refused { has_leader, .. } => *has_leader,
+        Directory::Data(data) => situation.is_available(data),
+        _ => false,
+    }
+}
+
+fn has_newer_data(own: &Data, peer: &Server) -> bool {
+    let Some(data) = peer.data() else { return false };
+    let is_new = matches!(data.activity, Activity::Unchecked | Activity::Confirming);
+    if is_new || data.activity == Activity::Expired || !data.is_used {
+        return false;
+    }
+
+    // etcdutl leaves no record of what it has restored, so any data may be newer.
+    let Some(source) = &own.source else { return true };
+    if source.describes(data) {
+        return !source.includes(data);
+    }
+
+    // The source was recovered before, and the peer has what was written since.
+    data.source.as_ref().is_some_and(|earlier| earlier.is_same_cluster(source))
+}
+
+/// Of several servers that each would start a cluster, the one with the newest copy goes first, and
+/// among equals the one with the lowest URL.
+///
+/// A server that is confirming may have queried this one before it had started. So it goes first in
+/// any case. If both are confirming, both start over, and the copies decide.
+fn goes_first(own_server: &Server, own: &Data, peer: &Server) -> bool {
+    let Some(data) = peer.data() else { return false };
+
+    match (data.activity, &data.source, &own.source) {
+        (Activity::Confirming, ..) => true,
+        (Activity::Unchecked, Some(theirs), Some(ours)) if theirs.is_newer_than(ours) => true,
+        (Activity::Unchecked, Some(theirs), Some(ours)) if ours.is_newer_than(theirs) => false,
+        (Activity::Unchecked, ..) => peer.peer_urls < own_server.peer_urls,
+        _ => false,
+    }
+}

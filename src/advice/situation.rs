@@ -1,0 +1,379 @@
+//! What one member knows: its mode, its data directory, and what each peer has said.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// How a member with an empty data directory finds its cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Mode {
+    /// `--initial-cluster-state=auto`.
+    Auto,
+    /// `--initial-cluster-state=join`.
+    Join,
+    /// etcd's states `new` and `existing`, with which the operator changes the membership.
+    Manual,
+}
+
+/// The last entry of a log. As in an election, a higher term outranks a longer log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct Position {
+    /// The term of the entry.
+    pub term: u64,
+    /// The index of the entry.
+    pub index: u64,
+}
+
+impl Position {
+    /// The position of this entry.
+    pub fn new(term: u64, index: u64) -> Position {
+        Position { term, index }
+    }
+}
+
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "term {}, index {}", self.term, self.index)
+    }
+}
+
+/// What a member is for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Role {
+    /// It counts towards the quorum.
+    #[default]
+    Voter,
+    /// A learner that has asked to join, and votes once it has caught up.
+    Joiner,
+    /// A learner that an operator has added, and that stays one.
+    Standby,
+}
+
+/// An entry of a cluster's membership.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct Member {
+    /// The member ID.
+    pub id: u64,
+    /// Empty if it was added, and has never started.
+    pub name: String,
+    /// The URLs at which the other members dial it.
+    pub peer_urls: Vec<String>,
+    /// Whether it votes.
+    pub role: Role,
+    /// Whether it has published its client URLs, which it does at its first start.
+    pub has_run: bool,
+}
+
+impl Member {
+    /// Whether it is registered with one of these peer URLs.
+    pub fn is_at(&self, urls: &[String]) -> bool {
+        self.peer_urls.iter().any(|url| urls.contains(url))
+    }
+}
+
+/// What a server does with the data that it has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Activity {
+    /// It takes part in its cluster.
+    #[default]
+    Running,
+    /// It was restored or recovered, and has not passed the check of a new cluster.
+    Unchecked,
+    /// It has passed one round of that check, and serves unless the next one fails.
+    Confirming,
+    /// It has failed that check for so long that it no longer tries.
+    Expired,
+    /// A peer has told it that it was removed.
+    Removed,
+    /// It has stopped, because another cluster has taken the place of its own.
+    Superseded,
+}
+
+/// The cluster from which another was restored or recovered.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[non_exhaustive]
+pub struct Source {
+    /// Its ID. A snapshot has none.
+    pub cluster: Option<u64>,
+    /// The member whose data directory was used. `None` for a snapshot.
+    pub member: Option<u64>,
+    /// Its members, as that copy knew them.
+    pub members: Vec<Member>,
+    /// The end of that member's log. `None` for a snapshot, which may be assembled from a backup.
+    pub position: Option<Position>,
+    /// The revision of the copy, before it was raised.
+    pub revision: i64,
+    /// Whether the new cluster has taken over a peer URL of the source, and has found that the
+    /// source could not go on. Only then do the members of the source stop for it.
+    pub is_superseded: bool,
+}
+
+impl Source {
+    /// Whether `data` belongs to the source.
+    pub(crate) fn describes(&self, data: &Data) -> bool {
+        match self.cluster {
+            Some(cluster) => cluster == data.cluster,
+            None => self.members.iter().any(|member| data.member_with_id(member.id).is_some()),
+        }
+    }
+
+    /// Whether the copy had everything that `data`, a member of the source, has.
+    pub(crate) fn includes(&self, data: &Data) -> bool {
+        match (self.position, data.position) {
+            (_, None) => false,
+            (Some(copied), Some(held)) => held <= copied,
+            (None, Some(_)) => data.revision <= self.revision,
+        }
+    }
+
+    /// Whether both are copies of one cluster.
+    pub(crate) fn is_same_cluster(&self, other: &Source) -> bool {
+        let is_shared = |member: &Member| other.members.iter().any(|other| other.id == member.id);
+
+        match (self.cluster, other.cluster) {
+            (Some(own), Some(other)) => own == other,
+            _ => self.members.iter().any(is_shared),
+        }
+    }
+
+    /// Whether this copy is more recent than another of the same cluster.
+    pub(crate) fn is_newer_than(&self, other: &Source) -> bool {
+        match (self.position, other.position) {
+            (Some(own), Some(other)) => own > other,
+            _ => self.revision > other.revision,
+        }
+    }
+}
+
+/// What an initialized data directory holds.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Data {
+    /// The cluster ID.
+    pub cluster: u64,
+    /// The member ID. 0 if the server has not named it.
+    pub member: u64,
+    /// What the server does with it.
+    pub activity: Activity,
+    /// Whether the server leads, or has just heard from a leader.
+    pub has_leader: bool,
+    /// Whether the log is a leader's or a restored one, and so may hold keys.
+    pub is_used: bool,
+    /// `None` from etcd and from Norn 0.3.0, which do not report it.
+    pub position: Option<Position>,
+    /// The revision of the store, if the position is known.
+    pub revision: i64,
+    /// The membership, as this log has it.
+    pub members: Vec<Member>,
+    /// Whether it has ever removed a member.
+    pub has_removed_members: bool,
+    /// `None` if the cluster was bootstrapped, or its source is not on record.
+    pub source: Option<Source>,
+}
+
+impl Data {
+    pub(crate) fn member_with_id(&self, id: u64) -> Option<&Member> {
+        self.members.iter().find(|member| member.id == id)
+    }
+
+    pub(crate) fn member_at(&self, urls: &[String]) -> Option<&Member> {
+        self.members.iter().find(|member| member.is_at(urls))
+    }
+
+    pub(crate) fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.role == Role::Voter)
+    }
+}
+
+/// What is known about a server's data directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Directory {
+    /// The server has not responded, so it may hold anything.
+    Unknown {
+        /// The URL, and the error.
+        cause: String,
+    },
+    /// The server has responded, but would not tell.
+    Refused {
+        /// The URL, and the server's reason.
+        cause: String,
+        /// Whether it is known to belong to some cluster with a leader.
+        has_leader: bool,
+    },
+    /// The server has said that it has no data.
+    Empty {
+        /// The ID that it has generated for itself.
+        member: u64,
+    },
+    /// The files are corrupt or incomplete, or the member is known to have lost some.
+    Unusable,
+    /// It belongs to a member.
+    Data(Data),
+}
+
+/// A server: the one that asks, or a peer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Server {
+    /// Its name in `--initial-cluster` or in the membership, or else its URL.
+    pub name: String,
+    /// The URLs at which it was dialled.
+    pub peer_urls: Vec<String>,
+    /// Whether it is in `--initial-cluster`.
+    pub is_listed: bool,
+    /// Whether the asking member exchanges Raft messages with it.
+    pub is_connected: bool,
+    /// Its `--data-dir`, if it has named it.
+    pub data_dir: Option<String>,
+    /// Its `--wal-dir`, if it has one.
+    pub wal_dir: Option<String>,
+    /// What it holds.
+    pub directory: Directory,
+}
+
+impl Server {
+    /// A listed server that is not connected, and has named no paths.
+    pub fn new(name: &str, peer_urls: &[String], directory: Directory) -> Server {
+        Server {
+            name: name.to_owned(),
+            peer_urls: peer_urls.to_vec(),
+            is_listed: true,
+            is_connected: false,
+            data_dir: None,
+            wal_dir: None,
+            directory,
+        }
+    }
+
+    /// What it holds, if that is known to be a member's data.
+    pub fn data(&self) -> Option<&Data> {
+        match &self.directory {
+            Directory::Data(data) => Some(data),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn is_silent(&self) -> bool {
+        matches!(self.directory, Directory::Unknown { .. })
+    }
+
+    pub(crate) fn has_refused(&self) -> bool {
+        matches!(self.directory, Directory::Refused { .. })
+    }
+
+    /// Whether it can vote as the member `id` of this cluster.
+    fn runs_as(&self, cluster: u64, id: u64) -> bool {
+        match &self.directory {
+            // It is an initial member, and is about to start.
+            Directory::Empty { member } => *member == id,
+            Directory::Data(data) => {
+                data.activity == Activity::Running && (data.cluster, data.member) == (cluster, id)
+            }
+            _ => false,
+        }
+    }
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = &self.name;
+        let data = match &self.directory {
+            Directory::Unknown { cause } | Directory::Refused { cause, .. } => {
+                return write!(f, "{name} at {cause}");
+            }
+            Directory::Empty { .. } => return write!(f, "{name} is empty"),
+            Directory::Unusable => return write!(f, "{name} cannot use its data"),
+            Directory::Data(data) => data,
+        };
+
+        let relation = match data.activity {
+            Activity::Running => "is in",
+            Activity::Unchecked | Activity::Confirming => "waits to start",
+            Activity::Expired => "has given up starting",
+            Activity::Removed => "was removed from",
+            Activity::Superseded => "has stopped in",
+        };
+        write!(f, "{name} {relation} cluster {:x}", data.cluster)?;
+
+        // Under a leader, the position changes with every write.
+        match data.position {
+            _ if data.has_leader => write!(f, ", which has a leader"),
+            Some(position) => write!(f, " at {position}, revision {}", data.revision),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Everything that one member knows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Situation {
+    /// Its `--initial-cluster-state`.
+    pub mode: Mode,
+    /// The member itself.
+    pub own: Server,
+    /// The servers that it has queried.
+    pub peers: Vec<Server>,
+    /// The ending of the names under which files are moved aside, such as a Unix time.
+    pub suffix: u64,
+}
+
+impl Situation {
+    /// What `own` knows after it has queried `peers`.
+    pub fn new(mode: Mode, own: Server, peers: Vec<Server>) -> Situation {
+        Situation { mode, own, peers, suffix: 0 }
+    }
+
+    /// The servers with data, including the member itself.
+    pub(crate) fn holders(&self) -> impl Iterator<Item = (&Server, &Data)> {
+        let servers = self.peers.iter().chain([&self.own]);
+        servers.filter_map(|server| Some((server, server.data()?)))
+    }
+
+    /// Whether the cluster of `data` has a leader, or so many running voters that it can elect one.
+    /// Either way, it has every write that it has acknowledged.
+    pub fn is_available(&self, data: &Data) -> bool {
+        if data.activity != Activity::Running {
+            return false;
+        }
+        if data.has_leader {
+            return true;
+        }
+
+        // An older log may have an outdated membership.
+        let is_member =
+            |other: &&Data| other.cluster == data.cluster && other.activity == Activity::Running;
+        let in_cluster = self.holders().map(|(_, other)| other).filter(is_member);
+        let newest = in_cluster.max_by_key(|other| other.position).unwrap_or(data);
+
+        let is_running = |voter: &&Member| {
+            let mut servers = self.peers.iter().chain([&self.own]);
+            servers.any(|server| server.runs_as(data.cluster, voter.id))
+        };
+        newest.voters().filter(is_running).count() > newest.voters().count() / 2
+    }
+
+    /// The peers whose clusters are available.
+    pub(crate) fn available_peers(&self) -> impl Iterator<Item = (&Server, &Data)> {
+        let holders = self.peers.iter().filter_map(|peer| Some((peer, peer.data()?)));
+        holders.filter(|(_, data)| self.is_available(data))
+    }
+
+    /// The state of each peer, for the operator.
+    pub fn describe_peers(&self) -> String {
+        if self.peers.is_empty() {
+            return "no other member is listed".to_owned();
+        }
+
+        let states: Vec<String> = self.peers.iter().map(Server::to_string).collect();
+        states.join("; ")
+    }
+}

@@ -1,0 +1,273 @@
+//! The three decisions, as tables. The members `a`, `b` and `c` have the IDs 1, 2 and 3 in the
+//! cluster [`OLD`], and `a` is the one that asks.
+
+use crate::*;
+
+const OLD: u64 = 0x100;
+const NEW: u64 = 0x200;
+
+fn urls(name: &str) -> Vec<String> {
+    vec![format!("http://{name}:2380")]
+}
+
+fn member(name: &str, id: u64) -> Member {
+    Member { id, name: name.to_owned(), peer_urls: urls(name), role: Role::Voter, has_run: true }
+}
+
+/// A running member of the old cluster without a leader, whose log ends at `index`.
+fn old(id: u64, index: u64) -> Data {
+    Data {
+        cluster: OLD,
+        member: id,
+        is_used: true,
+        position: Some(Position::new(2, index)),
+        revision: index.cast_signed(),
+        members: vec![member("a", 1), member("b", 2), member("c", 3)],
+        ..Data::default()
+    }
+}
+
+/// The sole member of a cluster that was recovered from the directory of `from`.
+fn recovered(name: &str, from: &Data, activity: Activity) -> Data {
+    let source = Source {
+        cluster: Some(from.cluster),
+        member: Some(from.member),
+        members: from.members.clone(),
+        position: from.position,
+        revision: from.revision,
+        is_superseded: activity == Activity::Running,
+    };
+
+    Data {
+        cluster: NEW + from.member,
+        member: 10 + from.member,
+        activity,
+        has_leader: activity == Activity::Running,
+        members: vec![member(name, 10 + from.member)],
+        source: Some(source),
+        ..old(0, 1)
+    }
+}
+
+fn has(data: Data) -> Directory {
+    Directory::Data(data)
+}
+
+fn led(data: Data) -> Directory {
+    has(Data { has_leader: true, ..data })
+}
+
+fn doing(activity: Activity, data: Data) -> Directory {
+    has(Data { activity, ..data })
+}
+
+fn silent() -> Directory {
+    Directory::Unknown { cause: "URL: connection refused".to_owned() }
+}
+
+fn refused(has_leader: bool) -> Directory {
+    Directory::Refused { cause: "URL: it has another token".to_owned(), has_leader }
+}
+
+fn empty() -> Directory {
+    Directory::Empty { member: 99 }
+}
+
+fn situation(mode: Mode, directories: [Directory; 3]) -> Situation {
+    let server = |(name, directory): (&str, Directory)| Server {
+        data_dir: Some(format!("/data/{name}")),
+        ..Server::new(name, &urls(name), directory)
+    };
+
+    let mut servers: Vec<Server> =
+        ["a", "b", "c"].into_iter().zip(directories).map(server).collect();
+    Situation::new(mode, servers.remove(0), servers)
+}
+
+#[track_caller]
+fn assert_advice(directories: [Directory; 3], remedy: Remedy, member: &str) -> String {
+    let advice = advise(&situation(Mode::Join, directories));
+    assert_eq!((advice.remedy, advice.member.as_str()), (remedy, member), "{advice}");
+
+    advice.to_string()
+}
+
+#[test]
+fn no_response_is_not_taken_for_empty() {
+    assert_advice([empty(), empty(), empty()], Remedy::Restore, "a");
+
+    for (peer, remedy, member) in
+        [(silent(), Remedy::StartMembers, "c"), (refused(false), Remedy::CorrectFlags, "a")]
+    {
+        for other in [empty(), has(old(2, 7))] {
+            let text = assert_advice([empty(), other, peer.clone()], remedy, member);
+            assert!(!text.contains("restore") && !text.contains("recover"), "{text}");
+        }
+    }
+}
+
+#[test]
+fn first_start_needs_no_operator() {
+    let initial = Data { is_used: false, ..old(1, 3) };
+    let about_to_start = |member| Directory::Empty { member };
+
+    let text = advise(&situation(Mode::Auto, [has(initial.clone()), about_to_start(2), empty()]));
+    assert!(!text.to_string().contains("recover"), "{text}");
+    assert_advice([empty(), has(initial), empty()], Remedy::Wait, "a");
+}
+
+#[test]
+fn recovery_names_the_newest_survivor_and_shows_the_positions() {
+    let five = |data: Data| {
+        let members = [data.members.clone(), vec![member("d", 4), member("e", 5)]].concat();
+        has(Data { members, ..data })
+    };
+
+    let text = assert_advice([five(old(1, 7)), empty(), five(old(3, 9))], Remedy::Recover, "c");
+    assert!(text.contains("term 2, index 7") && text.contains("term 2, index 9"), "{text}");
+    assert!(text.contains("`nornutl recover /data/c`"), "{text}");
+
+    let later_term = Data { position: Some(Position::new(3, 5)), ..old(1, 5) };
+    assert_advice([five(later_term), empty(), five(old(3, 9))], Remedy::Recover, "a");
+}
+
+#[test]
+fn running_quorum_is_never_recovered() {
+    assert_advice([has(old(1, 7)), has(old(2, 7)), empty()], Remedy::RepairConnections, "a");
+    assert_advice([has(old(1, 7)), led(old(2, 9)), silent()], Remedy::RepairConnections, "a");
+    assert_advice([empty(), has(old(2, 7)), has(old(3, 7))], Remedy::Wait, "a");
+}
+
+#[test]
+fn replaced_member_points_to_the_directory_of_its_successor() {
+    let mut later = old(2, 9);
+    later.members[0].id = 8;
+    let removed = || doing(Activity::Removed, old(1, 7));
+
+    assert_advice([removed(), has(later.clone()), empty()], Remedy::FindDirectory, "a");
+
+    let text = assert_advice([removed(), led(later), silent()], Remedy::Replace, "a");
+    assert!(text.contains("replaced by member 8") && text.contains("mount"), "{text}");
+}
+
+#[test]
+fn data_is_given_up_only_for_a_cluster_that_has_all_of_it() {
+    let successor = || has(recovered("b", &old(2, 7), Activity::Running));
+    let stranger = || led(Data { cluster: NEW, members: vec![member("b", 9)], ..old(9, 99) });
+    let superseded = |index| doing(Activity::Superseded, old(1, index));
+
+    assert_advice([superseded(7), successor(), silent()], Remedy::Replace, "a");
+    assert_advice([superseded(8), successor(), silent()], Remedy::ChooseCluster, "a");
+    assert_advice([has(old(1, 7)), stranger(), silent()], Remedy::ChooseCluster, "a");
+
+    assert_advice([Directory::Unusable, led(old(2, 7)), silent()], Remedy::Replace, "a");
+    assert_advice([Directory::Unusable, has(old(2, 7)), silent()], Remedy::StartMembers, "c");
+    assert_advice([Directory::Unusable, has(old(2, 7)), empty()], Remedy::Salvage, "a");
+}
+
+#[test]
+fn member_that_a_forced_cluster_has_dropped_keeps_its_later_entries() {
+    let forced = led(Data { cluster: OLD, ..recovered("b", &old(2, 7), Activity::Running) });
+    let removed = |index| doing(Activity::Removed, old(1, index));
+
+    assert_advice([removed(7), forced.clone(), silent()], Remedy::Replace, "a");
+    assert_advice([removed(8), forced, silent()], Remedy::ChooseCluster, "a");
+}
+
+#[test]
+fn replacement_fits_the_mode_and_quotes_the_paths() {
+    let mut situation = situation(Mode::Join, [Directory::Unusable, led(old(2, 7)), silent()]);
+    situation.own.data_dir = Some("/it's here".to_owned());
+
+    let text = advise(&situation).instruction;
+    assert!(
+        text.contains(r"`mv -T '/it'\''s here/member' '/it'\''s here/member.old-0'`"),
+        "{text}"
+    );
+    assert!(!text.contains("nornctl"), "{text}");
+
+    situation.mode = Mode::Manual;
+    assert!(advise(&situation).instruction.contains("`nornctl member replace 1 --name=a`"));
+}
+
+#[test]
+fn new_cluster_waits_for_a_leader_or_newer_data_and_never_for_silence() {
+    let own = || has(recovered("a", &old(1, 7), Activity::Unchecked));
+    let rival = |index, activity| has(recovered("b", &old(2, index), activity));
+    let earlier_recovery = Data {
+        has_leader: false,
+        members: old(0, 0).members,
+        ..recovered("b", &old(2, 3), Activity::Running)
+    };
+
+    for (b, c, expected) in [
+        (silent(), silent(), ""),
+        (empty(), refused(false), ""),
+        (has(old(2, 7)), silent(), ""),
+        (has(old(2, 8)), silent(), "NewerData"),
+        (has(earlier_recovery), silent(), "NewerData"),
+        (led(old(2, 7)), silent(), "Available"),
+        (has(old(2, 7)), has(old(3, 7)), "Available"),
+        (silent(), refused(true), "Available"),
+        (rival(8, Activity::Unchecked), silent(), "Rival"),
+        (rival(7, Activity::Unchecked), silent(), ""),
+        (rival(6, Activity::Confirming), silent(), "Rival"),
+        (rival(8, Activity::Expired), silent(), ""),
+    ] {
+        let situation = situation(Mode::Join, [own(), b, c]);
+        let found = find_obstacle(&situation).map(|obstacle| format!("{obstacle:?}"));
+
+        let kind = found.as_deref().and_then(|text| text.split('(').next()).unwrap_or_default();
+        assert_eq!(kind, expected, "{}", situation.describe_peers());
+    }
+}
+
+#[test]
+fn members_that_were_restored_together_do_not_wait_for_each_other() {
+    let own = doing(Activity::Unchecked, old(1, 3));
+    let situation = situation(Mode::Join, [own, led(old(2, 9)), led(old(3, 9))]);
+
+    assert_eq!(find_obstacle(&situation), None);
+}
+
+#[test]
+fn only_a_recovery_in_a_members_place_supersedes_its_cluster() {
+    let recovery = || recovered("c", &old(3, 7), Activity::Running);
+    let stops = |change: fn(&mut Situation)| {
+        let mut situation =
+            situation(Mode::Join, [led(old(1, 9)), led(old(2, 9)), has(recovery())]);
+        change(&mut situation);
+        find_successor(&situation, false).is_some()
+    };
+    fn source(situation: &mut Situation) -> &mut Source {
+        let Directory::Data(data) = &mut situation.peers[1].directory else { unreachable!() };
+        data.source.as_mut().unwrap()
+    }
+
+    assert!(stops(|_| {}));
+    assert!(!stops(|situation| situation.peers[1].peer_urls = urls("rehearsal")));
+    assert!(!stops(|situation| source(situation).is_superseded = false));
+    assert!(!stops(|situation| source(situation).cluster = Some(7)));
+    assert!(!stops(|situation| source(situation).member = Some(1)));
+    assert!(!stops(|situation| {
+        source(situation).member = Some(2);
+        situation.peers[0].is_connected = true;
+    }));
+}
+
+#[test]
+fn wiped_member_stops_only_for_a_leader_that_knows_it() {
+    let alone = || led(Data { cluster: NEW, members: vec![member("a", 9)], ..old(9, 5) });
+    let stops = |has_bootstrapped_alone, peer: Directory| {
+        let situation = situation(Mode::Auto, [alone(), peer, silent()]);
+        find_successor(&situation, has_bootstrapped_alone).is_some()
+    };
+    let mut added_by_mistake = old(2, 7);
+    added_by_mistake.members[0].has_run = false;
+
+    assert!(stops(true, led(old(2, 7))));
+    assert!(!stops(false, led(old(2, 7))));
+    assert!(!stops(true, has(old(2, 7))));
+    assert!(!stops(true, led(added_by_mistake)));
+    assert!(!stops(true, refused(true)));
+}
