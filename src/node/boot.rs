@@ -39,12 +39,12 @@ use crate::config::Config;
 use crate::error::boot::BootError;
 use crate::input::NodeEvent;
 use crate::leases::calls::Leases;
-use crate::log::Log;
 use crate::log::writes::WriteQueues;
+use crate::log::{BOOTSTRAP_TERM, Log};
 use crate::members::Members;
 use crate::members::recorded::{Note, RecordedMembership};
 use crate::peers::failover::Failover;
-use crate::peers::filter::PeerFilter;
+use crate::peers::filter::{LogOrigin, PeerFilter};
 use crate::peers::health::Health;
 use crate::peers::liveness::PeerLiveness;
 use crate::peers::outbox::Outbox;
@@ -140,6 +140,31 @@ impl<R: Reader> Inspection<R> {
     /// The members, as far as they are known from the files.
     pub fn members(&self) -> &Members {
         &self.members
+    }
+
+    /// The term and the index of the last entry in the log. `None`: this is the first start.
+    pub fn last_entry(&self) -> Option<(u64, u64)> {
+        let log = self.survey.log.as_ref()?;
+        let index = log.last_index();
+
+        Some((log.term_at(index).unwrap_or(log.start().term), index))
+    }
+
+    /// What [`Node::log_origin`] will return once the node is open. `None` also at the first start.
+    pub fn log_origin(&self) -> Option<LogOrigin> {
+        let (last_term, _) = self.last_entry()?;
+        if last_term > BOOTSTRAP_TERM.0 {
+            return None;
+        }
+
+        let is_restored = self.survey.log.as_ref()?.start().term == BOOTSTRAP_TERM.0;
+        Some(if is_restored { LogOrigin::Restore } else { LogOrigin::Bootstrap })
+    }
+
+    /// The revision of the store, without the entries that are only in the WAL. `None`: there is no
+    /// intact store yet.
+    pub fn revision(&self) -> Option<i64> {
+        self.survey.store.as_ref().map(|(_, restored)| restored.store.current())
     }
 
     /// The reason why the member needs a peer's state: its WAL is intact, and its store is not.

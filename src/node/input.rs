@@ -171,6 +171,12 @@ pub enum NodeInput {
     ExportRead {
         file: FileName,
     },
+    /// Whether the peer that has just opened a stream is known to run Norn. Such a peer follows the
+    /// learner limit in an entry, and disarms the alarm of a full disk when it leads.
+    PeerRunsNorn {
+        peer: u64,
+        runs_norn: bool,
+    },
 }
 
 /// A member's request to join. Before the host passes it to the node, it must have dialled the

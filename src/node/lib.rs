@@ -103,6 +103,7 @@ pub use chunked_range::stream::{RangeStream, StreamStep};
 pub use chunked_range::{ChunkedRange, RangeStep};
 pub use chunked_reads::ReaderGuards;
 pub use command::{Command, CommandError, CommandHeader, OPS};
+pub use config::layout::LINEAGE_FILE;
 pub use config::limits::Limits;
 pub use config::{AutoCompaction, Config, Start, effective_quota};
 pub use encoding::wire::{Header, Writer};

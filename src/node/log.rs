@@ -3,6 +3,7 @@
 pub(crate) mod writes;
 
 use norn_raft::{Index, Message, MessageKind, RawNode, SafetyViolation, StepError, Term};
+use norn_storage::REMEDY;
 use norn_storage::wal::{Wal, WalSnapshot};
 
 use crate::log::writes::WriteQueues;
@@ -55,11 +56,11 @@ impl Log {
     fn fail_on(&self, turn: &mut Turn, violation: &SafetyViolation) {
         turn.has_lost_entries |= matches!(violation, SafetyViolation::Lost { .. });
         turn.fail(&format!(
-                "{violation}: a member has voted after losing its data, or data was copied from another time. What was \
-                 acknowledged may be missing on one side: keep a copy of this data directory, compare it with what the cluster \
-                 has, then remove this member ({}) from the cluster and add it again with an empty directory (nornctl member replace)",
-                self.raft.id()
-            ));
+            "{violation}: a member has voted after losing its data, or data was copied from \
+             another time. What was acknowledged may be missing on one side, so keep the files of \
+             this member ({}), and compare them with what the cluster has; {REMEDY}",
+            self.raft.id()
+        ));
     }
 
     /// Releases the WAL segments before a checkpoint that the WAL has recorded.

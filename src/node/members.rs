@@ -10,6 +10,7 @@ pub(crate) mod v2_store;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use norn_advice::Role;
 use norn_raft::{ConfChangeKind, ConfState, NodeId};
 use serde::{Deserialize, Serialize};
 use sha1::{Digest, Sha1};
@@ -93,6 +94,22 @@ impl Member {
     /// Whether the member has started once: from then on it has a name.
     pub fn is_started(&self) -> bool {
         !self.name.is_empty()
+    }
+
+    /// The member, as advice refers to it.
+    pub fn describe(&self) -> norn_advice::Member {
+        let mut described = norn_advice::Member::default();
+        described.id = self.id;
+        described.name.clone_from(&self.name);
+        described.peer_urls.clone_from(&self.peer_urls);
+        described.has_run = !self.client_urls.is_empty();
+        described.role = match (self.is_learner, generated_id::is_generated_member_id(self.id)) {
+            (false, _) => Role::Voter,
+            (true, true) => Role::Joiner,
+            (true, false) => Role::Standby,
+        };
+
+        described
     }
 }
 

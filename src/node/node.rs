@@ -123,6 +123,9 @@ impl<R: Reader> Node<R> {
             NodeInput::PeerVersion { peer: id, version } => {
                 liveness.peers.entry(NodeId(id)).or_default().version = version;
             }
+            NodeInput::PeerRunsNorn { peer, runs_norn } => {
+                liveness.peers.entry(NodeId(peer)).or_default().runs_norn = Some(runs_norn);
+            }
             NodeInput::SnapshotSent { peer: to, is_ok: ok } => {
                 self.tasks.log_memory.snapshot_sent(turn.now, ok, state.backend.log.size_in_use());
                 self.snapshots.exports.on_transfer_ended(NodeId(to), turn.now, ok);

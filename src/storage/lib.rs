@@ -78,8 +78,12 @@ pub use compat::*;
 pub const ACCESS_REMEDY: &str = "Check that the disk is mounted and works, and that the user of this process owns the whole data \
      directory (chown -R)";
 
-/// Advice for the operator when a member's data is unusable. Restoring an older copy of the data
-/// directory is unsafe: it lacks the votes and acknowledgements that the member has sent since.
-pub const REMEDY: &str = "remove this member from the cluster and add it again (nornctl member replace), and start it with an empty data \
-     directory (and --wal-dir) and --initial-cluster-state=existing. Without a quorum of other members, restore a snapshot (nornutl snapshot restore), \
-     or recover what is readable (nornutl salvage)";
+/// Advice for the operator when a member's data is unusable, and nothing is known about its peers.
+/// The server replaces it with advice that fits its mode and what they report.
+///
+/// Restoring an older copy of the data directory is unsafe: it lacks the votes and acknowledgements
+/// that the member has sent since.
+pub const REMEDY: &str = "if the other members have a quorum, move this member's files aside, and \
+     start it. Unless it has the state auto or join, first remove this member from the cluster and \
+     add it again (nornctl member replace). Without such a quorum, keep the files, and restore a \
+     snapshot (nornutl snapshot restore) or save what is readable (nornutl salvage)";

@@ -4,7 +4,9 @@ use norn_storage::snap_file::SnapName;
 use norn_storage::{DiskError, DiskRead, FileName, identity, placeholder, revlog};
 
 use crate::config::Config;
-use crate::config::layout::{IMPORTED_MARKER, TAKEN_OVER_DB_PREFIX, UNUSED_DB_PREFIX};
+use crate::config::layout::{
+    IMPORTED_MARKER, LINEAGE_FILE, TAKEN_OVER_DB_PREFIX, UNUSED_DB_PREFIX,
+};
 
 /// Maximum number of names in one log line. An operator needs examples, not the whole directory.
 const UNKNOWN_LISTED_MAX: usize = 20;
@@ -129,7 +131,9 @@ pub(super) fn find_unknown(
     collect(&FileName::new(""), &|name| {
         !ends(name, &[".db", ".snap", ".wal"]) && !has_member(name)
     })?;
-    collect(&rev_dir.parent(), &|name| name == ".lock" || own.iter().any(|own| own == name))?;
+    collect(&rev_dir.parent(), &|name| {
+        name == ".lock" || name.starts_with(LINEAGE_FILE) || own.iter().any(|own| own == name)
+    })?;
     collect(wal_dir, &|name| name == IMPORTED_MARKER || ends(name, &[".wal", ".tmp", ".broken"]))?;
     collect(rev_dir, &|name| revlog::is_own_file(name) || name == identity::FILE)?;
     collect(snap_dir, &|name| {

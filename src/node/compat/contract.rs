@@ -77,6 +77,7 @@ impl Input {
             | NodeInput::FreeSpace { .. }
             | NodeInput::Join(_)
             | NodeInput::StreamSnapshots
+            | NodeInput::PeerRunsNorn { .. }
             | NodeInput::ExportRead { .. }
             | NodeInput::WatchPreviews { .. } => return None,
             NodeInput::PeerDown { peer } => Input::peer_down(peer),

@@ -18,6 +18,9 @@ pub(crate) const IMPORTED_MARKER: &str = "norn-imported";
 /// The beginning of the name of an exported database. The rest is a number that is not reused.
 pub(crate) const EXPORT_PREFIX: &str = "tmp-export-";
 
+/// Name of the file beside the store in which the host records where the cluster comes from.
+pub const LINEAGE_FILE: &str = "lineage.json";
+
 impl Config {
     /// The file in which etcd keeps its database. Norn keeps a placeholder there.
     pub fn etcd_database_file(&self) -> FileName {

@@ -16,6 +16,7 @@ use crate::reconfiguration::join::{JoinRefusal, JoinStep, Leader};
 use crate::reconfiguration::publish::members_in_log;
 use crate::state::lessor::Lessor;
 use crate::turn::counters::Counters;
+use crate::turn::dropped::DropReason;
 use crate::watch::watchers::Watchers;
 use crate::{Config, Credentials, Error, JoinRequest, JournalEvent, Node, Reader, Time};
 
@@ -86,6 +87,12 @@ impl<R: Reader> Node<R> {
     /// `None` once a leader has written to the log.
     pub fn log_origin(&self) -> Option<LogOrigin> {
         log_origin(&self.log.raft)
+    }
+
+    /// Whether a member of another cluster with the same ID has recently sent messages.
+    pub fn has_met_other_log(&self) -> bool {
+        let is_recent = |reason| self.turn.drops.is_recent(reason, self.turn.now);
+        is_recent(DropReason::OtherLog) || is_recent(DropReason::NeverAdded)
     }
 
     /// What [`crate::NodeInput::Join`] would do now.

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use norn_raft::{EntryKind, Index, Message, MessageKind, NodeId, RawNode};
+use norn_storage::REMEDY;
 
 use crate::Reader;
 use crate::log::BOOTSTRAP_TERM;
@@ -104,8 +105,8 @@ fn stop_if_superseded(turn: &mut Turn, raft: &RawNode, message: &Message) {
         turn.fail_with_data_loss(&format!(
             "member {id} has already been bootstrapped: member {leader} leads its cluster, but this data directory has never had \
              another member. It was probably created after the member had lost its disk, from an --initial-cluster that lists \
-             only the member itself. Writes to it are not in the cluster. Replace the member (nornctl member replace {id}). If \
-             it is meant to be a new cluster, stop the old members, and start it once with --force-new-cluster",
+             only the member itself. Writes to it are not in the cluster. If it is meant to be a new cluster, stop the old \
+             members, and start it once with --force-new-cluster. Otherwise {REMEDY}",
             id = raft.id(),
             leader = message.from,
         ));
@@ -117,8 +118,8 @@ fn stop_if_superseded(turn: &mut Turn, raft: &RawNode, message: &Message) {
 pub(crate) fn stop_after_mixing_logs(turn: &mut Turn, raft: &RawNode) {
     turn.fail_with_data_loss(&format!(
         "member {id} has already been bootstrapped: its log has another origin than that of its \
-         leader. It has probably lost its data, and started a second cluster with the same ID. \
-         Replace the member (nornctl member replace {id})",
+         leader. It has probably lost its data, and started a second cluster with the same ID; \
+         {REMEDY}",
         id = raft.id(),
     ));
 }

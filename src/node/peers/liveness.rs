@@ -60,6 +60,8 @@ pub(crate) struct PeerInfo {
     pub(crate) is_lost: bool,
     /// When its last message arrived.
     pub(crate) heard_at: Option<Time>,
+    /// Whether it ran Norn when it was last connected. `None`: it has not been connected.
+    pub(crate) runs_norn: Option<bool>,
 }
 
 impl PeerLiveness {
@@ -161,6 +163,11 @@ impl PeerLiveness {
     /// Whether the connection to a peer was lost, and nothing has been received from it since.
     pub(crate) fn is_lost(&self, id: NodeId) -> bool {
         self.peers.get(&id).is_some_and(|peer| peer.is_lost)
+    }
+
+    /// Whether a peer ran Norn when it was last connected. `None`: it has not been connected.
+    pub(crate) fn runs_norn(&self, id: NodeId) -> Option<bool> {
+        self.peers.get(&id)?.runs_norn
     }
 
     /// Whether a peer is connected, or has responded to one of the last few heartbeats in another

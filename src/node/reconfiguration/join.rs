@@ -26,6 +26,9 @@ use crate::turn::Turn;
 
 /// More voters slow down every write, and tolerate failures that no longer happen.
 const VOTERS_MAX: usize = 7;
+/// Joiners may exceed `--max-learners` up to this number. Each that vanishes before its promotion
+/// stays a learner until an operator removes it.
+const LEARNERS_MAX: usize = 16;
 
 /// The membership change that a [`JoinRequest`] causes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,8 +78,9 @@ impl fmt::Display for JoinRefusal {
             }
             JoinRefusal::ManualLearner { id } => write!(
                 f,
-                "the learner {id:x} with the same peer URL was added by hand; start it with \
-                 --initial-cluster-state=existing, or run nornctl member remove {id:x}"
+                "the learner {id:x} with the same peer URL was added by hand, and has run before. \
+                 Stop this member, run nornctl member remove {id:x}, add it again with --learner, \
+                 and start it"
             ),
             JoinRefusal::TooManyVoters => {
                 write!(f, "the cluster has {VOTERS_MAX} voters; remove one (nornctl member remove)")
@@ -101,6 +105,8 @@ pub(crate) struct Leader<'a> {
     learners_max: usize,
     /// The members that are connected, with the last index that each is known to hold.
     connected: Vec<(u64, u64)>,
+    /// The members that may run etcd. They would judge a new learner by their own `--max-learners`.
+    may_run_etcd: Vec<u64>,
 }
 
 impl<'a> Leader<'a> {
@@ -112,7 +118,17 @@ impl<'a> Leader<'a> {
     ) -> Leader<'a> {
         let is_connected = |id| id == raft.id() || liveness.shows_life(turn, id);
         let connected = raft.progress().filter(|(id, _)| is_connected(*id));
+
+        // A learner that has not been seen does not count, or a dead one would block every joiner.
+        let may_run_etcd = |member: &&Member| match liveness.runs_norn(member.node_id()) {
+            _ if member.node_id() == raft.id() => false,
+            Some(runs_norn) => !runs_norn,
+            None => !member.is_learner && !is_generated_member_id(member.id),
+        };
+        let may_run_etcd = state.members.iter().filter(may_run_etcd).map(|member| member.id);
+
         Leader {
+            may_run_etcd: may_run_etcd.collect(),
             members: &state.members,
             can_change: raft.is_leader()
                 && raft.has_committed_in_term()
@@ -134,6 +150,7 @@ impl<'a> Leader<'a> {
         // Limits are checked first, so that no member is removed for one that cannot be added.
         let others = self.members.iter().filter(|member| Some(*member) != holder);
         let (learners, voters): (Vec<_>, Vec<_>) = others.partition(|member| member.is_learner);
+        let learners = self.counted_learners(learners, holder);
         match holder {
             _ if !self.can_change => Err(JoinRefusal::Busy),
             _ if self.is_downgrading => Err(JoinRefusal::Downgrading),
@@ -152,6 +169,24 @@ impl<'a> Leader<'a> {
             Some(&Member { id, .. }) => Ok(JoinStep::Remove { id }),
             None => Ok(JoinStep::AddLearner),
         }
+    }
+
+    /// The learners that count towards `--max-learners` for a joiner. Among Norn members, only
+    /// other joiners that are catching up do, so that neither a standby nor a dead learner blocks a
+    /// replacement.
+    fn counted_learners<'m>(
+        &self,
+        mut learners: Vec<&'m Member>,
+        predecessor: Option<&Member>,
+    ) -> Vec<&'m Member> {
+        let stays = |id: &u64| predecessor.is_none_or(|predecessor| predecessor.id != *id);
+        if self.may_run_etcd.iter().any(stays) || learners.len() >= LEARNERS_MAX {
+            return learners;
+        }
+
+        let is_connected = |id| self.connected.iter().any(|(connected, _)| *connected == id);
+        learners.retain(|learner| is_generated_member_id(learner.id) && is_connected(learner.id));
+        learners
     }
 }
 
@@ -177,7 +212,8 @@ pub(crate) fn propose(turn: &mut Turn, raft: &mut RawNode, request: JoinRequest,
         JoinStep::AddLearner => {
             let member = Member { id, peer_urls, is_learner: true, ..Member::default() };
             let context = ChangeContext { member, is_promote: false };
-            let context = context_with_limit(context, turn.config.learners_max);
+            let limit = turn.config.learners_max.max(raft.conf_state().learners.len() + 1);
+            let context = context_with_limit(context, limit);
             (ConfChangeKind::AddLearnerNode, id, context)
         }
         JoinStep::Promote => {

@@ -50,6 +50,12 @@ impl DropReason {
 pub(crate) struct DropCounts(BTreeMap<u8, (Time, u64)>);
 
 impl DropCounts {
+    /// Whether messages are still being dropped for this reason.
+    pub(crate) fn is_recent(&self, reason: DropReason, now: Time) -> bool {
+        let logged_at = self.0.get(&(reason as u8)).map(|(logged_at, _)| *logged_at);
+        logged_at.is_some_and(|logged_at| now.since(logged_at) < 2 * LOG_INTERVAL_MS)
+    }
+
     /// Counts a drop. If a log line is due, returns the number of drops that it stands for.
     pub(crate) fn count(&mut self, reason: DropReason, now: Time) -> Option<u64> {
         match self.0.get_mut(&(reason as u8)) {

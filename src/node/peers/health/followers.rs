@@ -74,7 +74,8 @@ impl Followers {
                 id,
                 is_connected,
                 condition: report.map(|report| report.condition.unwrap_or_default()),
-                reports: known.report.condition.is_some(),
+                reports: known.report.condition.is_some()
+                    || (!is_connected && liveness.runs_norn(id) == Some(true)),
                 is_out_of_space: report.is_some_and(|report| report.is_out_of_space),
                 is_low_on_space: report.is_some_and(|report| report.is_low_on_space),
                 has_slow_writes: report.is_some_and(|report| report.has_slow_writes),

@@ -35,7 +35,8 @@ pub(super) struct Voter {
     pub(super) is_connected: bool,
     /// `None` if it does not respond. One that responds without a report counts as healthy.
     pub(super) condition: Option<Condition>,
-    /// Whether it has reported a condition in this term, which etcd does not.
+    /// Whether it has reported a condition in this term, which etcd does not, or ran Norn until it
+    /// went down.
     pub(super) reports: bool,
     pub(super) is_out_of_space: bool,
     pub(super) is_low_on_space: bool,
@@ -62,8 +63,8 @@ pub(super) fn is_hung(stall_ticks: u32, election_ticks: u32) -> bool {
 }
 
 /// The member for which NOSPACE is raised: one that is out of space, if every quorum has a member
-/// that is or soon will be. The few writes that are still possible would cost the first its
-/// reserve, without which it could not receive the deletions.
+/// that is, soon will be, or is down. The few writes that are still possible would cost the first
+/// its reserve, without which it could not receive the deletions.
 pub(super) fn no_space(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
     // Such a member may lead next, and would not disarm the alarm.
     if voters.iter().any(|voter| !voter.reports) {
@@ -71,7 +72,9 @@ pub(super) fn no_space(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
     }
     let others = voters.iter().filter(|voter| voter.is_out_of_space).map(|voter| voter.id);
     let full = leader.is_out_of_space.then_some(leader.id).into_iter().chain(others).next();
-    let spacious = voters.iter().filter(|v| !v.is_out_of_space && !v.is_low_on_space).count()
+    let has_space =
+        |voter: &&Voter| voter.is_connected && !voter.is_out_of_space && !voter.is_low_on_space;
+    let spacious = voters.iter().filter(has_space).count()
         + usize::from(!leader.is_out_of_space && !leader.is_low_on_space);
     full.filter(|_| spacious < quorum(voters.len() + 1))
 }

@@ -17,7 +17,8 @@ fn id(name: char) -> u64 {
 }
 
 /// Each word of `members` is a name and the letter of its host, followed by flags: `L` for a
-/// learner, `-` if disconnected, `<` if it lacks one entry, `!` if removed.
+/// learner, `-` if disconnected, `<` if it lacks one entry, `!` if removed, `=` if it runs
+/// etcd.
 fn decide(members: &str, request: &str, change: fn(&mut Leader)) -> Result<JoinStep, JoinRefusal> {
     let member = |word: &str| Member {
         id: id(word.chars().next().unwrap()),
@@ -35,6 +36,7 @@ fn decide(members: &str, request: &str, change: fn(&mut Leader)) -> Result<JoinS
         can_change: true,
         is_downgrading: false,
         learners_max: 1,
+        may_run_etcd: words.iter().filter(|w| w.contains('=')).map(|w| member(w).id).collect(),
         connected: connected.map(|w| (member(w).id, COMMIT - u64::from(w.contains('<')))).collect(),
     };
     change(&mut leader);
@@ -67,6 +69,12 @@ fn step_follows_from_the_members() {
         ("aA yYL", "xX", Err(TooManyLearners)),
         ("aA bB cC- yYL", "xC", Err(TooManyLearners)),
         ("aA yYL xXL", "xX", Ok(Promote)),
+        ("aA bB cC- mML", "xC", Ok(Remove { id: id('c') })),
+        ("aA bB cC-= mML", "xC", Ok(Remove { id: id('c') })),
+        ("aA bB mML", "xC", Ok(AddLearner)),
+        ("aA bB yYL-", "xC", Ok(AddLearner)),
+        ("aA bB= cC- mML", "xC", Err(TooManyLearners)),
+        ("aA bB cC- mML=", "xC", Err(TooManyLearners)),
         ("aA bB cC dD eE fF", "xX", Ok(AddLearner)),
         ("aA bB cC dD eE fF gG", "xX", Err(TooManyVoters)),
         ("aA bB cC dD eE fF gG xXL", "xX", Err(TooManyVoters)),

@@ -113,7 +113,9 @@ fn no_space_is_raised_only_if_every_quorum_has_a_full_disk() {
         (true, "h", Some(1)),
         (false, "f", Some(2)),
         (true, "hh", None),
-        (true, "h-", None),
+        (true, "h-", Some(1)),
+        (false, "f-", Some(2)),
+        (false, "h-", None),
         (true, "x?", None),
         (false, "hf", None),
         (false, "wf", None),
@@ -125,7 +127,8 @@ fn no_space_is_raised_only_if_every_quorum_has_a_full_disk() {
         (true, "hn", Some(1)),
         (false, "nf", Some(3)),
         (true, "nhhh", None),
-        (true, "fh--", None),
+        (true, "fh--", Some(1)),
+        (true, "hhh-", None),
         (false, "hfff", Some(3)),
     ] {
         let decided = no_space(&leader(is_full.then_some(DiskFull)), &voters(others));
