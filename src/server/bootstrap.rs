@@ -4,8 +4,14 @@
 pub(crate) mod auto;
 pub(crate) mod discovery;
 mod error;
+pub(crate) mod initial_state;
+pub(crate) mod lineage;
+pub(crate) mod monitor;
+pub(crate) mod protocol;
 mod registry_client;
+pub(crate) mod report;
 mod same_address;
+pub(crate) mod survey;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,10 +20,10 @@ use std::time::Duration;
 
 use norn_node::{LogOrigin, Member, Members, Node, NodeInput, SERVER_VERSION, Start, cluster_id};
 
-use self::auto::Applicant;
+use self::auto::{Applicant, Entry};
 pub(crate) use self::error::BootstrapError;
 use crate::config::MemberConfig;
-use crate::connections::dialer::Dialer;
+use crate::connections::dialer::{self, Dialer};
 use crate::event_loop::Core;
 use crate::peers::transport::server_version;
 use crate::platform::runtime::{task, time};
@@ -35,8 +41,7 @@ const DOWNGRADE_QUERY_TIMEOUT: Duration = Duration::from_millis(300);
 /// Delay before querying an unresponsive member again. At most a tenth of an election timeout.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// Decides how the node starts. Also returns the peers that it must reach before its log contains
-/// them.
+/// Decides how the node starts.
 ///
 /// # Errors
 /// The flags or the other members rule out this start.
@@ -45,20 +50,20 @@ pub async fn choose_start(
     dialer: &Dialer,
     applicant: Option<&Applicant>,
     is_initialized: bool,
-) -> Result<(Start, Vec<Member>), BootstrapError> {
+) -> Result<Entry, BootstrapError> {
     if is_initialized {
-        return Ok((new_cluster_start(config), Vec::new()));
+        return Ok(new_cluster_start(config).into());
     }
     if let Some(applicant) = applicant {
         check_initial_cluster(config).await?;
         return Ok(applicant.find_cluster(dialer).await);
     }
     if !config.is_new_cluster {
-        return join(config, dialer).await;
+        return Ok(join(config, dialer).await?.into());
     }
     check_initial_cluster(config).await?;
     check_not_bootstrapped(config, dialer).await?;
-    Ok((new_cluster_start(config), Vec::new()))
+    Ok(new_cluster_start(config).into())
 }
 
 fn new_cluster_start(config: &MemberConfig) -> Start {
@@ -126,8 +131,8 @@ enum PeerKnowledge {
     /// The peer is unreachable or has no member list yet.
     Unavailable,
     /// This member has never published its client URLs to the peer. Holds the peer's cluster ID
-    /// and members.
-    NeverStarted { cluster: u64, members: Vec<Member> },
+    /// and members, and the [`initial_state`] of its log if it has named it.
+    NeverStarted { cluster: u64, members: Vec<Member>, initial_state: Option<u64> },
     /// A member with this ID has run before, in the cluster `cluster`.
     AlreadyStarted { cluster: u64 },
     /// A running cluster has added a member with our URLs under a different ID. Holds that
@@ -143,8 +148,10 @@ async fn query_peer(
     own: &[String],
     timeout: Duration,
 ) -> PeerKnowledge {
-    let result = time::timeout(timeout, dialer.get_with_cluster(url, "/members")).await;
-    let Ok(Ok((200, body, cluster))) = result else { return PeerKnowledge::Unavailable };
+    let result = time::timeout(timeout, dialer.get_with_headers(url, "/members")).await;
+    let Ok(Ok((200, body, headers))) = result else { return PeerKnowledge::Unavailable };
+    let cluster = dialer::cluster_id(&headers);
+    let initial_state = initial_state::from_headers(&headers);
     let Some(members) = parse_members(&body) else { return PeerKnowledge::Unavailable };
     let is_awaited = |member: &Member| !has_run(member) && sorted(&member.peer_urls) == sorted(own);
     // The list of a cluster that has never run is only its members' flags, which may be wrong.
@@ -152,7 +159,7 @@ async fn query_peer(
     match members.iter().find(|member| member.id == id) {
         Some(member) if has_run(member) => PeerKnowledge::AlreadyStarted { cluster },
         None if was_added => PeerKnowledge::AddedToCluster(members),
-        _ => PeerKnowledge::NeverStarted { cluster, members },
+        _ => PeerKnowledge::NeverStarted { cluster, members, initial_state },
     }
 }
 
@@ -202,7 +209,7 @@ async fn check_other_cluster(
         has_run(member) && listed.chain(&member.peer_urls).any(|other| other == url)
     };
     let is_conflict = members.iter().any(is_listed_there)
-        && auto::cluster_with_same_token(dialer, config, url).await == Some(cluster);
+        && protocol::cluster_with_same_token(dialer, config, url).await == Some(cluster);
     match is_conflict {
         true => Err(BootstrapError::OtherCluster { url: url.clone() }),
         false => Ok(()),
@@ -220,7 +227,7 @@ async fn check_not_bootstrapped(
     let ours = cluster_id(initial_members(config).iter().map(|member| member.id));
     for url in other_urls(config) {
         match query_peer(dialer, &url, id, own, PRECHECK_TIMEOUT).await {
-            PeerKnowledge::NeverStarted { cluster, members } if cluster != ours => {
+            PeerKnowledge::NeverStarted { cluster, members, .. } if cluster != ours => {
                 check_other_cluster(config, dialer, &url, cluster, &members).await?;
             }
             PeerKnowledge::AlreadyStarted { .. } => {
@@ -276,7 +283,19 @@ async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, reported:
         let Some(url) = urls.iter().nth(attempt % urls.len().max(1)) else { return };
         let known = query_peer(&core.transport.dialer, url, own, own_urls, MEMBERS_TIMEOUT).await;
         let input = match known {
-            PeerKnowledge::NeverStarted { cluster, members } if is_ours(cluster) => {
+            PeerKnowledge::NeverStarted { cluster, members, initial_state: Some(theirs) }
+                if is_ours(cluster)
+                    && core.history.initial_state.get().is_some_and(|own| own != theirs) =>
+            {
+                match on_other_initial_state(&core, url, theirs, &members) {
+                    Some(error) => NodeInput::BootstrapRejected { reason: error.to_string() },
+                    None => {
+                        time::sleep(MEMBERS_TIMEOUT).await;
+                        continue;
+                    }
+                }
+            }
+            PeerKnowledge::NeverStarted { cluster, members, .. } if is_ours(cluster) => {
                 for member in members {
                     reported.borrow_mut().entry(member.id).or_default().extend(member.peer_urls);
                 }
@@ -296,7 +315,7 @@ async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, reported:
             }
             known => {
                 let check = match known {
-                    PeerKnowledge::NeverStarted { cluster, members }
+                    PeerKnowledge::NeverStarted { cluster, members, .. }
                         if origin != LogOrigin::Restore =>
                     {
                         let dialer = &core.transport.dialer;
@@ -316,6 +335,32 @@ async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, reported:
     }
 }
 
+/// Handles an initial member at `url` whose log begins with another state. Returns the error if
+/// this member must give way: it has nothing to lose, or the cluster has already chosen the other
+/// state. Otherwise it only keeps ignoring that peer.
+fn on_other_initial_state(
+    core: &Core,
+    url: &str,
+    theirs: u64,
+    members: &[Member],
+) -> Option<BootstrapError> {
+    let is_empty = core.history.initial_state.get() == Some(initial_state::EMPTY);
+    let difference = match (is_empty, theirs) {
+        (true, _) => "was restored from a snapshot, and this member was not",
+        (false, initial_state::EMPTY) => "was not restored from a snapshot, and this member was",
+        (false, _) => "was restored from another snapshot, or with another --bump-revision",
+    };
+    let error = BootstrapError::OtherInitialState { url: url.to_owned(), difference };
+
+    if is_empty || members.iter().any(has_run) {
+        return Some(error);
+    }
+
+    core.transport.encounters.record(core.transport.cluster_id(), Some(url.to_owned()));
+    core.transport.log_drop(&core.log, 0, &error.to_string());
+    None
+}
+
 /// Checks that a data directory belongs to this member.
 ///
 /// # Errors
@@ -328,7 +373,7 @@ pub fn check_directory(
     let urls = sorted(&config.advertise_peer_urls);
     let Some(owner) = members.member(id) else { return Ok(()) };
     let Some(configured) = members.iter().find(|m| sorted(&m.peer_urls) == urls) else {
-        return Ok(());
+        return check_not_cloned(config, owner);
     };
     // Both the name and the URLs may change. The directory belongs to someone else if the
     // configured URLs are another member's and the stored name is not ours.
@@ -345,12 +390,30 @@ pub fn check_directory(
     })
 }
 
+/// Refuses the directory of a member with another name and other URLs, such as a cloned volume
+/// that a new member was given. With `auto` and `join`, a member that moves is replaced instead.
+fn check_not_cloned(config: &MemberConfig, owner: &Member) -> Result<(), BootstrapError> {
+    let has_own_url = owner.peer_urls.iter().any(|url| config.advertise_peer_urls.contains(url));
+    let is_other_member = has_run(owner) && owner.name != config.name && !has_own_url;
+
+    // An unlisted member only guesses its name and URLs.
+    let is_listed = config.initial_cluster.contains_key(&config.name);
+    let is_checked =
+        config.auto_mode().is_some() && !config.force_new_cluster && !config.skips_cluster_check();
+
+    if is_other_member && is_listed && is_checked {
+        return Err(BootstrapError::ClonedDirectory {
+            data_dir: config.data_dir.clone(),
+            owner_id: owner.id,
+            owner_name: owner.name.clone(),
+        });
+    }
+    Ok(())
+}
+
 /// Joins a cluster: asks it for its members, and finds this one among them. A peer that lags has an
 /// outdated list, so the first one that matches the flags counts.
-async fn join(
-    config: &MemberConfig,
-    dialer: &Dialer,
-) -> Result<(Start, Vec<Member>), BootstrapError> {
+async fn join(config: &MemberConfig, dialer: &Dialer) -> Result<Start, BootstrapError> {
     let own = own_urls(config)?;
     let mut mismatch = None;
     for url in other_urls(config) {
@@ -373,7 +436,7 @@ async fn join(
             }
         }
         check_versions(&other_urls(config), dialer).await?;
-        return Ok((Start::Join { cluster_id, member_id, members: members.clone() }, members));
+        return Ok(Start::Join { cluster_id, member_id, members });
     }
     Err(mismatch.unwrap_or(BootstrapError::ClusterUnreachable))
 }

@@ -280,6 +280,17 @@ impl MemberConfig {
         AutoMode::read(&self.flags)
     }
 
+    /// Whether the operator has overridden the checks against a second cluster.
+    pub(crate) fn skips_cluster_check(&self) -> bool {
+        self.flags.bool("skip-cluster-check")
+    }
+
+    /// `None` without `--initial-root-password-file`.
+    pub(crate) fn root_password_file(&self) -> Option<&std::path::Path> {
+        let path = self.flags.text("initial-root-password-file");
+        (!path.is_empty()).then(|| std::path::Path::new(path))
+    }
+
     /// Which verifiers must accept the certificates of clients and peers.
     pub(crate) fn cert_verification(&self) -> Verification {
         if self.flags.bool("strict-cert-verification") {

@@ -20,6 +20,7 @@ pub(crate) mod chunked_reads;
 mod clients;
 mod driver;
 mod exports;
+mod history;
 mod inbox;
 mod io_thread_reads;
 mod metrics;
@@ -47,6 +48,7 @@ use norn_node::{Host, Node, NodeInput, Time};
 use self::chunked_reads::ChunkedReads;
 use self::clients::Clients;
 use self::driver::EventLoop;
+use self::history::History;
 use crate::config::MemberConfig;
 use crate::connections::threads::IoThreadPool;
 use crate::connections::threads::shared_node::SharedNode;
@@ -117,8 +119,8 @@ pub struct Core {
     pub(crate) tls_monitor: TlsMonitor,
     tls_errors: LogThrottle,
     diagnostics: attribution::Diagnostics,
-    /// Unset with `--initial-cluster-state=new` or `existing`.
-    pub(crate) wait_status: OnceCell<Rc<WaitStatus>>,
+    pub(crate) status: Rc<WaitStatus>,
+    pub(crate) history: History,
 }
 
 impl Core {
@@ -130,6 +132,20 @@ impl Core {
         disk_metrics: Arc<DiskMetrics>,
         transport: Rc<Transport>,
         config: &MemberConfig,
+    ) -> Rc<Core> {
+        let status = Rc::new(WaitStatus::new(Rc::clone(&log), &config.name));
+        Core::with_status(host, (wake, started), log, disk_metrics, transport, config, status)
+    }
+
+    /// Like [`Core::with_config`], for a member that has had a status while it waited.
+    pub(crate) fn with_status(
+        host: Host<Disk, Reader>,
+        (wake, started): (Arc<Notify>, Instant),
+        log: Rc<Log>,
+        disk_metrics: Arc<DiskMetrics>,
+        transport: Rc<Transport>,
+        config: &MemberConfig,
+        status: Rc<WaitStatus>,
     ) -> Rc<Core> {
         let slow_log = SlowLog::new(Rc::clone(&log), config);
         let slow_reads = SlowReads::new(slow_log.threshold());
@@ -162,7 +178,8 @@ impl Core {
             tls_monitor: TlsMonitor::default(),
             tls_errors: LogThrottle::default(),
             diagnostics: attribution::Diagnostics::default(),
-            wait_status: OnceCell::new(),
+            status,
+            history: History::default(),
         })
     }
 

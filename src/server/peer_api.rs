@@ -15,13 +15,16 @@ use norn_raft::codec;
 use norn_storage::FileName;
 use prost::Message;
 
+use crate::bootstrap::initial_state;
 use crate::client_api::auth::stream_credentials;
 use crate::client_api::http::routes;
-use crate::connections::dialer::CLUSTER_ID;
+use crate::connections::dialer::{self, CLUSTER_ID};
 use crate::connections::reply::{Body, JSON, PLAIN, page};
 use crate::event_loop::Core;
 use crate::peers::codec::{SnapshotHeaderDecoder, SnapshotHeaderError, StreamKind};
-use crate::peers::transport::{FAST_FAILOVER, STREAM_ESTABLISHED, hex_header, snapshot_index};
+use crate::peers::transport::{
+    FAST_FAILOVER, NORN_VERSION, STREAM_ESTABLISHED, hex_header, snapshot_index,
+};
 use crate::platform::runtime::disk::SnapshotReceiver;
 use crate::platform::runtime::task;
 use crate::platform::runtime::time::{self, Instant};
@@ -58,7 +61,7 @@ async fn route(
     let is = |wanted: HttpMethod| *method == wanted;
     match path {
         "/version" if is(HttpMethod::GET) => page(200, JSON, version_json(core)),
-        "/members" if is(HttpMethod::GET) => page(200, JSON, members_json(core)),
+        "/members" if is(HttpMethod::GET) => serve_members(core),
         "/raft/probing" if is(HttpMethod::GET) => {
             let now = norn_go::timestamp(time::unix());
             page(200, JSON, format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n"))
@@ -117,6 +120,17 @@ fn version_json(core: &Core) -> String {
     }
 }
 
+fn serve_members(core: &Core) -> Response<Body> {
+    let mut response = page(200, JSON, members_json(core));
+
+    let state = core.history.initial_state.get();
+    if let Some(state) = state.filter(|_| core.with_node(initial_state::is_relevant)) {
+        response.headers_mut().insert(initial_state::HEADER, hex_header(state));
+    }
+
+    response
+}
+
 fn members_json(core: &Core) -> String {
     core.with_node(|node| {
         let members = node.members_in_log();
@@ -136,6 +150,11 @@ fn check_cluster(core: &Core, headers: &HeaderMap) -> Result<(), Box<Response<Bo
     if u64::from_str_radix(&theirs, 16) == Ok(ours) {
         return Ok(());
     }
+
+    let urls = headers.get("X-PeerURLs").and_then(|urls| urls.to_str().ok());
+    let url = urls.and_then(|urls| urls.split(',').find(|url| norn_node::is_peer_url(url)));
+    core.transport.encounters.record(dialer::cluster_id(headers), url.map(str::to_owned));
+
     let ours = format!("{ours:x}");
     let fields = [
         ("local-member-cluster-id", (&ours).into()),
@@ -207,6 +226,8 @@ fn serve_stream(core: &Rc<Core>, path: &str, request: &Request<Incoming>) -> Res
     core.audit_download(&download, "started", false);
     let mut response = Response::new(Body::Stream(parts));
     response.headers_mut().insert(FAST_FAILOVER, HeaderValue::from_static("1"));
+    let version = HeaderValue::from_static(env!("CARGO_PKG_VERSION"));
+    response.headers_mut().insert(NORN_VERSION, version);
     response
 }
 

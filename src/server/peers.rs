@@ -2,6 +2,7 @@
 
 pub mod codec;
 pub(crate) mod database_claims;
+mod encounters;
 pub(crate) mod export_reader;
 mod local_member;
 mod pool;

@@ -3,6 +3,7 @@
 mod data_dir;
 pub(crate) mod error;
 mod flight;
+mod gate;
 mod initial_auth;
 mod listeners;
 mod node_config;
@@ -11,6 +12,7 @@ mod shutdown;
 mod start_log;
 mod startup;
 pub(crate) mod systemd;
+mod unusable;
 mod waiting;
 
 use std::rc::Rc;
@@ -20,7 +22,7 @@ use self::error::{RunError, ServeError};
 use self::listeners::Listeners;
 use self::owner::EmbedderLink;
 use self::shutdown::ShutdownTrigger;
-use self::startup::OpenedMember;
+use self::startup::{OpenedMember, Opening};
 use crate::bootstrap::auto::Applicant;
 use crate::config::MemberConfig;
 use crate::log::{Level, Log};
@@ -50,8 +52,8 @@ enum RunOutcome {
     Exit(ProcessExit),
     /// The store is damaged, and the next start repairs it.
     Restart,
-    /// The member's first cluster can never have a leader, and the next start is that of an empty
-    /// member.
+    /// What the start was based on no longer holds: the member's first cluster can never have a
+    /// leader, or its directory has changed. The next start decides anew.
     StartOver,
     Removed,
 }
@@ -79,7 +81,7 @@ pub fn run_member(mut config: MemberConfig, log: Log) -> ProcessExit {
         ));
         match ran.map_err(ServeError::Runtime).flatten() {
             Ok(RunOutcome::Exit(end)) => return end,
-            Ok(RunOutcome::StartOver) => {}
+            Ok(RunOutcome::StartOver) => process.is_removed = false,
             // A supervisor would restart it forever.
             Ok(RunOutcome::Removed) if config.auto_mode().is_some() => process.is_removed = true,
             Ok(RunOutcome::Removed) => return ProcessExit::Code(0),
@@ -126,7 +128,21 @@ pub(crate) fn run_embedded(config: MemberConfig, log: Log, owner: EmbedderLink) 
 /// Runs the server as a task until it stops. If the store is damaged, it exits with status 1 and
 /// the next start repairs it.
 pub async fn serve_member(config: Rc<MemberConfig>, log: Rc<Log>) -> ProcessExit {
-    match run_once(config, Rc::clone(&log), None, &mut ProcessState::default()).await {
+    serve_once(config, log, ProcessState::default()).await
+}
+
+/// Runs what [`run_member`] goes on with after a member with `auto` or `join` was removed.
+#[doc(hidden)]
+pub async fn serve_removed_member(config: Rc<MemberConfig>, log: Rc<Log>) -> ProcessExit {
+    serve_once(config, log, ProcessState { is_removed: true, ..ProcessState::default() }).await
+}
+
+async fn serve_once(
+    config: Rc<MemberConfig>,
+    log: Rc<Log>,
+    mut process: ProcessState,
+) -> ProcessExit {
+    match run_once(config, Rc::clone(&log), None, &mut process).await {
         Ok(RunOutcome::Exit(end)) => end,
         Ok(RunOutcome::Removed) => ProcessExit::Code(0),
         Ok(RunOutcome::StartOver) => ProcessExit::Code(1),
@@ -175,18 +191,19 @@ async fn run_once(
 
     let applicant = Applicant::new(&config, &log);
     let verification = config.cert_verification();
-    let opening = async {
-        if let Some(applicant) = applicant.as_ref().filter(|_| process.is_removed) {
-            match shutdown::report_removal(&applicant.status).await {}
-        }
-        let metrics = Arc::clone(&process.disk_metrics);
-        OpenedMember::open(config, &log, dialer, applicant.clone(), metrics, started).await
+    let opening = Opening {
+        log: &log,
+        applicant: applicant.clone(),
+        disk_metrics: Arc::clone(&process.disk_metrics),
+        started,
+        is_removed: process.is_removed,
     };
     let member = runtime::select! {
-        member = opening => member?,
+        member = opening.open(config, dialer) => member?,
         never = waiting::serve(listeners.all(), &tls.client, verification, applicant.as_deref(), &log) => match never {},
         _ = trigger.requested() => return Ok(CANCELLED),
     };
+    let Some(member) = member else { return Ok(RunOutcome::StartOver) };
     let OpenedMember { core, config, .. } = &member;
     let _audit_log = core.start_audit_log(config)?;
     member.start(&tls)?;
@@ -203,7 +220,7 @@ async fn run_once(
             return Ok(CANCELLED);
         }
     };
-    if let Some(exit) = shutdown::outcome_for_phase(core, &reached, owner) {
+    if let Some(exit) = shutdown::outcome_for_phase(core, config, &reached, owner).await {
         return Ok(shutdown::close_after_failure(core, exit));
     }
     // Install the signal handlers before logging "serving client traffic": operators may stop the

@@ -10,26 +10,31 @@
 //! belongs to at most one data directory, and one that is initialized never reports empty again.
 
 mod decision;
-mod protocol;
+pub(crate) mod directory_watch;
+pub(crate) mod holding;
+mod own_urls;
 pub(crate) mod responder;
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
 use http::{Request, Response};
 use hyper::body::Incoming;
+use norn_advice::{Advice, Source, advise};
 use norn_node::{
     Member, NodeInput, SERVER_VERSION, Start, generate_member_id, is_generated_member_id,
 };
 
-use self::decision::{Decision, EmptyMember, Round};
-pub(super) use self::protocol::cluster_with_same_token;
-use self::protocol::{
-    Directory, JOIN_PATH, Join, PeerError, QUERY_PATH, Query, Refusal, Report, Sender,
+use self::decision::{Decision, EmptyMember};
+use self::directory_watch::DirectoryWatch;
+use self::own_urls::OwnUrls;
+use super::protocol::{
+    self, Cluster, Directory, JOIN_PATH, Join, QUERY_PATH, Query, Refusal, Report, SELF_PATH,
+    Sender,
 };
+use super::report;
+use super::survey::{Round, Survey};
 use crate::config::{AutoMode, MemberConfig};
 use crate::connections::dialer::Dialer;
 use crate::connections::reply::Body;
@@ -42,9 +47,26 @@ use crate::telemetry::wait_status::WaitStatus;
 /// TLS handshake, and the longest pause adds to the time of a bootstrap.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(250);
-/// How long a round waits for the other members once a leader has responded. A machine that is down
-/// would delay every round by the dial timeout.
-const ROUND_GRACE: Duration = Duration::from_millis(250);
+
+/// How a node starts.
+pub(crate) struct Entry {
+    pub(crate) start: Start,
+    /// The peers that it must reach before its log contains them.
+    pub(crate) remotes: Vec<Member>,
+    /// The cluster from which the one that it joins was restored or recovered.
+    pub(crate) source: Option<Source>,
+}
+
+impl From<Start> for Entry {
+    fn from(start: Start) -> Entry {
+        let remotes = match &start {
+            Start::New { .. } => Vec::new(),
+            Start::Join { members, .. } => members.clone(),
+        };
+
+        Entry { start, remotes, source: None }
+    }
+}
 
 /// A server with `auto` or `join`, from its start until it votes.
 pub(crate) struct Applicant {
@@ -55,15 +77,31 @@ pub(crate) struct Applicant {
     id: Cell<Option<u64>>,
     /// The server that may bootstrap a cluster with that ID in it.
     claimed_by: Cell<Option<u64>>,
+    /// What it says about itself while it has data, and waits.
+    held: RefCell<Option<Report>>,
+    own_urls: OwnUrls,
+    /// Set once the data directory is inspected.
+    pub(crate) directory: OnceCell<DirectoryWatch>,
 }
 
 impl Applicant {
     /// `None` with `new` and `existing`.
     pub(crate) fn new(config: &Rc<MemberConfig>, log: &Rc<Log>) -> Option<Rc<Applicant>> {
         config.auto_mode()?;
-        let (config, log) = (Rc::clone(config), Rc::clone(log));
-        let status = Rc::new(WaitStatus::new(Rc::clone(&log)));
-        Some(Rc::new(Applicant { config, log, status, id: None.into(), claimed_by: None.into() }))
+
+        let status = Rc::new(WaitStatus::new(Rc::clone(log), &config.name));
+        status.set("opening the data directory");
+
+        Some(Rc::new(Applicant {
+            config: Rc::clone(config),
+            log: Rc::clone(log),
+            status,
+            id: Cell::new(None),
+            claimed_by: Cell::new(None),
+            held: RefCell::new(None),
+            own_urls: OwnUrls::new(),
+            directory: OnceCell::new(),
+        }))
     }
 
     fn may_bootstrap(&self) -> bool {
@@ -79,51 +117,89 @@ impl Applicant {
         id
     }
 
-    /// Responds on the peer port until the node is open.
-    pub(crate) async fn respond(&self, request: Request<Incoming>) -> Response<Body> {
-        if request.uri().path() != QUERY_PATH {
-            return protocol::respond(Err::<(), _>(Refusal::NotRunning));
-        }
-        let query = protocol::read::<Query>(request).await;
-        protocol::respond(query.and_then(|query| {
-            query.check(&self.config)?;
-            let mut id = self.id.get().ok_or(Refusal::NotRunning)?;
-            if let Sender { id: claimant, claims: true } = query.sender {
-                // Two servers with the first name must not both count this one towards a quorum.
-                if self.claimed_by.get().is_some_and(|earlier| earlier != claimant) {
-                    id = self.generate_id();
-                }
-                self.claimed_by.set(Some(claimant));
+    /// Responds on the peer port until the node is open. Without `is_trusted`, the connection has
+    /// bypassed the port's TLS.
+    pub(crate) async fn respond(
+        &self,
+        request: Request<Incoming>,
+        is_trusted: bool,
+    ) -> Response<Body> {
+        match request.uri().path() {
+            SELF_PATH => {
+                let nonce = protocol::read(request).await;
+                protocol::respond(nonce.and_then(|nonce| self.own_urls.check_nonce(nonce)))
             }
-            let (list, may_bootstrap) = (self.config.initial_cluster.clone(), self.may_bootstrap());
-            Ok(Report { id, directory: Directory::Empty { list, may_bootstrap } })
-        }))
+            QUERY_PATH if is_trusted => protocol::respond(self.respond_to_query(request).await),
+            _ => protocol::respond(Err::<(), _>(Refusal::NotRunning)),
+        }
     }
 
-    /// Waits until an empty member belongs to a cluster. Returns how its node starts, and the peers
-    /// that it must reach before its log contains them.
-    pub(crate) async fn find_cluster(&self, dialer: &Dialer) -> (Start, Vec<Member>) {
+    async fn respond_to_query(&self, request: Request<Incoming>) -> Result<Report, Refusal> {
+        let query: Query = protocol::read(request).await?;
+        query.check(&self.config, self.held.borrow().as_ref())?;
+        self.own_urls.record_arrival(&query.url);
+
+        // What was inspected may no longer be true.
+        if self.has_directory_changed().await {
+            return Err(Refusal::NotRunning);
+        }
+
+        if let Some(report) = self.held.borrow().clone() {
+            return Ok(report);
+        }
+
+        let mut id = self.id.get().ok_or(Refusal::NotRunning)?;
+        if let Sender { id: claimant, claims: true } = query.sender {
+            // Two servers with the first name must not both count this one towards a quorum.
+            if self.claimed_by.get().is_some_and(|earlier| earlier != claimant) {
+                id = self.generate_id();
+            }
+            self.claimed_by.set(Some(claimant));
+        }
+
+        let list = self.config.initial_cluster.clone();
+        let directory = Directory::Empty { list, may_bootstrap: self.may_bootstrap() };
+        Ok(Report { id, directory, details: Some(report::details(&self.config)) })
+    }
+
+    pub(crate) async fn has_directory_changed(&self) -> bool {
+        match self.directory.get() {
+            Some(directory) => directory.has_changed().await,
+            None => false,
+        }
+    }
+
+    /// Waits until an empty member belongs to a cluster.
+    pub(crate) async fn find_cluster(&self, dialer: &Dialer) -> Entry {
         let MemberConfig { name, initial_cluster: list, token, .. } = &*self.config;
         self.status.set("querying the listed members");
-        let (mut confirming, mut backoff) = (None::<Vec<Member>>, INITIAL_BACKOFF);
+
+        let survey = self.survey(dialer);
+        let mut confirming = None::<Vec<Member>>;
+        let mut backoff = INITIAL_BACKOFF;
+
         loop {
             let id = self.id.get().unwrap_or_else(|| self.generate_id());
-            let round = self.query_all(dialer, Sender { id, claims: confirming.is_some() }).await;
-            // A claim may have changed the ID during the round.
+            let sender = Sender { id, claims: confirming.is_some() };
+            let round = survey.query(sender).await;
+
+            let own = EmptyMember { name, id, list, may_bootstrap: self.may_bootstrap() };
+            let decision = decision::decide(&own, &round, confirming.take().as_deref());
+            let is_allowed = self.may_act_on(&decision, dialer).await;
+
+            // A claim may have changed the ID meanwhile.
             if self.id.get() != Some(id) {
                 continue;
             }
-            let own = EmptyMember { name, id, list, may_bootstrap: self.may_bootstrap() };
-            match decision::decide(&own, &round, confirming.take().as_deref()) {
+
+            match decision {
+                _ if !is_allowed => {}
                 Decision::Bootstrap(members) => {
                     self.id.take();
-                    return (Start::New { members, token: token.clone() }, Vec::new());
+                    return Start::New { members, token: token.clone() }.into();
                 }
-                Decision::Join(cluster) => {
-                    self.id.take();
-                    let (cluster_id, members) = (cluster.id, cluster.members.clone());
-                    return (Start::Join { cluster_id, member_id: id, members }, cluster.members);
-                }
+                Decision::Join(cluster) => return self.join(id, cluster, &round),
+                Decision::Adopt(added, cluster) => return self.join(added, cluster, &round),
                 Decision::Confirm(members) => {
                     (confirming, backoff) = (Some(members), INITIAL_BACKOFF);
                 }
@@ -134,9 +210,51 @@ impl Applicant {
                 }
                 Decision::GenerateId => _ = self.generate_id(),
                 Decision::Wait(reason) => self.status.set(reason),
+                Decision::Blocked => {
+                    let own = norn_advice::Directory::Empty { member: id };
+                    self.status.advise(advise(&survey.situation(own, &round)));
+                }
             }
+
             pause(&mut backoff).await;
         }
+    }
+
+    fn survey<'a>(&'a self, dialer: &'a Dialer) -> Survey<'a> {
+        let mut survey = Survey::of_list(&self.config, dialer);
+        survey.ends_with_leader = true;
+        survey
+    }
+
+    /// Whether the directory is still empty, and the member's URLs lead to it if nobody else would
+    /// check that. A leader dials a joiner before each step.
+    async fn may_act_on(&self, decision: &Decision, dialer: &Dialer) -> bool {
+        let MemberConfig { name, initial_cluster: list, .. } = &*self.config;
+
+        let needs_proof =
+            matches!(decision, Decision::Confirm(_) | Decision::Bootstrap(_) | Decision::Adopt(..));
+        if needs_proof
+            && !self.config.skips_cluster_check()
+            && let Err(error) = self.own_urls.prove(dialer, &list[name]).await
+        {
+            self.status.advise(Advice::for_unproved_url(name, error));
+            return false;
+        }
+
+        !self.has_directory_changed().await
+    }
+
+    /// Ends the time as an empty member, to start as the member `id` of a running cluster.
+    fn join(&self, id: u64, cluster: Cluster, round: &Round) -> Entry {
+        self.id.take();
+
+        let is_member = |report: &&Report| {
+            report.is_running() && report.cluster().is_some_and(|other| other.id == cluster.id)
+        };
+        let source = round.values().flatten().filter(is_member).find_map(Report::source).cloned();
+
+        let start = Start::Join { cluster_id: cluster.id, member_id: id, members: cluster.members };
+        Entry { source, ..start.into() }
     }
 
     /// Runs until the open node votes and can serve clients, or has been stopped to start over.
@@ -144,7 +262,7 @@ impl Applicant {
         let (id, dialer) = (core.transport.id(), &core.transport.dialer);
         let (mut phase, mut backoff) = (core.phase(), INITIAL_BACKOFF);
         loop {
-            let cluster = responder::own_cluster(core, id);
+            let cluster = report::own_cluster(core, id);
             let member = |id| cluster.members.iter().find(|member| member.id == id);
             let is_serving = *phase.borrow_and_update() == Phase::Serving;
             let step = async {
@@ -171,8 +289,8 @@ impl Applicant {
 
     async fn wait_for_leader(&self, core: &Core) {
         let id = core.transport.id();
-        let round = self.query_all(&core.transport.dialer, Sender { id, claims: false }).await;
-        let cluster = responder::own_cluster(core, id);
+        let round = self.survey(&core.transport.dialer).query(Sender { id, claims: false }).await;
+        let cluster = report::own_cluster(core, id);
         // Raft's peers would tell it, but it knows none until it has received their entries.
         let mut peers = round.values().flatten().filter_map(Report::cluster);
         if peers.any(|peer| peer.id == cluster.id && peer.has_removed_sender) {
@@ -185,27 +303,7 @@ impl Applicant {
             core.repairs.starts_over.set(true);
             core.enqueue(NodeInput::Fail { reason: "starting over".to_owned() });
         } else if cluster.leader == 0 {
-            self.status.set(decision::explain_no_leader(&cluster, &round));
-        }
-    }
-
-    async fn query_all(&self, dialer: &Dialer, sender: Sender) -> Round {
-        let config = &*self.config;
-        let others = || config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
-        let late = |urls: &[String]| PeerError { url: urls.join(","), cause: "no response".into() };
-        let mut round =
-            Round::from_iter(others().map(|(name, urls)| (name.clone(), Err(late(urls)))));
-        let mut pending = FuturesUnordered::from_iter(others().map(async |(name, urls)| {
-            (name.clone(), protocol::query(dialer, config, urls, sender).await)
-        }));
-        let leads = |report: &Report| report.cluster().is_some_and(|it| it.leader == report.id);
-        loop {
-            let next = match round.values().flatten().any(leads) {
-                true => time::timeout(ROUND_GRACE, pending.next()).await.ok().flatten(),
-                false => pending.next().await,
-            };
-            let Some((name, response)) = next else { return round };
-            round.insert(name, response);
+            self.status.wait_for_leader();
         }
     }
 

@@ -3,7 +3,9 @@
 
 use std::path::PathBuf;
 
+use norn_advice::{Advice, OVERRIDE_FLAG};
 use norn_node::SERVER_VERSION;
+use norn_storage::REMEDY;
 
 const INCOMPATIBLE: &str = "incompatible with current running cluster";
 
@@ -36,10 +38,8 @@ pub(crate) enum BootstrapError {
     /// The member has lost its data, and must not continue under its old ID.
     #[error(
         "member {id:x} has already been bootstrapped, and its data is not in {data_dir}: it has \
-         lost the votes and acknowledgements that it gave to the others. Start it with its data, \
-         or remove it (nornctl member remove {id:x}), add it again (nornctl member add; nornctl \
-         member replace does both) and start it with an empty directory and \
-         --initial-cluster-state=existing"
+         lost the votes and acknowledgements that it gave to the others. Start it with its data. \
+         Otherwise {REMEDY}"
     )]
     LostData { id: u64, data_dir: PathBuf },
     /// The member was added to a running cluster, but is configured to bootstrap a new one.
@@ -68,9 +68,8 @@ pub(crate) enum BootstrapError {
     #[error(
         "the data directory {data_dir} belongs to member {owner_id:x} ({owner_name}), but \
          --initial-advertise-peer-urls={} is member {id:x} ({name}): two members with one \
-         identity would lose data. Start this member with its own directory (--data-dir); if that \
-         is lost, remove the member, add it again, and start it with an empty one and \
-         --initial-cluster-state=existing",
+         identity would lose data. Start this member with its own directory (--data-dir). \
+         Otherwise {REMEDY}",
         .advertised.join(",")
     )]
     ForeignDirectory {
@@ -81,6 +80,23 @@ pub(crate) enum BootstrapError {
         id: u64,
         name: String,
     },
+    #[error(
+        "the data directory {data_dir} belongs to member {owner_id:x} ({owner_name}), which has \
+         other URLs: two members with one identity would lose data. Start this member with its own \
+         directory (--data-dir). If it is that member under a new name, start it once with \
+         {OVERRIDE_FLAG}. Otherwise {REMEDY}"
+    )]
+    ClonedDirectory { data_dir: PathBuf, owner_id: u64, owner_name: String },
+    /// The logs have the same IDs and first entries, but begin with different data.
+    #[error(
+        "the member at {url} {difference}, so they would serve different data. Stop all members, \
+         move the directory member/ of each aside, and restore each from the same snapshot with \
+         the same options. Or restore one as a cluster of its own, and add the others"
+    )]
+    OtherInitialState { url: String, difference: &'static str },
+    /// The member has stopped for good at an earlier start.
+    #[error("{0}")]
+    Stopped(Box<Advice>),
     #[error(
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from \
          the given URLs. With --initial-cluster-state=existing one of the other members in \

@@ -557,6 +557,12 @@ pub const FLAGS: &[Flag] = &[
         "Continue as a single-member cluster after permanent quorum loss.",
     ),
     flag(
+        "skip-cluster-check",
+        FlagKind::Bool,
+        "false",
+        "Norn only: serve even if that may make two clusters. Set it for one start only.",
+    ),
+    flag(
         "max-cluster-version",
         FlagKind::Enum(&["", "3.5", "3.6", "3.7"]),
         "",

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderName, Request, Response};
+use http::{HeaderMap, HeaderName, Request, Response};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
@@ -132,6 +132,18 @@ impl Dialer {
     ) -> Result<(u16, Bytes, u64), DialError> {
         self.exchange(url, request("GET", url, path).body(Full::default())?).await
     }
+
+    /// Like [`get`](Self::get), but also returns the headers.
+    pub(crate) async fn get_with_headers(
+        &self,
+        url: &str,
+        path: &str,
+    ) -> Result<(u16, Bytes, HeaderMap), DialError> {
+        let request = request("GET", url, path).body(Full::default())?;
+        let exchange = async { send_on(&mut self.connect(url).await?, request).await };
+
+        time::timeout(RESPONSE_TIMEOUT, exchange).await?
+    }
 }
 
 /// Like [`Dialer::exchange`], on a connection that is open.
@@ -139,13 +151,27 @@ pub(crate) async fn exchange_on(
     sender: &mut SendRequest<Full<Bytes>>,
     request: Request<Full<Bytes>>,
 ) -> Result<(u16, Bytes, u64), DialError> {
+    let (status, body, headers) = send_on(sender, request).await?;
+    Ok((status, body, cluster_id(&headers)))
+}
+
+async fn send_on(
+    sender: &mut SendRequest<Full<Bytes>>,
+    request: Request<Full<Bytes>>,
+) -> Result<(u16, Bytes, HeaderMap), DialError> {
     let response: Response<Incoming> = sender.send_request(request).await?;
-    let status = response.status().as_u16();
-    let id = response.headers().get(CLUSTER_ID).and_then(|v| v.to_str().ok());
-    let id = id.and_then(|text| u64::from_str_radix(text, 16).ok()).unwrap_or(0);
-    let body = http_body_util::Limited::new(response.into_body(), RESPONSE_BYTES_MAX);
+    let (head, body) = response.into_parts();
+
+    let body = http_body_util::Limited::new(body, RESPONSE_BYTES_MAX);
     let body = body.collect().await.map_err(|error| error.to_string())?.to_bytes();
-    Ok((status, body, id))
+
+    Ok((head.status.as_u16(), body, head.headers))
+}
+
+/// The cluster that a member names in its request or response. 0 if it names none.
+pub(crate) fn cluster_id(headers: &HeaderMap) -> u64 {
+    let text = headers.get(CLUSTER_ID).and_then(|value| value.to_str().ok());
+    text.and_then(|text| u64::from_str_radix(text, 16).ok()).unwrap_or(0)
 }
 
 pub fn request(method: &str, url: &str, path: &str) -> http::request::Builder {

@@ -3,7 +3,6 @@
 use super::Core;
 use crate::formats::prometheus::MetricsPage;
 use crate::telemetry::metrics::{MetricSources, MetricsProvider, certificates};
-use crate::telemetry::wait_status::WaitStatus;
 
 impl MetricsProvider for Core {
     fn write_more(&self, page: &mut MetricsPage) {
@@ -25,7 +24,7 @@ impl MetricsProvider for Core {
             "Members whose data differed from this leader's when they were last compared.",
             self.repairs.hash_mismatches.get() as f64,
         );
-        WaitStatus::write_metrics(self.wait_status.get().map(|status| &**status), page);
+        self.status.write_metrics(self.transport.encounters.recent().len(), page);
         let files = self.tls_monitor.statuses();
         certificates::write(page, &files);
         // An alert on these metrics needs the reason in the log, also without a handshake.

@@ -68,7 +68,7 @@ impl Core {
     }
 
     pub(crate) fn presence(&self) -> impl Future<Output = Presence> + use<> {
-        disk::presence(&self.event_loop.disk.borrow())
+        disk::PresenceCheck::new(&self.event_loop.disk.borrow()).run()
     }
 
     /// Moves the member's files to quarantine, unless a leader has written to its log. The server
@@ -77,6 +77,11 @@ impl Core {
         let config = self.with_node(|node| node.config().clone());
         let inspection = Inspection::new(self.reader(), &config)?;
         inspection.quarantine_if_unused(&mut *self.event_loop.disk.borrow_mut(), &config)
+    }
+
+    /// Gives access to the disk of a server that is closed, and whose markers are written.
+    pub(crate) fn with_closed_disk<T>(&self, f: impl FnOnce(&mut disk::Disk) -> T) -> T {
+        f(&mut self.event_loop.disk.borrow_mut())
     }
 
     /// Writes markers for the next start. The server must be closed. `is_suspect` means that a

@@ -21,6 +21,7 @@ use norn_storage::FileName;
 use self::stream_reader::StreamReader;
 use super::codec::{ChunkedBuffer, Encoder, StreamKind};
 use super::database_claims::DatabaseClaims;
+use super::encounters::Encounters;
 use super::export_reader::{ExportParts, ExportReader};
 pub use super::local_member::LocalMember;
 use super::pool::ConnectionPool;
@@ -102,6 +103,9 @@ pub(crate) const STREAM_ESTABLISHED: &str = "established TCP streaming connectio
 /// Only such a leader may be replaced before the election timeout.
 pub(crate) const FAST_FAILOVER: &str = "X-Norn-Fast-Failover";
 
+/// Header of a stream whose sender runs Norn, with its version.
+pub(crate) const NORN_VERSION: &str = "X-Norn-Version";
+
 /// The sending end of a stream that a peer has opened.
 struct StreamWriter {
     parts: mpsc::Sender<BodyPart>,
@@ -141,6 +145,7 @@ pub struct Transport {
     pub(crate) database_claims: DatabaseClaims,
     /// A permit for each request to join that is being checked.
     pub(crate) join_requests: Semaphore,
+    pub(crate) encounters: Encounters,
     id: Cell<u64>,
     cluster_id: Cell<u64>,
     /// The local member's peer URLs, sent to peers so that they can reach it.
@@ -172,6 +177,7 @@ impl Transport {
             snapshot_receptions: Semaphore::new(SNAPSHOT_RECEPTIONS_MAX),
             database_claims: DatabaseClaims::default(),
             join_requests: Semaphore::new(JOIN_REQUESTS_MAX),
+            encounters: Encounters::default(),
             id: Cell::new(0),
             cluster_id: Cell::new(0),
             urls,

@@ -153,14 +153,17 @@ async fn compare(core: &Rc<Core>, id: u64, urls: &[String], revision: i64) -> Op
     let differs = ours.conflicts_with(&theirs);
     if differs {
         let own = format!("{:x}", core.transport.id());
+        let remedy = format!(
+            "find the member that differs from the majority (nornctl endpoint hashkv --cluster \
+             --rev {revision}), move its files aside, and replace it"
+        );
         let fields = [
             ("revision", Value::Number(revision)),
             ("leader-id", Value::Text(&own)),
             ("leader-hash", Value::Text(&ours.hash.to_string())),
             ("member-id", Value::Text(&format!("{id:x}"))),
             ("member-hash", Value::Text(&theirs.hash.to_string())),
-            ("remedy", "find out which of them is right (nornctl endpoint hashkv --cluster), keep a copy of the other's directory, \
-              remove that member and add it again".into()),
+            ("remedy", (&remedy).into()),
         ];
         let text = "corrupt: members hold different data at the same revision";
         core.log.line(Level::Error, None, text, &fields);

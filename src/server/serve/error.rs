@@ -43,6 +43,9 @@ pub(super) enum ServeError {
     Discovery(#[from] DiscoveryError),
     #[error(transparent)]
     Bootstrap(#[from] BootstrapError),
+    /// An error about unusable files, with the advice that fits what the peers report.
+    #[error("{0}")]
+    Unusable(String),
     #[error("--flight-recorder: {0}")]
     FlightRecorder(#[from] RecordError),
     #[error(transparent)]

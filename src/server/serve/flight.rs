@@ -1,5 +1,7 @@
 //! Starts the flight recorder if `--flight-recorder` is set.
 
+use std::io::ErrorKind;
+
 use norn_flight::{MemberDirs, RecordError, Recorder};
 use norn_node::{Config, Time};
 
@@ -12,7 +14,7 @@ use crate::platform::runtime::time::{self, Instant};
 /// node; `now` is the time at which the node is opened.
 ///
 /// # Errors
-/// The recording cannot be written.
+/// The recording cannot be written, for another reason than a full disk.
 pub fn start_recorder(
     config: &MemberConfig,
     node: &Config,
@@ -34,8 +36,28 @@ pub fn start_recorder(
     let dir = options.dir.join(name);
     let options = norn_flight::Options { dir, ..options.clone() };
     let dir = options.dir.display().to_string();
-    let recorder =
-        Recorder::create_with_mirror(disk::MIRROR, options, directory, node, now, zero_unix_us)?;
+    let created =
+        Recorder::create_with_mirror(disk::MIRROR, options, directory, node, now, zero_unix_us);
+    let recorder = match created {
+        // The member may be needed to delete the keys that have filled the disk.
+        Err(error) if is_disk_full(&error) => {
+            let text = "the flight recorder cannot start; the member runs without it";
+            log.warn(text, &[("error", (&error.to_string()).into())]);
+            return Ok(None);
+        }
+        created => created?,
+    };
     log.info("recording everything that this member receives", &[("dir", (&dir).into())]);
     Ok(Some(recorder))
+}
+
+fn is_disk_full(error: &RecordError) -> bool {
+    let (RecordError::Capture { source, .. }
+    | RecordError::NewPart(source)
+    | RecordError::Write(source)) = error
+    else {
+        return false;
+    };
+
+    matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }

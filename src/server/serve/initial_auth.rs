@@ -9,21 +9,26 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use norn_node::{AuthCall, Error, Method, Node};
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
+use crate::bootstrap::protocol::{self, Failure, Origin, Sender};
 use crate::client_api::auth::passwords::{self, PASSWORD_BYTES_MAX};
 use crate::config::MemberConfig;
 use crate::connections::reply::Status;
 use crate::event_loop::Core;
-use crate::platform::runtime::time;
+use crate::platform::runtime::{task, time};
 
 const FLAG: &str = "initial-root-password-file";
 /// The name of the user, and of its role.
 const ROOT: &str = "root";
 /// A step fails when the leader changes, so this is about a heartbeat interval.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Interval at which a member asks again whether all members have the flag. The last one to get it
+/// enables authentication at its start, so this matters only if several start at once.
+const AGREEMENT_INTERVAL: Duration = Duration::from_secs(30);
 /// No password file is longer. The limit guards against a path such as `/dev/urandom`.
 const FILE_BYTES_MAX: usize = 4096;
 
@@ -62,24 +67,78 @@ enum Malformed {
     LongFile,
 }
 
+/// Whether authentication is to be enabled, and is not yet.
+pub(super) fn is_due(core: &Core, config: &MemberConfig) -> bool {
+    config.root_password_file().is_some() && !core.with_node(Node::is_auth_enabled)
+}
+
 /// Completes once this member has applied the entry that enables authentication, or at once
 /// without the flag. The file is read only if authentication is not enabled yet.
+///
+/// The clients of a cluster that has data may have no passwords yet. One member's flag does not
+/// lock them out: the member then serves, and enables authentication once all members agree.
 pub(super) async fn enable(
     core: &Rc<Core>,
-    config: &MemberConfig,
+    config: &Rc<MemberConfig>,
 ) -> Result<(), PasswordFileError> {
-    let path = Path::new(config.flags.text(FLAG));
-    let is_done = || path.as_os_str().is_empty() || core.with_node(Node::is_auth_enabled);
-    if is_done() {
+    let Some(path) = config.root_password_file().filter(|_| is_due(core, config)) else {
         return Ok(());
-    }
+    };
 
     let hashed = hash_password(core, path).await;
     let hashed = hashed.map_err(|problem| PasswordFileError { path: path.into(), problem })?;
 
+    let has_data = core.with_node(|node| node.store().current() > 1);
+    if !has_data || do_peers_agree(core, config).await {
+        propose(core, &hashed).await;
+        return Ok(());
+    }
+
+    let (core, config) = (Rc::clone(core), Rc::clone(config));
+    task::spawn_local(async move {
+        while is_due(&core, &config) {
+            time::sleep(AGREEMENT_INTERVAL).await;
+
+            if is_due(&core, &config) && do_peers_agree(&core, &config).await {
+                return propose(&core, &hashed).await;
+            }
+        }
+    });
+    Ok(())
+}
+
+/// Whether no member runs etcd, or reports that it lacks the flag. Logs those that do.
+async fn do_peers_agree(core: &Core, config: &MemberConfig) -> bool {
+    let id = core.transport.id();
+    let origin = Origin { cluster: core.transport.cluster_id(), url: None };
+
+    let members = core.with_node(|node| node.members().clone());
+    let objections = members.iter().filter(|member| member.id != id).map(async |member| {
+        let (dialer, sender) = (&core.transport.dialer, Sender { id, claims: false });
+
+        let lacks_flag =
+            match protocol::query(dialer, config, &member.peer_urls, sender, Some(&origin)).await {
+                Ok(report) => report.details.is_some_and(|details| !details.enables_auth),
+                Err(error) => error.failure == Failure::Etcd,
+            };
+        lacks_flag.then(|| member.name.clone())
+    });
+
+    let names: Vec<String> = join_all(objections).await.into_iter().flatten().collect();
+    if !names.is_empty() {
+        let text = format!("authentication stays off until all members have --{FLAG}");
+        core.log.warn(&text, &[("members-without-it", (&names.join(",")).into())]);
+    }
+    names.is_empty()
+}
+
+/// Takes the steps until authentication is enabled.
+async fn propose(core: &Core, hashed: &str) {
+    let is_done = || core.with_node(Node::is_auth_enabled);
+
     let mut last_error = None;
     while !is_done() {
-        let Err(error) = take_steps(core, &hashed).await else { continue };
+        let Err(error) = take_steps(core, hashed).await else { continue };
         if !is_done() && last_error.as_ref() != Some(&error) {
             let text = "cannot enable authentication yet, and serves no client until then";
             core.log.warn(text, &[("error", (&error.to_string()).into())]);
@@ -87,7 +146,6 @@ pub(super) async fn enable(
         last_error = Some(error);
         time::sleep(RETRY_DELAY).await;
     }
-    Ok(())
 }
 
 async fn hash_password(core: &Rc<Core>, path: &Path) -> Result<String, Problem> {

@@ -1,6 +1,5 @@
 //! Stops a member: on request, after a failure or its removal, or to repair its store.
 
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -8,7 +7,8 @@ use norn_node::NodeInput;
 use norn_storage::DiskError;
 
 use super::error::RunError;
-use super::{ProcessExit, RunOutcome};
+use super::{ProcessExit, RunOutcome, unusable};
+use crate::bootstrap::lineage;
 use crate::config::MemberConfig;
 use crate::event_loop::{Core, Phase};
 use crate::log::{Level, Value};
@@ -16,7 +16,6 @@ use crate::platform::runtime::signal::ShutdownSignals;
 use crate::platform::runtime::sync::watch;
 use crate::platform::runtime::{self, time};
 use crate::serve::owner::EmbedderLink;
-use crate::telemetry::wait_status::WaitStatus;
 
 /// How long shutdown waits for another member to take over leadership.
 const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_millis(1_000);
@@ -29,9 +28,6 @@ const LINGER: Duration = Duration::from_millis(200);
 /// Added to etcd's advice to remove the data directory, which is not enough on its own: with its
 /// original flags, the member would come back as the one that was removed.
 const REJOIN_HINT: &str = "to join again it must be added (nornctl member add), and started with an empty data-dir and --initial-cluster-state=existing";
-
-/// Interval at which a removed member repeats its status. The log throttles it.
-const REMOVED_STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What may ask a member to stop: the program that embeds it, or else a signal.
 pub(super) struct ShutdownTrigger<'a> {
@@ -71,12 +67,14 @@ pub(super) async fn run_until_stopped(
     let (owner, mut phase) = (trigger.owner, core.phase());
     let signal = runtime::select! {
         signal = trigger.requested() => signal,
-        phase = phase.wait_for(|phase| matches!(phase, Phase::Removed | Phase::Failed(_))) => {
-            let end = phase.ok().and_then(|phase| outcome_for_phase(core, &phase, owner));
+        () = async { _ = phase.wait_for(|phase| matches!(phase, Phase::Removed | Phase::Failed(_))).await } => {
             // Redirect clients to the other members. A request that a removed member forwarded to
             // the leader may have been applied, but this member will never find out.
             stop.send_replace(true);
             core.fail_pending_calls();
+
+            let phase = core.phase().borrow().clone();
+            let end = outcome_for_phase(core, config, &phase, owner).await;
             time::sleep(LINGER).await;
             return Ok(close_after_failure(core, end.unwrap_or(RunOutcome::Exit(ProcessExit::Code(1)))));
         }
@@ -100,6 +98,10 @@ pub(super) async fn run_until_stopped(
 pub(super) fn close_after_failure(core: &Core, exit: RunOutcome) -> RunOutcome {
     core.close();
     let error = match (core.write_restart_markers(false), &exit) {
+        (Ok(()), _) if is_superseded(core) => {
+            let record = core.history.lineage.borrow();
+            core.with_closed_disk(|disk| lineage::write(disk, &record)).err().map(|e| e.to_string())
+        }
         (Ok(()), RunOutcome::StartOver) => core.quarantine_if_unused().err().map(|e| e.to_string()),
         (written, _) => written.err().map(|error| error.to_string()),
     };
@@ -113,9 +115,14 @@ pub(super) fn close_after_failure(core: &Core, exit: RunOutcome) -> RunOutcome {
     RunOutcome::Exit(ProcessExit::Code(1))
 }
 
+fn is_superseded(core: &Core) -> bool {
+    core.history.lineage.borrow().successor.is_some()
+}
+
 /// Logs a terminal phase and returns its outcome, or `None` if the server keeps running.
-pub(super) fn outcome_for_phase(
+pub(super) async fn outcome_for_phase(
     core: &Core,
+    config: &MemberConfig,
     phase: &Phase,
     owner: Option<&EmbedderLink>,
 ) -> Option<RunOutcome> {
@@ -125,13 +132,18 @@ pub(super) fn outcome_for_phase(
         Phase::Removed => {
             log.error("server error", &[("error", (&RunError::Removed.to_string()).into())]);
             log.warn("data-dir used by this member must be removed", &[]);
-            if core.wait_status.get().is_none() {
+            if config.auto_mode().is_none() {
                 log.warn(REJOIN_HINT, &[]);
             }
             if let Some(owner) = owner {
                 owner.report_failure(RunError::Removed);
             }
             Some(RunOutcome::Removed)
+        }
+        // The next start finds the record, and says what to do.
+        Phase::Failed(reason) if is_superseded(core) && owner.is_none() => {
+            log.error("this member is superseded; starting over", &[("error", reason.into())]);
+            Some(RunOutcome::StartOver)
         }
         Phase::Failed(_) if core.repairs.starts_over.get() => {
             let text = "the other members lost their data before there was a leader; starting over with a new member ID";
@@ -147,6 +159,9 @@ pub(super) fn outcome_for_phase(
             Some(RunOutcome::Restart)
         }
         Phase::Failed(reason) => {
+            let explained = unusable::explain(reason, config, &core.transport.dialer).await;
+            let reason = explained.as_ref().unwrap_or(reason);
+
             log.line(Level::Fatal, None, "server stopped", &[("error", reason.into())]);
             if let Some(owner) = owner {
                 owner.report_failure(RunError::Halted { reason: reason.clone() });
@@ -154,17 +169,6 @@ pub(super) fn outcome_for_phase(
             Some(RunOutcome::Exit(ProcessExit::Code(1)))
         }
         Phase::Starting | Phase::Serving => None,
-    }
-}
-
-/// Keeps saying that the member was removed.
-pub(super) async fn report_removal(status: &WaitStatus) -> Infallible {
-    loop {
-        status.set(
-            "this member was removed from the cluster. Stop it, or restart it with an empty data \
-             directory to join again",
-        );
-        time::sleep(REMOVED_STATUS_INTERVAL).await;
     }
 }
 

@@ -4,17 +4,22 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use norn_node::{Config, Host, Node, RepairSource, Time, is_generated_member_id};
-use norn_storage::{DiskError, placeholder};
+use norn_advice::Lineage;
+use norn_node::{
+    Config, Host, Inspection, Node, RepairSource, Start, Time, is_generated_member_id,
+};
+use norn_storage::{Disk as _, DiskError, DiskOp, placeholder};
 
 use super::error::ServeError;
+use super::gate::{Admission, Gate};
 use super::listeners::TlsSetup;
 use super::node_config::node_config;
 use super::start_log::log_start;
-use super::{data_dir, flight, initial_auth};
-use crate::bootstrap::auto::Applicant;
+use super::{data_dir, flight, initial_auth, unusable};
+use crate::bootstrap::auto::directory_watch::DirectoryWatch;
+use crate::bootstrap::auto::{Applicant, Entry};
 use crate::bootstrap::discovery::DiscoveryError;
-use crate::bootstrap::{self, discovery};
+use crate::bootstrap::{self, discovery, initial_state, lineage, monitor};
 use crate::config::MemberConfig;
 use crate::config::discovery::Discovery;
 use crate::connections::dialer::Dialer;
@@ -25,14 +30,18 @@ use crate::log::{Log, Value};
 use crate::peer_api::version_limit;
 use crate::peers::Transport;
 use crate::platform::disk::DiskMetrics;
-use crate::platform::runtime::disk::Reader;
+use crate::platform::runtime::disk::{Disk, Reader};
 use crate::platform::runtime::sync::Notify;
-use crate::platform::runtime::time::Instant;
+use crate::platform::runtime::time::{self, Instant};
 use crate::platform::runtime::{self, task};
 use crate::repair::corruption_alarms::InitialCheckError;
 use crate::repair::startup::Startup;
 use crate::repair::{corruption_alarms, corruption_check, presence, scrub};
 use crate::telemetry::spans::RequestTracer;
+use crate::telemetry::wait_status::WaitStatus;
+
+/// Interval at which an empty member checks whether its full disk has space again.
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A member whose node is open, and has had no turn yet.
 pub(super) struct OpenedMember {
@@ -45,76 +54,296 @@ pub(super) struct OpenedMember {
     applicant: Option<Rc<Applicant>>,
 }
 
-impl OpenedMember {
+/// A server that is about to open its data directory.
+pub(super) struct Opening<'a> {
+    pub(super) log: &'a Rc<Log>,
+    pub(super) applicant: Option<Rc<Applicant>>,
+    pub(super) disk_metrics: Arc<DiskMetrics>,
+    pub(super) started: Instant,
+    /// Whether a peer has told this process that its member was removed.
+    pub(super) is_removed: bool,
+}
+
+/// A data directory on which a node may be opened.
+struct Prepared {
+    disk: Disk,
+    /// Is notified of disk completions.
+    wake: Arc<Notify>,
+    inspection: Inspection<Reader>,
+    /// The configuration, with the initial cluster if discovery has found it.
+    config: Rc<MemberConfig>,
+    entry: Entry,
+    lineage: Lineage,
+}
+
+impl Opening<'_> {
+    /// Opens the member. `None`: the start must begin again.
     pub(super) async fn open(
+        &self,
         config: Rc<MemberConfig>,
-        log: &Rc<Log>,
         dialer: Dialer,
-        applicant: Option<Rc<Applicant>>,
-        disk_metrics: Arc<DiskMetrics>,
-        started: Instant,
-    ) -> Result<OpenedMember, ServeError> {
+    ) -> Result<Option<OpenedMember>, ServeError> {
+        let error = match self.prepare(Rc::clone(&config), &dialer).await {
+            Ok(prepared) => {
+                return prepared.map(|prepared| self.open_node(prepared, dialer)).transpose();
+            }
+            Err(error) => error,
+        };
+
+        let explained = unusable::explain(&error.to_string(), &config, &dialer).await;
+        Err(explained.map_or(error, ServeError::Unusable))
+    }
+
+    /// Inspects the data directory, and waits until the member may start on it.
+    async fn prepare(
+        &self,
+        config: Rc<MemberConfig>,
+        dialer: &Dialer,
+    ) -> Result<Option<Prepared>, ServeError> {
+        let log = self.log;
         let wake = Arc::new(Notify::new());
         let waker = Arc::clone(&wake);
         let mut disk =
-            data_dir::open(&config, log, &disk_metrics, move || waker.notify_one()).await?;
-        let base = node_config(&config, started);
-        let startup = Startup { config: &config, node_config: &base, dialer: &dialer, log };
-        let mut inspection = startup.inspect(&mut disk, &wake).await?;
-        // Its flags cannot recreate the entries that such a member has failed to write.
-        if applicant.is_some() && inspection.is_blank() {
-            let moved = inspection.quarantine_if_unused(&mut disk, &base);
-            moved.map_err(|error| startup.with_directories(error))?;
-            inspection = startup.inspect(&mut disk, &wake).await?;
+            data_dir::open(&config, log, &self.disk_metrics, move || waker.notify_one()).await?;
+
+        let recorded = lineage::read(&disk, log).unwrap_or_default();
+        let config = self.without_used_force(config, &recorded);
+
+        let base = node_config(&config, self.started);
+        let startup = Startup { config: &config, node_config: &base, dialer, log };
+        let inspection = self.inspect(&startup, &mut disk, &wake).await?;
+
+        let cluster = inspection.ids().map(|(_, cluster)| cluster);
+        let saved = match cluster {
+            Some(cluster) if cluster == recorded.cluster => recorded,
+            _ => Lineage::new(cluster.unwrap_or(0)),
+        };
+        let mut lineage = saved.clone();
+        lineage.has_used_force &= config.flags.bool("force-new-cluster");
+
+        let decide = self.decide(&startup, &inspection, &mut lineage);
+        let decision = match self.applicant.as_deref() {
+            Some(applicant) => {
+                let watch = applicant.directory.get_or_init(|| DirectoryWatch::new(&disk, &base));
+                self.unless_changed(watch, decide).await?
+            }
+            None => decide.await?,
+        };
+
+        // After a change, the directory is no longer the one that the record is about.
+        let is_changed = match &self.applicant {
+            Some(applicant) => applicant.has_directory_changed().await,
+            None => false,
+        };
+        if lineage != saved && !is_changed {
+            let written = lineage::write_if_space(&mut disk, &lineage, log);
+            written.map_err(|error| startup.with_directories(error))?;
         }
-        let (is_initialized, repair) = (inspection.ids().is_some(), inspection.repair_source());
-        let config = with_initial_cluster(&config, log, is_initialized).await?;
-        let (start, remotes) =
-            bootstrap::choose_start(&config, &dialer, applicant.as_deref(), is_initialized).await?;
+
+        let Some((config, entry)) = decision.filter(|_| !is_changed) else {
+            let reason = match is_changed {
+                true => "the data directory has changed",
+                false => "the reason for a new cluster is gone",
+            };
+            log.warn("starting over", &[("reason", reason.into())]);
+            return Ok(None);
+        };
+
+        Ok(Some(Prepared { disk, wake, inspection, config, entry, lineage }))
+    }
+
+    /// With `auto` and `join`, `--force-new-cluster` takes effect once. If it is forgotten in the
+    /// configuration, it must not split the cluster at the next restart.
+    fn without_used_force(&self, config: Rc<MemberConfig>, recorded: &Lineage) -> Rc<MemberConfig> {
+        let has_expired = recorded.has_used_force && self.applicant.is_some();
+        if !config.force_new_cluster || !has_expired || config.skips_cluster_check() {
+            return config;
+        }
+
+        let text = "ignoring --force-new-cluster, which was carried out or has expired. Remove it. \
+                    To force a new cluster again, first start this member once without it";
+        self.log.warn(text, &[]);
+
+        let mut config = MemberConfig::clone(&config);
+        config.force_new_cluster = false;
+        Rc::new(config)
+    }
+
+    async fn inspect(
+        &self,
+        startup: &Startup<'_>,
+        disk: &mut Disk,
+        wake: &Notify,
+    ) -> Result<Inspection<Reader>, ServeError> {
+        let mut inspection = startup.inspect(disk, wake).await?;
+        let Some(applicant) = &self.applicant else { return Ok(inspection) };
+
+        // Its flags cannot recreate the entries that such a member has failed to write.
+        if inspection.is_blank() {
+            let moved = inspection.quarantine_if_unused(disk, startup.node_config);
+            moved.map_err(|error| startup.with_directories(error))?;
+            inspection = startup.inspect(disk, wake).await?;
+        }
+
+        // An empty member that joined without space for a WAL would be replaced at every start.
+        while inspection.ids().is_none() {
+            match try_to_reserve_wal(disk, startup.node_config) {
+                Ok(()) => break,
+                Err(error @ DiskError::NoSpace { .. }) => {
+                    let size = norn_go::format_size(startup.node_config.wal_segment_bytes);
+                    let reason = format!("the disk is full ({error}). Free at least {size}");
+                    applicant.status.set(reason);
+                }
+                Err(error) => return Err(startup.with_directories(error).into()),
+            }
+
+            time::sleep(SPACE_CHECK_INTERVAL).await;
+            inspection = startup.inspect(disk, wake).await?;
+        }
+
+        Ok(inspection)
+    }
+
+    /// Waits until it is clear how the node starts. `None`: the start must begin again.
+    async fn decide(
+        &self,
+        startup: &Startup<'_>,
+        inspection: &Inspection<Reader>,
+        lineage: &mut Lineage,
+    ) -> Result<Option<(Rc<MemberConfig>, Entry)>, ServeError> {
+        let Startup { config, dialer, log, .. } = *startup;
+        let applicant = self.applicant.as_deref();
+        let is_initialized = inspection.ids().is_some();
+
+        if is_initialized {
+            let is_removed = self.is_removed;
+            let gate = Gate { config, log, dialer, applicant, inspection, is_removed };
+            if gate.pass(lineage).await? == Admission::StartOver {
+                return Ok(None);
+            }
+        }
+
+        let config = with_initial_cluster(config, self.log, is_initialized).await?;
+        let entry = bootstrap::choose_start(&config, dialer, applicant, is_initialized).await?;
+
+        if let (Start::Join { cluster_id, .. }, Some(source)) = (&entry.start, &entry.source) {
+            *lineage = Lineage::new(*cluster_id);
+            lineage.source = Some(source.clone());
+        }
+        Ok(Some((config, entry)))
+    }
+
+    /// Runs a wait, and abandons it with `None` if the data directory changes.
+    async fn unless_changed<T>(
+        &self,
+        watch: &DirectoryWatch,
+        wait: impl Future<Output = Result<Option<T>, ServeError>>,
+    ) -> Result<Option<T>, ServeError> {
+        runtime::select! {
+            result = wait => result,
+            () = watch.wait_for_change() => Ok(None),
+        }
+    }
+
+    fn open_node(&self, prepared: Prepared, dialer: Dialer) -> Result<OpenedMember, ServeError> {
+        let Prepared { mut disk, wake, inspection, config, entry, mut lineage } = prepared;
+        let Opening { log, applicant, disk_metrics, started, .. } = self;
+
+        let is_initialized = inspection.ids().is_some();
+        let repair = inspection.repair_source();
         log_start(&config, log, is_initialized);
 
         // A generated ID has never had another directory, so no peer needs to confirm that.
         let has_generated_id =
             inspection.ids().map_or(applicant.is_some(), |(id, _)| is_generated_member_id(id));
-        let node_config = Config { start, asks_founders: !has_generated_id, ..base.clone() };
+        let base = node_config(&config, *started);
+        let node_config =
+            Config { start: entry.start, asks_founders: !has_generated_id, ..base.clone() };
+        let startup = Startup { config: &config, node_config: &base, dialer: &dialer, log };
+
         let now = Time::from_ms(1);
-        let mut recorder = flight::start_recorder(&config, &node_config, now, started, log)?;
+        let mut recorder = flight::start_recorder(&config, &node_config, now, *started, log)?;
         let mut startup_disk = norn_flight::StartupDisk::new(&mut disk);
         let opened = inspection.open(&mut startup_disk, node_config, now);
         recorder.iter_mut().for_each(|recorder| recorder.record_startup(&startup_disk));
         let node = opened.map_err(|error| startup.with_directories(error))?;
+
         match placeholder::create(&mut disk, &node.config().etcd_database_file()) {
             // A full disk must not prevent a start. The WAL is locked all the same.
             Ok(()) | Err(DiskError::NoSpace { .. }) => {}
             Err(error) => return Err(startup.with_directories(error).into()),
         }
+        let initial_state = self
+            .record_start(&node, &mut disk, &mut lineage)
+            .map_err(|error| startup.with_directories(error))?;
+
         if let Some(source) = repair {
             disk_metrics.repair.record_rebuild(source);
         }
-
         log_identity(log, &node, is_initialized);
 
         let transport = Transport::new(config.advertise_peer_urls.clone(), dialer);
-        transport.set_identity(node.id(), node.cluster_id(), &remotes);
-        let host = Host::streaming(node, disk);
-        let core = Core::with_config(
-            host,
-            wake,
-            started,
+        transport.set_identity(node.id(), node.cluster_id(), &entry.remotes);
+
+        let status = match applicant {
+            Some(applicant) => Rc::clone(&applicant.status),
+            None => Rc::new(WaitStatus::new(Rc::clone(log), &config.name)),
+        };
+        let core = Core::with_status(
+            Host::streaming(node, disk),
+            (wake, *started),
             Rc::clone(log),
-            disk_metrics,
+            Arc::clone(disk_metrics),
             transport,
             &config,
+            status,
         );
+
+        core.history.lineage.replace(lineage);
+        core.history.initial_state.set(initial_state);
+        core.status.awaits_authentication.set(initial_auth::is_due(&core, &config));
         if let Some(recorder) = recorder {
             core.start_recording(recorder);
         }
-        if let Some(applicant) = &applicant {
-            core.wait_status.get_or_init(|| Rc::clone(&applicant.status));
-        }
-        Ok(OpenedMember { core, config, is_initialized, repair, applicant })
+
+        Ok(OpenedMember { core, config, is_initialized, repair, applicant: applicant.clone() })
     }
 
+    /// Records what only a node that has just been opened can tell. Returns its initial state.
+    fn record_start(
+        &self,
+        node: &Node<Reader>,
+        disk: &mut Disk,
+        lineage: &mut Lineage,
+    ) -> Result<Option<u64>, DiskError> {
+        lineage.cluster = node.cluster_id();
+        let before = lineage.clone();
+
+        let initial_state = lineage.initial_state.or_else(|| initial_state::find(node));
+        lineage.initial_state = initial_state.filter(|state| *state != initial_state::EMPTY);
+        lineage.has_used_force |= node.config().force_new_cluster && self.applicant.is_some();
+
+        if *lineage != before {
+            lineage::write_if_space(disk, lineage, self.log)?;
+        }
+        Ok(initial_state)
+    }
+}
+
+/// Allocates the space of a WAL segment, and frees it again.
+fn try_to_reserve_wal(disk: &mut Disk, config: &Config) -> Result<(), DiskError> {
+    let file = config.wal_dir.join("0.tmp");
+
+    disk.execute(&DiskOp::MakeDir { dir: config.wal_dir.clone() })?;
+    disk.execute(&DiskOp::Create { file: file.clone() })?;
+    let reserved =
+        disk.execute(&DiskOp::Reserve { file: file.clone(), len: config.wal_segment_bytes });
+    disk.execute(&DiskOp::Remove { file })?;
+
+    reserved
+}
+
+impl OpenedMember {
     /// Starts the event loop, and what must be there before its first turn.
     pub(super) fn start(&self, tls: &TlsSetup) -> Result<(), ServeError> {
         let OpenedMember { core, config, .. } = self;
@@ -141,6 +370,7 @@ impl OpenedMember {
         task::spawn_local(Rc::clone(core).run());
         task::spawn_local(Rc::clone(&core.transport).keep_alive());
         task::spawn_local(Rc::clone(&core.transport).poll_versions(Rc::clone(core)));
+        task::spawn_local(monitor::run(Rc::clone(core), Rc::clone(config)));
         bootstrap::spawn_bootstrap_checks(core, config);
         Ok(())
     }
@@ -179,6 +409,7 @@ impl OpenedMember {
             enabled = initial_auth::enable(&self.core, &self.config) => enabled?,
             _ = phase.wait_for(|phase| matches!(phase, Phase::Removed | Phase::Failed(_))) => {}
         }
+        self.core.status.awaits_authentication.set(false);
         Ok(self.core.phase().borrow().clone())
     }
 
@@ -199,7 +430,7 @@ impl OpenedMember {
         };
         runtime::select! {
             () = started => {}
-            () = wait_until_committed_applied(core), if config.serves_without_leader => {
+            () = wait_until_readable(core), if config.serves_without_leader => {
                 let text = "serving clients without a leader: local data can be read and saved, but writes are not possible";
                 core.log.warn(text, &[]);
             }
@@ -209,7 +440,7 @@ impl OpenedMember {
 
 /// Runs discovery, if it is configured and the member is new.
 async fn with_initial_cluster(
-    config: &Rc<MemberConfig>,
+    config: &MemberConfig,
     log: &Rc<Log>,
     is_initialized: bool,
 ) -> Result<Rc<MemberConfig>, DiscoveryError> {
@@ -227,10 +458,10 @@ async fn with_initial_cluster(
 
     Ok(match (is_initialized, &config.discovery) {
         (false, _) => Rc::new(discovery::resolve_initial_cluster(config, log).await?),
-        (true, Discovery::Flags) => Rc::clone(config),
+        (true, Discovery::Flags) => Rc::new(config.clone()),
         (true, _) => {
             log.warn("discovery is ignored: the cluster has already been initialized", &[]);
-            Rc::clone(config)
+            Rc::new(config.clone())
         }
     })
 }
@@ -264,9 +495,19 @@ async fn wait_until_started(core: &Rc<Core>, repair: Option<RepairSource>) {
     }
 }
 
-/// Completes when this member has applied all entries that it knows to be committed.
-async fn wait_until_committed_applied(core: &Core) {
+/// Completes when this member has applied all entries that it knows to be committed, unless it is
+/// still joining. A joiner has only a part of the data, however old.
+async fn wait_until_readable(core: &Core) {
     while core.with_node(|node| node.applied() < node.raft().committed().0) {
         task::yield_now().await;
+    }
+
+    let is_joining = core.with_node(|node| match node.members().member(node.id()) {
+        Some(own) if own.is_learner => is_generated_member_id(own.id) || !own.is_started(),
+        Some(own) => !own.is_started(),
+        None => true,
+    });
+    if is_joining {
+        std::future::pending::<()>().await;
     }
 }

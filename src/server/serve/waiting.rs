@@ -13,7 +13,7 @@ use hyper_util::rt::TokioIo;
 use norn_trust::Verification;
 
 use crate::bootstrap::auto::Applicant;
-use crate::connections::reply::{Body, PLAIN, page};
+use crate::connections::reply::{Body, JSON, PLAIN, page};
 use crate::connections::tls::{self, Acceptor, MaybeTlsStream};
 use crate::connections::traffic::ListenerKind;
 use crate::formats::prometheus::MetricsPage;
@@ -23,7 +23,7 @@ use crate::platform::open_files::FdBudget;
 use crate::platform::runtime::net::Stream;
 use crate::platform::runtime::time;
 use crate::telemetry::metrics;
-use crate::telemetry::wait_status::WaitStatus;
+use crate::telemetry::wait_status::ADVICE_PATH;
 
 /// Time for a handshake, a request and its response.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -71,15 +71,21 @@ async fn serve_connection(
     log: &Log,
 ) -> Option<()> {
     let _ = stream.set_nodelay(true);
-    let stream = match acceptor {
-        Some(tls) if !context.takes_plain_text || stream.begins_with_tls().await => {
-            tls.accept(stream, log).await?.0
+
+    // A member may dial its own peer port without TLS. It is told nothing but who has responded.
+    let is_peer_port = context.serves == ListenerKind::Peers;
+    let may_be_plain = context.takes_plain_text || (is_peer_port && stream.can_peek());
+
+    let (stream, is_trusted) = match acceptor {
+        Some(tls) if !may_be_plain || stream.begins_with_tls().await => {
+            (tls.accept(stream, log).await?.0, true)
         }
-        _ => MaybeTlsStream::plain(stream),
+        _ => (MaybeTlsStream::plain(stream), acceptor.is_none() || context.takes_plain_text),
     };
+
     let service = service_fn(|request: Request<Incoming>| async move {
         Ok::<_, Infallible>(match context.serves {
-            ListenerKind::Peers => applicant.respond(request).await,
+            ListenerKind::Peers => applicant.respond(request, is_trusted).await,
             _ => status_page(request.uri().path(), applicant),
         })
     });
@@ -92,9 +98,10 @@ fn status_page(path: &str, applicant: &Applicant) -> Response<Body> {
     match path {
         "/livez" | "/livez/serializable_read" => page(200, PLAIN, "ok\n"),
         "/health" => page(503, PLAIN, "{\"health\":\"false\",\"reason\":\"RAFT NO LEADER\"}\n"),
+        ADVICE_PATH => page(200, JSON, applicant.status.advice_json()),
         "/metrics" => {
             let mut text = MetricsPage::default();
-            WaitStatus::write_metrics(Some(&applicant.status), &mut text);
+            applicant.status.write_metrics(0, &mut text);
             metrics::write_process(&mut text);
             page(200, "text/plain; version=0.0.4; charset=utf-8", text.finish())
         }

@@ -1,15 +1,20 @@
-//! What a member with `--initial-cluster-state=auto` or `join` is waiting for, for its log, its
-//! probes and its metrics.
+//! What a member is waiting for and what its operator should do, for its log, its probes, its
+//! metrics and `nornctl diagnose`.
 
 use std::cell::{Cell, RefCell};
 use std::fmt::Display;
 use std::rc::Rc;
 use std::time::Duration;
 
+use norn_advice::{Advice, Remedy};
+
 use crate::formats::prometheus::MetricsPage;
 use crate::log::Log;
 use crate::log::throttle::LogThrottle;
 use crate::platform::runtime::time::Instant;
+
+/// The path at which the current [`Advice`] is served as JSON, or `null` if all is well.
+pub(crate) const ADVICE_PATH: &str = "/norn/advice";
 
 /// Every start passes through a few short waits. One is logged when it has lasted longer than an
 /// election, or when they have taken long together.
@@ -18,8 +23,13 @@ const TOTAL_QUIET_TIME: Duration = Duration::from_secs(10);
 
 pub(crate) struct WaitStatus {
     log: Rc<Log>,
-    /// `None` once the member votes and serves clients.
-    reason: RefCell<Option<String>>,
+    name: String,
+    /// Why a member with `auto` or `join` serves no clients. `None` once it votes and serves them.
+    reason: RefCell<Option<Advice>>,
+    /// What is wrong with the cluster of a running member.
+    finding: RefCell<Option<Advice>>,
+    /// Whether `--initial-root-password-file` has yet to take effect.
+    pub(crate) awaits_authentication: Cell<bool>,
     started: Instant,
     /// When the reason last changed in more than its details.
     changed: Cell<Instant>,
@@ -27,41 +37,102 @@ pub(crate) struct WaitStatus {
 }
 
 impl WaitStatus {
-    pub(crate) fn new(log: Rc<Log>) -> WaitStatus {
-        let reason = RefCell::new(Some("opening the data directory".to_owned()));
-        let (started, throttle) = (Instant::now(), LogThrottle::default());
-        WaitStatus { log, reason, started, changed: started.into(), throttle }
+    /// The status of the member `name`, which does not wait yet.
+    pub(crate) fn new(log: Rc<Log>, name: &str) -> WaitStatus {
+        let started = Instant::now();
+
+        WaitStatus {
+            log,
+            name: name.to_owned(),
+            reason: RefCell::new(None),
+            finding: RefCell::new(None),
+            awaits_authentication: Cell::new(false),
+            started,
+            changed: Cell::new(started),
+            throttle: LogThrottle::default(),
+        }
+    }
+
+    /// Records a wait that needs no operator, or whose reason says all that is known.
+    pub(crate) fn set(&self, reason: impl Display) {
+        self.advise(Advice::wait(&self.name, reason));
     }
 
     /// Records why the member waits, and logs it unless it has just done so.
-    pub(crate) fn set(&self, reason: impl Display) {
-        let reason = reason.to_string();
-        let topic = |text: &str| text.split([':', '(']).next().map(str::to_owned);
-        if self.reason.borrow().as_deref().and_then(topic) != topic(&reason) {
+    pub(crate) fn advise(&self, advice: Advice) {
+        let topic = |advice: &Advice| advice.finding.split([':', '(']).next().map(str::to_owned);
+        if self.reason.borrow().as_ref().and_then(topic) != topic(&advice) {
             self.changed.set(Instant::now());
         }
+
         let is_long = self.changed.get().elapsed() >= QUIET_TIME
             || self.started.elapsed() >= TOTAL_QUIET_TIME;
+        let reason = advice.to_string();
         if is_long && self.throttle.count("", &reason).is_some() {
             self.log.warn("waiting to serve", &[("reason", (&reason).into())]);
         }
-        self.reason.replace(Some(reason));
+
+        self.reason.replace(Some(advice));
+    }
+
+    /// Records that the member waits for a leader, with the finding on that if there is one.
+    pub(crate) fn wait_for_leader(&self) {
+        let finding = self.finding.borrow().clone();
+        self.advise(finding.unwrap_or_else(|| Advice::wait(&self.name, "looking for a leader")));
     }
 
     pub(crate) fn clear(&self) {
         self.reason.take();
     }
 
-    /// The line of a failed check in `/readyz`, if the member waits.
-    pub(crate) fn probe_line(&self) -> Option<String> {
-        self.reason.borrow().as_ref().map(|reason| format!("[-]membership failed: {reason}\n"))
+    /// Records what is wrong with the cluster, and logs it unless it has just done so.
+    pub(crate) fn set_finding(&self, finding: Option<Advice>) {
+        // A member that waits logs the finding as its reason.
+        let is_waiting = self.reason.borrow().is_some();
+
+        if let Some(advice) = finding.as_ref().filter(|_| !is_waiting)
+            && self.throttle.count(advice.remedy.code(), &advice.finding).is_some()
+        {
+            let fields =
+                [("reason", (&advice.finding).into()), ("remedy", (&advice.instruction).into())];
+            match advice.remedy {
+                Remedy::ChooseCluster => self.log.error("two clusters have met", &fields),
+                _ => self.log.warn("this member has no leader", &fields),
+            }
+        }
+
+        self.finding.replace(finding);
     }
 
-    /// A member without a status never waits.
-    pub(crate) fn write_metrics(status: Option<&WaitStatus>, page: &mut MetricsPage) {
-        let is_waiting = status.is_some_and(|status| status.reason.borrow().is_some());
+    /// The body of [`ADVICE_PATH`].
+    pub(crate) fn advice_json(&self) -> String {
+        let advice = self.reason.borrow().clone().or_else(|| self.finding.borrow().clone());
+        serde_json::to_string(&advice).expect("plain data has a JSON form") + "\n"
+    }
+
+    /// The line of a failed check in `/readyz`, if the member must not get clients yet.
+    pub(crate) fn probe_line(&self) -> Option<String> {
+        if let Some(reason) = &*self.reason.borrow() {
+            return Some(format!("[-]membership failed: {reason}\n"));
+        }
+
+        let line = "[-]authentication failed: it is not enabled yet\n";
+        self.awaits_authentication.get().then(|| line.to_owned())
+    }
+
+    /// The line with which `/readyz` explains that another check has failed.
+    pub(crate) fn finding_line(&self) -> Option<String> {
+        self.finding.borrow().as_ref().map(|finding| format!("[-]cluster failed: {finding}\n"))
+    }
+
+    /// `other_clusters`: how many the member has recently met.
+    pub(crate) fn write_metrics(&self, other_clusters: usize, page: &mut MetricsPage) {
+        let is_waiting = self.reason.borrow().is_some();
         let help =
             "Whether this member waits to bootstrap, to join or for a quorum, or was removed.";
         page.gauge("norn_member_waiting", help, is_waiting.into());
+
+        let help = "Other clusters that this member has just dialled, or been dialled by.";
+        page.gauge("norn_other_clusters", help, other_clusters as f64);
     }
 }

@@ -4,7 +4,8 @@
 #   recover      makes this member's data a new cluster
 #   restore.db   makes this snapshot a new cluster, if this member has no data
 #
-# A request that fails is renamed, and the member starts as it was: the operator needs a running container to try again.
+# A request that fails or has expired is renamed, and the member starts as it was: the operator needs a running container to try again.
+# After one that succeeds, the member itself checks that no other has a leader or newer data.
 set -u
 cd /var/lib/norn || exit
 # The root file system is read-only.
@@ -12,12 +13,19 @@ export TMPDIR=$PWD
 finish() {
   if [ "$2" = 0 ]; then rm "$1"; else mv "$1" "$1.failed"; fi
 }
-if [ -e recover ]; then
+# A member appends to its log only while the cluster has a leader.
+has_had_leader_since() {
+  [ -n "$(find data/member/wal -name '*.wal' -newer "$1" 2>/dev/null)" ]
+}
+if [ -e recover ] && has_had_leader_since recover; then
+  echo "The request to recover has expired, because the cluster has had a leader since. If the quorum is lost now, make the request again." >&2
+  mv recover recover.expired
+elif [ -e recover ]; then
   nornutl recover --yes data
   finish recover $?
 elif [ -e restore.db ]; then
   if ls data/member/wal/*.wal >/dev/null 2>&1; then
-    echo "restore.db is not restored, because this member has data. Delete the claims of all members first." >&2
+    echo "restore.db is not restored, because this member has data. Move the data of all members aside first." >&2
     finish restore.db 1
   else
     # A waiting member has left its lock file there.

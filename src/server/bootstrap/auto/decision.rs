@@ -1,14 +1,10 @@
 //! A member's decisions: pure functions of what the other listed members have reported. A member
 //! that does not respond proves nothing, so it can only make this one wait.
 
-use std::collections::BTreeMap;
+use norn_node::{Member, cluster_id, is_generated_member_id, quorum};
 
-use norn_node::{Member, cluster_id, quorum};
-
-use super::protocol::{Cluster, Directory, MemberList, PeerError, Report};
-
-/// The responses of the other listed members, by name.
-pub(super) type Round = BTreeMap<String, Result<Report, PeerError>>;
+use crate::bootstrap::protocol::{Cluster, Directory, MemberList, Report};
+use crate::bootstrap::survey::Round;
 
 /// A server with an empty data directory.
 pub(super) struct EmptyMember<'a> {
@@ -26,44 +22,24 @@ pub(super) enum Decision {
     Bootstrap(Vec<Member>),
     /// Start as a learner of this cluster.
     Join(Cluster),
+    /// Start as the member with this ID, which an operator has added for this server.
+    Adopt(u64, Cluster),
     /// Ask the leader at these URLs to be added.
     Ask(Vec<String>),
     /// The ID can no longer be used.
     GenerateId,
     Wait(Wait),
+    /// Wait for the peers or for an operator. [`norn_advice::advise`] says which.
+    Blocked,
 }
 
 /// What a member waits for, and what the operator can do.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Wait {
-    #[error(
-        "a bootstrap needs every listed member to report that it is empty, and these do not: {0}"
-    )]
-    Missing(String),
     #[error("{0} has another --initial-cluster or --initial-cluster-state; make them equal")]
     OtherFlags(String),
     #[error("all listed members are empty, and {0} is about to bootstrap the cluster")]
     Bootstrapper(String),
-    #[error(
-        "no listed member reports data ({0}), and --initial-cluster-state=join never bootstraps. \
-         Start the members that have data, restore a backup, or set auto to start an empty cluster"
-    )]
-    NoCluster(String),
-    #[error(
-        "the cluster has no leader ({0}). Start the members that have data. If most of them are \
-         lost, run nornutl recover on one that is left, and the empty members will join it"
-    )]
-    NoLeader(String),
-    #[error(
-        "the listed members belong to several clusters ({0}); stop those that have the wrong data"
-    )]
-    SeveralClusters(String),
-    #[error(
-        "other members have a leader ({1}), but this member of cluster {0:x} has none. Check the \
-         network and this log. If its data is from another cluster, restart it with an empty data \
-         directory"
-    )]
-    CutOff(u64, String),
     #[error(
         "member {0:x} has this member's name, but the URL {1}. Correct --initial-cluster, or run \
          nornctl member remove {0:x} if the member has moved"
@@ -103,17 +79,55 @@ pub(super) fn decide(own: &EmptyMember, round: &Round, confirming: Option<&[Memb
     if clusters().next().is_none() {
         return decide_without_cluster(own, round, confirming);
     }
+    if let Some(adoption) = find_added_member(own, round) {
+        return adoption;
+    }
     let led = || clusters().filter_map(|cluster| Some((cluster, leader_of(cluster)?)));
     match led().max_by_key(|(cluster, _)| cluster.term) {
-        None => Decision::Wait(Wait::NoLeader(describe(round))),
-        Some((newest, _)) if led().any(|(cluster, _)| cluster.id != newest.id) => {
-            Decision::Wait(Wait::SeveralClusters(describe(round)))
-        }
+        None => Decision::Blocked,
+        Some((newest, _)) if led().any(|(cluster, _)| cluster.id != newest.id) => Decision::Blocked,
         Some((cluster, leader)) => match check_urls(own, round, cluster, leader) {
             Ok(()) => Decision::Ask(leader.peer_urls.clone()),
             Err(reason) => Decision::Wait(reason),
         },
     }
+}
+
+/// Finds the member that an operator has added at this server's URLs with `member add`.
+///
+/// Its ID has never been used if no log has its name. A member publishes that through a quorum, so
+/// the voters that respond must overlap with every quorum.
+fn find_added_member(own: &EmptyMember, round: &Round) -> Option<Decision> {
+    let running = round.values().flatten().filter(|report| report.is_running());
+    let reports: Vec<(u64, &Cluster)> =
+        running.filter_map(|report| Some((report.id, report.cluster()?))).collect();
+
+    let is_added = |member: &&Member| {
+        let is_own = member.peer_urls.iter().any(|url| own.list[own.name].contains(url));
+        is_own && !member.is_started() && !is_generated_member_id(member.id)
+    };
+    let (added, cluster) = reports
+        .iter()
+        .find_map(|(_, cluster)| Some((cluster.members.iter().find(is_added)?, *cluster)))?;
+
+    let agrees = |other: &Cluster| other.id == cluster.id && other.members.contains(added);
+    let peers = || reports.iter().filter(|(_, other)| other.id == cluster.id);
+    let has_other_leader =
+        reports.iter().any(|(_, other)| other.id != cluster.id && other.leader != 0);
+    if has_other_leader || !peers().all(|(_, other)| agrees(other)) {
+        return None;
+    }
+
+    // A leader replaces a voter with a learner first, which is safer.
+    if !added.is_learner && peers().any(|(_, other)| other.leader != 0) {
+        return None;
+    }
+
+    let voters = || cluster.members.iter().filter(|member| !member.is_learner);
+    let responding = voters().filter(|voter| peers().any(|(id, _)| *id == voter.id)).count();
+    let overlaps_every_quorum = responding > voters().count() - quorum(voters().count());
+
+    overlaps_every_quorum.then(|| Decision::Adopt(added.id, cluster.clone()))
 }
 
 fn leader_of(cluster: &Cluster) -> Option<&Member> {
@@ -143,25 +157,17 @@ fn check_urls(
     }
 }
 
-/// Why a member of `own` has no leader.
-pub(super) fn explain_no_leader(own: &Cluster, round: &Round) -> Wait {
-    match round.values().flatten().filter_map(Report::cluster).any(|it| it.leader != 0) {
-        true => Wait::CutOff(own.id, describe(round)),
-        false => Wait::NoLeader(describe(round)),
-    }
-}
-
 fn decide_without_cluster(
     own: &EmptyMember,
     round: &Round,
     confirming: Option<&[Member]>,
 ) -> Decision {
     if !own.may_bootstrap {
-        return Decision::Wait(Wait::NoCluster(describe(round)));
+        return Decision::Blocked;
     }
     let missing = Vec::from_iter(round.iter().filter(|(_, response)| response.is_err()));
     if !missing.is_empty() {
-        return Decision::Wait(Wait::Missing(describe(missing)));
+        return Decision::Blocked;
     }
     let same_flags = Directory::Empty { list: own.list.clone(), may_bootstrap: true };
     let mut members = Vec::new();
@@ -196,21 +202,6 @@ pub(super) fn must_start_over(own: &Cluster, list: &MemberList, round: &Round) -
     !peers.chain([own]).any(|cluster| cluster.is_used)
         && round.values().all(Result::is_ok)
         && voters - lost < quorum(voters)
-}
-
-/// The state of each member, for the operator.
-pub(super) fn describe<'a>(
-    round: impl IntoIterator<Item = (&'a String, &'a Result<Report, PeerError>)>,
-) -> String {
-    let describe = |(name, response): (_, &Result<Report, _>)| match response {
-        Ok(report) => match report.cluster() {
-            Some(cluster) => format!("{name} is in cluster {:x}", cluster.id),
-            None => format!("{name} is empty"),
-        },
-        Err(error) => format!("{name} at {error}"),
-    };
-    let members = Vec::from_iter(round.into_iter().map(describe));
-    if members.is_empty() { "no other member is listed".to_owned() } else { members.join("; ") }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! How a running member responds to [queries and requests to join](super::protocol).
+//! How a running member responds to [queries and requests to join](crate::bootstrap::protocol).
 
 use std::time::Duration;
 
@@ -6,12 +6,13 @@ use bytes::Bytes;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use norn_node::{
-    JoinRefusal, JoinRequest, JoinStep, LogOrigin, Method, NodeInput, is_peer_url, parse_version,
+    JoinRefusal, JoinRequest, JoinStep, Method, NodeInput, is_peer_url, parse_version,
 };
 
-use super::protocol::{
-    self, Cluster, Directory, JOIN_PATH, Join, QUERY_PATH, Query, Refusal, Report, Sender,
+use crate::bootstrap::protocol::{
+    self, JOIN_PATH, Join, Origin, QUERY_PATH, Query, Refusal, Report, Sender,
 };
+use crate::bootstrap::report;
 use crate::config::MemberConfig;
 use crate::connections::dialer::CLUSTER_ID;
 use crate::connections::reply::Body;
@@ -36,33 +37,29 @@ pub(crate) async fn serve(
     request: Request<Incoming>,
 ) -> Response<Body> {
     let mut response = match request.uri().path() {
-        QUERY_PATH => protocol::respond(report(core, config, request).await),
+        QUERY_PATH => protocol::respond(respond_to_query(core, config, request).await),
         _ => protocol::respond(admit(core, config, request).await),
     };
     response.headers_mut().insert(CLUSTER_ID, hex_header(core.transport.cluster_id()));
     response
 }
 
-pub(super) fn own_cluster(core: &Core, sender: u64) -> Cluster {
-    core.with_node(|node| Cluster {
-        id: node.cluster_id(),
-        members: node.members().iter().cloned().collect(),
-        leader: node.live_leader().unwrap_or(0),
-        term: node.raft().term().0,
-        is_used: node.log_origin() != Some(LogOrigin::Bootstrap) || node.store().current() > 1,
-        has_removed_sender: node.members().is_removed(sender),
-    })
-}
-
-async fn report(
+async fn respond_to_query(
     core: &Core,
     config: &MemberConfig,
     request: Request<Incoming>,
 ) -> Result<Report, Refusal> {
     let query: Query = protocol::read(request).await?;
-    query.check(config)?;
-    let cluster = own_cluster(core, query.sender.id);
-    Ok(Report { id: core.transport.id(), directory: Directory::Initialized(cluster) })
+    let own = report::of_running(core, config, query.sender.id);
+
+    if let Some(Origin { cluster, url: Some(url) }) = &query.origin
+        && *cluster != core.transport.cluster_id()
+    {
+        core.transport.encounters.record(*cluster, Some(url.clone()));
+    }
+
+    query.check(config, Some(&own))?;
+    Ok(own)
 }
 
 /// Verifies a request to join, and has the node take the next step.
@@ -120,7 +117,7 @@ async fn call_back(core: &Core, config: &MemberConfig, join: &JoinRequest) -> Re
     let sender = Sender { id: core.transport.id(), claims: false };
     for url in &join.peer_urls {
         let urls = std::slice::from_ref(url);
-        let report = protocol::query(&core.transport.dialer, config, urls, sender).await;
+        let report = protocol::query(&core.transport.dialer, config, urls, sender, None).await;
         let report = report.map_err(Refusal::CallBack)?;
         let is_foreign = report.cluster().is_some_and(|it| it.id != core.transport.cluster_id());
         if report.id != join.id || is_foreign {

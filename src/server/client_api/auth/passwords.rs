@@ -18,6 +18,8 @@ use crate::platform::runtime::{self, time};
 
 /// Maximum password length. bcrypt would ignore any further bytes.
 pub(crate) const PASSWORD_BYTES_MAX: usize = 72;
+/// Attempts to read a password. One failover seldom has more than two elections.
+const PASSWORD_READS_MAX: usize = 4;
 const TOKEN_LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
 fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
@@ -60,7 +62,7 @@ pub(crate) async fn authenticate(rpc: &Rpc, message: Bytes) -> Result<Bytes, Sta
 async fn issue_token(rpc: &Rpc, request: &pb::AuthenticateRequest) -> Result<Bytes, Status> {
     loop {
         // The client has no token yet, or an expired one.
-        let known = rpc.call_as_server(Method::Password, request.name.clone().into()).await?;
+        let known = read_password(rpc, &request.name).await?;
         let (known, revision) = known.split_at(known.len().saturating_sub(8));
         let (known, password) =
             (String::from_utf8_lossy(known).into_owned(), request.password.clone());
@@ -86,6 +88,20 @@ async fn issue_token(rpc: &Rpc, request: &pb::AuthenticateRequest) -> Result<Byt
             return attach_jwt(&rpc.core, request.name.clone(), now, reply);
         }
     }
+}
+
+/// Reads a user's password hash and the auth revision. Clients do not retry a login, and etcd's
+/// ends its watches if one fails, so a read that a change of the leader has aborted is repeated.
+async fn read_password(rpc: &Rpc, name: &str) -> Result<Bytes, Error> {
+    let read = async || rpc.call_as_server(Method::Password, name.to_owned().into()).await;
+
+    for _ in 1..PASSWORD_READS_MAX {
+        match read().await {
+            Err(Error::LeaderChanged) => {}
+            result => return result,
+        }
+    }
+    read().await
 }
 
 /// Puts a JWT into the reply, if the server uses JWTs.

@@ -18,6 +18,7 @@ use crate::config::MemberConfig;
 use crate::connections::reply::{Body, JSON, PLAIN, page};
 use crate::connections::tls::TlsPeerIdentity;
 use crate::event_loop::Core;
+use crate::telemetry::wait_status::ADVICE_PATH;
 
 /// Serves a client's HTTP request: a gateway call, a debug page, or health, version and metrics.
 pub async fn serve_request<B>(
@@ -119,6 +120,7 @@ pub async fn serve_status_endpoints<B>(core: &Rc<Core>, request: &Request<B>) ->
         "/version" | "/health" if !is_get => method_not_allowed(),
         "/version" => page(200, JSON, version(core)),
         "/health" => health(core, &query).await,
+        ADVICE_PATH => page(200, JSON, core.status.advice_json()),
         "/metrics" => {
             let text = crate::telemetry::metrics::render(&**core);
             page(200, "text/plain; version=0.0.4; charset=utf-8; escaping=underscores", text)
@@ -285,11 +287,11 @@ async fn serve_probe(
             }
         }
     }
-    if let Some(line) = core.wait_status.get().and_then(|status| status.probe_line())
-        && failed
-        && kind == "readyz"
-    {
-        lines.push_str(&line);
+    if kind == "readyz" {
+        // A probe that names a check asks for nothing else.
+        let waiting = core.status.probe_line().filter(|_| failed || only.is_none());
+        failed |= waiting.is_some() && core.status.awaits_authentication.get();
+        lines.extend(waiting.or_else(|| core.status.finding_line()).filter(|_| failed));
     }
     let mut response = if failed {
         core.log.error("Health check error", &[("output", (&lines).into())]);

@@ -12,8 +12,8 @@ use norn_node::{NodeInput, parse_version};
 use norn_raft::{MessageKind, NodeId};
 
 use super::{
-    FAST_FAILOVER, LocalMember, READ_TIMEOUT, REDIAL_INTERVAL, STREAM_ESTABLISHED, Transport,
-    error_chain, error_text,
+    FAST_FAILOVER, LocalMember, NORN_VERSION, READ_TIMEOUT, REDIAL_INTERVAL, STREAM_ESTABLISHED,
+    Transport, error_chain, error_text,
 };
 use crate::connections::dialer;
 use crate::log::{Level, Value};
@@ -52,6 +52,8 @@ impl<L: LocalMember> StreamReader<L> {
                     Ok(response) => {
                         let may_fail_over = response.headers().contains_key(FAST_FAILOVER);
                         urls_left = may_fail_over.then_some(self.urls.len());
+                        let runs_norn = response.headers().contains_key(NORN_VERSION);
+                        self.local.enqueue(NodeInput::PeerRunsNorn { peer: self.peer, runs_norn });
                         self.log_stream(Level::Info, STREAM_ESTABLISHED, None);
                         let error = self.read(response.into_body()).await.err();
                         let error =
@@ -119,6 +121,12 @@ impl<L: LocalMember> StreamReader<L> {
             .body(Full::default())?;
         let result = time::timeout(READ_TIMEOUT, sender.send_request(request)).await?;
         let response = result?;
+
+        let cluster = dialer::cluster_id(response.headers());
+        if cluster != 0 && cluster != self.transport.cluster_id() {
+            self.transport.encounters.record(cluster, Some(url.to_owned()));
+        }
+
         match response.status().as_u16() {
             200 => {}
             410 => {

@@ -5,11 +5,11 @@ use std::cell::Cell;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use norn_files::lock::Presence;
+use norn_files::lock::{DirectoryLock, Presence};
 use norn_files::{LayeredDisk, entries, to_disk_error};
 use norn_storage::scrub::{ScrubError, ScrubTarget};
 use norn_storage::{Disk, DiskError, DiskRead, FileName, quarantine};
@@ -109,9 +109,20 @@ pub(crate) async fn free_bytes(reader: &FileReader) -> Option<u64> {
 }
 
 /// Checks that the files that the server writes to have not been removed or replaced.
-pub(crate) fn presence(disk: &FileDisk) -> impl Future<Output = Presence> + use<> {
-    let lock = Arc::clone(&disk.lock);
-    async move { tokio::task::spawn_blocking(move || lock.presence()).await.unwrap_or(Presence::Intact) }
+pub(crate) struct PresenceCheck(Weak<DirectoryLock>);
+
+impl PresenceCheck {
+    /// The check does not keep the directory locked.
+    pub(crate) fn new(disk: &FileDisk) -> PresenceCheck {
+        PresenceCheck(Arc::downgrade(&disk.lock))
+    }
+
+    pub(crate) fn run(&self) -> impl Future<Output = Presence> + use<> {
+        let lock = self.0.upgrade();
+        let check = move || lock.map_or(Presence::Intact, |lock| lock.presence());
+
+        async move { tokio::task::spawn_blocking(check).await.unwrap_or(Presence::Intact) }
+    }
 }
 
 /// An open file that is read with pauses, bypassing the page cache. It stays the same file even if

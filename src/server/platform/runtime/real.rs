@@ -66,7 +66,7 @@ pub mod disk {
     pub(crate) use crate::platform::disk::disable_prefetch;
     pub use crate::platform::disk::received_snapshot::SnapshotReceiver;
     pub(crate) use crate::platform::disk::scrub::{
-        free_bytes, in_background, presence, preserve, verify,
+        PresenceCheck, free_bytes, in_background, preserve, verify,
     };
     pub use crate::platform::disk::{FileDisk as Disk, FileReader as Reader};
     pub(crate) use norn_files::lock::misplaced_wal;

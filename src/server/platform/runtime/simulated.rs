@@ -128,6 +128,8 @@ pub trait Environment {
 struct Machine {
     clock: Clock,
     disk: MemDisk,
+    /// The number of volumes that were mounted while a process may have run.
+    mounts: u64,
     is_powered: bool,
     process: Option<NodeId>,
     shutdown_signal: signal::PendingSignal,
@@ -200,6 +202,7 @@ pub fn add_machine(clock: Clock) -> Host {
         world.machines.push(Machine {
             clock,
             disk: MemDisk::new(),
+            mounts: 0,
             is_powered: true,
             process: None,
             shutdown_signal: signal::PendingSignal::default(),
@@ -295,6 +298,16 @@ pub fn install_disk(host: Host, disk: MemDisk) {
         assert!(machine.process.is_none(), "a process of machine {host} uses its disk");
         machine.disk = disk;
     });
+}
+
+/// Mounts a volume on a machine's data directory, and returns the disk that it hides. A process
+/// keeps the files that it has open there.
+pub fn mount_volume(host: Host, volume: MemDisk) -> MemDisk {
+    with_world(|world| {
+        let machine = &mut world.machines[host];
+        machine.mounts += 1;
+        std::mem::replace(&mut machine.disk, volume)
+    })
 }
 
 /// Moves a machine's clock forward.

@@ -1,6 +1,7 @@
 //! A member's decisions, as tables. The list is `a`, `b` and `c`, with the IDs 1, 2 and 3.
 
 use super::*;
+use crate::bootstrap::protocol::PeerError;
 
 fn member(name: &str, id: u64) -> Member {
     let peer_urls = vec![format!("http://{name}:2380")];
@@ -18,11 +19,15 @@ fn list() -> MemberList {
 type Response = Result<Report, PeerError>;
 
 fn silent() -> Response {
-    Err(PeerError { url: "url".to_owned(), cause: "refused".to_owned() })
+    Err(PeerError::silent("url", "refused"))
 }
 
 fn empty(id: u64) -> Response {
-    Ok(Report { id, directory: Directory::Empty { list: list(), may_bootstrap: true } })
+    Ok(Report {
+        id,
+        directory: Directory::Empty { list: list(), may_bootstrap: true },
+        details: None,
+    })
 }
 
 /// A cluster that still has its initial members.
@@ -32,7 +37,7 @@ fn cluster(ids: [u64; 3], leader: u64) -> Cluster {
 }
 
 fn initialized(id: u64, cluster: Cluster) -> Response {
-    Ok(Report { id, directory: Directory::Initialized(cluster) })
+    Ok(Report { id, directory: Directory::Initialized(cluster), details: None })
 }
 
 fn round(own: &str, responses: [Response; 2]) -> Round {
@@ -50,7 +55,7 @@ fn bootstrap_needs_two_equal_rounds_of_all_members() {
     use Decision::{Bootstrap, Confirm};
     let all = Some([1, 2, 3]);
     let other = |list, may_bootstrap| {
-        Ok(Report { id: 3, directory: Directory::Empty { list, may_bootstrap } })
+        Ok(Report { id: 3, directory: Directory::Empty { list, may_bootstrap }, details: None })
     };
     let wait = Decision::Wait;
     for (name, responses, confirming, expected) in [
@@ -58,7 +63,7 @@ fn bootstrap_needs_two_equal_rounds_of_all_members() {
         ("a", [empty(2), empty(3)], all, Bootstrap(members([1, 2, 3]))),
         ("a", [empty(2), empty(9)], all, Confirm(members([1, 2, 9]))),
         ("a", [empty(2), empty(3)], Some([9, 2, 3]), Confirm(members([1, 2, 3]))),
-        ("a", [empty(2), silent()], all, wait(Wait::Missing("c at url: refused".into()))),
+        ("a", [empty(2), silent()], all, Decision::Blocked),
         ("a", [empty(2), other(list(), false)], all, wait(Wait::OtherFlags("c".into()))),
         ("a", [empty(2), other([].into(), true)], all, wait(Wait::OtherFlags("c".into()))),
         ("b", [empty(1), empty(3)], all, wait(Wait::Bootstrapper("a".into()))),
@@ -71,7 +76,7 @@ fn bootstrap_needs_two_equal_rounds_of_all_members() {
 fn join_mode_never_bootstraps() {
     let own = EmptyMember { name: "a", id: 1, list: &list(), may_bootstrap: false };
     let decision = decide(&own, &round("a", [empty(2), empty(3)]), Some(&members([1, 2, 3])));
-    assert_eq!(decision, Decision::Wait(Wait::NoCluster("b is empty; c is empty".into())));
+    assert_eq!(decision, Decision::Blocked);
 }
 
 #[test]
@@ -106,10 +111,10 @@ fn empty_member_starts_only_under_its_own_id() {
 fn empty_member_waits_beside_any_data() {
     let lost = [initialized(2, cluster([7, 2, 9], 0)), empty(3)];
     let decision = decide_as("a", lost, Some([1, 2, 3]));
-    assert!(matches!(decision, Decision::Wait(Wait::NoLeader(_))), "{decision:?}");
+    assert_eq!(decision, Decision::Blocked);
     let two = [initialized(2, cluster([7, 2, 9], 2)), initialized(3, cluster([7, 8, 3], 3))];
     let decision = decide_as("a", two, None);
-    assert!(matches!(decision, Decision::Wait(Wait::SeveralClusters(_))), "{decision:?}");
+    assert_eq!(decision, Decision::Blocked);
 }
 
 #[test]
@@ -147,4 +152,32 @@ fn only_an_unused_member_without_a_possible_quorum_starts_over() {
         let round = round("a", responses);
         assert_eq!(must_start_over(own, &list(), &round), expected, "{own:?} {round:?}");
     }
+}
+
+#[test]
+fn member_that_an_operator_has_added_is_adopted_only_if_it_has_never_started() {
+    // `a` was added with the ID 7, beside these voters.
+    let added = |is_learner, voters: &[(&str, u64)], leader| {
+        let own = Member { name: String::new(), is_learner, ..member("a", 7) };
+        let others = voters.iter().map(|(name, id)| member(name, *id));
+        Cluster { members: others.chain([own]).collect(), ..cluster([7, 2, 3], leader) }
+    };
+    let decide = |b: &Cluster, c: Option<&Cluster>| {
+        let c = c.map_or_else(silent, |c| initialized(3, c.clone()));
+        decide_as("a", [initialized(2, b.clone()), c], None)
+    };
+
+    let second_voter = added(false, &[("b", 2)], 0);
+    assert_eq!(decide(&second_voter, None), Decision::Adopt(7, second_voter.clone()));
+
+    let standby = added(true, &[("b", 2), ("c", 3)], 2);
+    assert_eq!(decide(&standby, Some(&standby)), Decision::Adopt(7, standby.clone()));
+
+    // It may have run with `c` as its quorum.
+    let third_voter = added(false, &[("b", 2), ("c", 3)], 0);
+    assert_eq!(decide(&third_voter, None), Decision::Blocked);
+    assert_eq!(decide(&third_voter, Some(&cluster([7, 2, 3], 0))), Decision::Blocked);
+
+    let with_leader = added(false, &[("b", 2), ("c", 3)], 2);
+    assert_eq!(decide(&with_leader, Some(&with_leader)), Decision::Ask(member("b", 2).peer_urls));
 }

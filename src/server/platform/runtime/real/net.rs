@@ -154,6 +154,11 @@ impl Stream {
         }
     }
 
+    /// Whether [`Stream::begins_with_tls`] can tell.
+    pub(crate) fn can_peek(&self) -> bool {
+        matches!(self, Either::One(_))
+    }
+
     /// Re-registers the socket with the current thread's reactor, after it has moved from another
     /// thread.
     ///

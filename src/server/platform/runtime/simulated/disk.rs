@@ -50,6 +50,8 @@ type CompletionSenders = BTreeMap<u64, oneshot::Sender<Result<(), DiskError>>>;
 pub struct Disk {
     host: Host,
     inner: MemDisk,
+    /// The number of volumes that had been mounted on the machine when the disk was opened.
+    mounts: u64,
     wake: Rc<dyn Fn()>,
     /// Whether each queue has a batch in flight.
     is_busy: Rc<[Cell<bool>; 2]>,
@@ -81,6 +83,7 @@ impl Disk {
         let disk = Disk {
             host,
             inner,
+            mounts: with_world(|world| world.machines[host].mounts),
             wake: Rc::new(wake),
             is_busy: Rc::default(),
             foreign: Rc::default(),
@@ -213,8 +216,21 @@ pub(crate) fn misplaced_wal(_: &Path, _: &Path) -> Option<std::path::PathBuf> {
     None
 }
 
-pub(crate) fn presence(_: &Disk) -> impl Future<Output = Presence> + use<> {
-    std::future::ready(Presence::Intact)
+/// Checks that no volume was mounted on the machine since its disk was opened.
+pub(crate) struct PresenceCheck {
+    host: Host,
+    mounts: u64,
+}
+
+impl PresenceCheck {
+    pub(crate) fn new(disk: &Disk) -> PresenceCheck {
+        PresenceCheck { host: disk.host, mounts: disk.mounts }
+    }
+
+    pub(crate) fn run(&self) -> impl Future<Output = Presence> + use<> {
+        let is_same = with_world(|world| world.machines[self.host].mounts) == self.mounts;
+        std::future::ready(if is_same { Presence::Intact } else { Presence::DirectoryGone })
+    }
 }
 
 /// A database that another member sends.

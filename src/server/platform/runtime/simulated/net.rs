@@ -356,6 +356,10 @@ impl Stream {
         false
     }
 
+    pub(crate) fn can_peek(&self) -> bool {
+        false
+    }
+
     pub fn set_nodelay(&self, _: bool) -> io::Result<()> {
         Ok(())
     }

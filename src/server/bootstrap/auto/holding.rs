@@ -1,0 +1,236 @@
+//! The waits of a member that has data, before its node is opened: the check of a new cluster, and
+//! the states in which it stays idle.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use norn_advice::{
+    Activity, Advice, Directory, OVERRIDE_FLAG, Obstacle, Situation, advise, find_obstacle,
+};
+
+use super::Applicant;
+use crate::bootstrap::protocol::{self, Failure, Origin, Report, Sender};
+use crate::bootstrap::survey::{Survey, data_of, own_urls};
+use crate::connections::dialer::Dialer;
+use crate::platform::runtime::time::{self, Instant};
+
+/// Pause between two surveys of a member that waits for its operator.
+const SURVEY_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the check waits for a peer that is opening its data directory. One that takes longer
+/// counts as unreachable.
+const STARTING_PEER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a restart looks for another server with its member ID. It delays only a member that
+/// cannot dial its own URL.
+const DUPLICATE_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// Election timeouts after which a restore or a recovery beside a serving cluster expires. Until
+/// then, its operator can still stop the old members. Afterwards, an outage of those members must
+/// not bring old data back.
+const RESTORE_EXPIRY_TIMEOUTS: u64 = 600;
+/// The same for `--force-new-cluster`. It is short, because the member then resumes its old role.
+const FORCE_EXPIRY_TIMEOUTS: u64 = 30;
+
+/// How the check of a new cluster ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Passed,
+    /// The reason for the new cluster is gone.
+    Expired,
+}
+
+/// A cluster that is about to serve for the first time.
+pub(crate) struct NewCluster {
+    /// What the member says about itself meanwhile.
+    pub(crate) report: Report,
+    /// With `--force-new-cluster`, what it would say without that flag.
+    pub(crate) without_force: Option<Report>,
+}
+
+impl Applicant {
+    /// Waits until nothing speaks against a new cluster, in two rounds.
+    ///
+    /// Two servers may be checking at once:
+    /// 1. Each responds to queries before it sends its first.
+    /// 2. Each reports [`Activity::Confirming`] from before its second round until its node is open.
+    /// 3. So the one whose second round is later finds the other confirming or leading, and waits.
+    pub(crate) async fn check_new_cluster(&self, dialer: &Dialer, new: &NewCluster) -> Verdict {
+        let began = Instant::now();
+        let mut activity = Activity::Unchecked;
+        let mut needless_since = None;
+
+        loop {
+            self.hold(&new.report, activity);
+
+            if let Err(error) = self.own_urls.prove(dialer, &own_urls(&self.config)).await {
+                self.status.advise(Advice::for_unproved_url(&self.config.name, error));
+                time::sleep(SURVEY_INTERVAL).await;
+                continue;
+            }
+
+            let (situation, has_starting_peer) = self.survey_list(dialer, new).await;
+            let obstacle = find_obstacle(&situation);
+            let is_needless_force = is_needless_force(&situation, new);
+
+            let is_needless = match new.without_force {
+                Some(_) => is_needless_force,
+                None => matches!(obstacle, Some(Obstacle::Available(_))),
+            };
+            needless_since = is_needless.then(|| needless_since.unwrap_or_else(Instant::now));
+            if needless_since.is_some_and(|since| since.elapsed() >= self.expiry(new)) {
+                return Verdict::Expired;
+            }
+
+            let must_wait = has_starting_peer && began.elapsed() < STARTING_PEER_TIMEOUT;
+            if obstacle.is_none() && !is_needless_force && !must_wait {
+                if activity == Activity::Confirming {
+                    let peers = situation.describe_peers();
+                    self.log.info("starting a new cluster", &[("peers", (&peers).into())]);
+                    return Verdict::Passed;
+                }
+
+                activity = Activity::Confirming;
+                continue;
+            }
+
+            activity = Activity::Unchecked;
+            self.hold(&new.report, activity);
+            self.status.advise(match is_needless_force {
+                true => self.explain_needless_force(&situation, new),
+                false => advise(&situation),
+            });
+            time::sleep(SURVEY_INTERVAL).await;
+        }
+    }
+
+    /// Queries the list. Also returns whether a peer is about to say what it holds.
+    async fn survey_list(&self, dialer: &Dialer, new: &NewCluster) -> (Situation, bool) {
+        let own = data_of(&new.report).expect("a new cluster has data");
+
+        let mut survey = Survey::of_list(&self.config, dialer);
+        let source = own.source.as_ref().and_then(|source| source.cluster);
+        survey.origin = source.map(|cluster| Origin { cluster, url: None });
+
+        let round = survey.query(Sender { id: 0, claims: false }).await;
+        let mut errors = round.values().filter_map(|response| response.as_ref().err());
+        let has_starting_peer = errors.any(|error| error.failure == Failure::Starting);
+
+        (survey.complete(Directory::Data(own), &round).await, has_starting_peer)
+    }
+
+    fn expiry(&self, new: &NewCluster) -> Duration {
+        let timeouts = match new.without_force {
+            Some(_) => FORCE_EXPIRY_TIMEOUTS,
+            None => RESTORE_EXPIRY_TIMEOUTS,
+        };
+        let election_ms = self.config.tick_ms * u64::from(self.config.election_ticks);
+
+        Duration::from_millis(timeouts * election_ms)
+    }
+
+    fn explain_needless_force(&self, situation: &Situation, new: &NewCluster) -> Advice {
+        let finding = format!(
+            "--force-new-cluster would start a second cluster, because this one has a quorum ({}). \
+             Remove the flag. If that lasts for {}, the member ignores the flag. To force it all \
+             the same, stop the other members, or set {OVERRIDE_FLAG}",
+            situation.describe_peers(),
+            norn_go::format_duration(self.expiry(new)),
+        );
+
+        Advice::wait(&self.config.name, finding)
+    }
+
+    /// Waits while another server runs as this member, at its registered URLs. This directory is
+    /// then a copy, and its votes would count twice.
+    pub(crate) async fn wait_while_duplicate(&self, dialer: &Dialer, own: &Report) {
+        let Some(data) = data_of(own) else { return };
+        let Some(member) = data.members.iter().find(|member| member.id == own.id) else { return };
+
+        let origin = Origin { cluster: data.cluster, url: None };
+        let sender = Sender { id: own.id, claims: false };
+        let mut timeout = DUPLICATE_TIMEOUT;
+        let mut is_copy = false;
+
+        loop {
+            let urls = &member.peer_urls;
+            let query = protocol::query(dialer, &self.config, urls, sender, Some(&origin));
+            let response = time::timeout(timeout, query).await.ok();
+
+            // Once the original has been seen, only this server's own refusal disproves it.
+            match &response {
+                Some(Ok(report)) => {
+                    let is_same = |other: &norn_advice::Data| {
+                        (other.cluster, other.member) == (data.cluster, data.member)
+                    };
+                    is_copy |= data_of(report).as_ref().is_some_and(is_same);
+                }
+                Some(Err(_)) if is_copy => {
+                    is_copy = self.own_urls.prove(dialer, urls).await.is_err();
+                }
+                _ => {}
+            }
+            if !is_copy {
+                return;
+            }
+
+            let cause = format!("{}: another server runs as member {:x}", urls.join(","), own.id);
+            self.status.advise(Advice::for_unproved_url(&self.config.name, cause));
+            timeout = STARTING_PEER_TIMEOUT;
+            time::sleep(SURVEY_INTERVAL).await;
+        }
+    }
+
+    /// Serves nothing, and keeps saying why. `elsewhere` are the URLs of the cluster that has taken
+    /// this one's place.
+    pub(crate) async fn stay_idle(
+        &self,
+        dialer: &Dialer,
+        own: &Report,
+        elsewhere: &[String],
+    ) -> Infallible {
+        self.held.replace(Some(own.clone()));
+
+        loop {
+            let situation = survey_as_stopped(&self.config, dialer, own, elsewhere).await;
+            self.status.advise(advise(&situation));
+            time::sleep(SURVEY_INTERVAL).await;
+        }
+    }
+
+    /// Responds to queries with this report from now on.
+    fn hold(&self, report: &Report, activity: Activity) {
+        let mut report = report.clone();
+        if let Some(details) = &mut report.details {
+            details.activity = activity;
+        }
+
+        self.held.replace(Some(report));
+    }
+}
+
+/// Whether the member would have a quorum with its peers, if it were not forced.
+fn is_needless_force(situation: &Situation, new: &NewCluster) -> bool {
+    let Some(own) = new.without_force.as_ref().and_then(data_of) else { return false };
+
+    let mut unforced = situation.clone();
+    unforced.own.directory = Directory::Data(own.clone());
+
+    let mut peers = unforced.peers.iter().filter_map(|peer| peer.data());
+    peers.any(|data| data.cluster == own.cluster && unforced.is_available(data))
+}
+
+/// What a member that no longer runs can find out from its list and its old peers.
+pub(crate) async fn survey_as_stopped(
+    config: &crate::config::MemberConfig,
+    dialer: &Dialer,
+    own: &Report,
+    elsewhere: &[String],
+) -> Situation {
+    let data = data_of(own).expect("a stopped member has data");
+
+    let mut survey = Survey::of_list(config, dialer);
+    survey.origin = Some(Origin { cluster: data.cluster, url: None });
+    survey.add_members(&data.members, data.member);
+    survey.add("", elsewhere);
+
+    survey.run(Directory::Data(data)).await
+}

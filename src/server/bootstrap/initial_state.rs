@@ -1,0 +1,54 @@
+//! The state with which a log begins: nothing after a bootstrap, and a snapshot after a restore.
+//!
+//! Raft compares entries only by index and term, and a restore with the same members and token
+//! yields the same IDs and first entries as a bootstrap. So initial members compare a hash of that
+//! state before they accept each other's messages. It travels in a header of `/members`.
+
+use http::{HeaderMap, HeaderName};
+use norn_node::{Node, Reader};
+use norn_raft::{Index, Term};
+
+pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-norn-initial-state");
+
+/// The hash of a store without keys.
+pub(crate) const EMPTY: u64 = 0;
+
+/// The term of the entries that a bootstrap or a restore writes.
+const INITIAL_TERM: Term = Term(1);
+
+/// The initial state of a node that has just been opened, if its files still show it.
+pub(crate) fn find<R: Reader>(node: &Node<R>) -> Option<u64> {
+    if node.log_origin().is_none() {
+        return (node.raft().first_index() == Index(1)).then_some(EMPTY);
+    }
+
+    let revision = node.store().current();
+    if revision <= 1 {
+        return Some(EMPTY);
+    }
+
+    // A sole member sends a snapshot to every other, so it need not read all its keys for this.
+    if node.members().len() < 2 {
+        return None;
+    }
+
+    // The revision also covers a bump. The users have a revision of their own.
+    let revisions = revision.cast_unsigned() ^ node.auth_revision().rotate_left(24);
+    let keys = node.hash(0).ok()?.hash;
+
+    Some((revisions.rotate_left(32) ^ u64::from(keys)).max(EMPTY + 1))
+}
+
+/// Whether a peer's log could be continued from this one's beginning. Once that is compacted, the
+/// peer gets a snapshot, which replaces whatever state it has.
+pub(crate) fn is_relevant<R: Reader>(node: &Node<R>) -> bool {
+    let raft = node.raft();
+    let has_beginning = raft.term_at(raft.first_index().prev()) <= Some(INITIAL_TERM);
+
+    has_beginning && raft.last_index() > Index::ZERO
+}
+
+/// The initial state that a peer has named. `None` from etcd, and from Norn 0.3.0.
+pub(crate) fn from_headers(headers: &HeaderMap) -> Option<u64> {
+    u64::from_str_radix(headers.get(HEADER)?.to_str().ok()?, 16).ok()
+}

@@ -1,0 +1,154 @@
+//! Keeps looking at the peers of a running member, whenever something is wrong: it has no leader,
+//! or it has met another cluster. It then reports what to do, or stops the member if that cluster
+//! has taken the place of its own.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use norn_advice::{Advice, Data, Directory, Remedy, Situation, advise, find_successor};
+use norn_node::{NodeInput, cluster_id, is_generated_member_id};
+
+use super::protocol::Origin;
+use super::report;
+use super::survey::{Survey, data_of, own_urls};
+use crate::config::MemberConfig;
+use crate::event_loop::Core;
+use crate::platform::runtime::time::Instant;
+use crate::platform::runtime::{self, time};
+
+/// Interval at which the member checks whether there is a reason for a survey.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Pause between two surveys, each of which costs every peer a TLS handshake.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which a member with a leader queries the listed servers that are not members. Two
+/// clusters that only list each other would not meet otherwise.
+const STRANGERS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Runs for the lifetime of the server.
+pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
+    let encounters = &core.transport.encounters;
+    let mut led_at = Instant::now();
+    let mut surveyed_at = Instant::now();
+
+    loop {
+        runtime::select! {
+            () = time::sleep(CHECK_INTERVAL) => {}
+            () = encounters.wait_for_new() => {}
+        }
+
+        let election_timeout = core.with_node(|node| node.config().election_ms());
+        if core.with_node(|node| node.live_leader().is_some()) {
+            led_at = Instant::now();
+        }
+        if core.with_node(|node| node.has_met_other_log()) {
+            encounters.record(core.transport.cluster_id(), None);
+        }
+
+        // An ordinary election is over before anything is reported.
+        let is_leaderless = led_at.elapsed() > Duration::from_millis(election_timeout);
+        let is_look_due =
+            surveyed_at.elapsed() >= STRANGERS_INTERVAL && lists_strangers(&core, &config);
+        if !is_leaderless && encounters.recent().is_empty() && !is_look_due {
+            core.status.set_finding(None);
+            continue;
+        }
+
+        let situation = survey(&core, &config).await;
+        surveyed_at = Instant::now();
+
+        if let Some(successor) = find_successor(&situation, has_bootstrapped_alone(&core)) {
+            let reason = format!("cluster {:x} has taken the place of this one", successor.cluster);
+            core.history.lineage.borrow_mut().successor = Some(successor);
+            return core.enqueue(NodeInput::Fail { reason });
+        }
+
+        record_other_clusters(&core, &situation);
+        core.status.set_finding(finding(&core, &situation, is_leaderless));
+        time::sleep(SURVEY_INTERVAL).await;
+    }
+}
+
+/// Whether the list names a server that is not a member. With etcd's states, it is not kept
+/// current.
+fn lists_strangers(core: &Core, config: &MemberConfig) -> bool {
+    let is_member = |urls: &Vec<String>| {
+        core.with_node(|node| {
+            node.members()
+                .iter()
+                .any(|member| member.peer_urls.iter().any(|url| urls.contains(url)))
+        })
+    };
+
+    config.auto_mode().is_some() && !config.initial_cluster.values().all(is_member)
+}
+
+fn has_bootstrapped_alone(core: &Core) -> bool {
+    let id = core.transport.id();
+    is_generated_member_id(id) && cluster_id([id]) == core.transport.cluster_id()
+}
+
+async fn survey(core: &Core, config: &MemberConfig) -> Situation {
+    let own_data = || data_of(&report::of_running(core, config, 0)).expect("the member has data");
+    let before = own_data();
+
+    let mut survey = Survey::of_list(config, &core.transport.dialer);
+    survey.origin = Some(Origin { cluster: before.cluster, url: own_urls(config).pop() });
+    survey.add_members(&before.members, before.member);
+
+    // The URL of an encounter is only what its sender claims, so no other member dials it.
+    if has_bootstrapped_alone(core) && before.members.len() == 1 {
+        for url in core.transport.encounters.recent().into_iter().filter_map(|(_, url)| url) {
+            survey.add("", &[url]);
+        }
+    }
+
+    let mut situation = survey.run(Directory::Data(before)).await;
+
+    // The survey may have taken seconds.
+    let own = own_data();
+    for peer in &mut situation.peers {
+        let member = own.members.iter().find(|member| member.is_at(&peer.peer_urls));
+        peer.is_connected = member
+            .is_some_and(|member| core.with_node(|node| node.active_since(member.id).is_some()));
+    }
+    situation.own.directory = Directory::Data(own);
+
+    situation
+}
+
+fn record_other_clusters(core: &Core, situation: &Situation) {
+    let is_other =
+        |data: &&Data| data.cluster != core.transport.cluster_id() && situation.is_available(data);
+
+    for peer in &situation.peers {
+        if let Some(data) = peer.data().filter(is_other) {
+            core.transport.encounters.record(data.cluster, peer.peer_urls.first().cloned());
+        }
+    }
+}
+
+/// What the operator should know. `None`: all is well.
+fn finding(core: &Core, situation: &Situation, was_leaderless: bool) -> Option<Advice> {
+    let has_leader = situation.own.data().is_some_and(|own| own.has_leader);
+    let encounters = core.transport.encounters.recent();
+    if encounters.is_empty() && (has_leader || !was_leaderless) {
+        return None;
+    }
+
+    let mut advice = advise(situation);
+
+    // The other cluster may not be among the peers.
+    if has_leader || advice.remedy == Remedy::RepairConnections {
+        for (cluster, url) in encounters {
+            advice.finding += &match url {
+                _ if cluster == core.transport.cluster_id() => {
+                    "; a peer has the same cluster ID, but a log of another origin".to_owned()
+                }
+                Some(url) => format!("; cluster {cluster:x} is at {url}"),
+                None => format!("; cluster {cluster:x} has dialled this member"),
+            };
+        }
+    }
+
+    Some(advice)
+}

@@ -1,0 +1,303 @@
+//! The requests on the peer port by which members find their cluster. All are POSTs of JSON.
+//! A refusal has a text for the operator, and status 401 for another token or else 409.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use http::{Request, Response};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
+use norn_advice::{Activity, Position, Source};
+use norn_node::Member;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::config::MemberConfig;
+use crate::connections::dialer::{self, DialError, Dialer};
+use crate::connections::reply::{Body, JSON, PLAIN, page};
+
+/// Takes a [`Query`], and returns a [`Report`].
+pub(crate) const QUERY_PATH: &str = "/norn/member";
+/// Takes a [`Join`].
+pub(crate) const JOIN_PATH: &str = "/norn/join";
+/// Takes a number that only the sender knows, and succeeds if the sender has reached itself.
+pub(crate) const SELF_PATH: &str = "/norn/self";
+/// A request has a token and a few URLs.
+const REQUEST_BYTES_MAX: usize = 64 << 10;
+
+/// Peer URLs by name, as in `--initial-cluster`.
+pub(crate) type MemberList = BTreeMap<String, Vec<String>>;
+
+#[derive(Debug, Deserialize, Serialize)]
+pub(crate) struct Query {
+    /// The URL that was dialled. A stale DNS record may have led to another member.
+    pub(crate) url: String,
+    pub(crate) token: String,
+    pub(crate) sender: Sender,
+    #[serde(default)]
+    pub(crate) origin: Option<Origin>,
+}
+
+/// The cluster of a sender that has data.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Origin {
+    /// Its ID, or that of the cluster from which the sender was recovered.
+    pub(crate) cluster: u64,
+    /// A peer URL of the sender, if it is a running member.
+    pub(crate) url: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+pub(crate) struct Sender {
+    pub(crate) id: u64,
+    /// Whether it is about to bootstrap a cluster with the receiver in it.
+    pub(crate) claims: bool,
+}
+
+/// What a server says about itself.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub(crate) struct Report {
+    pub(crate) id: u64,
+    pub(crate) directory: Directory,
+    /// `None` from Norn 0.3.0.
+    #[serde(default)]
+    pub(crate) details: Option<Details>,
+}
+
+/// The part of a report from which advice follows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct Details {
+    pub(crate) activity: Activity,
+    pub(crate) position: Position,
+    pub(crate) revision: i64,
+    pub(crate) has_removed_members: bool,
+    pub(crate) source: Option<Source>,
+    pub(crate) data_dir: String,
+    pub(crate) wal_dir: Option<String>,
+    /// Whether it has `--initial-root-password-file`.
+    pub(crate) enables_auth: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub(crate) enum Directory {
+    Empty { list: MemberList, may_bootstrap: bool },
+    Initialized(Cluster),
+}
+
+/// A cluster, as one of its members knows it.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub(crate) struct Cluster {
+    pub(crate) id: u64,
+    pub(crate) members: Vec<Member>,
+    /// 0 if the member knows none.
+    pub(crate) leader: u64,
+    pub(crate) term: u64,
+    /// Whether the member's log is a leader's or a restored one, and so may hold data.
+    pub(crate) is_used: bool,
+    pub(crate) has_removed_sender: bool,
+}
+
+impl Report {
+    pub(crate) fn cluster(&self) -> Option<&Cluster> {
+        match &self.directory {
+            Directory::Empty { .. } => None,
+            Directory::Initialized(cluster) => Some(cluster),
+        }
+    }
+
+    /// The cluster from which the server's own was restored or recovered.
+    pub(crate) fn source(&self) -> Option<&Source> {
+        self.details.as_ref()?.source.as_ref()
+    }
+
+    /// Whether the server takes part in its cluster.
+    pub(crate) fn is_running(&self) -> bool {
+        self.details.as_ref().is_none_or(|details| details.activity == Activity::Running)
+    }
+
+    /// Whether this is the server's cluster, or the source of it.
+    fn knows(&self, cluster: u64) -> bool {
+        self.cluster().is_some_and(|own| own.id == cluster)
+            || self.source().is_some_and(|source| source.cluster == Some(cluster))
+    }
+}
+
+/// A request for the next step towards voting.
+#[derive(Debug, Deserialize, Serialize)]
+pub(crate) struct Join {
+    pub(crate) id: u64,
+    pub(crate) peer_urls: Vec<String>,
+    pub(crate) token: String,
+    pub(crate) version: String,
+}
+
+/// Why a server does not respond to a request. The text travels to the sender.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error("the request is malformed")]
+    Malformed,
+    #[error("it has another --initial-cluster-token")]
+    Token,
+    #[error("it leads to the member at {0}; check DNS and --initial-cluster")]
+    OtherUrl(String),
+    #[error("it is not a running member: it is starting, or was removed")]
+    NotRunning,
+    #[error("it is another server")]
+    NotTheSender,
+    #[error("it admits no members; restart it with --initial-cluster-state=auto or join")]
+    Manual,
+    #[error("it is checking too many other requests")]
+    Overloaded,
+    #[error("the cluster version is {0}; use a newer binary")]
+    Version(String),
+    #[error("it cannot reach this member: {0}")]
+    CallBack(PeerError),
+    #[error("it finds another server at {0}; check DNS, and stop any earlier process")]
+    OtherServer(String),
+    #[error("it cannot reach a quorum: {0}")]
+    NoQuorum(norn_node::Error),
+    #[error(transparent)]
+    Leader(norn_node::JoinRefusal),
+}
+
+/// Why a request to a peer has no result.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{url}: {cause}")]
+pub(crate) struct PeerError {
+    pub(crate) url: String,
+    pub(crate) cause: String,
+    pub(crate) failure: Failure,
+}
+
+/// What a request without a result shows about the peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Failure {
+    /// Nothing: no server has responded.
+    Silent,
+    /// It is opening its data directory.
+    Starting,
+    /// It has another token or URL, or has another reason to refuse.
+    Refused,
+    /// It does not know the request, like etcd.
+    Etcd,
+}
+
+impl PeerError {
+    pub(crate) fn silent(url: &str, cause: impl ToString) -> PeerError {
+        PeerError { url: url.to_owned(), cause: cause.to_string(), failure: Failure::Silent }
+    }
+}
+
+impl Query {
+    /// Checks that the query is meant for a server with this configuration. `own` is its report.
+    pub(crate) fn check(&self, config: &MemberConfig, own: Option<&Report>) -> Result<(), Refusal> {
+        // With etcd's states, the members of one cluster need not have the same token.
+        let is_related = |origin: &Origin| own.is_some_and(|own| own.knows(origin.cluster));
+        if self.token != config.token && !self.origin.as_ref().is_some_and(is_related) {
+            return Err(Refusal::Token);
+        }
+
+        let listed = config.initial_cluster.get(&config.name).into_iter().flatten();
+        if !listed.chain(&config.advertise_peer_urls).any(|url| *url == self.url) {
+            return Err(Refusal::OtherUrl(config.advertise_peer_urls.join(",")));
+        }
+
+        Ok(())
+    }
+}
+
+pub(crate) async fn read<T: DeserializeOwned>(request: Request<Incoming>) -> Result<T, Refusal> {
+    let body = Limited::new(request.into_body(), REQUEST_BYTES_MAX).collect().await;
+    let body = body.map_err(|_| Refusal::Malformed)?.to_bytes();
+    serde_json::from_slice(&body).map_err(|_| Refusal::Malformed)
+}
+
+pub(crate) fn respond(result: Result<impl Serialize, Refusal>) -> Response<Body> {
+    match result {
+        Ok(value) => page(200, JSON, to_json(&value)),
+        Err(refusal @ Refusal::Token) => page(401, PLAIN, refusal.to_string()),
+        Err(refusal) => page(409, PLAIN, refusal.to_string()),
+    }
+}
+
+fn to_json(value: &impl Serialize) -> Bytes {
+    serde_json::to_vec(value).expect("plain data has a JSON form").into()
+}
+
+async fn exchange(
+    dialer: &Dialer,
+    url: &str,
+    path: &str,
+    body: &impl Serialize,
+) -> Result<(u16, Bytes, u64), DialError> {
+    dialer.exchange(url, dialer::request("POST", url, path).body(Full::new(to_json(body)))?).await
+}
+
+/// The cluster ID of the server at `url`, if that server is known to have this member's token.
+pub(crate) async fn cluster_with_same_token(
+    dialer: &Dialer,
+    config: &MemberConfig,
+    url: &str,
+) -> Option<u64> {
+    let sender = Sender { id: 0, claims: false };
+    let query = Query { url: url.to_owned(), token: config.token.clone(), sender, origin: None };
+    match exchange(dialer, url, QUERY_PATH, &query).await {
+        Ok((200 | 409, _, cluster)) => Some(cluster),
+        _ => None,
+    }
+}
+
+/// Sends a request to each URL of a member in turn, until one has a result.
+pub(crate) async fn post<Q: Serialize, R: DeserializeOwned>(
+    dialer: &Dialer,
+    urls: &[String],
+    path: &str,
+    body: impl Fn(&str) -> Q,
+) -> Result<R, PeerError> {
+    let mut error = PeerError::silent("", "the member has no URL");
+
+    for url in urls {
+        let (failure, cause) = match exchange(dialer, url, path, &body(url)).await {
+            Ok((200, body, _)) => match serde_json::from_slice(&body) {
+                Ok(response) => return Ok(response),
+                Err(error) => (Failure::Refused, error.to_string()),
+            },
+            Ok((401 | 409, text, _)) => {
+                let text = String::from_utf8_lossy(&text).into_owned();
+                let is_starting = text == Refusal::NotRunning.to_string();
+                (if is_starting { Failure::Starting } else { Failure::Refused }, text)
+            }
+            Ok((404, ..)) => {
+                (Failure::Etcd, "it runs etcd or Norn 0.2, which admit no members".to_owned())
+            }
+            // A proxy responds for a server that is down.
+            Ok((status, ..)) => (Failure::Silent, format!("status {status}")),
+            Err(error) => (Failure::Silent, error.to_string()),
+        };
+
+        // A response at one URL says more than silence at another.
+        if error.failure == Failure::Silent {
+            error = PeerError { url: url.clone(), cause, failure };
+        }
+    }
+
+    Err(error)
+}
+
+pub(crate) async fn query(
+    dialer: &Dialer,
+    config: &MemberConfig,
+    urls: &[String],
+    sender: Sender,
+    origin: Option<&Origin>,
+) -> Result<Report, PeerError> {
+    let query = |url: &str| Query {
+        url: url.to_owned(),
+        token: config.token.clone(),
+        sender,
+        origin: origin.cloned(),
+    };
+
+    post(dialer, urls, QUERY_PATH, query).await
+}

@@ -1,0 +1,85 @@
+//! What a member says about itself, while it runs and before its node is open.
+
+use norn_advice::{Activity, Lineage, Position};
+use norn_node::{Inspection, LogOrigin, Reader};
+
+use super::protocol::{Cluster, Details, Directory, Report};
+use super::survey::absolute;
+use crate::config::MemberConfig;
+use crate::event_loop::Core;
+
+/// The details of a server without data.
+pub(crate) fn details(config: &MemberConfig) -> Details {
+    Details {
+        data_dir: absolute(&config.data_dir),
+        wal_dir: config.wal_dir.as_deref().map(absolute),
+        enables_auth: config.root_password_file().is_some(),
+        ..Details::default()
+    }
+}
+
+/// The cluster of a running member, for the peer `sender`.
+pub(crate) fn own_cluster(core: &Core, sender: u64) -> Cluster {
+    core.with_node(|node| Cluster {
+        id: node.cluster_id(),
+        members: node.members_in_log().iter().cloned().collect(),
+        leader: node.live_leader().unwrap_or(0),
+        term: node.raft().term().0,
+        is_used: node.log_origin() != Some(LogOrigin::Bootstrap) || node.store().current() > 1,
+        has_removed_sender: node.members().is_removed(sender),
+    })
+}
+
+/// The report of a running member, for the peer `sender`.
+pub(crate) fn of_running(core: &Core, config: &MemberConfig, sender: u64) -> Report {
+    let details = core.with_node(|node| {
+        let last = node.raft().last_index();
+        let term = node.raft().term_at(last).map_or(node.applied_term(), |term| term.0);
+
+        Details {
+            position: Position::new(term, last.0),
+            revision: node.store().current(),
+            has_removed_members: node.members().removed().next().is_some(),
+            source: core.history.lineage.borrow().source.clone(),
+            ..details(config)
+        }
+    });
+
+    let directory = Directory::Initialized(own_cluster(core, sender));
+    Report { id: core.transport.id(), directory, details: Some(details) }
+}
+
+/// The report of a member whose node is not open. `None`: its directory is empty.
+pub(crate) fn of_inspected<R: Reader>(
+    inspection: &Inspection<R>,
+    config: &MemberConfig,
+    lineage: &Lineage,
+    activity: Activity,
+) -> Option<Report> {
+    let (id, cluster_id) = inspection.ids()?;
+    let (term, index) = inspection.last_entry()?;
+    let members = inspection.members();
+
+    // A restored database is not imported before the node is opened.
+    let restored_revision = lineage.source.as_ref().map(|source| source.revision);
+    let revision = inspection.revision().or(restored_revision).unwrap_or(0);
+
+    let cluster = Cluster {
+        id: cluster_id,
+        members: members.iter().cloned().collect(),
+        leader: 0,
+        term,
+        is_used: inspection.log_origin() != Some(LogOrigin::Bootstrap) || revision > 1,
+        has_removed_sender: false,
+    };
+    let details = Details {
+        activity,
+        position: Position::new(term, index),
+        revision,
+        has_removed_members: members.removed().next().is_some(),
+        source: lineage.source.clone(),
+        ..details(config)
+    };
+
+    Some(Report { id, directory: Directory::Initialized(cluster), details: Some(details) })
+}

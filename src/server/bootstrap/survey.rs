@@ -1,0 +1,252 @@
+//! Asks the peers what they hold, and puts their responses into a [`Situation`].
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::future::{join, join_all};
+use futures_util::stream::FuturesUnordered;
+use norn_advice::{self as advice, Data, Directory, Mode, Server, Situation};
+use norn_node::Member;
+
+use super::protocol::{self, Failure, MemberList, Origin, PeerError, Report, Sender};
+use crate::config::{AutoMode, MemberConfig};
+use crate::connections::dialer::Dialer;
+use crate::platform::runtime::time;
+
+/// How long a round waits for the other members once a leader has responded, if that is all that
+/// the caller needs. A machine that is down would delay every round by the dial timeout.
+const ROUND_GRACE: Duration = Duration::from_millis(250);
+/// Timeout for each request to a peer that sends no report. Without a leader, one of them hangs.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The advice names a directory after the time, rounded to this. A text that changed every second
+/// would be logged every second.
+const SUFFIX_PERIOD_SECONDS: u64 = 60;
+
+/// The responses of the peers, by name.
+pub(crate) type Round = BTreeMap<String, Result<Report, PeerError>>;
+
+/// The peers that a member is about to query.
+pub(crate) struct Survey<'a> {
+    config: &'a MemberConfig,
+    dialer: &'a Dialer,
+    targets: MemberList,
+    /// The member's own cluster, if it has one.
+    pub(crate) origin: Option<Origin>,
+    /// Whether a round ends soon after a leader has responded.
+    pub(crate) ends_with_leader: bool,
+}
+
+impl<'a> Survey<'a> {
+    /// A survey of the other members in `--initial-cluster`.
+    pub(crate) fn of_list(config: &'a MemberConfig, dialer: &'a Dialer) -> Survey<'a> {
+        let mut targets = config.initial_cluster.clone();
+        targets.remove(&config.name);
+
+        Survey { config, dialer, targets, origin: None, ends_with_leader: false }
+    }
+
+    /// Leaves out the listed peers, whatever is added later.
+    pub(crate) fn skip_listed(&mut self) {
+        self.targets.clear();
+    }
+
+    /// Adds a peer, unless its URLs are already known. Without a name, it is called by its URL.
+    pub(crate) fn add(&mut self, name: &str, urls: &[String]) {
+        let own_urls = own_urls(self.config);
+        let listed = self.config.initial_cluster.values();
+        let mut known = self.targets.values().chain(listed).flatten().chain(&own_urls);
+        let Some(first) = urls.first().filter(|_| !known.any(|url| urls.contains(url))) else {
+            return;
+        };
+
+        let is_taken = name == self.config.name
+            || self.targets.contains_key(name)
+            || self.config.initial_cluster.contains_key(name);
+        let name = if name.is_empty() || is_taken { first } else { name };
+        self.targets.insert(name.to_owned(), urls.to_vec());
+    }
+
+    /// Adds the members other than `own` that the list lacks.
+    pub(crate) fn add_members(&mut self, members: &[advice::Member], own: u64) {
+        for member in members.iter().filter(|member| member.id != own) {
+            self.add(&member.name, &member.peer_urls);
+        }
+    }
+
+    /// Queries all peers at once.
+    pub(crate) async fn query(&self, sender: Sender) -> Round {
+        let mut round = Round::new();
+        let mut pending = FuturesUnordered::new();
+
+        for (name, urls) in &self.targets {
+            round.insert(name.clone(), Err(PeerError::silent(&urls.join(","), "no response")));
+            pending.push(async move {
+                let origin = self.origin.as_ref();
+                (name, protocol::query(self.dialer, self.config, urls, sender, origin).await)
+            });
+        }
+
+        let leads = |report: &Report| report.cluster().is_some_and(|own| own.leader == report.id);
+        loop {
+            let next = if self.ends_with_leader && round.values().flatten().any(leads) {
+                time::timeout(ROUND_GRACE, pending.next()).await.ok().flatten()
+            } else {
+                pending.next().await
+            };
+
+            let Some((name, response)) = next else { return round };
+            round.insert(name.clone(), response);
+        }
+    }
+
+    /// Queries all peers, and finds out what it can about those that send no report.
+    pub(crate) async fn run(&self, own: Directory) -> Situation {
+        let id = match &own {
+            Directory::Data(data) => data.member,
+            _ => 0,
+        };
+        let round = self.query(Sender { id, claims: false }).await;
+
+        self.complete(own, &round).await
+    }
+
+    /// Like [`Survey::situation`], with what etcd's API tells about the peers that have refused.
+    pub(crate) async fn complete(&self, own: Directory, round: &Round) -> Situation {
+        let mut situation = self.situation(own, round);
+
+        let probes =
+            situation.peers.iter_mut().zip(round.values()).map(async |(peer, response)| {
+                if let Err(error @ PeerError { failure: Failure::Refused | Failure::Etcd, .. }) =
+                    response
+                {
+                    peer.directory = self.probe(error).await;
+                }
+            });
+        join_all(probes).await;
+
+        situation
+    }
+
+    /// What a round shows.
+    pub(crate) fn situation(&self, own: Directory, round: &Round) -> Situation {
+        let config = self.config;
+        let mut server = Server::new(&config.name, &own_urls(config), own);
+        server.data_dir = Some(absolute(&config.data_dir));
+        server.wal_dir = config.wal_dir.as_deref().map(absolute);
+
+        let mode = match config.auto_mode() {
+            Some(AutoMode::BootstrapOrJoin) => Mode::Auto,
+            Some(AutoMode::JoinOnly) => Mode::Join,
+            None => Mode::Manual,
+        };
+        let peers = round.iter().map(|(name, response)| self.peer(name, response)).collect();
+
+        let mut situation = Situation::new(mode, server, peers);
+        situation.suffix = time::unix().as_secs() / SUFFIX_PERIOD_SECONDS * SUFFIX_PERIOD_SECONDS;
+        situation
+    }
+
+    fn peer(&self, name: &str, response: &Result<Report, PeerError>) -> Server {
+        let directory = match response {
+            Ok(report) => self.directory(report),
+            Err(error) => match error.failure {
+                Failure::Silent | Failure::Starting => {
+                    Directory::Unknown { cause: error.to_string() }
+                }
+                Failure::Refused | Failure::Etcd => {
+                    Directory::Refused { cause: error.to_string(), has_leader: false }
+                }
+            },
+        };
+
+        let mut peer = Server::new(name, &self.targets[name], directory);
+        peer.is_listed = self.config.initial_cluster.contains_key(name);
+        if let Some(details) = response.as_ref().ok().and_then(|report| report.details.as_ref()) {
+            peer.data_dir = Some(details.data_dir.clone());
+            peer.wal_dir.clone_from(&details.wal_dir);
+        }
+        peer
+    }
+
+    fn directory(&self, report: &Report) -> Directory {
+        let Some(mut data) = data_of(report) else { return Directory::Empty { member: report.id } };
+
+        // A peer may still take this member for its leader, although it has just failed.
+        let leader = report.cluster().map_or(0, |cluster| cluster.leader);
+        let own_urls = own_urls(self.config);
+        let is_own = |member: &advice::Member| member.id == leader && member.is_at(&own_urls);
+        if leader != report.id && data.members.iter().any(is_own) {
+            data.has_leader = false;
+        }
+
+        Directory::Data(data)
+    }
+
+    /// Asks a server that sends no report for its members, and whether it has a leader. The latter
+    /// follows from a request that needs a linearizable read.
+    async fn probe(&self, error: &PeerError) -> Directory {
+        let get = async |path| {
+            let response = self.dialer.get_with_cluster(&error.url, path);
+            let (status, body, cluster) =
+                time::timeout(PROBE_TIMEOUT, response).await.ok()?.ok()?;
+            (status == 200).then_some((body, cluster))
+        };
+        let (members, barrier) = join(get("/members"), get("/downgrade/enabled")).await;
+        let has_leader = barrier.is_some();
+
+        // With etcd's states, members need not have the same token.
+        let is_mistake = error.failure == Failure::Refused && self.config.auto_mode().is_some();
+        let members = members.filter(|_| !is_mistake).and_then(|(json, cluster)| {
+            Some((serde_json::from_slice::<Vec<Member>>(&json).ok()?, cluster))
+        });
+        let Some((members, cluster)) = members else {
+            return Directory::Refused { cause: error.to_string(), has_leader };
+        };
+
+        let at_url = members.iter().find(|member| member.peer_urls.contains(&error.url));
+        let mut data = Data::default();
+        data.cluster = cluster;
+        data.member = at_url.map_or(0, |member| member.id);
+        data.has_leader = has_leader;
+        data.is_used = true;
+        data.members = members.iter().map(Member::describe).collect();
+
+        Directory::Data(data)
+    }
+}
+
+/// The peer URLs of this member, in its list and as it advertises them.
+pub(crate) fn own_urls(config: &MemberConfig) -> Vec<String> {
+    config.initial_cluster.get(&config.name).unwrap_or(&config.advertise_peer_urls).clone()
+}
+
+/// A path that is valid in any working directory.
+pub(crate) fn absolute(path: &Path) -> String {
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    path.to_string_lossy().trim_end_matches('/').to_owned()
+}
+
+/// What a report says about the data. `None`: the server is empty.
+pub(crate) fn data_of(report: &Report) -> Option<Data> {
+    let cluster = report.cluster()?;
+
+    let mut data = Data::default();
+    data.cluster = cluster.id;
+    data.member = report.id;
+    data.has_leader = cluster.leader != 0;
+    data.is_used = cluster.is_used;
+    data.members = cluster.members.iter().map(Member::describe).collect();
+
+    if let Some(details) = &report.details {
+        data.activity = details.activity;
+        data.position = Some(details.position);
+        data.revision = details.revision;
+        data.has_removed_members = details.has_removed_members;
+        data.source.clone_from(&details.source);
+    }
+
+    Some(data)
+}

@@ -1,0 +1,173 @@
+//! Decides whether a member with data may open its node: it may be superseded, removed, a copy, or
+//! a new cluster that must first look for the old one. `docs/internals/membership.md` has the rules.
+
+use norn_advice::{
+    Activity, Directory, Lineage, Member, OVERRIDE_FLAG, Role, Source, advise, find_obstacle,
+};
+use norn_node::{Inspection, LogOrigin};
+
+use crate::bootstrap::BootstrapError;
+use crate::bootstrap::auto::Applicant;
+use crate::bootstrap::auto::holding::{NewCluster, Verdict, survey_as_stopped};
+use crate::bootstrap::protocol::{self, Origin, Report};
+use crate::bootstrap::report;
+use crate::bootstrap::survey::{Survey, data_of, own_urls};
+use crate::config::MemberConfig;
+use crate::connections::dialer::Dialer;
+use crate::log::Log;
+use crate::platform::runtime::disk::Reader;
+
+/// What follows for the start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Admission {
+    Open,
+    /// The record has changed so that the start must begin again.
+    StartOver,
+}
+
+/// A member whose directory has data, before its node is opened.
+pub(super) struct Gate<'a> {
+    pub(super) config: &'a MemberConfig,
+    pub(super) log: &'a Log,
+    pub(super) dialer: &'a Dialer,
+    /// `None` with `new` and `existing`, with which a member never waits.
+    pub(super) applicant: Option<&'a Applicant>,
+    pub(super) inspection: &'a Inspection<Reader>,
+    /// Whether a peer has told this process that its member was removed.
+    pub(super) is_removed: bool,
+}
+
+impl Gate<'_> {
+    /// Waits until the member may start, which may be never. The caller must save `lineage`.
+    pub(super) async fn pass(&self, lineage: &mut Lineage) -> Result<Admission, BootstrapError> {
+        if let Some(applicant) = self.applicant.filter(|_| self.is_removed) {
+            let own = self.report(lineage, Activity::Removed);
+            match applicant.stay_idle(self.dialer, &own, &[]).await {}
+        }
+
+        if self.config.skips_cluster_check() {
+            let text = format!("{OVERRIDE_FLAG} is set: remove it after this start");
+            self.log.warn(&text, &[]);
+
+            lineage.successor = None;
+            lineage.is_expired = false;
+            self.record_force(lineage);
+            return Ok(Admission::Open);
+        }
+
+        self.stop_if_recorded(lineage).await?;
+
+        let is_restored = self.inspection.log_origin() == Some(LogOrigin::Restore);
+        if !is_restored && !self.config.force_new_cluster {
+            if let Some(applicant) = self.applicant {
+                let own = self.report(lineage, Activity::Running);
+                applicant.wait_while_duplicate(self.dialer, &own).await;
+            }
+            return Ok(Admission::Open);
+        }
+
+        if let Some(applicant) = self.applicant {
+            let new = self.new_cluster(lineage);
+
+            if applicant.check_new_cluster(self.dialer, &new).await == Verdict::Expired {
+                match new.without_force {
+                    Some(_) => lineage.has_used_force = true,
+                    None => lineage.is_expired = true,
+                }
+                return Ok(Admission::StartOver);
+            }
+            self.record_force(lineage);
+        }
+
+        if is_restored
+            && self.has_outlived_source(lineage).await
+            && let Some(source) = &mut lineage.source
+        {
+            source.is_superseded = true;
+        }
+        Ok(Admission::Open)
+    }
+
+    fn report(&self, lineage: &Lineage, activity: Activity) -> Report {
+        report::of_inspected(self.inspection, self.config, lineage, activity)
+            .expect("the directory has data")
+    }
+
+    /// Keeps a member from serving that has stopped for good at an earlier start.
+    async fn stop_if_recorded(&self, lineage: &Lineage) -> Result<(), BootstrapError> {
+        let (activity, elsewhere) = match &lineage.successor {
+            Some(successor) => (Activity::Superseded, &successor.peer_urls[..]),
+            None if lineage.is_expired => (Activity::Expired, &[][..]),
+            None => return Ok(()),
+        };
+        let own = self.report(lineage, activity);
+
+        if let Some(applicant) = self.applicant {
+            match applicant.stay_idle(self.dialer, &own, elsewhere).await {}
+        }
+
+        let situation = survey_as_stopped(self.config, self.dialer, &own, elsewhere).await;
+        Err(BootstrapError::Stopped(Box::new(advise(&situation))))
+    }
+
+    fn new_cluster(&self, lineage: &Lineage) -> NewCluster {
+        if !self.config.force_new_cluster {
+            let report = self.report(lineage, Activity::Unchecked);
+            return NewCluster { report, without_force: None };
+        }
+
+        let mut forced = lineage.clone();
+        self.record_force(&mut forced);
+
+        let mut report = self.report(&forced, Activity::Unchecked);
+        if let protocol::Directory::Initialized(cluster) = &mut report.directory {
+            cluster.members.retain(|member| member.id == report.id);
+        }
+
+        NewCluster { report, without_force: Some(self.report(lineage, Activity::Running)) }
+    }
+
+    /// Records the cluster that `--force-new-cluster` is about to leave.
+    fn record_force(&self, lineage: &mut Lineage) {
+        if !self.config.force_new_cluster || self.applicant.is_none() {
+            return;
+        }
+
+        let own = data_of(&self.report(lineage, Activity::Running)).expect("it has data");
+        let is_only_voter = |member: &Member| member.id == own.member && member.role == Role::Voter;
+        if own.members.iter().all(is_only_voter) && lineage.source.is_some() {
+            return;
+        }
+
+        let mut source = Source::default();
+        source.cluster = Some(own.cluster);
+        source.member = Some(own.member);
+        source.position = own.position;
+        source.revision = own.revision;
+        source.members = own.members;
+        lineage.source = Some(source);
+    }
+
+    /// Whether a recovered member has taken over a URL of its source, and none of the other members
+    /// of the source can go on. They need not be listed, so they keep no rehearsal from serving.
+    async fn has_outlived_source(&self, lineage: &Lineage) -> bool {
+        let Some(source @ Source { cluster: Some(cluster), .. }) = &lineage.source else {
+            return false;
+        };
+        if !source.members.iter().any(|member| member.is_at(&own_urls(self.config))) {
+            return false;
+        }
+
+        let mut survey = Survey::of_list(self.config, self.dialer);
+        survey.origin = Some(Origin { cluster: *cluster, url: None });
+
+        // With `auto` and `join`, the list has just been checked.
+        if self.applicant.is_some() {
+            survey.skip_listed();
+        }
+        survey.add_members(&source.members, 0);
+
+        let own = data_of(&self.report(lineage, Activity::Unchecked)).expect("it has data");
+        find_obstacle(&survey.run(Directory::Data(own)).await).is_none()
+    }
+}
