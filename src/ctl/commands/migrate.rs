@@ -103,6 +103,7 @@ pub async fn migrate(c: &Context) -> CommandResult {
         "Added {name} as member {new:x}. Start it now, with an empty data directory and these flags (nornd and etcd have the same):\n"
     );
     println!("{}\n", start_flags(&before, name, &urls));
+    println!("{} Its --initial-cluster must name these members.\n", norn_advice::AUTOMATIC_REJOIN);
     migration.wait_for_start(new).await.map_err(back)?;
     println!("{name} runs. It is copying the data.");
     migration.promote(new).await.map_err(back)?;

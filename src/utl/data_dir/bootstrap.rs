@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use norn_advice::Lineage;
 use norn_command::temporary::{self, Temporary};
 use norn_files::entries::{self, parent};
-use norn_node::{Member, Members, cluster_id};
+use norn_node::{LINEAGE_FILE, Member, Members, cluster_id};
 use norn_proto::etcdserverpb as pb;
 use norn_raft::{
     ConfChange, ConfChangeKind, ConfState, Entry, EntryKind, Index, NodeId, Snapshot, Term, codec,
@@ -134,10 +135,24 @@ fn add_node_entry(member: &Member, index: u64) -> WalEntry {
 /// # Errors
 /// There is already data there. The message is etcd's.
 pub fn check_empty(paths: &DataDirPaths) -> Result<(), BootstrapError> {
+    check_has_only(paths, |_| false)
+}
+
+/// Like [`check_empty`], but accepts earlier members that were moved aside, as the advice says.
+pub(crate) fn check_no_member(paths: &DataDirPaths) -> Result<(), BootstrapError> {
+    check_has_only(paths, |name| name.starts_with("member.old-") || name == "lost+found")
+}
+
+fn check_has_only(
+    paths: &DataDirPaths,
+    is_allowed: fn(&str) -> bool,
+) -> Result<(), BootstrapError> {
     let dir = &paths.data_dir;
     temporary::remove_abandoned(&dir.join("member"));
+
     let is_free = match std::fs::read_dir(dir) {
-        Ok(mut entries) => entries.next().is_none(),
+        Ok(mut entries) => entries
+            .all(|entry| entry.is_ok_and(|entry| is_allowed(&entry.file_name().to_string_lossy()))),
         Err(error) => error.kind() == std::io::ErrorKind::NotFound,
     };
     if !is_free {
@@ -163,8 +178,19 @@ pub fn write_member(
     from: &Database,
     edits: BTreeMap<&str, BucketEdit>,
 ) -> Result<(), BootstrapError> {
+    write_member_with(paths, initial_log, from, edits, None)
+}
+
+/// Like [`write_member`], and records where a new cluster comes from.
+pub(crate) fn write_member_with(
+    paths: &DataDirPaths,
+    initial_log: &InitialLog,
+    from: &Database,
+    edits: BTreeMap<&str, BucketEdit>,
+    lineage: Option<&Lineage>,
+) -> Result<(), BootstrapError> {
     let mut created = Vec::new();
-    let result = build(paths, initial_log, from, edits, &mut created);
+    let result = build(paths, initial_log, from, edits, lineage, &mut created);
     if result.is_err() {
         for dir in created.iter().rev() {
             // This fails for a directory in which another process has created a file meanwhile.
@@ -180,6 +206,7 @@ fn build(
     initial_log: &InitialLog,
     from: &Database,
     edits: BTreeMap<&str, BucketEdit>,
+    lineage: Option<&Lineage>,
     created: &mut Vec<PathBuf>,
 ) -> Result<(), BootstrapError> {
     let member = paths.data_dir.join("member");
@@ -197,6 +224,9 @@ fn build(
     let wal_parent = wal_building.as_ref().unwrap_or(&building).path();
     write_log(&mut LayeredDisk::plain(DataDirPaths::new(wal_parent)), initial_log)?;
     write_snapshot(&mut LayeredDisk::plain(DataDirPaths::new(building.path())), initial_log)?;
+    if let Some(lineage) = lineage {
+        write_lineage(&mut LayeredDisk::plain(DataDirPaths::new(building.path())), lineage)?;
+    }
     sync_dir(&snap_dir)?;
     sync_dir(building.path())?;
     let new_wal = wal_parent.join("wal");
@@ -278,6 +308,17 @@ fn write_snapshot(disk: &mut LayeredDisk, initial_log: &InitialLog) -> Result<()
     let mut ops = Vec::new();
     let body = codec::encode_snapshot(&snapshot);
     snap_file::save(&FileName::new("snap"), SnapName { term, index }, &body, &mut ops);
+    execute_ops(disk, &ops)
+}
+
+fn write_lineage(disk: &mut LayeredDisk, lineage: &Lineage) -> Result<(), BootstrapError> {
+    let file = FileName::new(LINEAGE_FILE);
+    let ops = [
+        DiskOp::Create { file: file.clone() },
+        DiskOp::Write { file: file.clone(), offset: 0, data: lineage.to_json().into() },
+        DiskOp::Sync { file },
+    ];
+
     execute_ops(disk, &ops)
 }
 

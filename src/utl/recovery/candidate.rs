@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use norn_advice::{Position, Source};
 use norn_node::{Member, quorum};
 
 use super::error::RecoveryError;
@@ -92,6 +93,18 @@ impl Candidate {
         known
             .filter(|member| !member.name.is_empty())
             .map_or_else(|| format!("{id:x}"), |member| member.name.clone())
+    }
+
+    /// What a cluster that is made from this copy records about it.
+    pub fn source(&self) -> Source {
+        let mut source = Source::default();
+        source.cluster = self.member.map(|own| own.cluster_id);
+        source.member = self.member.map(|own| own.id);
+        source.position = self.member.map(|_| Position::new(self.term, self.index));
+        source.revision = self.revision;
+        source.members = self.members.iter().map(Member::describe).collect();
+
+        source
     }
 
     /// The member's display name, or "a snapshot".

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use norn_advice::AUTOMATIC_REJOIN;
 use norn_command::exit::{CommandResult, bad_args, failed};
 use norn_command::flags::CommandLine;
 use norn_command::prompt::confirm;
@@ -139,7 +140,7 @@ impl RecoveryPlan<'_> {
         let to = given("data-dir")
             .map(|dir| DataDirPaths { data_dir: dir.into(), wal_dir: wal_dir.clone() });
         match &to {
-            Some(place) => bootstrap::check_empty(place).map_err(command_error)?,
+            Some(place) => bootstrap::check_no_member(place).map_err(command_error)?,
             None if best.member.is_none() && input.salvaged.is_some() => {
                 return bad_args(format!(
                     "{} has no usable WAL: --data-dir must name a directory for the new member",
@@ -231,14 +232,14 @@ impl RecoveryPlan<'_> {
             mark_compacted: self.bump_revision > 0,
         };
         if let Some(place) = &self.to {
-            options.restore(&database, place)?;
+            options.restore_copy(&database, self.best.source(), place)?;
             ownership::log_ownership(place);
             return Ok(None);
         }
         let data_dir = &self.best.path;
         let building = Temporary::dir_beside(&data_dir.join("member"));
         let building = building.map_err(FileError::at(data_dir))?;
-        options.restore(&database, &DataDirPaths::new(building.path()))?;
+        options.restore_copy(&database, self.best.source(), &DataDirPaths::new(building.path()))?;
         if let Some(owner) = Owner::for_files_at(&data_dir.join("member")) {
             owner.chown_recursive(building.path())?;
         }
@@ -258,8 +259,11 @@ impl RecoveryPlan<'_> {
             self.best.members.iter().filter(|one| !self.is_recovered_member(one)).collect();
         others.sort_by(|a, b| a.name.cmp(&b.name));
         if !others.is_empty() {
-            text += "Then add the other members, one after the other. Start each with an empty data directory and these flags \
-                     before you add the next:\n";
+            text += &format!(
+                "Then start the other members. Move the files of each aside first, and keep them \
+                 until you have checked the data.\n{AUTOMATIC_REJOIN}\nOtherwise add them, one after \
+                 the other, and start each with these flags before you add the next:\n"
+            );
         }
         let mut cluster = initial_cluster_entries(&self.name, &self.urls);
         for member in others {

@@ -43,12 +43,13 @@ pub(crate) fn run(line: &CommandLine) -> CommandResult {
     };
     let cluster: Vec<String> = urls.iter().map(|url| format!("{name}={url}")).collect();
     let text = format!(
-        "{}\nThe snapshot is {output}. If a majority of the members is healthy, replace this member instead of restoring.\n\
+        "{}\nThe snapshot is {output}. You may not need it. {}\n\
          To start a new cluster from the snapshot, stop all old members, and run:\n\n  \
          nornutl snapshot restore {output} --data-dir NEW-DIR --name {name} \\\n    \
          --initial-cluster {} --initial-advertise-peer-urls {} \\\n    \
          --initial-cluster-token NEW-TOKEN{bump}\n",
         salvaged.report,
+        norn_advice::Remedy::Replace.summary(),
         cluster.join(","),
         urls.join(","),
         output = output.display(),

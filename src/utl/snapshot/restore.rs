@@ -5,6 +5,7 @@ use std::num::TryFromIntError;
 use std::ops::ControlFlow;
 use std::path::Path;
 
+use norn_advice::{Lineage, Source};
 use norn_mvcc::Revision;
 use norn_node::{Member, Members};
 use norn_storage::bbolt::BoltError;
@@ -68,6 +69,24 @@ impl RestoreOptions<'_> {
         from: &Database,
         to: &DataDirPaths,
     ) -> Result<RestoredMember, RestoreError> {
+        let mut source = Source::default();
+        source.members = from.members()?.iter().map(Member::describe).collect();
+        source.revision = last_revision(from)?;
+
+        self.restore_copy(from, source, to)
+    }
+
+    /// Like [`RestoreOptions::restore`], for a database whose `source` is known, because it was
+    /// exported from a member's directory.
+    ///
+    /// # Errors
+    /// As for [`RestoreOptions::restore`].
+    pub fn restore_copy(
+        &self,
+        from: &Database,
+        source: Source,
+        to: &DataDirPaths,
+    ) -> Result<RestoredMember, RestoreError> {
         let member = |(name, urls): (&String, &Vec<String>)| {
             Member::new(name, urls.clone(), self.token, None)
         };
@@ -98,7 +117,11 @@ impl RestoreOptions<'_> {
             meta = meta.put("scheduledCompactRev", key);
         }
         edits.insert("meta", meta);
-        bootstrap::write_member(to, &initial_log, from, edits)?;
+
+        let mut lineage = Lineage::new(initial_log.cluster_id);
+        lineage.source = Some(source);
+        bootstrap::write_member_with(to, &initial_log, from, edits, Some(&lineage))?;
+
         Ok(RestoredMember { id: initial_log.id, cluster_id: initial_log.cluster_id, members })
     }
 }

@@ -3,7 +3,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use futures_util::future::{join, join_all, join3};
+use futures_util::future::{join, join_all, join3, join4};
+use norn_advice::Advice;
 use norn_client::method::{self, Method};
 use norn_client::{Code, Error, EtcdError};
 use norn_command::exit::{self, CommandError, CommandResult};
@@ -119,7 +120,7 @@ impl Probe {
 
     async fn sample_again(&mut self) {
         let first = &self.member.first;
-        let (status, metrics, unready) = join3(
+        let (status, metrics, unready, advice) = join4(
             async {
                 first.status()?;
                 status(&self.client).await
@@ -133,9 +134,14 @@ impl Probe {
                 self.member.waits_for()?;
                 readiness(self.anonymous.config(), &self.member.endpoint).await.1.ok()
             },
+            async {
+                let serves_http = first.metrics.is_ok() || self.member.waits_for().is_some();
+                if serves_http { advice(&self.anonymous).await } else { None }
+            },
         )
         .await;
         self.member.second = Sample { status, metrics };
+        self.member.advice = advice;
         if let Some(unready) = unready {
             self.member.unready = Ok(unready);
         }
@@ -157,6 +163,7 @@ impl Member {
         let reason = Unavailable::new("its endpoint is a proxy or a load balancer");
         (self.first.metrics, self.second.metrics) = (Err(reason.clone()), Err(reason.clone()));
         self.unready = Err(reason);
+        self.advice = None;
     }
 
     fn is_at(&self, url: &str) -> bool {
@@ -199,6 +206,12 @@ async fn metrics(client: &Client) -> Observed<Metrics> {
         Some(_) => Ok(metrics),
         None => Err(Unavailable::new("this endpoint does not serve the metrics of a member")),
     }
+}
+
+/// The member's own advice. It needs neither a login nor a leader. etcd has none.
+async fn advice(client: &Client) -> Option<Advice> {
+    let page = client.http_get("/norn/advice").await.ok()?;
+    serde_json::from_str(&page).ok()?
 }
 
 async fn within<T>(config: &Config, step: impl Future<Output = Observed<T>>) -> Observed<T> {
@@ -257,6 +270,7 @@ fn with_http_of(mut member: Member, other: Member) -> Member {
         member.first.metrics = other.first.metrics;
         member.second.metrics = other.second.metrics;
         member.unready = other.unready;
+        member.advice = other.advice;
     }
     member
 }
@@ -272,8 +286,9 @@ async fn hashes(
     let hash = async |client| {
         if size > Some(HASHED_BYTES_MAX) {
             return Err(Unavailable(format!(
-                "a hash would read more than {}; run `nornctl endpoint hashkv --cluster`",
-                go::format_size(HASHED_BYTES_MAX)
+                "a hash would read more than {}; run `nornctl endpoint hashkv --cluster --rev {}`",
+                go::format_size(HASHED_BYTES_MAX),
+                request.revision
             )));
         }
         if cluster.serving().count() < 2 {

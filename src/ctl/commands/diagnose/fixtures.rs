@@ -51,6 +51,7 @@ pub(super) fn healthy() -> Cluster {
             first: sample.clone(),
             second: sample,
             unready: Ok(Vec::new()),
+            advice: None,
             certificate_expiry: Ok(Some(100 * NOW)),
             load: Ok(TopResponse { duration_us: 1_000_000, hosts, ..Default::default() }),
             hash: Ok(pb::HashKvResponse { hash: 7, ..Default::default() }),

@@ -58,7 +58,7 @@ fn findings(report: &Report) -> String {
              <p>{2} <small>Runbook: <code>{3}</code></small></p></article>\n",
             finding.severity.name(),
             escape(&finding.summary),
-            escape(finding.problem.remedy),
+            escape(&finding.remedy),
             finding.problem.runbook,
         )
     });

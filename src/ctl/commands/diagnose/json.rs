@@ -22,7 +22,7 @@ pub(super) fn render(cluster: &Cluster, report: &Report) -> Value {
             "code": finding.problem.code,
             "severity": finding.severity.name(),
             "summary": finding.summary,
-            "remedy": finding.problem.remedy,
+            "remedy": finding.remedy,
             "runbook": finding.problem.runbook,
         })
     });

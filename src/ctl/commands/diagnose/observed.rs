@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use norn_advice::{Advice, Remedy};
 use norn_proto::etcdserverpb as pb;
 use norn_proto::nornpb::TopResponse;
 
@@ -43,6 +44,9 @@ pub(super) struct Member {
     pub second: Sample,
     /// The checks that fail in `/readyz`, such as `membership failed: ...`.
     pub unready: Observed<Vec<String>>,
+    /// What a Norn member concludes from the reports of its peers. `None`: all is well, or it has
+    /// not said.
+    pub advice: Option<Advice>,
     /// When the certificate chain of the endpoint expires, in Unix time. `None`: it has no TLS.
     pub certificate_expiry: Observed<Option<i64>>,
     pub load: Observed<TopResponse>,
@@ -191,6 +195,7 @@ impl Member {
             first: Sample::unavailable(reason),
             second: Sample::unavailable(reason),
             unready: Err(reason.clone()),
+            advice: None,
             certificate_expiry: Err(reason.clone()),
             load: Err(reason.clone()),
             hash: Err(reason.clone()),
@@ -221,6 +226,11 @@ impl Member {
     /// Why a member with automatic membership serves no clients.
     pub fn waits_for(&self) -> Option<&str> {
         self.unready.iter().flatten().find_map(|line| line.strip_prefix("membership failed: "))
+    }
+
+    /// The member's advice, if it asks anything of the operator.
+    pub fn instruction(&self) -> Option<&Advice> {
+        self.advice.as_ref().filter(|advice| advice.remedy != Remedy::Wait)
     }
 
     pub fn role(&self) -> &'static str {

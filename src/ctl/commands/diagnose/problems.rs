@@ -1,15 +1,18 @@
 //! The problems that the checks can find, each with its remedy and its section of the manual.
 
+use norn_advice::Remedy;
+
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Problem {
     /// Scripts match it, so it must not change.
     pub code: &'static str,
     pub runbook: &'static str,
+    /// The remedy in general terms. A finding may have one that fits the cluster.
     pub remedy: &'static str,
 }
 
 macro_rules! problems {
-    ($($name:ident: $code:literal, $runbook:literal, $remedy:literal;)*) => {
+    ($($name:ident: $code:literal, $runbook:literal, $remedy:expr;)*) => {
         $(pub(super) const $name: Problem =
             Problem { code: $code, runbook: concat!("docs/", $runbook), remedy: $remedy };)*
         #[cfg(test)]
@@ -20,22 +23,26 @@ macro_rules! problems {
 problems! {
     MEMBER_DOWN: "member-down", "operating/runbooks.md#a-member-is-down",
         "Read the end of its log, and start or restart it. If its data is lost, replace it.";
+    JOINING: "member-joining", "operating/runbooks.md#a-member-lags",
+        "Wait until it has received the data.";
+    TWO_CLUSTERS: "two-clusters", "operating/runbooks.md#two-clusters-have-met",
+        Remedy::ChooseCluster.summary();
     UNREACHABLE: "endpoint-unreachable", "operating/runbooks.md#a-member-is-down",
         "Check the address, the TLS flags, firewalls, and that the process is running.";
     UNSTARTED: "member-unstarted", "reference/manual-membership.md#add-a-member",
         "Start the member, or remove it with `nornctl member remove`.";
     WAITING: "member-waiting", "operating/runbooks.md#members-wait",
-        "Start the members that it waits for, and check that their volumes are mounted.";
+        Remedy::Wait.summary();
     UNREADY: "member-unready", "operating/runbooks.md#a-member-lags",
         "Read the member's log, and check its disk and its connection to the leader.";
-    FOREIGN: "foreign-member", "operating/runbooks.md#endpoints-of-different-clusters",
+    FOREIGN: "foreign-member", "operating/runbooks.md#two-clusters-have-met",
         "Correct --endpoints. If the server should be a member, stop it and save its data first.";
     DISCONNECTED: "peers-disconnected", "operating/runbooks.md#there-is-no-leader",
         "Check the peer URLs, firewalls and peer certificates between these members.";
     NO_QUORUM: "no-quorum", "operating/backup.md#recover-from-quorum-loss",
-        "Start the missing voters with their data. If it is lost, run `nornutl recover`.";
+        Remedy::StartMembers.summary();
     NO_LEADER: "no-leader", "operating/runbooks.md#there-is-no-leader",
-        "Check that a majority of the voters runs, and that they reach each other's peer URLs.";
+        Remedy::RepairConnections.summary();
     ELECTIONS: "frequent-elections", "operating/runbooks.md#writes-are-slow",
         "Unless restarts or move-leader explain them, check the disks, CPU limits and network.";
     LAG: "member-lags", "operating/runbooks.md#a-member-lags",
@@ -47,7 +54,7 @@ problems! {
     NOSPACE: "alarm-nospace", "operating/runbooks.md#an-alarm-is-raised",
         "Free space on full disks. At the quota, delete keys, compact, defragment and disarm.";
     CORRUPT: "alarm-corrupt", "operating/runbooks.md#data-inconsistency",
-        "Keep a copy of the member's directory, replace the member, and disarm the alarm.";
+        "Compare the hashes first: the alarm may name an intact member. Then disarm the alarm.";
     QUOTA: "quota-nearly-used", "operating/runbooks.md#find-what-fills-the-database",
         "Delete keys and compact, or raise --quota-backend-bytes.";
     FRAGMENTED: "needs-defrag", "operating/runbooks.md#an-alarm-is-raised",
@@ -67,7 +74,7 @@ problems! {
     TLS_FILE: "tls-file-unusable", "operating/runbooks.md#a-certificate-expires",
         "Repair the file before the member restarts. Its log has the error.";
     HASHES: "hashes-differ", "operating/runbooks.md#data-inconsistency",
-        "Keep a copy of the directory of the member that differs, and replace that member.";
+        "Without a majority that agrees, save a snapshot of each member, and compare their keys.";
     HEAVY_CLIENT: "heavy-client", "operating/runbooks.md#find-a-heavy-client",
         "Confirm it with `nornctl top --cluster`, then stop or fix the client.";
     LARGE_PREFIX: "large-prefix", "operating/runbooks.md#find-what-fills-the-database",

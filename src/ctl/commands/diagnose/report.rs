@@ -23,6 +23,7 @@ pub(super) struct Finding {
     pub severity: Severity,
     pub problem: &'static Problem,
     pub summary: String,
+    pub remedy: String,
 }
 
 /// A part of a check that could not run.
@@ -42,7 +43,19 @@ pub(super) struct Outcome {
 
 impl Outcome {
     pub fn find(&mut self, severity: Severity, problem: &'static Problem, summary: String) {
-        self.findings.push(Finding { severity, problem, summary: printable(&summary) });
+        self.advise(severity, problem, &summary, problem.remedy);
+    }
+
+    /// Like [`Outcome::find`], with a remedy that fits this cluster.
+    pub fn advise(
+        &mut self,
+        severity: Severity,
+        problem: &'static Problem,
+        summary: &str,
+        remedy: &str,
+    ) {
+        let (summary, remedy) = (printable(summary), printable(remedy));
+        self.findings.push(Finding { severity, problem, summary, remedy });
     }
 
     pub fn skip(&mut self, member: Option<&Member>, reason: &Unavailable) {

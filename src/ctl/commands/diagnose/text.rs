@@ -1,17 +1,19 @@
 //! The report for a terminal.
 
-use super::report::{Report, Skip};
+use super::report::{Finding, Report, Skip};
 
 pub(super) fn render(report: &Report) -> String {
     let mut text = String::new();
     // Findings on several members often share a remedy.
-    for group in report.findings().chunk_by(|(_, a), (_, b)| a.problem == b.problem) {
+    for group in
+        report.findings().chunk_by(|(_, a), (_, b)| a.problem == b.problem && a.remedy == b.remedy)
+    {
         for (check, finding) in group {
             let severity = finding.severity.name().to_ascii_uppercase();
             text += &format!("{severity} {check}: {}\n", finding.summary);
         }
-        let problem = group[0].1.problem;
-        text += &format!("  Remedy:  {}\n  Runbook: {}\n\n", problem.remedy, problem.runbook);
+        let Finding { problem, remedy, .. } = group[0].1;
+        text += &format!("  Remedy:  {remedy}\n  Runbook: {}\n\n", problem.runbook);
     }
     // A member that is down is skipped by most checks.
     let mut skips: Vec<(&Skip, Vec<&str>)> = Vec::new();

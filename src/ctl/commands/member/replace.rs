@@ -10,12 +10,13 @@ mod probe;
 
 use std::time::{Duration, Instant};
 
+use norn_advice::{AUTOMATIC_REJOIN, Remedy};
 use norn_client::{Client, Code, Error, EtcdError, Member, method};
 use norn_command::exit::{self, CommandError, CommandResult, bad_args, failed};
 use norn_go as go;
 use norn_proto::etcdserverpb as pb;
 
-use self::plan::{Plan, RECOVER_HINT, ReplaceArgs, Replacement, label, same_urls};
+use self::plan::{Plan, ReplaceArgs, Replacement, label, same_urls};
 use self::probe::Probes;
 use crate::commands::leader::client_of_leader;
 use crate::connect::Config;
@@ -85,7 +86,8 @@ fn parse_request(c: &Context) -> CommandResult<ReplaceArgs> {
 
 fn no_quorum_hint() -> String {
     format!(
-        "Nothing was changed. --endpoints must name a running member. If the cluster has lost its quorum, {RECOVER_HINT}."
+        "Nothing was changed. --endpoints must name a running member of a cluster with a quorum. {}",
+        Remedy::StartMembers.summary()
     )
 }
 
@@ -183,13 +185,14 @@ impl ReplacementSteps {
             let disarm = async || Ok(alarms::disarm(&self.client, id).await?);
             self.retry("disarming the old member's alarms", disarm).await?;
         }
-        let add = async || self.add(&replacement.peer_urls).await;
+        let add = async || self.add(&replacement.peer_urls, replacement.is_voter).await;
         let (learner, members) = self.retry("adding the learner", add).await?;
         let id = learner.id;
         println!("The replacement is member {id:x}.");
         if learner.name.is_empty() {
+            println!("{AUTOMATIC_REJOIN}");
             println!(
-                "Start it with an empty data directory (and --wal-dir), its usual flags, and these:\n"
+                "Start any other with an empty data directory (and --wal-dir), its usual flags, and these:\n"
             );
             println!("{}\n", start_flags(&members, id, &replacement));
         }
@@ -238,16 +241,24 @@ impl ReplacementSteps {
         Ok(())
     }
 
-    /// Returns the learner, and all members including it.
-    async fn add(&self, urls: &[String]) -> Result<(Member, Vec<Member>), StepError> {
+    /// Returns the new member, and all members including it.
+    async fn add(
+        &self,
+        urls: &[String],
+        is_voter: bool,
+    ) -> Result<(Member, Vec<Member>), StepError> {
         let mut members = self.client.members().await?;
         if let Some(added) = members.iter().find(|member| same_urls(&member.peer_urls, urls)) {
             return Ok((added.clone(), members));
         }
         let urls: Vec<&str> = urls.iter().map(String::as_str).collect();
-        let learner = self.client.add_learner(&urls).await?;
-        members.push(learner.clone());
-        Ok((learner, members))
+        let added = match is_voter {
+            true => self.client.add_member(&urls).await?,
+            false => self.client.add_learner(&urls).await?,
+        };
+
+        members.push(added.clone());
+        Ok((added, members))
     }
 
     async fn promote(&self, id: u64, name: Option<&str>) -> Result<Member, StepError> {
@@ -255,11 +266,11 @@ impl ReplacementSteps {
         let Some(learner) = members.into_iter().find(|member| member.id == id) else {
             return Err(StepError::Permanent(format!("member {id:x} has been removed meanwhile")));
         };
-        if !learner.is_learner {
-            return Ok(learner);
-        }
         if learner.name.is_empty() {
             return Err(StepError::Transient(format!("member {id:x} has not started yet")));
+        }
+        if !learner.is_learner {
+            return Ok(learner);
         }
         if let Some(name) = name.filter(|name| *name != learner.name) {
             return Err(StepError::Permanent(format!(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use norn_advice::Remedy;
 use norn_go::format_duration;
 
 use super::{each_member, labels};
@@ -27,14 +28,30 @@ pub(super) fn leader(cluster: &Cluster, out: &mut Outcome) {
     let voters = cluster.members.iter().filter(|member| member.is_voter()).count();
     let serving = cluster.serving().filter(|member| member.is_voter()).count();
     let quorum = voters / 2 + 1;
-    if led.is_empty() && voters > 0 && serving < quorum {
+
+    let has_lost_quorum = led.is_empty() && voters > 0 && serving < quorum;
+    let found = if has_lost_quorum {
         let summary = format!(
             "there is no leader: a quorum is {quorum} of {voters} voters, and {serving} can vote"
         );
-        out.find(Critical, &problems::NO_QUORUM, summary);
+        Some((&problems::NO_QUORUM, summary))
     } else if !leaderless.is_empty() {
-        let summary = format!("no leader is known to {}", labels(leaderless));
-        out.find(Critical, &problems::NO_LEADER, summary);
+        let summary = format!("no leader is known to {}", labels(leaderless.iter().copied()));
+        Some((&problems::NO_LEADER, summary))
+    } else {
+        None
+    };
+
+    // A member reaches its peers, and sees their logs, also where this command does not.
+    match (found, leaderless.iter().find_map(|member| member.instruction())) {
+        (Some((problem, summary)), Some(advice)) => {
+            let is_lost = matches!(advice.remedy, Remedy::Recover | Remedy::FindDirectory);
+            let problem = if is_lost { &problems::NO_QUORUM } else { problem };
+            let summary = format!("{summary}: {}", advice.finding);
+            out.advise(Critical, problem, &summary, &advice.instruction);
+        }
+        (Some((problem, summary)), None) => out.find(Critical, problem, summary),
+        (None, _) => {}
     }
 
     let mut most: Option<(f64, f64, &Member)> = None;
@@ -89,11 +106,31 @@ fn compare_revisions(cluster: &Cluster, out: &mut Outcome) {
         }
     }
     for (index, revisions) in by_index.into_iter().filter(|(_, revisions)| revisions.len() > 1) {
+        let remedy = remedy_for_groups(cluster, revisions.values());
         let each = revisions.into_iter().map(|(at, all)| format!("{at} on {}", labels(all)));
         let each = Vec::from_iter(each).join("; ");
         let summary = format!("the revisions after log entry {index} differ: {each}");
-        out.find(Critical, &problems::HASHES, summary);
+        out.advise(Critical, &problems::HASHES, &summary, &remedy);
     }
+}
+
+/// The remedy for members that fall into groups with different data. Only those that differ from a
+/// majority of the voters are named.
+fn remedy_for_groups<'a>(
+    cluster: &Cluster,
+    groups: impl Iterator<Item = &'a Vec<&'a Member>>,
+) -> String {
+    let count_voters = |group: &[&Member]| group.iter().filter(|member| member.is_voter()).count();
+    let voters = cluster.members.iter().filter(|member| member.is_voter()).count();
+
+    let (majority, others): (Vec<_>, Vec<_>) =
+        groups.partition(|group| count_voters(group) > voters / 2);
+    if majority.is_empty() {
+        return problems::HASHES.remedy.to_owned();
+    }
+
+    let differing = labels(others.into_iter().flatten().copied());
+    format!("A majority agrees, and differs from {differing}. {}", Remedy::Replace.summary())
 }
 
 fn compare_hashes(cluster: &Cluster, out: &mut Outcome) {
@@ -114,7 +151,8 @@ fn compare_hashes(cluster: &Cluster, out: &mut Outcome) {
             let each = group.iter().map(|(hash, all)| format!("{hash} on {}", labels(all.clone())));
             let each = Vec::from_iter(each).join("; ");
             let summary = format!("the hashes at one revision differ: {each}");
-            out.find(Critical, &problems::HASHES, summary);
+            let remedy = remedy_for_groups(cluster, group.values());
+            out.advise(Critical, &problems::HASHES, &summary, &remedy);
         } else if is_split || members.len() == 1 {
             let reason = "the others have no hash, or another compacted revision or version";
             members.into_iter().for_each(|m| out.skip(Some(m), &Unavailable::new(reason)));

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use norn_advice::Remedy;
+
 use super::{each_member, labels};
 use crate::commands::diagnose::observed::{Cluster, Member, Observed};
 use crate::commands::diagnose::problems;
@@ -11,10 +13,18 @@ use crate::commands::diagnose::report::Severity::{Critical, Warning};
 pub(super) fn members(cluster: &Cluster, out: &mut Outcome) {
     for member in &cluster.members {
         let name = member.label();
-        if member.endpoint.is_empty() {
-            out.find(Warning, &problems::UNSTARTED, format!("{name} was added, but never started"));
+        if let Some(advice) = member.instruction().filter(|_| has_met_other_cluster(member)) {
+            let summary = format!("{name} reports: {}", advice.finding);
+            out.advise(Critical, &problems::TWO_CLUSTERS, &summary, &advice.instruction);
+        } else if member.endpoint.is_empty() {
+            unstarted(cluster, member, out);
         } else if let Some(reason) = member.waits_for() {
-            out.find(Critical, &problems::WAITING, format!("{name} serves no clients: {reason}"));
+            let (reason, remedy) = match member.instruction() {
+                Some(advice) => (advice.finding.as_str(), advice.instruction.as_str()),
+                None => (reason, problems::WAITING.remedy),
+            };
+            let summary = format!("{name} serves no clients: {reason}");
+            out.advise(Critical, &problems::WAITING, &summary, remedy);
         } else if !member.responds() {
             unresponsive(cluster, member, out);
         } else if let Some((id, own)) = cluster.foreign_id(member).zip(cluster.id()) {
@@ -27,6 +37,21 @@ pub(super) fn members(cluster: &Cluster, out: &mut Outcome) {
                 }
             }
         }
+    }
+}
+
+fn has_met_other_cluster(member: &Member) -> bool {
+    member.advice.as_ref().is_some_and(|advice| advice.remedy == Remedy::ChooseCluster)
+}
+
+/// A member publishes its URLs only after it has received the data, which may take long.
+fn unstarted(cluster: &Cluster, member: &Member, out: &mut Outcome) {
+    let name = member.label();
+
+    if cluster.serving().any(|peer| peer.is_connected_to(member) == Ok(true)) {
+        out.find(Warning, &problems::JOINING, format!("{name} is connected, and is catching up"));
+    } else {
+        out.find(Warning, &problems::UNSTARTED, format!("{name} was added, but never started"));
     }
 }
 
@@ -46,7 +71,14 @@ fn unresponsive(cluster: &Cluster, member: &Member, out: &mut Outcome) {
         out.find(Warning, &problems::UNREACHABLE, summary);
     } else {
         let severity = if member.is_voter() { Critical } else { Warning };
-        out.find(severity, &problems::MEMBER_DOWN, summary);
+
+        // Without a leader nothing can be replaced, and this member's data may be the newest.
+        let has_leader = cluster.serving().any(|peer| peer.second.has_leader() == Ok(true));
+        let remedy = match has_leader {
+            true => problems::MEMBER_DOWN.remedy,
+            false => "Read the end of its log, and start or restart it. Keep its files.",
+        };
+        out.advise(severity, &problems::MEMBER_DOWN, &summary, remedy);
     }
 }
 

@@ -1,4 +1,5 @@
 use norn_proto::etcdserverpb as pb;
+use serde_json::json;
 
 use super::run;
 use crate::commands::diagnose::fixtures::{Change, NOW, healthy, hide, set, stop};
@@ -31,6 +32,11 @@ fn old_fsyncs(cluster: &mut Cluster, slow: u32) {
     cluster.members[1].first = cluster.members[1].second.clone();
 }
 
+fn advice(code: &str) -> Option<norn_advice::Advice> {
+    let advice = json!({"code": code, "member": "n2", "finding": "what n2 knows", "remedy": "Act"});
+    serde_json::from_value(advice).unwrap()
+}
+
 fn lose_two_volumes(cluster: &mut Cluster) {
     for at in [0, 2] {
         stop(cluster, at);
@@ -43,7 +49,25 @@ fn lose_two_volumes(cluster: &mut Cluster) {
 const CASES: &[(Change, &[&str])] = &[
     (|c| stop(c, 2), &["critical member-down n3 does not respond at http://n3:1: connection ref"]),
     (|c| hide(&mut c.members[2]), &["warning endpoint-unreachable n3"]),
-    (|c| c.members[2].endpoint.clear(), &["warning member-unstarted n3"]),
+    (|c| c.members[2].endpoint.clear(), &["warning member-joining n3"]),
+    (
+        |c| {
+            stop(c, 2);
+            c.members[2].endpoint.clear();
+        },
+        &["warning member-unstarted n3"],
+    ),
+    (
+        |c| c.members[1].advice = advice("choose-cluster"),
+        &["critical two-clusters n2 reports: what n2 knows"],
+    ),
+    (
+        |c| {
+            status(c).leader = 0;
+            c.members[1].advice = advice("recover");
+        },
+        &["critical no-quorum no leader is known to n2: what n2 knows"],
+    ),
     (
         lose_two_volumes,
         &[
@@ -249,4 +273,18 @@ fn check_that_could_not_run_has_not_passed() {
 fn nothing_passes_without_the_member_list() {
     let cluster = Cluster { listing: Err(Unavailable::new("permission denied")), ..healthy() };
     assert!(run(&cluster).0.iter().all(|outcome| outcome.status() == "skipped"));
+}
+
+#[test]
+fn only_a_member_that_differs_from_a_majority_is_to_be_replaced() {
+    let remedy = |hashes: [u32; 3]| {
+        let mut cluster = healthy();
+        for (member, hash) in cluster.members.iter_mut().zip(hashes) {
+            member.hash.as_mut().unwrap().hash = hash;
+        }
+        run(&cluster).findings()[0].1.remedy.clone()
+    };
+
+    assert!(remedy([7, 7, 8]).starts_with("A majority agrees, and differs from n3."));
+    assert!(!remedy([7, 8, 9]).contains("replace"));
 }

@@ -9,10 +9,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use norn_advice::Remedy;
 use norn_client::Member;
-
-pub(super) const RECOVER_HINT: &str =
-    "use `nornutl recover` to make a new cluster from the data that is left";
 
 /// Fewest hexadecimal digits of an argument that counts as the ID of a removed member rather than a
 /// name such as `c`. IDs are 64-bit hashes, of which one in a million is shorter.
@@ -53,6 +51,14 @@ pub(super) struct Replacement {
     /// `None`: the old member's name is unknown, and any name is accepted.
     pub name: Option<String>,
     pub peer_urls: Vec<String>,
+    /// Whether it is added as a voter, because standbys take all the places for learners.
+    pub is_voter: bool,
+}
+
+impl Replacement {
+    fn new(remove: Option<Member>, name: Option<String>, peer_urls: Vec<String>) -> Replacement {
+        Replacement { remove, name, peer_urls, is_voter: false }
+    }
 }
 
 /// Why nothing is changed. Members are given by their [`label`].
@@ -94,12 +100,14 @@ impl fmt::Display for Refusal {
                  interrupted run has removed {target}, add its replacement with `nornctl member add --learner`, and run this again"
             ),
             Refusal::TooFewVoters(voters) => {
-                write!(f, "a cluster of {voters} has no quorum without this member; {RECOVER_HINT}")
+                let remedy = Remedy::StartMembers.summary();
+                write!(f, "a cluster of {voters} has no quorum without this member. {remedy}")
             }
             Refusal::NoQuorum { running, needed } => write!(
                 f,
                 "a quorum needs {needed} other voting members, and {running} responded at their client URLs or at \
-                 --endpoints. Start the others. If they are lost, {RECOVER_HINT}"
+                 --endpoints. {}",
+                Remedy::StartMembers.summary()
             ),
             Refusal::Running(member) => {
                 write!(f, "member {member} is running; stop it first if it is to be replaced")
@@ -172,12 +180,12 @@ pub(super) fn decide(
 ) -> Result<Plan, Refusal> {
     check_size(request, members)?;
     let cluster = ClusterView { members, liveness };
-    let plan = match request.find(members)? {
+    let mut plan = match request.find(members)? {
         Some(learner) if learner.is_learner => plan_for_learner(request, learner)?,
         Some(voter) => plan_for_voter(request, voter, &cluster)?,
         None => plan_after_removal(request, &cluster)?,
     };
-    if let Plan::Replace(replacement) = &plan {
+    if let Plan::Replace(replacement) = &mut plan {
         cluster.check(replacement, request.learners_max)?;
     }
     Ok(plan)
@@ -188,7 +196,7 @@ pub(super) fn decide(
 fn plan_for_learner(request: &ReplaceArgs, learner: &Member) -> Result<Plan, Refusal> {
     if request.name.is_some() && same_urls(&request.peer_urls, &learner.peer_urls) {
         let (name, peer_urls) = (request.name.clone(), learner.peer_urls.clone());
-        return Ok(Plan::Replace(Replacement { remove: None, name, peer_urls }));
+        return Ok(Plan::Replace(Replacement::new(None, name, peer_urls)));
     }
     Err(Refusal::Learner {
         member: label(learner),
@@ -215,7 +223,7 @@ fn plan_for_voter(
         Liveness::Connected if !has_started => Err(Refusal::Running(label(member))),
         Liveness::Connected if !is_by_id => Err(Refusal::MayBeRunning(label(member))),
         Liveness::Connected | Liveness::Down => {
-            Ok(Plan::Replace(Replacement { remove: Some(member.clone()), name, peer_urls }))
+            Ok(Plan::Replace(Replacement::new(Some(member.clone()), name, peer_urls)))
         }
     }
 }
@@ -230,6 +238,10 @@ fn plan_after_removal(request: &ReplaceArgs, cluster: &ClusterView<'_>) -> Resul
         request.name.clone().or_else(|| request.removed_id().is_none().then(|| target.clone()));
     let is_failed_voter = |member: &&Member| !member.is_learner && !cluster.is_running(member);
     match cluster.members.iter().find(|member| same_urls(&member.peer_urls, &peer_urls)) {
+        // An interrupted run has added it as a voter.
+        Some(voter) if !voter.is_learner && voter.name.is_empty() => {
+            Ok(Plan::Replace(Replacement::new(None, name, peer_urls)))
+        }
         Some(voter) if !voter.is_learner => {
             let has_name = name.is_none_or(|name| name == voter.name);
             match has_name && cluster.is_running(voter) {
@@ -240,7 +252,7 @@ fn plan_after_removal(request: &ReplaceArgs, cluster: &ClusterView<'_>) -> Resul
         learner => match (learner, cluster.members.iter().find(is_failed_voter)) {
             // The argument may be a typo for this voter, and the cluster would grow.
             (None, Some(voter)) => Err(Refusal::OtherVoterDown { target, voter: label(voter) }),
-            _ => Ok(Plan::Replace(Replacement { remove: None, name, peer_urls })),
+            _ => Ok(Plan::Replace(Replacement::new(None, name, peer_urls))),
         },
     }
 }
@@ -259,8 +271,9 @@ impl ClusterView<'_> {
         matches!(self.liveness(member), Liveness::Running | Liveness::CorruptAlarm)
     }
 
-    /// Checks before the first step that the later ones can succeed.
-    fn check(&self, replacement: &Replacement, learners_max: usize) -> Result<(), Refusal> {
+    /// Checks before the first step that the later ones can succeed, and decides whether the
+    /// replacement begins as a learner.
+    fn check(&self, replacement: &mut Replacement, learners_max: usize) -> Result<(), Refusal> {
         let voters = || self.members.iter().filter(|member| !member.is_learner);
         let running = voters().filter(|member| self.is_running(member)).count();
         let needed = voters().count() / 2 + 1;
@@ -282,9 +295,17 @@ impl ClusterView<'_> {
         }
         let is_added = replacement.remove.is_none() && self.members.iter().any(is_replaced);
         let learners = others().filter(|member| member.is_learner).count();
-        if !is_added && learners >= learners_max {
+        if is_added || learners < learners_max {
+            return Ok(());
+        }
+
+        // A voter counts towards the quorum before it runs, so the others must be one by themselves.
+        let voters_after = others().filter(|member| !member.is_learner).count() + 1;
+        if running <= voters_after / 2 {
             return Err(Refusal::LearnerLimit(learners));
         }
+
+        replacement.is_voter = true;
         Ok(())
     }
 }
@@ -319,7 +340,8 @@ mod tests {
         let name = args.next().map(String::from);
         match decide(&ReplaceArgs { target, name, peer_urls, learners_max }, &all, &liveness) {
             Ok(Plan::Nothing(_)) => "nothing".to_owned(),
-            Ok(Plan::Replace(Replacement { remove, peer_urls, .. })) => match remove {
+            Ok(Plan::Replace(Replacement { remove, peer_urls, is_voter, .. })) => match remove {
+                _ if is_voter => format!("add the voter {}", peer_urls[0]),
                 Some(old) => format!("remove {}, add {}", old.id >> 48, peer_urls[0]),
                 None => format!("continue {}", peer_urls[0]),
             },
@@ -348,7 +370,10 @@ mod tests {
             ("c", "a:up b:hung c:down", "NoQuorum"),
             ("d", "a:up b:up c:down d:down", "NoQuorum"),
             ("e", "a:up b:up c:up d:down e:down", "remove 5, add u5"),
-            ("c", "a:up b:up c:down +d:up", "LearnerLimit"),
+            ("c", "a:up b:up c:down +d:up", "add the voter u3"),
+            ("9# u9", "a:up b:up +d:down", "add the voter u9"),
+            ("9# u9", "a:up +d:up", "LearnerLimit"),
+            ("9# u3", "a:up b:up :down +d:up", "continue u3"),
             ("c - 2", "a:up b:up c:down +d:up", "remove 3, add u3"),
             // After the removal.
             ("c", "a:up b:up", "NotFound"),
