@@ -105,3 +105,30 @@ tests:
         expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         exp_samples: [{labels: '{alertname="NornAuditLinesDropped",instance="a"}', value: 1}]
       - {eval_time: 30m, expr: ALERTS, exp_samples: []}
+
+  - name: targets have never been scraped
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd",instance="a"}', values: 0x70}
+      - {series: 'up{job="nornbackup",instance="a"}', values: 0x70}
+      - {series: 'up{job="db/norn/backup",instance="a"}', values: 0x70}
+      - {series: 'up{job="norn-backup",instance="a"}', values: 0x70}
+      - {series: 'up{job="norn-backup",instance="standby"}', values: 1x70}
+      - {series: 'up{job="unrelated",instance="a"}', values: 0x70}
+    promql_expr_test:
+      - eval_time: 1h
+        expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        exp_samples:
+          - {labels: '{alertname="NornTargetDown",job="etcd"}', value: 1}
+          - {labels: '{alertname="NornBackupIsDown",job="nornbackup"}', value: 1}
+          - {labels: '{alertname="NornBackupIsDown",job="db/norn/backup"}', value: 1}
+
+  - name: two clusters meet for good, and once during a bootstrap
+    interval: 1m
+    input_series:
+      - {series: 'norn_other_clusters{job="split"}', values: 1x10}
+      - {series: 'norn_other_clusters{job="once"}', values: 0x8 1 0}
+    promql_expr_test:
+      - eval_time: 9m
+        expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        exp_samples: [{labels: '{alertname="NornTwoClusters",job="split"}', value: 1}]

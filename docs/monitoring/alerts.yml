@@ -13,6 +13,27 @@ groups:
           description: "All members are down, or Prometheus cannot reach them."
           runbook: docs/operating/runbooks.md#a-member-is-down
 
+      - alert: NornTargetDown
+        # A target that has never been scraped has no other series. The jobs have the names that the manual and the chart give them.
+        expr: max by (job) (up{job=~"etcd|norn|.+/.+/member"}) == 0 unless on (job) count by (job) (last_over_time(etcd_server_has_leader[1d]))
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }}: no member has been scraped for a day, or ever"
+          description: "No other alert can fire for this cluster. The targets page of Prometheus has the error."
+          runbook: docs/operating/runbooks.md#a-member-is-down
+
+      - alert: NornTwoClusters
+        expr: max by (job) (norn_other_clusters) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }}: members keep meeting a server of another cluster"
+          description: "Clients may be writing to both. `nornctl diagnose` and the members' logs name the other server."
+          runbook: docs/operating/runbooks.md#two-clusters-have-met
+
       - alert: NornNoLeader
         expr: etcd_server_has_leader == 0
         for: 1m
@@ -280,6 +301,17 @@ groups:
   # These assume one scrape job for the instances of nornbackup that follow a cluster.
   - name: norn-backup
     rules:
+      - alert: NornBackupIsDown
+        # The other rules need metrics from an instance that has run. The jobs have the names that the manual and the chart give them.
+        expr: max by (job) (up{job=~".*norn-?backup.*|.+/.+/backup"}) == 0
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }}: no instance of nornbackup can be scraped"
+          description: "It has stopped, has never started, or cannot be reached."
+          runbook: docs/operating/runbooks.md#the-backup-is-unhealthy
+
       - alert: NornBackupIsNotRestorable
         # Every instance checks the target itself, so one that can read it is enough.
         expr: max by (job) (norn_backup_restorable) == 0

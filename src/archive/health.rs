@@ -11,7 +11,7 @@ use crate::error::{Error, ObjectError};
 use crate::format::{Defect, Name};
 use crate::log::LogReader;
 use crate::plan::{Cursor, PLANS_MAX, Plan};
-use crate::point::{Point, Selection, Target};
+use crate::point::{Point, Selection, Target, Timestamp};
 
 /// Maximum number of unusable objects that are remembered between checks.
 const UNUSABLE_MAX: usize = 1000;
@@ -24,6 +24,9 @@ pub struct Health {
     pub timeline: u32,
     /// The latest revision, and the time at which the log ends.
     pub latest: Point,
+    /// The backup has every revision from before this time. A running follower renews it at least
+    /// once in its heartbeat interval.
+    pub confirmed: Timestamp,
     /// The snapshot that a restore begins with.
     pub snapshot: Point,
     /// Unusable objects that this restore does not need.
@@ -85,7 +88,9 @@ impl Checker {
             match self.read(archive, &plan).await {
                 Ok(()) => {
                     let snapshot = plan.snapshot.clone();
+                    let logged = plan.chain.end.as_ref().map_or(0, |end| end.header.confirmed_ms);
                     let health = Health {
+                        confirmed: Timestamp(logged).max(snapshot.point().time),
                         timeline: snapshot.timeline,
                         latest: plan.chain.range.last,
                         snapshot: snapshot.point(),

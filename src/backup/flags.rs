@@ -58,8 +58,13 @@ static COMMANDS: &[CommandSpec] = &[
     ),
     command(
         "status",
-        "Checks that the latest revision can be restored now",
-        &[KEY_FILE, TIMELINE, with_short('w', flag("write-out", Text, "simple", "simple or json"))],
+        "Checks that the latest revision can be restored now, and is recent",
+        &[
+            KEY_FILE,
+            TIMELINE,
+            flag("max-age", Text, "3m", "age at which the backup counts as stalled"),
+            with_short('w', flag("write-out", Text, "simple", "simple or json")),
+        ],
     ),
     command("list", "Shows the restorable ranges", &[KEY_FILE]),
     command(

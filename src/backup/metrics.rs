@@ -1,7 +1,7 @@
 //! Serves a follower's status: its metrics in the Prometheus text format, and `/readyz`.
 
 use std::convert::Infallible;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -19,23 +19,30 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a failed accept, whose cause is usually a lack of descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Serves until it is dropped.
-pub async fn serve(listener: TcpListener, follower: &Follower) {
+/// A follower that has not confirmed its backup for this long, beyond its interval, is not ready. It
+/// is the threshold of the alert `NornBackupLags`.
+const LAG_MAX: Duration = Duration::from_secs(120);
+
+/// Serves until it is dropped. `interval` is the follower's time between two uploads.
+pub async fn serve(listener: TcpListener, follower: &Follower, interval: Duration) {
     let accepted = stream::repeat(()).then(|()| listener.accept());
     let serve = |accepted: std::io::Result<(TcpStream, _)>| async move {
         match accepted {
-            Ok((socket, _)) => respond(socket, follower).await,
+            Ok((socket, _)) => respond(socket, follower, interval).await,
             Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
         }
     };
     accepted.for_each_concurrent(CONNECTIONS_MAX, serve).await;
 }
 
-async fn respond(socket: TcpStream, follower: &Follower) {
+async fn respond(socket: TcpStream, follower: &Follower, interval: Duration) {
     let service = service_fn(|request| async move {
         let (status, body) = match request.uri().path() {
             "/metrics" => (StatusCode::OK, render(&follower.status())),
-            "/readyz" => readiness(follower.status()),
+            "/readyz" => {
+                let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+                readiness(follower.status(), now, interval)
+            }
             _ => (StatusCode::NOT_FOUND, "only /metrics and /readyz are served\n".to_owned()),
         };
         let response = Response::builder()
@@ -52,11 +59,20 @@ async fn respond(socket: TcpStream, follower: &Follower) {
     let _ = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await;
 }
 
-fn readiness(status: FollowerStatus) -> (StatusCode, String) {
-    if status.is_restorable {
+/// `now` is the Unix time.
+fn readiness(status: FollowerStatus, now: Duration, interval: Duration) -> (StatusCode, String) {
+    let lag = now.abs_diff(Duration::from_millis(status.confirmed.0));
+
+    let problem = if !status.is_restorable {
+        status.problem.unwrap_or_else(|| "the backup is not checked yet".to_owned())
+    } else if status.confirmed == Timestamp::default() {
+        "the backup has not been compared with the cluster yet; the log has any error".to_owned()
+    } else if lag > LAG_MAX.saturating_add(interval) {
+        format!("the backup was last complete at {}; the log has the error", status.confirmed)
+    } else {
         return (StatusCode::OK, "ok\n".to_owned());
-    }
-    let problem = status.problem.unwrap_or_else(|| "the backup is not checked yet".to_owned());
+    };
+
     (StatusCode::SERVICE_UNAVAILABLE, problem + "\n")
 }
 
@@ -99,4 +115,22 @@ fn render(status: &FollowerStatus) -> String {
         format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {}\n", value.to_string())
     });
     lines.concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restorable_backup_is_ready_only_while_it_keeps_up() {
+        let is_ready = |confirmed_seconds: u64| {
+            let mut status = FollowerStatus::default();
+            status.is_restorable = true;
+            status.confirmed = Timestamp(confirmed_seconds * 1000);
+
+            readiness(status, Duration::from_secs(1000), Duration::from_secs(10)).0.is_success()
+        };
+
+        assert_eq!([0, 869, 870, 1000, 2000].map(is_ready), [false, false, true, true, false]);
+    }
 }

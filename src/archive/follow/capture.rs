@@ -103,7 +103,8 @@ pub(super) async fn confirm(cx: &Context, session: &Shared<Session>) -> Interrup
             }
             cx.observe_clock(session);
             session.update(|session| session.buffer.confirm(position.revision, position.now));
-            if std::mem::take(&mut cx.schedule.borrow_mut().is_segment_due) {
+            let is_requested = std::mem::take(&mut cx.schedule.borrow_mut().is_segment_due);
+            if is_requested || is_heartbeat_due(cx, &session.read()) {
                 session.update(|session| session.buffer.force_segment());
             }
             // The watch has delivered all that the cluster had at the previous read.
@@ -125,6 +126,16 @@ pub(super) async fn confirm(cx: &Context, session: &Shared<Session>) -> Interrup
         cx.publish(&session.read());
         cx.host().sleep(CONFIRM_INTERVAL).await;
     }
+}
+
+/// Whether the store no longer shows that the follower is alive.
+fn is_heartbeat_due(cx: &Context, session: &Session) -> bool {
+    let Some(saved) = &session.durable else { return false };
+    let unsaved_ms = session.buffer.header().confirmed_ms.saturating_sub(saved.header.confirmed_ms);
+
+    // While an upload is retried, the next segment would only say the same.
+    Duration::from_millis(unsaved_ms) >= cx.options.heartbeat_interval
+        && !cx.has_upload_failed.get()
 }
 
 /// Records the TTL of each lease when it first appears. A grant has no event, and an expired lease

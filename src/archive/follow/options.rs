@@ -34,6 +34,9 @@ pub struct FollowOptions {
     /// The time between two checks of the store, and between two passes of merging. A merged
     /// segment is kept this long, so all instances with one target need the same value.
     pub check_interval: Duration,
+    /// The maximum time between two segments. Without changes, an empty one shows that the backup
+    /// is still current.
+    pub heartbeat_interval: Duration,
 }
 
 impl Default for FollowOptions {
@@ -50,6 +53,7 @@ impl Default for FollowOptions {
             replay_bytes_min: 256 << 20,
             starts_with_snapshot: false,
             check_interval: Duration::from_secs(60),
+            heartbeat_interval: Duration::from_secs(60),
         }
     }
 }

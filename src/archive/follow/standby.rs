@@ -16,8 +16,10 @@ const STALL_MAX: Duration = Duration::from_secs(4);
 /// It also stops waiting when the log grows, but lacks a revision for this long. The writer may be
 /// following another history.
 const LAG_MAX: Duration = Duration::from_secs(60);
-/// An idle cluster does not show whether the writer is alive, and snapshots and retention must go
-/// on.
+/// Heartbeat intervals without a segment after which the standby takes over from the writer of an
+/// idle cluster. Snapshots and retention must go on.
+const MISSED_HEARTBEATS_MAX: u32 = 2;
+/// The same limit, whatever that interval.
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
 /// Reads the log from the segment `next` on. Returns when this instance should try to write:
@@ -28,7 +30,9 @@ pub(super) async fn stand_by(cx: &Context, timeline: u32, mut next: u64) -> Opti
     let (mut end, mut grown) = (None, host.monotonic());
     // A revision that the log lacked, and since when.
     let mut awaited: Option<(Position, Duration)> = None;
-    while host.monotonic() - grown < IDLE_MAX.max(stall_max) {
+    let idle_max =
+        cx.options.heartbeat_interval.saturating_mul(MISSED_HEARTBEATS_MAX).min(IDLE_MAX);
+    while host.monotonic() - grown < idle_max.max(stall_max) {
         match cx.archive.read_segment(timeline, next).await {
             Ok((segment, digest)) => {
                 let head = Head { timeline, sequence: next, digest, header: segment.header };

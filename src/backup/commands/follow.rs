@@ -24,6 +24,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
     options.snapshot_interval = args.duration("snapshot-interval")?;
     options.hash_interval = args.duration("hash-interval")?;
     options.starts_with_snapshot = args.line.bool("new-snapshot");
+    let interval = options.interval;
     let listener = listen(args).await?;
     let (archive, host) = args.archive(Access::Write)?;
     // Every snapshot needs one, so the problem should show now.
@@ -42,7 +43,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
     };
     let serve = async {
         if let Some(listener) = listener {
-            metrics::serve(listener, &follower).await;
+            metrics::serve(listener, &follower, interval).await;
         }
         pending().await
     };

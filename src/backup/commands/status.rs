@@ -1,5 +1,8 @@
-//! `status`: whether the latest revision can be restored now.
+//! `status`: whether the latest revision can be restored now, and is recent.
 
+use std::time::Duration;
+
+use norn_archive::ports::Host as _;
 use norn_archive::{Error, Health, Point};
 use norn_command::exit::{self, CommandResult};
 use serde_json::{Value, json};
@@ -14,6 +17,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
         _ => return Err(args.invalid("write-out", "expected simple or json")),
     };
     let timeline = args.positive("timeline")?;
+    let max_age = args.duration("max-age")?;
     let (archive, host) = match args.archive(Access::Read) {
         Err(error) if is_json => {
             println!("{}", json!({"healthy": false, "error": error.message}));
@@ -23,17 +27,42 @@ pub async fn run(args: &Arguments) -> CommandResult {
     };
     let result = archive.check(timeline).await;
     host.end_progress();
-    println!("{}", if is_json { to_json(&result).to_string() } else { to_text(&result) });
-    if result.is_ok() { Ok(()) } else { exit::failed("") }
+
+    // A time in the future is from a wrong clock, and must not hide that the follower has stopped.
+    // An old timeline has ended on purpose.
+    let age = |health: &Health| Duration::from_millis(host.now().0.abs_diff(health.confirmed.0));
+    let is_stalled =
+        result.as_ref().is_ok_and(|health| timeline.is_none() && age(health) > max_age);
+
+    if is_json {
+        println!("{}", to_json(&result, is_stalled));
+    } else {
+        println!("{}", to_text(&result, is_stalled));
+    }
+    if result.is_ok() && !is_stalled { Ok(()) } else { exit::failed("") }
 }
 
-fn to_text(result: &Result<Health, Error>) -> String {
-    let Health { timeline, latest, snapshot, problems, .. } = match result {
+fn explain_stall(health: &Health) -> String {
+    format!(
+        "the backup was last known to be complete at {}. Check that `nornbackup follow` runs, and \
+         that the clocks agree",
+        health.confirmed
+    )
+}
+
+fn to_text(result: &Result<Health, Error>, is_stalled: bool) -> String {
+    let health = match result {
         Ok(health) => health,
         Err(error) => return format!("Unhealthy: {error}"),
     };
+    let Health { timeline, latest, snapshot, problems, .. } = health;
+
+    let verdict = match is_stalled {
+        true => format!("Stalled: {}.\nStill,", explain_stall(health)),
+        false => "Healthy:".to_owned(),
+    };
     let mut text = format!(
-        "Healthy: revision {} of timeline {timeline} can be restored. The log ends at {}.\n\
+        "{verdict} revision {} of timeline {timeline} can be restored. The log ends at {}.\n\
          Snapshot: {snapshot}",
         latest.revision, latest.time
     );
@@ -41,16 +70,23 @@ fn to_text(result: &Result<Health, Error>) -> String {
     text
 }
 
-fn to_json(result: &Result<Health, Error>) -> Value {
+fn to_json(result: &Result<Health, Error>, is_stalled: bool) -> Value {
+    let health = match result {
+        Ok(health) => health,
+        Err(error) => return json!({"healthy": false, "error": error.to_string()}),
+    };
+
     let point = |point: &Point| json!({"revision": point.revision, "time": point.time.to_string()});
-    match result {
-        Ok(health) => json!({
-            "healthy": true,
-            "timeline": health.timeline,
-            "latest": point(&health.latest),
-            "snapshot": point(&health.snapshot),
-            "unusable": health.problems.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        }),
-        Err(error) => json!({"healthy": false, "error": error.to_string()}),
+    let mut status = json!({
+        "healthy": !is_stalled,
+        "timeline": health.timeline,
+        "latest": point(&health.latest),
+        "snapshot": point(&health.snapshot),
+        "unusable": health.problems.iter().map(ToString::to_string).collect::<Vec<_>>(),
+    });
+
+    if is_stalled {
+        status["error"] = explain_stall(health).into();
     }
+    status
 }
