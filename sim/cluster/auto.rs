@@ -6,7 +6,10 @@
 //!                                               │
 //!                        monitors <── every decision      operator: once the faults have ended
 //! ```
+//!
+//! A second world has the same pods, but no controller. Its operator has [`accidents`].
 
+mod accidents;
 mod controller;
 mod deployment;
 mod dns;
@@ -23,7 +26,7 @@ use norn_node::Method;
 use norn_proto::etcdserverpb as pb;
 use norn_server::platform::runtime::simulated as world;
 
-use self::deployment::{Deployment, deployment};
+use self::deployment::{Deployment, Write, deployment};
 use self::environment::SeededEnvironment;
 use super::standalone;
 use crate::event_log::history::{CheckResult, Failure};
@@ -36,7 +39,7 @@ use crate::workload;
 /// One seed in so many has this world too, which costs about as much as its cluster.
 const SEED_INTERVAL: u64 = 4;
 /// Steps before a failure that its report shows.
-const REPORTED_STEPS: usize = 25;
+const REPORTED_STEPS: usize = 40;
 /// Typical pause between two writes, in microseconds.
 const WRITE_PAUSE_US: u64 = 60_000;
 
@@ -46,30 +49,43 @@ pub(super) fn is_part_of(options: &Options) -> bool {
     is_alone || (options.seed.is_multiple_of(SEED_INTERVAL) && options.overlap().is_none())
 }
 
-/// Runs the world of a seed. Call it outside of a simulation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum World {
+    Controller,
+    Accidents,
+}
+
+/// Runs the worlds of a seed. Call it outside of a simulation.
 pub(super) fn check(options: &Options, trace: &mut Trace) -> CheckResult {
-    let rng = options.rng_for("auto");
-    let (steps, failure) = standalone::run_world(options, || simulate(rng))
+    check_world(options, trace, World::Controller, options.rng_for("auto"))?;
+    check_world(options, trace, World::Accidents, options.rng_for("accidents"))
+}
+
+fn check_world(options: &Options, trace: &mut Trace, kind: World, rng: Rng) -> CheckResult {
+    let (steps, failure) = standalone::run_world(options, || simulate(kind, rng))
         .map_err(|message| Failure::new("A member never panics.", message))?;
     steps.iter().for_each(|step| trace.fold_bytes(step.as_bytes()));
+
     let Some(Failure { promise, detail, .. }) = failure else { return Ok(()) };
     let last = steps[steps.len().saturating_sub(REPORTED_STEPS)..].join("\n");
     Err(Failure::new(promise, format!("{detail}\nafter:\n{last}")))
 }
 
-async fn simulate(mut rng: Rng) -> (Vec<String>, Option<Failure>) {
+async fn simulate(kind: World, mut rng: Rng) -> (Vec<String>, Option<Failure>) {
     let deployment = Deployment::begin(rng.fork(1));
-    world::begin(Box::new(SeededEnvironment::new(Rc::clone(&deployment), &mut rng)));
+    let is_monitored = kind == World::Controller;
+    world::begin(Box::new(SeededEnvironment::new(Rc::clone(&deployment), &mut rng, is_monitored)));
     spawn_local(Rc::clone(&deployment).supervise());
+
     let run = async {
-        controller::install(&deployment, &mut rng).await;
-        for tenant in 0..deployment.tenants.borrow().len() {
-            spawn_local(write_keys(tenant, rng.fork(2)));
+        if kind == World::Controller {
+            return run_controller(&deployment, &mut rng).await;
         }
-        controller::run(&deployment, &mut rng).await;
-        let tenants = deployment.tenants.borrow().len();
-        for tenant in 0..tenants {
-            operator::converge(&deployment, tenant).await;
+
+        // DNS and the disks work, so that each accident has one right outcome.
+        deployment.is_healed.set(true);
+        if let Err(Failure { promise, detail, .. }) = accidents::run(&deployment, &mut rng).await {
+            deployment.fail(promise, detail);
         }
     };
     tokio::select! {
@@ -77,7 +93,22 @@ async fn simulate(mut rng: Rng) -> (Vec<String>, Option<Failure>) {
         () = deployment.failed.notified() => {}
         () = run => {}
     }
+
     (deployment.steps.take(), deployment.failure.take())
+}
+
+async fn run_controller(deployment: &Rc<Deployment>, rng: &mut Rng) {
+    controller::install(deployment, rng).await;
+
+    let tenants = deployment.tenants.borrow().len();
+    for tenant in 0..tenants {
+        spawn_local(write_keys(tenant, rng.fork(2)));
+    }
+    controller::run(deployment, rng).await;
+
+    for tenant in 0..tenants {
+        operator::converge(deployment, tenant).await;
+    }
 }
 
 /// Writes new keys to any pod of a tenant, and records which cluster has acknowledged each.
@@ -94,7 +125,13 @@ async fn write_keys(tenant: usize, mut rng: Rng) {
             let put = workload::put(&format!("k{number}").into(), &"v".into(), 0);
             let response = operator::call::<pb::PutResponse>(host, Method::Put, &put).await;
             if let Some(header) = response.and_then(|response| response.header) {
-                deployment.acknowledged.borrow_mut().push((header.cluster_id, put.key));
+                let cluster = header.cluster_id;
+                let (index_max, _) = deployment.newest_members.borrow()[&cluster];
+                deployment.acknowledged.borrow_mut().push(Write {
+                    cluster,
+                    key: put.key,
+                    index_max,
+                });
             }
         });
     }

@@ -84,18 +84,22 @@ pub fn restore(state: &State, backup: &Backup, host: usize, bump: u64) -> Result
     options.restore(&database, &DataDirPaths::new(&folder)).map_err(|error| error.to_string())?;
     world::replace_disk(host);
     state.members.borrow_mut()[host].restored_index = Some(backup.index);
-    copy(&folder, "", &mut world::disk_of(host)).map_err(|error| error.to_string())
+    copy_to_disk(&folder, "", &mut world::disk_of(host)).map_err(|error| error.to_string())
 }
 
 /// Copies a directory of this machine onto a simulated disk.
-fn copy(from: &Path, to: &str, disk: &mut impl Disk) -> Result<(), Box<dyn std::error::Error>> {
+pub(super) fn copy_to_disk(
+    from: &Path,
+    to: &str,
+    disk: &mut impl Disk,
+) -> Result<(), Box<dyn std::error::Error>> {
     disk.execute(&DiskOp::MakeDir { dir: FileName::new(to) })?;
     for entry in fs::read_dir(from)? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let name = if to.is_empty() { name } else { format!("{to}/{name}") };
         if path.is_dir() {
-            copy(&path, &name, disk)?;
+            copy_to_disk(&path, &name, disk)?;
             continue;
         }
         let file = FileName::new(name);

@@ -27,11 +27,23 @@ const PARTITION_STYLES: u64 = 6;
 
 /// Runs `nornd` with a command line.
 pub async fn run_nornd(args: Vec<String>) -> Result<ProcessExit, String> {
-    let values = flags::parse(&args, []).map_err(|refusal| format!("{refusal:?}"))?;
+    let (config, log) = configure(&args)?;
+    Ok(serve::serve_member(config, log).await)
+}
+
+/// Like [`run_nornd`], for the part of a process that follows the removal of its member.
+pub(super) async fn run_removed_nornd(args: Vec<String>) -> Result<ProcessExit, String> {
+    let (config, log) = configure(&args)?;
+    Ok(serve::serve_removed_member(config, log).await)
+}
+
+fn configure(args: &[String]) -> Result<(Rc<MemberConfig>, Rc<Log>), String> {
+    let values = flags::parse(args, []).map_err(|refusal| format!("{refusal:?}"))?;
     let log = Log::open(values.text("log-level"), "json", "default", None)
         .map_err(|error| error.to_string())?;
     let config = MemberConfig::from_flags(&values).map_err(|error| error.to_string())?;
-    Ok(serve::serve_member(Rc::new(config), Rc::new(log)).await)
+
+    Ok((Rc::new(config), Rc::new(log)))
 }
 
 pub fn start(state: &State, host: usize) {

@@ -13,7 +13,7 @@ use norn_server::platform::runtime::simulated::{self as world, CrashKind, Host};
 use norn_server::serve::ProcessExit;
 use tokio::sync::Notify;
 
-use crate::cluster::members::run_nornd;
+use crate::cluster::members::{run_nornd, run_removed_nornd};
 use crate::cluster::state::add_exact_machine;
 use crate::event_log::history::Failure;
 use crate::rng::Rng;
@@ -60,6 +60,17 @@ pub(super) struct Volume {
     pub(super) is_used: bool,
     /// The last entry that is durable.
     pub(super) last_index: u64,
+    /// The last one that is also known to be committed.
+    pub(super) committed_index: u64,
+}
+
+/// A write that a cluster has acknowledged.
+#[derive(Clone, Debug)]
+pub(super) struct Write {
+    pub(super) cluster: u64,
+    pub(super) key: Bytes,
+    /// Its entry is not later than this one.
+    pub(super) index_max: u64,
 }
 
 /// A node after its last turn.
@@ -67,6 +78,7 @@ pub(super) struct Volume {
 pub(super) struct Status {
     pub(super) cluster: u64,
     pub(super) id: u64,
+    pub(super) revision: i64,
     pub(super) is_leader: bool,
     pub(super) has_leader: bool,
     pub(super) has_leaders_entries: bool,
@@ -85,10 +97,17 @@ pub(super) struct Pod {
     pub(super) is_wanted: bool,
     /// Whether no other pod has taken its name.
     pub(super) is_current: bool,
+    /// Whether the operator has stopped its process.
+    pub(super) is_stopped: bool,
     pub(super) was_removed: bool,
+    /// Whether its member has stopped for another cluster, since it got its volume.
+    pub(super) is_superseded: bool,
+    /// Whether it is started in a way that it may refuse. It is not restarted then.
+    pub(super) is_expected_to_exit: bool,
     /// Whether its process has a reason to exit with an error.
     pub(super) may_fail: bool,
     pub(super) forces_new_cluster: bool,
+    pub(super) extra_flags: Vec<String>,
     pub(super) status: Option<Status>,
     /// Incremented at every start and every kill.
     pub(super) incarnation: u64,
@@ -102,8 +121,9 @@ pub(super) struct Deployment {
     pub(super) tenants: RefCell<Vec<Tenant>>,
     pub(super) pods: RefCell<Vec<Pod>>,
     pub(super) volumes: RefCell<Vec<Volume>>,
-    /// Keys, each with the cluster that has acknowledged it.
-    pub(super) acknowledged: RefCell<Vec<(u64, Bytes)>>,
+    pub(super) acknowledged: RefCell<Vec<Write>>,
+    /// By cluster, the entry after which an accident or a choice has lost its writes.
+    pub(super) excused_after: RefCell<BTreeMap<u64, u64>>,
     /// Members that the operator has asked to remove.
     pub(super) removals: RefCell<Vec<u64>>,
     /// The newest applied index of each cluster, and its members then.
@@ -111,6 +131,8 @@ pub(super) struct Deployment {
     /// The last pod that took a step towards voting, and a notification of each such step.
     pub(super) last_progress: (Cell<Host>, Notify),
     pub(super) is_healed: Cell<bool>,
+    /// Whether an accident has cut links.
+    pub(super) is_partitioned: Cell<bool>,
     pub(super) steps: RefCell<Vec<String>>,
     pub(super) failure: RefCell<Option<Failure>>,
     pub(super) failed: Notify,
@@ -139,6 +161,8 @@ impl Deployment {
             pods: RefCell::default(),
             volumes: RefCell::default(),
             acknowledged: RefCell::default(),
+            excused_after: RefCell::default(),
+            is_partitioned: Cell::new(false),
             removals: RefCell::default(),
             newest_members: RefCell::default(),
             last_progress: Default::default(),
@@ -205,7 +229,11 @@ impl Deployment {
             volume: volumes.len() - 1,
             is_wanted: true,
             is_current: true,
+            is_stopped: false,
             was_removed: false,
+            is_superseded: false,
+            is_expected_to_exit: false,
+            extra_flags: Vec::new(),
             may_fail: false,
             forces_new_cluster: false,
             status: None,
@@ -229,6 +257,7 @@ impl Deployment {
         if keeps_volume {
             world::install_disk(new, world::disk_of(host));
             self.pods.borrow_mut()[new].volume = old.volume;
+            self.pods.borrow_mut()[new].is_superseded = old.is_superseded;
         }
         let volume = if keeps_volume { "its" } else { "an empty" };
         self.note(host, format!("recreated @{new} with {volume} volume, after {kind:?}"));
@@ -256,30 +285,36 @@ impl Deployment {
 
     pub(super) fn start(&self, host: Host) {
         let pod = self.pod(host);
-        if world::is_running(host) || !pod.is_wanted || pod.was_removed {
+        // With `new`, a member that was removed exits for good.
+        let has_ended = pod.was_removed && pod.spec.state == "new";
+        if world::is_running(host) || !pod.is_wanted || pod.is_stopped || has_ended {
             return;
         }
         self.note(host, format!("start, {} of {}", pod.spec.state, pod.spec.list.len()));
         let list = pod.spec.list.iter().map(|entry| format!("{}={}", entry.name, entry.url()));
         let mut args = vec![
             format!("--name={}", pod.entry.name),
+            "--data-dir=/data".to_owned(),
             "--listen-client-urls=http://0.0.0.0:2379".to_owned(),
             format!("--initial-cluster={}", Vec::from_iter(list).join(",")),
             format!("--initial-cluster-state={}", pod.spec.state),
             format!("--initial-cluster-token=t{}", pod.tenant),
             format!("--force-new-cluster={}", pod.forces_new_cluster),
         ];
-        args.extend(self.flags.iter().cloned());
+        args.extend(self.flags.iter().chain(&pod.extra_flags).cloned());
         if pod.spec.state == "new" {
             args.push("--listen-peer-urls=http://0.0.0.0:2380".to_owned());
             args.push(format!("--initial-advertise-peer-urls={}", pod.entry.url()));
             args.push(format!("--advertise-client-urls=http://{}:2379", pod.entry.host_name));
         }
-        let incarnation = pod.incarnation + 1;
+        let (incarnation, was_removed) = (pod.incarnation + 1, pod.was_removed);
         self.pods.borrow_mut()[host] = Pod { incarnation, forces_new_cluster: false, ..pod };
         world::start(host, "pod", move || async move {
-            let exit = run_nornd(args).await.expect("the harness' own command line");
-            deployment().on_exit(host, incarnation, exit);
+            let exit = match was_removed {
+                true => run_removed_nornd(args).await,
+                false => run_nornd(args).await,
+            };
+            deployment().on_exit(host, incarnation, exit.expect("the harness' own command line"));
         });
     }
 
@@ -288,7 +323,8 @@ impl Deployment {
         self.exits.1.notify_one();
     }
 
-    /// Restarts processes that exit. A real server that was removed stays idle instead of exiting.
+    /// Restarts processes that exit. A real server starts over, or stays idle after its removal,
+    /// within its process.
     pub(super) async fn supervise(self: Rc<Self>) {
         loop {
             self.exits.1.notified().await;
@@ -298,7 +334,8 @@ impl Deployment {
                     continue;
                 }
                 self.note(host, format!("exit: {exit:?}"));
-                let may_fail = pod.may_fail || world::disk_of(host).is_frozen();
+                let may_fail =
+                    pod.may_fail || pod.is_expected_to_exit || world::disk_of(host).is_frozen();
                 if exit == ProcessExit::Code(1) && !may_fail {
                     self.fail(
                         "A member that manages itself waits, and never exits.",
@@ -307,6 +344,7 @@ impl Deployment {
                 }
                 self.kill(host, CrashKind::Process);
                 self.pods.borrow_mut()[host].was_removed = exit == ProcessExit::Code(0);
+                self.pods.borrow_mut()[host].is_stopped = pod.is_expected_to_exit;
                 self.start_after(host, RESTART_DELAY);
             }
         }

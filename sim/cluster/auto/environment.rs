@@ -42,13 +42,18 @@ pub(super) struct SeededEnvironment {
     /// Selects the machines with slow disks.
     salt: u64,
     dns: Dns,
-    monitors: Monitors,
+    /// `None` in the world of accidents, whose operator changes what they rely on.
+    monitors: Option<Monitors>,
 }
 
 impl SeededEnvironment {
-    pub(super) fn new(deployment: Rc<Deployment>, rng: &mut Rng) -> SeededEnvironment {
+    pub(super) fn new(
+        deployment: Rc<Deployment>,
+        rng: &mut Rng,
+        is_monitored: bool,
+    ) -> SeededEnvironment {
         SeededEnvironment {
-            monitors: Monitors::new(Rc::clone(&deployment)),
+            monitors: is_monitored.then(|| Monitors::new(Rc::clone(&deployment))),
             deployment,
             link_us: *rng.pick(&LINK_US),
             salt: rng.next(),
@@ -56,17 +61,31 @@ impl SeededEnvironment {
             rng: rng.fork(4),
         }
     }
+
+    fn update_volume(&self, host: Host, node: &Node<Reader>) {
+        let mut volumes = self.deployment.volumes.borrow_mut();
+        let volume = &mut volumes[self.deployment.pods.borrow()[host].volume];
+        let durable = node.raft().first_unstable().prev().0;
+
+        volume.identity = Some((node.cluster_id(), node.id()));
+        volume.is_used |= node.applied_term() > 1;
+        volume.last_index = volume.last_index.max(durable);
+        volume.committed_index = volume.committed_index.max(durable.min(node.applied()));
+    }
 }
 
 impl Environment for SeededEnvironment {
     fn link_delay(&mut self, _: Host, _: Host) -> Duration {
-        let typical = if self.deployment.is_healed.get() { LINK_US[0] } else { self.link_us };
+        let is_fast = self.deployment.is_healed.get() && self.monitors.is_some();
+        let typical = if is_fast { LINK_US[0] } else { self.link_us };
         Duration::from_micros(self.rng.heavy_tailed(typical))
     }
 
     fn resolve(&mut self, from: Host, name: &str) -> (Duration, Option<Host>) {
         let (delay, record) = self.dns.resolve(&self.deployment, from, name);
-        record.inspect(|to| self.monitors.on_lookup(from, name, *to));
+        if let (Some(monitors), Some(to)) = (&mut self.monitors, record) {
+            monitors.on_lookup(from, name, to);
+        }
         (delay, record)
     }
 
@@ -94,16 +113,23 @@ impl Environment for SeededEnvironment {
     }
 
     fn on_inputs(&mut self, host: Host, inputs: &[NodeInput]) {
-        inputs.iter().for_each(|input| self.monitors.on_input(host, input));
+        if let Some(monitors) = &mut self.monitors {
+            inputs.iter().for_each(|input| monitors.on_input(host, input));
+        }
     }
 
     fn turned(&mut self, host: Host, node: &Node<Reader>) {
-        self.monitors.on_turn(host, node);
+        if let Some(monitors) = &mut self.monitors {
+            monitors.on_turn(host, node);
+        }
+        self.update_volume(host, node);
+
         let raft = node.raft();
         let mut unapplied = (node.applied() + 1..).map_while(|index| raft.entry(Index(index)));
         self.deployment.pods.borrow_mut()[host].status = Some(Status {
             cluster: node.cluster_id(),
             id: node.id(),
+            revision: node.store().current(),
             is_leader: node.is_leader(),
             has_leader: node.has_leader()
                 && !raft.is_learner()
@@ -137,9 +163,14 @@ impl Environment for SeededEnvironment {
         if is_misled || field("msg").contains("starting over") {
             self.deployment.pods.borrow_mut()[host].may_fail = true;
         }
-        if field("msg").contains("generated a member ID") {
+        if field("msg").contains("is superseded") {
+            self.deployment.pods.borrow_mut()[host].is_superseded = true;
+        }
+        if let Some(monitors) = &mut self.monitors
+            && field("msg").contains("generated a member ID")
+        {
             let id = u64::from_str_radix(field("local-member-id"), 16).expect("a member ID");
-            self.monitors.on_generated(host, id);
+            monitors.on_generated(host, id);
         }
     }
 

@@ -128,13 +128,8 @@ impl Monitors {
             self.update_ids(host);
             self.check_start(host, node)?;
         }
-        let (raft, volume) = (node.raft(), self.deployment.pods.borrow()[host].volume);
+        let raft = node.raft();
         let last = raft.last_index().0;
-        {
-            let volume = &mut self.deployment.volumes.borrow_mut()[volume];
-            volume.is_used |= node.applied_term() > 1;
-            volume.last_index = volume.last_index.max(raft.first_unstable().prev().0);
-        }
         let process = self.process(host);
         process.commits.entry(raft.committed().0).or_insert_with(now);
         let joins = std::mem::take(&mut process.joins);
@@ -152,7 +147,6 @@ impl Monitors {
     fn check_start(&mut self, host: Host, node: &Node<Reader>) -> CheckResult {
         let (pod, cluster, id) = (self.deployment.pod(host), node.cluster_id(), node.id());
         let volume = self.deployment.volume(&pod);
-        self.deployment.volumes.borrow_mut()[pod.volume].identity = Some((cluster, id));
         let is_new_cluster = self.clusters.insert(cluster);
         if volume.identity == Some((cluster, id)) || pod.spec.state == "new" {
             return Ok(());

@@ -95,7 +95,9 @@ async fn has_converged(deployment: &Deployment, listed: &[Host], cluster: u64) -
             return false;
         };
         let keys = BTreeSet::from_iter(kvs.iter().map(|pair| &pair.key));
-        let lost = acknowledged.iter().find(|(by, key)| *by == cluster && !keys.contains(key));
+        let lost = acknowledged
+            .iter()
+            .find(|write| write.cluster == cluster && !keys.contains(&write.key));
         if lost.is_some() || *first.get_or_insert_with(|| kvs.clone()) != kvs {
             deployment.fail(NOTHING_LOST, format!("@{host} differs, or lacks {lost:x?}"));
         }
@@ -112,7 +114,7 @@ async fn clear_leftovers(deployment: &Deployment, tenant: usize, cluster: u64) {
     for host in deployment.listed(tenant) {
         let pod = deployment.pod(host);
         let is_foreign = |status: &Status| status.cluster != cluster && status.has_leaders_entries;
-        if pod.was_removed || pod.status.as_ref().is_some_and(is_foreign) {
+        if pod.was_removed || pod.is_superseded || pod.status.as_ref().is_some_and(is_foreign) {
             deployment.start(deployment.recreate(host, CrashKind::Process, false));
         }
     }
@@ -145,7 +147,9 @@ fn recover(deployment: &Deployment, tenant: usize) {
         // It cannot know what has become of a member that is no longer listed.
         let knows_all =
             |status: &Status| status.members.iter().all(|it| is_listed(deployment, tenant, it));
-        pod.was_removed || pod.status.is_some_and(|it| it.has_leaders_entries || !knows_all(&it))
+        pod.was_removed
+            || pod.is_superseded
+            || pod.status.is_some_and(|it| it.has_leaders_entries || !knows_all(&it))
     };
     let is_join_only = deployment.spec(tenant).state == "join";
     let statuses = || listed.iter().filter_map(|host| Some((*host, deployment.pod(*host).status?)));
@@ -160,7 +164,7 @@ fn recover(deployment: &Deployment, tenant: usize) {
     let survivor = statuses().find(can_continue);
     if let Some((_, Status { cluster, .. })) = survivor {
         // It may lack the last writes, and the cluster's history goes on from its own.
-        deployment.acknowledged.borrow_mut().retain(|(by, _)| *by != cluster);
+        deployment.acknowledged.borrow_mut().retain(|write| write.cluster != cluster);
         deployment.newest_members.borrow_mut().remove(&cluster);
     } else {
         deployment.tenants.borrow_mut()[tenant].spec.state = "auto";

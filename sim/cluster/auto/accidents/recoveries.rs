@@ -1,0 +1,206 @@
+//! Recoveries and restores: needless, from the wrong member, twice at once, and after a failover.
+
+use std::time::Duration;
+
+use madsim::time::sleep;
+use norn_server::platform::runtime::simulated::{self as world, Host};
+
+use super::follower::{check_writes, recover_in_place};
+use super::site::Site;
+use super::tools::Tool;
+use crate::event_log::history::CheckResult;
+
+/// A member that waits runs no Raft, so these flags only shorten the time until it gives up.
+const SHORT_TIMEOUTS: [&str; 2] = ["--heartbeat-interval=2", "--election-timeout=10"];
+/// With them, a restore expires within this time.
+const EXPIRY_TIME: Duration = Duration::from_secs(9);
+
+const FORCE: &str = "--force-new-cluster";
+
+const CHECKS_FIRST: &str = "No new cluster serves beside a listed leader or newer data.";
+const ONE_RECOVERY: &str = "Of two members that are recovered at once, one serves.";
+const EXPIRES: &str = "A request to recover expires once its reason is gone.";
+const STOPS: &str = "The members of a superseded cluster stop serving, for good.";
+
+fn any_tool(site: &mut Site) -> Tool {
+    *site.rng.pick(&[Tool::Recover, Tool::Restore])
+}
+
+fn set_flags(site: &Site, host: Host, flags: &[&str]) {
+    let flags = flags.iter().map(|flag| (*flag).to_owned());
+    site.deployment.pods.borrow_mut()[host].extra_flags = flags.collect();
+}
+
+/// Whether the machine runs the only member of a cluster.
+fn is_alone(site: &Site, host: Host) -> bool {
+    site.status(host).is_some_and(|status| status.has_leader && status.members.len() == 1)
+}
+
+/// One member is recovered or restored, although the others have a quorum.
+pub(super) async fn recover_beside_quorum(site: &mut Site) -> CheckResult {
+    let hosts = site.shuffled_hosts();
+    let (host, others) = (hosts[0], &hosts[1..]);
+    let is_forgotten = site.rng.chance_permille(500);
+
+    site.stop(host);
+    let tool = any_tool(site);
+    recover_in_place(site, host, tool)?;
+    set_flags(site, host, if is_forgotten { &SHORT_TIMEOUTS } else { &[] });
+
+    site.start(host);
+    site.observe(CHECKS_FIRST, "the member waits", || site.status(host).is_none()).await?;
+
+    // Much later, it happens to be the first to start after a power failure.
+    if is_forgotten {
+        sleep(EXPIRY_TIME).await;
+        hosts.iter().for_each(|host| site.stop(*host));
+
+        site.start(host);
+        site.observe(EXPIRES, "the member waits", || site.status(host).is_none()).await?;
+        others.iter().for_each(|host| site.start(*host));
+    }
+    Ok(())
+}
+
+/// One member is started with `--force-new-cluster`, although the others have a quorum.
+pub(super) async fn force_beside_quorum(site: &mut Site) -> CheckResult {
+    let host = site.shuffled_hosts()[0];
+
+    site.stop(host);
+    set_flags(site, host, &[FORCE]);
+    site.start(host);
+    site.observe(CHECKS_FIRST, "the member waits", || site.status(host).is_none()).await?;
+
+    // The operator removes the flag, or the member comes to ignore it.
+    if site.rng.chance_permille(700) {
+        site.stop(host);
+        set_flags(site, host, &[]);
+        site.start(host);
+    }
+
+    while site.status(host).is_none() {
+        sleep(Duration::from_secs(1)).await;
+    }
+    site.observe(EXPIRES, "the member keeps its peers", || !is_alone(site, host)).await?;
+
+    restart_without_flags(site, host).await
+}
+
+/// The flag makes a survivor a cluster, which the others join. It then stays in the configuration.
+pub(super) async fn forget_force(site: &mut Site) -> CheckResult {
+    let hosts = site.shuffled_hosts();
+    let (host, lost) = (hosts[0], &hosts[1..]);
+
+    hosts.iter().for_each(|host| site.stop(*host));
+    site.keep_only_writes_on(&[host]);
+    lost.iter().for_each(|host| _ = site.empty_disk(*host));
+
+    set_flags(site, host, &[FORCE]);
+    hosts.iter().for_each(|host| site.start(*host));
+    site.wait_for_all().await?;
+
+    // The forced cluster has kept the ID, so its own writes must not count as excused.
+    check_writes(site).await?;
+
+    hosts.iter().for_each(|host| site.stop(*host));
+    site.start(host);
+    site.observe(EXPIRES, "the member keeps its peers", || !is_alone(site, host)).await?;
+
+    lost.iter().for_each(|host| site.start(*host));
+    restart_without_flags(site, host).await
+}
+
+async fn restart_without_flags(site: &mut Site, host: Host) -> CheckResult {
+    site.stop(host);
+    set_flags(site, host, &[]);
+    site.start(host);
+
+    site.wait_for_all().await
+}
+
+/// The majority is lost, and the operator recovers a survivor that was down for the last writes.
+pub(super) async fn recover_older_survivor(site: &mut Site) -> CheckResult {
+    let hosts = site.shuffled_hosts();
+    let (older, newer, lost) = (hosts[0], hosts[1], &hosts[2..]);
+
+    site.stop(older);
+    let committed = |host| site.deployment.volume(&site.deployment.pod(host)).committed_index;
+    let last = site.deployment.volume(&site.deployment.pod(older)).last_index;
+    site.expect(CHECKS_FIRST, "there are more writes", || committed(newer) > last + 20).await?;
+
+    hosts.iter().for_each(|host| site.stop(*host));
+    site.keep_only_writes_on(&[newer]);
+    lost.iter().for_each(|host| _ = site.empty_disk(*host));
+
+    hosts[1..].iter().for_each(|host| site.start(*host));
+    site.expect(CHECKS_FIRST, "the survivor runs", || site.status(newer).is_some()).await?;
+
+    let tool = any_tool(site);
+    recover_in_place(site, older, tool)?;
+    site.start(older);
+    site.observe(CHECKS_FIRST, "the member waits", || site.status(older).is_none()).await
+}
+
+/// The operator follows the steps for one host on two, at about the same time.
+pub(super) async fn recover_twice(site: &mut Site) -> CheckResult {
+    let hosts = site.shuffled_hosts();
+    let (recovered, lost) = hosts.split_at(2);
+
+    hosts.iter().for_each(|host| site.stop(*host));
+
+    // Whichever starts first may serve before the other has responded.
+    let held = |host: &&Host| site.deployment.volume(&site.deployment.pod(**host)).committed_index;
+    site.keep_only_writes_on(&[*recovered.iter().min_by_key(held).expect("there are two")]);
+
+    lost.iter().for_each(|host| _ = site.empty_disk(*host));
+    let tool = any_tool(site);
+    recovered.iter().try_for_each(|host| recover_in_place(site, *host, tool))?;
+
+    for host in &hosts {
+        site.start(*host);
+        sleep(Duration::from_micros(site.rng.heavy_tailed(500))).await;
+    }
+
+    let serving = || recovered.iter().filter(|host| site.status(**host).is_some()).count();
+    site.expect(ONE_RECOVERY, "one serves", || serving() > 0).await?;
+    site.observe(ONE_RECOVERY, "only one serves", || serving() == 1).await
+}
+
+/// One member is recovered while the others are off or cut off. They return later.
+pub(super) async fn fail_over(site: &mut Site) -> CheckResult {
+    let hosts = site.shuffled_hosts();
+    let (host, old) = (hosts[0], &hosts[1..]);
+    let old_cluster = site.serving_cluster(host);
+
+    site.stop(host);
+    site.keep_only_writes_on(&[host]);
+    match site.rng.chance_permille(500) {
+        true => site.isolate(old),
+        false => old.iter().for_each(|host| site.switch_off(*host)),
+    }
+
+    recover_in_place(site, host, Tool::Recover)?;
+    site.start(host);
+    site.wait_for(host).await?;
+    site.pause().await;
+
+    site.heal();
+    old.iter().for_each(|host| site.start(*host));
+
+    let has_stopped = |host: &Host| site.deployment.pod(*host).is_superseded;
+    site.expect(STOPS, "the old members stop", || old.iter().all(has_stopped)).await?;
+
+    // They remember it, also while their successor is down.
+    if site.rng.chance_permille(500) {
+        let is_saved = |host: &Host| world::is_running(*host) && site.status(*host).is_none();
+        site.expect(STOPS, "they start over", || old.iter().all(is_saved)).await?;
+
+        hosts.iter().for_each(|host| site.stop(*host));
+        old.iter().for_each(|host| site.start(*host));
+
+        let serves = |host: &Host| site.serving_cluster(*host) == old_cluster;
+        site.observe(STOPS, "the old members stay idle", || !old.iter().any(serves)).await?;
+        site.start(host);
+    }
+    Ok(())
+}
