@@ -38,6 +38,8 @@ pub struct Dialer {
     links: Arc<LinkFaults>,
     /// Local address for connections. `None`: the system chooses.
     local: Option<IpAddr>,
+    /// Timeout for the TCP handshake alone.
+    connect_timeout: Duration,
 }
 
 impl Dialer {
@@ -48,6 +50,7 @@ impl Dialer {
             tls: PeerTlsConnector::from_options(options)?,
             links: Arc::default(),
             local: None,
+            connect_timeout: DIAL_TIMEOUT,
         })
     }
 
@@ -66,28 +69,41 @@ impl Dialer {
         Dialer { tls: self.tls.with_verification(verification), ..self }
     }
 
+    /// Makes a dialer that gives up sooner on an address at which no host responds.
+    pub(crate) fn with_connect_timeout(&self, connect_timeout: Duration) -> Dialer {
+        let (tls, links) = (self.tls.clone(), Arc::clone(&self.links));
+        Dialer { tls, links, local: self.local, connect_timeout }
+    }
+
     /// # Errors
     /// The member cannot be reached, or one side does not trust the other's certificate.
     pub async fn dial(&self, url: &str) -> Result<MaybeTlsStream, DialError> {
         if self.links.is_cut(url) {
             return Err("the link is cut".into());
         }
+
+        let timed_out = |_| format!("dial tcp {}: i/o timeout", address(url));
+        let connect = async {
+            match self.local {
+                Some(local) => Stream::connect_from(local, &socket_address(url)).await,
+                None => Stream::connect(&socket_address(url)).await,
+            }
+        };
         let dialled = async {
             if let Some(path) = socket_path(url) {
-                return Stream::connect_unix(path).await.map(MaybeTlsStream::plain);
+                return Ok(MaybeTlsStream::plain(Stream::connect_unix(path).await?));
             }
-            let stream = match self.local {
-                Some(local) => Stream::connect_from(local, &socket_address(url)).await?,
-                None => Stream::connect(&socket_address(url)).await?,
-            };
+
+            let stream =
+                time::timeout(self.connect_timeout, connect).await.map_err(timed_out)??;
             stream.set_nodelay(true)?;
             match tls::is_tls_url(url) {
-                true => self.tls.connect(&without_zone(host(url)), stream).await,
+                true => Ok(self.tls.connect(&without_zone(host(url)), stream).await?),
                 false => Ok(MaybeTlsStream::plain(stream)),
             }
         };
-        let dialled = time::timeout(DIAL_TIMEOUT, dialled).await;
-        Ok(dialled.map_err(|_| format!("dial tcp {}: i/o timeout", address(url)))??)
+
+        time::timeout(DIAL_TIMEOUT, dialled).await.map_err(timed_out)?
     }
 
     /// Opens a connection for requests. A task of its own drives it.

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use norn_node::Member;
 use norn_proto::{authpb, etcdserverpb as pb};
+use norn_storage::identity::Identity;
 use norn_storage::revlog::Table;
 use norn_storage::salvage::Damage;
 use norn_storage::wal::salvage::SalvagedWal;
@@ -44,6 +45,8 @@ pub(crate) struct SalvagedData {
     pub(crate) report: Report,
     /// The member according to the WAL, if the WAL identifies it.
     pub(crate) identity: Option<MemberIdentity>,
+    /// Its ID according to the WAL, or else to the store.
+    member_id: Option<u64>,
     state: AppliedState,
     turns_auth_off: bool,
 }
@@ -64,6 +67,8 @@ impl SalvagedData {
             damage.clear();
         }
         let identity = identify(&mut wal, &store);
+        let recorded = Identity::read(&disk, &FileName::new(REV_DIR)).ok().flatten();
+        let member_id = identity.map(|own| own.id).or(recorded.map(|own| own.member_id));
         damage.append(&mut wal.damage);
         let databases = find_databases(&disk, place, &mut damage);
 
@@ -86,14 +91,14 @@ impl SalvagedData {
             report.unknown.push(hint.to_owned());
         }
         let turns_auth_off = auth == AuthStatus::MayHaveBeenOn;
-        Ok(SalvagedData { report, identity, state: rebuilt.state, turns_auth_off })
+        Ok(SalvagedData { report, identity, member_id, state: rebuilt.state, turns_auth_off })
     }
 
     /// The member whose directory this is, if that is known.
     pub(crate) fn own_member(&self) -> Option<&Member> {
         let members = &self.state.members;
-        match self.identity {
-            Some(own) => members.member(own.id),
+        match self.member_id {
+            Some(id) => members.member(id),
             None => members.iter().next().filter(|_| members.iter().count() == 1),
         }
     }

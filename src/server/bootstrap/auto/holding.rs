@@ -19,9 +19,11 @@ const SURVEY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the check waits for a peer that is opening its data directory. One that takes longer
 /// counts as unreachable.
 const STARTING_PEER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a restart looks for another server with its member ID. It delays only a member that
-/// cannot dial its own URL.
-const DUPLICATE_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long a restart looks for another server with its member ID: until some host has accepted the
+/// connection, and in all. They delay only a member whose own URL does not lead to it, as with a
+/// stale DNS record.
+const DUPLICATE_CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+const DUPLICATE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Election timeouts after which a restore or a recovery beside a serving cluster expires. Until
 /// then, its operator can still stop the old members. Afterwards, an outage of those members must
@@ -147,13 +149,13 @@ impl Applicant {
 
         let origin = Origin { cluster: data.cluster, url: None };
         let sender = Sender { id: own.id, claims: false };
-        let mut timeout = DUPLICATE_TIMEOUT;
+        let impatient = dialer.with_connect_timeout(DUPLICATE_CONNECT_TIMEOUT);
         let mut is_copy = false;
 
         loop {
             let urls = &member.peer_urls;
-            let query = protocol::query(dialer, &self.config, urls, sender, Some(&origin));
-            let response = time::timeout(timeout, query).await.ok();
+            let query = protocol::query(&impatient, &self.config, urls, sender, Some(&origin));
+            let response = time::timeout(DUPLICATE_TIMEOUT, query).await.ok();
 
             // Once the original has been seen, only this server's own refusal disproves it.
             match &response {
@@ -174,7 +176,6 @@ impl Applicant {
 
             let cause = format!("{}: another server runs as member {:x}", urls.join(","), own.id);
             self.status.advise(Advice::for_unproved_url(&self.config.name, cause));
-            timeout = STARTING_PEER_TIMEOUT;
             time::sleep(SURVEY_INTERVAL).await;
         }
     }

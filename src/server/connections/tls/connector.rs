@@ -16,7 +16,7 @@ use super::loader::FileLoader;
 use super::{MaybeTlsStream, Options};
 use crate::platform::runtime::net::Stream;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct PeerTlsConnector {
     files: Arc<Files>,
     loader: FileLoader<FileContents>,

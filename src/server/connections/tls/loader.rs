@@ -14,7 +14,7 @@ use crate::platform::runtime::{self, time};
 /// timeout.
 const LOAD_TIMEOUT: Duration = Duration::from_millis(500);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct FileLoader<T> {
     last: Arc<Mutex<Option<Result<T, SetupError>>>>,
     /// One read at a time, so that a hung mount blocks only one thread.
