@@ -33,7 +33,7 @@ use crate::event_log::history::{CheckResult, Failure};
 use crate::event_log::trace::Trace;
 use crate::rng::Rng;
 use crate::run_plan::options::Options;
-use crate::run_plan::reductions::{CLUSTER, COMPONENTS};
+use crate::run_plan::reductions::{ACCIDENTS, CLUSTER, COMPONENTS, CONTROLLER};
 use crate::workload;
 
 /// One seed in so many has this world too, which costs about as much as its cluster.
@@ -57,8 +57,14 @@ enum World {
 
 /// Runs the worlds of a seed. Call it outside of a simulation.
 pub(super) fn check(options: &Options, trace: &mut Trace) -> CheckResult {
-    check_world(options, trace, World::Controller, options.rng_for("auto"))?;
-    check_world(options, trace, World::Accidents, options.rng_for("accidents"))
+    if !options.less.off.contains(&CONTROLLER) {
+        check_world(options, trace, World::Controller, options.rng_for("auto"))?;
+    }
+    if !options.less.off.contains(&ACCIDENTS) {
+        check_world(options, trace, World::Accidents, options.rng_for("accidents"))?;
+    }
+
+    Ok(())
 }
 
 fn check_world(options: &Options, trace: &mut Trace, kind: World, rng: Rng) -> CheckResult {

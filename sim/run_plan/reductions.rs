@@ -6,7 +6,10 @@ pub(crate) const KNOBS: &str = "knobs";
 /// The same for the component runs, and for everything but them.
 pub(crate) const COMPONENTS: &str = "components";
 pub(crate) const CLUSTER: &str = "cluster";
-pub(crate) const PARTS: [&str; 3] = [CLUSTER, COMPONENTS, KNOBS];
+/// The same for the two worlds of members that manage themselves.
+pub(crate) const CONTROLLER: &str = "controller";
+pub(crate) const ACCIDENTS: &str = "accidents";
+pub(crate) const PARTS: [&str; 5] = [CLUSTER, COMPONENTS, KNOBS, CONTROLLER, ACCIDENTS];
 
 /// What a run omits; by default nothing. Lists name the parts that are kept, by their index in draw
 /// order.

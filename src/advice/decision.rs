@@ -121,7 +121,7 @@ fn without_leader(situation: &Situation, finding: String) -> Advice {
         true => format!(
             "run nornutl recover on {}, which has the newest log of those that respond: {}",
             newest_server.name,
-            instructions::recover(newest_server)
+            instructions::recover(situation, newest_server)
         ),
         false => "stop the members that are left, and run nornutl recover on copies of all their \
                   data directories"
@@ -343,8 +343,11 @@ fn for_new_cluster(situation: &Situation, own: &Data) -> Advice {
                 "this member would start a new cluster, but {} may have newer data ({states})",
                 peer.name
             );
-            let instruction =
-                format!("To keep that data, {}. {}", instructions::recover(peer), to_go_on(peer));
+            let instruction = format!(
+                "To keep that data, {}. {}",
+                instructions::recover(situation, peer),
+                to_go_on(peer)
+            );
             advice(Remedy::Recover, peer, finding, instruction)
         }
         Some(Obstacle::Available(peer)) => {

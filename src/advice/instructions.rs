@@ -1,6 +1,6 @@
 //! The steps of the remedies, as sentences with commands. No command deletes a file.
 
-use crate::situation::{Data, Member, Mode, Role, Server, Situation};
+use crate::situation::{Activity, Data, Member, Mode, Role, Server, Situation};
 
 /// The flag that overrides every check of a new cluster.
 pub const OVERRIDE_FLAG: &str = "--skip-cluster-check";
@@ -97,7 +97,28 @@ fn initial_cluster(own: &Server, target: &Data) -> String {
 }
 
 /// How a survivor becomes a new cluster.
-pub(crate) fn recover(survivor: &Server) -> String {
+///
+/// A member that waits to start a cluster of its own does so as soon as the survivor is down. It
+/// must therefore be stopped first.
+pub(crate) fn recover(situation: &Situation, survivor: &Server) -> String {
+    let is_waiting = |(_, data): &(&Server, &Data)| {
+        matches!(data.activity, Activity::Unchecked | Activity::Confirming)
+    };
+    let waiting = names(situation.holders().filter(is_waiting).map(|(server, _)| server));
+
+    let steps = recover_in_place(survivor);
+    if waiting.is_empty() {
+        return steps;
+    }
+
+    format!(
+        "first stop {waiting}, or a cluster starts there as soon as {0} is down. Then {steps}. \
+         Once {0} serves, start {waiting} again",
+        survivor.name
+    )
+}
+
+fn recover_in_place(survivor: &Server) -> String {
     let (name, dir) = (&survivor.name, quote(data_dir(survivor)));
 
     match &survivor.wal_dir {

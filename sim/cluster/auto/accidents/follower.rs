@@ -46,7 +46,7 @@ pub(super) async fn follow_advice(site: &mut Site) -> CheckResult {
         for host in site.shuffled_hosts() {
             if let Some(advice) = lasting_advice(host).await {
                 site.deployment.note(host, format!("follows: {advice}"));
-                follow(site, host, &advice)?;
+                follow(site, host, &advice).await?;
                 break;
             }
         }
@@ -67,7 +67,7 @@ async fn lasting_advice(host: Host) -> Option<Advice> {
     ((second.remedy, &second.member) == (first.remedy, &first.member)).then_some(second)
 }
 
-fn follow(site: &mut Site, adviser: Host, advice: &Advice) -> CheckResult {
+async fn follow(site: &mut Site, adviser: Host, advice: &Advice) -> CheckResult {
     let deployment = Rc::clone(&site.deployment);
     let is_named = |host: &Host| deployment.pod(*host).entry.name == advice.member;
     let named = site.hosts().into_iter().find(is_named);
@@ -85,11 +85,7 @@ fn follow(site: &mut Site, adviser: Host, advice: &Advice) -> CheckResult {
             site.start(host);
         }
         Remedy::Replace => replace(site, host),
-        Remedy::Recover => {
-            site.stop(host);
-            recover_in_place(site, host, Tool::Recover)?;
-            site.start(host);
-        }
+        Remedy::Recover => recover(site, host, advice).await?,
         // The choice is the operator's. This one gives up a member that has stopped.
         Remedy::ChooseCluster => {
             if site.serving_cluster(adviser).is_none() {
@@ -99,6 +95,28 @@ fn follow(site: &mut Site, adviser: Host, advice: &Advice) -> CheckResult {
         _ => return Err(Failure::new(ADVICE_IS_SAFE, format!("nothing calls for: {advice}"))),
     }
 
+    Ok(())
+}
+
+/// Recovers a survivor. That takes time, in which it does not respond.
+async fn recover(site: &mut Site, survivor: Host, advice: &Advice) -> CheckResult {
+    let after_first_stop =
+        advice.instruction.split_once("first stop ").map_or("", |(_, rest)| rest);
+    let names = after_first_stop.split(", or").next().unwrap_or_default();
+
+    let mut waiting = site.hosts();
+    waiting.retain(|host| names.contains(&site.deployment.pod(*host).entry.name));
+    waiting.iter().for_each(|host| site.stop(*host));
+
+    site.stop(survivor);
+    sleep(READING_TIME).await;
+    recover_in_place(site, survivor, Tool::Recover)?;
+    site.start(survivor);
+
+    for host in waiting {
+        site.wait_for(survivor).await?;
+        site.start(host);
+    }
     Ok(())
 }
 
