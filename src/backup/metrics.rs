@@ -19,8 +19,8 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a failed accept, whose cause is usually a lack of descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// A follower that has not confirmed its backup for this long, beyond its interval, is not ready. It
-/// is the threshold of the alert `NornBackupLags`.
+/// A follower that has not confirmed its backup for this long, beyond its interval, is not ready.
+/// It is the threshold of the alert `NornBackupLags`.
 const LAG_MAX: Duration = Duration::from_secs(120);
 
 /// Serves until it is dropped. `interval` is the follower's time between two uploads.

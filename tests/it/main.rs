@@ -8,6 +8,7 @@ mod cluster;
 mod configuration;
 mod connections;
 mod documentation;
+mod incidents;
 mod migrating;
 mod observability;
 mod overload;

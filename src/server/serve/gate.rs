@@ -1,5 +1,5 @@
 //! Decides whether a member with data may open its node: it may be superseded, removed, a copy, or
-//! a new cluster that must first look for the old one. `docs/internals/membership.md` has the rules.
+//! a new cluster that must first look for the old one. See `docs/internals/membership.md`.
 
 use norn_advice::{
     Activity, Directory, Lineage, Member, OVERRIDE_FLAG, Role, Source, advise, find_obstacle,

@@ -151,6 +151,7 @@ const FLAGS: &[(&str, FlagEvidence)] = &[
     ("force-new-cluster", In("backup_and_repair/offline.rs")),
     ("max-cluster-version", In("migrating/rollback.rs")),
     ("serve-without-leader", In("configuration/flags.rs")),
+    ("skip-cluster-check", In("incidents/two_clusters.rs")),
     ("connection-threads", In("connections/threads.rs")),
     ("memory-budget", In("overload/memory_budget.rs")),
     ("initial-root-password-file", In("security/initial_auth.rs")),

@@ -53,7 +53,7 @@ impl Applicant {
     ///
     /// Two servers may be checking at once:
     /// 1. Each responds to queries before it sends its first.
-    /// 2. Each reports [`Activity::Confirming`] from before its second round until its node is open.
+    /// 2. Each reports [`Activity::Confirming`] from before its second round until it serves.
     /// 3. So the one whose second round is later finds the other confirming or leading, and waits.
     pub(crate) async fn check_new_cluster(&self, dialer: &Dialer, new: &NewCluster) -> Verdict {
         let began = Instant::now();

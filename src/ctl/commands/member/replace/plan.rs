@@ -299,7 +299,7 @@ impl ClusterView<'_> {
             return Ok(());
         }
 
-        // A voter counts towards the quorum before it runs, so the others must be one by themselves.
+        // A voter counts towards the quorum before it runs, so the others must be a quorum alone.
         let voters_after = others().filter(|member| !member.is_learner).count() + 1;
         if running <= voters_after / 2 {
             return Err(Refusal::LearnerLimit(learners));

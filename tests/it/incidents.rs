@@ -1,0 +1,13 @@
+//! Incidents in a cluster with the production configuration, under writes. The tests do what the
+//! members and the manual tell an operator to do.
+
+mod host;
+mod operator;
+mod poll;
+mod remedies;
+mod replacements;
+mod runbooks;
+mod site;
+mod standby;
+mod two_clusters;
+mod writer;

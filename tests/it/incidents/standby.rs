@@ -1,0 +1,132 @@
+//! The page "A standby in another region", over a link with a delay.
+
+use std::time::Duration;
+
+use norn_tests::page;
+use rustix::process::Signal;
+
+use super::poll::until;
+use super::site::{Mode, Site};
+
+const PAGE: &str = "operating/standby.md";
+/// Half of the round-trip time between two continents.
+const DELAY: Duration = Duration::from_millis(40);
+
+const MAIN: std::ops::Range<usize> = 0..3;
+const STANDBY: usize = 3;
+
+/// Translates the page's host names and paths for one host.
+fn localize(site: &Site, host: usize, text: &str) -> String {
+    let host = &site.hosts[host];
+    let mut text = text.replace("https://s1:2379", &host.client_url());
+
+    for other in &site.hosts {
+        text = text.replace(&format!("https://{}:2380", other.name()), &other.peer_url());
+    }
+
+    text.replace("0.0.0.0:2380", &host.server.peer_address())
+        .replace("127.0.0.1:2381", &host.metrics_address())
+        .replace("/var/lib/norn", host.server.dir().to_str().unwrap())
+        .replace("/etc/norn", host.server.dir().to_str().unwrap())
+}
+
+/// Runs a block that stops a member, changes its files, and starts it.
+fn run_with_restart(site: &mut Site, host: usize, start: &str) {
+    let block = localize(site, host, &page::block(PAGE, start));
+    let steps: Vec<&str> = block.lines().filter(|line| !line.starts_with("systemctl")).collect();
+
+    site.hosts[host].stop();
+    site.shell.sh(&format!("{{ {}\n}} <<< yes", steps.join("\n")));
+
+    // The commands have edited the configuration file, so it is not written again.
+    site.hosts[host].server.launch();
+    site.hosts[host].server.wait_ready();
+}
+
+fn set_up(site: &mut Site) {
+    site.run_until_accepted(&localize(site, STANDBY, &page::block(PAGE, "nornctl member add")));
+
+    let settings = localize(site, STANDBY, &page::blocks(&page::read(PAGE), "yaml")[0]);
+    for (key, value) in settings.lines().filter_map(|line| line.split_once(": ")) {
+        site.hosts[STANDBY].set(key, value);
+    }
+
+    site.hosts[STANDBY].start();
+    site.hosts[STANDBY].wait_for_metric("etcd_server_is_learner", 1.0);
+}
+
+fn revision(site: &Site, host: usize) -> u64 {
+    let line = site.run(&localize(site, host, &page::block(PAGE, "curl"))).ok();
+    line.split_whitespace().nth(1).unwrap().parse::<f64>().unwrap() as u64
+}
+
+fn wait_until_caught_up(site: &Site) {
+    let wanted = revision(site, site.leader());
+    until("the standby", || (revision(site, STANDBY) >= wanted).then_some(()));
+}
+
+#[test]
+fn standby_takes_over_and_gives_back() {
+    if !norn_tests::skip::require_program("curl") {
+        return;
+    }
+
+    let mut site = Site::prepare(Mode::Join, 3, DELAY);
+    site.bootstrap();
+    site.add_host("s1");
+    set_up(&mut site);
+
+    // The standby does not keep a member from replacing itself.
+    site.hosts[0].unmount("lost");
+    site.hosts[0].start();
+
+    // The main site is cut off, and cannot be fenced. The standby lacks its last writes.
+    let held = site.writer.ledger().acknowledged.clone();
+    wait_until_caught_up(&site);
+    site.hosts[STANDBY].stop();
+    site.writer.wait_for_writes();
+
+    MAIN.for_each(|host| site.hosts[host].server.signal(Signal::STOP));
+    site.writer.stop();
+    site.writer.ledger().acknowledged = held;
+
+    run_with_restart(&mut site, STANDBY, "systemctl stop nornd\nnornutl recover");
+    site.assert_cluster_of(STANDBY..STANDBY + 1);
+    assert!(revision(&site, STANDBY) > 1_000_000_000);
+
+    // The link returns, and the old members stop by themselves.
+    MAIN.for_each(|host| site.hosts[host].server.signal(Signal::CONT));
+    for host in &site.hosts[MAIN] {
+        host.wait_for_metric("norn_member_waiting", 1.0);
+    }
+
+    for host in MAIN {
+        run_with_restart(&mut site, host, "systemctl stop nornd\nmv");
+    }
+    site.assert_whole();
+
+    site.point_clients_at(MAIN);
+    site.hosts[STANDBY].stop();
+    site.hosts[STANDBY].unmount("after-return");
+    site.run_until_accepted(&page::block(PAGE, "nornctl member remove"));
+
+    set_up(&mut site);
+    wait_until_caught_up(&site);
+    site.assert_cluster_of(MAIN);
+}
+
+#[test]
+fn standby_waits_while_it_reaches_the_main_site() {
+    let mut site = Site::start(Mode::Join);
+    site.add_host("s1");
+    set_up(&mut site);
+
+    let host = &mut site.hosts[STANDBY];
+    host.stop();
+    site.shell.sh(&format!("nornutl recover --yes {}", host.data_dir().display()));
+    host.set("initial-cluster-state", "join");
+    host.launch();
+
+    host.wait_for_advice_with(norn_advice::Remedy::Replace, "would start a second cluster");
+    site.assert_cluster_of(MAIN);
+}
