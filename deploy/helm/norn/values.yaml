@@ -1,10 +1,16 @@
-# The manual's page is docs/deploying/helm.md.
+# README.md lists these values, and the manual's page is docs/deploying/helm.md.
+
+global:
+  # Replaces the registry in image.repository, or precedes a repository without one.
+  imageRegistry: ""
 
 image:
   # Required. Build the image from deploy/Containerfile.
   repository: ""
   # The default is the chart's appVersion.
   tag: ""
+  # sha256:..., which is used instead of the tag.
+  digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
@@ -18,13 +24,25 @@ skipChecksInRevision: 0
 # `join` from the first `helm upgrade` that finds a ready member. A change restarts no pod.
 initialClusterState: ""
 
+# Replaces `norn` in the derived name and in the label app.kubernetes.io/name. It cannot change.
+nameOverride: ""
 # The name of the StatefulSet, and the prefix of all other names. It cannot change. The default is derived from the release's name.
 fullnameOverride: ""
 # The selector of a StatefulSet that this chart takes over. See docs/deploying/bitnami.md.
 selectorOverride: {}
 clusterDomain: cluster.local
+# For all objects and pods.
+commonLabels: {}
+
+# The members' account. Its token is never mounted.
+serviceAccount:
+  create: false
+  # The default is the StatefulSet's name with `create`, and `default` without.
+  name: ""
+  annotations: {}
 
 auth:
+  # `false` does not disable authentication in a cluster that has it: run `nornctl auth disable` afterwards.
   enabled: true
   # A secret with root's password. Without one, the chart generates it.
   existingSecret: ""
@@ -40,6 +58,7 @@ tls:
     requireCertificate: false
     # More names for the issued certificate, such as that of a load balancer.
     extraDnsNames: []
+    extraIpAddresses: []
   # `enabled`, `selfSigned` and the CA cannot change while the cluster exists.
   peer:
     enabled: true
@@ -48,8 +67,14 @@ tls:
     selfSigned: false
   certManager:
     enabled: false
+    # Your own issuer of the certificate for clients, such as {kind: ClusterIssuer, name: company}. It must provide ca.crt. The peers keep
+    # a CA of their own.
+    issuerRef: {}
 
+# The manual has a procedure to change the size. The others cannot change.
 persistence:
+  # `false` keeps the data in the pods, for tests.
+  enabled: true
   # The default is the cluster's default class.
   storageClass: ""
   size: 8Gi
@@ -67,6 +92,8 @@ flags:
 # For files that those flags name.
 extraVolumes: []
 extraVolumeMounts: []
+# Environment variables of the members, as in a container's `env`.
+extraEnv: []
 
 service:
   type: ClusterIP
@@ -94,6 +121,15 @@ backup:
     retention: 7d
   resources:
     requests: {cpu: 100m, memory: 256Mi}
+  # An account of its own, such as one with a role for the bucket. The default is the members' account.
+  serviceAccount:
+    create: false
+    name: ""
+    annotations: {}
+  podAnnotations: {}
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
 
 monitoring:
   # Objects for the Prometheus Operator. The rules cover all releases, so enable them in only one.

@@ -1,11 +1,19 @@
+{{/* `--reuse-values` keeps the defaults of the release's old chart, so every value that 0.3.0 lacks can be missing. */}}
+
+{{/* An alias does not count: the names and the selector of a release cannot change, and in 0.3.0 they did not depend on it. */}}
+{{- define "norn.appName" -}}
+{{ .Values.nameOverride | default "norn" }}
+{{- end -}}
+
 {{/* The longest suffix must fit into a DNS label, and a StatefulSet's name into a label value with its revision hash. */}}
 {{- define "norn.name" -}}
-{{- $derived := contains "norn" .Release.Name | ternary .Release.Name (printf "%s-norn" .Release.Name) -}}
+{{- $appName := include "norn.appName" . -}}
+{{- $derived := contains $appName .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name $appName) -}}
 {{- .Values.fullnameOverride | default $derived | replace "." "-" | trunc 45 | trimSuffix "-" -}}
 {{- end -}}
 
 {{- define "norn.selector" -}}
-app.kubernetes.io/name: norn
+app.kubernetes.io/name: {{ include "norn.appName" . | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
@@ -23,9 +31,26 @@ app.kubernetes.io/component: member
 app.kubernetes.io/component: backup
 {{- end -}}
 
+{{- define "norn.labelValue" -}}
+{{ regexReplaceAll "[^A-Za-z0-9._-]" . "_" | trunc 63 | trimAll "._-" }}
+{{- end -}}
+
+{{/* The labels that the user may replace. */}}
+{{- define "norn.commonLabels" -}}
+{{- $version := include "norn.tag" . | splitList "@" | first | include "norn.labelValue" -}}
+{{ merge (dict) (.Values.commonLabels | default dict) (dict "app.kubernetes.io/version" $version) | toYaml }}
+{{- end -}}
+
 {{- define "norn.labels" -}}
-{{ include "norn.selector" . }}
-app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- $chart := printf "norn-%s" .Chart.Version | include "norn.labelValue" -}}
+{{- $own := dict "app.kubernetes.io/managed-by" .Release.Service "helm.sh/chart" $chart -}}
+{{ merge (include "norn.selector" . | fromYaml) $own (include "norn.commonLabels" . | fromYaml) | toYaml }}
+{{- end -}}
+
+{{/* Takes the root context and the pod's selector. The chart's version is left out, so that it alone restarts no pod. */}}
+{{- define "norn.podLabels" -}}
+{{- $root := first . -}}
+{{ merge (last . | fromYaml) $root.Values.podLabels (include "norn.commonLabels" $root | fromYaml) | toYaml }}
 {{- end -}}
 
 {{/* The metadata of an object. Takes the root context and a suffix for the name. */}}
@@ -37,9 +62,19 @@ labels:
   {{- include "norn.labels" $root | nindent 2 }}
 {{- end -}}
 
+{{- define "norn.tag" -}}
+{{ include "norn.text" (.Values.image.tag | default .Chart.AppVersion) }}
+{{- end -}}
+
 {{- define "norn.image" -}}
 {{- $repository := required "image.repository is not set: build the image from deploy/Containerfile, push it, and name it here" .Values.image.repository -}}
-image: {{ printf "%s:%s" $repository (include "norn.text" (.Values.image.tag | default .Chart.AppVersion)) | quote }}
+{{- with (.Values.global).imageRegistry -}}
+{{- /* As for a container runtime, the first part of a name is a registry if it has a dot or a port, or is localhost. */ -}}
+{{- $repository = printf "%s/%s" (trimSuffix "/" .) (regexReplaceAll "^([^/]*[.:][^/]*|localhost)/" $repository "") -}}
+{{- end -}}
+{{- $version := printf ":%s" (include "norn.tag" .) -}}
+{{- with .Values.image.digest }}{{ $version = printf "@%s" . }}{{ end -}}
+image: {{ print $repository $version | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- end -}}
 
@@ -69,6 +104,20 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{/* A member's host name is its pod's name in this domain. */}}
 {{- define "norn.memberDomain" -}}
 {{ include "norn.name" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{- define "norn.isPersistent" -}}
+{{ if ne (toString .Values.persistence.enabled) "false" }}true{{ end }}
+{{- end -}}
+
+{{- define "norn.memberAccount" -}}
+{{- $account := .Values.serviceAccount | default dict -}}
+{{ $account.name | default (empty $account.create | ternary "default" (include "norn.name" .)) }}
+{{- end -}}
+
+{{- define "norn.backupAccount" -}}
+{{- $account := .Values.backup.serviceAccount | default dict -}}
+{{ $account.name | default (empty $account.create | ternary (include "norn.memberAccount" .) (printf "%s-backup" (include "norn.name" .))) }}
 {{- end -}}
 
 {{- define "norn.clientScheme" -}}{{ .Values.tls.client.enabled | ternary "https" "http" }}{{- end -}}
@@ -109,6 +158,18 @@ annotation records that, and the CAs outlive the release. So neither an upgrade 
 {{- if and $hasTls (not $hasOtherCertificates) (not $isChosen) }}{{ include "norn.hasStrictCas" . }}{{ end }}
 {{- end -}}
 
+{{/*
+Not empty if the pods get root's password. auth.enabled=false cannot disable authentication in the cluster, so the backup and
+`nornctl auth disable` still need it then.
+*/}}
+{{- define "norn.hasPassword" -}}
+{{- if .Values.auth.enabled -}}
+true
+{{- else if dig "data" .Values.auth.existingSecretKey "" (lookup "v1" "Secret" .Release.Namespace (include "norn.passwordSecret" .)) -}}
+true
+{{- end -}}
+{{- end -}}
+
 {{/* The variables with which nornctl and nornbackup log in as root. */}}
 {{- define "norn.clientEnvironment" -}}
 {{- if .Values.tls.client.enabled }}
@@ -118,18 +179,21 @@ annotation records that, and the CAs outlive the release. So neither an upgrade 
 - {name: ETCDCTL_KEY, value: /etc/norn/client/tls.key}
 {{- end }}
 {{- end }}
-{{- if .Values.auth.enabled }}
+{{- if include "norn.hasPassword" . }}
 - {name: ETCDCTL_USER, value: root}
 - name: ETCDCTL_PASSWORD
   valueFrom:
-    secretKeyRef: {name: {{ include "norn.passwordSecret" . | quote }}, key: {{ .Values.auth.existingSecretKey | quote }}}
+    secretKeyRef:
+      name: {{ include "norn.passwordSecret" . | quote }}
+      key: {{ .Values.auth.existingSecretKey | quote }}
+      {{- if not .Values.auth.enabled }}
+      optional: true
+      {{- end }}
 {{- end }}
 {{- end -}}
 
 {{/* What the pods of the members and of the backup have in common. */}}
 {{- define "norn.podSettings" -}}
-# Kubernetes keeps the account of a StatefulSet that is taken over unless another is named, and Helm deletes that account.
-serviceAccountName: default
 automountServiceAccountToken: false
 # A Service named `etcd` would set ETCD_* variables.
 enableServiceLinks: false

@@ -16,8 +16,13 @@ spec:
     matchLabels: {{ toJson $labels }}
   template:
     metadata:
-      labels: {{ merge $labels $.Values.podLabels | toJson }}
+      labels:
+        {{- include "norn.podLabels" (list $ (include "norn.backupSelector" $)) | nindent 8 }}
+      {{- with .podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
     spec:
+      serviceAccountName: {{ include "norn.backupAccount" $ | quote }}
       {{- include "norn.podSettings" $ | nindent 6 }}
       containers:
         - name: backup
@@ -32,6 +37,9 @@ spec:
           env:
             - {name: ETCDCTL_ENDPOINTS, value: "{{ include "norn.clientScheme" $ }}://{{ include "norn.serviceHost" $ }}:2379"}
             {{- include "norn.clientEnvironment" $ | trim | nindent 12 }}
+            {{- range .extraEnv }}
+            - {{ toJson . }}
+            {{- end }}
           {{- with .environmentSecret }}
           envFrom: [{secretRef: {name: {{ quote . }}}}]
           {{- end }}
@@ -52,7 +60,13 @@ spec:
             {{- if .existingClaim }}
             - {name: backup, mountPath: /backup}
             {{- end }}
+            {{- range .extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
       volumes:
+        {{- range .extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
         - {name: tmp, emptyDir: {}}
         {{- if $.Values.tls.client.enabled }}
         - name: client-tls

@@ -3,6 +3,12 @@
 {{- $service := printf "%s.%s" $name .Release.Namespace }}
 {{- $forClients := list $members $name $service (printf "%s.svc" $service) (include "norn.serviceHost" .) "localhost" }}
 {{- $dnsNames := dict "client" (concat $forClients .Values.tls.client.extraDnsNames) "peer" (list $members) }}
+{{- $ipAddresses := dict "client" (concat (list "127.0.0.1" "::1") (.Values.tls.client.extraIpAddresses | default list)) "peer" list }}
+{{- /* Peers accept every certificate of their CA, so they never share an issuer with others. */}}
+{{- $issuers := dict "client" .Values.tls.certManager.issuerRef }}
+{{- if and $issuers.client (not .Values.tls.certManager.enabled) }}
+{{- fail "tls.certManager.issuerRef has no effect without cert-manager: set tls.certManager.enabled=true" }}
+{{- end }}
 {{- /* Ten years: nothing renews a generated certificate but `helm upgrade`. */}}
 {{- $days := 3650 }}
 {{- range $kind, $names := $dnsNames }}
@@ -14,6 +20,7 @@
 {{- if (lookup "v1" "Secret" $.Release.Namespace $ca).immutable }}
 {{- fail (printf "the members and their clients trust the generated CA in the secret %s: use cert-manager only for a new release" $ca) }}
 {{- end }}
+{{- if not (get $issuers $kind) }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Issuer
@@ -41,6 +48,7 @@ metadata:
   {{- include "norn.metadata" (list $ (printf "-%s-ca" $kind)) | nindent 2 }}
 spec:
   ca: {secretName: {{ $ca }}}
+{{- end }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
@@ -49,10 +57,13 @@ metadata:
 spec:
   commonName: {{ $commonName }}
   dnsNames: {{ toJson $names }}
+  {{- with get $ipAddresses $kind }}
+  ipAddresses: {{ toJson . }}
+  {{- end }}
   usages: [digital signature, server auth, client auth]
   secretName: {{ include "norn.tlsSecret" (list $ $kind) }}
   privateKey: {algorithm: ECDSA, size: 256}
-  issuerRef: {name: {{ $ca }}}
+  issuerRef: {{ get $issuers $kind | default (dict "name" $ca) | toJson }}
 {{- else }}
 {{- $authority := dict }}
 {{- with (lookup "v1" "Secret" $.Release.Namespace $ca).data }}
@@ -60,7 +71,7 @@ spec:
 {{- else }}
 {{- $authority = genCA $ca $days }}
 {{- end }}
-{{- $certificate := genSignedCert $commonName nil $names $days $authority }}
+{{- $certificate := genSignedCert $commonName (get $ipAddresses $kind) $names $days $authority }}
 ---
 apiVersion: v1
 kind: Secret

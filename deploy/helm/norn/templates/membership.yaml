@@ -6,6 +6,8 @@
 {{- fail "fewer replicas remove no member, and can cost the quorum: run `nornctl member remove` for the last members, then set allowScaleDown=true" }}
 {{- end }}
 {{- $hasRun := or (dig "status" "readyReplicas" 0 $members) (eq (dig "data" "state" "" $previous) "join") }}
+{{- /* Without claims, members that are all empty have no data to wait for. */}}
+{{- $hasData := and $hasRun (include "norn.isPersistent" .) }}
 {{- $list := list }}
 {{- range until (int .Values.replicas) }}
 {{- $list = append $list (printf "%s-%d=%s://%s-%d.%s:2380" $name . (include "norn.peerScheme" $) $name . (include "norn.memberDomain" $)) }}
@@ -16,5 +18,5 @@ kind: ConfigMap
 metadata:
   {{- include "norn.metadata" (list . "-membership") | nindent 2 }}
 data:
-  state: {{ .Values.initialClusterState | default (empty $hasRun | ternary "auto" "join") }}
+  state: {{ .Values.initialClusterState | default (empty $hasData | ternary "auto" "join") }}
   members: {{ join "," $list | quote }}

@@ -18,10 +18,12 @@ spec:
   template:
     metadata:
       labels:
-        {{- merge (include "norn.memberSelector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+        {{- include "norn.podLabels" (list . (include "norn.memberSelector" .)) | nindent 8 }}
       annotations:
         {{- merge (dict "kubectl.kubernetes.io/default-container" "norn") .Values.podAnnotations | toYaml | nindent 8 }}
     spec:
+      # Kubernetes keeps the account of a StatefulSet that is taken over unless another is named, and Helm deletes that account.
+      serviceAccountName: {{ include "norn.memberAccount" . | quote }}
       {{- include "norn.podSettings" . | nindent 6 }}
       {{- with .Values.affinity }}
       affinity: {{ toJson . }}
@@ -94,6 +96,9 @@ spec:
             - {name: ETCD_INITIAL_CLUSTER_STATE, valueFrom: {configMapKeyRef: {name: {{ $name }}-membership, key: state}}}
             - {name: ETCDCTL_ENDPOINTS, value: "{{ $scheme }}://{{ $host }}:2379"}
             {{- include "norn.clientEnvironment" . | trim | nindent 12 }}
+            {{- range .Values.extraEnv }}
+            - {{ toJson . }}
+            {{- end }}
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
@@ -120,6 +125,9 @@ spec:
             - {{ toJson . }}
             {{- end }}
       volumes:
+        {{- if not (include "norn.isPersistent" .) }}
+        - {name: data, emptyDir: {}}
+        {{- end }}
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}
         {{- end }}
@@ -134,6 +142,7 @@ spec:
             secretName: {{ include "norn.passwordSecret" . | quote }}
             items: [{key: {{ .Values.auth.existingSecretKey | quote }}, path: password}]
         {{- end }}
+  {{- if include "norn.isPersistent" . }}
   {{- /* They cannot change, and those of another chart may have labels or a selector. */}}
   {{- with and .Values.selectorOverride (dig "spec" "volumeClaimTemplates" list (lookup "apps/v1" "StatefulSet" .Release.Namespace $name)) }}
   volumeClaimTemplates: {{ toJson . }}
@@ -148,6 +157,9 @@ spec:
         storageClassName: {{ quote . }}
         {{- end }}
         resources: {requests: {storage: {{ quote .Values.persistence.size }}}}
+  {{- end }}
+  {{- else if eq (int .Values.replicas) 2 }}
+  {{- fail "two members without claims lose their quorum for good when one restarts: set replicas to 1 or 3, or persistence.enabled=true" }}
   {{- end }}
 {{- if gt (int .Values.replicas) 2 }}
 ---
