@@ -62,6 +62,20 @@ labels:
   {{- include "norn.labels" $root | nindent 2 }}
 {{- end -}}
 
+{{/* The annotations with which Helm, Argo CD and Flux leave an object alone when the chart no longer renders it. */}}
+{{- define "norn.keep" -}}
+helm.sh/resource-policy: keep
+argocd.argoproj.io/sync-options: Prune=false,Delete=false
+kustomize.toolkit.fluxcd.io/prune: disabled
+{{- end -}}
+
+{{/* Like norn.metadata, for a secret or for what issues one. Pods and clients may use it under another value, or after the release is gone. */}}
+{{- define "norn.keptMetadata" -}}
+{{ include "norn.metadata" . }}
+annotations:
+  {{- include "norn.keep" . | nindent 2 }}
+{{- end -}}
+
 {{- define "norn.tag" -}}
 {{ include "norn.text" (.Values.image.tag | default .Chart.AppVersion) }}
 {{- end -}}

@@ -25,14 +25,14 @@
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
-  {{- include "norn.metadata" (list $ (printf "-%s-self-signed" $kind)) | nindent 2 }}
+  {{- include "norn.keptMetadata" (list $ (printf "-%s-self-signed" $kind)) | nindent 2 }}
 spec:
   selfSigned: {}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
-  {{- include "norn.metadata" (list $ (printf "-%s-ca" $kind)) | nindent 2 }}
+  {{- include "norn.keptMetadata" (list $ (printf "-%s-ca" $kind)) | nindent 2 }}
 spec:
   isCA: true
   commonName: {{ $ca }}
@@ -45,7 +45,7 @@ spec:
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
-  {{- include "norn.metadata" (list $ (printf "-%s-ca" $kind)) | nindent 2 }}
+  {{- include "norn.keptMetadata" (list $ (printf "-%s-ca" $kind)) | nindent 2 }}
 spec:
   ca: {secretName: {{ $ca }}}
 {{- end }}
@@ -53,7 +53,7 @@ spec:
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
-  {{- include "norn.metadata" (list $ (printf "-%s" $kind)) | nindent 2 }}
+  {{- include "norn.keptMetadata" (list $ (printf "-%s" $kind)) | nindent 2 }}
 spec:
   commonName: {{ $commonName }}
   dnsNames: {{ toJson $names }}
@@ -76,10 +76,7 @@ spec:
 apiVersion: v1
 kind: Secret
 metadata:
-  {{- include "norn.metadata" (list $ (printf "-%s-ca" $kind)) | nindent 2 }}
-  annotations:
-    # Clients keep trusting it after a reinstallation.
-    helm.sh/resource-policy: keep
+  {{- include "norn.keptMetadata" (list $ (printf "-%s-ca" $kind)) | nindent 2 }}
     {{- if include "norn.hasStrictCas" $ }}
     norn/strict-cert-verification: "true"
     {{- end }}
@@ -94,7 +91,7 @@ data:
 apiVersion: v1
 kind: Secret
 metadata:
-  {{- include "norn.metadata" (list $ (printf "-%s-tls" $kind)) | nindent 2 }}
+  {{- include "norn.keptMetadata" (list $ (printf "-%s-tls" $kind)) | nindent 2 }}
 type: kubernetes.io/tls
 {{- if not (include "norn.readsCluster" $) }}
 # The next render has another CA, which must not replace the one in use.
@@ -104,6 +101,28 @@ data:
   ca.crt: {{ b64enc $authority.Cert }}
   tls.crt: {{ b64enc $certificate.Cert }}
   tls.key: {{ b64enc $certificate.Key }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- /* 0.3.0 did not mark its certificates as kept, so Helm would delete one that the values have just stopped generating. */}}
+{{- range $kind := list "client" "peer" }}
+{{- $settings := get $.Values.tls $kind }}
+{{- if or (not $settings.enabled) $settings.existingSecret }}
+{{- $secret := lookup "v1" "Secret" $.Release.Namespace (printf "%s-%s-tls" $name $kind) }}
+{{- $annotations := dig "metadata" "annotations" dict $secret }}
+{{- $isOfRelease := eq (get $annotations "meta.helm.sh/release-name") $.Release.Name }}
+{{- $isOfChart := eq (dig "metadata" "labels" "app.kubernetes.io/name" "" $secret) "norn" }}
+{{- if and $isOfRelease $isOfChart (not (hasKey $annotations "helm.sh/resource-policy")) }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  {{- include "norn.keptMetadata" (list $ (printf "-%s-tls" $kind)) | nindent 2 }}
+type: {{ $secret.type }}
+{{- if $secret.immutable }}
+immutable: true
+{{- end }}
+data: {{ toJson $secret.data }}
 {{- end }}
 {{- end }}
 {{- end }}

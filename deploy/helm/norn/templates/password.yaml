@@ -4,9 +4,7 @@
 apiVersion: v1
 kind: Secret
 metadata:
-  {{- include "norn.metadata" (list . "-root") | nindent 2 }}
-  # The claims outlive the release, and their data has this password.
-  annotations: {helm.sh/resource-policy: keep}
+  {{- include "norn.keptMetadata" (list . "-root") | nindent 2 }}
 # A tool that renders the chart without `lookup` generates another password each time. It must fail, and not overwrite the only copy.
 immutable: true
 data:
