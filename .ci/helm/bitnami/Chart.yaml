@@ -1,4 +1,4 @@
-# Stands in for Bitnami's etcd chart, whose image is gone: real etcd, with that chart's names, labels, user, paths and defaults.
+# Stands in for Bitnami's etcd chart, whose image is gone: real etcd, with that chart's objects, names, labels, user, paths and defaults.
 apiVersion: v2
 name: etcd
 version: 1.0.0

@@ -2,19 +2,54 @@
 {{- $name := printf "%s-etcd" .Release.Name }}
 {{- $domain := printf "%s-headless.%s.svc.cluster.local" $name .Release.Namespace }}
 {{- $labels := dict "app.kubernetes.io/name" "etcd" "app.kubernetes.io/instance" .Release.Name "app.kubernetes.io/component" "etcd" | toJson }}
+{{- $securityContext := `{runAsUser: 1001, runAsGroup: 1001, runAsNonRoot: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]},
+            seccompProfile: {type: RuntimeDefault}}` }}
+{{- $password := lookup "v1" "Secret" .Release.Namespace $name | dig "data" "etcd-root-password" (randAlphaNum 10 | b64enc) }}
+{{- $key := lookup "v1" "Secret" .Release.Namespace (printf "%s-jwt-token" $name) | dig "data" "jwt-token.pem" "" }}
 apiVersion: v1
 kind: Secret
 metadata: {name: {{ $name }}, labels: {{ $labels }}}
-stringData: {etcd-root-password: {{ randAlphaNum 10 | quote }}}
+data: {etcd-root-password: {{ quote $password }}}
 ---
 apiVersion: v1
 kind: Secret
 metadata: {name: {{ $name }}-jwt-token, labels: {{ $labels }}}
-stringData: {jwt-token.pem: {{ genPrivateKey "rsa" | quote }}}
+data: {jwt-token.pem: {{ or $key (genPrivateKey "rsa" | b64enc) | quote }}}
 ---
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: {{ $name }}, labels: {{ $labels }}}
+automountServiceAccountToken: false
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: {{ $name }}, labels: {{ $labels }}}
+spec: {minAvailable: 51%, selector: {matchLabels: {{ $labels }}}}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: {{ $name }}, labels: {{ $labels }}}
+spec:
+  podSelector: {matchLabels: {{ $labels }}}
+  policyTypes: [Ingress, Egress]
+  ingress: [{ports: [{port: 2379}, {port: 2380}]}]
+  egress: [{}]
+---
+# The real job removes the members that a scale-down leaves behind. It stays after it has run, with two of the members' three labels.
+{{- $jobLabels := set (fromJson $labels) "app.kubernetes.io/component" "etcd-pre-upgrade-job" | toJson }}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-pre-upgrade
+  labels: {{ $jobLabels }}
+  annotations: {helm.sh/hook: pre-upgrade, helm.sh/hook-delete-policy: before-hook-creation}
+spec:
+  template:
+    metadata: {labels: {{ $jobLabels }}}
+    spec:
+      restartPolicy: Never
+      automountServiceAccountToken: false
+      containers: [{name: pre-upgrade-job, image: "localhost/pause:1", command: ["true"], securityContext: {{ $securityContext }}}]
 {{- range $suffix := list "" "-headless" }}
 ---
 apiVersion: v1
@@ -24,6 +59,8 @@ spec:
   {{- if $suffix }}
   clusterIP: None
   publishNotReadyAddresses: true
+  {{- else }}
+  sessionAffinity: None
   {{- end }}
   ports: [{name: client, port: 2379, targetPort: client}, {name: peer, port: 2380, targetPort: peer}]
   selector: {{ $labels }}
@@ -36,6 +73,7 @@ spec:
   replicas: 3
   serviceName: {{ $name }}-headless
   podManagementPolicy: Parallel
+  updateStrategy: {type: RollingUpdate}
   selector: {matchLabels: {{ $labels }}}
   template:
     metadata: {labels: {{ $labels }}}
@@ -43,13 +81,15 @@ spec:
       serviceAccountName: {{ $name }}
       automountServiceAccountToken: false
       securityContext: {fsGroup: 1001}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - {weight: 1, podAffinityTerm: {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {{ $labels }}}}}
       containers:
         - name: etcd
           image: localhost/pause:1
           command: [etcd]
-          securityContext:
-            {runAsUser: 1001, runAsGroup: 1001, runAsNonRoot: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]},
-              seccompProfile: {type: RuntimeDefault}}
+          securityContext: {{ $securityContext }}
           env:
             - {name: ETCD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: ETCD_ROOT_PASSWORD, valueFrom: {secretKeyRef: {name: {{ $name }}, key: etcd-root-password}}}

@@ -169,6 +169,8 @@ metadata:
   {{- include "norn.metadata" (list . "") | nindent 2 }}
 spec:
   maxUnavailable: 1
+  # When Helm 3 takes over another chart's budget, it keeps the fields that are not named here, and these two exclude each other.
+  minAvailable: null
   selector:
     matchLabels:
       {{- include "norn.memberSelector" . | nindent 6 }}
