@@ -17,7 +17,7 @@ app.kubernetes.io/name: {{ include "norn.appName" . | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
-{{- define "norn.memberSelector" -}}
+{{- define "norn.plainMemberSelector" -}}
 {{- if .Values.selectorOverride -}}
 {{ toYaml .Values.selectorOverride }}
 {{- else -}}
@@ -26,9 +26,41 @@ app.kubernetes.io/component: member
 {{- end -}}
 {{- end -}}
 
+{{/*
+The label that tells this cluster from another in the same release, or nothing if no other has the same selector. The pods of 0.3.0
+lack that label, so a Service that always demanded it would lose them during their upgrade. See first/register.yaml.
+*/}}
+{{- define "norn.clusterSelector" -}}
+{{- $name := include "norn.name" . }}
+{{- $own := get .Release.nornClusters $name }}
+{{- $_ := set $own "isRendered" true }}
+{{- $isShared := false }}
+{{- range omit .Release.nornClusters $name }}
+{{- $isShared = or $isShared (deepEqual .selector $own.selector) }}
+{{- end }}
+{{- if $isShared }}
+norn/cluster: {{ quote $name }}
+{{- end }}
+{{- end -}}
+
+{{- define "norn.memberSelector" -}}
+{{ include "norn.plainMemberSelector" . }}
+{{- include "norn.clusterSelector" . }}
+{{- end -}}
+
 {{- define "norn.backupSelector" -}}
 {{ include "norn.selector" . }}
 app.kubernetes.io/component: backup
+{{- include "norn.clusterSelector" . }}
+{{- end -}}
+
+{{/* Takes a selector, and the existing StatefulSet or Deployment. Theirs cannot change when an alias is added or removed. */}}
+{{- define "norn.workloadSelector" -}}
+{{- $selector := first . | fromYaml -}}
+{{- with dig "spec" "selector" "matchLabels" dict (last .) -}}
+{{- $selector = merge (omit $selector "norn/cluster") (pick . "norn/cluster") -}}
+{{- end -}}
+{{ toYaml $selector }}
 {{- end -}}
 
 {{- define "norn.labelValue" -}}
@@ -50,7 +82,8 @@ app.kubernetes.io/component: backup
 {{/* Takes the root context and the pod's selector. The chart's version is left out, so that it alone restarts no pod. */}}
 {{- define "norn.podLabels" -}}
 {{- $root := first . -}}
-{{ merge (last . | fromYaml) $root.Values.podLabels (include "norn.commonLabels" $root | fromYaml) | toYaml }}
+{{- $cluster := dict "norn/cluster" (include "norn.name" $root) -}}
+{{ merge (last . | fromYaml) $cluster $root.Values.podLabels (include "norn.commonLabels" $root | fromYaml) | toYaml }}
 {{- end -}}
 
 {{/* The metadata of an object. Takes the root context and a suffix for the name. */}}

@@ -3,7 +3,7 @@
 {{- if and (hasPrefix "/" .target) (not .existingClaim) }}
 {{- fail "backup.target is a directory: name the claim for /backup in backup.existingClaim" }}
 {{- end }}
-{{- $labels := include "norn.backupSelector" $ | fromYaml }}
+{{- $existing := lookup "apps/v1" "Deployment" $.Release.Namespace (printf "%s-backup" (include "norn.name" $)) }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -13,7 +13,8 @@ spec:
   # Only one node may be able to mount the claim.
   strategy: {type: Recreate}
   selector:
-    matchLabels: {{ toJson $labels }}
+    matchLabels:
+      {{- include "norn.workloadSelector" (list (include "norn.backupSelector" $) $existing) | nindent 6 }}
   template:
     metadata:
       labels:

@@ -1,6 +1,7 @@
 {{- $name := include "norn.name" . }}
 {{- $host := printf "$(POD_NAME).%s" (include "norn.memberDomain" .) }}
 {{- $scheme := include "norn.clientScheme" . }}
+{{- $existing := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -14,7 +15,7 @@ spec:
   minReadySeconds: 5
   selector:
     matchLabels:
-      {{- include "norn.memberSelector" . | nindent 6 }}
+      {{- include "norn.workloadSelector" (list (include "norn.memberSelector" .) $existing) | nindent 6 }}
   template:
     metadata:
       labels:
@@ -144,7 +145,7 @@ spec:
         {{- end }}
   {{- if include "norn.isPersistent" . }}
   {{- /* They cannot change, and those of another chart may have labels or a selector. */}}
-  {{- with and .Values.selectorOverride (dig "spec" "volumeClaimTemplates" list (lookup "apps/v1" "StatefulSet" .Release.Namespace $name)) }}
+  {{- with and .Values.selectorOverride (dig "spec" "volumeClaimTemplates" list $existing) }}
   volumeClaimTemplates: {{ toJson . }}
   {{- else }}
   volumeClaimTemplates:

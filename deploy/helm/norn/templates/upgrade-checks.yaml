@@ -8,13 +8,26 @@
 {{- $isOwn := eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" .) $.Release.Name }}
 {{- $isStore := false }}
 {{- range .spec.template.spec.containers }}{{ $isStore = or $isStore (eq .name "norn" "etcd") }}{{ end }}
-{{- if and $isOwn $isStore }}
+{{- if and $isOwn $isStore (not (hasKey $.Release.nornClusters .metadata.name)) }}
 {{- fail (printf "an empty cluster would replace this release's: set fullnameOverride=%s, or %s to add a second one" .metadata.name $override) }}
 {{- end }}
 {{- end }}
 {{- else }}
-{{- if not (deepEqual (include "norn.memberSelector" . | fromYaml) $existing.spec.selector.matchLabels) }}
+{{- $selector := include "norn.workloadSelector" (list (include "norn.memberSelector" .) $existing) | fromYaml }}
+{{- if not (deepEqual $selector $existing.spec.selector.matchLabels) }}
 {{- fail (printf "the selector of a StatefulSet cannot change: set selectorOverride to %s" (toJson $existing.spec.selector.matchLabels)) }}
+{{- end }}
+{{- if include "norn.clusterSelector" . }}
+{{- $unlabelled := list }}
+{{- range until (int $existing.spec.replicas) }}
+{{- with (lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name .)).metadata }}
+{{- if not (hasKey .labels "norn/cluster") }}{{ $unlabelled = append $unlabelled .name }}{{ end }}
+{{- end }}
+{{- end }}
+{{- with $unlabelled }}
+{{- $command := printf "kubectl --namespace %s label pod %s norn/cluster=%s" $.Release.Namespace (join " " .) $name }}
+{{- fail (printf "this release has several clusters, and the Services need a label to tell their pods apart: run `%s`" $command) }}
+{{- end }}
 {{- end }}
 {{- $pod := $existing.spec.template.spec }}
 {{- $member := dict }}
