@@ -170,6 +170,15 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- define "norn.clientScheme" -}}{{ .Values.tls.client.enabled | ternary "https" "http" }}{{- end -}}
 {{- define "norn.peerScheme" -}}{{ .Values.tls.peer.enabled | ternary "https" "http" }}{{- end -}}
 
+{{- define "norn.initialCluster" -}}
+{{- $list := list -}}
+{{- range until (int .Values.replicas) -}}
+{{- $pod := printf "%s-%d" (include "norn.name" $) . -}}
+{{- $list = append $list (printf "%s=%s://%s.%s:2380" $pod (include "norn.peerScheme" $) $pod (include "norn.memberDomain" $)) -}}
+{{- end -}}
+{{ join "," $list }}
+{{- end -}}
+
 {{- define "norn.passwordSecret" -}}
 {{ .Values.auth.existingSecret | default (printf "%s-root" (include "norn.name" .)) }}
 {{- end -}}

@@ -8,10 +8,6 @@
 {{- $hasRun := or (dig "status" "readyReplicas" 0 $members) (eq (dig "data" "state" "" $previous) "join") }}
 {{- /* Without claims, members that are all empty have no data to wait for. */}}
 {{- $hasData := and $hasRun (include "norn.isPersistent" .) }}
-{{- $list := list }}
-{{- range until (int .Values.replicas) }}
-{{- $list = append $list (printf "%s-%d=%s://%s-%d.%s:2380" $name . (include "norn.peerScheme" $) $name . (include "norn.memberDomain" $)) }}
-{{- end }}
 # Only a member with an empty volume needs these settings. They are not in the pod template, so that a change restarts no pod.
 apiVersion: v1
 kind: ConfigMap
@@ -19,4 +15,4 @@ metadata:
   {{- include "norn.metadata" (list . "-membership") | nindent 2 }}
 data:
   state: {{ .Values.initialClusterState | default (empty $hasData | ternary "auto" "join") }}
-  members: {{ join "," $list | quote }}
+  members: {{ include "norn.initialCluster" . | quote }}

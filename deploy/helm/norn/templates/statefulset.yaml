@@ -1,11 +1,12 @@
 {{- $name := include "norn.name" . }}
-{{- $host := printf "$(POD_NAME).%s" (include "norn.memberDomain" .) }}
-{{- $scheme := include "norn.clientScheme" . }}
 {{- $existing := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "norn.metadata" (list . "") | nindent 2 }}
+  annotations:
+    # Tells the next upgrade whether it restarts the members.
+    norn/pod-checksum: {{ include "norn.podChecksum" . | quote }}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-headless
@@ -16,6 +17,11 @@ spec:
   selector:
     matchLabels:
       {{- include "norn.workloadSelector" (list (include "norn.memberSelector" .) $existing) | nindent 6 }}
+  {{- include "norn.memberPod" . }}
+{{- define "norn.memberPod" }}
+{{- $name := include "norn.name" . }}
+{{- $host := printf "$(POD_NAME).%s" (include "norn.memberDomain" .) }}
+{{- $scheme := include "norn.clientScheme" . }}
   template:
     metadata:
       labels:
@@ -143,6 +149,7 @@ spec:
             secretName: {{ include "norn.passwordSecret" . | quote }}
             items: [{key: {{ .Values.auth.existingSecretKey | quote }}, path: password}]
         {{- end }}
+{{- end }}
   {{- if include "norn.isPersistent" . }}
   {{- /* They cannot change, and those of another chart may have labels or a selector. */}}
   {{- with and .Values.selectorOverride (dig "spec" "volumeClaimTemplates" list $existing) }}
