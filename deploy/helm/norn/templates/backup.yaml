@@ -38,6 +38,11 @@ spec:
           env:
             - {name: ETCDCTL_ENDPOINTS, value: "{{ include "norn.clientScheme" $ }}://{{ include "norn.serviceHost" $ }}:2379"}
             {{- include "norn.clientEnvironment" $ | trim | nindent 12 }}
+            # For the manual's command that restores a backup.
+            - {name: BACKUP_TARGET, value: {{ quote .target }}}
+            {{- if .keySecret }}
+            - {name: BACKUP_KEY_FILE, value: /etc/norn/key/backup.key}
+            {{- end }}
             {{- range .extraEnv }}
             - {{ toJson . }}
             {{- end }}
