@@ -83,8 +83,11 @@ pub fn exam(args: &Args) -> Result<RunStatus, String> {
     let limits = getrlimit(Resource::As);
     let capped =
         |limit: Option<u64>| limit.map_or(ADDRESS_SPACE_MAX, |limit| limit.min(ADDRESS_SPACE_MAX));
-    setrlimit(Resource::As, Rlimit { current: Some(capped(limits.current)), ..limits })
-        .map_err(|error| format!("cannot limit the address space: {error}"))?;
+    // On macOS, every process starts with a larger address space than that.
+    if cfg!(target_os = "linux") {
+        setrlimit(Resource::As, Rlimit { current: Some(capped(limits.current)), ..limits })
+            .map_err(|error| format!("cannot limit the address space: {error}"))?;
+    }
     let expected = norn_mutate::load().map_err(|error| error.to_string())?;
     let runner = TrialRunner { core, cluster, budget_us: args.budget_s * 1_000_000 };
     if only.is_none() {

@@ -8,6 +8,7 @@ mod examples;
 pub mod exit;
 pub mod flags;
 pub mod log;
+mod os;
 pub mod program;
 pub mod prompt;
 pub mod table;

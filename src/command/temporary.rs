@@ -19,6 +19,8 @@ use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
+use crate::os;
+
 /// Text between the name of the target and the random part. etcd removes `db.tmp*` at startup.
 const INFIX: &str = ".tmp.norn-";
 const RANDOM_CHARS: usize = 6;
@@ -179,10 +181,7 @@ pub fn remove_on_abnormal_exit() {
 
 /// The termination signals that this process does not ignore, as it does SIGHUP under `nohup`.
 fn fatal_signals() -> Vec<i32> {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    let is_fatal = |signal: &i32| ignored.is_some_and(|mask| mask & (1 << (signal - 1)) == 0);
+    let is_fatal = |signal: &i32| os::is_signal_ignored(*signal) == Some(false);
     [SIGHUP, SIGINT, SIGTERM].into_iter().filter(is_fatal).collect()
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 /// cannot specify a port.
 const SERVER_ENV_VAR: &str = "NORN_DNS_SERVER";
 const RESOLV_CONF: &str = "/etc/resolv.conf";
-const HOSTNAME: &str = "/proc/sys/kernel/hostname";
 const PORT: u16 = 53;
 /// Maximum number of servers, and maximums of the options, as in the C library.
 const SERVERS_MAX: usize = 3;
@@ -30,9 +29,11 @@ pub(crate) struct ResolvConf {
 
 impl ResolvConf {
     pub(crate) fn from_system() -> ResolvConf {
-        let read =
-            |path| String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).into_owned();
-        let mut conf = ResolvConf::parse(&read(RESOLV_CONF), read(HOSTNAME).trim());
+        let file = std::fs::read(RESOLV_CONF).unwrap_or_default();
+        let system = rustix::system::uname();
+        let hostname = system.nodename().to_string_lossy();
+
+        let mut conf = ResolvConf::parse(&String::from_utf8_lossy(&file), &hostname);
         if let Some(server) = std::env::var(SERVER_ENV_VAR).ok().and_then(|text| text.parse().ok())
         {
             conf.servers = vec![server];

@@ -6,8 +6,10 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, lchown};
 use std::path::Path;
 
-use rustix::fs::{CWD, FallocateFlags, RenameFlags, fallocate, renameat_with};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
+
+use crate::os;
 
 /// The directory that holds `path`.
 pub fn parent(path: &Path) -> &Path {
@@ -16,7 +18,9 @@ pub fn parent(path: &Path) -> &Path {
 
 /// Whether a call failed because the kernel or the file system does not implement it.
 fn is_unsupported(error: &io::Error) -> bool {
-    matches!(Errno::from_io_error(error), Some(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP))
+    // The last two are the same only on Linux.
+    let unsupported = [Errno::INVAL, Errno::NOSYS, Errno::OPNOTSUPP, Errno::NOTSUP];
+    Errno::from_io_error(error).is_some_and(|errno| unsupported.contains(&errno))
 }
 
 /// Like [`is_unsupported`], for calls that some file systems and system call filters deny instead.
@@ -81,7 +85,7 @@ pub fn reserve(file: &File, len: u64) -> io::Result<()> {
 
 /// Preallocates a file. Returns `false` if the file system has not done that.
 pub fn try_reserve(file: &File, len: u64) -> io::Result<bool> {
-    match fallocate(file, FallocateFlags::empty(), 0, len).map_err(io::Error::from) {
+    match os::preallocate(file, len) {
         // An interrupted call is not repeated: tmpfs starts over each time, so under a profiler's
         // signals it would never finish.
         Err(error) if is_unsupported(&error) || error.kind() == ErrorKind::Interrupted => Ok(false),
@@ -197,6 +201,16 @@ fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn preallocation_never_shortens_a_file() {
+        let file = tempfile::tempfile().unwrap();
+
+        for len in [8_192, 4_096] {
+            reserve(&file, len).unwrap();
+            assert_eq!(file.metadata().unwrap().len(), 8_192);
+        }
+    }
 
     #[test]
     fn moving_entries_has_the_result_of_a_rename() {

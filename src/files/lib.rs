@@ -17,6 +17,7 @@ use norn_storage::{Completion, Disk, DiskBatch, DiskError, DiskOp, DiskRead, Fil
 mod compat;
 pub mod entries;
 pub mod lock;
+mod os;
 
 #[doc(hidden)]
 pub use compat::*;

@@ -16,12 +16,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use nix::errno::Errno;
-use nix::fcntl::{FcntlArg, fcntl};
-use nix::libc;
 use norn_storage::{FileName, placeholder};
 
-use crate::{DataDirPaths, entries};
+use crate::{DataDirPaths, entries, os};
 
 #[doc(hidden)]
 pub use crate::compat::in_lock::*;
@@ -281,30 +278,21 @@ fn newest_segment(log: &Path) -> Option<PathBuf> {
     paths.filter(|path| path.extension().is_some_and(|ending| ending == "wal")).max()
 }
 
-/// Locks a WAL segment as etcd does, with an open file description lock. The other files use
-/// `flock`.
+/// Locks a WAL segment as etcd does. The other files use `flock`.
 fn lock_as_etcd(file: &File, path: &Path) -> Result<(), LockError> {
-    // Start and length 0 mean the whole file.
-    let whole = libc::flock {
-        l_type: libc::F_WRLCK as libc::c_short,
-        l_whence: libc::SEEK_SET as libc::c_short,
-        l_start: 0,
-        l_len: 0,
-        l_pid: 0,
-    };
-    loop {
-        return match fcntl(file, FcntlArg::F_OFD_SETLK(&whole)) {
-            Err(Errno::EINTR) => continue,
-            Err(Errno::EAGAIN | Errno::EACCES) => Err(LockError::Held(path.to_owned())),
-            // The file system does not support these locks. Then etcd cannot hold one either, and
-            // the other locks still apply.
-            Ok(_) | Err(_) => Ok(()),
-        };
+    match os::try_lock_as_etcd(file) {
+        Err(TryLockError::WouldBlock) => Err(LockError::Held(path.to_owned())),
+        // The file system does not support these locks. Then etcd cannot hold one either, and the
+        // other locks still apply.
+        Ok(()) | Err(TryLockError::Error(_)) => Ok(()),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use nix::fcntl::{FcntlArg, fcntl};
+    use nix::libc;
+
     use super::*;
 
     fn temp_member_dir() -> (tempfile::TempDir, DataDirPaths) {

@@ -31,7 +31,7 @@ impl Redactor {
     pub(crate) fn open(file: &Path) -> io::Result<Redactor> {
         if !file.exists() {
             let mut secret = [0; SECRET_BYTES];
-            rustix::rand::getrandom(&mut secret, rustix::rand::GetRandomFlags::empty())?;
+            crate::os::fill_random(&mut secret)?;
             let mut mine = tempfile::NamedTempFile::new_in(entries::parent(file))?;
             mine.write_all(&secret)?;
             // Another member may have created the file first, in which case its secret is used.

@@ -21,6 +21,7 @@ mod compat;
 mod digests;
 mod files;
 mod frames;
+mod os;
 mod reader;
 mod recorder;
 mod startup_disk;

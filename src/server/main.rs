@@ -45,6 +45,7 @@ fn main() {
 /// client was served. Huge pages had no measurable benefit.
 fn disable_huge_pages() {
     // Old kernels do not know this call. Then huge pages stay on.
+    #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
@@ -114,7 +115,8 @@ fn print_version() {
     println!("etcd Version: {}", norn_node::SERVER_VERSION);
     println!("Git SHA: norn-{}", env!("CARGO_PKG_VERSION"));
     println!("Go Version: none (Norn {}, Rust)", env!("CARGO_PKG_VERSION"));
-    println!("Go OS/Arch: {}/{}", std::env::consts::OS, norn_server::go_arch());
+    let go_os = if cfg!(target_os = "macos") { "darwin" } else { std::env::consts::OS };
+    println!("Go OS/Arch: {go_os}/{}", norn_server::go_arch());
     println!("Norn Commit: {}", norn_server::COMMIT);
 }
 

@@ -1,13 +1,13 @@
 //! Ports that stay reserved while their server is down. `norn-faults` includes this file, too.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use rustix::net::{
-    AddressFamily, SocketFlags, SocketType, bind, getsockname, socket_with, sockopt,
-};
+#[cfg(target_os = "linux")]
+use linux::occupy;
+#[cfg(not(target_os = "linux"))]
+use macos::occupy;
 
 /// A reserved port on 127.0.0.1. Its socket is bound but not listening: connections are refused,
 /// the kernel gives the port to no other program, and a server with `SO_REUSEADDR` can listen on
@@ -15,20 +15,14 @@ use rustix::net::{
 #[derive(Clone, Debug)]
 pub struct Port {
     pub number: u16,
-    _socket: Arc<OwnedFd>,
+    _sockets: Arc<[OwnedFd]>,
 }
 
 impl Port {
     /// # Errors
     /// The system has no port left.
     pub fn reserve() -> io::Result<Port> {
-        // Servers that are started meanwhile must not inherit the socket.
-        let flags = SocketFlags::CLOEXEC;
-        let taken = socket_with(AddressFamily::INET, SocketType::STREAM, flags, None)?;
-        sockopt::set_socket_reuseaddr(&taken, true)?;
-        bind(&taken, &SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
-        let address = SocketAddr::try_from(getsockname(&taken)?)?;
-        Ok(Port { number: address.port(), _socket: Arc::new(taken) })
+        occupy()
     }
 
     pub fn address(&self) -> String {
@@ -37,5 +31,69 @@ impl Port {
 
     pub fn url(&self) -> String {
         format!("http://{}", self.address())
+    }
+}
+
+#[cfg(target_os = "linux")]
+mod linux {
+    use std::net::{Ipv4Addr, SocketAddr};
+
+    use rustix::net::{
+        AddressFamily, SocketFlags, SocketType, bind, getsockname, socket_with, sockopt,
+    };
+
+    use super::Port;
+
+    pub(super) fn occupy() -> std::io::Result<Port> {
+        // Servers that are started meanwhile must not inherit the socket.
+        let flags = SocketFlags::CLOEXEC;
+        let taken = socket_with(AddressFamily::INET, SocketType::STREAM, flags, None)?;
+        sockopt::set_socket_reuseaddr(&taken, true)?;
+        bind(&taken, &SocketAddr::from((Ipv4Addr::LOCALHOST, 0)))?;
+
+        let address = SocketAddr::try_from(getsockname(&taken)?)?;
+        Ok(Port { number: address.port(), _sockets: [taken].into() })
+    }
+}
+
+#[cfg(any(not(target_os = "linux"), test))]
+mod macos {
+    use std::net::{Ipv4Addr, TcpListener, TcpStream};
+
+    use super::Port;
+
+    /// A socket that is only bound would keep the server out, and would drop connection requests
+    /// instead of refusing them. One end of a connection does neither.
+    pub(super) fn occupy() -> std::io::Result<Port> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let taken = TcpStream::connect(listener.local_addr()?)?;
+        let (other_end, _) = listener.accept()?;
+
+        // Linux, which tests this too, demands the option of both sockets that share a port.
+        rustix::net::sockopt::set_socket_reuseaddr(&taken, true)?;
+
+        let number = taken.local_addr()?.port();
+        Ok(Port { number, _sockets: [taken.into(), other_end.into()].into() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn reserved_port_refuses_connections_while_no_server_listens() {
+        for port in [Port::reserve().unwrap(), macos::occupy().unwrap()] {
+            let connect = || TcpStream::connect(port.address()).map(drop);
+
+            for _restart in 0..2 {
+                assert_eq!(connect().unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
+
+                let _server = TcpListener::bind(port.address()).unwrap();
+                connect().unwrap();
+            }
+        }
     }
 }

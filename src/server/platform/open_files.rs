@@ -49,8 +49,13 @@ impl FdBudget {
 /// at once.
 pub fn raise_limit() -> usize {
     let limit = getrlimit(Resource::Nofile);
-    // If the system refuses, the soft limit stays.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+    let highest = super::os::open_files_max(limit.maximum);
+
+    if limit.current.unwrap_or(u64::MAX) < highest.unwrap_or(u64::MAX) {
+        // If the system refuses, the soft limit stays.
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: highest, ..limit });
+    }
+
     FdBudget::current().clients
 }
 

@@ -22,7 +22,7 @@ pub(super) fn log_start(config: &MemberConfig, log: &Log, is_initialized: bool) 
         ("etcd-version", SERVER_VERSION.into()),
         ("git-sha", "norn".into()),
         ("go-version", "none".into()),
-        ("go-os", std::env::consts::OS.into()),
+        ("go-os", crate::platform::os::GO_OS.into()),
         ("go-arch", crate::go_arch().into()),
         ("member-initialized", is_initialized.into()),
         ("name", (&config.name).into()),

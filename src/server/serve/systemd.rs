@@ -1,16 +1,16 @@
 //! Readiness notification for systemd (`sd_notify`).
 
 use crate::log::Log;
+use crate::platform::os;
 
 /// Notifies systemd of readiness if `NOTIFY_SOCKET` is set. Returns the error, if any.
 pub(crate) fn notify_systemd() -> Option<std::io::Error> {
-    use std::os::linux::net::SocketAddrExt as _;
     use std::os::unix::ffi::OsStrExt as _;
     use std::os::unix::net::{SocketAddr, UnixDatagram};
     let path = std::env::var_os("NOTIFY_SOCKET")?;
     // A leading `@` stands for the NUL byte of an abstract socket name.
     let address = match path.as_bytes().strip_prefix(b"@") {
-        Some(name) => SocketAddr::from_abstract_name(name),
+        Some(name) => os::abstract_socket_address(name),
         None => SocketAddr::from_pathname(&path),
     };
     let sent =

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 
+use crate::platform::os::read_cached;
 use crate::platform::supervisor::supervise_thread;
 
 /// Number of concurrent reads: the queue depth at which an SSD is efficient.
@@ -222,21 +223,6 @@ fn is_unsupported(error: &io::Error) -> bool {
     // A seccomp profile may forbid the system call.
     let unsupported = [Errno::OPNOTSUPP, Errno::NOSYS, Errno::INVAL, Errno::PERM];
     Errno::from_io_error(error).is_some_and(|errno| unsupported.contains(&errno))
-}
-
-#[cfg(target_os = "linux")]
-fn read_cached(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-    let flags = rustix::io::ReadWriteFlags::NOWAIT;
-    match rustix::io::preadv2(file, &mut [io::IoSliceMut::new(buffer)], offset, flags)? {
-        // Linux 5.9 and 5.10 may return 0 before the end of the file.
-        0 => Err(io::ErrorKind::WouldBlock.into()),
-        count => Ok(count),
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-fn read_cached(_: &File, _: &mut [u8], _: u64) -> io::Result<usize> {
-    Err(rustix::io::Errno::OPNOTSUPP.into())
 }
 
 #[cfg(test)]

@@ -13,11 +13,11 @@ use norn_files::lock::Presence;
 use norn_files::{LayeredDisk, entries, to_disk_error};
 use norn_storage::scrub::{ScrubError, ScrubTarget};
 use norn_storage::{Disk, DiskError, DiskRead, FileName, quarantine};
-use rustix::fs::{Advice, Mode, OFlags};
 use rustix::io::Errno;
 use tokio::sync::oneshot;
 
 use super::{FileDisk, FileReader};
+use crate::platform::os;
 use crate::platform::supervisor::supervise_thread;
 
 /// Alignment of offset, length and buffer for `O_DIRECT`: the largest usual logical block.
@@ -39,8 +39,7 @@ pub(crate) async fn in_background<T: Send + 'static>(
     let name = FileName::new("norn-scrub");
     let spawned =
         std::thread::Builder::new().name(name.to_string()).spawn(supervise_thread(move || {
-            // On Linux this concerns the calling thread only. A scrub works without it, too.
-            let _ = rustix::process::nice(19);
+            os::lower_thread_priority();
             let result = work(&|| !sender.is_closed());
             let _ = sender.send(result);
         }));
@@ -52,17 +51,11 @@ pub(crate) async fn in_background<T: Send + 'static>(
 pub(crate) async fn verify(reader: &FileReader, target: ScrubTarget) -> Result<u64, ScrubError> {
     let path = reader.root.paths.path(target.file());
     in_background(move |is_wanted| {
-        let open = |flags| {
-            let flags = OFlags::RDONLY | OFlags::CLOEXEC | flags;
-            rustix::io::retry_on_intr(|| rustix::fs::open(&path, flags, Mode::empty()))
+        let (opened, is_direct) = match os::open_uncached(&path) {
+            Err(Errno::INVAL) => (File::open(&path), false),
+            opened => (opened.map_err(io::Error::from), true),
         };
-        let (opened, is_direct) = match open(OFlags::DIRECT) {
-            Err(Errno::INVAL) => (open(OFlags::empty()), false),
-            opened => (opened, true),
-        };
-        let file = File::from(
-            opened.map_err(|error| to_disk_error(target.file(), "open", &error.into()))?,
-        );
+        let file = opened.map_err(|error| to_disk_error(target.file(), "open", &error))?;
         let (bytes, resumed) = (Cell::new(0), Cell::new(Instant::now()));
         let reader = DeviceReader { file, is_direct, is_wanted, bytes, resumed };
         target.verify(&reader).map(|()| reader.bytes.get())
@@ -131,9 +124,7 @@ impl DeviceReader<'_> {
         std::thread::sleep((self.resumed.get().elapsed() * PAUSE_FACTOR).min(PAUSE_MAX));
         self.resumed.set(Instant::now());
         if !self.is_direct {
-            let len = std::num::NonZeroU64::new(buffer.len() as u64);
-            // A rejected advice says nothing about the file, so it must not count as damage.
-            let _ = rustix::fs::fadvise(&self.file, offset, len, Advice::DontNeed);
+            os::advise_not_needed(&self.file, offset, buffer.len());
         }
         loop {
             match self.file.read_at(buffer, offset) {
@@ -193,8 +184,8 @@ mod tests {
         let (path, name) = (dir.path().join("file"), FileName::new("file"));
         let content: Vec<u8> = (0..3 * READ_BYTES + 77).map(|at| (at % 251) as u8).collect();
         std::fs::write(&path, &content).unwrap();
-        let direct = rustix::fs::open(&path, OFlags::RDONLY | OFlags::DIRECT, Mode::empty());
-        let files = direct.map(|fd| (File::from(fd), true)).into_iter();
+        let direct = os::open_uncached(&path);
+        let files = direct.map(|file| (file, true)).into_iter();
         for (file, is_direct) in files.chain([(File::open(&path).unwrap(), false)]) {
             let (bytes, resumed) = (Cell::new(0), Cell::new(Instant::now()));
             let reader = DeviceReader { file, is_direct, is_wanted: &|| true, bytes, resumed };

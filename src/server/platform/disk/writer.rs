@@ -4,7 +4,6 @@
 use std::collections::HashMap;
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
-use std::num::NonZeroU64;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
@@ -351,10 +350,9 @@ fn write_slices(file: &File, mut slices: &mut [IoSlice<'_>], mut offset: u64) ->
 /// `DONTNEED` triggers writeback and evicts only clean pages, so the data just written stays
 /// cached.
 pub(crate) fn start_writeback(file: &File, at: u64, bytes: usize) {
-    let len = NonZeroU64::new(bytes as u64);
     // The call is only advice. If the system ignores it, the next sync writes everything.
     // `sync_file_range` would be more explicit, but needs `unsafe` code.
-    let _ = rustix::fs::fadvise(file, at, len, rustix::fs::Advice::DontNeed);
+    crate::platform::os::advise_not_needed(file, at, bytes);
 }
 
 /// The error of a failed sync. This includes a full disk: the data of this sync may be lost,
@@ -502,6 +500,7 @@ mod tests {
 
     /// On an SMB share, such a file would prevent the atomic rename.
     #[test]
+    #[cfg(target_os = "linux")]
     fn no_thread_keeps_a_file_open_in_a_renamed_directory() {
         let dir = tempfile::tempdir().unwrap();
         let mut disk = open(dir.path());

@@ -55,10 +55,7 @@ pub mod task {
     }
 }
 
-pub(crate) use crate::platform::memory::memory_limit;
-
-/// Whether `/proc` describes this process.
-pub(crate) const HAS_PROCFS: bool = true;
+pub(crate) use crate::platform::os::{HAS_PROCFS, memory_limit};
 
 pub mod disk {
     #[deprecated(note = "renamed to `SnapshotReceiver`")]
@@ -196,6 +193,8 @@ pub(crate) enum MemoryLockError {
     Limited,
     #[error("{MEMLOCK_REMEDY}: {0}")]
     Refused(#[source] rustix::io::Errno),
+    #[error("this system cannot lock all memory of a process: remove --memory-mlock")]
+    Unsupported,
 }
 
 /// Locks all memory of the process, so that it is never swapped out. Memory that is taken later is
@@ -204,13 +203,16 @@ pub(crate) enum MemoryLockError {
 /// # Errors
 /// The system does not allow it. The text tells the operator how to change that.
 pub(crate) fn lock_all_memory() -> Result<(), MemoryLockError> {
-    use rustix::mm::{MlockAllFlags, mlockall};
     use rustix::process::{Resource, getrlimit};
 
     if getrlimit(Resource::Memlock).current.is_some() {
         return Err(MemoryLockError::Limited);
     }
-    mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE).map_err(MemoryLockError::Refused)
+
+    crate::platform::os::lock_all_memory().map_err(|errno| match errno {
+        rustix::io::Errno::NOSYS => MemoryLockError::Unsupported,
+        errno => MemoryLockError::Refused(errno),
+    })
 }
 
 /// The default output of the log.

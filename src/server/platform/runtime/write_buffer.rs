@@ -9,11 +9,11 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use norn_knobs::Knob;
-use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::time;
+use crate::platform::os;
 
 /// Bytes that one connection may collect before it has to write.
 const BUFFERED_MAX: Knob<usize> = Knob::new(32 << 10, 100..=1_000);
@@ -52,10 +52,7 @@ impl CorkableStream for TcpStream {
     ) -> Poll<std::io::Result<usize>> {
         loop {
             ready!(self.poll_write_ready(cx))?;
-            let sent = self.try_io(Interest::WRITABLE, || {
-                let flags = SendFlags::MORE | SendFlags::NOSIGNAL;
-                Ok(sendmsg(&*self, slices, &mut SendAncillaryBuffer::default(), flags)?)
-            });
+            let sent = self.try_io(Interest::WRITABLE, || os::send_more(self, slices));
             match sent {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}

@@ -35,8 +35,7 @@ struct Metadata {
 }
 
 pub fn host_name() -> String {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    name.trim().to_owned()
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
 pub fn member(address: &str, name: &str) -> pb::Member {

@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::{KilledOnDrop, Programs, TIMEOUT};
 
-const IGNORED: [Signal; 10] = [
+const IGNORED: &[Signal] = &[
     Signal::USR1,
     Signal::USR2,
     Signal::PIPE,
@@ -22,6 +22,7 @@ const IGNORED: [Signal; 10] = [
     Signal::VTALARM,
     Signal::PROF,
     Signal::IO,
+    #[cfg(target_os = "linux")]
     Signal::POWER,
 ];
 
@@ -52,7 +53,7 @@ async fn unused_signals_end_no_program() {
             &server.client_address(),
         ]));
         let mut watch = start_watch(&mut programs.ctl(&server));
-        for signal in IGNORED {
+        for &signal in IGNORED {
             for pid in [server.pid(), proxy.pid(), watch.0.id()] {
                 kill(pid, signal);
             }

@@ -184,7 +184,7 @@ impl Stream {
     /// Limits the bytes that the kernel buffers beyond those in flight (`TCP_NOTSENT_LOWAT`).
     pub(crate) fn limit_unsent(&self, bytes: u32) -> io::Result<()> {
         match self {
-            Either::One(stream) => socket2::SockRef::from(stream).set_tcp_notsent_lowat(bytes),
+            Either::One(stream) => crate::platform::os::limit_unsent(stream, bytes),
             // The buffer of a Unix socket does not grow.
             Either::Other(_) => Ok(()),
         }
