@@ -3,7 +3,7 @@
 {{- if and (hasPrefix "/" .target) (not .existingClaim) }}
 {{- fail "backup.target is a directory: name the claim for /backup in backup.existingClaim" }}
 {{- end }}
-{{- $labels := include "norn.backupSelector" $ | fromYaml }}
+{{- $existing := lookup "apps/v1" "Deployment" $.Release.Namespace (printf "%s-backup" (include "norn.name" $)) }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -13,11 +13,17 @@ spec:
   # Only one node may be able to mount the claim.
   strategy: {type: Recreate}
   selector:
-    matchLabels: {{ toJson $labels }}
+    matchLabels:
+      {{- include "norn.workloadSelector" (list (include "norn.backupSelector" $) $existing) | nindent 6 }}
   template:
     metadata:
-      labels: {{ merge $labels $.Values.podLabels | toJson }}
+      labels:
+        {{- include "norn.podLabels" (list $ (include "norn.backupSelector" $)) | nindent 8 }}
+      {{- with .podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
     spec:
+      serviceAccountName: {{ include "norn.backupAccount" $ | quote }}
       {{- include "norn.podSettings" $ | nindent 6 }}
       containers:
         - name: backup
@@ -32,6 +38,14 @@ spec:
           env:
             - {name: ETCDCTL_ENDPOINTS, value: "{{ include "norn.clientScheme" $ }}://{{ include "norn.serviceHost" $ }}:2379"}
             {{- include "norn.clientEnvironment" $ | trim | nindent 12 }}
+            # For the manual's command that restores a backup.
+            - {name: BACKUP_TARGET, value: {{ quote .target }}}
+            {{- if .keySecret }}
+            - {name: BACKUP_KEY_FILE, value: /etc/norn/key/backup.key}
+            {{- end }}
+            {{- range .extraEnv }}
+            - {{ toJson . }}
+            {{- end }}
           {{- with .environmentSecret }}
           envFrom: [{secretRef: {name: {{ quote . }}}}]
           {{- end }}
@@ -52,7 +66,13 @@ spec:
             {{- if .existingClaim }}
             - {name: backup, mountPath: /backup}
             {{- end }}
+            {{- range .extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
       volumes:
+        {{- range .extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
         - {name: tmp, emptyDir: {}}
         {{- if $.Values.tls.client.enabled }}
         - name: client-tls

@@ -1,10 +1,12 @@
 {{- $name := include "norn.name" . }}
-{{- $host := printf "$(POD_NAME).%s" (include "norn.memberDomain" .) }}
-{{- $scheme := include "norn.clientScheme" . }}
+{{- $existing := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "norn.metadata" (list . "") | nindent 2 }}
+  annotations:
+    # Tells the next upgrade whether it restarts the members.
+    norn/pod-checksum: {{ include "norn.podChecksum" . | quote }}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-headless
@@ -14,14 +16,21 @@ spec:
   minReadySeconds: 5
   selector:
     matchLabels:
-      {{- include "norn.memberSelector" . | nindent 6 }}
+      {{- include "norn.workloadSelector" (list (include "norn.memberSelector" .) $existing) | nindent 6 }}
+  {{- include "norn.memberPod" . }}
+{{- define "norn.memberPod" }}
+{{- $name := include "norn.name" . }}
+{{- $host := printf "$(POD_NAME).%s" (include "norn.memberDomain" .) }}
+{{- $scheme := include "norn.clientScheme" . }}
   template:
     metadata:
       labels:
-        {{- merge (include "norn.memberSelector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+        {{- include "norn.podLabels" (list . (include "norn.memberSelector" .)) | nindent 8 }}
       annotations:
         {{- merge (dict "kubectl.kubernetes.io/default-container" "norn") .Values.podAnnotations | toYaml | nindent 8 }}
     spec:
+      # Kubernetes keeps the account of a StatefulSet that is taken over unless another is named, and Helm deletes that account.
+      serviceAccountName: {{ include "norn.memberAccount" . | quote }}
       {{- include "norn.podSettings" . | nindent 6 }}
       {{- with .Values.affinity }}
       affinity: {{ toJson . }}
@@ -94,6 +103,9 @@ spec:
             - {name: ETCD_INITIAL_CLUSTER_STATE, valueFrom: {configMapKeyRef: {name: {{ $name }}-membership, key: state}}}
             - {name: ETCDCTL_ENDPOINTS, value: "{{ $scheme }}://{{ $host }}:2379"}
             {{- include "norn.clientEnvironment" . | trim | nindent 12 }}
+            {{- range .Values.extraEnv }}
+            - {{ toJson . }}
+            {{- end }}
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
@@ -120,6 +132,9 @@ spec:
             - {{ toJson . }}
             {{- end }}
       volumes:
+        {{- if not (include "norn.isPersistent" .) }}
+        - {name: data, emptyDir: {}}
+        {{- end }}
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}
         {{- end }}
@@ -134,8 +149,10 @@ spec:
             secretName: {{ include "norn.passwordSecret" . | quote }}
             items: [{key: {{ .Values.auth.existingSecretKey | quote }}, path: password}]
         {{- end }}
+{{- end }}
+  {{- if include "norn.isPersistent" . }}
   {{- /* They cannot change, and those of another chart may have labels or a selector. */}}
-  {{- with and .Values.selectorOverride (dig "spec" "volumeClaimTemplates" list (lookup "apps/v1" "StatefulSet" .Release.Namespace $name)) }}
+  {{- with and .Values.selectorOverride (dig "spec" "volumeClaimTemplates" list $existing) }}
   volumeClaimTemplates: {{ toJson . }}
   {{- else }}
   volumeClaimTemplates:
@@ -149,6 +166,9 @@ spec:
         {{- end }}
         resources: {requests: {storage: {{ quote .Values.persistence.size }}}}
   {{- end }}
+  {{- else if eq (int .Values.replicas) 2 }}
+  {{- fail "two members without claims lose their quorum for good when one restarts: set replicas to 1 or 3, or persistence.enabled=true" }}
+  {{- end }}
 {{- if gt (int .Values.replicas) 2 }}
 ---
 apiVersion: policy/v1
@@ -157,6 +177,8 @@ metadata:
   {{- include "norn.metadata" (list . "") | nindent 2 }}
 spec:
   maxUnavailable: 1
+  # When Helm 3 takes over another chart's budget, it keeps the fields that are not named here, and these two exclude each other.
+  minAvailable: null
   selector:
     matchLabels:
       {{- include "norn.memberSelector" . | nindent 6 }}
