@@ -174,9 +174,9 @@ fn find_directory(server: &Server, finding: String) -> Advice {
 
 /// Whether the cluster of `later` was made from a copy that had everything in `earlier`.
 fn descends_from(later: &Data, earlier: &Data) -> bool {
-    let Some(source) = &later.source else { return false };
+    let source = later.source.as_ref().and_then(|source| source.ancestor_for(earlier));
 
-    later.cluster != earlier.cluster && source.describes(earlier) && source.includes(earlier)
+    later.cluster != earlier.cluster && source.is_some_and(|source| source.includes(earlier))
 }
 
 /// Whether the available cluster of `other` has every write that `own` may have acknowledged.
@@ -187,22 +187,33 @@ fn has_all_of(other: &Data, own: &Data) -> bool {
 
     // A cluster that has never served holds only what its source had.
     if matches!(own.activity, Activity::Unchecked | Activity::Confirming | Activity::Expired) {
-        let Some(source) = &own.source else { return false };
-        let is_later_copy =
-            |copy: &Source| copy.is_same_cluster(source) && !source.is_newer_than(copy);
-
-        return source.describes(other) || other.source.as_ref().is_some_and(is_later_copy);
+        return own.source.as_ref().is_some_and(|source| has_all_of_source(other, source));
     }
 
     // `--force-new-cluster` keeps the cluster ID, and drops what the other members had beyond the
     // log of the forced one.
-    let force = other.source.as_ref().filter(|source| source.cluster == Some(other.cluster));
+    let force = other.source.as_ref().and_then(|source| source.ancestor_for(own));
     let was_dropped = force.is_some_and(|source| {
         let was_member = source.members.iter().any(|member| member.id == own.member);
         was_member && source.member != Some(own.member) && !source.includes(own)
     });
 
     other.cluster == own.cluster && !was_dropped
+}
+
+fn has_all_of_source(other: &Data, source: &Source) -> bool {
+    if let Some(copy) = source.copy() {
+        return has_all_of(other, &copy);
+    }
+
+    // A snapshot has no position, so it cannot be compared across a forced restart.
+    let ancestors = || other.source.iter().flat_map(Source::ancestors);
+    if ancestors().any(|ancestor| ancestor.cluster == Some(other.cluster)) {
+        return false;
+    }
+
+    let is_later_copy = |copy: &Source| copy.is_same_cluster(source) && !source.is_newer_than(copy);
+    source.describes(other) || ancestors().any(is_later_copy)
 }
 
 /// The advice for a member that cannot go on, while the cluster of `other` can. `None` if no
@@ -225,9 +236,9 @@ fn beside_available_cluster(situation: &Situation, own: &Data, finding: &str) ->
 
 fn choose_cluster(situation: &Situation, host: &Server, other: &Data, finding: String) -> Advice {
     let instruction = format!(
-        "Each side may have writes that the other lacks. Save a snapshot of both, and choose one. \
-         To keep this side, stop the members of the cluster of {}, or correct the URLs if it is \
-         unrelated. To give this side up, {}",
+        "Each side may have writes that the other lacks. Save a snapshot of each side that serves, \
+         and choose one. To keep this side, stop the members of the cluster of {} and move their \
+         files aside, or correct the URLs if it is unrelated. To give this side up, {}",
         host.name,
         instructions::replace(situation, host, other)
     );
@@ -238,7 +249,7 @@ fn choose_cluster(situation: &Situation, host: &Server, other: &Data, finding: S
 fn for_running_member(situation: &Situation, own: &Data) -> Advice {
     let name = &situation.own.name;
     let states = situation.describe_peers();
-    let is_foreign = |(_, data): &(&Server, &Data)| data.cluster != own.cluster;
+    let is_foreign = |(_, data): &(&Server, &Data)| own.is_foreign(data);
 
     if own.has_leader {
         let finding = format!("cluster {:x} has met another cluster ({states})", own.cluster);
@@ -372,9 +383,19 @@ fn for_unusable_member(situation: &Situation) -> Advice {
 
     if let Some((host, data)) = available.or_else(|| situation.available_peers().next()) {
         let finding = format!("the other members have a quorum ({states})");
-        let instruction =
+        let steps =
             format!("To replace this member, {}", instructions::replace(situation, host, data));
-        return advice(Remedy::Replace, own, finding, instruction);
+
+        if available.is_some() || data.source.is_none() {
+            return advice(Remedy::Replace, own, finding, steps);
+        }
+
+        let instruction = format!(
+            "That cluster was restored or recovered, and does not know this member, whose files may \
+             hold later writes. First save what is readable with `{}`. {steps}",
+            instructions::salvage(own)
+        );
+        return advice(Remedy::Salvage, own, finding, instruction);
     }
 
     let finding = format!("no other member is known to have all the data ({states})");

@@ -156,9 +156,11 @@ pub(crate) fn restore(server: &Server, suffix: u64) -> String {
         flags = format!(" with --wal-dir={new_wal}");
     }
 
+    // After a failed attempt, the directory has already been moved.
+    let member = quote(&format!("{}/member", data_dir(server)));
     format!(
-        "stop {name}, run `{} && {command}` on its host with your snapshot as backup.db, and start \
-         it{flags}",
+        "stop {name}, run `{{ ! test -e {member} || {{ {}; }}; }} && {command}` on its host with \
+         your snapshot as backup.db, and start it{flags}",
         move_aside(server, suffix)
     )
 }

@@ -30,10 +30,15 @@ pub struct Lineage {
     pub initial_state: Option<u64>,
     /// Whether `--force-new-cluster` was carried out or became needless, and is still set.
     pub has_used_force: bool,
+    /// Whether the member has met a leader or newer data while it waited to start a new cluster.
+    /// That cluster then supersedes no other.
+    pub is_contested: bool,
     /// Whether the member has given up starting as a new cluster.
     pub is_expired: bool,
     /// The cluster for which this member has stopped.
     pub successor: Option<Successor>,
+    /// An earlier successor, against which the operator has chosen this member's cluster.
+    pub rejected: Option<u64>,
 }
 
 impl Lineage {

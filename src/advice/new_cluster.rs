@@ -1,6 +1,6 @@
 //! The check that a restored or recovered cluster must pass before it serves.
 
-use crate::situation::{Activity, Data, Directory, Server, Situation};
+use crate::situation::{Activity, Data, Directory, Server, Situation, Source};
 
 /// Why a new cluster must not serve yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,14 +53,21 @@ fn has_newer_data(own: &Data, peer: &Server) -> bool {
         return false;
     }
 
-    // etcdutl leaves no record of what it has restored, so any data may be newer.
-    let Some(source) = &own.source else { return true };
-    if source.describes(data) {
+    if let Some(source) = own.source.as_ref().and_then(|source| source.ancestor_for(data)) {
         return !source.includes(data);
     }
 
-    // The source was recovered before, and the peer has what was written since.
-    data.source.as_ref().is_some_and(|earlier| earlier.is_same_cluster(source))
+    // A restored log that has never had a leader holds nothing but its snapshot.
+    if data.position.is_some_and(|position| position.term <= 1) {
+        return false;
+    }
+
+    // etcdutl leaves no record of what it has restored, so any data may be newer.
+    let Some(source) = &own.source else { return true };
+
+    // An ancestor was recovered before, and the peer has what was written since.
+    let is_common = |theirs: &Source| source.ancestors().any(|ours| ours.is_same_cluster(theirs));
+    data.source.iter().flat_map(Source::ancestors).any(is_common)
 }
 
 /// Of several servers that each would start a cluster, the one with the newest copy goes first, and

@@ -113,9 +113,69 @@ pub struct Source {
     /// Whether the new cluster has taken over a peer URL of the source, and has found that the
     /// source could not go on. Only then do the members of the source stop for it.
     pub is_superseded: bool,
+    /// The source's own source, if it had one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier: Option<Box<Source>>,
 }
 
+/// Number of sources that a cluster remembers. Every report has them, and the members of an older
+/// one are long gone.
+const ANCESTORS_MAX: usize = 4;
+
 impl Source {
+    /// Records the source's own source.
+    pub fn set_earlier(&mut self, earlier: Option<Source>) {
+        self.earlier = earlier.map(Box::new);
+
+        let mut last = self;
+        for _ in 1..ANCESTORS_MAX {
+            let Some(earlier) = &mut last.earlier else { return };
+            last = earlier;
+        }
+        last.earlier = None;
+    }
+
+    /// This source, and the earlier ones.
+    pub fn ancestors(&self) -> impl Iterator<Item = &Source> {
+        std::iter::successors(Some(self), |source| source.earlier.as_deref())
+    }
+
+    /// Whether a member of the source was registered with one of these URLs.
+    pub fn had_member_at(&self, urls: &[String]) -> bool {
+        self.members.iter().any(|member| member.is_at(urls))
+    }
+
+    /// Marks the ancestors that had a member at these URLs as superseded.
+    pub fn supersede_at(&mut self, urls: &[String]) {
+        self.is_superseded |= self.had_member_at(urls);
+
+        if let Some(earlier) = &mut self.earlier {
+            earlier.supersede_at(urls);
+        }
+    }
+
+    /// The ancestor at which the history left the cluster of `data`. `--force-new-cluster` keeps
+    /// the ID, so several may have it. The last one with that member has then dropped it.
+    pub(crate) fn ancestor_for(&self, data: &Data) -> Option<&Source> {
+        let of_cluster = || self.ancestors().filter(|source| source.describes(data));
+        let has_member = |source: &&Source| source.members.iter().any(|old| old.id == data.member);
+
+        of_cluster().find(has_member).or_else(|| of_cluster().next())
+    }
+
+    /// What the member held whose directory was used. `None` for a snapshot.
+    pub(crate) fn copy(&self) -> Option<Data> {
+        Some(Data {
+            cluster: self.cluster?,
+            member: self.member?,
+            is_used: true,
+            position: self.position,
+            revision: self.revision,
+            members: self.members.clone(),
+            ..Data::default()
+        })
+    }
+
     /// Whether `data` belongs to the source.
     pub(crate) fn describes(&self, data: &Data) -> bool {
         match self.cluster {
@@ -129,7 +189,8 @@ impl Source {
         match (self.position, data.position) {
             (_, None) => false,
             (Some(copied), Some(held)) => held <= copied,
-            (None, Some(_)) => data.revision <= self.revision,
+            // A member that does not run has not applied the end of its log.
+            (None, Some(_)) => data.activity == Activity::Running && data.revision <= self.revision,
         }
     }
 
@@ -164,6 +225,8 @@ pub struct Data {
     pub activity: Activity,
     /// Whether the server leads, or has just heard from a leader.
     pub has_leader: bool,
+    /// The ID of that leader. 0 if the server has not named one.
+    pub leader: u64,
     /// Whether the log is a leader's or a restored one, and so may hold keys.
     pub is_used: bool,
     /// `None` from etcd and from Norn 0.3.0, which do not report it.
@@ -179,6 +242,16 @@ pub struct Data {
 }
 
 impl Data {
+    /// Whether `other` belongs to another cluster. Two clusters have the same ID if both were
+    /// forced, or restored with the same token. They then have different leaders and members.
+    pub fn is_foreign(&self, other: &Data) -> bool {
+        let has_other_leader = self.leader != 0 && other.leader != 0 && self.leader != other.leader;
+        let are_peers = self.member_with_id(other.member).is_some()
+            && other.member_with_id(self.member).is_some();
+
+        self.cluster != other.cluster || (has_other_leader && !are_peers)
+    }
+
     pub(crate) fn member_with_id(&self, id: u64) -> Option<&Member> {
         self.members.iter().find(|member| member.id == id)
     }

@@ -27,8 +27,9 @@ pub fn find_successor(situation: &Situation, has_bootstrapped_alone: bool) -> Op
 
 /// Whether the peer's cluster is a recovery of the member's own.
 fn was_recovered_by(situation: &Situation, own: &Data, peer: &Server, data: &Data) -> bool {
-    let Some(source) = &data.source else { return false };
-    if !source.is_superseded || source.cluster != Some(own.cluster) {
+    let source = data.source.as_ref().and_then(|source| source.ancestor_for(own));
+    let Some(source) = source.filter(|source| source.is_superseded) else { return false };
+    if source.cluster != Some(own.cluster) {
         return false;
     }
 

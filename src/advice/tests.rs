@@ -36,6 +36,7 @@ fn recovered(name: &str, from: &Data, activity: Activity) -> Data {
         position: from.position,
         revision: from.revision,
         is_superseded: activity == Activity::Running,
+        earlier: from.source.clone().map(Box::new),
     };
 
     Data {
@@ -270,4 +271,85 @@ fn wiped_member_stops_only_for_a_leader_that_knows_it() {
     assert!(!stops(true, has(old(2, 7))));
     assert!(!stops(true, led(added_by_mistake)));
     assert!(!stops(true, refused(true)));
+}
+
+/// The member of `from` after `--force-new-cluster`, in a later term.
+fn forced(name: &str, from: &Data) -> Data {
+    Data {
+        cluster: from.cluster,
+        member: from.member,
+        leader: from.member,
+        members: vec![member(name, from.member)],
+        position: Some(Position::new(9, 99)),
+        ..recovered(name, from, Activity::Running)
+    }
+}
+
+#[test]
+fn second_recovery_still_knows_the_first_cluster() {
+    let once = recovered("a", &old(1, 7), Activity::Unchecked);
+    let twice = recovered("a", &once, Activity::Unchecked);
+
+    let waiting = situation(Mode::Join, [has(twice), has(old(2, 8)), silent()]);
+    assert!(matches!(find_obstacle(&waiting), Some(Obstacle::NewerData(_))));
+
+    let once = recovered("b", &old(2, 7), Activity::Running);
+    let twice = recovered("b", &once, Activity::Running);
+    let returned = situation(Mode::Join, [has(old(1, 7)), has(twice), silent()]);
+    assert!(find_successor(&returned, false).is_some());
+}
+
+#[test]
+fn only_a_few_ancestors_are_kept() {
+    let mut source = Source::default();
+    for _ in 0..10 {
+        let earlier = std::mem::take(&mut source);
+        source.set_earlier(Some(earlier));
+    }
+
+    assert_eq!(source.ancestors().count(), 4);
+}
+
+#[test]
+fn equal_cluster_id_is_no_evidence_of_a_newer_copy() {
+    let once = forced("b", &old(2, 7));
+    let twice = forced("b", &once);
+
+    for other in [once, twice] {
+        for (index, remedy) in [(7, Remedy::Replace), (8, Remedy::ChooseCluster)] {
+            let removed = doing(Activity::Removed, old(1, index));
+            let needless = has(recovered("a", &old(1, index), Activity::Unchecked));
+
+            assert_advice([removed, has(other.clone()), silent()], remedy, "a");
+            assert_advice([needless, has(other.clone()), silent()], remedy, "a");
+        }
+    }
+}
+
+#[test]
+fn damaged_member_is_salvaged_before_it_joins_a_recovery() {
+    let recovery = has(recovered("b", &old(2, 7), Activity::Running));
+
+    assert_advice([Directory::Unusable, recovery, silent()], Remedy::Salvage, "a");
+    assert_advice([Directory::Unusable, led(old(2, 7)), silent()], Remedy::Replace, "a");
+}
+
+#[test]
+fn clusters_with_one_id_differ_by_their_leaders_and_members() {
+    let (a, b) = (forced("a", &old(1, 7)), forced("b", &old(2, 7)));
+    assert!(a.is_foreign(&b));
+
+    let during_an_election = |id| Data { leader: id, ..old(id, 7) };
+    assert!(!during_an_election(1).is_foreign(&during_an_election(2)));
+
+    let joiner = Data { leader: 1, members: Vec::new(), ..old(4, 0) };
+    assert!(!a.is_foreign(&joiner));
+}
+
+#[test]
+fn waiting_member_is_stopped_before_a_survivor_is_recovered() {
+    let waiting = has(recovered("b", &old(2, 3), Activity::Unchecked));
+    let text = assert_advice([has(old(1, 7)), waiting, empty()], Remedy::Recover, "a");
+
+    assert!(text.contains("first stop b,"), "{text}");
 }

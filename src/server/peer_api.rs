@@ -161,7 +161,9 @@ fn check_cluster(core: &Core, headers: &HeaderMap) -> Result<(), Box<Response<Bo
         ("remote-peer-cluster-id", (&*theirs).into()),
         ("hint", CLUSTER_MISMATCH_HINT.into()),
     ];
-    core.log.warn("request cluster ID mismatch", &fields);
+    if core.transport.encounters.throttle.count(&theirs, "cluster ID mismatch").is_some() {
+        core.log.warn("request cluster ID mismatch", &fields);
+    }
     Err(Box::new(page(412, PLAIN, "cluster ID mismatch\n")))
 }
 

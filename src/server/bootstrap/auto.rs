@@ -34,7 +34,7 @@ use super::protocol::{
     Sender,
 };
 use super::report;
-use super::survey::{Round, Survey};
+use super::survey::{Round, Survey, data_of};
 use crate::config::{AutoMode, MemberConfig};
 use crate::connections::dialer::Dialer;
 use crate::connections::reply::Body;
@@ -80,6 +80,8 @@ pub(crate) struct Applicant {
     /// What it says about itself while it has data, and waits.
     held: RefCell<Option<Report>>,
     own_urls: OwnUrls,
+    /// Whether a new cluster has met a leader or newer data, at any start of this process.
+    pub(crate) is_contested: Cell<bool>,
     /// Set once the data directory is inspected.
     pub(crate) directory: OnceCell<DirectoryWatch>,
 }
@@ -100,6 +102,7 @@ impl Applicant {
             claimed_by: Cell::new(None),
             held: RefCell::new(None),
             own_urls: OwnUrls::new(),
+            is_contested: Cell::new(false),
             directory: OnceCell::new(),
         }))
     }
@@ -210,14 +213,30 @@ impl Applicant {
                 }
                 Decision::GenerateId => _ = self.generate_id(),
                 Decision::Wait(reason) => self.status.set(reason),
-                Decision::Blocked => {
-                    let own = norn_advice::Directory::Empty { member: id };
-                    self.status.advise(advise(&survey.situation(own, &round)));
-                }
+                Decision::Blocked => self.explain_block(dialer, id, &round).await,
             }
 
             pause(&mut backoff).await;
         }
+    }
+
+    /// Says what an empty member waits for. The newest log may be on a member that is not listed,
+    /// such as a standby, so it also queries the members that its peers know.
+    async fn explain_block(&self, dialer: &Dialer, id: u64, listed: &Round) {
+        let mut survey = self.survey(dialer);
+        survey.skip_listed();
+        for data in listed.values().flatten().filter_map(data_of) {
+            survey.add_members(&data.members, data.member);
+        }
+        let unlisted = survey.query(Sender { id, claims: false }).await;
+
+        let own = || norn_advice::Directory::Empty { member: id };
+        let mut situation = self.survey(dialer).situation(own(), listed);
+        situation.peers.extend(survey.situation(own(), &unlisted).peers);
+
+        // A member that was never started, or whose host is gone, must not hide the remedy.
+        situation.peers.retain(|peer| peer.is_listed || peer.data().is_some());
+        self.status.advise(advise(&situation));
     }
 
     fn survey<'a>(&'a self, dialer: &'a Dialer) -> Survey<'a> {

@@ -10,7 +10,7 @@ use norn_raft::{Index, Term};
 
 pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-norn-initial-state");
 
-/// The hash of a store without keys.
+/// The hash of a store without keys, users and roles.
 pub(crate) const EMPTY: u64 = 0;
 
 /// The term of the entries that a bootstrap or a restore writes.
@@ -23,7 +23,7 @@ pub(crate) fn find<R: Reader>(node: &Node<R>) -> Option<u64> {
     }
 
     let revision = node.store().current();
-    if revision <= 1 {
+    if revision <= 1 && node.auth_revision() <= 1 {
         return Some(EMPTY);
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use norn_advice::{Advice, Data, Directory, Remedy, Situation, advise, find_successor};
 use norn_node::{NodeInput, cluster_id, is_generated_member_id};
 
-use super::protocol::Origin;
+use super::protocol::{self, Origin, Sender};
 use super::report;
 use super::survey::{Survey, data_of, own_urls};
 use crate::config::MemberConfig;
@@ -56,13 +56,16 @@ pub(crate) async fn run(core: Rc<Core>, config: Rc<MemberConfig>) {
         let situation = survey(&core, &config).await;
         surveyed_at = Instant::now();
 
-        if let Some(successor) = find_successor(&situation, has_bootstrapped_alone(&core)) {
+        let rejected = core.history.lineage.borrow().rejected;
+        if let Some(successor) = find_successor(&situation, has_bootstrapped_alone(&core))
+            && rejected != Some(successor.cluster)
+        {
             let reason = format!("cluster {:x} has taken the place of this one", successor.cluster);
             core.history.lineage.borrow_mut().successor = Some(successor);
             return core.enqueue(NodeInput::Fail { reason });
         }
 
-        record_other_clusters(&core, &situation);
+        record_other_clusters(&core, &config, &situation).await;
         core.status.set_finding(finding(&core, &situation, is_leaderless));
         time::sleep(SURVEY_INTERVAL).await;
     }
@@ -92,7 +95,8 @@ async fn survey(core: &Core, config: &MemberConfig) -> Situation {
     let before = own_data();
 
     let mut survey = Survey::of_list(config, &core.transport.dialer);
-    survey.origin = Some(Origin { cluster: before.cluster, url: own_urls(config).pop() });
+    survey.origin =
+        Some(Origin { url: own_urls(config).pop(), ..Origin::of_cluster(before.cluster) });
     survey.add_members(&before.members, before.member);
 
     // The URL of an encounter is only what its sender claims, so no other member dials it.
@@ -116,13 +120,22 @@ async fn survey(core: &Core, config: &MemberConfig) -> Situation {
     situation
 }
 
-fn record_other_clusters(core: &Core, situation: &Situation) {
-    let is_other =
-        |data: &&Data| data.cluster != core.transport.cluster_id() && situation.is_available(data);
+async fn record_other_clusters(core: &Core, config: &MemberConfig, situation: &Situation) {
+    let own = situation.own.data().expect("the member has data");
+    let is_other = |data: &&Data| own.is_foreign(data) && situation.is_available(data);
 
     for peer in &situation.peers {
-        if let Some(data) = peer.data().filter(is_other) {
-            core.transport.encounters.record(data.cluster, peer.peer_urls.first().cloned());
+        let Some(data) = peer.data().filter(is_other) else { continue };
+        core.transport.encounters.record(data.cluster, peer.peer_urls.first().cloned());
+
+        // With the same ID, the peer has no reason to look at this member unless it is told.
+        if data.cluster == own.cluster {
+            let url = own_urls(config).pop();
+            let origin = Origin { cluster: own.cluster, url, is_foreign: true };
+            let sender = Sender { id: own.member, claims: false };
+
+            let dialer = &core.transport.dialer;
+            _ = protocol::query(dialer, config, &peer.peer_urls, sender, Some(&origin)).await;
         }
     }
 }
@@ -142,7 +155,7 @@ fn finding(core: &Core, situation: &Situation, was_leaderless: bool) -> Option<A
         for (cluster, url) in encounters {
             advice.finding += &match url {
                 _ if cluster == core.transport.cluster_id() => {
-                    "; a peer has the same cluster ID, but a log of another origin".to_owned()
+                    "; a peer has the same cluster ID, but another history".to_owned()
                 }
                 Some(url) => format!("; cluster {cluster:x} is at {url}"),
                 None => format!("; cluster {cluster:x} has dialled this member"),

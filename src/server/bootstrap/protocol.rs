@@ -45,6 +45,16 @@ pub(crate) struct Origin {
     pub(crate) cluster: u64,
     /// A peer URL of the sender, if it is a running member.
     pub(crate) url: Option<String>,
+    /// Whether the sender has found that the recipient has this ID, but another history.
+    #[serde(default)]
+    pub(crate) is_foreign: bool,
+}
+
+impl Origin {
+    /// The origin of a sender that names no URL.
+    pub(crate) fn of_cluster(cluster: u64) -> Origin {
+        Origin { cluster, url: None, is_foreign: false }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
@@ -116,10 +126,12 @@ impl Report {
         self.details.as_ref().is_none_or(|details| details.activity == Activity::Running)
     }
 
-    /// Whether this is the server's cluster, or the source of it.
+    /// Whether this is the server's cluster, or one of its ancestors.
     fn knows(&self, cluster: u64) -> bool {
+        let mut ancestors = self.source().into_iter().flat_map(Source::ancestors);
+
         self.cluster().is_some_and(|own| own.id == cluster)
-            || self.source().is_some_and(|source| source.cluster == Some(cluster))
+            || ancestors.any(|source| source.cluster == Some(cluster))
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::future::{join, join_all};
 use futures_util::stream::FuturesUnordered;
-use norn_advice::{self as advice, Data, Directory, Mode, Server, Situation};
+use norn_advice::{self as advice, Data, Directory, Mode, Server, Situation, Source};
 use norn_node::Member;
 
 use super::protocol::{self, Failure, MemberList, Origin, PeerError, Report, Sender};
@@ -73,6 +73,16 @@ impl<'a> Survey<'a> {
     pub(crate) fn add_members(&mut self, members: &[advice::Member], own: u64) {
         for member in members.iter().filter(|member| member.id != own) {
             self.add(&member.name, &member.peer_urls);
+        }
+    }
+
+    /// Adds the members of the ancestors in which this member has taken over a URL. A rehearsal runs
+    /// at other URLs, and so never queries its source.
+    pub(crate) fn add_replaced_members(&mut self, source: &Source) {
+        let own_urls = own_urls(self.config);
+
+        for ancestor in source.ancestors().filter(|ancestor| ancestor.had_member_at(&own_urls)) {
+            self.add_members(&ancestor.members, 0);
         }
     }
 
@@ -180,6 +190,7 @@ impl<'a> Survey<'a> {
         let is_own = |member: &advice::Member| member.id == leader && member.is_at(&own_urls);
         if leader != report.id && data.members.iter().any(is_own) {
             data.has_leader = false;
+            data.leader = 0;
         }
 
         Directory::Data(data)
@@ -237,6 +248,7 @@ pub(crate) fn data_of(report: &Report) -> Option<Data> {
     data.cluster = cluster.id;
     data.member = report.id;
     data.has_leader = cluster.leader != 0;
+    data.leader = cluster.leader;
     data.is_used = cluster.is_used;
     data.members = cluster.members.iter().map(Member::describe).collect();
 

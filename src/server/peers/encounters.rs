@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::log::throttle::LogThrottle;
 use crate::platform::runtime::sync::Notify;
 use crate::platform::runtime::time::Instant;
 
@@ -24,6 +25,8 @@ struct Encounter {
 pub(crate) struct Encounters {
     by_cluster: RefCell<BTreeMap<u64, Encounter>>,
     has_new: Notify,
+    /// Limits the log lines about the requests of each cluster.
+    pub(crate) throttle: LogThrottle,
 }
 
 impl Encounters {

@@ -45,19 +45,22 @@ impl Gate<'_> {
             match applicant.stay_idle(self.dialer, &own, &[]).await {}
         }
 
+        let is_restored = self.inspection.log_origin() == Some(LogOrigin::Restore);
+
         if self.config.skips_cluster_check() {
             let text = format!("{OVERRIDE_FLAG} is set: remove it after this start");
             self.log.warn(&text, &[]);
 
-            lineage.successor = None;
+            if let Some(successor) = lineage.successor.take() {
+                lineage.rejected = Some(successor.cluster);
+            }
             lineage.is_expired = false;
-            self.record_force(lineage);
-            return Ok(Admission::Open);
+
+            return Ok(self.open_new_cluster(lineage, is_restored).await);
         }
 
         self.stop_if_recorded(lineage).await?;
 
-        let is_restored = self.inspection.log_origin() == Some(LogOrigin::Restore);
         if !is_restored && !self.config.force_new_cluster {
             if let Some(applicant) = self.applicant {
                 let own = self.report(lineage, Activity::Running);
@@ -69,23 +72,46 @@ impl Gate<'_> {
         if let Some(applicant) = self.applicant {
             let new = self.new_cluster(lineage);
 
-            if applicant.check_new_cluster(self.dialer, &new).await == Verdict::Expired {
-                match new.without_force {
-                    Some(_) => lineage.has_used_force = true,
-                    None => lineage.is_expired = true,
+            match applicant.check_new_cluster(self.dialer, &new).await {
+                Verdict::Passed => {}
+                Verdict::PassedUnsure => lineage.is_contested = true,
+                Verdict::Contested => {
+                    applicant.is_contested.set(true);
+                    lineage.is_contested = true;
+                    return Ok(Admission::StartOver);
                 }
-                return Ok(Admission::StartOver);
+                Verdict::Expired if new.without_force.is_some() => {
+                    lineage.has_used_force = true;
+                    return Ok(Admission::StartOver);
+                }
+                Verdict::Expired => {
+                    lineage.is_expired = true;
+                    return Ok(Admission::StartOver);
+                }
             }
-            self.record_force(lineage);
         }
 
+        Ok(self.open_new_cluster(lineage, is_restored).await)
+    }
+
+    /// Records what a member that no longer waits leaves behind.
+    async fn open_new_cluster(&self, lineage: &mut Lineage, is_restored: bool) -> Admission {
+        self.record_force(lineage);
+
         if is_restored
+            && !self.is_contested(lineage)
             && self.has_outlived_source(lineage).await
             && let Some(source) = &mut lineage.source
         {
-            source.is_superseded = true;
+            source.supersede_at(&own_urls(self.config));
         }
-        Ok(Admission::Open)
+
+        Admission::Open
+    }
+
+    /// The process remembers it too, because a full disk may have kept it from the record.
+    fn is_contested(&self, lineage: &Lineage) -> bool {
+        lineage.is_contested || self.applicant.is_some_and(|applicant| applicant.is_contested.get())
     }
 
     fn report(&self, lineage: &Lineage, activity: Activity) -> Report {
@@ -113,7 +139,11 @@ impl Gate<'_> {
     fn new_cluster(&self, lineage: &Lineage) -> NewCluster {
         if !self.config.force_new_cluster {
             let report = self.report(lineage, Activity::Unchecked);
-            return NewCluster { report, without_force: None };
+            return NewCluster {
+                report,
+                without_force: None,
+                is_contested: self.is_contested(lineage),
+            };
         }
 
         let mut forced = lineage.clone();
@@ -124,12 +154,13 @@ impl Gate<'_> {
             cluster.members.retain(|member| member.id == report.id);
         }
 
-        NewCluster { report, without_force: Some(self.report(lineage, Activity::Running)) }
+        let without_force = Some(self.report(lineage, Activity::Running));
+        NewCluster { report, without_force, is_contested: false }
     }
 
     /// Records the cluster that `--force-new-cluster` is about to leave.
     fn record_force(&self, lineage: &mut Lineage) {
-        if !self.config.force_new_cluster || self.applicant.is_none() {
+        if !self.config.force_new_cluster {
             return;
         }
 
@@ -145,27 +176,28 @@ impl Gate<'_> {
         source.position = own.position;
         source.revision = own.revision;
         source.members = own.members;
+        source.set_earlier(lineage.source.take());
         lineage.source = Some(source);
     }
 
-    /// Whether a recovered member has taken over a URL of its source, and none of the other members
-    /// of the source can go on. They need not be listed, so they keep no rehearsal from serving.
+    /// Whether a recovered member has taken over a URL of an ancestor, and none of the other members
+    /// of that can go on.
     async fn has_outlived_source(&self, lineage: &Lineage) -> bool {
         let Some(source @ Source { cluster: Some(cluster), .. }) = &lineage.source else {
             return false;
         };
-        if !source.members.iter().any(|member| member.is_at(&own_urls(self.config))) {
+        if !source.ancestors().any(|ancestor| ancestor.had_member_at(&own_urls(self.config))) {
             return false;
         }
 
-        let mut survey = Survey::of_list(self.config, self.dialer);
-        survey.origin = Some(Origin { cluster: *cluster, url: None });
-
-        // With `auto` and `join`, the list has just been checked.
-        if self.applicant.is_some() {
-            survey.skip_listed();
+        // With `auto` and `join`, they have just been checked.
+        if self.applicant.is_some() && !self.config.skips_cluster_check() {
+            return true;
         }
-        survey.add_members(&source.members, 0);
+
+        let mut survey = Survey::of_list(self.config, self.dialer);
+        survey.origin = Some(Origin::of_cluster(*cluster));
+        survey.add_replaced_members(source);
 
         let own = data_of(&self.report(lineage, Activity::Unchecked)).expect("it has data");
         find_obstacle(&survey.run(Directory::Data(own)).await).is_none()

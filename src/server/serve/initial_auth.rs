@@ -14,7 +14,7 @@ use norn_node::{AuthCall, Error, Method, Node};
 use norn_proto::etcdserverpb as pb;
 use prost::Message;
 
-use crate::bootstrap::protocol::{self, Failure, Origin, Sender};
+use crate::bootstrap::protocol::{self, Failure, Origin, Report, Sender};
 use crate::client_api::auth::passwords::{self, PASSWORD_BYTES_MAX};
 use crate::config::MemberConfig;
 use crate::connections::reply::Status;
@@ -89,7 +89,7 @@ pub(super) async fn enable(
     let hashed = hashed.map_err(|problem| PasswordFileError { path: path.into(), problem })?;
 
     let has_data = core.with_node(|node| node.store().current() > 1);
-    if !has_data || do_peers_agree(core, config).await {
+    if !has_data || do_peers_agree(core, config, Unknown::Agrees).await {
         propose(core, &hashed).await;
         return Ok(());
     }
@@ -99,7 +99,7 @@ pub(super) async fn enable(
         while is_due(&core, &config) {
             time::sleep(AGREEMENT_INTERVAL).await;
 
-            if is_due(&core, &config) && do_peers_agree(&core, &config).await {
+            if is_due(&core, &config) && do_peers_agree(&core, &config, Unknown::Objects).await {
                 return propose(&core, &hashed).await;
             }
         }
@@ -107,10 +107,19 @@ pub(super) async fn enable(
     Ok(())
 }
 
+/// How a peer counts that does not say whether it has the flag.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unknown {
+    /// At the start: a member that is down must not leave the cluster open.
+    Agrees,
+    /// After an objection, which an outage must not cancel.
+    Objects,
+}
+
 /// Whether no member runs etcd, or reports that it lacks the flag. Logs those that do.
-async fn do_peers_agree(core: &Core, config: &MemberConfig) -> bool {
+async fn do_peers_agree(core: &Core, config: &MemberConfig, unknown: Unknown) -> bool {
     let id = core.transport.id();
-    let origin = Origin { cluster: core.transport.cluster_id(), url: None };
+    let origin = Origin::of_cluster(core.transport.cluster_id());
 
     let members = core.with_node(|node| node.members().clone());
     let objections = members.iter().filter(|member| member.id != id).map(async |member| {
@@ -118,8 +127,9 @@ async fn do_peers_agree(core: &Core, config: &MemberConfig) -> bool {
 
         let lacks_flag =
             match protocol::query(dialer, config, &member.peer_urls, sender, Some(&origin)).await {
-                Ok(report) => report.details.is_some_and(|details| !details.enables_auth),
-                Err(error) => error.failure == Failure::Etcd,
+                Ok(Report { details: Some(details), .. }) => !details.enables_auth,
+                Err(error) if error.failure == Failure::Etcd => true,
+                _ => unknown == Unknown::Objects,
             };
         lacks_flag.then(|| member.name.clone())
     });

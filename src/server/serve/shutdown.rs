@@ -27,7 +27,7 @@ const LINGER: Duration = Duration::from_millis(200);
 
 /// Added to etcd's advice to remove the data directory, which is not enough on its own: with its
 /// original flags, the member would come back as the one that was removed.
-const REJOIN_HINT: &str = "to join again it must be added (nornctl member add), and started with an empty data-dir and --initial-cluster-state=existing";
+const REJOIN_HINT: &str = "to join again it must be added (nornctl member add), and started with an empty data-dir and --initial-cluster-state=existing. Move the old files aside: if the cluster was forced, they may hold writes that it lacks";
 
 /// What may ask a member to stop: the program that embeds it, or else a signal.
 pub(super) struct ShutdownTrigger<'a> {

@@ -143,7 +143,7 @@ impl Opening<'_> {
         let Some((config, entry)) = decision.filter(|_| !is_changed) else {
             let reason = match is_changed {
                 true => "the data directory has changed",
-                false => "the reason for a new cluster is gone",
+                false => "the check of a new cluster has updated its record",
             };
             log.warn("starting over", &[("reason", reason.into())]);
             return Ok(None);

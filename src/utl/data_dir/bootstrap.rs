@@ -140,7 +140,11 @@ pub fn check_empty(paths: &DataDirPaths) -> Result<(), BootstrapError> {
 
 /// Like [`check_empty`], but accepts earlier members that were moved aside, as the advice says.
 pub(crate) fn check_no_member(paths: &DataDirPaths) -> Result<(), BootstrapError> {
-    check_has_only(paths, |name| name.starts_with("member.old-") || name == "lost+found")
+    check_has_only(paths, |name| {
+        name.starts_with("member.old-")
+            || name.starts_with("member.before-")
+            || name == "lost+found"
+    })
 }
 
 fn check_has_only(

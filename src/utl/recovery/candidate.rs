@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use norn_advice::{Position, Source};
-use norn_node::{Member, quorum};
+use norn_advice::{Lineage, Position, Source};
+use norn_node::{LINEAGE_FILE, Member, quorum};
 
 use super::error::RecoveryError;
 use crate::bbolt::Database;
@@ -103,8 +103,17 @@ impl Candidate {
         source.position = self.member.map(|_| Position::new(self.term, self.index));
         source.revision = self.revision;
         source.members = self.members.iter().map(Member::describe).collect();
+        source.set_earlier(self.own_source());
 
         source
+    }
+
+    /// The cluster from which this copy's was restored or recovered, if that is on record.
+    pub(super) fn own_source(&self) -> Option<Source> {
+        let json = std::fs::read(self.path.join("member").join(LINEAGE_FILE)).ok()?;
+        let lineage = Lineage::from_json(&json).ok()?;
+
+        lineage.source.filter(|_| self.member.is_some_and(|own| own.cluster_id == lineage.cluster))
     }
 
     /// The member's display name, or "a snapshot".

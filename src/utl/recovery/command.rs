@@ -198,6 +198,10 @@ impl RecoveryPlan<'_> {
                 format!("Everything after revision {} is lost.\n", self.best.revision)
             }
         };
+        if self.best.own_source().is_some() {
+            text += "This cluster was itself restored or recovered. Members from before that may hold \
+                     writes that it never had.\n";
+        }
         text += &format!(
             "\nThe new cluster has one member, {} ({}), and {} keys up to revision {}.\n",
             self.name,

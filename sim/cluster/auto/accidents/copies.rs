@@ -21,7 +21,7 @@ enum Place {
     Elsewhere,
     /// On another host with the cluster's list, behind a firewall that is then opened.
     ElsewhereWithList,
-    /// At the URL of a member that is stopped, with a list of its own.
+    /// At the URL of a member that is stopped, with a list of its own. It waits.
     InPlace,
     /// The same, with a copy of another member, behind a firewall that is then opened.
     InPlaceBehindFirewall,
@@ -85,6 +85,13 @@ pub(super) async fn rehearse(site: &mut Site) -> CheckResult {
         site.isolate(&[host]);
     }
     site.start(host);
+
+    if place == InPlace {
+        site.observe(UNDISTURBED, "the copy waits", || site.status(host).is_none()).await?;
+        delete_pod(site, host);
+        site.start(hosts[0]);
+        return Ok(());
+    }
     site.wait_for(host).await?;
 
     let rehearsal = site.serving_cluster(host).expect("it serves");

@@ -20,6 +20,7 @@ const FORCE: &str = "--force-new-cluster";
 const CHECKS_FIRST: &str = "No new cluster serves beside a listed leader or newer data.";
 const ONE_RECOVERY: &str = "Of two members that are recovered at once, one serves.";
 const EXPIRES: &str = "A request to recover expires once its reason is gone.";
+const STOPS_NOBODY: &str = "A recovery that has met its source with a leader does not stop it.";
 const STOPS: &str = "The members of a superseded cluster stop serving, for good.";
 
 fn any_tool(site: &mut Site) -> Tool {
@@ -50,6 +51,17 @@ pub(super) async fn recover_beside_quorum(site: &mut Site) -> CheckResult {
     site.start(host);
     site.observe(CHECKS_FIRST, "the member waits", || site.status(host).is_none()).await?;
 
+    // A short outage does not let it through. After a long one it serves, and stops nobody.
+    if !is_forgotten && site.rng.chance_permille(600) {
+        site.isolate(&[host]);
+        site.observe(CHECKS_FIRST, "it still waits", || site.status(host).is_none()).await?;
+
+        if site.rng.chance_permille(500) {
+            return serve_beside_quorum(site, host, others).await;
+        }
+        site.heal();
+    }
+
     // Much later, it happens to be the first to start after a power failure.
     if is_forgotten {
         sleep(EXPIRY_TIME).await;
@@ -59,6 +71,22 @@ pub(super) async fn recover_beside_quorum(site: &mut Site) -> CheckResult {
         site.observe(EXPIRES, "the member waits", || site.status(host).is_none()).await?;
         others.iter().for_each(|host| site.start(*host));
     }
+    Ok(())
+}
+
+/// A member that has seen the others serve is cut off from them, until it serves too.
+async fn serve_beside_quorum(site: &mut Site, host: Host, others: &[Host]) -> CheckResult {
+    site.wait_for(host).await?;
+    let needless = site.serving_cluster(host).expect("it serves");
+    site.deployment.excused_after.borrow_mut().insert(needless, 0);
+
+    site.heal();
+    let is_running = |host: &Host| !site.deployment.pod(*host).is_superseded;
+    site.observe(STOPS_NOBODY, "the others keep running", || others.iter().all(is_running)).await?;
+
+    site.stop(host);
+    site.empty_disk(host);
+    site.start(host);
     Ok(())
 }
 
@@ -137,6 +165,9 @@ pub(super) async fn recover_older_survivor(site: &mut Site) -> CheckResult {
 
     let tool = any_tool(site);
     recover_in_place(site, older, tool)?;
+    if tool == Tool::Recover && site.rng.chance_permille(500) {
+        recover_in_place(site, older, tool)?;
+    }
     site.start(older);
     site.observe(CHECKS_FIRST, "the member waits", || site.status(older).is_none()).await
 }

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use norn_advice::{
-    Activity, Advice, Directory, OVERRIDE_FLAG, Obstacle, Situation, advise, find_obstacle,
+    Activity, Advice, Directory, OVERRIDE_FLAG, Obstacle, Server, Situation, advise, find_obstacle,
 };
 
 use super::Applicant;
@@ -31,11 +31,19 @@ const DUPLICATE_TIMEOUT: Duration = Duration::from_secs(2);
 const RESTORE_EXPIRY_TIMEOUTS: u64 = 600;
 /// The same for `--force-new-cluster`. It is short, because the member then resumes its old role.
 const FORCE_EXPIRY_TIMEOUTS: u64 = 30;
+/// Election timeouts for which a peer that was an obstacle must not respond, before it counts as
+/// stopped. A restart or a short outage must not let the new cluster through.
+const SILENCE_TIMEOUTS: u64 = 10;
 
 /// How the check of a new cluster ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
+    /// Nothing is in the way.
     Passed,
+    /// Nothing is known to be in the way, but a peer has not finished starting.
+    PassedUnsure,
+    /// A peer has a leader or newer data, which must be recorded before the check goes on.
+    Contested,
     /// The reason for the new cluster is gone.
     Expired,
 }
@@ -46,6 +54,8 @@ pub(crate) struct NewCluster {
     pub(crate) report: Report,
     /// With `--force-new-cluster`, what it would say without that flag.
     pub(crate) without_force: Option<Report>,
+    /// Whether an earlier check has ended with [`Verdict::Contested`].
+    pub(crate) is_contested: bool,
 }
 
 impl Applicant {
@@ -59,6 +69,7 @@ impl Applicant {
         let began = Instant::now();
         let mut activity = Activity::Unchecked;
         let mut needless_since = None;
+        let mut contested_at = new.is_contested.then_some(began);
 
         loop {
             self.hold(&new.report, activity);
@@ -82,12 +93,27 @@ impl Applicant {
                 return Verdict::Expired;
             }
 
-            let must_wait = has_starting_peer && began.elapsed() < STARTING_PEER_TIMEOUT;
+            if is_needless_force
+                || matches!(obstacle, Some(Obstacle::Available(_) | Obstacle::NewerData(_)))
+            {
+                if contested_at.is_none() && new.without_force.is_none() {
+                    return Verdict::Contested;
+                }
+                contested_at = Some(Instant::now());
+            }
+
+            let silence = self.election_timeouts(SILENCE_TIMEOUTS);
+            let is_silent = |peer: &Server| matches!(peer.directory, Directory::Unknown { .. });
+            let has_lost_contact = contested_at.is_some_and(|at| at.elapsed() < silence)
+                && situation.peers.iter().any(is_silent);
+
+            let must_wait =
+                has_lost_contact || (has_starting_peer && began.elapsed() < STARTING_PEER_TIMEOUT);
             if obstacle.is_none() && !is_needless_force && !must_wait {
                 if activity == Activity::Confirming {
                     let peers = situation.describe_peers();
                     self.log.info("starting a new cluster", &[("peers", (&peers).into())]);
-                    return Verdict::Passed;
+                    return if has_starting_peer { Verdict::PassedUnsure } else { Verdict::Passed };
                 }
 
                 activity = Activity::Confirming;
@@ -104,13 +130,14 @@ impl Applicant {
         }
     }
 
-    /// Queries the list. Also returns whether a peer is about to say what it holds.
+    /// Queries the list, and the members that the new cluster replaces. Also returns whether a peer is about to say what it holds.
     async fn survey_list(&self, dialer: &Dialer, new: &NewCluster) -> (Situation, bool) {
         let own = data_of(&new.report).expect("a new cluster has data");
 
         let mut survey = Survey::of_list(&self.config, dialer);
         let source = own.source.as_ref().and_then(|source| source.cluster);
-        survey.origin = source.map(|cluster| Origin { cluster, url: None });
+        survey.origin = source.map(Origin::of_cluster);
+        own.source.iter().for_each(|source| survey.add_replaced_members(source));
 
         let round = survey.query(Sender { id: 0, claims: false }).await;
         let mut errors = round.values().filter_map(|response| response.as_ref().err());
@@ -120,13 +147,14 @@ impl Applicant {
     }
 
     fn expiry(&self, new: &NewCluster) -> Duration {
-        let timeouts = match new.without_force {
+        self.election_timeouts(match new.without_force {
             Some(_) => FORCE_EXPIRY_TIMEOUTS,
             None => RESTORE_EXPIRY_TIMEOUTS,
-        };
-        let election_ms = self.config.tick_ms * u64::from(self.config.election_ticks);
+        })
+    }
 
-        Duration::from_millis(timeouts * election_ms)
+    fn election_timeouts(&self, count: u64) -> Duration {
+        Duration::from_millis(count * self.config.tick_ms * u64::from(self.config.election_ticks))
     }
 
     fn explain_needless_force(&self, situation: &Situation, new: &NewCluster) -> Advice {
@@ -147,7 +175,7 @@ impl Applicant {
         let Some(data) = data_of(own) else { return };
         let Some(member) = data.members.iter().find(|member| member.id == own.id) else { return };
 
-        let origin = Origin { cluster: data.cluster, url: None };
+        let origin = Origin::of_cluster(data.cluster);
         let sender = Sender { id: own.id, claims: false };
         let impatient = dialer.with_connect_timeout(DUPLICATE_CONNECT_TIMEOUT);
         let mut is_copy = false;
@@ -229,7 +257,7 @@ pub(crate) async fn survey_as_stopped(
     let data = data_of(own).expect("a stopped member has data");
 
     let mut survey = Survey::of_list(config, dialer);
-    survey.origin = Some(Origin { cluster: data.cluster, url: None });
+    survey.origin = Some(Origin::of_cluster(data.cluster));
     survey.add_members(&data.members, data.member);
     survey.add("", elsewhere);
 

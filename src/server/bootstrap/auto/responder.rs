@@ -52,8 +52,8 @@ async fn respond_to_query(
     let query: Query = protocol::read(request).await?;
     let own = report::of_running(core, config, query.sender.id);
 
-    if let Some(Origin { cluster, url: Some(url) }) = &query.origin
-        && *cluster != core.transport.cluster_id()
+    if let Some(Origin { cluster, url: Some(url), is_foreign }) = &query.origin
+        && (*is_foreign || *cluster != core.transport.cluster_id())
     {
         core.transport.encounters.record(*cluster, Some(url.clone()));
     }

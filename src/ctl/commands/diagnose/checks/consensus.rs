@@ -123,6 +123,12 @@ fn remedy_for_groups<'a>(
     let count_voters = |group: &[&Member]| group.iter().filter(|member| member.is_voter()).count();
     let voters = cluster.members.iter().filter(|member| member.is_voter()).count();
 
+    // Each of two clusters with the same ID has a majority of its own.
+    let mut advice = cluster.members.iter().filter_map(|member| member.advice.as_ref());
+    if advice.any(|advice| advice.remedy == Remedy::ChooseCluster) {
+        return Remedy::ChooseCluster.summary().to_owned();
+    }
+
     let (majority, others): (Vec<_>, Vec<_>) =
         groups.partition(|group| count_voters(group) > voters / 2);
     if majority.is_empty() {
