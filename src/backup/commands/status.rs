@@ -31,8 +31,12 @@ pub async fn run(args: &Arguments) -> CommandResult {
     // A time in the future is from a wrong clock, and must not hide that the follower has stopped.
     // An old timeline has ended on purpose.
     let age = |health: &Health| Duration::from_millis(host.now().0.abs_diff(health.confirmed.0));
-    let is_stalled =
-        result.as_ref().is_ok_and(|health| timeline.is_none() && age(health) > max_age);
+    let mut is_stalled = result.as_ref().is_ok_and(|health| age(health) > max_age);
+    if is_stalled && timeline.is_some() {
+        let latest = archive.check(None).await;
+        is_stalled = latest.is_ok_and(|latest| Some(latest.timeline) == timeline);
+        host.end_progress();
+    }
 
     if is_json {
         println!("{}", to_json(&result, is_stalled));
