@@ -18,6 +18,8 @@ use crate::support::disk_faults::{hang_disk, has_strace, inject};
 
 const PAGE: &str = "operating/runbooks.md";
 const QUOTA_BYTES: usize = 3_000_000;
+/// The Unix time at which that year begins.
+const YEAR_3000: f64 = 32_503_680_000.0;
 
 type Step = fn(&mut Site, &Runbook);
 
@@ -186,7 +188,8 @@ fn member_was_replaced(site: &mut Site, runbook: &Runbook) {
 
     site.hosts[0].start();
     let report = runbook.command("replacing a member");
-    let names_n1 = |line: &String| line.contains(report) && line.contains("n1");
+    let url = site.hosts[0].peer_url();
+    let names_n1 = |line: &String| line.contains(report) && line.contains(&url);
     until(report, || site.hosts[1].server.lines().into_iter().find(names_n1));
 }
 
@@ -329,10 +332,13 @@ fn certificate_is_rotated(site: &mut Site, runbook: &Runbook) {
     site.hosts[0].server.wait_log(runbook.command("failed to reload"));
 
     site.ca.issue_expiring("server", 3000);
-    let expiry = |line: &str| line.contains("server.pem") && line.ends_with(" 32503680000");
-    until("the new certificate", || {
-        site.hosts[0].get("/metrics")?.lines().any(expiry).then_some(())
-    });
+    let expiry = || {
+        let page = site.hosts[0].get("/metrics")?;
+        let is_expiry = |line: &&str| line.contains("expiry") && line.contains("server.pem");
+
+        page.lines().find(is_expiry)?.rsplit(' ').next()?.parse::<f64>().ok()
+    };
+    until("the new certificate", || expiry().filter(|seconds| *seconds == YEAR_3000));
 }
 
 fn backup_stops(site: &mut Site, runbook: &Runbook) {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use norn_advice::Remedy;
 use norn_tests::page;
 use rustix::process::Signal;
 
@@ -127,6 +128,22 @@ fn standby_waits_while_it_reaches_the_main_site() {
     host.set("initial-cluster-state", "join");
     host.launch();
 
-    host.wait_for_advice_with(norn_advice::Remedy::Replace, "would start a second cluster");
+    host.wait_for_advice_with(Remedy::Replace, "would start a second cluster");
     site.assert_cluster_of(MAIN);
+}
+
+#[test]
+fn standby_with_the_newest_log_is_named_although_it_is_not_listed() {
+    let mut site = Site::start(Mode::Join);
+    site.add_host("s1");
+    set_up(&mut site);
+
+    site.hosts[0].stop();
+    site.writer.wait_for_writes();
+    wait_until_caught_up(&site);
+    site.hosts[1].unmount("lost");
+    site.hosts[2].unmount("lost");
+    site.hosts[MAIN].iter_mut().for_each(|host| host.launch());
+
+    site.hosts[1].wait_for_advice_with(Remedy::Recover, "nornutl recover on s1");
 }

@@ -172,6 +172,31 @@ fn recovery_needs_no_override_and_supersedes_the_hosts_that_return() {
 }
 
 #[test]
+fn recovery_that_the_operator_has_rejected_stops_nobody_again() {
+    let mut site = Site::start(Mode::Join);
+    site.point_clients_at([0, 1]);
+    site.hosts[2].stop();
+    site.writer.wait_for_writes();
+
+    site.kill_hosts([0, 1]);
+    recover_in_place(&mut site, 2);
+    site.hosts[2].start();
+
+    for host in &mut site.hosts[..2] {
+        host.launch();
+        host.wait_for_advice_with(Remedy::ChooseCluster, "has taken the place");
+    }
+
+    site.kill_hosts(0..3);
+    site.set_all("skip-cluster-check", true);
+    site.start_hosts([0, 1]);
+
+    site.hosts[2].start();
+    site.hosts[0].wait_for_advice_with(Remedy::ChooseCluster, "has met another cluster");
+    site.writer.wait_for_writes();
+}
+
+#[test]
 fn rehearsal_beside_production_needs_no_override_and_disturbs_nothing() {
     let mut site = Site::start(Mode::Join);
     site.run_at(0, "nornctl snapshot save backup.db").ok();
@@ -211,7 +236,18 @@ fn wiped_member_that_lists_only_itself_stops_when_its_leader_reaches_it() {
 
 #[test]
 fn member_that_alone_was_restored_forms_no_cluster_with_empty_ones() {
-    let mut site = Site::start(Mode::New);
+    restore_on_one_member(Site::start(Mode::New));
+}
+
+#[test]
+fn snapshot_with_users_and_no_keys_is_a_restored_state_too() {
+    let mut site = Site::prepare(Mode::New, 3, Duration::ZERO);
+    site.start_hosts(0..3);
+
+    restore_on_one_member(site);
+}
+
+fn restore_on_one_member(mut site: Site) {
     site.run_at(0, "nornctl snapshot save backup.db").ok();
     site.writer.stop();
     for host in &mut site.hosts {
@@ -249,6 +285,25 @@ fn copy_of_a_running_member_waits() {
 
     host.wait_for_advice_with(Remedy::CorrectFlags, "another server runs as member");
     site.assert_cluster_of(0..3);
+}
+
+#[test]
+fn two_forced_clusters_with_one_id_both_report_it() {
+    let mut site = Site::start(Mode::Join);
+    site.kill_hosts(0..3);
+
+    for host in &mut site.hosts[..2] {
+        host.set("force-new-cluster", true);
+        host.start();
+        host.stop();
+        host.unset("force-new-cluster");
+    }
+    site.writer.stop();
+    site.start_hosts([0, 1]);
+
+    for host in &site.hosts[..2] {
+        host.wait_for_advice_with(Remedy::ChooseCluster, "Each side may have writes");
+    }
 }
 
 /// The `member add` that `recover` prints used to end the quorum of a cluster with `join`.

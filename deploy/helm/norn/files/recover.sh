@@ -18,7 +18,7 @@ has_had_leader_since() {
   [ -n "$(find data/member/wal -name '*.wal' -newer "$1" 2>/dev/null)" ]
 }
 if [ -e recover ] && has_had_leader_since recover; then
-  echo "The request to recover has expired, because the cluster has had a leader since. If the quorum is lost now, make the request again." >&2
+  echo "The request to recover has expired, because the member has had a leader or was restarted since. If the quorum is lost now, make the request again." >&2
   mv recover recover.expired
 elif [ -e recover ]; then
   nornutl recover --yes data
