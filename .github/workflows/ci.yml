@@ -26,9 +26,9 @@ jobs:
       - run: .ci/runner/as-root .ci/run
 
   deployments:
-    name: Helm chart, compose file and systemd units
+    name: Helm chart, images, compose files and systemd units
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/setup
@@ -69,6 +69,24 @@ jobs:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/setup
       - run: .ci/msrv
+
+  macos-build:
+    name: build for macOS
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/setup
+      - run: .ci/runner/as-root .ci/run macos
+
+  macos:
+    name: run on macOS
+    runs-on: macos-15
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v6
+      - run: .ci/runner/rust
+      - run: .ci/runner/macos
 
   dependencies:
     name: licences and advisories
