@@ -35,7 +35,7 @@ pub struct FollowOptions {
     /// segment is kept this long, so all instances with one target need the same value.
     pub check_interval: Duration,
     /// The maximum time between two segments. Without changes, an empty one shows that the backup
-    /// is still current.
+    /// is still current. By default, an idle cluster causes no writes.
     pub heartbeat_interval: Duration,
 }
 
@@ -53,7 +53,7 @@ impl Default for FollowOptions {
             replay_bytes_min: 256 << 20,
             starts_with_snapshot: false,
             check_interval: Duration::from_secs(60),
-            heartbeat_interval: Duration::from_secs(60),
+            heartbeat_interval: Duration::MAX,
         }
     }
 }

@@ -16,6 +16,8 @@ use crate::store::Access;
 
 /// The time for saving the buffer after a signal. It is below the 30 s that Kubernetes allows.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+/// Interval of the segments that let `status` tell an idle cluster from a stopped follower.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 pub async fn run(args: &Arguments) -> CommandResult {
     let mut options = FollowOptions::default();
@@ -23,6 +25,7 @@ pub async fn run(args: &Arguments) -> CommandResult {
     options.interval = args.duration("interval")?;
     options.snapshot_interval = args.duration("snapshot-interval")?;
     options.hash_interval = args.duration("hash-interval")?;
+    options.heartbeat_interval = HEARTBEAT_INTERVAL;
     options.starts_with_snapshot = args.line.bool("new-snapshot");
     let interval = options.interval;
     let listener = listen(args).await?;

@@ -49,6 +49,20 @@ fn idle_cluster_causes_no_writes_and_one_listing_a_minute() {
 }
 
 #[test]
+fn heartbeats_confirm_an_idle_backup_and_are_merged() {
+    let (world, _) = followed(|world| world.options.heartbeat_interval = Duration::from_secs(60));
+    world.sim.run(600_000);
+
+    let creates = world.store.creates.get();
+    world.sim.run(3 * 3_600_000);
+    assert!((170..300).contains(&(world.store.creates.get() - creates)));
+    assert!(world.names().iter().any(|name| name.contains("/packs/")));
+
+    let recently = Target::Time(Timestamp(world.sim.now().0 - 70_000));
+    assert_eq!(world.restore(recently, None).unwrap().revision, world.revision());
+}
+
+#[test]
 fn busy_cluster_causes_one_segment_a_second() {
     let (world, process) = followed(|world| world.options.segment_bytes = 1 << 20);
     let before = process.follower.status().segments;

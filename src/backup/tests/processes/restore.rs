@@ -159,7 +159,8 @@ fn revive(backup: &mut Backup, point: &str) -> Server {
 fn archive_of_the_first_release_is_restored_verified_and_continued() {
     let mut backup = crate::errors::fixture("continued");
     backup.run("verify").ok();
-    backup.run("status").ok();
+    assert!(backup.run("status").stdout.starts_with("Stalled: "));
+    backup.run("status --max-age 36500d").ok();
     let server = revive(&mut backup, "--to=latest");
     let kv = Kv::new(&server.client_address());
     assert_eq!(kv.state(), (5, vec!["a=3@0".to_owned(), "c=4@0".to_owned()]));
