@@ -186,19 +186,27 @@ fn has_all_of(other: &Data, own: &Data) -> bool {
     }
 
     // A cluster that has never served holds only what its source had.
-    if matches!(own.activity, Activity::Unchecked | Activity::Confirming | Activity::Expired) {
+    if own.has_never_had_leader() {
         return own.source.as_ref().is_some_and(|source| has_all_of_source(other, source));
     }
 
-    // `--force-new-cluster` keeps the cluster ID, and drops what the other members had beyond the
-    // log of the forced one.
-    let force = other.source.as_ref().and_then(|source| source.ancestor_for(own));
-    let was_dropped = force.is_some_and(|source| {
-        let was_member = source.members.iter().any(|member| member.id == own.member);
-        was_member && source.member != Some(own.member) && !source.includes(own)
-    });
+    other.cluster == own.cluster && !was_dropped_by_force(other, own)
+}
 
-    other.cluster == own.cluster && !was_dropped
+/// `--force-new-cluster` keeps the cluster ID, and drops what the other members had beyond the log
+/// of the forced one, even if that log never knew them.
+fn was_dropped_by_force(other: &Data, own: &Data) -> bool {
+    let Some(force) = other.source.as_ref().and_then(|source| source.ancestor_for(own)) else {
+        return false;
+    };
+
+    // A member that has joined since has inherited the record.
+    let is_same_force =
+        |source: &Source| (source.member, source.position) == (force.member, force.position);
+    let has_joined_since = own.source.iter().flat_map(Source::ancestors).any(is_same_force);
+    let is_member = other.member_with_id(own.member).is_some();
+
+    !has_joined_since && !is_member && force.member != Some(own.member) && !force.includes(own)
 }
 
 fn has_all_of_source(other: &Data, source: &Source) -> bool {
@@ -219,7 +227,13 @@ fn has_all_of_source(other: &Data, source: &Source) -> bool {
 /// The advice for a member that cannot go on, while the cluster of `other` can. `None` if no
 /// cluster is available.
 fn beside_available_cluster(situation: &Situation, own: &Data, finding: &str) -> Option<Advice> {
-    let has_all = |(_, other): &(&Server, &Data)| has_all_of(other, own);
+    // A member that was added by hand has no record of its cluster's past, so any other may object.
+    let objects = |other: &Data| other.source.is_some() && !has_all_of(other, own);
+    let has_all = |(_, other): &(&Server, &Data)| {
+        let mut same_cluster =
+            situation.available_peers().filter(|(_, data)| data.cluster == other.cluster);
+        has_all_of(other, own) && !same_cluster.any(|(_, data)| objects(data))
+    };
 
     if let Some((host, other)) = situation.available_peers().find(has_all) {
         let instruction = format!(

@@ -18,7 +18,9 @@ pub enum Obstacle<'a> {
 /// is no obstacle: after a disaster, it may never respond again.
 pub fn find_obstacle(situation: &Situation) -> Option<Obstacle<'_>> {
     let own = situation.own.data()?;
-    let others = || situation.peers.iter().filter(|peer| !is_restored_with(own, peer));
+    let counts =
+        |peer: &&Server| !is_restored_with(own, peer) && (peer.is_listed || is_related(own, peer));
+    let others = || situation.peers.iter().filter(counts);
 
     if let Some(peer) = others().find(|peer| is_available(situation, peer)) {
         return Some(Obstacle::Available(peer));
@@ -58,16 +60,23 @@ fn has_newer_data(own: &Data, peer: &Server) -> bool {
     }
 
     // A restored log that has never had a leader holds nothing but its snapshot.
-    if data.position.is_some_and(|position| position.term <= 1) {
+    if data.has_never_had_leader() {
         return false;
     }
 
     // etcdutl leaves no record of what it has restored, so any data may be newer.
-    let Some(source) = &own.source else { return true };
+    // Otherwise an ancestor was recovered before, and the peer has what was written since.
+    own.source.is_none() || is_related(own, peer)
+}
 
-    // An ancestor was recovered before, and the peer has what was written since.
+/// Whether a peer belongs to an ancestor, or descends from one. The address of an old member may
+/// have gone to an unrelated cluster.
+fn is_related(own: &Data, peer: &Server) -> bool {
+    let (Some(source), Some(data)) = (&own.source, peer.data()) else { return false };
     let is_common = |theirs: &Source| source.ancestors().any(|ours| ours.is_same_cluster(theirs));
-    data.source.iter().flat_map(Source::ancestors).any(is_common)
+
+    source.ancestor_for(data).is_some()
+        || data.source.iter().flat_map(Source::ancestors).any(is_common)
 }
 
 /// Of several servers that each would start a cluster, the one with the newest copy goes first, and

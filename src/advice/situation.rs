@@ -113,6 +113,9 @@ pub struct Source {
     /// Whether the new cluster has taken over a peer URL of the source, and has found that the
     /// source could not go on. Only then do the members of the source stop for it.
     pub is_superseded: bool,
+    /// A hash of the restored state with which its log began, if that member knew one.
+    #[serde(default)]
+    pub initial_state: Option<u64>,
     /// The source's own source, if it had one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub earlier: Option<Box<Source>>,
@@ -158,9 +161,8 @@ impl Source {
     /// the ID, so several may have it. The last one with that member has then dropped it.
     pub(crate) fn ancestor_for(&self, data: &Data) -> Option<&Source> {
         let of_cluster = || self.ancestors().filter(|source| source.describes(data));
-        let has_member = |source: &&Source| source.members.iter().any(|old| old.id == data.member);
 
-        of_cluster().find(has_member).or_else(|| of_cluster().next())
+        of_cluster().find(|source| source.has_member(data.member)).or_else(|| of_cluster().next())
     }
 
     /// What the member held whose directory was used. `None` for a snapshot.
@@ -172,6 +174,8 @@ impl Source {
             position: self.position,
             revision: self.revision,
             members: self.members.clone(),
+            initial_state: self.initial_state,
+            source: self.earlier.as_deref().cloned(),
             ..Data::default()
         })
     }
@@ -186,12 +190,31 @@ impl Source {
 
     /// Whether the copy had everything that `data`, a member of the source, has.
     pub(crate) fn includes(&self, data: &Data) -> bool {
-        match (self.position, data.position) {
-            (_, None) => false,
-            (Some(copied), Some(held)) => held <= copied,
-            // A member that does not run has not applied the end of its log.
-            (None, Some(_)) => data.activity == Activity::Running && data.revision <= self.revision,
+        let Some(held) = data.position else { return false };
+        if self.may_be_unrelated_to(data) {
+            return false;
         }
+
+        match self.position {
+            Some(copied) => held <= copied,
+            // A member that does not run has not applied the end of its log. That matters only if
+            // the cluster of the snapshot had not removed it.
+            None => {
+                let is_current =
+                    data.activity == Activity::Running || !self.has_member(data.member);
+                is_current && data.revision <= self.revision
+            }
+        }
+    }
+
+    pub(crate) fn has_member(&self, id: u64) -> bool {
+        self.members.iter().any(|member| member.id == id)
+    }
+
+    /// Whether `data` may only have the same IDs, because it was restored with the same token.
+    pub(crate) fn may_be_unrelated_to(&self, data: &Data) -> bool {
+        let is_from_member = self.cluster.is_some();
+        is_from_member && data.initial_state.is_some() && data.initial_state != self.initial_state
     }
 
     /// Whether both are copies of one cluster.
@@ -237,19 +260,35 @@ pub struct Data {
     pub members: Vec<Member>,
     /// Whether it has ever removed a member.
     pub has_removed_members: bool,
+    /// A hash of the restored state with which the log began. Only initial members know it.
+    pub initial_state: Option<u64>,
     /// `None` if the cluster was bootstrapped, or its source is not on record.
     pub source: Option<Source>,
 }
 
 impl Data {
-    /// Whether `other` belongs to another cluster. Two clusters have the same ID if both were
-    /// forced, or restored with the same token. They then have different leaders and members.
+    /// Whether `other` belongs to another cluster. Two clusters have the same ID if one was forced,
+    /// or both were restored with the same token. They then differ in their members.
     pub fn is_foreign(&self, other: &Data) -> bool {
-        let has_other_leader = self.leader != 0 && other.leader != 0 && self.leader != other.leader;
-        let are_peers = self.member_with_id(other.member).is_some()
-            && other.member_with_id(self.member).is_some();
+        let knows_other = self.member_with_id(other.member).is_some();
+        let is_known = other.member_with_id(self.member).is_some();
 
-        self.cluster != other.cluster || (has_other_leader && !are_peers)
+        // A member that is catching up has an outdated membership, and is known to the others.
+        let is_member = |data: &Data| data.member_with_id(data.member).is_some();
+        let are_strangers = !knows_other && !is_known && is_member(self) && is_member(other);
+
+        self.cluster != other.cluster
+            || are_strangers
+            || (self.has_other_leader_than(other) && !(knows_other && is_known))
+    }
+
+    fn has_other_leader_than(&self, other: &Data) -> bool {
+        self.leader != 0 && other.leader != 0 && self.leader != other.leader
+    }
+
+    /// Whether the log has nothing but the entries of a bootstrap or a restore.
+    pub(crate) fn has_never_had_leader(&self) -> bool {
+        self.position.is_some_and(|position| position.term <= 1)
     }
 
     pub(crate) fn member_with_id(&self, id: u64) -> Option<&Member> {

@@ -29,7 +29,7 @@ pub fn find_successor(situation: &Situation, has_bootstrapped_alone: bool) -> Op
 fn was_recovered_by(situation: &Situation, own: &Data, peer: &Server, data: &Data) -> bool {
     let source = data.source.as_ref().and_then(|source| source.ancestor_for(own));
     let Some(source) = source.filter(|source| source.is_superseded) else { return false };
-    if source.cluster != Some(own.cluster) {
+    if source.cluster != Some(own.cluster) || source.may_be_unrelated_to(own) {
         return false;
     }
 

@@ -36,6 +36,7 @@ fn recovered(name: &str, from: &Data, activity: Activity) -> Data {
         position: from.position,
         revision: from.revision,
         is_superseded: activity == Activity::Running,
+        initial_state: from.initial_state,
         earlier: from.source.clone().map(Box::new),
     };
 
@@ -46,6 +47,7 @@ fn recovered(name: &str, from: &Data, activity: Activity) -> Data {
         has_leader: activity == Activity::Running,
         members: vec![member(name, 10 + from.member)],
         source: Some(source),
+        position: Some(Position::new(if activity == Activity::Running { 2 } else { 1 }, 1)),
         ..old(0, 1)
     }
 }
@@ -352,4 +354,57 @@ fn waiting_member_is_stopped_before_a_survivor_is_recovered() {
     let text = assert_advice([has(old(1, 7)), waiting, empty()], Remedy::Recover, "a");
 
     assert!(text.contains("first stop b,"), "{text}");
+}
+
+#[test]
+fn one_member_with_a_record_outranks_one_without() {
+    let forced = forced("b", &old(2, 7));
+    let added_by_hand = Data { member: 5, source: None, ..forced.clone() };
+    let returned = doing(Activity::Removed, old(1, 8));
+
+    assert_advice([returned, has(forced), has(added_by_hand)], Remedy::ChooseCluster, "a");
+}
+
+#[test]
+fn force_drops_a_member_that_its_log_never_knew() {
+    let successor =
+        Data { members: vec![member("a", 4), member("b", 2), member("c", 3)], ..old(4, 9) };
+    let forced = has(forced("b", &old(2, 7)));
+
+    let needless = has(recovered("a", &successor, Activity::Unchecked));
+    assert_advice([needless, forced.clone(), silent()], Remedy::ChooseCluster, "a");
+
+    let alone = Data { members: vec![member("a", 4), member("c", 3)], ..successor };
+    assert_advice([has(alone), forced, silent()], Remedy::ChooseCluster, "a");
+}
+
+#[test]
+fn forced_member_that_has_served_holds_more_than_its_source() {
+    let served = recovered("a", &old(1, 7), Activity::Running);
+    let forced = doing(Activity::Unchecked, Data { has_leader: false, ..served });
+
+    assert_advice([forced, led(old(2, 7)), silent()], Remedy::ChooseCluster, "a");
+}
+
+#[test]
+fn cluster_that_was_restored_under_its_old_id_is_not_superseded() {
+    let restored = Data { initial_state: Some(5), ..old(1, 3) };
+    let recovery = has(recovered("b", &old(2, 7), Activity::Running));
+    let situation = situation(Mode::Manual, [has(restored), recovery, silent()]);
+
+    assert_eq!(find_successor(&situation, false), None);
+    assert_eq!(advise(&situation).remedy, Remedy::ChooseCluster);
+}
+
+#[test]
+fn unlisted_peer_is_an_obstacle_only_if_it_is_related() {
+    let own = || has(recovered("a", &old(1, 7), Activity::Unchecked));
+    let stranger = Data { cluster: 0x999, members: vec![member("b", 77)], ..old(77, 9) };
+
+    for (peer, is_obstacle) in [(led(stranger), false), (led(old(2, 7)), true)] {
+        let mut situation = situation(Mode::Join, [own(), peer, silent()]);
+        situation.peers[0].is_listed = false;
+
+        assert_eq!(find_obstacle(&situation).is_some(), is_obstacle);
+    }
 }

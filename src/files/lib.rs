@@ -288,7 +288,7 @@ impl LayeredReader {
     fn zero(&self, file: &FileName, offset: u64, len: u64) -> Result<(), DiskError> {
         self.grow(file, offset + len)?;
         let handle = self.open_writable(file)?;
-        let zeros = vec![0; 1 << 20];
+        let zeros = vec![0; len.min(1 << 20) as usize];
         let mut at = offset;
         while at < offset + len {
             let chunk = (offset + len - at).min(zeros.len() as u64);

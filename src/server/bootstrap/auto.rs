@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use http::{Request, Response};
 use hyper::body::Incoming;
-use norn_advice::{Advice, Source, advise};
+use norn_advice::{Advice, Lineage, Source, advise};
 use norn_node::{
     Member, NodeInput, SERVER_VERSION, Start, generate_member_id, is_generated_member_id,
 };
@@ -80,8 +80,8 @@ pub(crate) struct Applicant {
     /// What it says about itself while it has data, and waits.
     held: RefCell<Option<Report>>,
     own_urls: OwnUrls,
-    /// Whether a new cluster has met a leader or newer data, at any start of this process.
-    pub(crate) is_contested: Cell<bool>,
+    /// The record with which the start begins again. A full disk may have kept it from the file.
+    pub(crate) lineage: Cell<Option<Lineage>>,
     /// Set once the data directory is inspected.
     pub(crate) directory: OnceCell<DirectoryWatch>,
 }
@@ -102,7 +102,7 @@ impl Applicant {
             claimed_by: Cell::new(None),
             held: RefCell::new(None),
             own_urls: OwnUrls::new(),
-            is_contested: Cell::new(false),
+            lineage: Cell::new(None),
             directory: OnceCell::new(),
         }))
     }

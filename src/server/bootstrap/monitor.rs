@@ -122,7 +122,13 @@ async fn survey(core: &Core, config: &MemberConfig) -> Situation {
 
 async fn record_other_clusters(core: &Core, config: &MemberConfig, situation: &Situation) {
     let own = situation.own.data().expect("the member has data");
-    let is_other = |data: &&Data| own.is_foreign(data) && situation.is_available(data);
+
+    // Two restores with one token may even have the same members. Only the node notices that.
+    let has_met_other_log = core.with_node(|node| node.has_met_other_log());
+    let is_other = |data: &&Data| {
+        let has_other_log = has_met_other_log && data.has_leader && data.leader != own.leader;
+        (own.is_foreign(data) || has_other_log) && situation.is_available(data)
+    };
 
     for peer in &situation.peers {
         let Some(data) = peer.data().filter(is_other) else { continue };

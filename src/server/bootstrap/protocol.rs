@@ -82,6 +82,7 @@ pub(crate) struct Details {
     pub(crate) position: Position,
     pub(crate) revision: i64,
     pub(crate) has_removed_members: bool,
+    pub(crate) initial_state: Option<u64>,
     pub(crate) source: Option<Source>,
     pub(crate) data_dir: String,
     pub(crate) wal_dir: Option<String>,

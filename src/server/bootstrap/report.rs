@@ -40,6 +40,7 @@ pub(crate) fn of_running(core: &Core, config: &MemberConfig, sender: u64) -> Rep
             position: Position::new(term, last.0),
             revision: node.store().current(),
             has_removed_members: node.members().removed().next().is_some(),
+            initial_state: core.history.lineage.borrow().initial_state,
             source: core.history.lineage.borrow().source.clone(),
             ..details(config)
         }
@@ -77,6 +78,7 @@ pub(crate) fn of_inspected<R: Reader>(
         position: Position::new(term, index),
         revision,
         has_removed_members: members.removed().next().is_some(),
+        initial_state: lineage.initial_state,
         source: lineage.source.clone(),
         ..details(config)
     };

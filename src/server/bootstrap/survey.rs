@@ -76,8 +76,8 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// Adds the members of the ancestors in which this member has taken over a URL. A rehearsal runs
-    /// at other URLs, and so never queries its source.
+    /// Adds the members of the ancestors in which this member has taken over a URL. A rehearsal
+    /// runs at other URLs, and so never queries its source.
     pub(crate) fn add_replaced_members(&mut self, source: &Source) {
         let own_urls = own_urls(self.config);
 
@@ -257,6 +257,7 @@ pub(crate) fn data_of(report: &Report) -> Option<Data> {
         data.position = Some(details.position);
         data.revision = details.revision;
         data.has_removed_members = details.has_removed_members;
+        data.initial_state = details.initial_state;
         data.source.clone_from(&details.source);
     }
 

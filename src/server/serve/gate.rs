@@ -62,6 +62,8 @@ impl Gate<'_> {
         self.stop_if_recorded(lineage).await?;
 
         if !is_restored && !self.config.force_new_cluster {
+            lineage.is_contested = false;
+
             if let Some(applicant) = self.applicant {
                 let own = self.report(lineage, Activity::Running);
                 applicant.wait_while_duplicate(self.dialer, &own).await;
@@ -76,7 +78,6 @@ impl Gate<'_> {
                 Verdict::Passed => {}
                 Verdict::PassedUnsure => lineage.is_contested = true,
                 Verdict::Contested => {
-                    applicant.is_contested.set(true);
                     lineage.is_contested = true;
                     return Ok(Admission::StartOver);
                 }
@@ -99,7 +100,7 @@ impl Gate<'_> {
         self.record_force(lineage);
 
         if is_restored
-            && !self.is_contested(lineage)
+            && !lineage.is_contested
             && self.has_outlived_source(lineage).await
             && let Some(source) = &mut lineage.source
         {
@@ -107,11 +108,6 @@ impl Gate<'_> {
         }
 
         Admission::Open
-    }
-
-    /// The process remembers it too, because a full disk may have kept it from the record.
-    fn is_contested(&self, lineage: &Lineage) -> bool {
-        lineage.is_contested || self.applicant.is_some_and(|applicant| applicant.is_contested.get())
     }
 
     fn report(&self, lineage: &Lineage, activity: Activity) -> Report {
@@ -139,11 +135,7 @@ impl Gate<'_> {
     fn new_cluster(&self, lineage: &Lineage) -> NewCluster {
         if !self.config.force_new_cluster {
             let report = self.report(lineage, Activity::Unchecked);
-            return NewCluster {
-                report,
-                without_force: None,
-                is_contested: self.is_contested(lineage),
-            };
+            return NewCluster { report, without_force: None, is_contested: lineage.is_contested };
         }
 
         let mut forced = lineage.clone();
@@ -155,7 +147,7 @@ impl Gate<'_> {
         }
 
         let without_force = Some(self.report(lineage, Activity::Running));
-        NewCluster { report, without_force, is_contested: false }
+        NewCluster { report, without_force, is_contested: lineage.is_contested }
     }
 
     /// Records the cluster that `--force-new-cluster` is about to leave.
@@ -176,12 +168,13 @@ impl Gate<'_> {
         source.position = own.position;
         source.revision = own.revision;
         source.members = own.members;
+        source.initial_state = own.initial_state;
         source.set_earlier(lineage.source.take());
         lineage.source = Some(source);
     }
 
-    /// Whether a recovered member has taken over a URL of an ancestor, and none of the other members
-    /// of that can go on.
+    /// Whether a recovered member has taken over a URL of an ancestor, and none of the other
+    /// members of that can go on.
     async fn has_outlived_source(&self, lineage: &Lineage) -> bool {
         let Some(source @ Source { cluster: Some(cluster), .. }) = &lineage.source else {
             return false;

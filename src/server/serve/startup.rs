@@ -106,7 +106,9 @@ impl Opening<'_> {
         let mut disk =
             data_dir::open(&config, log, &self.disk_metrics, move || waker.notify_one()).await?;
 
-        let recorded = lineage::read(&disk, log).unwrap_or_default();
+        let on_disk = lineage::read(&disk, log).unwrap_or_default();
+        let remembered = self.applicant.as_ref().and_then(|applicant| applicant.lineage.take());
+        let recorded = remembered.unwrap_or_else(|| on_disk.clone());
         let config = self.without_used_force(config, &recorded);
 
         let base = node_config(&config, self.started);
@@ -114,11 +116,12 @@ impl Opening<'_> {
         let inspection = self.inspect(&startup, &mut disk, &wake).await?;
 
         let cluster = inspection.ids().map(|(_, cluster)| cluster);
-        let saved = match cluster {
-            Some(cluster) if cluster == recorded.cluster => recorded,
+        let if_current = |record: Lineage| match cluster {
+            Some(cluster) if cluster == record.cluster => record,
             _ => Lineage::new(cluster.unwrap_or(0)),
         };
-        let mut lineage = saved.clone();
+        let saved = if_current(on_disk);
+        let mut lineage = if_current(recorded);
         lineage.has_used_force &= config.flags.bool("force-new-cluster");
 
         let decide = self.decide(&startup, &inspection, &mut lineage);
@@ -146,6 +149,10 @@ impl Opening<'_> {
                 false => "the check of a new cluster has updated its record",
             };
             log.warn("starting over", &[("reason", reason.into())]);
+
+            if let Some(applicant) = self.applicant.as_ref().filter(|_| !is_changed) {
+                applicant.lineage.set(Some(lineage));
+            }
             return Ok(None);
         };
 

@@ -103,17 +103,20 @@ impl Candidate {
         source.position = self.member.map(|_| Position::new(self.term, self.index));
         source.revision = self.revision;
         source.members = self.members.iter().map(Member::describe).collect();
-        source.set_earlier(self.own_source());
+
+        let lineage = self.lineage().unwrap_or_default();
+        source.initial_state = lineage.initial_state;
+        source.set_earlier(lineage.source);
 
         source
     }
 
-    /// The cluster from which this copy's was restored or recovered, if that is on record.
-    pub(super) fn own_source(&self) -> Option<Source> {
+    /// What the directory records about the past of its cluster.
+    pub(super) fn lineage(&self) -> Option<Lineage> {
         let json = std::fs::read(self.path.join("member").join(LINEAGE_FILE)).ok()?;
         let lineage = Lineage::from_json(&json).ok()?;
 
-        lineage.source.filter(|_| self.member.is_some_and(|own| own.cluster_id == lineage.cluster))
+        self.member.is_some_and(|own| own.cluster_id == lineage.cluster).then_some(lineage)
     }
 
     /// The member's display name, or "a snapshot".

@@ -198,7 +198,7 @@ impl RecoveryPlan<'_> {
                 format!("Everything after revision {} is lost.\n", self.best.revision)
             }
         };
-        if self.best.own_source().is_some() {
+        if self.best.lineage().is_some_and(|lineage| lineage.source.is_some()) {
             text += "This cluster was itself restored or recovered. Members from before that may hold \
                      writes that it never had.\n";
         }

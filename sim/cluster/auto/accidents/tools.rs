@@ -39,6 +39,9 @@ pub(super) fn new_cluster(
     members: &[Entry],
     token: &str,
 ) -> Result<MemDisk, Failure> {
+    // The tool is another process. With tiny knobs, it would fill its WAL a few bytes at a time.
+    let _production = norn_knobs::randomize(0, 0);
+
     let convert = || -> Result<MemDisk, Box<dyn std::error::Error>> {
         let scratch = tempfile::tempdir()?;
         let (old, new) = (scratch.path().join("old"), scratch.path().join("new"));

@@ -96,7 +96,7 @@ impl Applicant {
             if is_needless_force
                 || matches!(obstacle, Some(Obstacle::Available(_) | Obstacle::NewerData(_)))
             {
-                if contested_at.is_none() && new.without_force.is_none() {
+                if contested_at.is_none() {
                     return Verdict::Contested;
                 }
                 contested_at = Some(Instant::now());
@@ -130,7 +130,8 @@ impl Applicant {
         }
     }
 
-    /// Queries the list, and the members that the new cluster replaces. Also returns whether a peer is about to say what it holds.
+    /// Queries the list, and the members that the new cluster replaces. Also returns whether a peer
+    /// is about to say what it holds.
     async fn survey_list(&self, dialer: &Dialer, new: &NewCluster) -> (Situation, bool) {
         let own = data_of(&new.report).expect("a new cluster has data");
 
