@@ -72,8 +72,11 @@ pub(super) fn no_space(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
     }
     let others = voters.iter().filter(|voter| voter.is_out_of_space).map(|voter| voter.id);
     let full = leader.is_out_of_space.then_some(leader.id).into_iter().chain(others).next();
+
+    // A full leader may only be cut off from a voter. It resigns, and its successor decides.
+    let is_up = |voter: &Voter| voter.is_connected || leader.is_out_of_space;
     let has_space =
-        |voter: &&Voter| voter.is_connected && !voter.is_out_of_space && !voter.is_low_on_space;
+        |voter: &&Voter| is_up(voter) && !voter.is_out_of_space && !voter.is_low_on_space;
     let spacious = voters.iter().filter(has_space).count()
         + usize::from(!leader.is_out_of_space && !leader.is_low_on_space);
     full.filter(|_| spacious < quorum(voters.len() + 1))
