@@ -462,7 +462,7 @@ impl Situation {
 
         // An older log may have an outdated membership.
         let is_member =
-            |other: &&Data| other.cluster == data.cluster && other.activity == Activity::Running;
+            |other: &&Data| !data.is_foreign(other) && other.activity == Activity::Running;
         let in_cluster = self.holders().map(|(_, other)| other).filter(is_member);
         let newest = in_cluster.max_by_key(|other| other.position).unwrap_or(data);
 

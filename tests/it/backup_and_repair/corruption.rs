@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use norn_advice::Lineage;
 use norn_tests::cluster::initial_cluster;
 use norn_tests::command::server_is_etcd;
 use norn_tests::pb::alarm_request::AlarmAction;
@@ -50,6 +51,13 @@ async fn cluster_with_divergent_member(flag: &str) -> Cluster {
             &format!("--initial-advertise-peer-urls={}", server.peer_port.url()),
         ])
         .ok();
+
+        // Members refuse a peer that began with other data. These record the same beginning, as if
+        // the difference had arisen later.
+        let file = server.data_dir().join("member/lineage.json");
+        let mut lineage = Lineage::from_json(&std::fs::read(&file).unwrap()).unwrap();
+        lineage.initial_state = Some(1);
+        std::fs::write(file, lineage.to_json()).unwrap();
     }
     cluster
 }
