@@ -66,6 +66,8 @@ spec:
         - name: norn
           {{- include "norn.image" . | nindent 10 }}
           command: [nornd]
+          # The manual's commands leave their requests for recover.sh there. The drop-in image has another default.
+          workingDir: /var/lib/norn
           args:
             - --name=$(POD_NAME)
             - --data-dir=/var/lib/norn/data
