@@ -5,6 +5,14 @@
 {{ include "norn.memberPod" . | fromYaml | toJson | sha256sum }}
 {{- end -}}
 
+{{/* A size in bytes. Kubernetes changes the unit: it turns 1024Mi into 1Gi, and 0.1Gi into 107374182400m. */}}
+{{- define "norn.bytes" -}}
+{{- $decimal := dict "m" 1e-3 "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 }}
+{{- $binary := dict "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 }}
+{{- $unit := regexFind "[A-Za-z]*$" . }}
+{{- mulf (trimSuffix $unit .) (get (merge $decimal $binary) $unit) | printf "%.0f" }}
+{{- end -}}
+
 {{/*
 The state of the release, as a JSON object:
 
@@ -42,10 +50,7 @@ The state of the release, as a JSON object:
 {{- $claim := dig "spec" "volumeClaimTemplates" list $existing | first | default dict }}
 {{- $changesClaims := ne $isPersistent (not (empty $claim)) }}
 {{- if and $claim $isPersistent (not .Values.selectorOverride) }}
-{{- $size := $claim.spec.resources.requests.storage }}
-{{- /* Kubernetes turns 1024Mi into 1Gi, so only sizes with the same unit can be compared. */}}
-{{- $hasSameUnit := eq (regexFind "[A-Za-z]*$" $size) (regexFind "[A-Za-z]*$" .Values.persistence.size) }}
-{{- $changesSize := and $hasSameUnit (ne $size .Values.persistence.size) }}
+{{- $changesSize := ne (include "norn.bytes" $claim.spec.resources.requests.storage) (include "norn.bytes" .Values.persistence.size) }}
 {{- $changesClass := ne (dig "spec" "storageClassName" "" $claim) (.Values.persistence.storageClass | default "") }}
 {{- $changesClaims = or $changesSize $changesClass }}
 {{- end }}
