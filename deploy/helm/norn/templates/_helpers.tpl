@@ -83,7 +83,7 @@ app.kubernetes.io/component: backup
 {{- define "norn.podLabels" -}}
 {{- $root := first . -}}
 {{- $cluster := dict "norn/cluster" (include "norn.name" $root) -}}
-{{ merge (last . | fromYaml) $cluster $root.Values.podLabels (include "norn.commonLabels" $root | fromYaml) | toYaml }}
+{{ merge (last . | fromYaml) $cluster ($root.Values.podLabels | default dict) (include "norn.commonLabels" $root | fromYaml) | toYaml }}
 {{- end -}}
 
 {{/* The metadata of an object. Takes the root context and a suffix for the name. */}}

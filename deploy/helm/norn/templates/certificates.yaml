@@ -2,7 +2,7 @@
 {{- $members := printf "*.%s" (include "norn.memberDomain" .) }}
 {{- $service := printf "%s.%s" $name .Release.Namespace }}
 {{- $forClients := list $members $name $service (printf "%s.svc" $service) (include "norn.serviceHost" .) "localhost" }}
-{{- $dnsNames := dict "client" (concat $forClients .Values.tls.client.extraDnsNames) "peer" (list $members) }}
+{{- $dnsNames := dict "client" (concat $forClients (.Values.tls.client.extraDnsNames | default list)) "peer" (list $members) }}
 {{- $ipAddresses := dict "client" (concat (list "127.0.0.1" "::1") (.Values.tls.client.extraIpAddresses | default list)) "peer" list }}
 {{- /* Peers accept every certificate of their CA, so they never share an issuer with others. */}}
 {{- $issuers := dict "client" .Values.tls.certManager.issuerRef }}

@@ -1,4 +1,4 @@
-{{- $metadata := include "norn.metadata" (list . "") | fromYaml | merge (dict "labels" (deepCopy .Values.monitoring.labels)) }}
+{{- $metadata := include "norn.metadata" (list . "") | fromYaml | merge (dict "labels" (.Values.monitoring.labels | default dict | deepCopy)) }}
 {{- if .Values.monitoring.podMonitor }}
 {{- range $component := .Values.backup.target | empty | ternary (list "member") (list "member" "backup") }}
 ---

@@ -27,7 +27,7 @@ spec:
       labels:
         {{- include "norn.podLabels" (list . (include "norn.memberSelector" .)) | nindent 8 }}
       annotations:
-        {{- merge (dict "kubectl.kubernetes.io/default-container" "norn") .Values.podAnnotations | toYaml | nindent 8 }}
+        {{- merge (dict "kubectl.kubernetes.io/default-container" "norn") (.Values.podAnnotations | default dict) | toYaml | nindent 8 }}
     spec:
       # Kubernetes keeps the account of a StatefulSet that is taken over unless another is named, and Helm deletes that account.
       serviceAccountName: {{ include "norn.memberAccount" . | quote }}
