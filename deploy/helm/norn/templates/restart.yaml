@@ -26,11 +26,18 @@ spec:
     - metadata: {name: data}
       spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: "1"}}}
   {{- end }}
-{{- if $rollout.changesClaims }}
-{{- /* A claim with a wrong class or size would stay pending. Only one that has never had a volume, and names no data, is removed. */}}
+{{- end }}
+{{- /*
+A claim with a wrong class or size would stay pending, also after `helm uninstall`. Only one that a StatefulSet of this cluster has created,
+has never had a volume, and names no data, is removed.
+*/}}
+{{- if or .Release.IsInstall (and $rollout.restartsAll $rollout.changesClaims) }}
+{{- $selector := include "norn.plainMemberSelector" . | fromYaml }}
 {{- range $rollout.members }}
 {{- $claim := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s" .) }}
-{{- if eq (dig "status" "phase" "" $claim) "Pending" }}
+{{- $labels := dig "metadata" "labels" dict $claim }}
+{{- $isOwn := deepEqual $labels (merge (deepCopy $selector) $labels) }}
+{{- if and $isOwn (eq (dig "status" "phase" "" $claim) "Pending") }}
 {{- if not (or $claim.spec.volumeName $claim.spec.selector $claim.spec.dataSource $claim.spec.dataSourceRef) }}
 ---
 apiVersion: v1
@@ -41,7 +48,7 @@ metadata:
   labels:
     {{- include "norn.labels" $ | nindent 4 }}
   annotations:
-    helm.sh/hook: pre-upgrade
+    helm.sh/hook: pre-install,pre-upgrade
     # After the StatefulSet, which would create the claim again.
     helm.sh/hook-weight: "1"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
@@ -51,7 +58,6 @@ spec:
   # No volume matches.
   storageClassName: ""
   selector: {matchLabels: {norn/cluster: placeholder}}
-{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}
