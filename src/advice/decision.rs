@@ -444,7 +444,8 @@ fn for_unusable_member(situation: &Situation) -> Advice {
     // With etcd's states, the list is often shorter than the membership.
     if situation.mode == Mode::Manual {
         advice.instruction += ". If other members have a quorum, remove this member from the \
-                               cluster and add it again (nornctl member replace)";
+                               cluster and add it again (nornctl member replace, or member remove and \
+                               member add)";
     }
     advice
 }

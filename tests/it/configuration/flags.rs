@@ -169,7 +169,12 @@ const FLAGS: &[(&str, FlagEvidence)] = &[
 fn is_set_in(file: &str, flag: &str) -> bool {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("it").join(file);
     let text = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
-    let names = [format!("--{flag}="), format!("--{flag}\""), format!("\"{flag}\": ")];
+    let names = [
+        format!("--{flag}="),
+        format!("--{flag}\""),
+        format!("\"{flag}\": "),
+        format!("set_all(\"{flag}\""),
+    ];
     names.iter().any(|name| text.contains(name.as_str()))
 }
 

@@ -203,8 +203,11 @@ fn exported_metrics(addresses: &[String]) -> BTreeSet<String> {
 async fn alerts_and_dashboard_read_metrics_that_exist() {
     let (alerts, dashboard) = (alert_queries(), dashboard_queries());
     assert!(alerts.len() > 10 && dashboard.len() > 20, "{alerts:#?}{dashboard:#?}");
-    let read: BTreeSet<String> =
+    let mut read: BTreeSet<String> =
         alerts.iter().chain(&dashboard).flat_map(|query| metric_names(query)).collect();
+
+    // Prometheus records this one itself.
+    read.remove("up");
 
     // Some metrics appear only after the first event that they count: another member, requests, an
     // alarm. Others need TLS or an audit log.

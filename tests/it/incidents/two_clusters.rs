@@ -39,14 +39,14 @@ fn recover_in_place(site: &mut Site, host: usize) -> String {
     site.shell.sh(&format!("nornutl recover --yes {}", site.hosts[host].data_dir().display()))
 }
 
-fn member_ids(site: &mut Site) -> String {
+fn member_ids(site: &Site) -> String {
     site.run_until_accepted("nornctl member list | cut -d, -f1 | sort")
 }
 
 #[test]
 fn members_whose_volumes_are_mounted_late_start_as_themselves() {
     let mut site = Site::start(Mode::Auto);
-    let before = member_ids(&mut site);
+    let before = member_ids(&site);
 
     let volumes = [0, 1, 2].map(|host| site.hosts[host].unmount("volume"));
     for host in &mut site.hosts[..2] {
@@ -60,7 +60,7 @@ fn members_whose_volumes_are_mounted_late_start_as_themselves() {
     site.hosts[2].launch();
 
     site.assert_whole();
-    assert_eq!(member_ids(&mut site), before);
+    assert_eq!(member_ids(&site), before);
     assert!(site.hosts[0].server.count_lines("the data directory has changed") > 0);
 }
 

@@ -165,7 +165,9 @@ pub(super) async fn recover_older_survivor(site: &mut Site) -> CheckResult {
 
     let tool = any_tool(site);
     recover_in_place(site, older, tool)?;
-    if tool == Tool::Recover && site.rng.chance_permille(500) {
+
+    // The command is repeated by mistake.
+    if tool == Tool::Recover {
         recover_in_place(site, older, tool)?;
     }
     site.start(older);
