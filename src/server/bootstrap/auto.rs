@@ -310,9 +310,13 @@ impl Applicant {
         let id = core.transport.id();
         let round = self.survey(&core.transport.dialer).query(Sender { id, claims: false }).await;
         let cluster = report::own_cluster(core, id);
+
+        // A sole member has left the others, whose record is of another history with the same ID.
+        let is_alone = matches!(&cluster.members[..], [only] if only.id == id);
+
         // Raft's peers would tell it, but it knows none until it has received their entries.
         let mut peers = round.values().flatten().filter_map(Report::cluster);
-        if peers.any(|peer| peer.id == cluster.id && peer.has_removed_sender) {
+        if !is_alone && peers.any(|peer| peer.id == cluster.id && peer.has_removed_sender) {
             return core.mark_removed();
         }
         // An initial member has no members yet until its first write is complete.
