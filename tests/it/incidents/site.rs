@@ -144,7 +144,7 @@ impl Site {
 
     /// Runs commands with one host as the endpoint. They may fail.
     pub fn run_at(&self, host: usize, commands: &str) -> Output {
-        self.run(&format!("ETCDCTL_ENDPOINTS={}\n{commands}", self.hosts[host].client_url()))
+        self.run(&format!("export ETCDCTL_ENDPOINTS={}\n{commands}", self.hosts[host].client_url()))
     }
 
     /// Repeats `diagnose` at one host until its report contains `text`, and returns that report.

@@ -15,6 +15,9 @@ const SHORT_TIMEOUTS: [&str; 2] = ["--heartbeat-interval=2", "--election-timeout
 /// With them, a restore expires within this time.
 const EXPIRY_TIME: Duration = Duration::from_secs(9);
 
+/// The time after which a needless `--force-new-cluster` is ignored.
+const FORCE_EXPIRY_TIME: Duration = Duration::from_secs(30);
+
 const FORCE: &str = "--force-new-cluster";
 
 const CHECKS_FIRST: &str = "No new cluster serves beside a listed leader or newer data.";
@@ -106,9 +109,11 @@ pub(super) async fn force_beside_quorum(site: &mut Site) -> CheckResult {
         site.start(host);
     }
 
-    while site.status(host).is_none() {
+    let began = world::now();
+    while site.status(host).is_none() && world::now() - began < FORCE_EXPIRY_TIME {
         sleep(Duration::from_secs(1)).await;
     }
+    site.expect(EXPIRES, "the member ignores the flag", || site.status(host).is_some()).await?;
     site.observe(EXPIRES, "the member keeps its peers", || !is_alone(site, host)).await?;
 
     restart_without_flags(site, host).await

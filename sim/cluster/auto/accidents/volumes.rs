@@ -68,6 +68,13 @@ pub(super) async fn hide_successors(site: &mut Site) -> CheckResult {
         site.pause().await;
     }
 
+    // The hidden directories may be the only ones with the last writes.
+    if hosts.len() > site.hosts().len() / 2 {
+        let others = site.hosts().into_iter().filter(|host| !hosts.contains(host));
+        others.for_each(|host| site.switch_off(host));
+        site.run_for_a_while().await;
+    }
+
     site.hosts().into_iter().for_each(|host| site.switch_off(host));
     for (host, volume) in hosts.into_iter().zip(volumes) {
         let hidden = site.exchange_disk(host, volume);
