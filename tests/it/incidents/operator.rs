@@ -39,7 +39,7 @@ pub fn run_member_replace(site: &mut Site, host: usize, command: &str) {
     let terminal = site.shell.spawn(command);
     let output = terminal.wait_for("--initial-cluster-state=existing");
 
-    site.hosts[host].set_flags(from(&output, "Start any other").split("\n\n").nth(1).unwrap());
+    site.hosts[host].set_flags(from(&output, "Start it with").split("\n\n").nth(1).unwrap());
     site.hosts[host].start();
     terminal.join();
 }

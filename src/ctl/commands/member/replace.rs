@@ -190,11 +190,11 @@ impl ReplacementSteps {
         let id = learner.id;
         println!("The replacement is member {id:x}.");
         if learner.name.is_empty() {
-            println!("{AUTOMATIC_REJOIN}");
             println!(
-                "Start any other with an empty data directory (and --wal-dir), its usual flags, and these:\n"
+                "Start it with an empty data directory (and --wal-dir), its usual flags, and these:\n"
             );
             println!("{}\n", start_flags(&members, id, &replacement));
+            println!("{AUTOMATIC_REJOIN}\n");
         }
         let promote = async || self.promote(id, replacement.name.as_deref()).await;
         let voter = self.retry("promoting the learner", promote).await?;
