@@ -254,9 +254,17 @@ async fn member_that_was_restored_from_an_older_snapshot_is_named() {
     }
     let member = |server: &Server| format!("{}={}", server.setup.name, server.peer_port.url());
     let members = Vec::from_iter(cluster.servers.iter().map(member)).join(",");
+
+    // Members refuse a peer that began with other data. These record the same beginning, and so
+    // behave like members that an earlier release has started.
+    let cluster_id = client.status().await.unwrap().header.unwrap().cluster_id;
+    let mut lineage = norn_advice::Lineage::new(cluster_id);
+    lineage.initial_state = Some(1);
+
     cluster.servers.iter_mut().for_each(Server::kill);
     for (server, snapshot) in cluster.servers.iter_mut().zip([1, 1, 0]) {
         restore_with(&etcdutl, server, &snapshots[snapshot], &members);
+        std::fs::write(server.data_dir().join("member/lineage.json"), lineage.to_json()).unwrap();
     }
     // One of the first two must lead, and the leader compares a member when it connects.
     cluster.servers[..2].iter_mut().for_each(Server::launch);
