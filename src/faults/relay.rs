@@ -114,6 +114,10 @@ impl Relay {
                 // If the target is down, the connection is closed.
                 drop(shared.connect(dialer));
             }
+
+            // A process that is being started holds a copy of the descriptor until its `exec`, so
+            // closing alone could leave the socket listening. Only Linux supports this call.
+            let _ = rustix::net::shutdown(&listener, rustix::net::Shutdown::Both);
         });
         self.acceptor = Some((thread, stop));
     }

@@ -91,9 +91,32 @@ mod tests {
             for _restart in 0..2 {
                 assert_eq!(connect().unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
 
-                let _server = TcpListener::bind(port.address()).unwrap();
+                let server = TcpListener::bind(port.address()).unwrap();
                 connect().unwrap();
+                stop_listening(server);
             }
         }
+    }
+
+    /// Closing is not enough on Linux. A process that another test is starting holds a copy of
+    /// every descriptor until its `exec`, and the socket listens as long as one copy is open.
+    fn stop_listening(server: TcpListener) {
+        if cfg!(target_os = "linux") {
+            rustix::net::shutdown(server, rustix::net::Shutdown::Both).unwrap();
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn stopped_server_refuses_connections_although_its_descriptor_was_copied() {
+        let port = Port::reserve().unwrap();
+        let server = TcpListener::bind(port.address()).unwrap();
+        let _inherited = server.try_clone().unwrap();
+
+        stop_listening(server);
+
+        let error = TcpStream::connect(port.address()).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
+        TcpListener::bind(port.address()).unwrap();
     }
 }
