@@ -22,9 +22,9 @@ enum Place {
     /// On another host with the cluster's list, behind a firewall that is then opened.
     ElsewhereWithList,
     /// At the URL of a member that is stopped, with a list of its own. It waits.
-    InPlace,
+    AtMemberUrl,
     /// The same, with a copy of another member, behind a firewall that is then opened.
-    InPlaceBehindFirewall,
+    AtMemberUrlBehindFirewall,
 }
 
 /// A copy of a member's disk, as a snapshot of its volume would have it.
@@ -56,9 +56,10 @@ fn forget_name(site: &Site, host: Host) {
 
 /// A recovery or a restore is rehearsed with a copy.
 pub(super) async fn rehearse(site: &mut Site) -> CheckResult {
-    use Place::{Elsewhere, ElsewhereWithList, InPlace, InPlaceBehindFirewall};
+    use Place::{AtMemberUrl, AtMemberUrlBehindFirewall, Elsewhere, ElsewhereWithList};
 
-    let place = *site.rng.pick(&[Elsewhere, ElsewhereWithList, InPlace, InPlaceBehindFirewall]);
+    let place =
+        *site.rng.pick(&[Elsewhere, ElsewhereWithList, AtMemberUrl, AtMemberUrlBehindFirewall]);
     let tool = *site.rng.pick(&[Tool::Recover, Tool::Recover, Tool::Restore]);
     let hosts = site.shuffled_hosts();
     let production = site.serving_cluster(hosts[1]).expect("the cluster serves");
@@ -66,7 +67,7 @@ pub(super) async fn rehearse(site: &mut Site) -> CheckResult {
 
     let (own, others) = match place {
         Elsewhere | ElsewhereWithList => (entry("rehearsal", 99), &hosts[..]),
-        InPlace | InPlaceBehindFirewall => {
+        AtMemberUrl | AtMemberUrlBehindFirewall => {
             site.stop(hosts[0]);
             (site.deployment.pod(hosts[0]).entry, &hosts[1..])
         }
@@ -76,17 +77,17 @@ pub(super) async fn rehearse(site: &mut Site) -> CheckResult {
         list.extend(site.deployment.spec(0).list);
     }
 
-    let copied = copy_of(if place == InPlaceBehindFirewall { hosts[1] } else { hosts[0] });
+    let copied = copy_of(if place == AtMemberUrlBehindFirewall { hosts[1] } else { hosts[0] });
     let token = format!("rehearsal-{}", site.rng.next());
     let disk = tools::new_cluster(tool, &copied, &own.name, &list[..1], &token)?;
     let host = create_pod(site, &own, list, disk);
 
-    if matches!(place, ElsewhereWithList | InPlaceBehindFirewall) {
+    if matches!(place, ElsewhereWithList | AtMemberUrlBehindFirewall) {
         site.isolate(&[host]);
     }
     site.start(host);
 
-    if place == InPlace {
+    if place == AtMemberUrl {
         site.observe(UNDISTURBED, "the copy waits", || site.status(host).is_none()).await?;
         delete_pod(site, host);
         site.start(hosts[0]);

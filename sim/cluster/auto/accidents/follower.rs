@@ -22,6 +22,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// Advice is renewed by a survey, which may wait for a machine that is off. The operator reads it
 /// again after this long, before doing anything.
 const READING_TIME: Duration = Duration::from_secs(4);
+/// A recovery of a large store outlasts the time for which a waiting member remembers a silent peer.
+const RECOVERY_TIME: Duration = Duration::from_secs(15);
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
 
 const ADVICE_HELPS: &str = "Following the advice leads to one cluster of all listed members.";
@@ -109,7 +111,7 @@ async fn recover(site: &mut Site, survivor: Host, advice: &Advice) -> CheckResul
     waiting.iter().for_each(|host| site.stop(*host));
 
     site.stop(survivor);
-    sleep(READING_TIME).await;
+    sleep(RECOVERY_TIME).await;
     recover_in_place(site, survivor, Tool::Recover)?;
     site.start(survivor);
 

@@ -78,7 +78,7 @@ pub(super) async fn recover_beside_quorum(site: &mut Site) -> CheckResult {
 }
 
 /// A member that has seen the others serve is cut off from them, until it serves too.
-async fn serve_beside_quorum(site: &mut Site, host: Host, others: &[Host]) -> CheckResult {
+async fn serve_beside_quorum(site: &Site, host: Host, others: &[Host]) -> CheckResult {
     site.wait_for(host).await?;
     let needless = site.serving_cluster(host).expect("it serves");
     site.deployment.excused_after.borrow_mut().insert(needless, 0);
@@ -143,7 +143,7 @@ pub(super) async fn forget_force(site: &mut Site) -> CheckResult {
     restart_without_flags(site, host).await
 }
 
-async fn restart_without_flags(site: &mut Site, host: Host) -> CheckResult {
+async fn restart_without_flags(site: &Site, host: Host) -> CheckResult {
     site.stop(host);
     set_flags(site, host, &[]);
     site.start(host);
