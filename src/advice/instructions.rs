@@ -47,6 +47,7 @@ pub(crate) fn replace(situation: &Situation, host: &Server, target: &Data) -> St
     let own = &situation.own;
     let (name, urls) = (&own.name, quote(&own.peer_urls.join(",")));
     let stop = format!("stop {name}, and run `{}` on its host", move_aside(own, situation.suffix));
+    let target = situation.newest_in_cluster(target);
     let registered = target.member_at(&own.peer_urls);
 
     if let Some(Member { id, role: Role::Standby, .. }) = registered {
@@ -71,7 +72,7 @@ pub(crate) fn replace(situation: &Situation, host: &Server, target: &Data) -> St
 
     // With a list that names no member of that cluster, it would bootstrap again.
     let is_listed = |peer: &Server| peer.is_listed && target.member_at(&peer.peer_urls).is_some();
-    if !situation.peers.iter().any(is_listed) {
+    if !target.members.is_empty() && !situation.peers.iter().any(is_listed) {
         return format!(
             "{stop}. Then start it with --initial-cluster-state=join --initial-cluster={}",
             quote(&initial_cluster(own, target))

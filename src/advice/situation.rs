@@ -460,17 +460,22 @@ impl Situation {
             return true;
         }
 
-        // An older log may have an outdated membership.
-        let is_member =
-            |other: &&Data| !data.is_foreign(other) && other.activity == Activity::Running;
-        let in_cluster = self.holders().map(|(_, other)| other).filter(is_member);
-        let newest = in_cluster.max_by_key(|other| other.position).unwrap_or(data);
-
+        let newest = self.newest_in_cluster(data);
         let is_running = |voter: &&Member| {
             let mut servers = self.peers.iter().chain([&self.own]);
             servers.any(|server| server.runs_as(data.cluster, voter.id))
         };
         newest.voters().filter(is_running).count() > newest.voters().count() / 2
+    }
+
+    /// The data of the running member with the newest log in the cluster of `data`. An older log
+    /// may have an outdated membership, and a member that has just joined has none.
+    pub(crate) fn newest_in_cluster<'a>(&'a self, data: &'a Data) -> &'a Data {
+        let is_member =
+            |other: &&Data| !data.is_foreign(other) && other.activity == Activity::Running;
+        let in_cluster = self.holders().map(|(_, other)| other).filter(is_member);
+
+        in_cluster.max_by_key(|other| other.position).unwrap_or(data)
     }
 
     /// The peers whose clusters are available.

@@ -142,6 +142,24 @@ fn running_quorum_is_never_recovered() {
 }
 
 #[test]
+fn member_that_has_just_joined_does_not_supply_the_membership() {
+    let successor = recovered("c", &old(3, 9), Activity::Running);
+    let joiner = Data {
+        member: 20,
+        members: Vec::new(),
+        position: Some(Position::new(0, 0)),
+        ..successor.clone()
+    };
+
+    for third in [has(successor), silent()] {
+        let directories = [doing(Activity::Superseded, old(1, 7)), has(joiner.clone()), third];
+
+        let text = assert_advice(directories, Remedy::Replace, "a");
+        assert!(text.contains("it joins by itself"), "{text}");
+    }
+}
+
+#[test]
 fn replaced_member_points_to_the_directory_of_its_successor() {
     let mut later = old(2, 9);
     later.members[0].id = 8;
