@@ -9,6 +9,7 @@ mod resolve;
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::sleep;
@@ -44,7 +45,35 @@ async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
 /// # Errors
 /// The name has no address of the same family (IPv4 or IPv6), or all addresses fail.
 pub async fn connect_from(local: IpAddr, address: &str) -> io::Result<TcpStream> {
-    let mut addresses = resolve_destination(address).await?;
+    connect_any_from(local, address, resolve_destination(address).await?).await
+}
+
+/// Like [`connect_from`], or [`connect`] without a local address. The timeout begins when the name
+/// is resolved.
+///
+/// # Errors
+/// Also if no address has accepted in time.
+pub async fn connect_within(
+    local: Option<IpAddr>,
+    address: &str,
+    timeout: Duration,
+) -> io::Result<TcpStream> {
+    let addresses = resolve_destination(address).await?;
+
+    let connect = async {
+        match local {
+            Some(local) => connect_any_from(local, address, addresses).await,
+            None => connect_any(addresses).await,
+        }
+    };
+    tokio::time::timeout(timeout, connect).await?
+}
+
+async fn connect_any_from(
+    local: IpAddr,
+    address: &str,
+    mut addresses: Vec<SocketAddr>,
+) -> io::Result<TcpStream> {
     addresses.retain(|to| to.is_ipv4() == local.is_ipv4());
     if addresses.is_empty() {
         let text = format!("{address} cannot be reached from {local}");
@@ -64,8 +93,6 @@ async fn dial(local: Option<IpAddr>, address: SocketAddr) -> io::Result<TcpStrea
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use tokio::net::TcpListener;
 
     use super::*;

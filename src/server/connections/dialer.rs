@@ -39,7 +39,7 @@ pub struct Dialer {
     /// Local address for connections. `None`: the system chooses.
     local: Option<IpAddr>,
     /// Timeout for the TCP handshake alone.
-    connect_timeout: Duration,
+    connect_timeout: Option<Duration>,
 }
 
 impl Dialer {
@@ -50,7 +50,7 @@ impl Dialer {
             tls: PeerTlsConnector::from_options(options)?,
             links: Arc::default(),
             local: None,
-            connect_timeout: DIAL_TIMEOUT,
+            connect_timeout: None,
         })
     }
 
@@ -69,10 +69,11 @@ impl Dialer {
         Dialer { tls: self.tls.with_verification(verification), ..self }
     }
 
-    /// Makes a dialer that gives up sooner on an address at which no host responds.
+    /// Makes a dialer that gives up sooner on an address at which no host responds. The time
+    /// of a DNS lookup does not count.
     pub(crate) fn with_connect_timeout(&self, connect_timeout: Duration) -> Dialer {
         let (tls, links) = (self.tls.clone(), Arc::clone(&self.links));
-        Dialer { tls, links, local: self.local, connect_timeout }
+        Dialer { tls, links, local: self.local, connect_timeout: Some(connect_timeout) }
     }
 
     /// # Errors
@@ -84,9 +85,11 @@ impl Dialer {
 
         let timed_out = |_| format!("dial tcp {}: i/o timeout", address(url));
         let connect = async {
-            match self.local {
-                Some(local) => Stream::connect_from(local, &socket_address(url)).await,
-                None => Stream::connect(&socket_address(url)).await,
+            let address = socket_address(url);
+            match (self.connect_timeout, self.local) {
+                (Some(timeout), local) => Stream::connect_within(local, &address, timeout).await,
+                (None, Some(local)) => Stream::connect_from(local, &address).await,
+                (None, None) => Stream::connect(&address).await,
             }
         };
         let dialled = async {
@@ -94,8 +97,7 @@ impl Dialer {
                 return Ok(MaybeTlsStream::plain(Stream::connect_unix(path).await?));
             }
 
-            let stream =
-                time::timeout(self.connect_timeout, connect).await.map_err(timed_out)??;
+            let stream = connect.await?;
             stream.set_nodelay(true)?;
             match tls::is_tls_url(url) {
                 true => Ok(self.tls.connect(&without_zone(host(url)), stream).await?),

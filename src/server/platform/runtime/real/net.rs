@@ -121,6 +121,15 @@ impl Stream {
         norn_dial::connect_from(local, address).await.map(Either::One)
     }
 
+    /// Gives up if no host has accepted within `timeout` after the name was resolved.
+    pub(crate) async fn connect_within(
+        local: Option<IpAddr>,
+        address: &str,
+        timeout: std::time::Duration,
+    ) -> io::Result<Stream> {
+        norn_dial::connect_within(local, address, timeout).await.map(Either::One)
+    }
+
     pub async fn connect_unix(path: &str) -> io::Result<Stream> {
         UnixStream::connect(path).await.map(Either::Other)
     }

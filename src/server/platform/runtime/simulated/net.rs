@@ -327,6 +327,18 @@ impl Stream {
         Stream::connect(target).await
     }
 
+    /// Gives up if no host has accepted within `timeout` after the name was resolved.
+    pub(crate) async fn connect_within(
+        _: Option<IpAddr>,
+        target: &str,
+        timeout: Duration,
+    ) -> io::Result<Stream> {
+        let resolved = lookup(target).await?.to_string();
+        let connected = madsim::time::timeout(timeout, Stream::connect(&resolved)).await;
+
+        connected.map_err(|_| ErrorKind::TimedOut)?
+    }
+
     /// # Errors
     /// Always, because simulated machines have no Unix sockets.
     pub async fn connect_unix(_: &str) -> io::Result<Stream> {
