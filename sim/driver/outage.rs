@@ -487,10 +487,10 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
             return Err(Abort::Disturbed);
         }
         match self.cluster.with_model(|model| model.alarms.first().copied()) {
-            Some(alarm) => {
+            Some(alarm) if !self.interrupts_quorum() => {
                 violation("A minority of full disks raises no alarm.", format!("{alarm:x?}"))
             }
-            None => Ok(ops),
+            _ => Ok(ops),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Tenants, their pods and volumes, and the supervisor that restarts processes.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -124,6 +124,10 @@ pub(super) struct Deployment {
     pub(super) acknowledged: RefCell<Vec<Write>>,
     /// By cluster, the entry after which an accident or a choice has lost its writes.
     pub(super) excused_after: RefCell<BTreeMap<u64, u64>>,
+    /// The clusters that were only rehearsals. Their responses may arrive after they are deleted.
+    pub(super) rehearsals: RefCell<BTreeSet<u64>>,
+    /// The longest delay of a packet, while a check relies on timely responses.
+    pub(super) link_delay_max: Cell<Duration>,
     /// Members that the operator has asked to remove.
     pub(super) removals: RefCell<Vec<u64>>,
     /// The newest applied index of each cluster, and its members then.
@@ -162,7 +166,9 @@ impl Deployment {
             volumes: RefCell::default(),
             acknowledged: RefCell::default(),
             excused_after: RefCell::default(),
+            rehearsals: RefCell::default(),
             is_partitioned: Cell::new(false),
+            link_delay_max: Cell::new(Duration::MAX),
             removals: RefCell::default(),
             newest_members: RefCell::default(),
             last_progress: Default::default(),

@@ -78,7 +78,9 @@ impl Environment for SeededEnvironment {
     fn link_delay(&mut self, _: Host, _: Host) -> Duration {
         let is_fast = self.deployment.is_healed.get() && self.monitors.is_some();
         let typical = if is_fast { LINK_US[0] } else { self.link_us };
-        Duration::from_micros(self.rng.heavy_tailed(typical))
+        let delay = Duration::from_micros(self.rng.heavy_tailed(typical));
+
+        delay.min(self.deployment.link_delay_max.get())
     }
 
     fn resolve(&mut self, from: Host, name: &str) -> (Duration, Option<Host>) {

@@ -50,6 +50,7 @@ pub(super) static OF_SERVER: LazyLock<Vec<ErrorStatus>> = LazyLock::new(|| {
             Error::LeaseNotFound => Some(LeaseNotFound),
             Error::NoSpace => Some(NoSpace),
             Error::PermissionDenied => Some(PermissionDenied),
+            Error::AuthFailed => Some(EtcdError::AuthFailed),
             Error::InvalidAuthToken => Some(InvalidAuthToken),
             Error::AuthOldRevision => Some(AuthOldRevision),
             Error::UserEmpty => Some(UserEmpty),

@@ -20,6 +20,14 @@ impl<C: Cluster> OutageRun<'_, C> {
         self.plan.handicap.filter(|_| is_of_disk && self.healthy.len() >= 3)
     }
 
+    /// Whether every quorum has a member that is down or faulty, for a while. An alarm is then due,
+    /// and writes must succeed again when the member is back.
+    pub(super) fn interrupts_quorum(&self) -> bool {
+        let is_minority = self.victims.len() < self.healthy.len();
+
+        self.returning.is_some() || (!self.victims.is_empty() && !is_minority)
+    }
+
     pub(super) async fn check_handicap(&mut self, handicap: Handicap) -> Checked {
         let election_us = self.cluster.options().election_us();
         let mut followers = self.healthy.clone();

@@ -1,5 +1,7 @@
 //! Copies of a member's directory, which run beside the cluster.
 
+use std::time::Duration;
+
 use madsim::time::sleep;
 use norn_server::platform::runtime::simulated::{self as world, CrashKind, Host};
 use norn_storage::MemDisk;
@@ -10,6 +12,8 @@ use super::tools::{self, Tool};
 use crate::cluster::auto::deployment::{Entry, Spec};
 use crate::event_log::history::{CheckResult, Failure};
 
+/// A copy detects its original only if that accepts a connection within 300 ms.
+const TIMELY_LINK_DELAY: Duration = Duration::from_millis(140);
 const UNDISTURBED: &str = "A rehearsal on a copy never stops an established cluster.";
 const REPORTED: &str = "Two clusters that meet both report it.";
 const ONE_IDENTITY: &str = "A copy of a running member does not run.";
@@ -65,6 +69,9 @@ pub(super) async fn rehearse(site: &mut Site) -> CheckResult {
     let production = site.serving_cluster(hosts[1]).expect("the cluster serves");
     site.deployment.note(hosts[0], format!("{place:?} {tool:?}"));
 
+    // The report of a meeting in an earlier accident lasts for a while.
+    let has_reported = reports_split(&site.deployment, production).await;
+
     let (own, others) = match place {
         Elsewhere | ElsewhereWithList => (entry("rehearsal", 99), &hosts[..]),
         AtMemberUrl | AtMemberUrlBehindFirewall => {
@@ -96,7 +103,7 @@ pub(super) async fn rehearse(site: &mut Site) -> CheckResult {
     site.wait_for(host).await?;
 
     let rehearsal = site.serving_cluster(host).expect("it serves");
-    site.deployment.excused_after.borrow_mut().insert(rehearsal, 0);
+    site.deployment.rehearsals.borrow_mut().insert(rehearsal);
     site.heal();
 
     let is_running = |host: &Host| !site.deployment.pod(*host).is_superseded;
@@ -112,7 +119,7 @@ pub(super) async fn rehearse(site: &mut Site) -> CheckResult {
     }
     site.observe(UNDISTURBED, "the members keep running", || others.iter().all(is_running)).await?;
 
-    if place == Elsewhere && reports_split(&site.deployment, production).await {
+    if place == Elsewhere && !has_reported && reports_split(&site.deployment, production).await {
         return Err(Failure::new(UNDISTURBED, "the cluster reports a split".to_owned()));
     }
 
@@ -144,9 +151,11 @@ pub(super) async fn clone_member(site: &mut Site) -> CheckResult {
 
     // It exits if it can tell by itself that the directory is another member's.
     site.deployment.pods.borrow_mut()[host].is_expected_to_exit = is_added;
+    site.deployment.link_delay_max.set(TIMELY_LINK_DELAY);
     site.start(host);
 
     let result = site.observe(ONE_IDENTITY, "the copy waits", || site.status(host).is_none()).await;
+    site.deployment.link_delay_max.set(Duration::MAX);
     site.deployment.delete(host, CrashKind::Process);
     result
 }

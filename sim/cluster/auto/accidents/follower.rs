@@ -22,7 +22,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// Advice is renewed by a survey, which may wait for a machine that is off. The operator reads it
 /// again after this long, before doing anything.
 const READING_TIME: Duration = Duration::from_secs(4);
-/// A recovery of a large store outlasts the time for which a waiting member remembers a silent peer.
+/// The recovery of a large store takes longer than a waiting member remembers a silent peer.
 const RECOVERY_TIME: Duration = Duration::from_secs(15);
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -152,7 +152,8 @@ pub(super) async fn check_writes(site: &mut Site) -> CheckResult {
 
     let excused_after = deployment.excused_after.take();
     deployment.acknowledged.borrow_mut().retain(|write| {
-        excused_after.get(&write.cluster).is_none_or(|held| write.index_max <= *held)
+        let is_held = excused_after.get(&write.cluster).is_none_or(|held| write.index_max <= *held);
+        is_held && !deployment.rehearsals.borrow().contains(&write.cluster)
     });
     let acknowledged = deployment.acknowledged.borrow().clone();
 
