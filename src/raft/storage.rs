@@ -15,6 +15,7 @@ use bytes::Bytes;
 
 use crate::block_deque::BlockDeque;
 use crate::codec;
+use crate::compacted_terms::CompactedTerms;
 use crate::types::{ConfState, Entry, HardState, Index, Snapshot, Term};
 
 /// The stable log. Indexes `base + 1 ..= last` are contiguous and their terms never fall.
@@ -26,6 +27,8 @@ pub struct MemStorage {
     /// Index and term just before the first entry; the term outlives the entry, for log matching.
     base_index: Index,
     base_term: Term,
+    /// Terms up to the base, as far as the entries were compacted here.
+    compacted_terms: CompactedTerms,
     /// Value of `ends` just before the first entry.
     base_end: u64,
     entries: BlockDeque<Entry>,
@@ -183,6 +186,7 @@ impl MemStorage {
         }
         self.base_index = snapshot.index;
         self.base_term = snapshot.term;
+        self.compacted_terms = CompactedTerms::default();
         self.entries.clear();
         self.ends.clear();
         self.base_end = 0;
@@ -213,12 +217,28 @@ impl MemStorage {
         }
         let term = self.term(index)?;
         let dropped = index.distance_from(self.base_index);
+        self.compacted_terms.push(self.base_index, self.base_term);
+        if term != self.base_term {
+            for entry in self.entries.range(0..dropped) {
+                self.compacted_terms.push(entry.index, entry.term);
+            }
+        }
+
         self.base_end = self.end_of(index);
         self.entries.drop_first(dropped);
         self.ends.drop_first(dropped);
         self.base_index = index;
         self.base_term = term;
         Ok(())
+    }
+
+    /// The term of an entry that [`MemStorage::compact`] has dropped, if it is still known.
+    pub(crate) fn compacted_term(&self, index: Index) -> Option<Term> {
+        self.compacted_terms.get(index).filter(|_| index <= self.base_index)
+    }
+
+    pub(crate) fn compacted_terms(&self) -> &CompactedTerms {
+        &self.compacted_terms
     }
 
     pub(crate) fn entry(&self, index: Index) -> Option<&Entry> {
