@@ -12,7 +12,7 @@ use std::cmp::Ordering;
 
 use norn_knobs::Knob;
 
-use crate::branch::LiveCount;
+use crate::branch::Summary;
 use crate::history::KeyHistory;
 
 /// Keys per block. Larger blocks save memory (fewer prefixes, fuller vectors) but slow down
@@ -28,6 +28,8 @@ pub(crate) struct Block {
     slots: Vec<KeyHistory>,
     /// Slots whose key is live now.
     live_count: u32,
+    /// Slots whose key has older revisions.
+    history_count: u32,
 }
 
 impl Block {
@@ -37,6 +39,7 @@ impl Block {
             suffixes: Vec::new(),
             ends: vec![0],
             live_count: u32::from(history.is_live()),
+            history_count: u32::from(history.has_older_revisions()),
             slots: vec![history],
         }
     }
@@ -49,12 +52,16 @@ impl Block {
         &self.slots[i]
     }
 
-    /// Changes slot `i`, keeping the live count.
+    /// Changes slot `i`, keeping the counts.
     pub(crate) fn update<T>(&mut self, i: usize, change: impl FnOnce(&mut KeyHistory) -> T) -> T {
         let slot = &mut self.slots[i];
         self.live_count -= u32::from(slot.is_live());
+        self.history_count -= u32::from(slot.has_older_revisions());
+
         let result = change(slot);
+
         self.live_count += u32::from(slot.is_live());
+        self.history_count += u32::from(slot.has_older_revisions());
         result
     }
 
@@ -103,6 +110,7 @@ impl Block {
             *end += suffix.len() as u32;
         }
         self.live_count += u32::from(history.is_live());
+        self.history_count += u32::from(history.has_older_revisions());
         self.slots.insert(i, history);
         self.assert_lengths();
     }
@@ -116,6 +124,7 @@ impl Block {
         }
         let history = self.slots.remove(i);
         self.live_count -= u32::from(history.is_live());
+        self.history_count -= u32::from(history.has_older_revisions());
         self.assert_lengths();
     }
 
@@ -136,6 +145,7 @@ impl Block {
         self.suffixes.truncate(self.start(middle));
         self.ends.truncate(middle);
         self.live_count -= upper.live_count;
+        self.history_count -= upper.history_count;
         self.shrink_to_fit();
         upper
     }
@@ -214,9 +224,13 @@ impl Block {
     }
 }
 
-impl LiveCount for Block {
+impl Summary for Block {
     fn live_count(&self) -> usize {
         self.live_count as usize
+    }
+
+    fn has_history(&self) -> bool {
+        self.history_count > 0
     }
 }
 

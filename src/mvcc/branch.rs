@@ -15,16 +15,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use norn_words::{Codec, DecodeError};
 
-/// A child of a branch, whose live-key count the branch caches.
-pub(crate) trait LiveCount {
+/// What a branch caches about each of its children.
+pub(crate) trait Summary {
     /// Number of keys that are live now.
     fn live_count(&self) -> usize;
+
+    /// Whether some key has older revisions, which a compaction could remove.
+    fn has_history(&self) -> bool;
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Branch<T> {
     children: Vec<Arc<T>>,
     live_counts: Vec<u32>,
+    has_history: Vec<bool>,
     fences: Fences,
 }
 
@@ -39,20 +43,35 @@ struct Fences {
 
 impl<T> Default for Branch<T> {
     fn default() -> Branch<T> {
-        Branch { children: Vec::new(), live_counts: Vec::new(), fences: Fences::default() }
+        Branch {
+            children: Vec::new(),
+            live_counts: Vec::new(),
+            has_history: Vec::new(),
+            fences: Fences::default(),
+        }
     }
 }
 
-impl<T: LiveCount> LiveCount for Branch<T> {
+impl<T: Summary> Summary for Branch<T> {
     fn live_count(&self) -> usize {
         self.live_before(self.len())
     }
+
+    fn has_history(&self) -> bool {
+        self.has_history.contains(&true)
+    }
 }
 
-impl<T: Clone + LiveCount> Branch<T> {
+impl<T: Clone + Summary> Branch<T> {
     pub(crate) fn new(only: T) -> Branch<T> {
         let live_counts = vec![only.live_count() as u32];
-        Branch { children: vec![Arc::new(only)], live_counts, fences: Fences::default() }
+        let has_history = vec![only.has_history()];
+        Branch {
+            children: vec![Arc::new(only)],
+            live_counts,
+            has_history,
+            fences: Fences::default(),
+        }
     }
 
     pub(crate) fn get(&self, i: usize) -> Option<&T> {
@@ -60,13 +79,14 @@ impl<T: Clone + LiveCount> Branch<T> {
     }
 
     /// Mutable access to child `i`, copy-on-write if a clone of the index shares it. Call
-    /// [`Branch::recount`] afterwards if its live count may have changed.
+    /// [`Branch::recount`] afterwards if its summary may have changed.
     pub(crate) fn get_mut(&mut self, i: usize) -> &mut T {
         Arc::make_mut(&mut self.children[i])
     }
 
     pub(crate) fn recount(&mut self, i: usize) {
         self.live_counts[i] = self.children[i].live_count() as u32;
+        self.has_history[i] = self.children[i].has_history();
     }
 
     /// Index of the child that contains `key`, or would contain it. 0 if there are no children.
@@ -79,6 +99,7 @@ impl<T: Clone + LiveCount> Branch<T> {
         debug_assert_eq!(self.find(fence), i - 1, "position of the fence {}", fence.escape_ascii());
         self.fences.insert(i - 1, fence);
         self.live_counts.insert(i, child.live_count() as u32);
+        self.has_history.insert(i, child.has_history());
         self.children.insert(i, Arc::new(child));
         self.assert_lengths();
     }
@@ -87,6 +108,7 @@ impl<T: Clone + LiveCount> Branch<T> {
         if self.len() > 1 {
             self.fences.remove(i.saturating_sub(1));
         }
+        self.has_history.remove(i);
         let (counted, child) = (self.live_counts.remove(i), self.children.remove(i));
         assert_eq!(counted as usize, child.live_count(), "child {i} was not recounted");
         self.assert_lengths();
@@ -101,7 +123,9 @@ impl<T: Clone + LiveCount> Branch<T> {
         let fence = fences.get(0).to_vec();
         fences.remove(0);
         let children = self.children.split_off(i);
-        let upper = Branch { children, live_counts: self.live_counts.split_off(i), fences };
+        let live_counts = self.live_counts.split_off(i);
+        let has_history = self.has_history.split_off(i);
+        let upper = Branch { children, live_counts, has_history, fences };
         self.assert_lengths();
         upper.assert_lengths();
         (fence, upper)
@@ -133,6 +157,11 @@ impl<T> Branch<T> {
     pub(crate) fn iter_from(&self, i: usize) -> impl Iterator<Item = (usize, &T)> {
         let children = self.children.get(i..).unwrap_or_default();
         children.iter().enumerate().map(move |(n, child)| (i + n, &**child))
+    }
+
+    /// The first child from `i` on that has a key with older revisions.
+    pub(crate) fn next_with_history(&self, i: usize) -> Option<usize> {
+        (i..self.len()).find(|child| self.has_history[*child])
     }
 
     /// Number of live keys in the children before `i`.
@@ -191,13 +220,14 @@ impl Fences {
 }
 
 #[cfg(test)]
-impl<T: LiveCount> Branch<T> {
+impl<T: Summary> Branch<T> {
     /// Checks the invariants. `ends` gives the first and the last key of a child.
     pub(crate) fn check(&self, ends: impl Fn(&T) -> (Vec<u8>, Vec<u8>)) {
         assert_eq!(self.fences.ends.len() + 1, self.len());
         for (child, count) in self.iter().zip(&self.live_counts) {
             assert_eq!(child.live_count(), *count as usize);
         }
+        assert!(self.iter().map(T::has_history).eq(self.has_history.iter().copied()));
         let ends: Vec<_> = self.iter().map(ends).collect();
         for (i, pair) in ends.windows(2).enumerate() {
             let fence = self.fences.get(i);
@@ -208,14 +238,16 @@ impl<T: LiveCount> Branch<T> {
 
 impl<T: Codec> Codec for Branch<T> {
     fn put(&self, out: &mut Vec<u8>) {
-        let Branch { children, live_counts, fences } = self;
+        let Branch { children, live_counts, has_history, fences } = self;
         children.put(out);
         live_counts.put(out);
         fences.put(out);
+        has_history.put(out);
     }
 
     fn take(from: &mut Bytes) -> Result<Branch<T>, DecodeError> {
         let (children, live_counts, fences) = Codec::take(from)?;
-        Ok(Branch { children, live_counts, fences })
+        let has_history = Codec::take(from)?;
+        Ok(Branch { children, live_counts, has_history, fences })
     }
 }

@@ -19,6 +19,14 @@ use crate::{Error, KeyIndex, KeyRange, KeyValue, Revision, Values};
 /// Every this many bytes of a record count as one more record against a step's budget.
 const BYTES_PER_RECORD_COST: Knob<usize> = Knob::new(1 << 10, 16..=128);
 
+/// What every hash begins with: the name of etcd's bucket.
+pub(crate) const HASH_PREFIX: &[u8] = b"key";
+
+/// What hashing a record counts against a step's budget. A long record counts as several.
+pub(crate) fn record_cost(record: &[u8]) -> usize {
+    1 + record.len() / BYTES_PER_RECORD_COST.get()
+}
+
 /// A hash, with the two revisions it depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, norn_words::Codec)]
 pub struct KvHash {
@@ -50,7 +58,7 @@ impl HashScan {
             tombstones,
             keeps_any: None,
             next: Revision::default(),
-            crc: crc32c(0, b"key"),
+            crc: crc32c(0, HASH_PREFIX),
         }
     }
 
@@ -70,7 +78,7 @@ impl HashScan {
     ) -> Result<Option<KvHash>, Error<V::Error>> {
         let keeps_any =
             *self.keeps_any.get_or_insert_with(|| keeps_any(index, self.main, self.tombstones));
-        let mut seen = 0;
+        let mut seen = 0usize;
         let mut damaged = None;
         let mut stopped = false;
         let blocked_at = values
@@ -80,8 +88,7 @@ impl HashScan {
                     stopped = true;
                     return ControlFlow::Break(());
                 }
-                // A long record takes more time, so it counts as several.
-                seen = seen.saturating_add(1 + record.len() / BYTES_PER_RECORD_COST.get());
+                seen = seen.saturating_add(record_cost(record));
                 if revision.main <= self.compacted {
                     if revision.main == self.compacted && tombstone {
                         return ControlFlow::Continue(());

@@ -344,6 +344,43 @@ impl KeyHistory {
         }
     }
 
+    /// Whether this revision of the key is kept.
+    pub(crate) fn contains(&self, revision: Revision) -> bool {
+        if revision >= self.last() {
+            return revision == self.last();
+        }
+        let Some(older) = &self.older else { return false };
+
+        let next = older.finished.partition_point(|generation| generation.tombstone() < revision);
+        let revisions = older.finished.get(next).map_or(&older.current, |found| &found.revisions);
+        revisions.binary_search(&revision).is_ok()
+    }
+
+    /// The history that the kept revisions alone would restore. `None` if none is kept.
+    pub(crate) fn retain(self, is_kept: &mut dyn FnMut(Revision) -> bool) -> Option<KeyHistory> {
+        let revisions = self.revisions().map(|(revision, _)| revision);
+        let dropped: Vec<Revision> = revisions.filter(|revision| !is_kept(*revision)).collect();
+        if dropped.is_empty() {
+            return Some(self);
+        }
+
+        let mut kept: Option<KeyHistory> = None;
+        for (revision, is_tombstone) in self.revisions() {
+            if dropped.binary_search(&revision).is_ok() {
+                continue;
+            }
+
+            let put = self.as_of(revision).filter(|_| !is_tombstone);
+            match (&mut kept, put) {
+                (Some(history), Some(at)) => history.restore(at),
+                (Some(history), None) => history.restore_tombstone(revision),
+                (None, Some(at)) => kept = Some(KeyHistory::new(revision, at.created, at.version)),
+                (None, None) => kept = Some(KeyHistory::from_tombstone(revision)),
+            }
+        }
+        kept
+    }
+
     /// Every kept revision with whether it is a tombstone, ascending.
     pub fn revisions(&self) -> impl Iterator<Item = (Revision, bool)> + '_ {
         let finished = self.finished().iter().flat_map(|g| {

@@ -67,9 +67,26 @@ impl IndexEncoder {
 
 impl KeyIndex {
     /// Decodes an index image. Returns `None` if the bytes are malformed.
-    pub fn decode(mut bytes: &[u8]) -> Option<KeyIndex> {
+    pub fn decode(bytes: &[u8]) -> Option<KeyIndex> {
+        KeyIndex::decode_with(bytes, Some)
+    }
+
+    /// Like [`KeyIndex::decode`], for an image that compactions have followed. It keeps only the
+    /// revisions for which `is_kept` holds, and asks once about each.
+    pub fn decode_retaining(
+        bytes: &[u8],
+        is_kept: &mut dyn FnMut(Revision) -> bool,
+    ) -> Option<KeyIndex> {
+        KeyIndex::decode_with(bytes, |history| history.retain(is_kept))
+    }
+
+    fn decode_with(
+        mut bytes: &[u8],
+        mut filter: impl FnMut(KeyHistory) -> Option<KeyHistory>,
+    ) -> Option<KeyIndex> {
         let mut index = KeyIndex::new();
         let mut key: Vec<u8> = Vec::new();
+        let mut is_first = true;
         while !bytes.is_empty() {
             let shared = take_len(&mut bytes)?;
             let rest = take_len(&mut bytes)?;
@@ -78,13 +95,15 @@ impl KeyIndex {
             }
             let (suffix, after) = bytes.split_at(rest);
             bytes = after;
-            let is_ascending = index.key_count() == 0 || suffix > &key[shared..];
+            let is_ascending = std::mem::take(&mut is_first) || suffix > &key[shared..];
             key.truncate(shared);
             key.extend_from_slice(suffix);
             if !is_ascending {
                 return None;
             }
-            index.push(&key, decode_history(&mut bytes)?);
+            if let Some(history) = filter(decode_history(&mut bytes)?) {
+                index.push(&key, history);
+            }
         }
         Some(index)
     }
@@ -260,6 +279,32 @@ mod tests {
             prop_assert_eq!(again.key_count(), index.key_count());
             let half = KeyRange::From(b"/k/2".to_vec().into());
             prop_assert_eq!(again.count_live(&half), index.count_live(&half));
+        }
+
+        #[test]
+        fn image_without_the_dead_revisions_equals_the_compacted_index(
+            ops in proptest::collection::vec((0u8..10, 0u16..40), 0..400),
+            main in 0i64..420,
+        ) {
+            let mut index = build_index(&ops);
+            let bytes = encoded(&index, 100);
+            let mut dead = Vec::new();
+            index.compact(main, None, usize::MAX, &mut |revision| dead.push(revision));
+
+            let mut is_kept = |revision| !dead.contains(&revision);
+            let decoded = KeyIndex::decode_retaining(&bytes, &mut is_kept).unwrap();
+
+            // A generation that is only a tombstone has lost its create revision, as in a scan.
+            let versions = |index: &KeyIndex| {
+                let mut all = Vec::new();
+                for (key, history) in content(index) {
+                    let describe = |(at, is_tombstone)| (key.clone(), at, is_tombstone, history.as_of(at));
+                    all.extend(history.revisions().map(describe));
+                }
+                all
+            };
+            prop_assert_eq!(versions(&decoded), versions(&index));
+            prop_assert_eq!(decoded.live_count(), index.live_count());
         }
 
         #[test]

@@ -2,7 +2,8 @@
 //! time.
 //!
 //! The index has three levels: groups, blocks and keys. Groups and blocks track their number of
-//! live keys, so counting a range touches only its two ends. Both are reference-counted and
+//! live keys, so counting a range touches only its two ends. They also track whether a key has
+//! older revisions, so a compaction skips the others. Both are reference-counted and
 //! copy-on-write, so a clone of the index is a cheap, consistent snapshot for a long read.
 
 use std::ops::ControlFlow;
@@ -10,7 +11,7 @@ use std::ops::ControlFlow;
 use norn_knobs::Knob;
 
 use crate::block::{Block, KEYS_MAX};
-use crate::branch::{Branch, LiveCount as _};
+use crate::branch::{Branch, Summary as _};
 use crate::history::{KeyHistory, KeyMeta};
 use crate::{KeyRange, Revision};
 
@@ -235,57 +236,77 @@ impl KeyIndex {
         };
         let mut seen = 0;
         while seen < records_max {
-            let found = self.normalize(position)?;
-            position = Position { slot: 0, ..found };
-            let block_len = self.block(position).len();
-            let mut slot = found.slot;
-            // Most blocks have nothing to compact, and must not trigger a copy-on-write.
-            let busy =
-                (slot..block_len).any(|i| self.block(position).slot(i).has_older_revisions());
-            if busy {
-                let before = self.block(position).live_count();
-                let block = self.block_mut(position);
-                let mut removed = 0;
-                let mut died = 0;
-                let mut dead = |revision: Revision| {
-                    died += 1;
-                    dead(revision);
-                };
-                while slot < block.len() {
-                    if block.update(slot, |history| history.compact(main, &mut dead)) {
-                        block.remove(slot);
-                        removed += 1;
-                    } else {
-                        slot += 1;
-                    }
-                }
-                assert_eq!(block.live_count(), before, "compaction removed a live key");
-                self.key_count -= removed;
-                seen += died;
-                position.slot = self.block(position).len();
-                if removed > 0 {
-                    position = self.rebalance(position);
-                    self.assert_counts();
-                }
-            } else {
-                position.slot = block_len;
+            let found = self.next_with_history(position)?;
+            let key_count = self.block(found).len();
+            seen += key_count - found.slot;
+            seen += self.compact_block(main, found, dead);
+
+            position = Position { slot: self.block(found).len(), ..found };
+            if position.slot < key_count {
+                position = self.rebalance(position);
+                self.assert_counts();
             }
-            seen += block_len - found.slot;
         }
-        let next = self.normalize(position)?;
+
+        let next = self.next_with_history(position)?;
         let mut key = Vec::new();
         self.block(next).key_into(next.slot, &mut key);
         debug_assert!(from <= Some(&key[..]), "a compaction goes from {from:?} back to {key:?}");
         Some(key)
     }
 
+    /// Compacts the keys of one block from `position` on. Returns the number of removed revisions.
+    fn compact_block(
+        &mut self,
+        main: i64,
+        position: Position,
+        dead: &mut dyn FnMut(Revision),
+    ) -> usize {
+        let mut dead_count = 0;
+        let mut count_dead = |revision: Revision| {
+            dead_count += 1;
+            dead(revision);
+        };
+
+        let group = self.groups.get_mut(position.group);
+        let block = group.get_mut(position.block);
+        let live_count = block.live_count();
+        let mut slot = position.slot;
+        while slot < block.len() {
+            if block.update(slot, |history| history.compact(main, &mut count_dead)) {
+                block.remove(slot);
+                self.key_count -= 1;
+            } else {
+                slot += 1;
+            }
+        }
+        assert_eq!(block.live_count(), live_count, "compaction removed a live key");
+
+        group.recount(position.block);
+        self.groups.recount(position.group);
+        dead_count
+    }
+
+    /// Advances a position to a block in which some key has older revisions. `None` if there is no
+    /// such block.
+    fn next_with_history(&self, position: Position) -> Option<Position> {
+        let mut position = self.normalize(position)?;
+
+        loop {
+            match self.groups.get(position.group)?.next_with_history(position.block) {
+                Some(block) if block == position.block => return Some(position),
+                Some(block) => return Some(Position { block, slot: 0, ..position }),
+                None => {
+                    let group = self.groups.next_with_history(position.group + 1)?;
+                    position = Position { group, block: 0, slot: 0 };
+                }
+            }
+        }
+    }
+
     fn block(&self, position: Position) -> &Block {
         let group = self.groups.get(position.group).expect("a valid index position");
         group.get(position.block).expect("a valid index position")
-    }
-
-    fn block_mut(&mut self, position: Position) -> &mut Block {
-        self.groups.get_mut(position.group).get_mut(position.block)
     }
 
     /// The position of a key, and whether it is present. `None` only if the index is empty.
@@ -334,9 +355,11 @@ impl KeyIndex {
         let group = self.groups.get_mut(position.group);
         let block = group.get_mut(position.block);
         let before = block.live_count();
+        let had_history = block.has_history();
         block.update(position.slot, update);
+
         let after = block.live_count();
-        if after != before {
+        if after != before || block.has_history() != had_history {
             group.recount(position.block);
             self.groups.recount(position.group);
             self.live_count = self.live_count + after - before;

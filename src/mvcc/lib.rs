@@ -53,8 +53,11 @@
 
 mod block;
 mod branch;
+mod compaction;
 mod compat;
 mod count_deltas;
+mod digest;
+mod digest_cache;
 mod error;
 mod hash;
 mod history;
@@ -63,6 +66,7 @@ mod index;
 mod key_range;
 mod key_value;
 mod merge;
+mod page_counts;
 mod range;
 mod range_scan;
 mod revision;

@@ -29,6 +29,10 @@ const BYTES_PER_RECORD_COST: Knob<usize> = Knob::new(1 << 10, 16..=128);
 /// are still unknown.
 const BATCH_INITIAL: Knob<usize> = Knob::new(16, 1..=3);
 const BATCH_MAX: Knob<usize> = Knob::new(64, 1..=6);
+/// Keys and bytes that are prefetched ahead of a scan. They keep the server's 32 readers busy, and
+/// fit into the memory in which it holds their results.
+const PREFETCH_KEYS: Knob<usize> = Knob::new(256, 1..=8);
+const PREFETCH_BYTES: Knob<usize> = Knob::new(4 << 20, 50..=2_000);
 /// Bytes of values from which a sort makes a long run.
 const SORTED_VALUE_BYTES: Knob<usize> = Knob::new(4 << 20, 20..=2_000);
 
@@ -49,7 +53,11 @@ pub struct RangeScan {
     more: bool,
     /// Number of keys in the range, if it was known without walking through all of them.
     counted: Option<usize>,
+    /// Whether the walk goes beyond the limit only to count the keys.
+    walks_to_count: bool,
     batch: usize,
+    /// Number of keys whose values were prefetched or passed, from the first of the response on.
+    prefetched: usize,
     long_runs: LongRuns,
 }
 
@@ -130,6 +138,14 @@ struct IndexWalk {
 }
 
 impl IndexWalk {
+    /// Ends the walk once it has found its keys, because their count is known.
+    fn end_after_found(&mut self) {
+        self.visited_max = self.found_max;
+        if self.found_max == 0 {
+            self.remaining = None;
+        }
+    }
+
     /// Examines up to `keys_max` more keys, and returns those that match.
     fn next(
         &mut self,
@@ -223,16 +239,16 @@ impl RangeScan {
                 one_more
             },
         };
-        let mut counted = None;
         if request.count_only {
             walk.found_max = 0;
         }
+
         let ends_early = request.count_only || (limit.is_some() && !is_sorted && !has_bounds);
-        if ends_early && let Some(count) = view.count(&request.range, main) {
-            counted = Some(count);
-            walk.visited_max = one_more;
-            walk.remaining = walk.remaining.filter(|_| !request.count_only);
+        let counted = ends_early.then(|| view.count(&request.range, main)).flatten();
+        if counted.is_some() {
+            walk.end_after_found();
         }
+
         let keys = if is_in_order || request.count_only {
             ScanPhase::InOrder(walk)
         } else {
@@ -248,7 +264,9 @@ impl RangeScan {
             returned: 0,
             more: false,
             counted,
+            walks_to_count: ends_early && counted.is_none(),
             batch: BATCH_INITIAL.get(),
+            prefetched: 0,
             long_runs: LongRuns::default(),
         })
     }
@@ -331,9 +349,78 @@ impl RangeScan {
         records_max: usize,
     ) -> Result<bool, Error<V::Error>> {
         store.check_not_purged(self.oldest_main())?;
+        self.derive_count(store);
+
         let fetch = |revisions: &[Revision], out: &mut Vec<Bytes>| values.read_all(revisions, out);
         self.prepare_view(&store.view(fetch), &mut Budget(records_max))?;
         Ok(self.is_prepared())
+    }
+
+    /// Takes the count from the previous page of the same list, if the walk has not begun.
+    fn derive_count(&mut self, store: &Store) {
+        let ScanPhase::InOrder(walk) = &mut self.phase else { return };
+        let has_begun = walk.remaining.as_ref() != Some(&self.request.range);
+        if !self.walks_to_count || self.last_sub.is_some() || has_begun {
+            return;
+        }
+
+        self.counted = store.page_counts().derive(store.index(), &self.request.range, self.main);
+        if self.counted.is_some() {
+            self.walks_to_count = false;
+            walk.end_after_found();
+        }
+    }
+
+    /// Keeps the result of a walk that has counted the whole range, for the next page.
+    fn remember_count(&mut self, store: &Store) {
+        if std::mem::take(&mut self.walks_to_count) && self.last_sub.is_none() {
+            store.page_counts().insert(&self.request.range, self.main, self.count() as usize);
+        }
+    }
+
+    /// Starts reading the values that the next steps need, so that the disk reads them in parallel.
+    /// Call it after a step that would have blocked. No value is requested twice.
+    pub fn prefetch<V: Values>(&mut self, store: &Store, values: &V) {
+        let (position, upcoming) = self.upcoming_values(store.index());
+        let mut window_bytes = 0;
+
+        for (number, revision) in (position..).zip(upcoming) {
+            // The step that needs a value reports its error.
+            window_bytes += values.record_bytes(revision).unwrap_or(0);
+            if window_bytes > PREFETCH_BYTES.get() {
+                return;
+            }
+
+            if number >= self.prefetched {
+                self.prefetched = number + 1;
+                let _ = values.try_read(revision);
+            }
+        }
+    }
+
+    /// The revisions whose values are read next, and the number of those before them.
+    fn upcoming_values(&self, index: &KeyIndex) -> (usize, Vec<Revision>) {
+        let keys_max = PREFETCH_KEYS.get();
+        let room = keys_max.min(self.limit - self.returned);
+        let walk_ahead = |walk: &IndexWalk| {
+            walk.clone().next(index, &self.request, self.last_visible(), keys_max)
+        };
+        let revision = |key: &MatchedKey| key.at.modified;
+
+        match &self.phase {
+            ScanPhase::InOrder(walk) => {
+                (self.returned, walk_ahead(walk).iter().take(room).map(revision).collect())
+            }
+            ScanPhase::Sorting(walk, _) => {
+                (walk.found, walk_ahead(walk).iter().map(revision).collect())
+            }
+            ScanPhase::Sorted { runs, run, at, visited } => {
+                // A sort by value has read all values once before.
+                let keys = runs.iter().skip(*run).flatten().skip(*at);
+                (visited + self.returned, keys.take(room).map(revision).collect())
+            }
+            ScanPhase::Merging(..) | ScanPhase::MergingLongRuns(..) => (0, Vec::new()),
+        }
     }
 
     /// Reports the encoded lengths of about `records_max` more records to the callback. Returns
@@ -364,6 +451,10 @@ impl RangeScan {
                 Ok(())
             })?;
             budget.spend(keys_max);
+        }
+
+        if self.is_done() {
+            self.remember_count(store);
         }
         Ok(self.is_done())
     }

@@ -6,10 +6,13 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use crate::compaction::{Compaction, NEVER_COMPACTED, Target};
 use crate::count_deltas::KeyCountDeltas;
+use crate::digest_cache::{DigestCache, Records};
 use crate::hash::{HashScan, KvHash, keeps_any};
 use crate::history::{KeyMeta, TombstonePolicy};
 use crate::key_value::encode_tombstone;
+use crate::page_counts::PageCounts;
 use crate::range::View;
 use crate::{
     Error, KeyIndex, KeyRange, KeyValue, RangeRequest, RangeResult, RangeScan, Revision, Values,
@@ -32,15 +35,9 @@ pub struct Store {
     /// Accepted compactions that are still removing revisions in the background, oldest first.
     compactions: VecDeque<Compaction>,
     hashes: VecDeque<KvHash>,
-}
-
-/// A compaction in progress. It first computes its hash, which reads records that are about to be
-/// removed, and then compacts the index.
-#[derive(Clone, Debug, norn_words::Codec)]
-struct Compaction {
-    main: i64,
-    hash: Option<HashScan>,
-    next_key: Option<Vec<u8>>,
+    digests: DigestCache,
+    #[codec(skip)]
+    page_counts: PageCounts,
 }
 
 /// Result of a step of background compaction.
@@ -84,10 +81,12 @@ impl Store {
             index: KeyIndex::new(),
             count_deltas: KeyCountDeltas::starting_after(1),
             current: 1,
-            compacted: -1,
-            purged: -1,
+            compacted: NEVER_COMPACTED,
+            purged: NEVER_COMPACTED,
             compactions: VecDeque::new(),
             hashes: VecDeque::new(),
+            digests: DigestCache::default(),
+            page_counts: PageCounts::default(),
         }
     }
 
@@ -105,9 +104,46 @@ impl Store {
         if again >= 0 {
             store.compacted = again;
             store.purged = again;
-            store.compactions.push_back(Compaction { main: again, hash: None, next_key: None });
+            store.compactions.push_back(Compaction::restored(again, again == finished));
+            store.digests.extend_to(again);
         }
         store
+    }
+
+    /// Completes at once the compaction that [`Store::restore`] has queued, if it had finished
+    /// before. It reads no value, and passes the revisions that were still in the log to `dead`.
+    pub fn skip_finished_compaction(&mut self, dead: &mut dyn FnMut(Revision)) {
+        let Store { index, digests, purged, compactions, .. } = self;
+        let Some(compaction) = compactions.front().filter(|first| first.had_finished()) else {
+            return;
+        };
+
+        let rest =
+            Target { index, digests, purged }.remove(compaction.main, None, usize::MAX, dead);
+        assert_eq!(rest, None, "a compaction without a budget has stopped");
+        compactions.pop_front();
+    }
+
+    /// Reads about `records_max` more of the compacted records that the next compaction would
+    /// otherwise have to read for its hash. Returns `true` when none is left. `values` must have
+    /// dropped every revision that was reported as dead.
+    pub fn prepare_compaction_hash<V: Values>(
+        &mut self,
+        values: &V,
+        records_max: usize,
+    ) -> Result<bool, Error<V::Error>> {
+        let records = Records { values, index: &self.index, removed_up_to: NEVER_COMPACTED };
+
+        self.digests.refresh_after(NEVER_COMPACTED, &records, records_max)
+    }
+
+    pub(crate) fn page_counts(&self) -> &PageCounts {
+        &self.page_counts
+    }
+
+    #[cfg(test)]
+    pub(crate) fn digests(&self) -> &DigestCache {
+        &self.digests
     }
 
     /// The current main revision.
@@ -182,8 +218,7 @@ impl Store {
         }
         let before = self.compactions.back().map(|compaction| compaction.main);
         assert!(before < Some(main), "compaction {main} is queued after {before:?}");
-        let hash = HashScan::new(main, self.compacted, TombstonePolicy::Kept);
-        self.compactions.push_back(Compaction { main, hash: Some(hash), next_key: None });
+        self.compactions.push_back(Compaction::new(main, self.compacted));
         self.compacted = main;
         Ok(())
     }
@@ -206,34 +241,22 @@ impl Store {
         records_max: usize,
         dead: &mut dyn FnMut(Revision),
     ) -> Result<CompactProgress, Error<V::Error>> {
-        let Some(compaction) = self.compactions.front_mut() else {
+        let Store { index, digests, purged, compactions, compacted, .. } = self;
+        let Some(compaction) = compactions.front_mut() else {
             return Ok(CompactProgress::Idle);
         };
-        if let Some(scan) = &mut compaction.hash {
-            if let Some(hash) = scan.step(&self.index, values, records_max)? {
-                assert_eq!(
-                    hash.hash_revision, compaction.main,
-                    "the hash is of another compaction"
-                );
-                compaction.hash = None;
-                self.hashes.push_back(hash);
-                if self.hashes.len() > COMPACTION_HASHES_MAX {
-                    self.hashes.pop_front();
-                }
-            }
-            return Ok(CompactProgress::More);
-        }
         let main = compaction.main;
-        assert!(
-            main <= self.compacted,
-            "compaction {main} runs, and {} is readable",
-            self.compacted
-        );
-        self.purged = self.purged.max(main);
-        let from = compaction.next_key.take();
-        let next = self.index.compact(main, from.as_deref(), records_max, dead);
-        if next.is_some() {
-            compaction.next_key = next;
+        assert!(main <= *compacted, "compaction {main} runs, and {compacted} is readable");
+
+        let mut target = Target { index, digests, purged };
+        let outcome = compaction.step(&mut target, values, records_max, dead)?;
+
+        self.hashes.extend(outcome.hash);
+        if self.hashes.len() > COMPACTION_HASHES_MAX {
+            self.hashes.pop_front();
+        }
+
+        if !outcome.is_finished {
             return Ok(CompactProgress::More);
         }
         self.compactions.pop_front();
@@ -243,9 +266,19 @@ impl Store {
     /// Describes everything that reads can observe, except values, as named rows of text. Stores
     /// with the same changes and compactions have the same rows. The format is not stable.
     pub fn rows(&self, add: &mut dyn FnMut(String, String)) {
-        // The others depend on how far the removal of compacted revisions has come.
-        let Store { index, count_deltas, current, compacted, purged: _, compactions: _, hashes: _ } =
-            self;
+        let Store {
+            index,
+            count_deltas,
+            current,
+            compacted,
+            // These depend on how far the removal of compacted revisions has come.
+            purged: _,
+            compactions: _,
+            hashes: _,
+            // These are caches.
+            digests: _,
+            page_counts: _,
+        } = self;
         add("revision".into(), format!("{current}, compacted {compacted}"));
         let all = KeyRange::all();
         index.visit_histories(&all, |key, history| {
@@ -478,3 +511,6 @@ impl WriteTxn<'_> {
         });
     }
 }
+
+#[cfg(test)]
+mod compaction_tests;

@@ -394,6 +394,26 @@ impl TxnRequest {
         Ok((succeeded, ranges.collect()))
     }
 
+    /// The puts that the transaction would run if it were applied now.
+    pub fn choose_puts<V: Values>(
+        &self,
+        store: &Store,
+        values: &V,
+    ) -> Result<Vec<&PutRequest>, ApplyError<V::Error>> {
+        let succeeded = all_compares_hold(store, values, &self.compare)?;
+        let mut puts = Vec::new();
+
+        for op in if succeeded { &self.success } else { &self.failure } {
+            match op {
+                Op::Put(put) => puts.push(put),
+                Op::Txn(nested) => puts.extend(nested.choose_puts(store, values)?),
+                Op::Range(_) | Op::Delete(_) | Op::Bad(_) => {}
+            }
+        }
+
+        Ok(puts)
+    }
+
     /// Applies the transaction. Without `with_ranges`, range operations return empty results: a
     /// member with no waiting client need not read.
     pub fn apply<V: Values>(

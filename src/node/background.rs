@@ -24,8 +24,8 @@ use crate::chunked_reads::ChunkedReads;
 use crate::config::Config;
 use crate::log::Log;
 use crate::log::writes::{BulkPart, WriteQueues};
+use crate::peers::catch_up::WalCatchUp;
 use crate::peers::health::DiskMonitor;
-use crate::peers::liveness::PeerLiveness;
 use crate::snapshot::export::{DiskSpace, Exports};
 use crate::snapshot::received::ReceivedDatabases;
 use crate::state::State;
@@ -80,7 +80,7 @@ impl BackgroundTasks {
         turn: &mut Turn,
         log: &mut Log,
         state: &mut State<R>,
-        (liveness, disk): (&PeerLiveness, &mut DiskMonitor),
+        (catch_up, disk): (&WalCatchUp, &mut DiskMonitor),
         exports: &Exports,
         received: &mut ReceivedDatabases,
     ) {
@@ -92,20 +92,18 @@ impl BackgroundTasks {
         // may take long, trimming goes on.
         let has_checkpoint = self.checkpoints.is_writing || self.checkpoints.to_record.is_some();
         if !(log.work.rewrites_wal && has_checkpoint) {
-            self.log_memory.trim(turn, log, state, liveness);
+            self.log_memory.trim(turn, log, state);
         }
         if !log.work.can_run_background_tasks(turn) {
             return;
         }
-        // The WAL is purged here rather than when segments are released, because operations emitted
-        // here are submitted in the same turn. Installing a snapshot discards unsubmitted
-        // operations.
-        let emitted = log.work.next_bulk.ops().len();
-        log.wal.purge(turn.config.wals_max, log.work.next_bulk.ops());
-        if log.work.next_bulk.ops().len() > emitted {
-            log.work.next_bulk.end_part(BulkPart::Other);
-        }
+
         let is_short = disk.is_low_on_space(turn);
+        // A member that lags is not worth the last free space: the next segment and its spare.
+        let has_space =
+            !is_short && self.reclaim.spare_bytes(turn, state) > 2 * turn.config.wal_segment_bytes;
+        purge_wal(log, catch_up.segments_to_keep(turn, has_space));
+
         if !is_short {
             state.backend.log.lift_gc_limit();
         }
@@ -149,6 +147,7 @@ impl BackgroundTasks {
         }
         let is_wanted = self.reclaim.wants_checkpoint()
             || checkpoints.is_wanted
+            || images.wants_checkpoint(turn, state)
             || (log.work.rewrites_wal && checkpoints.to_record.is_none());
         let is_due = || checkpoints.is_due(turn, &log.raft, state, is_wanted);
         if !checkpoints.is_saving && !is_due() {
@@ -197,7 +196,7 @@ impl BackgroundTasks {
             && !self.compaction.has_begun(state)
     }
 
-    /// Whether there is work that an export would hold back.
+    /// Whether there is work to free space, which an export would hold back.
     pub(crate) fn is_reclaiming<R: Reader>(&self, state: &State<R>) -> bool {
         state.store.is_compacting() || self.collector.has_more
     }
@@ -210,7 +209,8 @@ impl BackgroundTasks {
     ) -> DiskSpace {
         DiskSpace {
             is_reclaiming: self.is_reclaiming(state),
-            is_needed: is_space_short(turn, state, disk),
+            is_needed: is_space_short(turn, state, disk) || self.reclaim.is_disk_tight(turn, state),
+            is_requested: self.reclaim.waiting_count() > 0,
             spare_bytes: self.reclaim.spare_bytes(turn, state),
         }
     }
@@ -255,9 +255,8 @@ impl BackgroundTasks {
 
     /// When the next compaction step may run. `None` if there is none or it is blocked.
     ///
-    /// Exports, hashes and long ranges read history, so the revisions that they still need must not
-    /// be removed. An index image is only valid if no revision is removed before its checkpoint.
-    /// The same holds for `.live` files already written for a checkpoint, which would have to be
+    /// Hashes, long ranges and index images read history, so the revisions that they still need
+    /// must not be removed. The `.live` files that were written for a checkpoint would have to be
     /// rewritten.
     pub(crate) fn next_compaction_step_at<R: Reader>(
         &self,
@@ -268,12 +267,13 @@ impl BackgroundTasks {
         (chunked_reads, watchers): (&ChunkedReads, &Watchers),
     ) -> Option<Time> {
         let revision = state.store.next_compaction()?;
-        let are_others_idle =
-            !exports.is_busy() && !self.images.is_busy() && !self.checkpoints.is_saving;
+        let are_others_idle = !self.images.is_busy() && !self.checkpoints.is_saving;
         let is_read = hashes.reads_below(revision)
             || chunked_reads.reads_below(revision, turn.now)
             || self.waits_for_watchers(turn, watchers, revision);
-        let must_yield = self.may_compaction_yield(state) && self.reclaim.is_overdue(turn, state);
+        // The collector cannot take its turn during an export.
+        let may_yield = self.may_compaction_yield(state) && !exports.is_busy();
+        let must_yield = may_yield && self.reclaim.is_overdue(turn, state);
         let can_run = !turn.is_failed && are_others_idle && !is_read && !must_yield;
         let is_urgent = revision < state.store.compacted()
             || is_quota_used_up(turn, state, 0)
@@ -287,6 +287,18 @@ impl BackgroundTasks {
 
     fn waits_for_watchers(&self, turn: &Turn, watchers: &Watchers, compaction: i64) -> bool {
         compaction > self.compaction.urgent_until && watchers.reads_below(compaction, turn.now)
+    }
+}
+
+/// The WAL is purged in a turn's background work rather than when segments are released, because
+/// operations emitted there are submitted in the same turn. Installing a snapshot discards
+/// unsubmitted operations.
+fn purge_wal(log: &mut Log, kept_segments: usize) {
+    let emitted = log.work.next_bulk.ops().len();
+    log.wal.purge(kept_segments, log.work.next_bulk.ops());
+
+    if log.work.next_bulk.ops().len() > emitted {
+        log.work.next_bulk.end_part(BulkPart::Other);
     }
 }
 

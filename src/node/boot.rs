@@ -39,10 +39,11 @@ use crate::config::Config;
 use crate::error::boot::BootError;
 use crate::input::NodeEvent;
 use crate::leases::calls::Leases;
+use crate::log::Log;
 use crate::log::writes::WriteQueues;
-use crate::log::{BOOTSTRAP_TERM, Log};
 use crate::members::Members;
 use crate::members::recorded::{Note, RecordedMembership};
+use crate::peers::catch_up::WalCatchUp;
 use crate::peers::failover::Failover;
 use crate::peers::filter::{LogOrigin, PeerFilter};
 use crate::peers::health::Health;
@@ -145,20 +146,13 @@ impl<R: Reader> Inspection<R> {
     /// The term and the index of the last entry in the log. `None`: this is the first start.
     pub fn last_entry(&self) -> Option<(u64, u64)> {
         let log = self.survey.log.as_ref()?;
-        let index = log.last_index();
 
-        Some((log.term_at(index).unwrap_or(log.start().term), index))
+        Some((log.last_term(), log.last_index()))
     }
 
     /// What [`Node::log_origin`] will return once the node is open. `None` also at the first start.
     pub fn log_origin(&self) -> Option<LogOrigin> {
-        let (last_term, _) = self.last_entry()?;
-        if last_term > BOOTSTRAP_TERM.0 {
-            return None;
-        }
-
-        let is_restored = self.survey.log.as_ref()?.start().term == BOOTSTRAP_TERM.0;
-        Some(if is_restored { LogOrigin::Restore } else { LogOrigin::Bootstrap })
+        self.survey.log.as_ref()?.origin()
     }
 
     /// The revision of the store, without the entries that are only in the WAL. `None`: there is no
@@ -252,6 +246,7 @@ fn resume<D: Disk, R: Reader>(
     let Survey { findings, log, store, fetched, .. } = survey;
     let mut log = log.expect("only a bootstrap has no WAL");
     let (states, base) = (&findings.states, log.start().index);
+    let is_restored = log.origin() == Some(LogOrigin::Restore);
     let checkpoint = Checkpoint::read(log.snapshot.as_ref());
     let source = match *plan {
         BootPlan::Resume { source, start } if start != log.start() => {
@@ -307,7 +302,10 @@ fn resume<D: Disk, R: Reader>(
     let applied = store.0.applied_index();
     let text = recovery_note(source, applied < base);
     files.notes.extend(text.map(|text| (text, vec![("applied-index", applied.to_string())])));
-    files.finish(states, &store.0)?;
+    let retired = files.finish(states, &store.0)?;
+    if let Some(file) = retired.filter(|_| is_restored && source == StateSource::Database) {
+        files.remove_restored_database(file)?;
+    }
     let identity = restart(files.disk, config, wal, (applied, &store.1.members), &mut files.notes)?;
     Ok((store, identity))
 }
@@ -402,6 +400,7 @@ impl<R: Reader> Node<R> {
         let images = IndexImages::new(scanned_bytes, image);
         let mut node = Node {
             peer_filter: PeerFilter::new(&raft),
+            catch_up: WalCatchUp::new(raft.last_index()),
             log: Log { raft, wal, work },
             health: Health::default(),
             failover: Failover::default(),
@@ -421,6 +420,7 @@ impl<R: Reader> Node<R> {
         };
         (node.state.log_id, node.tasks.checkpoints.is_wanted) = (log_id, wants_checkpoint);
         let Node { turn, log, state, liveness, .. } = &mut node;
+        state.skip_finished_compaction();
         turn.emit(NodeEvent::MembersChanged);
         for (text, fields) in notes {
             turn.warn(text, fields);

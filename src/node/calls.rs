@@ -4,6 +4,7 @@ mod awaiting_token;
 pub(crate) mod cold;
 mod forwarded;
 mod hashes;
+pub(crate) mod key_limits;
 pub(crate) mod keys;
 mod proposals;
 pub(crate) mod quota;
@@ -17,7 +18,7 @@ use crate::ids::CallId;
 pub(crate) use awaiting_token::CallsAwaitingToken;
 pub(crate) use forwarded::ForwardedProposals;
 pub(crate) use hashes::HashQueue;
-pub(crate) use proposals::{PROPOSAL_BYTES, Proposal, Proposals, bind_to_term};
+pub(crate) use proposals::{PROPOSAL_BYTES, Proposal, Proposals, bind_to_term, has_room_for};
 pub(crate) use transfers::LeaderTransfers;
 
 /// A call that ended since the last turn, and whether its caller still waits for a response.
@@ -34,4 +35,5 @@ pub(crate) struct Calls {
     /// Calls that were cancelled or timed out since the last turn.
     pub(crate) ended: Vec<EndedCall>,
     pub(crate) transfers: LeaderTransfers,
+    pub(crate) key_limits: key_limits::KeyLimits,
 }

@@ -190,6 +190,14 @@ impl ChunkedRange {
             _ => pairs.scan.prepare(view.store, values, keys),
         })?;
         self.would_block = is_done.is_none();
+        if self.would_block {
+            let scan = match &mut self.stage {
+                ReadStage::Measuring(scan) => scan,
+                _ => &mut pairs.scan,
+            };
+            scan.prefetch(view.store, view.values);
+        }
+
         if is_done == Some(true) {
             self.stage = match &self.stage {
                 ReadStage::Measuring(scan) => {
@@ -262,10 +270,15 @@ pub(crate) fn read_step<R: Reader>(
     kvs: &mut Vec<Bytes>,
 ) -> Result<Option<bool>, Error> {
     let before = kvs.len();
-    within_step(view, records, |values, records| match kvs.len() > before {
+    let is_done = within_step(view, records, |values, records| match kvs.len() > before {
         true => Ok(false),
         false => scan.read(view.store, values, records, kvs),
-    })
+    })?;
+
+    if is_done.is_none() {
+        scan.prefetch(view.store, view.values);
+    }
+    Ok(is_done)
 }
 
 /// Repeats `step` with fewer records until their values fit into [`STEP_BYTES_MAX`]. `None` if it

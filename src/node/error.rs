@@ -26,6 +26,9 @@ pub enum Code {
     Unauthenticated = 16,
 }
 
+/// The start of the message for a request that exceeds a [`KeyLimit`](crate::KeyLimit).
+pub(crate) const KEY_LIMIT_MESSAGE: &str = "etcdserver: too many keys under the prefix";
+
 macro_rules! errors {
     ($($(#[$doc:meta])* $name:ident = $code:ident, $text:literal;)*) => {
         /// A rejected or failed request. etcd clients match these by message, so both code and
@@ -40,7 +43,8 @@ macro_rules! errors {
             /// The response would have this many bytes, more than a gRPC message allows.
             ReplyTooLong(u64),
             /// The store could not read or copy its own data. The node stops, unless the call was
-            /// an export or a defragmentation.
+            /// an export or a defragmentation. A store that refuses more keys has this error too:
+            /// see [`Error::is_key_limit`].
             Storage(String),
         }
 
@@ -51,6 +55,7 @@ macro_rules! errors {
             pub fn code(&self) -> Code {
                 match self {
                     $(Error::$name => Code::$code,)*
+                    _ if self.is_key_limit() => Code::ResourceExhausted,
                     Error::Malformed(_) | Error::Storage(_) => Code::Internal,
                     Error::Unimplemented(_) => Code::Unimplemented,
                     Error::ReplyTooLong(_) => Code::ResourceExhausted,
@@ -161,6 +166,14 @@ errors! {
     WatchCanceled = Canceled, "etcdserver: watch canceled";
     RangeStreamSort = Unimplemented, "RangeStream does not support custom sort orders";
     RangeStreamFilter = Unimplemented, "RangeStream does not support revision filters";
+}
+
+impl Error {
+    /// Whether the request was rejected for a [`KeyLimit`](crate::KeyLimit). It has no variant of
+    /// its own, because programs match this enum exhaustively.
+    pub fn is_key_limit(&self) -> bool {
+        matches!(self, Error::Storage(text) if text.starts_with(KEY_LIMIT_MESSAGE))
+    }
 }
 
 impl std::error::Error for Error {}

@@ -8,7 +8,7 @@ use crate::auth::{AuthCall, Credentials};
 use crate::chunked_range::ChunkedRange;
 use crate::ids::{CallId, StreamId};
 use crate::watch::part::WatchOutput;
-use crate::{Error, Time};
+use crate::{Error, KeyLimit, Time};
 
 /// The unary methods that a node serves. Requests and responses are encoded messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, norn_words::Codec)]
@@ -177,6 +177,8 @@ pub enum NodeInput {
         peer: u64,
         runs_norn: bool,
     },
+    /// Replaces the limits on the keys that this member's clients may create.
+    SetKeyLimits(Vec<KeyLimit>),
 }
 
 /// A member's request to join. Before the host passes it to the node, it must have dialled the

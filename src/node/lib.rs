@@ -82,6 +82,7 @@ mod error;
 mod host;
 mod ids;
 mod input;
+mod key_limit;
 mod leases;
 mod log;
 mod members;
@@ -99,6 +100,7 @@ mod watch;
 pub use auth::{AuthCall, AuthRequest, Credentials};
 pub use backend::BackendError;
 pub use boot::{Inspection, RepairSource};
+pub use calls::key_limits::PrefixUsage;
 pub use chunked_range::stream::{RangeStream, StreamStep};
 pub use chunked_range::{ChunkedRange, RangeStep};
 pub use chunked_reads::ReaderGuards;
@@ -114,6 +116,7 @@ pub use ids::{CallId, StreamId};
 pub use input::{
     EXPORT_IN_PARTS, ExportPart, JoinRequest, Method, NodeEvent, NodeInput, NodeOutput, Severity,
 };
+pub use key_limit::{KeyLimit, ParseKeyLimitError};
 pub use members::generated_id::{generate_member_id, is_generated_member_id};
 pub use members::{ChangeContext, Member, Members, cluster_id, is_peer_url, quorum};
 pub use node::resource_usage::ResourceUsage;

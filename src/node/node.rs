@@ -21,18 +21,19 @@ use norn_storage::Completion;
 
 use crate::background::{BackgroundTasks, collector};
 use crate::calls::quota::{disarm_no_space, raise_no_space};
-use crate::calls::{Calls, bind_to_term, watches};
+use crate::calls::{Calls, bind_to_term, has_room_for, watches};
 use crate::chunked_reads::ChunkedReads;
 use crate::input::{NodeEvent, NodeInput, NodeOutput};
 use crate::leases::calls::Leases;
 use crate::log::Log;
 use crate::log::writes::{BulkPart, WriteOutcome};
 use crate::members::Member;
+use crate::peers::catch_up::WalCatchUp;
 use crate::peers::failover::{self, Failover};
 use crate::peers::filter::{PeerFilter, needs_bootstrap_check, stop_after_mixing_logs};
 use crate::peers::health::Health;
 use crate::peers::liveness::PeerLiveness;
-use crate::peers::outbox::Outbox;
+use crate::peers::outbox::{Outbox, payload_bytes};
 use crate::reads::ReadQueue;
 use crate::reconfiguration::{Membership, join};
 use crate::snapshot::Snapshots;
@@ -59,6 +60,7 @@ pub struct Node<R> {
     pub(crate) watchers: Watchers,
     pub(crate) membership: Membership,
     pub(crate) outbox: Outbox,
+    pub(crate) catch_up: WalCatchUp,
     pub(crate) snapshots: Snapshots<R>,
     pub(crate) tasks: BackgroundTasks,
     /// Whether the host holds an output that it has not finished processing.
@@ -127,7 +129,6 @@ impl<R: Reader> Node<R> {
                 liveness.peers.entry(NodeId(peer)).or_default().runs_norn = Some(runs_norn);
             }
             NodeInput::SnapshotSent { peer: to, is_ok: ok } => {
-                self.tasks.log_memory.snapshot_sent(turn.now, ok, state.backend.log.size_in_use());
                 self.snapshots.exports.on_transfer_ended(NodeId(to), turn.now, ok);
                 log.raft.report_snapshot(NodeId(to), ok);
             }
@@ -137,6 +138,7 @@ impl<R: Reader> Node<R> {
                 let reader = state.backend.reader();
                 self.snapshots.received.receive(turn, log, reader, (message, file), is_admitted);
             }
+            NodeInput::SetKeyLimits(limits) => self.calls.key_limits.set(limits),
             NodeInput::StreamSnapshots => self.snapshots.exports.streams_to_members = true,
             NodeInput::ExportRead { file } => self.snapshots.exports.on_read(turn.now, &file),
             NodeInput::ExportDone { file } => {
@@ -212,6 +214,7 @@ impl<R: Reader> Node<R> {
         self.failover.campaign(&self.turn, &mut self.log.raft, &self.liveness);
         self.propose();
         self.apply_committed();
+        self.catch_up.step(&mut self.turn, &mut self.log, self.state.backend.reader());
         loop {
             self.request_read_index();
             let mut is_idle_pass = true;
@@ -235,6 +238,8 @@ impl<R: Reader> Node<R> {
         }
         self.health.disk.time_writes(&self.turn, &self.log.raft);
         self.outbox.flush_due(&mut self.turn, &self.log.raft, &self.state.members);
+        let database_bytes = self.state.backend.log.size_in_use();
+        self.catch_up.update_retention(&self.turn, &mut self.log, database_bytes);
         self.run_background_tasks();
         self.state.commit(&self.turn, &mut self.log.work);
         for part in self.log.work.flush_bulk(&mut self.turn) {
@@ -305,23 +310,29 @@ impl<R: Reader> Node<R> {
         }
     }
 
-    /// Submits queued proposals to raft. They stay queued without a leader or during a leadership
-    /// transfer.
+    /// Submits queued proposals to raft. They stay queued without a leader, during a leadership
+    /// transfer, and while too much is uncommitted.
     fn propose(&mut self) {
+        let can_forward = self.can_propose_forwarded();
         let Node { turn, log, state, liveness, calls, membership, .. } = self;
         membership.publish(turn, &log.raft, state, &mut calls.proposals);
-        if !calls.forwarded.is_empty()
-            && !log.is_apply_backlog_full(turn, state.applied)
-            && liveness.can_propose(&log.raft)
-        {
-            for message in calls.forwarded.take(turn) {
-                log.step_peer(turn, message);
-            }
+
+        while can_forward && let Some(message) = calls.forwarded.pop(turn, &log.raft) {
+            log.step_peer(turn, message);
         }
+
         if liveness.can_propose(&log.raft) {
             calls.proposals.flush(turn, &mut log.raft);
             membership.changes.flush(turn, &mut log.raft);
         }
+    }
+
+    fn can_propose_forwarded(&self) -> bool {
+        let Node { turn, log, state, liveness, calls, .. } = self;
+
+        calls.forwarded.can_pop(&log.raft)
+            && !log.is_apply_backlog_full(turn, state.applied)
+            && liveness.can_propose(&log.raft)
     }
 
     /// Requests a read index if reads are waiting for one.
@@ -371,11 +382,9 @@ impl<R: Reader> Node<R> {
                 MessageKind::Snap => {
                     let to = message.to;
                     state.log_id.stamp(&log.raft, &mut message);
-                    if !self.health.followers.lacks_space(to)
-                        && self.snapshots.exports.enqueue_for_member(turn.now, message)
-                    {
-                        self.tasks.log_memory.sending += 1;
-                    } else {
+                    let is_queued = !self.health.followers.lacks_space(to)
+                        && self.snapshots.exports.enqueue_for_member(turn.now, message);
+                    if !is_queued {
                         log.raft.report_snapshot(to, false);
                     }
                 }
@@ -433,6 +442,7 @@ impl<R: Reader> Node<R> {
         self.failover.observe(turn, &mut log.raft, &message);
         let is_out_of_space = self.health.observe(turn, &message);
         self.outbox.observe(turn.now, &message);
+        self.catch_up.observe(&log.raft, &message);
         turn.journal.observe(turn.now, turn.config.election_ms(), log.raft.last_index(), &message);
         let is_backlog_full = log.is_apply_backlog_full(turn, state.applied);
         if message.kind == MessageKind::App && !message.entries.is_empty() && is_backlog_full {
@@ -440,8 +450,12 @@ impl<R: Reader> Node<R> {
             return turn.log_drop(DropReason::ApplyBacklog, &message);
         }
         // A proposal must not be dropped, because no member retransmits it.
-        let must_wait = is_backlog_full || !liveness.can_propose(&log.raft);
-        if message.kind == MessageKind::Prop && must_wait {
+        let must_wait = || {
+            is_backlog_full
+                || !liveness.can_propose(&log.raft)
+                || !has_room_for(&log.raft, payload_bytes(&message))
+        };
+        if message.kind == MessageKind::Prop && must_wait() {
             return self.calls.forwarded.enqueue(turn, message);
         }
         self.outbox.acks.observe(&log.raft, &message);
@@ -489,7 +503,8 @@ impl<R: Reader> Node<R> {
         let is_copying = store.is_gc_copying();
         let has_retried = tasks.collector.on_no_space(is_copying);
         let has_freed_wal = can_reclaim && !has_retried && log.release_wal_space(turn, is_copying);
-        let has_freed_spare = has_freed_spare || has_freed_wal;
+        let has_freed_retained = log.release_retained_segments(turn);
+        let has_freed_spare = has_freed_spare || has_freed_wal || has_freed_retained;
         if collector::give_way(turn, &mut log.work, state, has_freed_spare) {
             health.disk.on_no_space_for_copy(turn);
             return self.act_on_health();
@@ -506,7 +521,6 @@ impl<R: Reader> Node<R> {
             health.disk.on_no_space_for_copy(turn);
         } else if lacked_space || is_exporting {
             for member in exports.on_no_space(turn, &mut log.work) {
-                tasks.log_memory.snapshot_sent(turn.now, false, 0);
                 log.raft.report_snapshot(member, false);
                 health.on_export_failed(turn);
             }
@@ -546,19 +560,19 @@ impl<R: Reader> Node<R> {
             ("watch", Self::catch_up_watchers),
             ("hash", |node| node.calls.hashes.step(&mut node.turn, &node.state)),
             ("compaction", Self::compact),
-            ("image", |node| node.tasks.images.verify(&mut node.turn, &node.state.backend)),
+            ("image", |node| node.tasks.images.verify(&mut node.turn, &mut node.state)),
             ("export", |Node { turn, log, state, health, snapshots, tasks, .. }| {
                 if snapshots.exports.len() > 0 {
                     let space = tasks.disk_space(turn, state, &health.disk);
-                    snapshots.exports.step(turn, &mut log.work, state, space);
+                    snapshots.exports.step(turn, log, state, space);
                 }
             }),
             ("install", |Node { turn, log, state, snapshots, .. }| {
                 snapshots.step_replacement(turn, &mut log.work, state.backend.reader());
             }),
-            ("upkeep", |Node { turn, log, state, liveness, health, snapshots, tasks, .. }| {
-                let health = (&*liveness, &mut health.disk);
-                tasks.step(turn, log, state, health, &snapshots.exports, &mut snapshots.received);
+            ("upkeep", |Node { turn, log, state, catch_up, health, snapshots, tasks, .. }| {
+                let disk = (&*catch_up, &mut health.disk);
+                tasks.step(turn, log, state, disk, &snapshots.exports, &mut snapshots.received);
             }),
         ];
         for (task, step) in steps {
@@ -594,9 +608,9 @@ impl<R: Reader> Node<R> {
     }
 
     fn next_compaction_step_at(&self) -> Option<Time> {
-        let Node { turn, state, calls, snapshots, tasks, .. } = self;
+        let Node { turn, state, calls, tasks, .. } = self;
         let readers = (&self.chunked_reads, &self.watchers);
-        tasks.next_compaction_step_at(turn, state, &snapshots.exports, &calls.hashes, readers)
+        tasks.next_compaction_step_at(turn, state, &self.snapshots.exports, &calls.hashes, readers)
     }
 
     /// Removes compacted revisions.
@@ -613,7 +627,7 @@ impl<R: Reader> Node<R> {
     pub fn deadline(&self) -> Time {
         let Node { turn, log: log @ Log { raft, work, .. }, state, snapshots, tasks, .. } = self;
         let has_more = (self.watchers.has_parts() && self.may_run("watch"))
-            || tasks.images.can_verify()
+            || tasks.images.can_verify(state)
             || tasks.log_memory.has_more_to_trim(log);
         // After a page cache miss, the host starts a turn as soon as the prefetch is complete.
         let retry_at = turn.now + u64::from(state.backend.log.has_missed());
@@ -624,7 +638,7 @@ impl<R: Reader> Node<R> {
                 .filter(|_| self.may_run("watch")),
             self.next_compaction_step_at().filter(|_| self.may_run("compaction")),
             self.calls.hashes.due(turn).filter(|_| self.may_run("hash")),
-            (snapshots.exports.due(turn, tasks.is_reclaiming(state)))
+            (snapshots.exports.due(turn, state, tasks.is_reclaiming(state)))
                 .filter(|_| self.may_run("export")),
             snapshots.replacement_due(turn, work).filter(|_| self.may_run("install")),
             tasks.images.due(turn, work),
@@ -632,13 +646,15 @@ impl<R: Reader> Node<R> {
             tasks.collector_due(turn, work, state, &snapshots.exports),
         ];
         let background = background.into_iter().flatten().min().map(|at| at.max(retry_at));
-        let can_propose =
-            self.calls.proposals.queued_count() > 0 && self.liveness.can_propose(raft);
+        let can_propose = self.calls.proposals.can_flush(raft) && self.liveness.can_propose(raft);
+        let can_forward = self.can_propose_forwarded();
         let due = [
             background,
             (can_propose && !turn.is_failed).then_some(turn.now),
+            (can_forward && !turn.is_failed).then_some(turn.now),
             self.calls.cold.due(turn.now),
             self.outbox.due(turn, raft),
+            self.catch_up.due(turn, raft),
             self.failover.due(turn),
         ];
         due.into_iter().flatten().fold(self.liveness.next_tick, Time::min)

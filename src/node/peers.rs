@@ -2,6 +2,7 @@
 //! may lead, whose messages count, and the pace of replication.
 
 pub(crate) mod acks;
+pub(crate) mod catch_up;
 pub(crate) mod failover;
 pub(crate) mod filter;
 pub(crate) mod health;

@@ -84,7 +84,9 @@ impl Turn {
 
     /// Fails a call. A storage error also stops the node, because its next response could be wrong.
     pub(crate) fn fail_call(&mut self, call_id: CallId, error: Error) {
-        if let Error::Storage(reason) = &error {
+        if let Error::Storage(reason) = &error
+            && !error.is_key_limit()
+        {
             self.fail(reason);
         }
         self.reply(call_id, Err(error));

@@ -234,10 +234,7 @@ impl MemberMonitors {
                     }
                     self.log_lines.push((text, fields.first().and_then(|(_, n)| n.parse().ok())));
                 }
-                NodeEvent::SendSnapshot { message, .. } => {
-                    self.snapshots.on_sending(message.to.0);
-                    self.retention.on_sending();
-                }
+                NodeEvent::SendSnapshot { message, .. } => self.snapshots.on_sending(message.to.0),
                 _ => {}
             }
         }

@@ -292,8 +292,8 @@ impl World {
         self.finish_turn(node, incarnation, outputs, submitted);
     }
 
-    /// Only an export may fail without stopping the member. The real server then scrubs; here the
-    /// disk is repaired.
+    /// Only an export, or a read of the WAL for another member, may fail without stopping the
+    /// member. The real server then scrubs or goes on; here the disk is repaired.
     fn on_survived_read_error(
         &mut self,
         node: usize,
@@ -305,7 +305,7 @@ impl World {
             Err(Error::Storage(reason)) if had_exports => Some(reason.clone()),
             _ => None,
         });
-        if let Some(reason) = error {
+        if let Some(reason) = error.or_else(|| catch_up_error(outputs)) {
             return self.on_read_error(node, &reason);
         }
         let detail = format!("n{} could not read {file}, but kept running", node + 1);
@@ -628,4 +628,16 @@ pub(super) fn empty_machine(options: &Options, number: usize, rng: &mut Rng) -> 
         boot_read: 0,
         may_fail: false,
     }
+}
+
+/// The error with which a leader has given up reading its WAL for a member that lags.
+fn catch_up_error(outputs: &TurnOutputs) -> Option<String> {
+    let fields = outputs.events.iter().find_map(|event| match event {
+        NodeEvent::Log { text, fields, .. } if text.starts_with("cannot read old entries") => {
+            Some(fields)
+        }
+        _ => None,
+    })?;
+
+    fields.iter().find(|(name, _)| *name == "error").map(|(_, error)| error.clone())
 }

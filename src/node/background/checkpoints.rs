@@ -30,6 +30,9 @@ const COMPACTING_BYTES_PER_REVISION: u64 = 80;
 /// Number of revisions from which that rule applies. The `.live` files of fewer are written
 /// quickly.
 const MANY_REVISIONS: Knob<u64> = Knob::new(50_000, 10..=200);
+/// A checkpoint follows the compactions that have removed that many revisions, and one for this
+/// many live ones. A start repeats the removal of fewer in a fraction of its own time.
+const LIVE_PER_REMOVED_REVISION: u64 = 8;
 
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct Checkpoints {
@@ -101,7 +104,12 @@ impl Checkpoints {
                 count.saturating_mul(CHECKPOINT_DELAY_FACTOR),
             )
         };
+        let removed_min =
+            MANY_REVISIONS.get().max(log.live_revisions() / LIVE_PER_REMOVED_REVISION);
+        let has_removed_much =
+            !state.store.is_compacting() && log.dead_records_since_checkpoint() >= removed_min;
         let is_due = is_wanted
+            || (has_interval_passed && has_removed_much)
             || (appended >= CHECKPOINT_BYTES.get() && entries > 0)
             || (is_worth_it && entries >= count)
             || (is_own_slot() && entries >= count);

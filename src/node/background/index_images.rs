@@ -3,8 +3,8 @@
 //!
 //! At a checkpoint, if enough was appended since the last image, the key index as of that moment is
 //! written next to the revision log, one bounded chunk per turn. The checkpoint follows the last
-//! chunk. Compaction and garbage collection wait meanwhile, because an image is only valid if the
-//! checkpoint has the same set of dead records.
+//! chunk. Compaction and garbage collection wait meanwhile, because the image reads each key as of
+//! its start. Later compactions do not invalidate it.
 
 use std::ops::ControlFlow;
 
@@ -19,12 +19,14 @@ use crate::state::State;
 use crate::state::index_image::{VERSION, encode_leases};
 use crate::turn::Turn;
 use crate::turn::pacing::Pacer;
-use crate::{Reader, Time};
+use crate::{Error, Reader, Time};
 
 /// Bytes of history verified per turn. A slow disk delivers them in a millisecond.
 const VERIFY_BYTES: Knob<usize> = Knob::new(256 << 10, 200..=4_000);
+/// The same limit in records, where each kibibyte counts as another.
+const VERIFY_RECORDS: Knob<usize> = Knob::new(512, 2..=40);
 /// An image is rewritten after this many times its size was appended, so that images are a small
-/// share of all writes. One that a compaction has invalidated is rewritten after once its size.
+/// share of all writes.
 const REWRITE_FACTOR: u64 = 4;
 /// Target number of steps per image. Steps shrink accordingly, down to a quarter of
 /// `Config::image_step_bytes`. With three members on one machine at half load, the p99 put latency
@@ -80,8 +82,9 @@ impl IndexImages {
         self.scanned_bytes = log_bytes;
     }
 
-    pub(crate) fn can_verify(&self) -> bool {
-        self.unverified.is_some()
+    /// A running compaction would keep invalidating the digests that the verification computes.
+    pub(crate) fn can_verify<R: Reader>(&self, state: &State<R>) -> bool {
+        self.unverified.is_some() && !state.store.is_compacting()
     }
 
     pub(crate) fn is_busy(&self) -> bool {
@@ -100,33 +103,43 @@ impl IndexImages {
         let log = &state.backend.log;
         assert!(log.appended_bytes() >= self.appended_at, "fewer than {} bytes", self.appended_at);
         let debt = self.scanned_bytes + log.appended_bytes() - self.appended_at;
-        let wait = match log.index_bytes() {
-            Some(bytes) => bytes * REWRITE_FACTOR,
-            None => log.last_index_bytes(),
-        };
-        let is_worth_it = debt >= wait.max(turn.config.image_debt_bytes);
+        let image_bytes = log.last_index_bytes();
+
+        // After a large compaction, a start would load an image only to drop most of it.
+        let is_mostly_dead = log.dead_records_since_index() > Some(log.live_revisions());
+        let waste = if is_mostly_dead { image_bytes * REWRITE_FACTOR } else { 0 };
+
+        let debt_min = turn.config.image_debt_bytes.max(image_bytes * REWRITE_FACTOR);
+        let is_worth_it = debt + waste >= debt_min;
         is_worth_it && !state.store.is_compacting() && state.alarms.raised.is_empty()
+    }
+
+    /// Whether an image is due that must not wait for more writes, because this state was built by
+    /// a scan that the next start would repeat.
+    pub(super) fn wants_checkpoint<R: Reader>(&self, turn: &Turn, state: &State<R>) -> bool {
+        self.scanned_bytes >= turn.config.image_debt_bytes.max(1) && self.is_due(turn, state)
     }
 
     /// Verifies the next chunk of the history that startup skipped because the index came from an
     /// image. A corrupt record would never be served, since every read checks its checksum. But the
     /// operator should learn of it soon after the restart, not from a client that happens to read
     /// it.
-    pub(crate) fn verify<R: Reader>(&mut self, turn: &mut Turn, backend: &Backend<R>) {
-        let Some((from, to_main)) = self.unverified.take() else { return };
-        let mut bytes = 0;
-        let mut next = None;
-        let result = backend.try_scan(from, to_main, &mut |revision, _, record| {
-            if bytes >= VERIFY_BYTES.get() {
-                next = Some(revision);
-                return ControlFlow::Break(());
-            }
-            bytes += record.len();
-            ControlFlow::Continue(())
-        });
-        assert!(next.is_none_or(|next| next > from), "a step from {from} ends at {next:?}");
-        match result {
-            Ok(blocked_at) => self.unverified = next.or(blocked_at).map(|next| (next, to_main)),
+    pub(crate) fn verify<R: Reader>(&mut self, turn: &mut Turn, state: &mut State<R>) {
+        let can_verify = self.can_verify(state);
+        let Some((from, to_main)) = self.unverified.take_if(|_| can_verify) else { return };
+        let State { store, backend, .. } = state;
+
+        // Reading the compacted records also spares the next compaction a pass over them.
+        let next = if from.main <= store.purged() {
+            let rest = Revision::new(store.purged() + 1, 0);
+            let is_done = store.prepare_compaction_hash(backend, VERIFY_RECORDS.get());
+            is_done.map(|is_done| Some(if is_done { rest } else { from })).map_err(Error::from)
+        } else {
+            verify_records(backend, from, to_main)
+        };
+
+        match next {
+            Ok(next) => self.unverified = next.map(|next| (next, to_main)),
             Err(error) => turn.fail(&format!("revision log: {error}")),
         }
     }
@@ -215,4 +228,27 @@ impl IndexImages {
         self.scanned_bytes = 0;
         self.appended_at = job.appended_at;
     }
+}
+
+/// Reads the next records from `from` on. Returns where to continue, if any are left.
+fn verify_records<R: Reader>(
+    backend: &Backend<R>,
+    from: Revision,
+    to_main: i64,
+) -> Result<Option<Revision>, Error> {
+    let mut bytes = 0;
+    let mut next = None;
+
+    let scanned = backend.try_scan(from, to_main, &mut |revision, _, record| {
+        if bytes >= VERIFY_BYTES.get() {
+            next = Some(revision);
+            return ControlFlow::Break(());
+        }
+        bytes += record.len();
+        ControlFlow::Continue(())
+    });
+    let blocked_at = scanned.map_err(|error| Error::Storage(error.to_string()))?;
+
+    assert!(next.is_none_or(|next| next > from), "a step from {from} ends at {next:?}");
+    Ok(next.or(blocked_at))
 }

@@ -1,25 +1,17 @@
-//! Retention of applied entries in memory: they are kept for lagging members, and trimmed when no
-//! reachable member needs them.
+//! Retention of applied entries in memory, for members that lag a little. The limit does not depend
+//! on any member: those that lag further are served [from the WAL](crate::peers::catch_up).
 
 use bytes::Bytes;
-use norn_knobs::Knob;
-use norn_raft::{Index, ProgressState};
+use norn_raft::Index;
 
+use crate::Reader;
 use crate::log::Log;
-use crate::peers::liveness::PeerLiveness;
 use crate::state::State;
 use crate::turn::Turn;
 use crate::versions::{CLUSTER_VERSION, parse_version};
-use crate::{Reader, Time};
 
 /// Entries trimmed per turn, unless more were applied: a quarter of a millisecond.
 const TRIM_ENTRIES_PER_TURN: u64 = 8_192;
-/// How long the log is retained after a member was sent a snapshot, so that it can continue from
-/// there.
-const SNAPSHOT_GRACE_MS: Knob<u64> = Knob::new(30_000, 500..=3_000);
-/// That time grows by one second per this many bytes of the database. A member imports its database
-/// ten times as fast, and must then catch up with everything written since the export began.
-const GRACE_BYTES_PER_S: u64 = 5 << 20;
 /// One megabyte of entries is retained per this many megabytes of database, beyond
 /// `Config::catch_up_entries`. Those cover half a second of a busy cluster, and a slightly longer
 /// pause should not cost a snapshot of gigabytes.
@@ -36,10 +28,6 @@ pub(crate) struct LogRetention {
     trim_to: Index,
     /// Applied index at the last trim.
     trimmed_at: Index,
-    /// Number of snapshots being sent to members.
-    pub(crate) sending: usize,
-    /// Time until which the log is kept for the member that was last sent a snapshot.
-    keep_until: Time,
 }
 
 impl LogRetention {
@@ -52,15 +40,10 @@ impl LogRetention {
         self.decided_at = applied;
     }
 
-    /// Trims entries that no reachable member needs.
-    pub(super) fn trim<R: Reader>(
-        &mut self,
-        turn: &Turn,
-        log: &mut Log,
-        state: &State<R>,
-        liveness: &PeerLiveness,
-    ) {
-        self.update_trim_target(turn, log, state, liveness);
+    /// Trims the entries beyond the limits.
+    pub(super) fn trim<R: Reader>(&mut self, turn: &Turn, log: &mut Log, state: &State<R>) {
+        self.update_trim_target(turn, log, state);
+
         let (to, applied) = (self.trim_to, state.applied);
         assert!(to <= applied, "entries up to {to} are to be trimmed, and {applied} is applied");
         // Trims at least twice as many entries as were applied, or the in-memory log would grow.
@@ -81,36 +64,10 @@ impl LogRetention {
         may_trim && self.trim_to >= log.raft.storage().first_index()
     }
 
-    /// Whether a member is being sent a snapshot, or is catching up after one.
-    fn is_retained_for_snapshot(&self, now: Time) -> bool {
-        self.sending > 0 || now < self.keep_until
-    }
-
-    /// Limit for the bytes of applied entries.
-    ///
-    /// A large database takes minutes to send, and its receiver needs all entries from that time.
-    /// Without them it would be sent one snapshot after another forever. So they are retained until
-    /// they outgrow the database itself.
-    pub(crate) fn bytes_max<R: Reader>(&self, turn: &Turn, state: &State<R>) -> u64 {
-        let usual = turn.config.limits.log_bytes as u64;
-        if self.is_retained_for_snapshot(turn.now) {
-            usual.max(state.backend.log.size_in_use())
-        } else {
-            usual
-        }
-    }
-
-    fn update_trim_target<R: Reader>(
-        &mut self,
-        turn: &Turn,
-        log: &mut Log,
-        state: &State<R>,
-        liveness: &PeerLiveness,
-    ) {
+    fn update_trim_target<R: Reader>(&mut self, turn: &Turn, log: &mut Log, state: &State<R>) {
         let (applied, before) = (state.applied, self.decided_at);
         assert!(before <= applied, "entry {applied} is the last applied one after {before}");
-        let is_kept = applied.since(before) <= turn.config.memory_entries
-            || self.is_retained_for_snapshot(turn.now);
+        let is_kept = applied.since(before) <= turn.config.memory_entries;
         let has_peers = state.members.iter().nth(1).is_some();
         let divisor = if has_peers { 1 } else { SOLE_MEMBER_DIVISOR };
         let bytes = log.applied_bytes(applied);
@@ -137,9 +94,6 @@ impl LogRetention {
                 .storage()
                 .compaction_index_for_bytes(applied, usual_max / 2)
                 .max(keep_from);
-            if bytes <= self.bytes_max(turn, state) {
-                keep_from = follower_positions(log, liveness).fold(keep_from, Index::min);
-            }
         }
         if !is_kept || is_full {
             self.decided_at = applied;
@@ -150,15 +104,6 @@ impl LogRetention {
         assert!(keep_from <= applied, "entries to {keep_from} go, and {applied} is applied");
         self.trim_to = keep_from.max(self.trim_to).max(Index(drops_first.into()));
     }
-
-    /// Records that sending a snapshot has ended. `ok` is true if it arrived.
-    pub(crate) fn snapshot_sent(&mut self, now: Time, ok: bool, database_bytes: u64) {
-        self.sending = self.sending.saturating_sub(1);
-        if ok {
-            self.keep_until =
-                now + SNAPSHOT_GRACE_MS.get() + database_bytes / GRACE_BYTES_PER_S * 1_000;
-        }
-    }
 }
 
 /// Whether an older server may join. It must start from a snapshot, so the first entry is trimmed:
@@ -167,20 +112,4 @@ fn admits_older_servers<R: Reader>(state: &State<R>) -> bool {
     let version = state.cluster_version.as_deref().and_then(parse_version);
     // Anything lower only means that the version of some member is not known yet.
     (Some((3, 5))..parse_version(CLUSTER_VERSION)).contains(&version)
-}
-
-/// The last entry that each member has, or will have from a snapshot. Members that are
-/// disconnected, or cannot continue from this leader's log, are skipped.
-fn follower_positions<'a>(
-    log: &'a Log,
-    liveness: &'a PeerLiveness,
-) -> impl Iterator<Item = Index> + 'a {
-    let compacted = log.raft.storage().first_index().prev();
-    let is_lost = |id| liveness.peers.get(&id).is_some_and(|peer| peer.is_lost);
-    let members = log.raft.progress().filter(move |(id, _)| log.raft.is_leader() && !is_lost(*id));
-    let positions = members.map(|(_, member)| match member.state {
-        ProgressState::Replicate => member.matched,
-        ProgressState::Probe | ProgressState::Snapshot => member.next.prev(),
-    });
-    positions.filter(move |position| *position >= compacted)
 }

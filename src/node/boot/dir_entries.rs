@@ -140,7 +140,9 @@ pub(super) fn find_unknown(
         let is_database = name == "db"
             || name.starts_with(TAKEN_OVER_DB_PREFIX)
             || name.starts_with(UNUSED_DB_PREFIX);
-        is_database || ends(name, &[".snap", ".snap.db", ".broken"])
+        // The server resumes these transfers, or removes their files.
+        let is_partial = name.starts_with("partial-received-");
+        is_database || is_partial || ends(name, &[".snap", ".snap.db", ".broken"])
     })?;
     unknown.truncate(UNKNOWN_LISTED_MAX);
     Ok(unknown)

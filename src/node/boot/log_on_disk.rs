@@ -10,7 +10,9 @@ use super::{dir_entries, identity};
 use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;
+use crate::log::BOOTSTRAP_TERM;
 use crate::members::Members;
+use crate::peers::filter::LogOrigin;
 
 /// The WAL, read from one of its snapshots onwards.
 pub(super) struct LogOnDisk {
@@ -41,6 +43,20 @@ impl LogOnDisk {
 
     pub(super) fn start(&self) -> WalPosition {
         self.snapshot.as_ref().map_or_else(WalPosition::default, position)
+    }
+
+    pub(super) fn last_term(&self) -> u64 {
+        self.term_at(self.last_index()).unwrap_or(self.start().term)
+    }
+
+    /// What has created this log, unless a leader has written to it.
+    pub(super) fn origin(&self) -> Option<LogOrigin> {
+        if self.last_term() > BOOTSTRAP_TERM.0 {
+            return None;
+        }
+
+        let is_restored = self.start().term == BOOTSTRAP_TERM.0;
+        Some(if is_restored { LogOrigin::Restore } else { LogOrigin::Bootstrap })
     }
 
     pub(super) fn last_index(&self) -> u64 {

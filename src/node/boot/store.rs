@@ -4,7 +4,7 @@
 //! keeps its name until its import is durable, and until then the store has applied nothing.
 
 use norn_storage::identity::{self, Identity};
-use norn_storage::revlog::{InspectedLog, Recovered, RevisionLog};
+use norn_storage::revlog::{InspectedLog, RevisionLog};
 use norn_storage::scrub::ScrubTarget;
 use norn_storage::snap_file::SnapName;
 use norn_storage::{Disk, DiskError, DiskOp, FileName, quarantine};
@@ -19,6 +19,8 @@ use crate::members::recorded::{Note, RecordedMembership};
 use crate::snapshot::import::{execute_ops, import};
 use crate::snapshot::replace::{clear_leftovers, remove_store};
 use crate::state::restored::RestoredState;
+
+const IMPORTED_NOTE: &str = "imported etcd's database; the old file can be removed";
 
 /// The files of a starting member, and the warnings to log about them.
 pub(super) struct BootFiles<'a, D, R> {
@@ -106,7 +108,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         let Some(store) = InspectedLog::read(self.disk, self.reader.clone(), dir, options)? else {
             return self.create();
         };
-        let restored = RestoredState::read(store.log(), Recovered::default(), self.config)?;
+        let restored = RestoredState::scan(store.log(), self.config)?;
         Ok((self.open(store)?, restored))
     }
 
@@ -117,7 +119,7 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         let (options, salt) = (self.config.revlog_options(), self.config.revlog_salt());
         let log =
             RevisionLog::create(self.disk, self.reader.clone(), rev_dir.clone(), options, salt)?;
-        let restored = RestoredState::read(&log, Recovered::default(), self.config)?;
+        let restored = RestoredState::scan(&log, self.config)?;
         Ok((log, restored))
     }
 
@@ -162,20 +164,22 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         make_dir(self.disk, &self.config.rev_dir)?;
         let (log, corrections) = import(self.disk, self.reader, self.config, file, recorded)?;
         self.notes.extend(corrections);
-        let restored = RestoredState::read(&log, Recovered::default(), self.config)?;
+        let restored = RestoredState::scan(&log, self.config)?;
         Ok((log, restored))
     }
 
-    /// Cleans up the databases and markers that the store has made obsolete.
+    /// Cleans up the databases and markers that the store has made obsolete. Returns the new name
+    /// of `snap/db`, if that was a database.
     pub(super) fn finish(
         &mut self,
         states: &CandidateStates,
         store: &RevisionLog<R>,
-    ) -> Result<(), BootError> {
+    ) -> Result<Option<FileName>, BootError> {
         let config = self.config;
+        let mut retired = None;
         match &states.database {
             CandidateState::Intact { index, .. } => {
-                self.retire_database(*index, store.applied_index())?;
+                retired = Some(self.retire_database(*index, store.applied_index())?);
             }
             CandidateState::Damaged(what) => self.quarantine(&config.etcd_database_file(), what)?,
             CandidateState::Absent | CandidateState::Unfinished | CandidateState::Foreign => {}
@@ -204,7 +208,20 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
             let text = "the data directory has files that are not used; check --data-dir, and restore backups with nornutl snapshot restore";
             self.notes.push((text, vec![("files", files)]));
         }
-        Ok(())
+        Ok(retired)
+    }
+
+    /// Removes the database that a restore has written, once it is imported. It is a copy of the
+    /// operator's snapshot file, unlike the database of a member that has run as etcd.
+    pub(super) fn remove_restored_database(&mut self, file: FileName) -> Result<(), BootError> {
+        // Until the marker exists, only the database shows that the store was imported.
+        if self.disk.len(&self.config.imported_marker())?.is_none() {
+            return Ok(());
+        }
+
+        self.notes.retain(|(text, _)| *text != IMPORTED_NOTE);
+        let dir = file.parent();
+        execute_ops(self.disk, &[DiskOp::Remove { file }, DiskOp::SyncDir { dir }])
     }
 
     /// Records an import for good, because the operator may remove the old database. On a full disk
@@ -228,9 +245,9 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
 
     /// Renames `snap/db`, which has applied the entry `index`. Otherwise a backup script that
     /// copies this file would forever save the data as of the takeover.
-    fn retire_database(&mut self, index: u64, applied: u64) -> Result<(), BootError> {
+    fn retire_database(&mut self, index: u64, applied: u64) -> Result<FileName, BootError> {
         let (prefix, text) = match index >= applied {
-            true => (TAKEN_OVER_DB_PREFIX, "imported etcd's database; the old file can be removed"),
+            true => (TAKEN_OVER_DB_PREFIX, IMPORTED_NOTE),
             false => (
                 UNUSED_DB_PREFIX,
                 "this database is older than the member's data, and is NOT used; to go back to a backup, run nornutl snapshot restore",
@@ -243,7 +260,11 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
         let to = dir
             .join(&choices.find(|name| !names.contains(name)).expect("the iterator is infinite"));
         self.notes.push((text, vec![("from", from.to_string()), ("to", to.to_string())]));
-        execute_ops(self.disk, &[DiskOp::Rename { from, to }, DiskOp::SyncDir { dir }])
+        execute_ops(
+            self.disk,
+            &[DiskOp::Rename { from, to: to.clone() }, DiskOp::SyncDir { dir }],
+        )?;
+        Ok(to)
     }
 }
 

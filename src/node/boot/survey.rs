@@ -204,7 +204,7 @@ impl<R: Reader> Survey<R> {
         if is_unfinished {
             return Ok(CandidateState::Unfinished);
         }
-        let restored = match RestoredState::read(store.log(), store.recovered().clone(), config) {
+        let restored = match RestoredState::read(&store, config) {
             Ok(restored) => restored,
             Err(error) => return store.log().damage().cloned().map_or(Err(error), damaged),
         };

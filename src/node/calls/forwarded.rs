@@ -1,22 +1,23 @@
 //! Proposals forwarded by other members while this member cannot append them, because leadership is
-//! being transferred or there is no leader. Raft would drop them, and their callers would time out
-//! with an unknown outcome. They are queued here instead, like this member's own.
+//! being transferred, there is no leader, or too much is uncommitted. Raft would drop them, and
+//! their callers would time out with an unknown outcome. They are queued here instead, like this
+//! member's own.
 //!
 //! A proposal that is bound to its term is dropped if the term ends meanwhile. Its origin retries.
 
 use std::collections::VecDeque;
 
-use norn_raft::Message;
+use norn_raft::{Message, RawNode};
 
-use super::proposals::PROPOSAL_BYTES;
+use super::proposals::{PROPOSAL_BYTES, has_room_for};
 use crate::Time;
 use crate::peers::outbox::payload_bytes;
 use crate::turn::Turn;
 use crate::turn::dropped::DropReason;
 
-/// Maximum payload bytes of queued proposals; further ones are dropped. A leadership transfer takes
-/// milliseconds, in which no member forwards that much.
-const QUEUED_BYTES_MAX: u64 = 16 * PROPOSAL_BYTES.production() as u64;
+/// The queue holds as many payload bytes as may be uncommitted, and at least these; further
+/// proposals are dropped. No member forwards that much during a leadership transfer.
+const CAPACITY_BYTES_MIN: u64 = 16 * PROPOSAL_BYTES.production() as u64;
 
 /// Queued forwarded proposals, oldest first, and their payload bytes.
 #[derive(Debug, Default, norn_words::Codec)]
@@ -28,30 +29,34 @@ pub(crate) struct ForwardedProposals {
 impl ForwardedProposals {
     pub(crate) fn enqueue(&mut self, turn: &mut Turn, message: Message) {
         let bytes = payload_bytes(&message);
-        if self.bytes + bytes > QUEUED_BYTES_MAX {
+        let capacity = turn.config.limits.uncommitted_bytes.max(CAPACITY_BYTES_MIN);
+        if self.bytes + bytes > capacity {
             return turn.log_drop(DropReason::ProposalBacklog, &message);
         }
         self.bytes += bytes;
         self.waiting.push_back((turn.now, message));
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
+    /// Whether there is a proposal, and raft has room for it.
+    pub(crate) fn can_pop(&self, raft: &RawNode) -> bool {
+        self.waiting.front().is_some_and(|(_, message)| has_room_for(raft, payload_bytes(message)))
     }
 
-    /// Removes and returns the queued proposals. Those older than two election timeouts are
-    /// dropped, since their callers may have given up.
-    pub(crate) fn take(&mut self, turn: &mut Turn) -> Vec<Message> {
-        let (bytes, count) = (self.bytes, self.waiting.len());
-        assert!(bytes == 0 || count > 0, "{bytes} bytes without a proposal");
+    /// Removes and returns the oldest proposal, if raft has room for it. Those older than two
+    /// election timeouts are dropped, since their callers may have given up.
+    pub(crate) fn pop(&mut self, turn: &mut Turn, raft: &RawNode) -> Option<Message> {
         let timeout = 2 * turn.config.election_ms();
-        let mut fresh = Vec::new();
-        for (since, message) in std::mem::take(self).waiting {
-            match turn.now.since(since) <= timeout {
-                true => fresh.push(message),
-                false => turn.log_drop(DropReason::ProposalBacklog, &message),
+
+        while self.can_pop(raft) {
+            let (since, message) = self.waiting.pop_front()?;
+            self.bytes -= payload_bytes(&message);
+
+            if turn.now.since(since) <= timeout {
+                return Some(message);
             }
+            turn.log_drop(DropReason::ProposalBacklog, &message);
         }
-        fresh
+
+        None
     }
 }

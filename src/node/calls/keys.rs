@@ -1,10 +1,12 @@
 //! Key-value calls: reads are served from the state, and writes are proposed.
 
 use bytes::Bytes;
+use norn_mvcc::TxnRequest;
 use norn_proto::etcdserverpb as pb;
 
-use super::Proposals;
+use super::Calls;
 use super::cold::{put_would_block, txn_would_block};
+use super::key_limits::KeyLimits;
 use super::quota::check_quota;
 use crate::chunked_reads::ChunkedReads;
 use crate::command::Command;
@@ -35,14 +37,24 @@ pub(crate) fn range<R: Reader>(
 pub(crate) fn put<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
-    proposals: &mut Proposals,
+    calls: &mut Calls,
     body: Bytes,
 ) -> Result<Dispatch, Error> {
     let r: pb::PutRequest = decode(body.clone())?;
-    check_quota(turn, state, proposals, put_cost(&r))?;
-    convert::put_request(&r).check()?;
+    check_quota(turn, state, &mut calls.proposals, put_cost(&r))?;
+    let request = convert::put_request(&r);
+    request.check()?;
     if put_would_block(state, &r)? {
         return Ok(Dispatch::WouldBlock(body));
+    }
+
+    // With either flag, a put fails unless its key exists.
+    let created_key = Some(&request.key).filter(|_| !r.ignore_value && !r.ignore_lease);
+    if let Err(exceeded) = calls.key_limits.check(state.store.index(), created_key) {
+        // The error tells something about the keys, so the permissions come first.
+        let caller = state.caller(turn)?;
+        state.check_put(&caller, &request)?;
+        return Err(calls.key_limits.reject(turn, &exceeded));
     }
     Ok(Dispatch::Propose(Command::Put(r)))
 }
@@ -58,19 +70,20 @@ pub(crate) fn delete(body: Bytes) -> Result<Dispatch, Error> {
 pub(crate) fn txn<R: Reader>(
     turn: &mut Turn,
     state: &mut State<R>,
-    proposals: &mut Proposals,
+    calls: &mut Calls,
     chunked_reads: &mut ChunkedReads,
     call_id: CallId,
     body: Bytes,
 ) -> Result<Dispatch, Error> {
     let r: pb::TxnRequest = decode(body.clone())?;
-    check_quota(turn, state, proposals, txn_cost(&r))?;
+    check_quota(turn, state, &mut calls.proposals, txn_cost(&r))?;
     let request = convert::txn_request(&r)?;
     norn_mvcc::check_txn(&request, turn.config.txn_ops_max)?;
     if txn_would_block(state, &r)? {
         return Ok(Dispatch::WouldBlock(body));
     }
     if !request.is_read_only() {
+        check_key_limits(turn, state, &mut calls.key_limits, &r, &request)?;
         return Ok(Dispatch::Propose(Command::Txn(r)));
     }
     if !is_serializable(&r) {
@@ -79,6 +92,42 @@ pub(crate) fn txn<R: Reader>(
     let caller = state.caller(turn)?;
     state.check_txn(&caller, &request)?;
     chunked_reads.serve_txn(turn, &state.view(), call_id, &request)
+}
+
+/// Checks the puts that a transaction would run in the present state. A conditional update of a key
+/// that was deleted meanwhile must fail by its comparison, and not by a limit.
+fn check_key_limits<R: Reader>(
+    turn: &mut Turn,
+    state: &mut State<R>,
+    limits: &mut KeyLimits,
+    message: &pb::TxnRequest,
+    request: &TxnRequest,
+) -> Result<(), Error> {
+    if limits.is_empty() || limits.check(state.store.index(), all_put_keys(message)).is_ok() {
+        return Ok(());
+    }
+
+    // Comparisons can be expensive, and the error tells something about the keys.
+    let caller = state.caller(turn)?;
+    state.check_txn(&caller, request)?;
+
+    let puts = request.choose_puts(&state.store, &state.backend)?;
+    let keys = puts.into_iter().map(|put| &put.key);
+    limits.check(state.store.index(), keys).map_err(|exceeded| limits.reject(turn, &exceeded))
+}
+
+/// The keys of the puts in all branches of a transaction.
+fn all_put_keys(txn: &pb::TxnRequest) -> Vec<&Bytes> {
+    let mut keys = Vec::new();
+
+    for operation in txn.success.iter().chain(&txn.failure) {
+        match &operation.request {
+            Some(pb::request_op::Request::RequestPut(put)) => keys.push(&put.key),
+            Some(pb::request_op::Request::RequestTxn(nested)) => keys.extend(all_put_keys(nested)),
+            _ => {}
+        }
+    }
+    keys
 }
 
 /// Whether every range of a transaction may be served from local state. Also true for a transaction

@@ -36,6 +36,15 @@ pub(crate) fn bind_to_term(proposal: &mut Message, raft: &RawNode) {
     }
 }
 
+/// Whether raft accepts a proposal of this many bytes, as far as its limit on uncommitted bytes is
+/// concerned. Only a leader has any.
+pub(crate) fn has_room_for(raft: &RawNode, bytes: u64) -> bool {
+    let uncommitted = raft.uncommitted_bytes();
+    let limit = raft.config().uncommitted_bytes_max;
+
+    uncommitted == 0 || limit == 0 || uncommitted + bytes <= limit
+}
+
 /// Proposals of this member's clients, and its own, until they are applied.
 #[derive(Debug, Default, norn_words::Codec)]
 pub(crate) struct Proposals {
@@ -213,16 +222,25 @@ impl Proposals {
         assert!(pending <= deadlines, "{deadlines} of {pending} proposals have a deadline");
     }
 
-    /// Submits the queued proposals to raft, which must be accepting proposals.
+    /// Whether a proposal is queued, and raft has room for it.
+    pub(crate) fn can_flush(&self, raft: &RawNode) -> bool {
+        self.held.first().is_some_and(|(_, data)| has_room_for(raft, data.len() as u64))
+    }
+
+    /// Submits queued proposals to raft, which must be accepting proposals. Those for which it has
+    /// no room stay queued, where they still count against their clients' memory.
     pub(crate) fn flush(&mut self, turn: &mut Turn, raft: &mut RawNode) {
         let all = std::mem::take(&mut self.held);
         let has_leader = !raft.leader().is_none();
         assert!(has_leader, "{} proposals are submitted to raft, which would drop them", all.len());
         let mut rest = all.into_iter().peekable();
-        while rest.peek().is_some() {
+
+        while rest.peek().is_some_and(|(_, data)| has_room_for(raft, data.len() as u64)) {
             let (mut ids, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
-            while let Some((id, data)) = rest
-                .next_if(|(_, data)| batch.is_empty() || bytes + data.len() <= PROPOSAL_BYTES.get())
+            let fits =
+                |bytes: usize| bytes <= PROPOSAL_BYTES.get() && has_room_for(raft, bytes as u64);
+            while let Some((id, data)) =
+                rest.next_if(|(_, data)| batch.is_empty() || fits(bytes + data.len()))
             {
                 bytes += data.len();
                 self.record_submitted(id, raft.term(), &data);
@@ -239,6 +257,8 @@ impl Proposals {
                 }
             }
         }
+
+        self.held.extend(rest);
     }
 
     fn record_submitted(&mut self, id: u64, term: Term, data: &Bytes) {

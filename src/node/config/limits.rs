@@ -20,7 +20,7 @@ pub struct Limits {
     /// entries, as if the network had lost them. This is temporary: committed entries are applied
     /// as the disk catches up.
     pub unapplied_bytes: u64,
-    /// Uncommitted payload bytes at which a leader rejects proposals. etcd has no such limit. It
+    /// Uncommitted payload bytes at which proposals wait on a leader. etcd has no such limit. It
     /// covers several seconds of a busy server whose quorum is unreachable.
     pub uncommitted_bytes: u64,
     /// Append messages in flight to one member, as in etcd.
@@ -36,8 +36,7 @@ pub struct Limits {
     /// ReadIndex rounds that wait for the leader's quorum. Members request one at a time and retry.
     pub reads: usize,
     /// Bytes of applied entries kept in memory for lagging members. A member that needs older
-    /// entries is sent a snapshot. Until it has caught up from there, the limit is the database
-    /// size if that is larger.
+    /// entries is served from the WAL, or is sent a snapshot.
     pub log_bytes: usize,
     /// Database size from which an export is synced as it is written. A smaller export stays in the
     /// page cache until it is sent, leaving the disk to the WAL. The kernel would write a larger

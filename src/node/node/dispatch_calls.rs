@@ -93,11 +93,9 @@ impl<R: Reader> Node<R> {
             (&mut log.raft, &mut calls.proposals, &mut membership.changes);
         match method {
             Method::Range => keys::range(turn, state, &mut self.chunked_reads, call_id, body),
-            Method::Put => keys::put(turn, state, proposals, body),
+            Method::Put => keys::put(turn, state, calls, body),
             Method::DeleteRange => keys::delete(body),
-            Method::Txn => {
-                keys::txn(turn, state, proposals, &mut self.chunked_reads, call_id, body)
-            }
+            Method::Txn => keys::txn(turn, state, calls, &mut self.chunked_reads, call_id, body),
             Method::Compact => Ok(Dispatch::Propose(Command::Compaction(decode(body)?))),
             Method::LeaseGrant => leases::grant(turn, state, proposals, body),
             Method::LeaseRevoke => Ok(Dispatch::Propose(Command::LeaseRevoke(decode(body)?))),

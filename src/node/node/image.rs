@@ -59,6 +59,7 @@ impl<R: Reader> Node<R> {
             watchers,
             membership,
             outbox,
+            catch_up,
             snapshots,
             tasks,
             has_pending_ready: _,
@@ -72,8 +73,16 @@ impl<R: Reader> Node<R> {
         let PeerLiveness { next_tick, last_tick, ticks_advanced, stall_barrier: doubt, .. } =
             liveness;
         let PeerLiveness { last_leader, leader_elected_at, peers, .. } = liveness;
-        let Calls { proposals, forwarded, awaiting_token, transfers, hashes: _, cold: _, ended: _ } =
-            calls;
+        let Calls {
+            proposals,
+            forwarded,
+            awaiting_token,
+            transfers,
+            key_limits,
+            hashes: _,
+            cold: _,
+            ended: _,
+        } = calls;
         let Leases { next_scan, waits } = leases;
         let Membership { changes, publish, is_serving, next_version_check, next_downgrade_check } =
             membership;
@@ -117,11 +126,13 @@ impl<R: Reader> Node<R> {
         image.push(reads);
         image.push(&chunked_reads.readers());
         image.push(transfers);
+        image.push(key_limits);
         image.push(waits);
         image.push(peers);
         watchers.image(&mut image);
         image.push(compactor);
         image.push(outbox);
+        image.push(catch_up);
         image.push(exports);
         image.push(images);
         image.push(publish);
@@ -168,11 +179,13 @@ impl<R: Reader> Node<R> {
         let reads = Codec::take(from)?;
         let (chunked_reads, readers) = ChunkedReads::resume(Codec::take(from)?);
         let transfers = Codec::take(from)?;
+        let key_limits = Codec::take(from)?;
         let waits = Codec::take(from)?;
         let peers = Codec::take(from)?;
         let watchers = config.watchers().resume(from)?;
         let compactor = Codec::take(from)?;
         let outbox = Codec::take(from)?;
+        let catch_up = Codec::take(from)?;
         let exports = Codec::take(from)?;
         let images = Codec::take(from)?;
         let publish = Codec::take(from)?;
@@ -211,7 +224,14 @@ impl<R: Reader> Node<R> {
             health,
             peer_filter,
             failover,
-            calls: Calls { proposals, forwarded, awaiting_token, transfers, ..Calls::default() },
+            calls: Calls {
+                proposals,
+                forwarded,
+                awaiting_token,
+                transfers,
+                key_limits,
+                ..Calls::default()
+            },
             leases: Leases { next_scan, waits },
             reads,
             chunked_reads,
@@ -224,6 +244,7 @@ impl<R: Reader> Node<R> {
                 next_downgrade_check,
             },
             outbox,
+            catch_up,
             snapshots: Snapshots { exports, received, replacement: None },
             tasks: BackgroundTasks {
                 checkpoints,

@@ -297,6 +297,22 @@ impl<R: Reader> Node<R> {
         self.state.rows()
     }
 
+    /// The prefixes that were at least half full when a client of this member created a key. Only
+    /// the fullest are listed.
+    pub fn prefix_usage(&self) -> Vec<crate::PrefixUsage> {
+        self.calls.key_limits.usage(self.state.store.index()).collect()
+    }
+
+    /// Number of requests that were rejected for a [`KeyLimit`](crate::KeyLimit).
+    pub fn key_limit_rejections(&self) -> u64 {
+        self.calls.key_limits.rejections
+    }
+
+    /// Number of entries that this member has read from its WAL for others.
+    pub fn entries_sent_from_wal(&self) -> u64 {
+        self.catch_up.entries_sent
+    }
+
     /// Number of running and queued exports.
     pub fn export_count(&self) -> usize {
         self.snapshots.exports.len()

@@ -98,7 +98,7 @@ impl<R: Reader> Node<R> {
             bytes(
                 "applied entries in memory",
                 to_usize(self.log.applied_bytes(self.state.applied)),
-                to_usize(self.tasks.log_memory.bytes_max(&self.turn, &self.state)),
+                limits.log_bytes,
             ),
             bytes(
                 "cached blocks",

@@ -115,6 +115,7 @@ impl Health {
                 .solicited
                 .is_some_and(|(by, until)| by != log.raft.leader() && turn.now < until),
             is_busy,
+            is_installing: log.work.install.is_some(),
         }
     }
 

@@ -11,6 +11,7 @@ use norn_raft::{
 use norn_storage::revlog::Table;
 use prost::Message as _;
 
+use crate::calls::has_room_for;
 use crate::ids::CallId;
 use crate::input::NodeEvent;
 use crate::log::Log;
@@ -30,6 +31,8 @@ const CONNECTED_MS: u64 = 5_000;
 
 /// Maximum number of changes queued for a leader. A cluster makes one at a time, so a few suffice.
 const HELD_MAX: usize = 64;
+/// The most that an encoded change takes besides its context.
+const CHANGE_OVERHEAD_BYTES: u64 = 32;
 
 /// Membership changes requested by this member's clients.
 #[derive(Debug, norn_words::Codec)]
@@ -197,9 +200,15 @@ impl PendingChanges {
         Ok(Dispatch::Deferred)
     }
 
-    /// Submits the queued changes to raft, which must be accepting proposals.
+    /// Submits the queued changes to raft, which must be accepting proposals. Those for which it
+    /// has no room stay queued.
     pub(crate) fn flush(&mut self, turn: &mut Turn, raft: &mut RawNode) {
         for (call_id, started, change) in std::mem::take(&mut self.held) {
+            if !has_room_for(raft, change.context.len() as u64 + CHANGE_OVERHEAD_BYTES) {
+                self.held.push((call_id, started, change));
+                continue;
+            }
+
             let id = change.id;
             if raft.propose_conf_change(change).is_err() {
                 turn.reply(call_id, Err(Error::ProposalDropped));

@@ -3,8 +3,8 @@
 //! a file in the snapshot directory.
 //!
 //! An export shows the state at the index at which it started. The tables are copied at that point.
-//! History up to that revision is read incrementally, and no compaction may remove any of it in the
-//! meantime.
+//! The revisions are pinned, and read incrementally. Compactions go on meanwhile, but the collector
+//! waits, so the space of what they remove is freed after the export.
 
 mod encoder;
 mod job;
@@ -12,7 +12,7 @@ pub(crate) mod stream;
 
 use std::collections::VecDeque;
 
-use norn_raft::{Message, NodeId};
+use norn_raft::{Message, NodeId, RawNode};
 use norn_storage::{DiskOp, FileName};
 
 use self::job::{ExportJob, Recipient, Request, Stage};
@@ -21,6 +21,7 @@ use crate::auth::Credentials;
 use crate::config::layout::EXPORT_PREFIX;
 use crate::ids::CallId;
 use crate::input::{EXPORT_IN_PARTS, ExportPart};
+use crate::log::Log;
 use crate::log::writes::{BulkPart, WriteQueues};
 use crate::state::State;
 use crate::turn::Turn;
@@ -47,6 +48,8 @@ pub(crate) struct DiskSpace {
     pub(crate) is_reclaiming: bool,
     /// Whether writes depend on its result.
     pub(crate) is_needed: bool,
+    /// Whether a client waits for a defragmentation.
+    pub(crate) is_requested: bool,
     /// What a temporary file may take.
     pub(crate) spare_bytes: u64,
 }
@@ -68,7 +71,7 @@ pub(crate) struct Exports {
 }
 
 impl Exports {
-    /// Whether an export is reading history, so that no compaction may remove any of it.
+    /// Whether an export is reading history, so that the collector must leave its files alone.
     pub(crate) fn is_busy(&self) -> bool {
         self.job.as_ref().is_some_and(|job| !job.is_complete())
     }
@@ -77,9 +80,10 @@ impl Exports {
         self.queue.len() + usize::from(self.job.is_some())
     }
 
-    fn can_step(&self) -> bool {
+    fn can_step<R: Reader>(&self, state: &State<R>) -> bool {
         let Some(job) = &self.job else {
-            return self.queue.front().is_some_and(|next| next.in_parts || self.in_flight == 0);
+            let can_begin = |next: &Request| next.in_parts || self.in_flight == 0;
+            return self.queue.front().is_some_and(can_begin) && state.backend.log.can_pin();
         };
         match &job.stage {
             Stage::Measuring(_) => true,
@@ -142,27 +146,33 @@ impl Exports {
     /// When the next step may run. `None` if there is none or it is blocked. The pauses are half
     /// those of other background work, because a member that waits for an export falls further
     /// behind. `is_reclaiming`: a compaction or the collector has work.
-    pub(crate) fn due(&self, turn: &Turn, is_reclaiming: bool) -> Option<Time> {
+    pub(crate) fn due<R: Reader>(
+        &self,
+        turn: &Turn,
+        state: &State<R>,
+        is_reclaiming: bool,
+    ) -> Option<Time> {
         let due = self.pace.due_by_load(turn, turn.config.work_pause_ms / 2);
         let yields = is_reclaiming && self.job.is_none();
         let due = if yields { due.max(self.pauses.yields_until()) } else { due };
-        (!turn.is_failed && self.can_step()).then_some(due)
+        (!turn.is_failed && self.can_step(state)).then_some(due)
     }
 
     /// Runs the next step if it is due.
     pub(crate) fn step<R: Reader>(
         &mut self,
         turn: &mut Turn,
-        work: &mut WriteQueues,
+        log: &mut Log,
         state: &mut State<R>,
         space: DiskSpace,
     ) {
-        self.give_way(turn, work, space);
-        if self.due(turn, space.is_reclaiming).is_none_or(|due| due > turn.now) {
+        let Log { raft, work, .. } = log;
+        self.give_way(turn, work, state, space);
+        if self.due(turn, state, space.is_reclaiming).is_none_or(|due| due > turn.now) {
             return;
         }
         self.pace.record_step(turn.now);
-        let Some(mut job) = self.job.take().or_else(|| self.begin(turn, work, state)) else {
+        let Some(mut job) = self.job.take().or_else(|| self.begin(turn, raft, work, state)) else {
             return;
         };
         if job.is_complete() {
@@ -188,18 +198,31 @@ impl Exports {
     }
 
     /// Keeps a slow reader from delaying other exports and the reclamation of space.
-    fn give_way(&mut self, turn: &mut Turn, work: &mut WriteQueues, space: DiskSpace) {
+    fn give_way<R: Reader>(
+        &mut self,
+        turn: &mut Turn,
+        work: &mut WriteQueues,
+        state: &State<R>,
+        space: DiskSpace,
+    ) {
         let Some(job) = &mut self.job else { return };
+        let freed_bytes = job.freed_bytes(state);
         let Stage::Streaming(stream) = &mut job.stage else { return };
-        if !stream.must_give_way(turn.now, space.is_reclaiming || !self.queue.is_empty()) {
+        let bytes = stream.remaining_bytes();
+
+        // Unless somebody waits for the collector, it is delayed for as long as that costs less
+        // space than a copy would.
+        let is_space_needed = space.is_needed && (space.is_reclaiming || freed_bytes > 0);
+        let is_awaited =
+            space.is_requested || is_space_needed || bytes < freed_bytes || !self.queue.is_empty();
+        if !stream.must_give_way(turn.now, is_awaited) {
             return;
         }
-        let bytes = stream.remaining_bytes();
+
         if bytes <= space.spare_bytes {
             return job.spill(turn, work, bytes);
         }
-        let is_waiter_urgent = (space.is_reclaiming && space.is_needed)
-            || self.queue.iter().any(|next| next.is_urgent);
+        let is_waiter_urgent = is_space_needed || self.queue.iter().any(|next| next.is_urgent);
         if stream.must_end(turn.now, is_waiter_urgent && !job.is_urgent)
             && let Some(job) = self.job.take()
         {
@@ -287,6 +310,7 @@ impl Exports {
     fn begin<R: Reader>(
         &mut self,
         turn: &mut Turn,
+        raft: &mut RawNode,
         work: &mut WriteQueues,
         state: &mut State<R>,
     ) -> Option<ExportJob> {
@@ -295,6 +319,7 @@ impl Exports {
         if let Recipient::Member(message) = &mut request.recipient {
             // The member gets the newest state, not the one of the moment when raft asked.
             message.snapshot = Some(Box::new(state.snapshot(state.members.conf_state())));
+            raft.update_pending_snapshot(message.to, state.applied);
         }
         self.files += 1;
         let file = turn.config.snap_dir.join(&format!("{EXPORT_PREFIX}{}", self.files));

@@ -15,7 +15,7 @@
 //! blocked until the new one is ready.
 
 use norn_mvcc::Revision;
-use norn_storage::revlog::{AppendId, CheckpointTicket, Recovered, RevisionLog};
+use norn_storage::revlog::{AppendId, CheckpointTicket, RevisionLog};
 use norn_storage::{Disk, DiskOp, DiskRead, FileName};
 
 use crate::config::Config;
@@ -227,7 +227,7 @@ fn replace_in_place<D: Disk, R: Reader>(
     remove_store(disk, config)?;
     let (log, notes) = import(disk, reader, config, &install.file, &install.recorded_membership())?;
     check_index(&log, install)?;
-    let state = RestoredState::read(&log, Recovered::default(), config)?;
+    let state = RestoredState::scan(&log, config)?;
     log_notes(turn, notes);
     Ok((log, state))
 }

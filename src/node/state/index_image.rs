@@ -10,11 +10,14 @@
 //! in between are records after the image's revision, which startup replays if the log still has
 //! them. So the image records its reach: the revision at which its last chunk was written. A log
 //! that lost its unsynced tail before that revision cannot use the image.
+//!
+//! An image stays usable after compactions. The revisions that the log has dropped are left out
+//! when it is loaded, which gives the index that a scan of the log would.
 
 use std::ops::Bound;
 
 use bytes::{BufMut, Bytes};
-use norn_mvcc::KeyIndex;
+use norn_mvcc::{KeyIndex, Revision};
 
 use crate::state::lessor::Lessor;
 
@@ -47,6 +50,34 @@ pub(crate) fn decode(
     last: i64,
     lessor: &mut Lessor,
 ) -> Result<KeyIndex, &'static str> {
+    decode_with(image, last, lessor, KeyIndex::decode)
+}
+
+/// Like [`decode`], but keeps only the revisions for which `is_live` holds.
+pub(crate) fn decode_outdated(
+    image: &[u8],
+    last: i64,
+    lessor: &mut Lessor,
+    is_live: &mut dyn FnMut(Revision) -> bool,
+) -> Result<KeyIndex, &'static str> {
+    let index = decode_with(image, last, lessor, |keys| KeyIndex::decode_retaining(keys, is_live))?;
+
+    // The tombstone of such a key may be gone, so that no replay would detach it.
+    let attached = lessor.attached(Bound::Unbounded).map(|(key, _)| key);
+    let deleted: Vec<Bytes> = attached.filter(|key| index.live(key).is_none()).cloned().collect();
+    for key in deleted {
+        lessor.detach(&key);
+    }
+
+    Ok(index)
+}
+
+fn decode_with(
+    image: &[u8],
+    last: i64,
+    lessor: &mut Lessor,
+    decode_keys: impl FnOnce(&[u8]) -> Option<KeyIndex>,
+) -> Result<KeyIndex, &'static str> {
     const DAMAGED: &str = "not an image";
     let (version, rest) = image.split_first().ok_or(DAMAGED)?;
     if *version != VERSION {
@@ -59,7 +90,7 @@ pub(crate) fn decode(
     let (rest, index_bytes) = rest.split_last_chunk::<8>().ok_or(DAMAGED)?;
     let index_bytes = usize::try_from(u64::from_le_bytes(*index_bytes)).map_err(|_| DAMAGED)?;
     let (index, mut leases) = rest.split_at_checked(index_bytes).ok_or(DAMAGED)?;
-    let index = KeyIndex::decode(index).ok_or(DAMAGED)?;
+    let index = decode_keys(index).ok_or(DAMAGED)?;
     while !leases.is_empty() {
         let (len, rest) = leases.split_first_chunk::<4>().ok_or(DAMAGED)?;
         let (key, rest) =
@@ -78,7 +109,7 @@ pub fn decode_index_image(image: &[u8]) -> Option<KeyIndex> {
 
 #[cfg(test)]
 mod tests {
-    use norn_mvcc::{IndexEncoder, KeyIndex, Revision};
+    use norn_mvcc::IndexEncoder;
 
     use super::*;
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use norn_mvcc::{KeyIndex, KeyValue, Revision, Store};
 use norn_proto::{etcdserverpb as pb, leasepb};
 use norn_raft::{Index, Term};
-use norn_storage::revlog::{Recovered, RevisionLog, Table};
+use norn_storage::revlog::{InspectedLog, RevisionLog, Table};
 use prost::Message;
 
 use crate::Reader;
@@ -37,27 +37,39 @@ pub(crate) struct RestoredState {
 }
 
 impl RestoredState {
-    /// Rebuilds the state from the log. Leases come before keys, which are attached to them.
-    pub(crate) fn read<R: Reader>(
+    /// Rebuilds the state from all revisions of a log.
+    pub(crate) fn scan<R: Reader>(
         log: &RevisionLog<R>,
-        recovered: Recovered,
         config: &Config,
     ) -> Result<RestoredState, BootError> {
-        let mut keys = KeyLoader::new(config);
-        for (_, value) in log.table(Table::Lease).iter() {
-            keys.add_lease(value)?;
-        }
-        let mut image_refused = recovered.index_damage.map(|error| error.to_string());
+        let mut keys = KeyLoader::with_leases(log, config)?;
+        keys.replay_log(log, None)?;
+
+        RestoredState::from_keys(log, keys)
+    }
+
+    /// Rebuilds the state that a start has found, from its index image if that is usable.
+    pub(crate) fn read<R: Reader>(
+        store: &InspectedLog<R>,
+        config: &Config,
+    ) -> Result<RestoredState, BootError> {
+        let log = store.log();
+        let recovered = store.recovered();
+        let mut keys = KeyLoader::with_leases(log, config)?;
         let mut image = None;
-        if let Some((main, bytes)) = recovered.index_image {
-            match index_image::decode(&bytes, log.last_main().max(1), &mut keys.lessor) {
-                Ok(index) => (image, keys.index, keys.last) = (Some(main), index, main),
+        let mut image_refused = recovered.index_damage.as_ref().map(ToString::to_string);
+
+        if let Some((main, bytes)) = recovered.index_image.as_ref().or(store.outdated_index_image())
+        {
+            match keys.load_image(log, *main, bytes) {
+                Ok(()) => image = Some(*main),
                 Err(reason) => {
                     keys.lessor.detach_all();
                     image_refused = Some(format!("image of revision {main}: {reason}"));
                 }
             }
         }
+
         keys.replay_log(log, image)?;
         Ok(RestoredState { image, image_refused, ..RestoredState::from_keys(log, keys)? })
     }
@@ -99,6 +111,15 @@ impl RestoredState {
 }
 
 impl<R: Reader> State<R> {
+    /// Marks the revisions of a finished compaction as dead again, unless a checkpoint has them.
+    pub(crate) fn skip_finished_compaction(&mut self) {
+        let log = &mut self.backend.log;
+
+        self.store.skip_finished_compaction(&mut |revision| {
+            log.mark_dead(revision.main, revision.sub);
+        });
+    }
+
     /// Replaces the state with that of a received snapshot, stored in `log`.
     pub(crate) fn replace(&mut self, log: RevisionLog<R>, new: RestoredState) {
         let (before, applied) = (self.applied, Index(log.applied_index()));
@@ -164,6 +185,48 @@ impl KeyLoader {
     pub(crate) fn new(config: &Config) -> KeyLoader {
         let lessor = Lessor::new(config.lease_ttl_min());
         KeyLoader { index: KeyIndex::new(), lessor, last: 1, bytes: 0 }
+    }
+
+    fn with_leases<R: Reader>(
+        log: &RevisionLog<R>,
+        config: &Config,
+    ) -> Result<KeyLoader, BootError> {
+        let mut keys = KeyLoader::new(config);
+        for (_, value) in log.table(Table::Lease).iter() {
+            keys.add_lease(value)?;
+        }
+
+        Ok(keys)
+    }
+
+    /// Loads the image of the revision `main`. The error says why it is unusable.
+    fn load_image<R: Reader>(
+        &mut self,
+        log: &RevisionLog<R>,
+        main: i64,
+        image: &[u8],
+    ) -> Result<(), &'static str> {
+        let last = log.last_main().max(1);
+
+        self.index = if log.dead_records_since_index() == Some(0) {
+            index_image::decode(image, last, &mut self.lessor)?
+        } else {
+            let mut live_count = 0;
+            let mut is_live = |revision: Revision| {
+                let is_live = log.value_bytes(revision.main, revision.sub).is_some();
+                live_count += usize::from(is_live);
+                is_live
+            };
+            let index = index_image::decode_outdated(image, last, &mut self.lessor, &mut is_live)?;
+
+            if live_count != log.scan_lengths((0, 0), main).count() {
+                return Err("it lacks revisions of the log");
+            }
+            index
+        };
+
+        self.last = main;
+        Ok(())
     }
 
     pub(crate) fn add_lease(&mut self, value: Bytes) -> Result<(), BootError> {

@@ -5,7 +5,6 @@
 //! or sync latches: every later operation fails too, because the failed one left an unknown state.
 //! A full disk does not latch.
 
-use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::path::Path;
@@ -20,6 +19,7 @@ use norn_files::{DataDirPaths, entries, to_disk_error};
 use norn_storage::{Completion, Disk, DiskBatch, DiskError, DiskOp, DiskQueue, DiskRead, FileName};
 
 pub use self::metrics::DiskMetrics;
+use self::open_readers::OpenReaders;
 use self::prefetch::Prefetcher;
 use self::writer::FileWriter;
 use crate::platform::open_files::FdBudget;
@@ -27,7 +27,9 @@ use crate::platform::supervisor::supervise_thread;
 
 pub mod cpu_yield;
 mod metrics;
+mod open_readers;
 mod prefetch;
+#[allow(dead_code, reason = "the simulated runtime has its own")]
 pub mod received_snapshot;
 pub(crate) mod repair_metrics;
 #[allow(dead_code, reason = "the simulated runtime has its own")]
@@ -43,10 +45,7 @@ const UNCHECKED_READ_BYTES: usize = 64 << 10;
 struct SharedDisk {
     paths: DataDirPaths,
     no_sync: bool,
-    readers: Mutex<HashMap<FileName, Arc<File>>>,
-    /// Limit of open files in `readers`. When it is reached, all are closed before the next is
-    /// opened.
-    readers_max: usize,
+    readers: Mutex<OpenReaders>,
     latched: AtomicBool,
     /// Incremented when a file is created, renamed or removed. An older write handle may point to
     /// an unlinked file, so a thread drops its handles when this changes.
@@ -100,8 +99,7 @@ impl FileDisk {
         let root = Arc::new(SharedDisk {
             paths,
             no_sync,
-            readers: Mutex::new(HashMap::new()),
-            readers_max: FdBudget::current().read_files,
+            readers: Mutex::new(OpenReaders::new(FdBudget::current().read_files)),
             latched: AtomicBool::new(false),
             namespace_version: AtomicU64::new(0),
             wal_write_bytes: AtomicUsize::new(0),
@@ -169,30 +167,22 @@ impl Drop for FileDisk {
 impl SharedDisk {
     fn close_reader(&self, name: &FileName) {
         if let Ok(mut readers) = self.readers.lock() {
-            readers.remove(name);
+            readers.close(name);
         }
     }
 
     /// Closes the cached readers whose names start with `prefix`.
     fn close_readers_under(&self, prefix: &str) {
         if let Ok(mut readers) = self.readers.lock() {
-            readers.retain(|name, _| !name.as_str().starts_with(prefix));
+            readers.close_under(prefix);
         }
     }
 
     fn reader(&self, name: &FileName) -> Result<Arc<File>, DiskError> {
         let mut readers = self.readers.lock().map_err(|_| DiskError::Latched)?;
-        if let Some(file) = readers.get(name) {
-            return Ok(Arc::clone(file));
-        }
-        if readers.len() >= self.readers_max {
-            readers.clear();
-        }
-        let file = File::open(self.paths.path(name))
-            .map_err(|error| to_disk_error(name, "open", &error))?;
-        let file = Arc::new(file);
-        readers.insert(name.clone(), Arc::clone(&file));
-        Ok(file)
+
+        let file = readers.get_or_open(name, || File::open(self.paths.path(name)));
+        file.map_err(|error| to_disk_error(name, "open", &error))
     }
 }
 

@@ -15,6 +15,9 @@ pub(super) fn node_config(config: &MemberConfig, started: Instant) -> Config {
     let zero = time::unix().saturating_sub(started.elapsed());
     let first_url = config.advertise_peer_urls.first().map_or("", |url| url.as_str());
     let (defaults, budget) = (Config::new(&config.name, first_url), config.memory_budget_bytes());
+    // Writes wait or are rejected at this limit, so it is above what the budget admits.
+    let entry_bytes_max = budget.max(config.request_bytes_max.saturating_mul(4)) as u64;
+
     runtime::adjust_config(Config {
         force_new_cluster: config.force_new_cluster,
         peer_urls: config.advertise_peer_urls.clone(),
@@ -42,11 +45,8 @@ pub(super) fn node_config(config: &MemberConfig, started: Instant) -> Config {
         limits: Limits {
             log_bytes: defaults.limits.log_bytes.min(budget / 4),
             unwritten_bytes: defaults.limits.unwritten_bytes.min(budget / 4),
-            // Writes are rejected at this limit, so it is above what the budget admits.
-            unapplied_bytes: defaults
-                .limits
-                .unapplied_bytes
-                .min(budget.max(config.request_bytes_max.saturating_mul(4)) as u64),
+            unapplied_bytes: defaults.limits.unapplied_bytes.min(entry_bytes_max),
+            uncommitted_bytes: defaults.limits.uncommitted_bytes.min(entry_bytes_max),
             ..defaults.limits
         },
         watch_limits: WatchLimits {

@@ -127,7 +127,8 @@ pub(super) fn checkpoint_file(dir: &FileName) -> FileName {
     FileName::new(format!("{dir}/checkpoint"))
 }
 
-/// The dead-record count as stored in an index image. The salt makes another log's image mismatch.
+/// The dead-record count as stored in an index image. The salt makes that of another log's image
+/// too high. Applying the salt again restores the count.
 pub(super) fn salted(deaths: u64, salt: u32) -> u64 {
     deaths ^ u64::from(salt) << 32
 }
@@ -144,6 +145,9 @@ impl<R: DiskRead> RevisionLog<R> {
         if self.pending.is_some() || self.gc_run.as_ref().is_some_and(|c| c.is_finishing()) {
             return None;
         }
+        self.assert_totals();
+        self.checkpoint_dead_count = self.dead_count;
+
         let synced = std::mem::take(&mut self.dirty);
         let active = self.active().uid;
         for segment in self.segments.iter().filter(|segment| synced.contains(&segment.uid)) {
@@ -354,6 +358,7 @@ impl<R: DiskRead> RevisionLog<R> {
     pub fn complete_checkpoint(&mut self, ticket: CheckpointTicket, ok: bool) -> u64 {
         let pending = self.pending.take().expect("a checkpoint is in flight");
         assert_eq!(pending.ticket, ticket.0, "the ticket belongs to another checkpoint");
+        self.is_gc_idle = false;
         if ok {
             self.durable_index = pending.applied_index;
             self.durable_segment = pending.active;
@@ -417,13 +422,18 @@ impl<R: DiskRead> RevisionLog<R> {
         self.images.files.push(name);
     }
 
+    /// Number of records marked dead since the newest index image. `None` if there is no image.
+    pub fn dead_records_since_index(&self) -> Option<u64> {
+        self.images.dead_count.map(|then| self.dead_count - then)
+    }
+
     /// Size of the newest index image, if its dead-record count is still current, so that a restart
-    /// would accept it. The image may be old.
+    /// would find it exact. The image may be old.
     pub fn index_bytes(&self) -> Option<u64> {
         (self.images.dead_count == Some(self.dead_count)).then_some(self.images.bytes)
     }
 
-    /// Bytes of the newest index image, whether a restart would accept it or not. 0: there is none.
+    /// Bytes of the newest index image, whether it is exact or not. 0: there is none.
     pub fn last_index_bytes(&self) -> u64 {
         self.images.bytes
     }

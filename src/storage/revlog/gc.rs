@@ -93,6 +93,11 @@ impl<R: DiskRead> RevisionLog<R> {
         if self.gc_run.as_ref().is_some_and(|collecting| collecting.waiting.is_some()) {
             return Ok(GcProgress::Waiting);
         }
+        if self.is_gc_idle && self.garbage.is_empty() {
+            debug_assert!(self.choose_run(&mut Vec::new()).is_none(), "the collector has work");
+            return Ok(GcProgress::Idle);
+        }
+
         self.abort_if_sources_changed();
         if self.gc_run.is_none() {
             self.drop_dead_segments();
@@ -102,8 +107,11 @@ impl<R: DiskRead> RevisionLog<R> {
         ops.extend(self.garbage.drain(..).map(|file| DiskOp::Remove { file }));
         let run = self.gc_run.take().or_else(|| self.choose_run(ops));
         let Some(mut run) = run.or_else(|| (removals > 0).then(GcRun::removing)) else {
+            self.is_gc_idle = true;
             return Ok(GcProgress::Idle);
         };
+        self.is_gc_idle = false;
+
         if run.stage == GcStage::Copying {
             match self.copy(&mut run, budget_bytes, ops) {
                 Ok(true) => {
@@ -183,7 +191,9 @@ impl<R: DiskRead> RevisionLog<R> {
 
     /// Allows copies of any size again, after [`RevisionLog::abort_gc_copy`].
     pub fn lift_gc_limit(&mut self) {
-        self.gc_bytes_max = None;
+        if self.gc_bytes_max.take().is_some() {
+            self.is_gc_idle = false;
+        }
     }
 
     /// Whether a segment is left alone only because its copy might not fit on the disk.
@@ -254,6 +264,7 @@ impl<R: DiskRead> RevisionLog<R> {
             let segment = self.segments.remove(at);
             self.discard(&segment);
         }
+        self.on_segments_changed();
     }
 
     fn discard(&mut self, segment: &Segment) {
@@ -359,7 +370,8 @@ impl<R: DiskRead> RevisionLog<R> {
                 run.slot += 1;
                 continue;
             }
-            let Some(record) = self.scan_record(segment, slot, &mut chunk, OnMiss::Prefetch)?
+            let Some(record) =
+                self.scan_record(segment, slot, i64::MAX, &mut chunk, OnMiss::Prefetch)?
             else {
                 break;
             };
@@ -456,5 +468,6 @@ impl<R: DiskRead> RevisionLog<R> {
             assert_eq!(source.uid, *uid, "{} is replaced, and was not copied", source.file);
             self.discard(&source);
         }
+        self.on_segments_changed();
     }
 }

@@ -1,10 +1,10 @@
 //! The open log: appends, reads, scans, and marking records dead.
 
 mod image;
+mod scan;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::hint::black_box;
-use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -15,11 +15,13 @@ use norn_words::Codec;
 use crate::disk::{DiskOp, DiskRead, FileName};
 use crate::gather::GatherBuffer;
 
+use self::scan::PausedScan;
+pub use self::scan::PinnedRevisions;
 use super::cache::{BLOCK_BYTES, BlockCache, CACHE_LINE_BYTES};
 use super::checkpoint::{IndexImages, LiveFileWrite, PendingCheckpoint};
 use super::gc::GcRun;
 use super::record::{self, RECORD_HEADER_BYTES, Slot};
-use super::segment::{ReadAhead, Segment, SegmentName};
+use super::segment::{SEGMENT_HEADER_BYTES, Segment, SegmentName};
 use super::{AppendId, Batch, OnMiss, RevLogError, RevLogOptions, Rows, Table, TableRecord};
 
 /// Records that [`RevisionLog::read_all`] prefetches at a time: about as many loads as a CPU keeps
@@ -47,6 +49,7 @@ pub struct RevisionLog<R> {
     /// Segments by number, without overlap. Revisions ascend through them. The last segment is
     /// active.
     pub(super) segments: Vec<Segment>,
+    totals: Totals,
     pub(super) tables: [Rows; Table::ALL.len()],
     pub(super) applied_index: u64,
     pub(super) term: u64,
@@ -54,6 +57,8 @@ pub struct RevisionLog<R> {
     pub(super) last: (i64, i64),
     /// Number of records marked dead since the log was created.
     pub(super) dead_count: u64,
+    /// That number at the newest checkpoint.
+    pub(super) checkpoint_dead_count: u64,
     pub(super) next_uid: u64,
     /// Emitted writes that are not known to have completed, oldest first.
     tail: VecDeque<PendingWrite>,
@@ -80,12 +85,48 @@ pub struct RevisionLog<R> {
     /// Whether the next batch begins a new segment.
     should_roll: bool,
     pub(super) is_gc_aggressive: bool,
+    /// Whether the collector has found nothing to do, and nothing has happened since that could
+    /// give it work. It spares each call a pass over the segments.
+    pub(super) is_gc_idle: bool,
     /// The most that a GC run may copy, after one did not fit on the disk.
     pub(super) gc_bytes_max: Option<u64>,
     /// The first corruption that a read has found.
     damage: OnceLock<RevLogError>,
     /// Whether a non-blocking read has missed the page cache since [`RevisionLog::clear_miss`].
     has_missed: AtomicBool,
+}
+
+/// Sums over all segments. Every write checks them against the quota.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Totals {
+    bytes: u64,
+    live_bytes: u64,
+    live_records: u64,
+    segments_to_rewrite: usize,
+}
+
+impl Totals {
+    fn of(segments: &[Segment]) -> Totals {
+        let mut totals = Totals::default();
+        for segment in segments {
+            totals.add(segment);
+        }
+        totals
+    }
+
+    fn add(&mut self, segment: &Segment) {
+        self.bytes += segment.bytes;
+        self.live_bytes += segment.live_bytes;
+        self.live_records += segment.live_records;
+        self.segments_to_rewrite += usize::from(segment.needs_rewrite);
+    }
+
+    fn subtract(&mut self, segment: &Segment) {
+        self.bytes -= segment.bytes;
+        self.live_bytes -= segment.live_bytes;
+        self.live_records -= segment.live_records;
+        self.segments_to_rewrite -= usize::from(segment.needs_rewrite);
+    }
 }
 
 /// The result of [`RevisionLog::try_read_all`].
@@ -110,19 +151,10 @@ struct PendingWrite {
     bytes: Bytes,
 }
 
-/// The chunk in which a scan has stopped. Its caller usually continues there in its next step.
-struct PausedScan {
-    /// The segment's uid, and the offset of the record.
-    at: (u64, u32),
-    chunk: ReadAhead,
-}
-
 /// Longer records are read straight from the file: they would push everything else out of the
 /// cache.
 const CACHED_RECORD_BYTES_MAX: Knob<usize> = Knob::new(64 << 10, 40..=400);
 
-/// Bytes that a scan reads at a time. Callers that scan in steps want about as much for each step.
-const SCAN_CHUNK_BYTES: Knob<usize> = Knob::new(256 << 10, 64..=1_000);
 /// Assumed length of a record, until a full segment has shown how many fit.
 const RECORD_BYTES_GUESS: Knob<u64> = Knob::new(256, 24..=64);
 
@@ -139,11 +171,13 @@ impl<R: DiskRead> RevisionLog<R> {
             opts,
             salt: 0,
             segments: Vec::new(),
+            totals: Totals::default(),
             tables: Table::ALL.map(Rows::new),
             applied_index: 0,
             term: 0,
             last: (0, -1),
             dead_count: 0,
+            checkpoint_dead_count: 0,
             next_uid: 0,
             tail: VecDeque::new(),
             tail_bytes: 0,
@@ -164,6 +198,7 @@ impl<R: DiskRead> RevisionLog<R> {
             tickets: 0,
             should_roll: false,
             is_gc_aggressive: false,
+            is_gc_idle: false,
             gc_bytes_max: None,
             damage: OnceLock::new(),
             has_missed: AtomicBool::new(false),
@@ -187,11 +222,13 @@ impl<R: DiskRead> RevisionLog<R> {
             let segment = self.new_segment(name, chain);
             ops.push(DiskOp::Create { file: segment.file.clone() });
             buffer.copied.put_slice(&name.header(chain));
+            self.totals.add(&segment);
             self.segments.push(segment);
         }
         let mut last = self.last;
         let active = self.segments.last_mut().expect("there is an active segment");
         assert_eq!(active.name.generation, 0, "a batch for the collected {}", active.file);
+        self.totals.subtract(active);
         // The header, if the segment is new, goes out in the same write.
         let offset = active.bytes - buffer.len() as u64;
         active.chain =
@@ -203,6 +240,7 @@ impl<R: DiskRead> RevisionLog<R> {
             });
         let (uid, file, len) = (active.uid, active.file.clone(), buffer.len());
         active.bytes = offset + len as u64;
+        self.totals.add(active);
         self.appended_bytes += len as u64;
         self.last = last;
         self.applied_index = batch.applied_index;
@@ -297,6 +335,7 @@ impl<R: DiskRead> RevisionLog<R> {
     /// Sets whether GC reclaims all the space that it can, not only where copying is cheap.
     pub fn set_aggressive_gc(&mut self, all: bool) {
         self.is_gc_aggressive = all;
+        self.is_gc_idle = false;
     }
 
     /// Number of records marked dead since the log was created.
@@ -304,21 +343,43 @@ impl<R: DiskRead> RevisionLog<R> {
         self.dead_count
     }
 
+    /// Number of records marked dead since the newest checkpoint. A restart would revive them.
+    pub fn dead_records_since_checkpoint(&self) -> u64 {
+        self.dead_count - self.checkpoint_dead_count
+    }
+
     /// Bytes of segments that belong to no live revision.
     pub fn dead_bytes(&self) -> u64 {
-        self.segments.iter().map(Segment::dead_bytes).sum()
+        let header_bytes = self.segments.len() as u64 * SEGMENT_HEADER_BYTES;
+
+        self.totals.bytes - self.totals.live_bytes - header_bytes
     }
 
     /// Number of live revisions.
     pub fn live_revisions(&self) -> u64 {
-        self.segments.iter().map(|segment| segment.live_records).sum()
+        self.totals.live_records
     }
 
     /// Bytes of all files.
     pub fn size_on_disk(&self) -> u64 {
         let collecting = self.gc_run.as_ref().map_or(0, |collecting| collecting.bytes());
-        let segments = self.segments.iter().map(|segment| segment.bytes).sum::<u64>();
-        segments + self.checkpoint_bytes + self.images.bytes + collecting
+
+        self.totals.bytes + self.checkpoint_bytes + self.images.bytes + collecting
+    }
+
+    /// Whether a segment that was given to [`RevisionLog::rewrite`] is still in use.
+    pub fn has_segment_to_rewrite(&self) -> bool {
+        self.totals.segments_to_rewrite > 0
+    }
+
+    /// Recomputes the totals after a change other than an append or a dead mark.
+    pub(super) fn on_segments_changed(&mut self) {
+        self.totals = Totals::of(&self.segments);
+        self.is_gc_idle = false;
+    }
+
+    pub(super) fn assert_totals(&self) {
+        assert_eq!(self.totals, Totals::of(&self.segments), "the totals of {}", self.dir);
     }
 
     /// Bytes that the last checkpoint wrote to its own file: mostly the tables.
@@ -329,7 +390,7 @@ impl<R: DiskRead> RevisionLog<R> {
     /// Bytes of live revisions and tables.
     pub fn size_in_use(&self) -> u64 {
         let tables = self.tables.iter().map(Rows::bytes).sum::<u64>();
-        tables + self.segments.iter().map(|segment| segment.live_bytes).sum::<u64>()
+        tables + self.totals.live_bytes
     }
 
     /// The value of a revision and whether it is a tombstone. `Ok(None)`: never written, or dead.
@@ -460,85 +521,6 @@ impl<R: DiskRead> RevisionLog<R> {
         }
     }
 
-    /// Visits live revisions with `from <= (main, sub)` and `main <= to_main`, in order, until
-    /// `visit` breaks. Bypasses the cache and reads large chunks. Values are slices of those
-    /// chunks, so copy any that you keep for long.
-    pub fn scan(
-        &self,
-        from: (i64, i64),
-        to_main: i64,
-        visit: &mut dyn FnMut(i64, i64, bool, &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), RevLogError> {
-        self.scan_values(from, to_main, visit, OnMiss::Block).map(drop)
-    }
-
-    /// Like [`RevisionLog::scan`], but stops at the first revision that is not in the page cache.
-    /// That one is returned, and prefetched.
-    pub fn try_scan(
-        &self,
-        from: (i64, i64),
-        to_main: i64,
-        visit: &mut dyn FnMut(i64, i64, bool, &Bytes) -> ControlFlow<()>,
-    ) -> Result<Option<(i64, i64)>, RevLogError> {
-        self.scan_values(from, to_main, visit, OnMiss::Prefetch)
-    }
-
-    /// Like [`RevisionLog::scan`], with the lengths of the values. It reads nothing.
-    pub fn scan_lengths(
-        &self,
-        from: (i64, i64),
-        to_main: i64,
-    ) -> impl Iterator<Item = (i64, i64, bool, usize)> {
-        self.live_slots(from, to_main).map(|(_, slot)| {
-            let (main, sub) = slot.revision();
-            (main, sub, slot.is_tombstone(), slot.value_len())
-        })
-    }
-
-    fn live_slots(
-        &self,
-        from: (i64, i64),
-        to_main: i64,
-    ) -> impl Iterator<Item = (&Segment, &Slot)> {
-        let begins_before = |low: (i64, i64)| low < from;
-        let first = self.segments.partition_point(|segment| begins_before(segment.low));
-        let slots = self.segments[first.saturating_sub(1)..].iter().flat_map(move |segment| {
-            let at = segment.slots.partition_point(|slot| slot.revision() < from);
-            segment.slots[at..].iter().map(move |slot| (segment, slot))
-        });
-        let slots = slots.take_while(move |(_, slot)| slot.revision().0 <= to_main);
-        slots.filter(|(_, slot)| !slot.is_dead())
-    }
-
-    fn scan_values(
-        &self,
-        from: (i64, i64),
-        to_main: i64,
-        visit: &mut dyn FnMut(i64, i64, bool, &Bytes) -> ControlFlow<()>,
-        on_miss: OnMiss,
-    ) -> Result<Option<(i64, i64)>, RevLogError> {
-        let paused_scan = || self.paused_scan.lock().unwrap_or_else(PoisonError::into_inner);
-        let (mut uid, mut chunk) = (None, ReadAhead::default());
-        for (segment, slot) in self.live_slots(from, to_main) {
-            let at = (segment.uid, slot.offset);
-            if uid.replace(segment.uid) != Some(segment.uid) {
-                // Any other scan reads the file again, so that it notices new damage.
-                let resumed = paused_scan().take().filter(|paused| paused.at == at);
-                chunk = resumed.map(|paused| paused.chunk).unwrap_or_default();
-            }
-            let (main, sub) = slot.revision();
-            let Some(record) = self.scan_record(segment, slot, &mut chunk, on_miss)? else {
-                return Ok(Some((main, sub)));
-            };
-            let value = self.verify_record(segment, slot, &record)?;
-            if visit(main, sub, slot.is_tombstone(), &value).is_break() {
-                *paused_scan() = Some(PausedScan { at, chunk });
-                break;
-            }
-        }
-        Ok(None)
-    }
-
     /// Marks a revision that a compaction made unreachable. Returns `false` if it was not there.
     ///
     /// The mark is not durable by itself: a crash before the next checkpoint revives the revision,
@@ -547,7 +529,12 @@ impl<R: DiskRead> RevisionLog<R> {
     /// checkpoint until the compaction is fully marked.
     pub fn mark_dead(&mut self, main: i64, sub: i64) -> bool {
         let at = self.segments.partition_point(|segment| segment.low < (main, sub));
-        let died = at > 0 && self.segments[at - 1].mark_dead((main, sub));
+        let Some(segment) = self.segments[..at].last_mut() else { return false };
+
+        self.totals.subtract(segment);
+        let died = segment.mark_dead((main, sub));
+        self.totals.add(segment);
+
         self.dead_count += u64::from(died);
         died
     }
@@ -748,38 +735,5 @@ impl<R: DiskRead> RevisionLog<R> {
         let record = [&write.bytes[start..], &self.tail[at].bytes].concat();
         assert_eq!(record.len(), len, "{}: the record at byte {offset}", segment.file);
         record.into()
-    }
-
-    /// The whole record, unchecked, read through a window that moves forward. `None`: it is
-    /// being prefetched.
-    pub(super) fn scan_record(
-        &self,
-        segment: &Segment,
-        slot: &Slot,
-        chunk: &mut ReadAhead,
-        on_miss: OnMiss,
-    ) -> Result<Option<Bytes>, RevLogError> {
-        let (offset, len) = (u64::from(slot.offset), slot.record_len());
-        if offset >= segment.written {
-            return Ok(Some(self.read_from_tail(segment, offset, len)));
-        }
-        let ends = chunk.offset + chunk.bytes.len() as u64;
-        if offset < chunk.offset || offset + len as u64 > ends {
-            let available = usize::try_from(segment.written - offset).unwrap_or(usize::MAX);
-            let bytes = SCAN_CHUNK_BYTES.get().max(len).min(available);
-            // The disk may reuse its memory.
-            chunk.bytes = Bytes::new();
-            let Some(bytes) = self.read_exact(segment, offset, bytes, on_miss)? else {
-                return Ok(None);
-            };
-            (chunk.offset, chunk.bytes) = (offset, bytes);
-        }
-        let start = (offset - chunk.offset) as usize;
-        chunk.bytes.get(start..start + len).ok_or_else(|| RevLogError::Corrupt {
-            file: segment.file.clone(),
-            offset,
-            what: "a record reaches beyond what was written",
-        })?;
-        Ok(Some(chunk.bytes.slice(start..start + len)))
     }
 }

@@ -101,8 +101,9 @@
 //! 4. A collected segment has the same live records as the ones that it replaces, so a crash may
 //!    leave the old ones, the new one or both: the highest generation wins. It is renamed into
 //!    place after it and its `.live` file (version 0) are synced.
-//! 5. An index image is used only if the log reaches its revision and the checkpoint has the same
-//!    dead-record count.
+//! 5. An index image is used only if the log reaches its revision. If the checkpoint has the same
+//!    dead-record count, the image is exact. If it has a higher one, the image also has revisions
+//!    that have died since, which its reader must drop. With a lower one, the image is discarded.
 //!
 //! The log is deterministic: the same calls emit the same operations.
 
@@ -125,7 +126,7 @@ use bytes::Bytes;
 use crate::disk::{DiskError, FileName};
 
 pub use checkpoint::IndexWriter;
-pub use log::{ReadOutcome, RevisionLog};
+pub use log::{PinnedRevisions, ReadOutcome, RevisionLog};
 pub use record::VALUE_BYTES_MAX;
 pub use recover::{InspectedLog, is_own_file};
 pub use rows::Rows;

@@ -28,6 +28,7 @@ pub struct InspectedLog<R> {
     /// Bytes after the checkpoint. They may be in the page cache only.
     unsynced: Vec<(FileName, Range<u64>)>,
     damaged_images: Vec<FileName>,
+    outdated_image: Option<(i64, Bytes)>,
 }
 
 impl<R: DiskRead> InspectedLog<R> {
@@ -64,8 +65,11 @@ impl<R: DiskRead> InspectedLog<R> {
             cut,
             ..Recovered::default()
         };
+        log.on_segments_changed();
+
         let damaged_images = log.load_image(disk, &names, manifest.dead_count, &mut recovered)?;
-        Ok(Some(InspectedLog { log, recovered, names, unsynced, damaged_images }))
+        let outdated_image = recovered.index_image.take_if(|_| log.index_bytes().is_none());
+        Ok(Some(InspectedLog { log, recovered, names, unsynced, damaged_images, outdated_image }))
     }
 
     /// The log, for reads.
@@ -76,6 +80,13 @@ impl<R: DiskRead> InspectedLog<R> {
     /// What recovery found.
     pub fn recovered(&self) -> &Recovered {
         &self.recovered
+    }
+
+    /// The newest index image, if records have died since it was written. It is like
+    /// [`Recovered::index_image`], except that the caller must drop the revisions which
+    /// [`RevisionLog::value_bytes`] does not find.
+    pub fn outdated_index_image(&self) -> Option<&(i64, Bytes)> {
+        self.outdated_image.as_ref()
     }
 
     /// Whether batches follow the checkpoint.
@@ -212,6 +223,7 @@ impl<R: DiskRead> RevisionLog<R> {
         let file = segment.file.clone();
         self.dirty.insert(segment.uid);
         self.segments.push(segment);
+        self.on_segments_changed();
         ops.push(DiskOp::Create { file: file.clone() });
         ops.push(DiskOp::Write { file, offset: 0, data: first.header(chain) });
         ops.push(DiskOp::SyncDir { dir: self.dir.parent() });
@@ -315,6 +327,7 @@ impl<R: DiskRead> RevisionLog<R> {
             self.change_table(change);
         }
         self.dead_count = manifest.dead_count;
+        self.checkpoint_dead_count = manifest.dead_count;
         self.durable_index = manifest.applied_index;
         self.durable_segment = manifest.segment;
         self.applied_index = manifest.applied_index;
@@ -418,13 +431,15 @@ impl<R: DiskRead> RevisionLog<R> {
                 }
             };
             let bytes = (body.len() + sealed::HEADER_BYTES) as u64;
-            if body.len() >= 16
-                && body.get_i64_le() == main
-                && body.get_u64_le() == checkpoint::salted(deaths, self.salt)
-            {
+            if body.len() < 16 || body.get_i64_le() != main {
+                continue;
+            }
+
+            let image_deaths = checkpoint::salted(body.get_u64_le(), self.salt);
+            if image_deaths <= deaths {
                 self.images.files.push(file);
                 self.images.bytes = bytes;
-                self.images.dead_count = Some(deaths);
+                self.images.dead_count = Some(image_deaths);
                 recovered.index_image = Some((main, body));
                 break;
             }

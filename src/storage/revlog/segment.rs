@@ -219,6 +219,13 @@ impl Segment {
         self.interpolate(revision).map_or(0, |(guess, _)| self.slots[guess].offset)
     }
 
+    /// An offset before which all records up to this main revision end.
+    pub(super) fn end_of(&self, main: i64) -> u64 {
+        let later = self.slots.partition_point(|slot| slot.revision().0 <= main);
+
+        self.slots.get(later).map_or(self.bytes, |slot| slot.offset.into())
+    }
+
     /// Bytes that are neither live revisions nor the header of the file: dead revisions, and
     /// everything else in batches.
     pub(super) fn dead_bytes(&self) -> u64 {

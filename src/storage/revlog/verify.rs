@@ -76,11 +76,7 @@ impl<R: DiskRead> RevisionLog<R> {
                 segment.dead_count_saved = u64::MAX;
             }
         }
-    }
-
-    /// Whether a segment that was given to [`RevisionLog::rewrite`] is still in use.
-    pub fn has_segment_to_rewrite(&self) -> bool {
-        self.segments.iter().any(|segment| segment.needs_rewrite)
+        self.on_segments_changed();
     }
 }
 

@@ -681,6 +681,14 @@ impl Wal {
         self.segments.len()
     }
 
+    pub(super) fn segments(&self) -> &[SegmentName] {
+        &self.segments
+    }
+
+    pub(super) fn dir(&self) -> &FileName {
+        &self.dir
+    }
+
     fn assert_tail_held(&self) {
         let (released, all) = (self.released, self.segments.len());
         assert!(released < all, "{released} of {all} segments are released");

@@ -46,6 +46,7 @@
 //!    records after it reveal the difference (`hole.rs`), and so does a [`WalMark`] kept outside
 //!    the WAL.
 
+mod cursor;
 mod frame;
 mod hole;
 mod inspect;
@@ -61,6 +62,7 @@ use bytes::Bytes;
 use crate::REMEDY;
 use crate::disk::{DiskError, FileName};
 
+pub use cursor::{WalCursor, WalRead};
 pub use frame::RecordKind;
 pub use inspect::InspectedWal;
 pub use log::Wal;

@@ -171,6 +171,41 @@ async fn member_that_has_run_since_its_restore_refuses_the_old_wal() {
     }
 }
 
+#[tokio::test]
+async fn restore_keeps_no_second_copy() {
+    let (mut server, backup) = stopped_server().await;
+    fs::remove_dir_all(server.data_dir()).unwrap();
+    restore_member(&server, &backup, None, 1, DEFAULT_TOKEN);
+
+    server.launch();
+    server.wait_ready();
+
+    for entry in fs::read_dir(server.data_dir().join("member/snap")).unwrap() {
+        let entry = entry.unwrap();
+        assert!(entry.metadata().unwrap().len() < 4_096, "{entry:?} is a database");
+    }
+}
+
+/// All restores have the same index, so the store seems to be the import of any such database.
+#[tokio::test]
+async fn database_that_was_not_imported_is_not_deleted() {
+    let (mut server, backup) = stopped_server().await;
+    let database = server.data_dir().join("member/snap/db");
+    fs::remove_dir_all(server.data_dir()).unwrap();
+    restore_member(&server, &backup, None, 3, DEFAULT_TOKEN);
+    let copy = fs::read(&database).unwrap();
+
+    for _ in 0..2 {
+        fs::write(&database, &copy).unwrap();
+        server.launch();
+        server.wait_log("key index is ready");
+        server.kill();
+    }
+
+    let kept = fs::read(database.with_file_name("old-etcd-db-at-entry-3")).unwrap();
+    assert!(kept == copy);
+}
+
 /// An operator's attempt to repair a store. The WAL would be replayed on the restored keys.
 #[tokio::test]
 async fn restored_database_does_not_replace_a_corrupt_store() {

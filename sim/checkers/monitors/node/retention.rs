@@ -16,8 +16,6 @@ const CHECKPOINT_MS_MAX: u64 = 2_000;
 #[derive(Default)]
 pub(super) struct Monitor {
     compacted: Option<u64>,
-    /// Whether it may be retaining its log for the receiver of a snapshot.
-    has_exported: bool,
     checkpoint: u64,
     /// The last turn in which no checkpoint was due, or the disk was busy.
     excused: Moment,
@@ -26,11 +24,6 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    /// A small export in parts begins and ends within one turn.
-    pub(super) fn on_sending(&mut self) {
-        self.has_exported = true;
-    }
-
     pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
         self.check_log(turn)?;
         self.check_checkpoints(turn)?;
@@ -44,8 +37,7 @@ impl Monitor {
         let kept = node.applied().saturating_sub(compacted);
         // A small limit on the bytes replaces both bounds on the count.
         let is_limited = config.limits.log_bytes < Limits::default().log_bytes;
-        self.has_exported |= node.export_count() > 0;
-        let may_retain = self.has_exported || node.is_installing_snapshot() || node.is_rewriting();
+        let may_retain = node.is_installing_snapshot() || node.is_rewriting();
         let most = config.catch_up_entries + config.memory_entries;
         // The first entry goes early if an older server may join.
         let has_enough =

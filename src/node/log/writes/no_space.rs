@@ -32,13 +32,42 @@ impl Log {
     /// spare segment and those which only `--max-wals` keeps. Unless the space is for an optional
     /// copy, it also gets the tail's preallocation. Returns false if there is nothing to give.
     pub(crate) fn release_wal_space(&mut self, turn: &mut Turn, is_for_copy: bool) -> bool {
-        let WriteQueues { bulk: Some(failed), next_bulk, install: None, .. } = &mut self.work
-        else {
+        let Some(has_files) = self.purge_before_retry(turn, turn.config.wals_max.min(1)) else {
             return false;
         };
-        if failed.retry_at.is_none() {
-            return false;
+
+        let mut ops = Vec::new();
+        if self.work.log.is_none() && !is_for_copy {
+            self.wal.shrink_tail(&mut ops);
         }
+        if ops.is_empty() {
+            return has_files;
+        }
+        self.start_unsynced_write(turn, ops, None);
+        true
+    }
+
+    /// Frees the segments beyond `--max-wals`, which were retained for members that lag. Returns
+    /// false if there are none.
+    pub(crate) fn release_retained_segments(&mut self, turn: &Turn) -> bool {
+        let wals_max = turn.config.wals_max;
+        let before = self.wal.segment_count();
+        if (1..before).contains(&wals_max) {
+            self.purge_before_retry(turn, wals_max);
+        }
+
+        self.wal.segment_count() < before
+    }
+
+    /// Makes the failed bulk batch first remove the spare segment, and all but `kept` others.
+    /// Returns whether it removes any file, or `None` if no batch waits for its retry.
+    fn purge_before_retry(&mut self, turn: &Turn, kept: usize) -> Option<bool> {
+        let WriteQueues { bulk: Some(failed), next_bulk, install: None, .. } = &mut self.work
+        else {
+            return None;
+        };
+        failed.retry_at?;
+
         // Earlier purges go first, or a crash could leave a gap between the segments.
         let dir = &turn.config.wal_dir;
         let is_of_wal = |op: &mut DiskOp| match op {
@@ -48,18 +77,11 @@ impl Log {
         };
         let mut ops: Vec<DiskOp> = failed.batch.ops.extract_if(.., is_of_wal).collect();
         ops.extend(next_bulk.ops.extract_if(.., is_of_wal));
-        self.wal.purge(turn.config.wals_max.min(1), &mut ops);
+        self.wal.purge(kept, &mut ops);
         ops.extend(self.wal.discard_spare().into_iter().map(|file| DiskOp::Remove { file }));
         let has_files = ops.iter().any(|op| matches!(op, DiskOp::Remove { .. }));
-        failed.batch.ops.splice(..0, ops.drain(..));
-        if self.work.log.is_none() && !is_for_copy {
-            self.wal.shrink_tail(&mut ops);
-        }
-        if ops.is_empty() {
-            return has_files;
-        }
-        self.start_unsynced_write(turn, ops, None);
-        true
+        failed.batch.ops.splice(..0, ops);
+        Some(has_files)
     }
 
     pub(super) fn retry_writes(&mut self, turn: &mut Turn) {

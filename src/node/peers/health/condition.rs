@@ -35,6 +35,8 @@ pub(crate) struct Report {
     pub(super) is_solicited: bool,
     /// Whether it is receiving or writing entries, which delays its acknowledgement.
     pub(crate) is_busy: bool,
+    /// Whether it is installing a snapshot, and so cannot apply the entries that it receives.
+    pub(crate) is_installing: bool,
 }
 
 /// The condition is the lowest byte, and these flags follow it.
@@ -43,6 +45,7 @@ const OUT_OF_SPACE: u64 = 1 << 9;
 const SLOW_WRITES: u64 = 1 << 10;
 const SOLICITED: u64 = 1 << 11;
 const LOW_ON_SPACE: u64 = 1 << 12;
+const INSTALLING: u64 = 1 << 13;
 
 impl Report {
     pub(crate) fn read(message: &Message) -> Option<Report> {
@@ -55,6 +58,7 @@ impl Report {
             is_low_on_space: message.reject_hint.0 & LOW_ON_SPACE != 0,
             has_slow_writes: message.reject_hint.0 & SLOW_WRITES != 0,
             is_solicited: message.reject_hint.0 & SOLICITED != 0,
+            is_installing: message.reject_hint.0 & INSTALLING != 0,
             is_busy: message.index != Index::ZERO,
         })
     }
@@ -65,7 +69,8 @@ impl Report {
             | flag(self.is_out_of_space, OUT_OF_SPACE)
             | flag(self.is_low_on_space, LOW_ON_SPACE)
             | flag(self.has_slow_writes, SLOW_WRITES)
-            | flag(self.is_solicited, SOLICITED);
+            | flag(self.is_solicited, SOLICITED)
+            | flag(self.is_installing, INSTALLING);
         response.reject_hint =
             Index(self.condition.map_or(0, |condition| condition as u64) | flags);
         response.index = Index(self.is_busy.into());

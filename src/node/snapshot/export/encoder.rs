@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use norn_knobs::Knob;
-use norn_mvcc::{Revision, Values};
+use norn_mvcc::Revision;
 use norn_raft::ConfState;
 use norn_storage::bbolt::{BoltError, BoltLayout, BoltWriter, PageSink};
-use norn_storage::revlog::{Rows, Table};
+use norn_storage::revlog::{PinnedRevisions, Rows, Table};
 
 use crate::Reader;
 use crate::auth::FIRST_REVISION;
@@ -62,7 +62,7 @@ pub(super) struct Encoder<O> {
     leases: Option<Rows>,
     next_lease: Bytes,
     next: Revision,
-    to_main: i64,
+    revisions: PinnedRevisions,
 }
 
 impl<O: Output> Encoder<O> {
@@ -75,7 +75,7 @@ impl<O: Output> Encoder<O> {
             leases: Some(state.backend.log.table(Table::Lease).clone()),
             next_lease: Bytes::new(),
             next: Revision::default(),
-            to_main: state.store.current(),
+            revisions: state.backend.log.pin(),
         })
     }
 
@@ -119,7 +119,8 @@ impl Encoder<BoltLayout> {
         if self.step_leases()? {
             return Ok(false);
         }
-        let mut records = backend.log.scan_lengths((self.next.main, self.next.sub), self.to_main);
+        let from = (self.next.main, self.next.sub);
+        let mut records = backend.log.scan_pinned_lengths(&self.revisions, from);
         let count = LAYOUT_STEP_FACTOR * STEP_RECORDS.get();
         for (main, sub, tombstone, value_bytes) in records.by_ref().take(count) {
             let (key, len) = Revision::new(main, sub).to_bytes(tombstone);
@@ -190,8 +191,10 @@ impl Encoder<Pages> {
         records_max: usize,
     ) -> Result<(), EncodeError> {
         let (mut count, mut bytes, mut written, mut next) = (0, 0, Ok(()), None);
-        let blocked_at = backend
-            .try_scan(self.next, self.to_main, &mut |revision, tombstone, record| {
+        let from = (self.next.main, self.next.sub);
+        let blocked_at = (backend.log)
+            .try_scan_pinned(&self.revisions, from, &mut |main, sub, tombstone, record| {
+                let revision = Revision::new(main, sub);
                 if count == records_max || bytes >= STEP_BYTES.get() {
                     next = Some(revision);
                     return ControlFlow::Break(());
@@ -201,8 +204,10 @@ impl Encoder<Pages> {
                 written = self.output.put(&key[..len], record);
                 if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })
-            .map_err(EncodeError::Read)?;
+            .map_err(|error| EncodeError::Read(BackendError::Log(error)))?;
         written?;
+
+        let blocked_at = blocked_at.map(|(main, sub)| Revision::new(main, sub));
         let Some(next) = next.or(blocked_at) else {
             self.output.writer.take().map(BoltWriter::finish).transpose()?;
             return Ok(());

@@ -58,6 +58,9 @@ pub(super) struct ExportJob {
     pub(super) is_urgent: bool,
     /// When it began, plus the time for which it has waited for its reader.
     pub(super) began: Time,
+    /// The store's dead records and bytes when it began.
+    dead_records_at_start: u64,
+    dead_bytes_at_start: u64,
     pub(super) file: FileName,
     pub(super) stage: Stage,
     pages: Encoder<Pages>,
@@ -82,12 +85,25 @@ impl ExportJob {
             is_urgent: request.is_urgent,
             request: Some(request),
             began: turn.now,
+            dead_records_at_start: state.backend.log.dead_record_count(),
+            dead_bytes_at_start: state.backend.log.dead_bytes(),
             file,
             stage,
             pages: Encoder::begin(state)?,
             unwritten_ends: VecDeque::new(),
             has_lacked_space: false,
         })
+    }
+
+    /// About the bytes that compactions have freed since it began.
+    pub(super) fn freed_bytes<R: Reader>(&self, state: &State<R>) -> u64 {
+        let log = &state.backend.log;
+        // The headers of batches count as dead bytes too.
+        if log.dead_record_count() == self.dead_records_at_start {
+            return 0;
+        }
+
+        log.dead_bytes().saturating_sub(self.dead_bytes_at_start)
     }
 
     /// Whether all pages are encoded.

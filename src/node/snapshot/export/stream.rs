@@ -1,7 +1,7 @@
 //! An export that goes to its reader in parts, without a file.
 //!
-//! It runs at its reader's pace, and meanwhile no other export and no compaction can run. So once
-//! one of those has waited, the rest is written to the file after all.
+//! It runs at its reader's pace, and meanwhile no other export and no garbage collection can run.
+//! If one of those cannot wait, the rest is written to the file after all.
 
 use bytes::Bytes;
 use norn_knobs::Knob;
@@ -12,7 +12,7 @@ use crate::input::ExportPart;
 
 /// Parts that the host has not read. With two, the next is encoded while it sends one.
 const PARTS_IN_FLIGHT_MAX: usize = 2;
-/// How long a stream may delay other work. `etcdctl` waits 5 s for a physical compaction.
+/// How long a stream may delay other work. `etcdctl` waits 5 s for a defragmentation.
 const DELAY_MS_MAX: Knob<u64> = Knob::new(1_000, 10..=500);
 /// How long its reader may stall, or delay urgent work, while the rest does not fit on the disk. A
 /// link of 200 kbit/s carries a part in half of that time.

@@ -64,6 +64,45 @@ fn compact(world: &mut TestCluster, id: u64) {
         .unwrap();
 }
 
+fn start_defragment(world: &mut TestCluster, id: u64) {
+    compact(world, id);
+    world.start_call(id, Method::Defragment, &pb::DefragmentRequest {});
+}
+
+#[test]
+fn compaction_neither_waits_for_an_export_nor_changes_it() {
+    let (mut world, id, database) = member();
+    let file = export(&mut world, id, EXPORT_IN_PARTS);
+    let (_, in_use) = world.node(id).db_bytes();
+
+    compact(&mut world, id);
+    world.run(100);
+    assert!(!world.node(id).store().is_compacting());
+    assert!(world.node(id).db_bytes().1 < in_use / 4 * 3);
+
+    world.run(60_000);
+    assert_eq!(world.disks[&id].len(&file), Ok(None));
+    assert!(read(&mut world, id, &file) == Ok((database.to_vec(), false)));
+}
+
+/// The first compaction makes a collection overdue, which has to wait for the export.
+#[test]
+fn second_compaction_does_not_wait_for_a_collection_behind_an_export() {
+    let (mut world, id, _) = crate::failover::cluster(1, |config| config.quota_bytes = 20_000_000);
+    let write = |world: &mut TestCluster, keys: usize| {
+        (0..keys).for_each(|key| _ = world.put(id, &key.to_string(), &"v".repeat(100_000)));
+    };
+    write(&mut world, 100);
+    export(&mut world, id, EXPORT_IN_PARTS);
+
+    for keys in [60, 1] {
+        write(&mut world, keys);
+        compact(&mut world, id);
+        world.run(3_000);
+        assert!(!world.node(id).store().is_compacting());
+    }
+}
+
 #[test]
 fn parts_have_the_bytes_of_the_file_at_the_pace_of_their_reader() {
     let (mut world, id, database) = member();
@@ -89,7 +128,7 @@ fn parts_need_no_disk_space() {
 #[test]
 fn stalled_reader_gets_the_rest_from_a_file_once_others_wait() {
     let waiters: [fn(&mut TestCluster, u64); 2] =
-        [compact, |world, id| _ = export(world, id, Bytes::new())];
+        [start_defragment, |world, id| _ = export(world, id, Bytes::new())];
     for wait in waiters {
         let (mut world, id, database) = member();
         let file = export(&mut world, id, EXPORT_IN_PARTS);
@@ -108,14 +147,14 @@ fn stalled_reader_fails_if_others_wait_and_the_rest_does_not_fit() {
     let (mut world, id, _) = member();
     world.input(id, NodeInput::FreeSpace { bytes: 100 << 20 });
     let file = export(&mut world, id, EXPORT_IN_PARTS);
-    compact(&mut world, id);
+    start_defragment(&mut world, id);
     world.run(25_000);
     assert!(!world.node(id).store().is_compacting());
     assert!(read(&mut world, id, &file).unwrap_err().to_string().contains("request it again"));
 }
 
 #[test]
-fn slow_reader_without_space_for_the_rest_fails_only_if_writes_need_the_compaction() {
+fn slow_reader_without_space_for_the_rest_fails_only_if_writes_need_the_space() {
     for has_alarm in [false, true] {
         let (mut world, id, _) = member();
         world.input(id, NodeInput::FreeSpace { bytes: 100 << 20 });
@@ -132,7 +171,7 @@ fn slow_reader_without_space_for_the_rest_fails_only_if_writes_need_the_compacti
             world.run(12_000);
             world.input(id, NodeInput::ExportRead { file: file.clone() });
         }
-        assert_eq!(world.node(id).store().is_compacting(), !has_alarm);
+        assert_eq!(world.node(id).export_count(), usize::from(!has_alarm));
     }
 }
 

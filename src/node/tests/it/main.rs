@@ -2,13 +2,16 @@
 
 mod acks;
 mod auth;
+mod catch_up;
 mod cluster;
 mod export_parts;
 mod export_pauses;
 mod failover;
 mod health;
 mod identity;
+mod key_limits;
 mod large_responses;
+mod large_store;
 mod limits;
 mod log_id;
 mod old_contract;

@@ -261,6 +261,7 @@ fn wal_is_kept_until_a_rebuilt_store_has_a_checkpoint() {
     damage_checkpoint(&world, id);
     let config = world.configs.get_mut(&id).unwrap();
     (config.snapshot_count, config.wals_max) = (10_000, 1);
+    config.image_debt_bytes = 1 << 30;
     let oldest = files(&world.disks[&id], "member/wal").into_iter().min().unwrap();
     // The second start finds the rebuilt store in the page cache.
     for _ in 0..2 {

@@ -148,7 +148,8 @@ fn member_catches_up_despite_writes_during_snapshot_export() {
         most = kept(&world).max(most);
     }
     assert_eq!(world.node(lagging).applied(), world.node(leader).applied());
-    assert!(most > 2 * LOG_BYTES && kept(&world) <= LOG_BYTES, "{most}, then {}", kept(&world));
+    assert_eq!(world.snapshot_count, 1);
+    assert!(most <= LOG_BYTES, "{most} bytes were in memory");
 }
 
 #[test]

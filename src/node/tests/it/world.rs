@@ -29,6 +29,11 @@ pub struct TestCluster {
     /// Members that cannot store a snapshot, and the number of transfers that have failed.
     pub refuses_snapshots: BTreeSet<u64>,
     pub failed_snapshots: usize,
+    /// Whether transfers last until [`TestCluster::finish_transfers`], and those that wait for it.
+    pub delays_snapshots: bool,
+    delayed_snapshots: Vec<(u64, Message, FileName)>,
+    /// Number of transfers that have begun.
+    pub snapshot_count: usize,
     /// Whether the next database is removed before its member learns that it was received.
     pub loses_next_database: bool,
     /// Credentials of the next calls and watch streams.
@@ -115,6 +120,9 @@ impl TestCluster {
             refuses_snapshots: BTreeSet::new(),
             loses_next_database: false,
             failed_snapshots: 0,
+            delays_snapshots: false,
+            delayed_snapshots: Vec::new(),
+            snapshot_count: 0,
             credentials: Credentials::None,
             network: VecDeque::new(),
             next_call_id: 0,
@@ -185,7 +193,20 @@ impl TestCluster {
             })
             .collect();
         for (message, file) in snapshots {
-            self.transfer_snapshot(id, message, file);
+            self.snapshot_count += 1;
+            if self.delays_snapshots {
+                self.delayed_snapshots.push((id, message, file));
+            } else {
+                self.transfer_snapshot(id, message, file);
+            }
+        }
+    }
+
+    pub fn finish_transfers(&mut self) {
+        self.delays_snapshots = false;
+
+        for (from, message, file) in std::mem::take(&mut self.delayed_snapshots) {
+            self.transfer_snapshot(from, message, file);
         }
     }
 
@@ -261,6 +282,16 @@ impl TestCluster {
             self.run(10);
         }
         panic!("a minute passed without: {what}");
+    }
+
+    /// The fields of each line with this text that a member has logged since its start.
+    pub fn logged(&self, id: u64, text: &str) -> Vec<BTreeMap<&'static str, String>> {
+        let lines = self.nodes[&id].outputs.events.iter().filter_map(|event| match event {
+            NodeEvent::Log { text: logged, fields, .. } if logged.starts_with(text) => Some(fields),
+            _ => None,
+        });
+
+        lines.map(|fields| fields.iter().cloned().collect()).collect()
     }
 
     pub fn leader(&self) -> Option<u64> {

@@ -18,11 +18,13 @@ impl<R: DiskRead> RevisionLog<R> {
             opts,
             salt,
             segments,
+            totals: _,
             tables,
             applied_index,
             term,
             last,
             dead_count: deaths,
+            checkpoint_dead_count,
             next_uid,
             tail,
             tail_bytes,
@@ -43,6 +45,7 @@ impl<R: DiskRead> RevisionLog<R> {
             tickets,
             should_roll: is_cut,
             is_gc_aggressive: collects_all,
+            is_gc_idle: _,
             gc_bytes_max,
             damage: _,
             has_missed: _,
@@ -58,7 +61,7 @@ impl<R: DiskRead> RevisionLog<R> {
             image.push_deferred(rows.clone());
         }
         image.push(&(*applied_index, *term, *last));
-        image.push(&(*deaths, *next_uid));
+        image.push(&(*deaths, *checkpoint_dead_count, *next_uid));
         image.push(tail);
         image.push(&(*tail_bytes, *appends, *appended_bytes));
         image.push(dirty);
@@ -88,7 +91,7 @@ impl<R: DiskRead> RevisionLog<R> {
             *rows = Codec::take(from)?;
         }
         (log.applied_index, log.term, log.last) = Codec::take(from)?;
-        (log.dead_count, log.next_uid) = Codec::take(from)?;
+        (log.dead_count, log.checkpoint_dead_count, log.next_uid) = Codec::take(from)?;
         log.tail = Codec::take(from)?;
         (log.tail_bytes, log.appends, log.appended_bytes) = Codec::take(from)?;
         log.dirty = Codec::take(from)?;
@@ -100,6 +103,7 @@ impl<R: DiskRead> RevisionLog<R> {
         log.garbage = Codec::take(from)?;
         (log.tickets, log.should_roll, log.is_gc_aggressive) = Codec::take(from)?;
         log.gc_bytes_max = Codec::take(from)?;
+        log.on_segments_changed();
         Ok(log)
     }
 }

@@ -1,0 +1,133 @@
+//! A limit on the number of keys under each prefix of a pattern, and its text form.
+
+use std::fmt;
+use std::str::FromStr;
+
+/// A limit such as `/registry/*/=100000`: each prefix that matches the pattern may have that many
+/// keys. A `*` stands for one or more bytes up to the next `/`, which must follow it.
+#[derive(Clone, Debug, PartialEq, Eq, norn_words::Codec)]
+pub struct KeyLimit {
+    pattern: String,
+    keys_max: u64,
+}
+
+/// Why a text is not a [`KeyLimit`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ParseKeyLimitError {
+    /// It lacks the pattern or the `=`.
+    Malformed,
+    /// The limit is not a whole number.
+    NotACount,
+    /// A `*` is not followed by `/`.
+    OpenWildcard,
+    /// It looks like several limits, with a semicolon or a space between them.
+    WrongSeparator,
+}
+
+impl KeyLimit {
+    pub(crate) fn keys_max(&self) -> u64 {
+        self.keys_max
+    }
+
+    /// The prefix of `key` that matches the pattern, if there is one.
+    pub(crate) fn prefix_of<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
+        let mut literals = self.pattern.split('*').map(str::as_bytes);
+        let mut rest = key.strip_prefix(literals.next()?)?;
+
+        for literal in literals {
+            let wildcard_len = rest.iter().position(|byte| *byte == b'/').filter(|len| *len > 0)?;
+            rest = rest[wildcard_len..].strip_prefix(literal)?;
+        }
+
+        Some(&key[..key.len() - rest.len()])
+    }
+}
+
+impl FromStr for KeyLimit {
+    type Err = ParseKeyLimitError;
+
+    fn from_str(text: &str) -> Result<KeyLimit, ParseKeyLimitError> {
+        let (pattern, count) = text.rsplit_once('=').ok_or(ParseKeyLimitError::Malformed)?;
+        let pattern = pattern.trim();
+        if pattern.is_empty() {
+            return Err(ParseKeyLimitError::Malformed);
+        }
+        if pattern.split('=').skip(1).any(begins_with_whole_count) {
+            return Err(ParseKeyLimitError::WrongSeparator);
+        }
+        if !pattern.split('*').skip(1).all(|literal| literal.starts_with('/')) {
+            return Err(ParseKeyLimitError::OpenWildcard);
+        }
+
+        let keys_max = count.trim().parse().map_err(|_| ParseKeyLimitError::NotACount)?;
+        Ok(KeyLimit { pattern: pattern.to_owned(), keys_max })
+    }
+}
+
+/// Whether a text begins with a number that a semicolon or a space ends.
+fn begins_with_whole_count(text: &str) -> bool {
+    let first_word = text.trim_start().split_once(|c: char| c == ';' || c.is_whitespace());
+
+    first_word.is_some_and(|(word, _)| word.parse::<u64>().is_ok())
+}
+
+impl fmt::Display for ParseKeyLimitError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            ParseKeyLimitError::Malformed => {
+                "each limit must be PATTERN=COUNT, such as /registry/*/=100000"
+            }
+            ParseKeyLimitError::NotACount => {
+                "the count must be a whole number without a unit or separators, such as 100000"
+            }
+            ParseKeyLimitError::WrongSeparator => "separate the limits with commas",
+            ParseKeyLimitError::OpenWildcard => {
+                "each * must be followed by /, as in /registry/*/=100000"
+            }
+        })
+    }
+}
+
+impl std::error::Error for ParseKeyLimitError {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wildcard_matches_one_segment() {
+        for (pattern, key, prefix) in [
+            ("/registry/*/", "/registry/pods/default/a", Some("/registry/pods/")),
+            ("/registry/*/", "/registry/pods/", Some("/registry/pods/")),
+            ("/registry/*/", "/registry/health", None),
+            ("/registry/*/", "/registry//a", None),
+            ("/registry/*/", "/other/pods/a", None),
+            ("/registry/*/*/", "/registry/x.io/reports/a", Some("/registry/x.io/reports/")),
+            ("*/jobs/", "team/jobs/1", Some("team/jobs/")),
+            ("*/jobs/", "team/a/jobs/1", None),
+            ("tenant-*/", "tenant-7/a", Some("tenant-7/")),
+            ("a=b", "a=bc", Some("a=b")),
+        ] {
+            let limit: KeyLimit = format!("{pattern}=5").parse().unwrap();
+
+            assert_eq!(limit.prefix_of(key.as_bytes()), prefix.map(str::as_bytes), "{key}");
+        }
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        for (text, error) in [
+            ("/a/", ParseKeyLimitError::Malformed),
+            ("=5", ParseKeyLimitError::Malformed),
+            ("/a/=10k", ParseKeyLimitError::NotACount),
+            ("/a/=-1", ParseKeyLimitError::NotACount),
+            ("/a/=5;/b/=6", ParseKeyLimitError::WrongSeparator),
+            ("/a/=5 /b/=6", ParseKeyLimitError::WrongSeparator),
+            ("/a/*=5", ParseKeyLimitError::OpenWildcard),
+            ("/a/**/=5", ParseKeyLimitError::OpenWildcard),
+        ] {
+            assert_eq!(text.parse::<KeyLimit>(), Err(error), "{text}");
+        }
+    }
+}
