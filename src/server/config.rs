@@ -8,6 +8,7 @@ pub mod file;
 pub mod flag_defaults;
 pub mod flags;
 pub mod gates;
+mod key_limits;
 mod listed_member;
 mod member_urls;
 mod memory_budget;
@@ -298,6 +299,11 @@ impl MemberConfig {
         } else {
             Verification::Compatible
         }
+    }
+
+    /// `--max-keys-per-prefix`, which the flag parser has validated.
+    pub(crate) fn key_limits(&self) -> Vec<norn_node::KeyLimit> {
+        key_limits::parse(self.flags.text("max-keys-per-prefix")).unwrap_or_default()
     }
 
     /// The limit on memory that is held for clients, in bytes.

@@ -78,6 +78,7 @@ pub struct Log {
 }
 
 /// A field's value.
+#[derive(Clone, Copy)]
 pub enum Value<'a> {
     Text(&'a str),
     Number(i64),

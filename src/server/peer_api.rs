@@ -1,18 +1,17 @@
 //! The peer HTTP API: raft streams and messages, snapshots, members and leases.
 
+mod snapshots;
 pub(crate) mod version_limit;
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method as HttpMethod, Request, Response};
 use http_body_util::BodyExt;
-use hyper::body::{Frame, Incoming};
+use hyper::body::Incoming;
 use norn_node::{CLUSTER_VERSION, Error, Method, NodeInput, SERVER_VERSION, parse_version};
 use norn_proto::{etcdserverpb as pb, leasepb};
 use norn_raft::codec;
-use norn_storage::FileName;
 use prost::Message;
 
 use crate::bootstrap::initial_state;
@@ -21,13 +20,10 @@ use crate::client_api::http::routes;
 use crate::connections::dialer::{self, CLUSTER_ID};
 use crate::connections::reply::{Body, JSON, PLAIN, page};
 use crate::event_loop::Core;
-use crate::peers::codec::{SnapshotHeaderDecoder, SnapshotHeaderError, StreamKind};
-use crate::peers::transport::{
-    FAST_FAILOVER, NORN_VERSION, STREAM_ESTABLISHED, hex_header, snapshot_index,
-};
-use crate::platform::runtime::disk::SnapshotReceiver;
-use crate::platform::runtime::task;
-use crate::platform::runtime::time::{self, Instant};
+use crate::peers::codec::StreamKind;
+use crate::peers::resumable;
+use crate::peers::transport::{FAST_FAILOVER, NORN_VERSION, STREAM_ESTABLISHED, hex_header};
+use crate::platform::runtime::time;
 use crate::repair::transfer;
 use crate::telemetry::audit::PeerDownload;
 
@@ -67,7 +63,7 @@ async fn route(
             page(200, JSON, format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n"))
         }
         "/raft" if is(HttpMethod::POST) => serve_raft_message(core, request).await,
-        "/raft/snapshot" if is(HttpMethod::POST) => receive_snapshot(core, request).await,
+        "/raft/snapshot" if is(HttpMethod::POST) => snapshots::receive(core, request).await,
         "/leases" if is(HttpMethod::POST) => serve_lease_renewal(core, request).await,
         "/leases/internal" if is(HttpMethod::POST) => serve_lease_time_to_live(core, request).await,
         "/members/hashkv" if is(HttpMethod::GET) => hash_kv(core, request).await,
@@ -95,6 +91,13 @@ async fn route(
                     return page(405, PLAIN, "Method Not Allowed\n");
                 }
                 return promote(core, id, request.headers()).await;
+            }
+            if let Some(id) = path.strip_prefix(resumable::PATH_PREFIX) {
+                return match *method {
+                    HttpMethod::GET => snapshots::serve_state(core, id),
+                    HttpMethod::POST => snapshots::receive_rest(core, id, request).await,
+                    _ => page(405, PLAIN, "Method Not Allowed\n"),
+                };
             }
             page(404, PLAIN, "404 page not found\n")
         }
@@ -293,139 +296,6 @@ fn empty_response(status: u16) -> Response<Body> {
     *response.status_mut() =
         http::StatusCode::from_u16(status).unwrap_or(http::StatusCode::NO_CONTENT);
     response
-}
-
-/// Receives a database from the leader. It is stored in the snapshot directory and synced before
-/// raft is notified.
-async fn receive_snapshot(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
-    if let Err(refused) = check_versions(core, request.headers()) {
-        return *refused;
-    }
-    record_sender_urls(core, request.headers());
-    let mut body = request.into_body();
-    let mut head = SnapshotHeaderDecoder::default();
-    let (message, first) = loop {
-        match head.try_decode() {
-            Ok(Some(found)) => break found,
-            Ok(None) => {}
-            Err(SnapshotHeaderError::TooLarge) => {
-                return page(400, PLAIN, "snapshot message too large\n");
-            }
-            Err(SnapshotHeaderError::NoSnapshot) => {
-                return page(400, PLAIN, "failed to decode raft message\n");
-            }
-        }
-        match body.frame().await {
-            Some(Ok(frame)) => {
-                if let Ok(data) = frame.into_data() {
-                    head.push(&data);
-                }
-            }
-            _ => return page(400, PLAIN, "failed to read raft message\n"),
-        }
-    };
-    if let Some(refused) = check_addresses(core, &message) {
-        return refused;
-    }
-    // The connection drops this future when it breaks. A task outlives it, so a complete file
-    // always reaches the node, which removes it.
-    let core = Rc::clone(core);
-    let stored =
-        task::spawn_local(async move { store_snapshot(&core, message, first, body).await });
-    stored.await.unwrap_or_else(|_| page(500, PLAIN, "failed to save KV snapshot\n"))
-}
-
-async fn store_snapshot(
-    core: &Core,
-    message: norn_raft::Message,
-    first: Bytes,
-    body: Incoming,
-) -> Response<Body> {
-    let Ok(_permit) = core.transport.snapshot_receptions.try_acquire() else {
-        return page(503, PLAIN, "earlier snapshots are still being written; check the disk\n");
-    };
-    let index = snapshot_index(&message);
-    let name = FileName::new(format!("member/snap/{index:016x}.snap.db"));
-    let (from, metrics) = (message.from.0, &core.transport.metrics);
-    let began = Instant::now();
-    let (local, sender) = (format!("{:x}", core.transport.id()), format!("{from:x}"));
-    let mut fields = vec![
-        ("local-member-id", (&local).into()),
-        ("remote-snapshot-sender-id", (&sender).into()),
-        ("incoming-snapshot-index", index.cast_signed().into()),
-    ];
-    core.log.info("receiving database snapshot", &fields);
-    metrics.snapshot_receive_started(from);
-    let stored = save_database(core, &name, index, first, body).await;
-    metrics.snapshot_received(from, began.elapsed(), stored.is_ok());
-    match stored {
-        Ok(len) => {
-            let took = norn_go::format_duration(began.elapsed());
-            let size = i64::try_from(len).unwrap_or(i64::MAX);
-            fields.push(("incoming-snapshot-size-bytes", size.into()));
-            fields.push(("download-took", (&took).into()));
-            core.log.info("received and saved database snapshot", &fields);
-            metrics.received(from, len);
-            core.disk_metrics.received.observe(began.elapsed());
-            core.enqueue(NodeInput::SnapshotReceived { message, file: name });
-            empty_response(204)
-        }
-        Err(error) => {
-            let text = error.to_string();
-            fields.push(("error", (&text).into()));
-            core.log.warn("failed to save incoming database snapshot", &fields);
-            page(500, PLAIN, format!("failed to save KV snapshot: {text}\n"))
-        }
-    }
-}
-
-/// Interval at which a transfer without data is reviewed.
-const SNAPSHOT_IDLE_CHECK: Duration = Duration::from_secs(1);
-/// Consecutive intervals without data after which a transfer is abandoned. etcd waits for 5 s.
-const SNAPSHOT_IDLE_CHECKS_MAX: usize = 10;
-
-/// The next part of the snapshot of the entry `index`. A connection may break without either end
-/// noticing, so a silent transfer ends when it is obsolete, or after a while.
-async fn next_frame(
-    core: &Core,
-    index: u64,
-    body: &mut Incoming,
-) -> Result<Option<Frame<Bytes>>, Box<dyn std::error::Error>> {
-    for _ in 0..SNAPSHOT_IDLE_CHECKS_MAX {
-        if let Ok(frame) = time::timeout(SNAPSHOT_IDLE_CHECK, body.frame()).await {
-            return Ok(frame.transpose()?);
-        }
-        if core.with_node(|node| node.applied()) >= index {
-            break;
-        }
-    }
-    Err("the transfer has stalled".into())
-}
-
-async fn save_database(
-    core: &Core,
-    name: &FileName,
-    index: u64,
-    first: Bytes,
-    mut body: Incoming,
-) -> Result<usize, Box<dyn std::error::Error>> {
-    let mut file = SnapshotReceiver::create(core.data_dir(), name)?;
-    file.write(&first).await?;
-    let mut len = first.len();
-    while let Some(frame) = next_frame(core, index, &mut body).await? {
-        if let Ok(data) = frame.into_data() {
-            file.write(&data).await?;
-            len += data.len();
-        }
-    }
-    let began = Instant::now();
-    let claims = &core.transport.database_claims;
-    claims.claim(&core.reader(), name)?;
-    let finished = file.finish().await;
-    claims.complete(name, finished.is_ok());
-    finished?;
-    core.disk_metrics.received_sync.observe(began.elapsed());
-    Ok(len)
 }
 
 const NOT_APPLIED: &str = "waiting for node to catch up its applied index has timed out\n";

@@ -6,5 +6,6 @@ pub mod availability;
 pub mod cold_reads;
 pub mod descriptors;
 pub mod gateway_budget;
+pub mod key_limits;
 pub mod memory_budget;
 pub mod panics;

@@ -581,6 +581,12 @@ pub const FLAGS: &[Flag] = &[
         "Norn only: limit on the memory held for clients, such as 512MB (default: a quarter of the cgroup's or machine's memory, at most 4GiB).",
     ),
     flag(
+        "max-keys-per-prefix",
+        FlagKind::Text,
+        "",
+        "Norn only: comma-separated limits on the number of keys under each prefix of a pattern, such as /registry/*/=100000.",
+    ),
+    flag(
         "connection-threads",
         FlagKind::Uint,
         "0",

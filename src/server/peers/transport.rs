@@ -1,7 +1,7 @@
 //! Sending to other members, like etcd's package rafthttp. Each member opens two streams to every
 //! other one, and reads raft messages from them. A message without a stream goes as a single POST.
-//! A snapshot goes as a POST together with its database.
 
+mod snapshot_sender;
 mod stream_reader;
 
 use std::cell::{Cell, RefCell};
@@ -16,23 +16,22 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use norn_node::{Member, NodeInput, SERVER_VERSION, parse_version};
 use norn_raft::{Message, MessageKind, codec};
-use norn_storage::FileName;
 
 use self::stream_reader::StreamReader;
 use super::codec::{ChunkedBuffer, Encoder, StreamKind};
 use super::database_claims::DatabaseClaims;
 use super::encounters::Encounters;
-use super::export_reader::{ExportParts, ExportReader};
+use super::export_reader::ExportParts;
 pub use super::local_member::LocalMember;
 use super::pool::ConnectionPool;
 use crate::connections::dialer::{self, Dialer};
-use crate::connections::reply::{Body, BodyPart};
+use crate::connections::reply::BodyPart;
+use crate::log::Log;
 use crate::log::throttle::LogThrottle;
-use crate::log::{Log, Value};
 use crate::platform::runtime::sync::{Semaphore, mpsc};
 use crate::platform::runtime::task::JoinHandle;
 use crate::platform::runtime::time::Instant;
-use crate::platform::runtime::{self, task, time};
+use crate::platform::runtime::{task, time};
 use crate::telemetry::metrics::NetworkMetrics;
 
 /// Maximum number of chunks queued per stream. Each turn adds one, or more if there are many
@@ -78,12 +77,6 @@ const REDIAL_INTERVAL: Duration = Duration::from_millis(100);
 const VERSION_POLL_INTERVAL: Duration = Duration::from_secs(4);
 /// Time between two probes: a second less than [`READ_TIMEOUT`], as in etcd.
 const PROBE_INTERVAL: Duration = Duration::from_secs(4);
-/// Delay between the parts of a snapshot under client load. It limits it to 200 MB/s, a small
-/// share of this thread's capacity.
-const SNAPSHOT_PAUSE: Duration = Duration::from_millis(1);
-/// A snapshot transfer is aborted after this long without progress. The receiver may have lost
-/// power and would never respond.
-const SNAPSHOT_STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of snapshots that are received at once. A leader sends one at a time, but each of
 /// its attempts leaves a blocked thread behind while this member's disk hangs.
 const SNAPSHOT_RECEPTIONS_MAX: usize = 8;
@@ -481,114 +474,6 @@ impl Transport {
             .header("X-Min-Cluster-Version", MIN_CLUSTER_VERSION)
             .header(dialer::CLUSTER_ID, format!("{:x}", self.cluster_id()))
             .header("X-PeerURLs", self.urls.join(","))
-    }
-
-    pub fn send_snapshot(
-        self: &Rc<Self>,
-        local: &Rc<impl LocalMember + 'static>,
-        message: Message,
-        file: FileName,
-    ) {
-        let to = message.to.0;
-        let mut urls = Vec::new();
-        if let Some(peer) = self.peers.borrow_mut().get_mut(&to) {
-            urls.clone_from(&peer.urls);
-            urls.rotate_left(peer.snapshots % peer.urls.len().max(1));
-            peer.snapshots += 1;
-        }
-        let export = self.exports.open(local, file);
-        let (transport, local) = (Rc::clone(self), Rc::clone(local));
-        task::spawn_local(async move {
-            let len = export.len();
-            let fields = [
-                ("snapshot-index", Value::Number(snapshot_index(&message).cast_signed())),
-                ("remote-peer-id", Value::Text(&format!("{to:x}"))),
-                ("bytes", Value::Number(len.cast_signed())),
-            ];
-            local.log().info("sending database snapshot", &fields);
-            transport.metrics.snapshot_send_started(to);
-            let began = Instant::now();
-            let mut failures = Vec::new();
-            let mut ok = false;
-            for url in urls.iter().take_while(|_| export.offset() == 0) {
-                match transport.try_snapshot(&local, url, &message, &export).await {
-                    Ok(()) => {
-                        ok = true;
-                        local.log().info("sent database snapshot", &fields);
-                        break;
-                    }
-                    Err(error) => failures.push(format!("{url}: {error}")),
-                }
-            }
-            if !ok {
-                let why = match failures.is_empty() {
-                    true => "the member has no peer URL".to_owned(),
-                    false => failures.join("; "),
-                };
-                let [index, to, bytes] = fields;
-                let fields = [index, to, bytes, ("error", Value::Text(&why))];
-                local.log().warn("failed to send database snapshot", &fields);
-            }
-            transport.metrics.snapshot_sent(to, began.elapsed(), ok);
-            match ok {
-                true => transport.metrics.sent(to, usize::try_from(len).unwrap_or(usize::MAX)),
-                false => transport.metrics.send_failed(to),
-            }
-            local.enqueue(NodeInput::SnapshotSent { peer: to, is_ok: ok });
-        });
-    }
-
-    async fn try_snapshot<L: LocalMember>(
-        &self,
-        local: &Rc<L>,
-        url: &str,
-        message: &Message,
-        export: &ExportReader<L>,
-    ) -> Result<(), dialer::DialError> {
-        let (parts, body) = mpsc::channel(4);
-        let mut sender = self.dialer.connect::<Body>(url).await?;
-        let mut first = (codec::message_len(message) as u64).to_be_bytes().to_vec();
-        codec::encode_message_into(message, &mut first);
-        // The length prevents the receiver from mistaking a truncated file for a complete one.
-        let request = self
-            .add_peer_headers(dialer::request("POST", url, "/raft/snapshot"))
-            .header("Content-Type", "application/octet-stream")
-            .header("Content-Length", first.len() as u64 + export.len())
-            .body(Body::Stream(body))?;
-        // Ends only with an error. If the connection closes, the response tells why.
-        let feed = async move {
-            let mut next = Some(vec![Bytes::from(first)]);
-            while let Some(data) = next.filter(|_| !parts.is_closed()) {
-                for bytes in data {
-                    let _ = parts.send(BodyPart::Raw(bytes)).await;
-                }
-                if local.is_asked() {
-                    time::sleep(SNAPSHOT_PAUSE).await;
-                }
-                next = match export.read().await {
-                    Ok(next) => next,
-                    Err(error) => return error,
-                };
-            }
-            drop(parts);
-            std::future::pending().await
-        };
-        let stalled = async {
-            let mut before = None;
-            while before.replace(export.offset()) != Some(export.offset()) {
-                time::sleep(SNAPSHOT_STALL_TIMEOUT).await;
-            }
-        };
-        let response = runtime::select! {
-            response = sender.send_request(request) => response?,
-            error = feed => return Err(error.into()),
-            () = stalled => return Err("no progress".into()),
-        };
-        let status = response.status().as_u16();
-        if status == 204 {
-            return Ok(());
-        }
-        Err(format!("status {status}: {}", error_text(response.into_body()).await).into())
     }
 
     /// Sends keep-alives, so that idle streams stay open.

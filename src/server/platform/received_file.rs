@@ -1,6 +1,6 @@
 //! The life cycle of a file that another member sends: it is written under a temporary name, synced
-//! and renamed, or removed if the transfer ends in any other way. Real and simulated disks share
-//! it.
+//! and renamed, or removed if the transfer ends in any other way. A *partial* file is not removed,
+//! so that its transfer can be resumed. Real and simulated disks share this.
 
 use std::io;
 
@@ -14,7 +14,8 @@ pub(crate) trait TemporaryFile {
     /// Gives the file its final name.
     async fn rename(&mut self) -> io::Result<()>;
     async fn sync_dir(&mut self) -> io::Result<()>;
-    /// Removes the temporary name, if it still exists. It must not block.
+    /// Removes the temporary name, if it still exists and is not that of a partial file. It must
+    /// not block.
     fn remove(&mut self);
 }
 
@@ -31,6 +32,10 @@ impl<F: TemporaryFile> ReceivedFile<F> {
 
     pub(crate) async fn write(&mut self, data: &[u8]) -> io::Result<()> {
         self.file.write(data).await
+    }
+
+    pub(crate) async fn sync(&mut self) -> io::Result<()> {
+        self.file.sync().await
     }
 
     /// Makes the file durable under its final name.

@@ -362,6 +362,7 @@ impl OpenedMember {
             core.log.info("distributed tracing setup enabled", &fields);
         }
         core.enqueue(norn_node::NodeInput::StreamSnapshots);
+        core.enqueue(norn_node::NodeInput::SetKeyLimits(config.key_limits()));
         version_limit::start(core);
         let has_tls =
             |urls: &[&Vec<String>]| urls.iter().copied().flatten().any(|url| tls::is_tls_url(url));
@@ -374,6 +375,7 @@ impl OpenedMember {
         let peer =
             has_tls(&[&config.listen_peer_urls, &config.advertise_peer_urls]).then_some(&tls.peer);
         core.tls_monitor.start(client, peer).map_err(ServeError::TlsMonitor)?;
+        core.partial_databases.adopt(&core.reader());
         task::spawn_local(Rc::clone(core).run());
         task::spawn_local(Rc::clone(&core.transport).keep_alive());
         task::spawn_local(Rc::clone(&core.transport).poll_versions(Rc::clone(core)));

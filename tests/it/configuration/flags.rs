@@ -154,6 +154,7 @@ const FLAGS: &[(&str, FlagEvidence)] = &[
     ("skip-cluster-check", In("incidents/two_clusters.rs")),
     ("connection-threads", In("connections/threads.rs")),
     ("memory-budget", In("overload/memory_budget.rs")),
+    ("max-keys-per-prefix", In("overload/key_limits.rs")),
     ("initial-root-password-file", In("security/initial_auth.rs")),
     ("strict-cert-verification", In("security/strict_verification.rs")),
     ("audit-log", In("observability/audit_log.rs")),

@@ -36,7 +36,9 @@ fn samples(flag: &Flag) -> Vec<String> {
         FlagKind::Urls | FlagKind::Origins => {
             &["http://127.0.0.1:1", "HTTP://[::1]:1, unix://a:1", "*", "a:1", "http://a:1/", ","]
         }
-        FlagKind::Text => &["64MB", "1MB", "1h", "AllBeta=false", "Other=true", "TLS1.3", "debug"],
+        FlagKind::Text => {
+            &["64MB", "1MB", "1h", "AllBeta=false", "Other=true", "TLS1.3", "debug", "/a/*/=5"]
+        }
         FlagKind::Enum(allowed) => allowed,
     };
     let mut samples: Vec<String> = of_kind.iter().map(|value| (*value).to_owned()).collect();

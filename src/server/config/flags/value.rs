@@ -6,6 +6,7 @@ use norn_go::{parse_boolean, parse_duration_ns, parse_int, parse_uint};
 
 use super::{Flag, FlagKind, parse_feature_gates};
 use crate::config::error::GateError;
+use crate::config::key_limits;
 use crate::config::memory_budget::{self, BudgetError};
 
 /// Why a value is rejected.
@@ -17,6 +18,8 @@ pub(in crate::config) enum ValueError {
     NotAllowed(&'static [&'static str]),
     #[error(transparent)]
     Budget(#[from] BudgetError),
+    #[error(transparent)]
+    KeyLimit(#[from] norn_node::ParseKeyLimitError),
     #[error(transparent)]
     Gates(#[from] GateError),
     #[error(transparent)]
@@ -35,6 +38,7 @@ pub(in crate::config) fn check(flag: &Flag, value: &str) -> Result<(), ValueErro
     match flag.kind {
         FlagKind::Text => match flag.name {
             "feature-gates" => Ok(parse_feature_gates(value).map(drop)?),
+            "max-keys-per-prefix" => Ok(key_limits::parse(value).map(drop)?),
             "memory-budget" => Ok(memory_budget::parse(value).map(drop)?),
             _ => Ok(()),
         },

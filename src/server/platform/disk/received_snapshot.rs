@@ -2,7 +2,8 @@
 //! thread, so a slow or hung disk does not stop the node's heartbeats.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -28,14 +29,39 @@ pub struct SnapshotReceiver(ReceivedFile<RealFile>);
 impl SnapshotReceiver {
     /// The first write creates the temporary file. `name` is relative to the data directory.
     pub fn create(data_dir: &Path, name: &FileName) -> io::Result<SnapshotReceiver> {
-        let target = data_dir.join(name.as_str());
-        let writer = Writer { target, temporary: None, written: 0, synced: 0, is_removed: false };
+        Ok(SnapshotReceiver::new(data_dir.join(name.as_str()), None, 0))
+    }
+
+    /// Writes to the file `partial` from `offset` on, and creates it if that is 0.
+    #[allow(clippy::unnecessary_wraps)] // The simulated disk can fail here.
+    pub(crate) fn open_partial(
+        data_dir: &Path,
+        name: &FileName,
+        partial: &FileName,
+        offset: u64,
+    ) -> io::Result<SnapshotReceiver> {
+        let partial = data_dir.join(partial.as_str());
+
+        Ok(SnapshotReceiver::new(data_dir.join(name.as_str()), Some(partial), offset))
+    }
+
+    fn new(target: PathBuf, partial: Option<PathBuf>, offset: u64) -> SnapshotReceiver {
+        let writer = Writer {
+            target,
+            partial,
+            temporary: None,
+            written: offset,
+            synced: offset,
+            is_removed: false,
+        };
+
         let writer = Arc::new(Mutex::new(writer));
-        Ok(SnapshotReceiver(ReceivedFile::new(RealFile {
-            writer,
-            batch: Vec::new(),
-            running: None,
-        })))
+        SnapshotReceiver(ReceivedFile::new(RealFile { writer, batch: Vec::new(), running: None }))
+    }
+
+    /// Waits until all that was appended is durable.
+    pub(crate) async fn sync(&mut self) -> io::Result<()> {
+        self.0.sync().await
     }
 
     /// Appends data. It may wait for an earlier write, and return its error.
@@ -46,6 +72,41 @@ impl SnapshotReceiver {
     /// Syncs the rest, and gives the file its final name.
     pub async fn finish(self) -> Result<(), Box<dyn std::error::Error>> {
         Ok(self.0.finish().await?)
+    }
+}
+
+/// The CRC-32C of the first `len` bytes of a partial file. `None` if it is shorter.
+pub(crate) async fn checksum_of_partial(
+    data_dir: &Path,
+    partial: &FileName,
+    len: u64,
+) -> io::Result<Option<u32>> {
+    let path = data_dir.join(partial.as_str());
+
+    let read = spawn_blocking(move || {
+        let mut file = BufReader::with_capacity(BATCH_BYTES, File::open(path)?.take(len));
+        let mut checksum = crc32c::Crc32cWriter::new(io::sink());
+
+        let read_bytes = io::copy(&mut file, &mut checksum)?;
+        Ok((read_bytes == len).then(|| checksum.crc32c()))
+    });
+    read.await?
+}
+
+/// Removes a partial file in the background, if it exists.
+pub(crate) fn remove_partial(data_dir: &Path, partial: &FileName) {
+    let path = data_dir.join(partial.as_str());
+
+    drop(spawn_blocking(move || {
+        if let Ok(file) = File::options().write(true).open(&path) {
+            unlink(&file, &path);
+        }
+    }));
+}
+
+fn unlink(file: &File, path: &Path) {
+    if fs::remove_file(path).is_ok() {
+        free_unlinked(file);
     }
 }
 
@@ -122,6 +183,8 @@ impl TemporaryFile for RealFile {
 #[derive(Debug)]
 struct Writer {
     target: PathBuf,
+    /// The temporary name of a partial file. Any other gets a random one.
+    partial: Option<PathBuf>,
     temporary: Option<(File, PathBuf)>,
     written: u64,
     synced: u64,
@@ -138,14 +201,23 @@ impl Writer {
         let temporary = match self.temporary.take() {
             Some(temporary) => temporary,
             None if self.is_removed => return Err(io::ErrorKind::NotFound.into()),
-            None => {
-                // The name is random, because a retry may begin before a failed transfer has ended.
-                let name = self.target.file_name().unwrap_or_default().to_string_lossy();
-                let prefix = format!("{TEMPORARY_PREFIX}{name}-");
-                tempfile::Builder::new().prefix(&prefix).tempfile_in(self.dir())?.keep()?
-            }
+            None => self.open_temporary()?,
         };
         Ok(self.temporary.insert(temporary))
+    }
+
+    fn open_temporary(&self) -> io::Result<(File, PathBuf)> {
+        let Some(path) = &self.partial else {
+            // The name is random, because a retry may begin before a failed transfer has ended.
+            let name = self.target.file_name().unwrap_or_default().to_string_lossy();
+            let prefix = format!("{TEMPORARY_PREFIX}{name}-");
+            return Ok(tempfile::Builder::new().prefix(&prefix).tempfile_in(self.dir())?.keep()?);
+        };
+
+        let mut file =
+            File::options().write(true).create_new(self.written == 0).mode(0o600).open(path)?;
+        file.seek(SeekFrom::Start(self.written))?;
+        Ok((file, path.clone()))
     }
 
     fn append(&mut self, data: &[u8]) -> io::Result<()> {
@@ -177,9 +249,9 @@ impl Writer {
         self.is_removed = true;
         // The name is gone if a cancelled rename has completed.
         if let Some((file, path)) = self.temporary.take()
-            && fs::remove_file(path).is_ok()
+            && self.partial.is_none()
         {
-            free_unlinked(&file);
+            unlink(&file, &path);
         }
     }
 }

@@ -62,6 +62,9 @@ pub mod disk {
     pub type Received = crate::platform::runtime::disk::SnapshotReceiver;
     pub(crate) use crate::platform::disk::disable_prefetch;
     pub use crate::platform::disk::received_snapshot::SnapshotReceiver;
+    pub(crate) use crate::platform::disk::received_snapshot::{
+        checksum_of_partial, remove_partial,
+    };
     pub(crate) use crate::platform::disk::scrub::{
         PresenceCheck, free_bytes, in_background, preserve, verify,
     };

@@ -1,6 +1,8 @@
 //! Metrics of the node.
 
-use norn_node::{Counters, LEASE_TTL_BOUNDS, Node, Reader};
+use std::collections::BTreeMap;
+
+use norn_node::{Counters, LEASE_TTL_BOUNDS, Node, PrefixUsage, Reader};
 use norn_proto::etcdserverpb::AlarmType;
 
 use crate::formats::prometheus::{Histogram, MetricsPage};
@@ -17,6 +19,36 @@ pub(super) fn write<R: Reader>(page: &mut MetricsPage, node: &Node<R>, io_thread
     write_store_counters(page, node, io_thread_ranges);
     write_store_gauges(page, node);
     write_leases(page, node.counters());
+    write_key_limits(page, node);
+}
+
+fn write_key_limits<R: Reader>(page: &mut MetricsPage, node: &Node<R>) {
+    page.counter(
+        "norn_prefix_rejections_total",
+        "Requests that were rejected for --max-keys-per-prefix.",
+        node.key_limit_rejections(),
+    );
+
+    // Prefixes that differ only in bytes which are not UTF-8 would repeat a series.
+    let usage: BTreeMap<String, PrefixUsage> = (node.prefix_usage().into_iter())
+        .map(|usage| (String::from_utf8_lossy(&usage.prefix).into_owned(), usage))
+        .collect();
+    if usage.is_empty() {
+        return;
+    }
+
+    let help = "Keys under a prefix that has reached half of its limit.";
+    let mut family = page.gauges("norn_prefix_keys", help);
+    for (prefix, usage) in &usage {
+        family.sample(&[("prefix", prefix)], usage.keys as f64);
+    }
+    drop(family);
+
+    let help = "The limit of that prefix, from --max-keys-per-prefix.";
+    let mut family = page.gauges("norn_prefix_keys_max", help);
+    for (prefix, usage) in &usage {
+        family.sample(&[("prefix", prefix)], usage.keys_max as f64);
+    }
 }
 
 fn write_raft<R: Reader>(page: &mut MetricsPage, node: &Node<R>) {
@@ -81,6 +113,11 @@ fn write_raft<R: Reader>(page: &mut MetricsPage, node: &Node<R>) {
         "etcd_server_snapshot_apply_in_progress_total",
         "1 if the server is applying the incoming snapshot. 0 if none.",
         node.is_installing_snapshot().into(),
+    );
+    page.counter(
+        "norn_wal_entries_sent_total",
+        "Entries that this member has read from its WAL for members that lag.",
+        node.entries_sent_from_wal(),
     );
 }
 

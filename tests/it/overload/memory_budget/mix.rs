@@ -1,6 +1,5 @@
 //! Seeded mixes of clients that hold memory. What the member allocates for them must follow from
-//! what it charges, by the formula of docs/internals/overload.md. `NORN_TEST_MIXES` sets the number
-//! of seeds.
+//! what it charges. `NORN_TEST_MIXES` sets the number of seeds.
 
 use super::*;
 

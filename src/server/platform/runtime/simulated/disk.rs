@@ -11,7 +11,7 @@ use std::sync::Arc;
 use norn_files::lock::Presence;
 use norn_storage::scrub::{ScrubError, ScrubTarget};
 use norn_storage::{
-    BatchId, Completion, DiskBatch, DiskError, DiskOp, DiskQueue, FileName, MemDisk,
+    BatchId, Completion, DiskBatch, DiskError, DiskOp, DiskQueue, DiskRead as _, FileName, MemDisk,
 };
 use tokio::sync::oneshot;
 
@@ -238,9 +238,7 @@ pub struct SnapshotReceiver(ReceivedFile<SimulatedFile>);
 
 impl SnapshotReceiver {
     pub fn create(_: &Path, name: &FileName) -> io::Result<SnapshotReceiver> {
-        let disk =
-            current_host().and_then(|host| OPEN.with_borrow(|open| open.get(&host).cloned()));
-        let disk = disk.ok_or_else(|| io::Error::other("no disk is open"))?;
+        let disk = current_disk()?;
         let number = disk.next_foreign.get();
         let temporary =
             name.parent().join(&format!("{TEMPORARY_PREFIX}{}-{number:x}", name.base()));
@@ -258,12 +256,58 @@ impl SnapshotReceiver {
         Ok(SnapshotReceiver(ReceivedFile::new(file)))
     }
 
+    pub(crate) fn open_partial(
+        _: &Path,
+        name: &FileName,
+        partial: &FileName,
+        offset: u64,
+    ) -> io::Result<SnapshotReceiver> {
+        let disk = current_disk()?;
+        if offset == 0 {
+            drop(disk.submit_foreign(vec![DiskOp::Create { file: partial.clone() }]));
+        }
+
+        let (temporary, target) = (partial.clone(), name.clone());
+        let file = SimulatedFile { disk, temporary, target, written: offset, removal: None };
+        Ok(SnapshotReceiver(ReceivedFile::new(file)))
+    }
+
+    pub(crate) async fn sync(&mut self) -> io::Result<()> {
+        self.0.sync().await
+    }
+
     pub async fn write(&mut self, data: &[u8]) -> io::Result<()> {
         self.0.write(data).await
     }
 
     pub async fn finish(self) -> Result<(), Box<dyn std::error::Error>> {
         Ok(self.0.finish().await?)
+    }
+}
+
+fn current_disk() -> io::Result<Disk> {
+    let disk = current_host().and_then(|host| OPEN.with_borrow(|open| open.get(&host).cloned()));
+
+    disk.ok_or_else(|| io::Error::other("no disk is open"))
+}
+
+#[allow(clippy::unused_async)]
+pub(crate) async fn checksum_of_partial(
+    _: &Path,
+    partial: &FileName,
+    len: u64,
+) -> io::Result<Option<u32>> {
+    let read = current_disk()?.inner.read_at(partial, 0, len as usize);
+    let bytes = read.map_err(io::Error::other)?;
+
+    Ok((bytes.len() as u64 == len).then(|| crc32c::crc32c(&bytes)))
+}
+
+pub(crate) fn remove_partial(_: &Path, partial: &FileName) {
+    if let Ok(disk) = current_disk()
+        && matches!(disk.inner.len(partial), Ok(Some(_)))
+    {
+        drop(disk.submit_foreign(vec![DiskOp::Remove { file: partial.clone() }]));
     }
 }
 

@@ -1,0 +1,136 @@
+//! The transfer of a large snapshot continues where it has broken.
+
+use std::fs;
+use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use norn_faults::relay::{Link, Relay, Verdict};
+use norn_tests::poll::{until, until_async};
+use norn_tests::req::put;
+use norn_tests::{Cluster, Server, ServerSetup, files};
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const MEGABYTE: usize = 1 << 20;
+const STORE_MEGABYTES: usize = 56;
+/// The first request gets this far. That is more than its sender retains.
+const DELIVERED_BYTES: usize = 44 * MEGABYTE;
+
+/// A learner behind a relay, whose first snapshot has stalled.
+struct StalledTransfer {
+    leader: Server,
+    learner: Server,
+    relay: Relay,
+    partial_file: PathBuf,
+}
+
+impl StalledTransfer {
+    async fn start() -> StalledTransfer {
+        let setup = ServerSetup::default().flag("--unsafe-no-fsync").flag("--memory-budget=64MiB");
+        let leader = Server::start_with(ServerSetup { name: "n1".into(), ..setup.clone() });
+        for key in 0..STORE_MEGABYTES {
+            let value = format!("{key:04}").repeat(MEGABYTE / 4);
+            leader.client().put(put(&key.to_string(), &value)).await.unwrap();
+        }
+
+        let mut learner = Server::prepare(ServerSetup { name: "n2".into(), ..setup });
+        let relay = Relay::start(&learner.peer_address(), Link::default()).unwrap();
+        hold_first_request(&relay);
+
+        let url = format!("http://{}", relay.address());
+        leader.client().member_add(&url, true).await.unwrap();
+        learner.setup.existing = true;
+        learner.setup.initial_cluster = Some(format!("n1={},n2={url}", leader.peer_port.url()));
+        learner.setup.flags.push(format!("--initial-advertise-peer-urls={url}"));
+        learner.launch();
+
+        let is_long = |file: &PathBuf| {
+            file.metadata().is_ok_and(|file| file.len() as usize > DELIVERED_BYTES - 4 * MEGABYTE)
+        };
+        let partial_file =
+            until("the stall", TIMEOUT, || partial_files(&learner).into_iter().find(is_long));
+        StalledTransfer { leader, learner, relay, partial_file }
+    }
+
+    fn repair_link(&self) {
+        self.relay.close_connections();
+        self.relay.set_rule(|_| Verdict::Forward);
+    }
+
+    /// Waits until the learner has the leader's data. Returns the number of transfers.
+    async fn finish(mut self) -> usize {
+        self.learner.wait_ready();
+        self.leader.wait_log("resuming database snapshot");
+        self.leader.wait_log("sent database snapshot");
+        until("the file's removal", TIMEOUT, || {
+            partial_files(&self.learner).is_empty().then_some(())
+        });
+
+        // A learner does not serve HashKV.
+        let id = self.learner.client().status().await.unwrap().header.unwrap().member_id;
+        let client = self.leader.client();
+        until_async("the promotion", TIMEOUT, async || client.member_promote(id).await.ok()).await;
+
+        let transfers = self.leader.count_lines("sending database snapshot");
+        Cluster { servers: vec![self.leader, self.learner] }.assert_same_hash().await;
+        transfers
+    }
+}
+
+fn hold_first_request(relay: &Relay) {
+    let delivered = AtomicUsize::new(0);
+
+    relay.set_rule(move |chunk| {
+        if !chunk.is_from_dialer || !chunk.head.contains("/raft/snapshot") {
+            return Verdict::Forward;
+        }
+        if delivered.load(Ordering::Relaxed) >= DELIVERED_BYTES {
+            return Verdict::Hold;
+        }
+
+        delivered.fetch_add(chunk.len, Ordering::Relaxed);
+        Verdict::Forward
+    });
+}
+
+fn partial_files(server: &Server) -> Vec<PathBuf> {
+    let dir = server.data_dir().join("member/snap");
+
+    let names = files::list(&dir).into_iter();
+    let partial = names.filter(|name| name.to_string_lossy().starts_with("partial-"));
+    partial.map(|name| dir.join(name)).collect()
+}
+
+#[tokio::test]
+async fn after_a_broken_connection() {
+    let transfer = StalledTransfer::start().await;
+
+    transfer.repair_link();
+
+    assert_eq!(transfer.finish().await, 1);
+}
+
+#[tokio::test]
+async fn after_the_receiver_was_killed() {
+    let mut transfer = StalledTransfer::start().await;
+
+    transfer.learner.kill();
+    transfer.repair_link();
+    transfer.learner.launch();
+
+    assert_eq!(transfer.finish().await, 1);
+}
+
+#[tokio::test]
+async fn not_from_a_damaged_file() {
+    let mut transfer = StalledTransfer::start().await;
+    transfer.learner.kill();
+
+    let file = fs::File::options().write(true).open(&transfer.partial_file).unwrap();
+    file.write_all_at(b"damage", 2 * MEGABYTE as u64).unwrap();
+    transfer.repair_link();
+    transfer.learner.launch();
+
+    assert_eq!(transfer.finish().await, 2);
+}
