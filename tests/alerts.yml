@@ -95,6 +95,20 @@ tests:
         expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         exp_samples: [{labels: '{alertname="NornMemoryBudgetExhausted",instance="for good"}', value: 1}]
 
+  - name: a prefix approaches its limit on two members, and another stays below
+    interval: 1m
+    input_series:
+      - {series: 'norn_prefix_keys{job="etcd",instance="a",prefix="/full/"}', values: 80x20}
+      - {series: 'norn_prefix_keys_max{job="etcd",instance="a",prefix="/full/"}', values: 100x20}
+      - {series: 'norn_prefix_keys{job="etcd",instance="b",prefix="/full/"}', values: 80x20}
+      - {series: 'norn_prefix_keys_max{job="etcd",instance="b",prefix="/full/"}', values: 100x20}
+      - {series: 'norn_prefix_keys{job="etcd",instance="a",prefix="/half/"}', values: 79x20}
+      - {series: 'norn_prefix_keys_max{job="etcd",instance="a",prefix="/half/"}', values: 100x20}
+    promql_expr_test:
+      - eval_time: 10m
+        expr: count by (alertname, prefix) (ALERTS{alertstate="firing"})
+        exp_samples: [{labels: '{alertname="NornPrefixNearlyFull",prefix="/full/"}', value: 1}]
+
   - name: dropped audit lines are reported for a while
     interval: 1m
     input_series:

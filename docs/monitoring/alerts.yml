@@ -159,6 +159,16 @@ groups:
           description: "Its log names the clients. Limit them, or raise --memory-budget."
           runbook: docs/operating/runbooks.md#find-a-heavy-client
 
+      - alert: NornPrefixNearlyFull
+        expr: max by (job, prefix) (norn_prefix_keys >= 0.8 * norn_prefix_keys_max)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.prefix }} has {{ $value }} keys, at least 80% of its limit"
+          description: "At the limit, no key can be created there. Delete some, or raise --max-keys-per-prefix."
+          runbook: docs/operating/runbooks.md#find-what-fills-the-database
+
       - alert: NornHeartbeatsLate
         expr: increase(etcd_server_heartbeat_send_failures_total[15m]) > 3
         for: 5m

@@ -8,6 +8,7 @@ use tokio::task::block_in_place;
 
 use crate::api::{ApiResponse, Watch};
 use crate::control_plane::{COMPACTION_SECONDS, ControlPlane, EVENT_SECONDS, SETTLE_TIMEOUT};
+use crate::store::POD_TEMPLATES_MAX;
 use crate::{Report, nodes as fake_nodes, wait_for};
 
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
@@ -44,6 +45,11 @@ pub async fn run_all(cluster: &mut ControlPlane, report: &mut Report) {
         .step(cluster, "a deployment grows, and its watch reports each pod once", check_deployment)
         .await;
     report.step(cluster, "a job completes", check_job).await;
+    if cluster.store.has_key_limit {
+        report
+            .step(cluster, "a runaway client fills only its resource", check_runaway_client)
+            .await;
+    }
     report.step(cluster, "custom resources up to the size limit", check_custom_resources).await;
     report
         .step(cluster, "a namespace is deleted with all that is in it", check_namespace_deletion)
@@ -166,6 +172,36 @@ async fn check_job(cluster: &mut ControlPlane) -> Result<(), String> {
     let job = json!({"metadata": {"name": "once"}, "spec": {"template": pod}});
     require_success(cluster.api.post(jobs, &job).await)?;
     cluster.wait_field(&format!("{jobs}/once"), "/status/succeeded", &json!(1)).await
+}
+
+async fn check_runaway_client(cluster: &mut ControlPlane) -> Result<(), String> {
+    let templates = "/api/v1/namespaces/default/podtemplates";
+    let template = |name: &str| {
+        let pod = json!({"spec": {"containers": [{"name": "c", "image": "x"}]}});
+        json!({"metadata": {"name": name}, "template": pod})
+    };
+
+    // A member that has not applied the last creation yet lets another pass.
+    let mut rejection = None;
+    for number in 0..2 * POD_TEMPLATES_MAX {
+        let response = cluster.api.post(templates, &template(&format!("t{number}"))).await;
+        rejection = require_success(response).err().map(|error| (number, error));
+        if rejection.is_some() {
+            break;
+        }
+    }
+    let (created, error) = rejection.ok_or("no creation was rejected")?;
+    if created < POD_TEMPLATES_MAX || !error.contains("too many keys under the prefix") {
+        return Err(format!("after {created} objects: {error}"));
+    }
+
+    let label = json!({"metadata": {"labels": {"updated": "yes"}}});
+    require_success(cluster.api.patch(&format!("{templates}/t0"), &label).await)?;
+    let other = json!({"metadata": {"name": "beside-runaway"}});
+    require_success(cluster.api.post("/api/v1/namespaces/default/configmaps", &other).await)?;
+
+    require_success(cluster.api.delete(templates, &json!({})).await)?;
+    require_success(cluster.api.post(templates, &template("after-cleanup")).await).map(drop)
 }
 
 async fn check_custom_resources(cluster: &mut ControlPlane) -> Result<(), String> {

@@ -12,6 +12,10 @@ use crate::kubeadm::Kubeadm;
 use crate::machines::{self, address};
 use crate::programs::Program;
 
+const KEY_LIMIT_FLAG: &str = "--max-keys-per-prefix";
+/// The limit for a resource that nothing else in the cluster creates.
+pub const POD_TEMPLATES_MAX: usize = 40;
+
 const CTL_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Time allowed for a new member to catch up and be promoted.
@@ -24,6 +28,8 @@ pub struct Programs {
 }
 
 pub struct StoreCluster {
+    /// Whether the server has limits on keys, which etcd lacks.
+    pub has_key_limit: bool,
     programs: Programs,
     dir: PathBuf,
     /// kubeadm's TLS flags for a client.
@@ -53,9 +59,19 @@ impl StoreCluster {
         logs: &Path,
         flags: &[String],
     ) -> StoreCluster {
+        let help = Command::new(&programs.server).arg("--help").output().expect("the server runs");
+        let has_key_limit =
+            String::from_utf8_lossy(&[help.stdout, help.stderr].concat()).contains(KEY_LIMIT_FLAG);
+        let mut flags = flags.to_vec();
+        if has_key_limit {
+            flags.push(format!(
+                "{KEY_LIMIT_FLAG}=/registry/*/=100000,/registry/podtemplates/={POD_TEMPLATES_MAX}"
+            ));
+        }
+
         let members = (1..=machines::COUNT)
             .map(|machine| {
-                let arguments = [kubeadm.store_args(machine), flags.to_vec()].concat();
+                let arguments = [kubeadm.store_args(machine), flags.clone()].concat();
                 Program::new(&format!("cp{machine}"), machine, &programs.server, arguments, logs)
             })
             .collect();
@@ -64,7 +80,7 @@ impl StoreCluster {
             format!("--cert={}", kubeadm.pki("etcd/healthcheck-client.crt")),
             format!("--key={}", kubeadm.pki("etcd/healthcheck-client.key")),
         ];
-        StoreCluster { programs, dir: dir.to_owned(), credentials, members }
+        StoreCluster { programs, dir: dir.to_owned(), credentials, members, has_key_limit }
     }
 
     pub fn data_dir(&self, machine: usize) -> PathBuf {

@@ -210,11 +210,12 @@ async fn alerts_and_dashboard_read_metrics_that_exist() {
     read.remove("up");
 
     // Some metrics appear only after the first event that they count: another member, requests, an
-    // alarm. Others need TLS or an audit log.
+    // alarm. Others need TLS, an audit log or a limit on keys.
     let dir = tempfile::tempdir().expect("a directory");
     let pair = norn_tests::authority::TestCa::new(dir.path(), "ca").issue("member");
     let setup = ServerSetup::default()
         .flag("--audit-log=/dev/null")
+        .flag("--max-keys-per-prefix=a=1")
         .flag(format!("--peer-cert-file={}", pair.cert))
         .flag(format!("--peer-key-file={}", pair.key))
         .flag(format!("--peer-trusted-ca-file={}", dir.path().join("ca.crt").display()));
@@ -266,7 +267,8 @@ fn alerts_fire_when_they_should() {
         return norn_tests::skip::skip("promtool is missing: run .ci/install");
     }
     let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("alerts.yml");
-    run(Command::new("promtool").args(["test", "rules"]).arg(tests), TIMEOUT).ok();
+    // It needs 12 s of CPU time, beside the other tests.
+    run(Command::new("promtool").args(["test", "rules"]).arg(tests), 3 * TIMEOUT).ok();
 }
 
 #[test]

@@ -79,6 +79,8 @@ problems! {
         "Confirm it with `nornctl top --cluster`, then stop or fix the client.";
     LARGE_PREFIX: "large-prefix", "operating/runbooks.md#find-what-fills-the-database",
         "Measure it with `nornctl du`, then delete keys or raise --quota-backend-bytes.";
+    KEY_LIMIT: "key-limit", "operating/runbooks.md#find-what-fills-the-database",
+        "Find who creates the keys with `nornctl top --cluster`, then delete some or raise --max-keys-per-prefix.";
 }
 
 #[cfg(test)]

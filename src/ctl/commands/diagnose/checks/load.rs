@@ -1,5 +1,7 @@
 //! Clients and prefixes that take a large part of a member's capacity.
 
+use std::collections::BTreeSet;
+
 use norn_go::{format_size, quote};
 use norn_proto::nornpb::TopResponse;
 
@@ -18,6 +20,8 @@ const HOST_REQUESTS_PER_SECOND_MAX: u64 = 5_000;
 const HOST_CONNECTIONS_MAX: u64 = 1_000;
 /// With as much history as data, a prefix of this size exceeds the quota.
 const PREFIX_QUOTA_PERCENT_MAX: u64 = 50;
+/// The share of `--max-keys-per-prefix` at which the alert fires too.
+const KEY_LIMIT_PERCENT_MAX: f64 = 80.0;
 
 pub(super) fn clients(cluster: &Cluster, out: &mut Outcome) {
     each_member(cluster, out, |member, out| {
@@ -53,6 +57,33 @@ fn heaviest(load: &TopResponse) -> String {
 }
 
 pub(super) fn prefixes(cluster: &Cluster, out: &mut Outcome) {
+    key_limits(cluster, out);
+    large_prefixes(cluster, out);
+}
+
+/// Reports each prefix once, although every member that a client has used lists it.
+fn key_limits(cluster: &Cluster, out: &mut Outcome) {
+    let mut reported = BTreeSet::new();
+
+    for metrics in cluster.serving().filter_map(|member| member.second.metrics().ok()) {
+        // Both families list the same prefixes in the same order.
+        let usage = metrics.series("norn_prefix_keys").zip(metrics.series("norn_prefix_keys_max"));
+
+        for (keys, limit) in usage {
+            let prefix = keys.label("prefix").unwrap_or_default();
+            let is_nearly_full = keys.value * 100.0 >= limit.value * KEY_LIMIT_PERCENT_MAX;
+
+            if is_nearly_full && reported.insert(prefix) {
+                let name = quote(prefix.as_bytes());
+                let summary =
+                    format!("{name} has {} keys, and may have {}", keys.value, limit.value);
+                out.find(Warning, &problems::KEY_LIMIT, summary);
+            }
+        }
+    }
+}
+
+fn large_prefixes(cluster: &Cluster, out: &mut Outcome) {
     let prefixes = match &cluster.prefixes {
         Ok(prefixes) => prefixes,
         Err(reason) => return out.skip(None, reason),

@@ -22,6 +22,15 @@ fn sizes(cluster: &mut Cluster, size: i64, in_use: i64) {
     metrics(cluster, "etcd_debugging_mvcc_keys_total 50");
 }
 
+fn prefix_usage(cluster: &mut Cluster, keys: u32) {
+    let labels = r#"{prefix="/a/"}"#;
+    let lines = format!("norn_prefix_keys{labels} {keys}\nnorn_prefix_keys_max{labels} 100");
+
+    for member in &mut cluster.members {
+        set(member, &lines);
+    }
+}
+
 fn fsyncs(cluster: &mut Cluster, slow: u32) {
     let all = 1_000 + slow;
     metrics(cluster, &format!("etcd_disk_wal_fsync_duration_seconds_bucket{{le=\"+Inf\"}} {all}"));
@@ -209,6 +218,8 @@ const CASES: &[(Change, &[&str])] = &[
         },
         &["warning large-prefix \"/a/\" has 10 keys in about 600 B, 60% of the quota"],
     ),
+    (|c| prefix_usage(c, 79), &[]),
+    (|c| prefix_usage(c, 80), &["warning key-limit \"/a/\" has 80 keys, and may have 100"]),
 ];
 
 #[test]
