@@ -4,6 +4,7 @@
 mod cold_reads;
 mod failover;
 mod floods;
+mod large_store;
 mod lossy_link;
 pub mod matrix;
 mod memory;
@@ -86,6 +87,11 @@ enum Verdict {
     Met(bool),
     /// The goal is a tenth of this time on the first server.
     TenthOfEtcd(Duration),
+    /// The goal is at most this percentage of the first server's figure.
+    PercentOfEtcd {
+        figure: f64,
+        percent: f64,
+    },
     None,
 }
 
@@ -120,6 +126,19 @@ pub fn run(plan: &Plan) -> std::result::Result<AvailabilityResults, BenchError> 
     let mut scenarios = failover::scenarios();
     scenarios.extend(floods::scenarios().chain(memory::scenarios()));
     scenarios.push(cold_reads::scenario());
+
+    run_scenarios(plan, scenarios)
+}
+
+/// Runs the scenarios of `nornbench large-store`.
+pub(crate) fn run_large_store(plan: &Plan) -> std::result::Result<AvailabilityResults, BenchError> {
+    run_scenarios(plan, large_store::scenarios())
+}
+
+fn run_scenarios(
+    plan: &Plan,
+    mut scenarios: Vec<Scenario>,
+) -> std::result::Result<AvailabilityResults, BenchError> {
     let matches = |scenario: &Scenario, part: &String| scenario.rows[0].0.contains(part);
     if let Some(part) = plan.only.iter().find(|part| !scenarios.iter().any(|s| matches(s, part))) {
         let scenarios = scenarios.iter().map(|s| s.rows[0].0.clone()).collect();
@@ -162,6 +181,11 @@ fn verdict(cells: &[&Cell]) -> &'static str {
     let is_met = match verdicts[..] {
         [.., Verdict::Met(is_met)] => is_met,
         [Verdict::TenthOfEtcd(etcd), .., Verdict::TenthOfEtcd(norn)] => norn * 10 <= etcd,
+        [
+            Verdict::PercentOfEtcd { figure: etcd, .. },
+            ..,
+            Verdict::PercentOfEtcd { figure, percent },
+        ] => figure * 100.0 <= etcd * percent,
         _ => return "not measured",
     };
     if is_met { "met" } else { "**missed**" }

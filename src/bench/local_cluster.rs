@@ -123,14 +123,54 @@ impl LocalCluster {
         name: &str,
         add: impl FnOnce(&str) -> Result<(), BenchError>,
     ) -> Result<(), BenchError> {
+        self.add_member(name, add)?;
+        self.start_members()
+    }
+
+    /// Like [`LocalCluster::join`], but does not start the member.
+    pub(crate) fn add_member<E: From<BenchError>>(
+        &mut self,
+        name: &str,
+        add: impl FnOnce(&str) -> Result<(), E>,
+    ) -> Result<(), E> {
         let member = Member::new(name, &self.launch)?;
         add(&member.advertised_peer)?;
+
         self.members.push(member);
-        self.start_members()
+        Ok(())
+    }
+
+    /// Kills a member, and deletes its data.
+    pub(crate) fn destroy(&mut self, member: usize) -> std::io::Result<()> {
+        let dir = self.data_dir(member);
+        self.members.remove(member);
+
+        std::fs::remove_dir_all(dir)
     }
 
     /// Starts all members that are not running, and waits until they serve clients.
     pub fn start_members(&mut self) -> Result<(), BenchError> {
+        self.spawn_members()?;
+
+        let deadline = Instant::now() + READY_TIMEOUT;
+        while Instant::now() < deadline {
+            if self.are_ready()? {
+                return Ok(());
+            }
+        }
+        Err(BenchError::NotReady)
+    }
+
+    /// Whether all members serve clients. It waits a moment for each that does not.
+    pub(crate) fn are_ready(&self) -> Result<bool, BenchError> {
+        let ready: Vec<bool> =
+            self.members.iter().map(Member::is_ready).collect::<Result<_, _>>()?;
+
+        Ok(!ready.contains(&false))
+    }
+
+    /// Starts all members that are not running.
+    pub(crate) fn spawn_members(&mut self) -> Result<(), BenchError> {
         let cluster: Vec<String> =
             self.members.iter().map(|m| format!("{}={}", m.name, m.advertised_peer)).collect();
         let cluster = cluster.join(",");
@@ -149,21 +189,24 @@ impl LocalCluster {
             let wrapper = self.launch.wrapper.iter().map(Path::new);
             let mut words = wrapper.chain([self.binary.as_path()]);
             let mut command = server_command(words.next().expect("there is a binary"));
-            command.args(words).args(&self.launch.flags).args(flags.arguments());
-            command.args(["--auto-tls", "--quota-backend-bytes", QUOTA_BYTES]);
+            command.args(words).args(["--auto-tls", "--quota-backend-bytes", QUOTA_BYTES]);
+            command.args(&self.launch.flags).args(flags.arguments());
             let process = ServerProcess::spawn(&mut command)
                 .map_err(|source| BenchError::Spawn { binary: self.binary.clone(), source })?;
             member.process = Some(process);
         }
-        let deadline = Instant::now() + READY_TIMEOUT;
-        while Instant::now() < deadline {
-            let ready: Vec<bool> =
-                self.members.iter().map(Member::is_ready).collect::<Result<_, _>>()?;
-            if !ready.contains(&false) {
-                return Ok(());
-            }
-        }
-        Err(BenchError::NotReady)
+        Ok(())
+    }
+
+    pub(crate) fn data_dir(&self, member: usize) -> PathBuf {
+        self.dir.join(&self.members[member].name)
+    }
+
+    /// Number of lines with this text that a running member has logged.
+    pub(crate) fn count_lines(&self, member: usize, text: &str) -> usize {
+        let lines = self.members[member].process.iter().flat_map(ServerProcess::lines);
+
+        lines.filter(|line| line.contains(text)).count()
     }
 
     pub fn endpoints(&self) -> Vec<String> {

@@ -106,6 +106,23 @@ const REPORT: Flag =
 static COMMANDS: &[CommandSpec] = &[
     spec(
         OTHER,
+        "large-store",
+        "Starts each server and measures whether costs follow the work or the size of the store",
+        &[
+            NORN,
+            ETCD,
+            REPORT,
+            flag(
+                "only",
+                List,
+                "",
+                "only scenarios whose name contains one of these, such as \"page\"",
+            ),
+            flag("shrink", Int, "1", "divide the sizes, 8 GB and ten million keys, by this"),
+        ],
+    ),
+    spec(
+        OTHER,
         "availability",
         "Starts each server and measures the effects of failed leaders and of heavy clients",
         &[
@@ -359,7 +376,7 @@ fn run_command(args: &[String]) -> CommandResult {
         _ => WorkloadKind::Put,
     };
     let options = parse_options(&line, kind)?;
-    if matches!(name, "availability" | "beside" | "compare" | "growth" | "strain") {
+    if matches!(name, "availability" | "beside" | "compare" | "growth" | "large-store" | "strain") {
         return run_comparison(name, &line, args, options);
     }
     if !live_store::is_read_only(name) && !line.bool("disposable") {
@@ -483,6 +500,33 @@ fn run_availability(
     }
 }
 
+fn run_large_store(
+    line: &CommandLine,
+    binaries: Vec<(String, PathBuf)>,
+    duration: Duration,
+) -> CommandResult<AvailabilityResults> {
+    let plan = availability::Plan {
+        binaries,
+        only: non_empty_values(line, "only"),
+        rounds: 1,
+        duration,
+        shrink: line.int("shrink").max(1) as usize,
+        memory_cap: u64::MAX,
+    };
+
+    availability::run_large_store(&plan).map_err(error_exit)
+}
+
+/// Writes a report into a directory, or prints it if that is empty.
+fn write_report(report: &publish::MarkdownReport, dir: &str) -> CommandResult {
+    if dir.is_empty() {
+        print!("{}", report.text);
+        return Ok(());
+    }
+
+    report.write(Path::new(dir)).map_err(|error| error_exit(format!("{dir}: {error}")))
+}
+
 fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options) -> CommandResult {
     let binaries = binaries(line)?;
     if binaries.len() < 2 && name == "compare" {
@@ -494,6 +538,11 @@ fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options
             let results = run_availability(line, binaries, base.duration)?;
             failures = results.failures;
             publish::availability_report(&results.table, args)
+        }
+        "large-store" => {
+            let results = run_large_store(line, binaries, base.duration)?;
+            failures = results.failures;
+            publish::large_store_report(&results.table, args)
         }
         "compare" => {
             let plan = compare::Plan {
@@ -539,13 +588,6 @@ fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options
             publish::stress_report(&stress::run(&plan).map_err(error_exit)?, args)
         }
     };
-    match line.text("report") {
-        "" => print!("{}", pages.text),
-        report_dir => {
-            pages
-                .write(Path::new(report_dir))
-                .map_err(|e| error_exit(format!("{report_dir}: {e}")))?;
-        }
-    }
+    write_report(&pages, line.text("report"))?;
     if failures > 0 { failed(format!("{failures} measurements have failed")) } else { Ok(()) }
 }

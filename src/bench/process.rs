@@ -40,6 +40,18 @@ pub fn busiest_thread_cpu(pids: &[u32], before: &BTreeMap<u32, Duration>) -> Dur
     thread_cpu(pids).into_iter().map(since).max().unwrap_or_default()
 }
 
+/// The CPU time of a process's present threads, to the nanosecond instead of the clock tick.
+pub(crate) fn precise_cpu_time(pid: u32) -> Option<Duration> {
+    let mut nanoseconds = 0;
+
+    for task in std::fs::read_dir(format!("/proc/{pid}/task")).ok()?.flatten() {
+        // A thread may have ended meanwhile.
+        let stat = std::fs::read_to_string(task.path().join("schedstat")).unwrap_or_default();
+        nanoseconds += stat.split(' ').next().and_then(|time| time.parse().ok()).unwrap_or(0);
+    }
+    Some(Duration::from_nanos(nanoseconds))
+}
+
 pub fn cpu_sum(pids: &[u32]) -> Duration {
     pids.iter().filter_map(|&pid| cpu_time(pid)).sum()
 }
@@ -60,10 +72,19 @@ pub fn rss_sum(pids: &[u32]) -> u64 {
     pids.iter().filter_map(|&pid| rss(pid)).sum()
 }
 
+fn io_field(pid: u32, name: &str) -> Option<u64> {
+    let io = std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
+    io.lines().find_map(|line| line.strip_prefix(name))?.trim().parse().ok()
+}
+
 /// Bytes that a process has caused to be written to disk.
 fn written_bytes(pid: u32) -> Option<u64> {
-    let io = std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
-    io.lines().find_map(|line| line.strip_prefix("write_bytes: "))?.parse().ok()
+    io_field(pid, "write_bytes:")
+}
+
+/// Bytes that a process has read with system calls. Mapped files do not count.
+pub(crate) fn read_bytes(pid: u32) -> Option<u64> {
+    io_field(pid, "rchar:")
 }
 
 pub fn written_sum(pids: &[u32]) -> u64 {

@@ -114,6 +114,11 @@ pub fn availability_report(table: &str, args: &[String]) -> MarkdownReport {
     MarkdownReport { file: "AVAILABILITY.md", text, charts: Vec::new() }
 }
 
+pub(crate) fn large_store_report(table: &str, args: &[String]) -> MarkdownReport {
+    let text = format!("# Large stores\n\n{}\n{table}", provenance(args));
+    MarkdownReport { file: "LARGE_STORE.md", text, charts: Vec::new() }
+}
+
 pub fn stress_report(table: &Table, args: &[String]) -> MarkdownReport {
     let text = format!(
         "# Under load\n\n\

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::{is_within, repository_root, sources};
 
 /// Lower this with every one that becomes `pub(crate)` or private.
-const NEEDLESS_PUB: usize = 402;
+const NEEDLESS_PUB: usize = 401;
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_alphanumeric() && c != '_')

@@ -1,5 +1,5 @@
-//! `nornbench availability`, scaled down. Its scenarios must run; whether they meet their goals
-//! says nothing at this size.
+//! `nornbench availability` and `large-store`, scaled down. Their scenarios must run; whether they
+//! meet their goals says nothing at this size.
 
 use std::process::Command;
 use std::time::Duration;
@@ -8,10 +8,14 @@ use norn_tests::command::{find_tool, nornbench_path, run, server_path};
 
 use crate::documentation::first_steps::libraries_dir;
 
-/// Runs scenarios on Norn, and returns Norn's cell of each row.
+/// Runs scenarios of `availability` on Norn, and returns Norn's cell of each row.
 fn cells(only: &str) -> Vec<String> {
+    cells_of(&["availability", "--shrink=50", "--duration=300ms", "--rounds=1", "--only", only])
+}
+
+fn cells_of(args: &[&str]) -> Vec<String> {
     let mut command = Command::new(nornbench_path());
-    command.args(["availability", "--shrink=50", "--duration=300ms", "--rounds=1", "--only", only]);
+    command.args(args);
     let table = run(command.arg("--norn").arg(server_path()), Duration::from_secs(180)).ok();
     let rows = table.lines().filter(|line| line.starts_with("| ")).skip(1);
     rows.map(|row| row.split(" | ").nth(1).unwrap().to_owned()).collect()
@@ -40,6 +44,22 @@ fn memory_growth_is_measured() {
         cells.iter().all(|cell| cell.starts_with('+') && !cell.contains("failed")),
         "{cells:?}"
     );
+}
+
+#[test]
+fn costs_of_a_large_store_are_measured() {
+    let only = "--only=replace,large values,page";
+    let cells = cells_of(&["large-store", "--shrink=2000", only]);
+
+    let [_time, transfers, growth, disks, compaction, start, page, list] = &cells[..] else {
+        panic!("{cells:?}");
+    };
+    assert_eq!(transfers, "1");
+    assert!(growth.starts_with('+') && disks.starts_with("leader "), "{cells:?}");
+    assert!(page.contains("the gets: "), "{page}");
+    for cost in [compaction, start, list] {
+        assert!(cost.contains("a tenth: "), "{cost}");
+    }
 }
 
 /// Norn also takes etcd's place, because it starts faster.
