@@ -27,7 +27,7 @@ fn main() -> ExitCode {
         );
     }
     // It selects its cases as a sweep does.
-    let mut words = Vec::from_iter(std::env::args().skip(1));
+    let mut words: Vec<_> = std::env::args().skip(1).collect();
     let subcommand = words.first_mut().filter(|word| *word == "coverage");
     let is_coverage = subcommand.map(|word| *word = "sweep".to_owned()).is_some();
     let result = match args::parse(words.into_iter()) {

@@ -72,7 +72,8 @@ impl TestCa {
 
     /// Writes a certificate revocation list (CRL) with these serial numbers, and returns its file.
     pub fn revoke(&self, serials: &[u64]) -> String {
-        let (past, future) = (date_time_ymd(2020, 1, 1), date_time_ymd(4000, 1, 1));
+        let past = date_time_ymd(2020, 1, 1);
+        let future = date_time_ymd(4000, 1, 1);
         let revoked = |serial: &u64| RevokedCertParams {
             serial_number: SerialNumber::from(*serial),
             revocation_time: past,
@@ -137,7 +138,8 @@ impl OpensslCerts {
 
     /// Makes a CA. `hash` is the openssl option for the hash of its signature.
     pub fn create_ca(&self, name: &str, key: &str, hash: &str) {
-        let (key, cert) = (self.generate_key(name, key), self.path(name, "crt"));
+        let key = self.generate_key(name, key);
+        let cert = self.path(name, "crt");
         let subject = format!("/CN={name}");
         let mut args = vec!["req", "-new", "-x509", "-days", "365", "-subj", &subject];
         args.extend(["-key", &key, "-out", &cert]);
@@ -147,7 +149,8 @@ impl OpensslCerts {
 
     /// Makes a self-signed certificate that is not a CA, with one extension.
     pub fn self_signed(&self, name: &str, key: &str, extension_text: &str) -> CertAndKey {
-        let (key, cert) = (self.generate_key(name, key), self.path(name, "crt"));
+        let key = self.generate_key(name, key);
+        let cert = self.path(name, "crt");
         let subject = format!("/CN={name}");
         let mut args = vec!["req", "-new", "-x509", "-days", "365", "-subj", &subject];
         args.extend(["-key", &key, "-out", &cert, "-addext", extension_text]);
@@ -177,10 +180,13 @@ impl OpensslCerts {
     }
 
     fn sign(&self, name: &str, key: &str, issuer: &str, how: &[&str]) -> CertAndKey {
-        let (key, cert) = (self.generate_key(name, key), self.path(name, "crt"));
-        let (request, subject) = (self.path(name, "csr"), format!("/CN={name}"));
+        let key = self.generate_key(name, key);
+        let cert = self.path(name, "crt");
+        let request = self.path(name, "csr");
+        let subject = format!("/CN={name}");
         self.openssl(&["req", "-new", "-key", &key, "-subj", &subject, "-out", &request]);
-        let (by_cert, by_key) = (self.path(issuer, "crt"), self.path(issuer, "key"));
+        let by_cert = self.path(issuer, "crt");
+        let by_key = self.path(issuer, "key");
         let mut args = vec!["x509", "-req", "-days", "365", "-in", &request, "-out", &cert];
         args.extend(["-CA", &by_cert, "-CAkey", &by_key, "-CAcreateserial"]);
         args.extend(how.iter().filter(|word| !word.is_empty()));

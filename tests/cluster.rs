@@ -63,7 +63,8 @@ impl Cluster {
         let clients: Vec<Option<Client>> =
             self.servers.iter_mut().map(|s| s.is_running().then(|| s.client())).collect();
         until_async("one leader, known to all", Duration::from_secs(20), async || {
-            let (mut ids, mut leaders) = (Vec::new(), Vec::new());
+            let mut ids = Vec::new();
+            let mut leaders = Vec::new();
             for client in &clients {
                 let Some(client) = client else {
                     ids.push(0);

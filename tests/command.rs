@@ -52,7 +52,8 @@ pub fn try_finish(mut child: Child, limit: Duration) -> Result<Output, (String, 
         drop(child.kill());
         drop(child.wait());
     }
-    let (stdout, stderr) = (stdout.join().unwrap_or_default(), stderr.join().unwrap_or_default());
+    let stdout = stdout.join().unwrap_or_default();
+    let stderr = stderr.join().unwrap_or_default();
     match status {
         Some(status) => Ok(Output { status, stdout, stderr }),
         None => Err((stdout, stderr)),

@@ -63,7 +63,9 @@ pub struct SparseFile {
 
 impl SparseFile {
     pub fn read(path: &Path) -> io::Result<SparseFile> {
-        let (file, mut sparse, mut chunk) = (File::open(path)?, SparseFile::default(), Vec::new());
+        let file = File::open(path)?;
+        let mut sparse = SparseFile::default();
+        let mut chunk = Vec::new();
         while (&file).take(256 * BLOCK as u64).read_to_end(&mut chunk)? > 0 {
             for block in chunk.chunks(BLOCK) {
                 if block != &ZEROS[..block.len()] {

@@ -154,7 +154,8 @@ impl Server {
             .initial_cluster
             .clone()
             .unwrap_or_else(|| format!("{}={}", setup.name, self.peer_port.url()));
-        let (client_url, peer_url) = (self.client_url(), self.peer_port.url());
+        let client_url = self.client_url();
+        let peer_url = self.peer_port.url();
         let mut arguments = MemberFlags {
             name: &setup.name,
             data_dir: &self.data_dir(),

@@ -63,7 +63,8 @@ fn generate_contents(choices: &mut FuzzInput<'_>) -> Contents {
         for _ in 0..choices.below(30) {
             let mut key = choices.bytes(6).to_vec();
             key.push(b'k');
-            let (len, fill) = (usize::from(choices.u16()) % 2500, choices.byte());
+            let len = usize::from(choices.u16()) % 2500;
+            let fill = choices.byte();
             // One value in eight is up to 2,499 bytes long, the others up to 99.
             let len = if choices.one_in(8) { len } else { len % 100 };
             pairs.insert(key, vec![fill; len]);

@@ -211,7 +211,8 @@ fn generate_contents(choices: &mut FuzzInput<'_>, id: u64) -> Contents {
                 let bucket =
                     ["key", "lease", "members", "meta", "alarm", "auth", "members_removed"]
                         [choices.below(7)];
-                let (key, value) = (choices.bytes(20).to_vec(), choices.bytes(30).to_vec());
+                let key = choices.bytes(20).to_vec();
+                let value = choices.bytes(30).to_vec();
                 // bbolt has no empty keys.
                 if !key.is_empty() {
                     put(bucket, key, value);

@@ -127,7 +127,9 @@ fn go_duration(text: &str) -> Option<i64> {
             return None;
         }
         rest = &rest[digits..];
-        let (mut fraction, mut scale, mut fraction_digits) = (0u64, 1f64, 0);
+        let mut fraction = 0u64;
+        let mut scale = 1f64;
+        let mut fraction_digits = 0;
         if let Some(after) = rest.strip_prefix('.') {
             fraction_digits =
                 after.len() - after.trim_start_matches(|c: char| c.is_ascii_digit()).len();
@@ -173,7 +175,8 @@ fn go_duration(text: &str) -> Option<i64> {
 /// Parses arguments and variables. Parsing and configuration may each fail, but only with a
 /// message. The order of variables does not matter.
 fn check_args_and_env(choices: &mut FuzzInput<'_>) {
-    let (mut args, mut env) = (Vec::new(), Vec::new());
+    let mut args = Vec::new();
+    let mut env = Vec::new();
     for _ in 0..choices.below(8) {
         let flag = &FLAGS[choices.below(FLAGS.len())];
         let value = match choices.byte() % 6 {

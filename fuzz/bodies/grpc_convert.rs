@@ -211,8 +211,8 @@ fn generate_call(choices: &mut FuzzInput<'_>) -> (Method, Bytes) {
             pb::CompactionRequest { revision, physical: choices.bool() }.encode_to_vec()
         }
         Method::LeaseGrant => {
-            let (ttl, id) =
-                (choices.u64() as i64 >> (choices.byte() % 64), generate_number(choices));
+            let ttl = choices.u64() as i64 >> (choices.byte() % 64);
+            let id = generate_number(choices);
             pb::LeaseGrantRequest { ttl, id }.encode_to_vec()
         }
         Method::LeaseTimeToLive => {

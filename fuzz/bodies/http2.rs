@@ -51,7 +51,8 @@ fn check_arbitrary_frames(choices: &mut FuzzInput<'_>) {
     let mut bytes = PREFACE.to_vec();
     write_frame(&mut bytes, SETTINGS, 0, 0, &[]);
     while !choices.is_done() {
-        let (kind, flags) = (choices.byte() % 11, choices.byte());
+        let kind = choices.byte() % 11;
+        let flags = choices.byte();
         let stream = choices.below(8) as u32;
         write_frame(&mut bytes, kind, flags, stream, choices.bytes(60));
     }
@@ -99,7 +100,9 @@ fn check_valid_requests(choices: &mut FuzzInput<'_>) {
     let mut encoder = loona_hpack::Encoder::new();
     let mut bytes = PREFACE.to_vec();
     write_frame(&mut bytes, SETTINGS, 0, 0, &[]);
-    let (mut open, mut next, mut sent) = (Vec::new(), 1, 0);
+    let mut open = Vec::new();
+    let mut next = 1;
+    let mut sent = 0;
     while !choices.is_done() {
         match choices.below(8) {
             0..3 => {

@@ -152,7 +152,8 @@ fn check_stream_round_trip(kind: StreamKind, choices: &mut FuzzInput<'_>) {
     let mut encoder = Encoder::new(kind);
     let mut wire = Vec::new();
     let mut sent = Vec::new();
-    let (mut term, mut index) = (1, 0);
+    let mut term = 1;
+    let mut index = 0;
     while !choices.is_done() && sent.len() < 60 {
         let how = choices.byte();
         if how & 1 == 1 {

@@ -144,8 +144,8 @@ impl Group {
 
     /// Replaces a member by another one in one change, or leaves a joint configuration.
     fn propose_joint_change(&mut self, n: u64, choices: &mut FuzzInput<'_>) {
-        let (add, remove) =
-            (choices.below(self.count as usize), choices.below(self.count as usize));
+        let add = choices.below(self.count as usize);
+        let remove = choices.below(self.count as usize);
         let single = |kind, at: usize| ConfChangeSingle { kind, node_id: NodeId(1 + at as u64) };
         let change = if add == remove {
             ConfChangeV2::default()

@@ -83,7 +83,8 @@ impl NaiveLog {
     fn compact(&mut self, index: u64) {
         let term = self.term(index).expect("an index of the log");
         self.entries.drain(..(index - self.base) as usize);
-        (self.base, self.base_term) = (index, term);
+        self.base = index;
+        self.base_term = term;
     }
 }
 
@@ -293,7 +294,8 @@ impl Follower {
     fn vote(&mut self, choices: &mut FuzzInput<'_>) {
         self.term += 1;
         let log = &self.model.log;
-        let (last, last_term) = (log.last(), log.term(log.last()).expect("known"));
+        let last = log.last();
+        let last_term = log.term(log.last()).expect("known");
         let index = (last + 2).saturating_sub(choices.below(5) as u64);
         let log_term = (last_term + 1).saturating_sub(choices.below(3) as u64);
         let message = Message {
@@ -392,7 +394,8 @@ impl Follower {
         }
         if let Some(snapshot) = &work.snapshot {
             storage.apply_snapshot((**snapshot).clone()).expect("newer than the one before");
-            let (base, base_term) = (snapshot.index.0, snapshot.term.0);
+            let base = snapshot.index.0;
+            let base_term = snapshot.term.0;
             self.disk = NaiveLog { base, base_term, entries: Vec::new() };
             self.model.applied = self.model.applied.max(base);
             self.model.applying = self.model.applying.max(base);
@@ -473,7 +476,8 @@ impl Follower {
     }
 
     fn compare(&self) {
-        let (raw, model) = (&self.raw, &self.model);
+        let raw = &self.raw;
+        let model = &self.model;
         assert_eq!(raw.committed().0, model.committed, "committed");
         assert_eq!(raw.applied().0, model.applied, "applied");
         assert_eq!(raw.last_index().0, model.log.last(), "last");

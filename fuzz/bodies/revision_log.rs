@@ -107,7 +107,9 @@ fn check_error_location(error: &RevLogError, disk: &MemDisk) {
 /// Damages one byte in one file of a good log. Every revision that is still read was written.
 fn check_corruption(choices: &mut FuzzInput<'_>) {
     let steps = choices.below(40);
-    let (at, bit, pick) = (choices.u16() as usize, choices.byte() % 8, choices.byte() as usize);
+    let at = choices.u16() as usize;
+    let bit = choices.byte() % 8;
+    let pick = choices.byte() as usize;
     let zeros = choices.bool();
     let mut load = Workload::new(fresh_disk(), Rng::new(choices)).expect("a healthy disk");
     for _ in 0..steps {

@@ -37,7 +37,8 @@ pub fn body(bytes: &[u8]) {
 
 /// A reference decoder for `.snap` files. Returns `None` if the checksum does not match.
 fn reference_decode(body: &[u8]) -> Option<Vec<u8>> {
-    let (mut crc, mut data) = (0, Vec::new());
+    let mut crc = 0;
+    let mut data = Vec::new();
     for (number, value) in wal_reference::decode_fields(body)? {
         match (number, value) {
             (1, Value::Varint(value)) => crc = u32::try_from(value).ok()?,

@@ -40,7 +40,8 @@ impl Rng {
     /// Data of up to `most` bytes that takes only two or three bytes of the input: its length, and
     /// a byte from which all others are made.
     pub(crate) fn bytes(&mut self, most: u64) -> Bytes {
-        let (len, fill) = (self.below(most + 1) as usize, self.byte() as u8);
+        let len = self.below(most + 1) as usize;
+        let fill = self.byte() as u8;
         Bytes::from((0..len).map(|at| fill.wrapping_add((at % 7) as u8)).collect::<Vec<_>>())
     }
 }

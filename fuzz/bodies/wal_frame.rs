@@ -46,7 +46,8 @@ fn check_written_segment(choices: &mut FuzzInput<'_>) {
     end.expect("nothing was damaged");
     assert_same_records(&found, &expected);
 
-    let (at, bit) = (u64::from(choices.u16()) % len, choices.byte() % 8);
+    let at = u64::from(choices.u16()) % len;
+    let bit = choices.byte() % 8;
     let file = wal_reference::segment(0, 0);
     let before = wal_reference::read_file(&disk, &file);
     // The file always has a byte at `at`, because new segments are filled with zeros.

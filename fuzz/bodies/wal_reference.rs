@@ -15,7 +15,8 @@ pub struct ReferenceRecord {
 /// The records at the beginning of a file, and the offset of the first damaged one or of the end.
 /// `crc` is the running checksum: it is read and updated.
 pub fn records(file: &[u8], crc: &mut u32) -> (Vec<ReferenceRecord>, u64) {
-    let (mut found, mut at) = (Vec::new(), 0usize);
+    let mut found = Vec::new();
+    let mut at = 0usize;
     while let Some(header) = file.get(at..at + 8) {
         let header = u64::from_le_bytes(header.try_into().expect("eight bytes"));
         let len = header & 0x00ff_ffff_ffff_ffff;
@@ -39,7 +40,9 @@ pub fn records(file: &[u8], crc: &mut u32) -> (Vec<ReferenceRecord>, u64) {
 
 /// Type, checksum and data of an encoded `walpb.Record`. `None` if type or checksum is missing.
 fn decode_record(bytes: &[u8]) -> Option<(u64, u32, Vec<u8>)> {
-    let (mut kind, mut crc, mut data) = (None, None, Vec::new());
+    let mut kind = None;
+    let mut crc = None;
+    let mut data = Vec::new();
     for (number, value) in decode_fields(bytes)? {
         match (number, value) {
             (1, Value::Varint(value)) => kind = Some(value),

@@ -26,7 +26,8 @@ pub fn body(bytes: &[u8]) {
 fn check_arbitrary_files(choices: &mut FuzzInput<'_>) {
     let mut disk = wal_reference::empty_disk(true);
     let start = WalPosition { index: choices.below(4) as u64, term: choices.below(4) as u64 };
-    let (mut sequence, mut index) = (0, 0);
+    let mut sequence = 0;
+    let mut index = 0;
     let mut len = 0;
     for _ in 0..=choices.below(3) {
         let more = choices.byte();
@@ -115,7 +116,8 @@ fn reference_replay(disk: &MemDisk, start: WalPosition) -> ReferenceReplay {
 
 /// Adds an entry. It replaces all entries from its index on.
 fn apply_entry_record(entries: &mut Vec<(u64, u64, Vec<u8>)>, start: WalPosition, data: &[u8]) {
-    let (mut term, mut index) = (0, 0);
+    let mut term = 0;
+    let mut index = 0;
     for (number, value) in wal_reference::decode_fields(data).unwrap_or_default() {
         match (number, value) {
             (2, Value::Varint(value)) => term = value,
@@ -132,7 +134,8 @@ fn apply_entry_record(entries: &mut Vec<(u64, u64, Vec<u8>)>, start: WalPosition
 /// Applies a snapshot record. If it is the one at `start` and has a later term than the entries
 /// after it, it replaces them.
 fn apply_snapshot_record(entries: &mut Vec<(u64, u64, Vec<u8>)>, start: WalPosition, data: &[u8]) {
-    let (mut index, mut term) = (0, 0);
+    let mut index = 0;
+    let mut term = 0;
     for (number, value) in wal_reference::decode_fields(data).unwrap_or_default() {
         match (number, value) {
             (1, Value::Varint(value)) => index = value,
@@ -162,10 +165,8 @@ fn check_open(mut disk: MemDisk, start: WalPosition, len: usize) {
             assert_eq!(peeked.as_ref(), Err(&error), "reading and opening disagree");
             check_error_location(&error, &reference, &before);
             for file in segments(&before) {
-                let (was, is) = (
-                    wal_reference::read_file(&before, &file),
-                    wal_reference::read_file(&disk, &file),
-                );
+                let was = wal_reference::read_file(&before, &file);
+                let is = wal_reference::read_file(&disk, &file);
                 assert!(was == is, "{file} was changed by an opening that failed: {error}");
             }
         }
@@ -189,8 +190,8 @@ fn check_replay(
     let (last, end) = reference.ends.last().expect("a segment");
     if let Some(repair) = &replay.repaired {
         assert_eq!((&repair.file, repair.offset), (last, *end), "{repair:?}");
-        let (was, copy) =
-            (wal_reference::read_file(before, last), wal_reference::read_file(&disk, &repair.copy));
+        let was = wal_reference::read_file(before, last);
+        let copy = wal_reference::read_file(&disk, &repair.copy);
         assert!(was == copy, "the copy of {last} differs");
     }
     // Another opening finds the same, and nothing to repair.

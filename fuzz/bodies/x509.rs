@@ -72,7 +72,8 @@ fn check_generated_chain(input: &mut FuzzInput<'_>) {
     let mut specs = valid_chain();
     for _ in 0..input.below(6) {
         let spec = &mut specs[input.below(OTHERS + 1)];
-        let (change, value) = (input.below(13), input.below(4));
+        let change = input.below(13);
+        let value = input.below(4);
         match change {
             0 => spec.subject = value,
             1 => spec.key = value,
@@ -192,9 +193,11 @@ fn can_extend(chain: &[&Spec], parent: &Spec) -> bool {
 fn generate(spec: &Spec) -> rcgen::Certificate {
     let mut params = named(spec.subject);
     params.serial_number = Some(1.into());
-    params.subject_alt_names = Vec::from_iter(
-        spec.host.map(|host| rcgen::SanType::DnsName(host.try_into().expect("ASCII"))),
-    );
+    params.subject_alt_names = spec
+        .host
+        .map(|host| rcgen::SanType::DnsName(host.try_into().expect("ASCII")))
+        .into_iter()
+        .collect::<Vec<_>>();
     params.is_ca = match (spec.is_ca, spec.path_len) {
         (false, _) => IsCa::ExplicitNoCa,
         (true, None) => IsCa::Ca(BasicConstraints::Unconstrained),
@@ -203,14 +206,21 @@ fn generate(spec: &Spec) -> rcgen::Certificate {
     if !spec.signs_certificates {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     }
-    (params.not_before, params.not_after) =
-        (date_time_ymd(spec.years.0, 1, 1), date_time_ymd(spec.years.1, 1, 1));
-    params.extended_key_usages = Vec::from_iter(spec.only_for.map(|purpose| match purpose {
-        Purpose::Server => ExtendedKeyUsagePurpose::ServerAuth,
-        Purpose::Client => ExtendedKeyUsagePurpose::ClientAuth,
-    }));
+    params.not_before = date_time_ymd(spec.years.0, 1, 1);
+    params.not_after = date_time_ymd(spec.years.1, 1, 1);
+    params.extended_key_usages = spec
+        .only_for
+        .map(|purpose| match purpose {
+            Purpose::Server => ExtendedKeyUsagePurpose::ServerAuth,
+            Purpose::Client => ExtendedKeyUsagePurpose::ClientAuth,
+        })
+        .into_iter()
+        .collect::<Vec<_>>();
     let subtrees = |domain: Option<&str>| {
-        Vec::from_iter(domain.map(|domain| GeneralSubtree::DnsName(domain.to_owned())))
+        domain
+            .map(|domain| GeneralSubtree::DnsName(domain.to_owned()))
+            .into_iter()
+            .collect::<Vec<_>>()
     };
     params.name_constraints = Some(NameConstraints {
         permitted_subtrees: subtrees(spec.permitted),

@@ -40,7 +40,8 @@ impl Cluster {
         let seen = Rc::<RefCell<Observations>>::default();
         world::begin(Box::new(SeededEnvironment::new(rng.fork(1), Rc::clone(&seen))));
         let troubles = RefCell::new(rng.fork(2));
-        let (cut, paused) = (RefCell::default(), RefCell::default());
+        let cut = RefCell::default();
+        let paused = RefCell::default();
         let cluster = Cluster(Rc::new(ClusterInner {
             count,
             observations: seen,
@@ -127,7 +128,8 @@ impl Cluster {
     /// The current leader. If several members believe that they lead, the one with the highest
     /// term.
     pub fn leader(&self) -> Option<usize> {
-        let (seen, paused) = (self.0.observations.borrow(), self.0.paused.borrow());
+        let seen = self.0.observations.borrow();
+        let paused = self.0.paused.borrow();
         let leads = |(member, standing): (&usize, &MemberStatus)| {
             let leads = standing.leader == standing.id && !paused.contains(member);
             leads.then_some((standing.term, *member))

@@ -146,11 +146,12 @@ impl ResponseCheck {
         if actual.as_ref().is_err_and(|error| self.is_circumstantial(model, exchange, error)) {
             return Ok(());
         }
-        let (mut users, mut refusal) = (BTreeSet::new(), None);
+        let mut users = BTreeSet::new();
+        let mut refusal = None;
         let first = exchange.first_local_index();
         // The permissions of a lease call depend on the lease's keys, which any entry may change.
         let states = match exchange.is_lease_call() && model.users.revision > 1 {
-            true => Vec::from_iter((first..=model.applied).map(|index| model.state(index))),
+            true => (first..=model.applied).map(|index| model.state(index)).collect::<Vec<_>>(),
             false => model.table_changes(first).collect(),
         };
         for state in states {

@@ -206,7 +206,8 @@ struct Selection {
 
 impl Selection {
     fn read(line: &mut CommandLine) -> Result<Selection, UsageError> {
-        let (has_seed, has_tier) = (line.has("--seed"), line.has("--tier"));
+        let has_seed = line.has("--seed");
+        let has_tier = line.has("--tier");
         let case = read_case(line)?;
         let seeds = line.range::<u64>("--seeds")?;
         if let Some(seeds) = &seeds
@@ -214,7 +215,8 @@ impl Selection {
         {
             return reject(format!("--seeds {seeds:?}: over {SEEDS_MAX}"));
         }
-        let (tier, seed_file) = (has_tier.then_some(case.tier), line.value("--file")?);
+        let tier = has_tier.then_some(case.tier);
+        let seed_file = line.value("--file")?;
         let shard = line.value::<String>("--shard")?.as_deref().map(parse_shard).transpose()?;
         Ok(Selection { case, has_seed, tier, seeds, seed_file, shard })
     }

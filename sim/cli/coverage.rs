@@ -103,7 +103,8 @@ fn add_names(message: &MessageDescriptor, names: &mut BTreeSet<String>) {
 fn all_fields() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     let services = POOL.services().filter(|service| service.package_name() == "etcdserverpb");
-    for input in services.flat_map(|service| Vec::from_iter(service.methods().map(|it| it.input())))
+    for input in
+        services.flat_map(|service| service.methods().map(|it| it.input()).collect::<Vec<_>>())
     {
         let create = input.get_field_by_name("create_request").map(|field| field.kind());
         add_names(create.as_ref().and_then(Kind::as_message).unwrap_or(&input), &mut names);
@@ -150,7 +151,7 @@ fn print_matrix(seeds: &BTreeMap<String, usize>) -> bool {
         let cells = Interruption::ALL
             .iter()
             .map(|it| format!(" {:>1$}", cell(*it), format!("{it:?}").len()));
-        println!("{name:<19}{}", String::from_iter(cells));
+        println!("{name:<19}{}", cells.into_iter().collect::<String>());
     };
     row("seeds with".to_owned(), &|it| format!("{it:?}"));
     for activity in Activity::ALL {
@@ -159,8 +160,8 @@ fn print_matrix(seeds: &BTreeMap<String, usize>) -> bool {
             pair.map_or("-".to_owned(), |pair| count(pair).to_string())
         });
     }
-    let (reached, all) =
-        (overlap::all().filter(|pair| count(*pair) > 0).count(), overlap::all().count());
+    let reached = overlap::all().filter(|pair| count(*pair) > 0).count();
+    let all = overlap::all().count();
     println!("overlaps: {reached} of {all}");
     reached * 100 >= all * OVERLAPS_MIN
 }
@@ -169,11 +170,11 @@ fn print_gaps(seeds: &BTreeMap<String, usize>, is_cluster: bool) -> bool {
     let count = |prefix: String| {
         seeds.range(prefix.clone()..).take_while(|(it, _)| it.starts_with(&prefix)).count()
     };
-    let mut constant =
-        Vec::from_iter(all_fields().into_iter().filter(|it| count(format!("field {it} ")) < 2));
+    let mut constant: Vec<_> =
+        all_fields().into_iter().filter(|it| count(format!("field {it} ")) < 2).collect();
     let errors = Error::FIXED.iter().map(|error| format!("{error:?}"));
-    let mut unseen =
-        Vec::from_iter(errors.filter(|it| !seeds.contains_key(&format!("error {it}"))));
+    let mut unseen: Vec<_> =
+        errors.filter(|it| !seeds.contains_key(&format!("error {it}"))).collect();
     for names in [&mut constant, &mut unseen] {
         names.retain(|name| is_cluster || !OF_SERVERS.contains(&name.as_str()));
     }

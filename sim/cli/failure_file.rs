@@ -34,7 +34,8 @@ fn bincode_config() -> impl bincode::config::Config {
 
 impl SavedFailure {
     pub fn new(case: &Case, ran: &CaseResult, commit: &str) -> SavedFailure {
-        let (hash, promise) = (ran.stats.hash, ran.promise.clone());
+        let hash = ran.stats.hash;
+        let promise = ran.promise.clone();
         SavedFailure { flags: case.flags(), commit: commit.to_owned(), hash, promise }
     }
 
@@ -99,7 +100,8 @@ mod tests {
 
     fn sample() -> SavedFailure {
         let case = Case { seed: 7, ..Case::default() };
-        let (commit, promise) = ("abc".to_owned(), Some("Water flows down.".to_owned()));
+        let commit = "abc".to_owned();
+        let promise = Some("Water flows down.".to_owned());
         SavedFailure { flags: case.flags(), commit, hash: 0x1234_5678_9abc_def0, promise }
     }
 

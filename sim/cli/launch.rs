@@ -115,7 +115,10 @@ impl Launcher {
         let name = self.program.display();
         let output = command.output().map_err(|error| format!("{name}: {error}"))?;
         let stdout = String::from_utf8_lossy(&output.stdout);
-        let (mut text, mut stats, mut tally, mut invariant) = (String::new(), None, None, None);
+        let mut text = String::new();
+        let mut stats = None;
+        let mut tally = None;
+        let mut invariant = None;
         for line in stdout.lines() {
             if let Some(found) = Stats::parse(line) {
                 stats = Some(found);

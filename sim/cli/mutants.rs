@@ -187,7 +187,8 @@ impl TrialRunner {
             return Err(format!("{} from seed {from}: {}\n{errors}", mutant.name(), output.status));
         };
         let mut number = || fields.next().and_then(|field| field.parse().ok()).unwrap_or(0);
-        let (seeds, cpu_us) = (number(), number());
+        let seeds = number();
+        let cpu_us = number();
         let invariant = fields.next().filter(|text| !text.is_empty()).map(str::to_owned);
         Ok(Trial { invariant, seeds, cpu_us })
     }
@@ -197,7 +198,9 @@ impl TrialRunner {
         let profile = case::parse_profile(profile).ok_or(format!("no profile {profile}"))?;
         let mut trial = Trial::default();
         while trial.invariant.is_none() && trial.cpu_us < self.budget_us {
-            let (tier, seed, plant) = (Tier::Cluster, from + trial.seeds, Some(mutant));
+            let tier = Tier::Cluster;
+            let seed = from + trial.seeds;
+            let plant = Some(mutant);
             let ran =
                 launcher.run(&Case { tier, profile, seed, plant, ..Case::default() }, None)?;
             trial.seeds += 1;

@@ -21,7 +21,7 @@ pub(super) fn for_each<T>(
         Ok(())
     };
     std::thread::scope(|scope| {
-        let jobs = Vec::from_iter((0..jobs).map(|_| scope.spawn(job)));
+        let jobs: Vec<_> = (0..jobs).map(|_| scope.spawn(job)).collect();
         jobs.into_iter().try_for_each(|job| job.join().expect("no job panics"))
     })
 }

@@ -21,7 +21,8 @@ pub(crate) fn refresh(args: &Args, file: &str) -> Result<RunStatus, String> {
         return Err(format!("{file}: no case has such a mutant; add @plant=NAME after a seed"));
     }
     let runner = Runner::new(&cases)?;
-    let (mut lines, mut caught): (Vec<String>, _) = (text.lines().map(str::to_owned).collect(), 0);
+    let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
+    let mut caught = 0;
     for at in 0..lines.len() {
         let Some(case) = parse_seed_file(&lines[at])?.pop().filter(is_wanted) else { continue };
         let Some(found) = find(&runner, &case, args)? else {

@@ -26,8 +26,9 @@ impl Runner {
     /// # Errors
     /// A program cannot be built, or a case is impossible.
     pub fn new<'a>(cases: impl IntoIterator<Item = &'a Case>) -> Result<Runner, String> {
-        let (mut needs_cluster, mut cluster_has_mutant, mut core_has_mutant) =
-            (false, false, false);
+        let mut needs_cluster = false;
+        let mut cluster_has_mutant = false;
+        let mut core_has_mutant = false;
         for case in cases {
             let is_cluster = case.tier == Tier::Cluster;
             needs_cluster |= is_cluster;
@@ -85,7 +86,9 @@ pub fn run_core(case: &Case, keeps_records: bool) -> (CaseResult, Option<Recordi
         Ok(report) => report,
         Err(message) => {
             let text = format!("FAILED seed {}: the simulator panicked\n{message}\n", case.seed);
-            let (exit, stats, tally) = (RunStatus::Harness, Stats::default(), Default::default());
+            let exit = RunStatus::Harness;
+            let stats = Stats::default();
+            let tally = Default::default();
             return (CaseResult { exit, stats, tally, promise: None, text }, None);
         }
     };

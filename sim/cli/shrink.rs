@@ -89,7 +89,9 @@ impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
                 case.command_line()
             ));
         };
-        let (ops, drawn, faults) = (ran.stats.ops, ran.stats.drawn, ran.stats.faults as usize);
+        let ops = ran.stats.ops;
+        let drawn = ran.stats.drawn;
+        let faults = ran.stats.faults as usize;
         let best = case.clone();
         Ok(Shrinker {
             run,
@@ -113,7 +115,8 @@ impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
     }
 
     pub fn size(&self) -> CaseSize {
-        let (options, less) = (self.best.options(), &self.best.less);
+        let options = self.best.options();
+        let less = &self.best.less;
         let left = |list: &Option<Vec<usize>>, all: usize| list.as_ref().map_or(all, Vec::len);
         let rates = RATES.iter().filter(|(_, off)| self.has_rate(*off)).count();
         CaseSize {
@@ -196,7 +199,8 @@ impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
         what: &str,
         set: impl Fn(&mut Reductions, u64),
     ) -> Result<(), String> {
-        let (mut low, mut high) = (least, most);
+        let mut low = least;
+        let mut high = most;
         while low < high {
             let middle = low + (high - low) / 2;
             if self.attempt(what, |less| set(less, middle))? {
@@ -249,7 +253,8 @@ impl<R: Fn(&Case) -> Result<CaseResult, String>> Shrinker<R> {
         let ran = (self.run)(&case)?;
         let is_same = ran.promise.as_ref() == Some(&self.invariant);
         if is_same {
-            (self.ops, self.drawn) = (ran.stats.ops, ran.stats.drawn);
+            self.ops = ran.stats.ops;
+            self.drawn = ran.stats.drawn;
             self.best = case;
             if self.tells {
                 println!("run {:3}, {what}: {}", self.runs, self.size());

@@ -126,7 +126,8 @@ async fn write_keys(tenant: usize, mut rng: Rng) {
         if pods.is_empty() {
             continue;
         }
-        let (host, deployment) = (*rng.pick(&pods), Rc::clone(&deployment));
+        let host = *rng.pick(&pods);
+        let deployment = Rc::clone(&deployment);
         spawn_local(async move {
             let put = workload::put(&format!("k{number}").into(), &"v".into(), 0);
             let response = operator::call::<pb::PutResponse>(host, Method::Put, &put).await;

@@ -35,7 +35,8 @@ pub(super) async fn run(pool: Rc<ChannelPool>) {
         if state.is_healed.get() || state.is_over.get() || state.has_failed() {
             return;
         }
-        let (raft, members) = (state.raft.borrow(), state.member_views());
+        let raft = state.raft.borrow();
+        let members = state.member_views();
         if let Some(call) = state.calls.borrow_mut().draw(&state.options, &raft.model, &members) {
             spawn_local(send(Rc::clone(&state), Rc::clone(&pool), call));
         }
@@ -97,7 +98,8 @@ async fn watch(
     node: usize,
     create: &pb::WatchCreateRequest,
 ) -> Result<(), CallError> {
-    let (state, mut stream) = (state(), channel.watch());
+    let state = state();
+    let mut stream = channel.watch();
     let mut watch = HistoryWatch::new(node, create, &state.raft.borrow().model);
     // A request without a response, so that two arrive together.
     stream.send(&watch_cancel(UNKNOWN_WATCH));

@@ -217,7 +217,8 @@ impl Channel {
     ) -> Result<Bytes, CallError> {
         let (Some(state), Some(request)) = (try_state(), request) else { return call.await };
         let exchange = state.begin_exchange(Some(self.host), request, self.token.borrow().clone());
-        let (before, result) = (state.member_turns(self.host), call.await);
+        let before = state.member_turns(self.host);
+        let result = call.await;
         // I/O threads serve reads too, which the node's monitors do not see.
         if let (Request::Range(_) | Request::RangeStream(_) | Request::Txn(_), Ok(_)) =
             (&exchange.request, &result)
@@ -286,14 +287,14 @@ impl Channel {
         rpc: Rpc,
         deadline: Option<Duration>,
     ) -> (mpsc::UnboundedSender<Bytes>, Responses) {
-        let ((sender, requests), (responses, receiver)) =
-            (mpsc::unbounded_channel(), mpsc::channel(1));
+        let (sender, requests) = mpsc::unbounded_channel();
+        let (responses, receiver) = mpsc::channel(1);
         let style = self.style.draw_call(&mut self.rng.borrow_mut());
         let token = self.token.borrow().clone();
         let exchange =
             TransportCall { rpc, token, deadline, style, requests, responses: responses.clone() };
-        let (transport, is_websocket) =
-            (self.transport.clone(), self.style.entry == Entry::WebSocket && rpc == Rpc::WATCH);
+        let transport = self.transport.clone();
+        let is_websocket = self.style.entry == Entry::WebSocket && rpc == Rpc::WATCH;
         spawn_local(async move {
             let run = async {
                 match transport {
@@ -335,8 +336,8 @@ impl Channel {
     }
 
     async fn download(&self) -> Result<Vec<u8>, CallError> {
-        let (mut parts, mut saved) =
-            (self.stream(Rpc::of(Method::Export), Bytes::new(), None), Vec::new());
+        let mut parts = self.stream(Rpc::of(Method::Export), Bytes::new(), None);
+        let mut saved = Vec::new();
         let mut announced = None;
         while let Some(part) = parts.recv().await? {
             let part: pb::SnapshotResponse = decode(part);

@@ -79,7 +79,8 @@ impl ClientMachine {
     }
 
     async fn run_op(&mut self, node: usize, ask: OpRequest, within: Duration) {
-        let (state, client) = (Rc::clone(&self.state), self.number);
+        let state = Rc::clone(&self.state);
+        let client = self.number;
         let at = state.begin_op(client, node, ask.clone());
         state.record_with_detail(EventKind::Ask { op: at, client, node }, || format!("{ask:?}"));
         state.counts.borrow_mut().calls += 1;
@@ -89,13 +90,15 @@ impl ClientMachine {
             None => self.make_attempts(at, &ask, within).await,
             Some(library) => library::run_op(library, &ask, within).await,
         };
-        let (op, trace) = (&mut state.ops.borrow_mut()[at], &mut state.trace.borrow_mut());
+        let op = &mut state.ops.borrow_mut()[at];
+        let trace = &mut state.trace.borrow_mut();
         self.role.complete((at, op), outcome, state.timestamp(), trace);
     }
 
     /// Returns the outcome of the last attempt.
     async fn make_attempts(&mut self, at: usize, ask: &OpRequest, within: Duration) -> Outcome {
-        let (state, began) = (Rc::clone(&self.state), Instant::now());
+        let state = Rc::clone(&self.state);
+        let began = Instant::now();
         let left = || within.saturating_sub(began.elapsed());
         let (method, body) = workload::encode(ask);
         let proxy = proxy::host_for_client(&state, self.number);

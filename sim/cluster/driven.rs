@@ -117,7 +117,8 @@ impl Cluster for DrivenCluster<'_> {
     }
 
     fn disrupt(&mut self, node: usize, how: Disruption, for_us: u64) {
-        let (state, until) = (self.state, State::now_us() + for_us);
+        let state = self.state;
+        let until = State::now_us() + for_us;
         let machines = state.options.machines();
         match how {
             Disruption::Kill | Disruption::PowerLoss => {

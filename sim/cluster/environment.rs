@@ -44,7 +44,9 @@ struct MessageKey(Host, Host, u8, u64, u64, usize, Bytes);
 
 impl MessageKey {
     fn new(from: Host, to: Host, message: &Message) -> MessageKey {
-        let (kind, term, entries) = (message.kind as u8, message.term.0, message.entries.len());
+        let kind = message.kind as u8;
+        let term = message.term.0;
+        let entries = message.entries.len();
         MessageKey(from, to, kind, term, message_index(message), entries, message.context.clone())
     }
 }
@@ -61,7 +63,9 @@ const STOPPED_DOWN_US: u64 = 100_000;
 
 impl SeededEnvironment {
     pub fn new(state: Rc<State>, rng: &mut Rng) -> SeededEnvironment {
-        let (link, disk, seeds) = (rng.fork(10), rng.fork(11), rng.fork(12));
+        let link = rng.fork(10);
+        let disk = rng.fork(11);
+        let seeds = rng.fork(12);
         let slow = Rng::new(state.options.seed ^ 0x536c_6f77);
         SeededEnvironment { state, link, disk, seeds, slow, sent: 0, in_flight: BTreeMap::new() }
     }
@@ -177,8 +181,10 @@ impl Environment for SeededEnvironment {
         if members[host].place.is_none_or(|(applied, ..)| applied != node.applied()) {
             members[host].report = MemberReport::of(node);
         }
-        (members[host].place, members[host].was_open) = (Some(place), true);
-        (members[host].id, members[host].last_status) = (node.id(), Some(MemberStatus::of(node)));
+        members[host].place = Some(place);
+        members[host].was_open = true;
+        members[host].id = node.id();
+        members[host].last_status = Some(MemberStatus::of(node));
         if state.is_scenario_running.get() {
             let held = node
                 .resource_usage()
@@ -337,7 +343,9 @@ fn observe_membership(state: &State, node: &Node<Reader>) {
                 state.push_event(Event::Joined { host });
             }
             (true, false) => {
-                (machine.is_member, machine.is_leaving, machine.is_retired) = (false, true, true);
+                machine.is_member = false;
+                machine.is_leaving = true;
+                machine.is_retired = true;
                 state.counts.borrow_mut().leaves += 1;
             }
             _ => {}

@@ -138,7 +138,8 @@ fn draw_all(options: &Options, shared: &mut Rng, own: &mut Rng) -> Vec<(u64, Clu
     let drawn = fault::draw(options, shared).into_iter();
     let drawn = drawn.filter(|(_, fault)| fault.kind().occurs_in_tier(true));
     let mut list: Vec<_> = drawn.map(|(at, fault)| (at, ClusterFault::Shared(fault))).collect();
-    let (nodes, clients) = (options.nodes as u64, options.clients as u64);
+    let nodes = options.nodes as u64;
+    let clients = options.clients as u64;
     let is_calm = options.partition_every_us == 0 && options.loss_permille == 0;
     let mut every = |mean: u64, rng: &mut Rng, make: &mut dyn FnMut(&mut Rng) -> ClusterFault| {
         if mean == 0 {
@@ -186,7 +187,8 @@ type Scheduler<'a> = &'a mut dyn FnMut(u64, &mut Rng, &mut dyn FnMut(&mut Rng) -
 
 /// Uses a separate RNG, so that these faults do not change the other draws of a seed.
 fn draw_extra_faults(options: &Options, every: Scheduler<'_>) {
-    let (hardships, nodes) = (&options.hardships, options.nodes as u64);
+    let hardships = &options.hardships;
+    let nodes = options.nodes as u64;
     let mut rng = Rng::new(options.seed ^ 0x4e6f_6e73_656e);
     every(hardships.nonsense_every_us, &mut rng, &mut |rng| {
         let from = rng.below(nodes);

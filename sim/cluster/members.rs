@@ -277,7 +277,8 @@ pub(super) fn limit_disk(host: usize, bytes: u64, for_us: u64) {
 
 fn terminate(state: &State, host: usize) {
     let member = &mut state.members.borrow_mut()[host];
-    (member.may_end, member.asked_to_end) = (true, Some(member.incarnation));
+    member.may_end = true;
+    member.asked_to_end = Some(member.incarnation);
     world::terminate(host);
 }
 
@@ -422,7 +423,8 @@ pub fn heal(state: &Rc<State>, rng: &mut Rng) {
         world::disk_of(host).clear_media_faults();
         let mut members = state.members.borrow_mut();
         members[host].crash_in = None;
-        (members[host].slow_turns, members[host].still_until_us) = (None, 0);
+        members[host].slow_turns = None;
+        members[host].still_until_us = 0;
         drop(members);
         world::resume(host);
         for other in 0..state.options.machines() {

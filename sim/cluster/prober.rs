@@ -47,8 +47,8 @@ async fn probe_loop(node: usize) {
         let mut checked = None;
         loop {
             // The data changes only with an entry. A member that starts gets a new connection.
-            let (applied, incarnation) =
-                (state.applied(node), state.members.borrow()[node].incarnation);
+            let applied = state.applied(node);
+            let incarnation = state.members.borrow()[node].incarnation;
             let is_new = checked.replace((applied, incarnation)) != Some((applied, incarnation));
             if is_new && check_member_data(&state, &channel, node).await.is_err()
                 || state.has_failed()

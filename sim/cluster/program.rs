@@ -51,7 +51,8 @@ fn run_case() -> Result<RunStatus, String> {
     let state = &report.state;
     let records = state.trace.borrow_mut().records.take();
     if let (Some(file), Some(records)) = (file, records) {
-        let (failure, hash) = (state.failure.borrow(), ran.stats.hash);
+        let failure = state.failure.borrow();
+        let hash = ran.stats.hash;
         Recording::new(&state.options, hash, failure.as_ref(), records).write(file.as_ref())?;
     }
     Ok(print_result(&ran))
@@ -60,10 +61,14 @@ fn run_case() -> Result<RunStatus, String> {
 fn summarize(report: &Report) -> CaseResult {
     let cpu_us = crate::cli::launch::cpu_us(rustix::time::ClockId::ProcessCPUTime);
     let state = &report.state;
-    let (seed, trace, ops) = (state.options.seed, state.trace.borrow(), state.ops.borrow());
+    let seed = state.options.seed;
+    let trace = state.trace.borrow();
+    let ops = state.ops.borrow();
     let unknown = ops.iter().filter(|op| matches!(op.outcome, Outcome::Unknown)).count();
-    let (raft, counts) = (state.raft.borrow(), *state.counts.borrow());
-    let (unsearched, unfollowed) = (report.effort.given_up, raft.lost_at.is_some());
+    let raft = state.raft.borrow();
+    let counts = *state.counts.borrow();
+    let unsearched = report.effort.given_up;
+    let unfollowed = raft.lost_at.is_some();
     let mut text = format!(
         "seed {seed}: trace {:016x}, {} members, {:.1} s simulated, {} operations ({unknown} unknown), \
          {} watches, revision {}, {} terms, {counts:?}, {} hashes compared, {unsearched} keys given up, log {}\n",

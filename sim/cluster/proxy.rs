@@ -18,7 +18,8 @@ use crate::event_log::record::EventKind;
 /// Runs the proxy on its machine, and restarts it now and then during the faults.
 pub async fn run(state: Rc<State>, host: usize) {
     state.proxy.set(Some(host));
-    let (options, mut rng) = (&state.options, state.options.rng_for("proxy restarts"));
+    let options = &state.options;
+    let mut rng = state.options.rng_for("proxy restarts");
     loop {
         let hosts =
             if state.counts.borrow().joins > 0 { options.machines() } else { options.nodes };

@@ -41,8 +41,8 @@ async fn run(mut rng: Rng) {
         madsim::time::sleep(Duration::from_micros(rng.heavy_tailed(PAUSE_US))).await;
         let member = state.pick_member(rng.next() as usize);
         let host = state.proxy.get().filter(|_| rng.chance_permille(300)).unwrap_or(member);
-        let (style, within) =
-            (Style::draw(&state, host), Duration::from_micros(rng.heavy_tailed(TIMEOUT_US)));
+        let style = Style::draw(&state, host);
+        let within = Duration::from_micros(rng.heavy_tailed(TIMEOUT_US));
         let Ok(channel) = Channel::open_in_style(host, within, style).await else { continue };
         // Any call may fail during the faults.
         let _ = match rng.below(5) {
@@ -85,7 +85,8 @@ async fn take_lock(state: &State, channel: &Channel, rng: &mut Rng) -> Result<()
 }
 
 async fn campaign(state: &State, channel: &Channel, rng: &mut Rng) -> Result<(), CallError> {
-    let (name, lease) = (queue_name("election"), grant(channel).await?);
+    let name = queue_name("election");
+    let lease = grant(channel).await?;
     let mut won = election::CampaignResponse::default();
     // A second campaign only changes the value.
     for nth in 0..rng.between(1, 2) {
@@ -100,8 +101,8 @@ async fn campaign(state: &State, channel: &Channel, rng: &mut Rng) -> Result<(),
             queues::check_elected(model, &name, (&leader.key, leader.rev), &request.value)
         });
     }
-    let (key, value) =
-        (won.leader.clone().unwrap_or_default().key, Bytes::from(format!("{lease}-proclaimed")));
+    let key = won.leader.clone().unwrap_or_default().key;
+    let value = Bytes::from(format!("{lease}-proclaimed"));
     let request = election::ProclaimRequest { leader: won.leader.clone(), value };
     let proclaimed: election::ProclaimResponse = channel.request(Rpc::PROCLAIM, &request).await?;
     let kv = KeyValue {

@@ -46,7 +46,9 @@ pub fn run(options: Options, keeps_records: bool) -> Report {
     let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, madsim::Config::default());
     let _knobs = options.randomize_knobs();
     let state = State::begin(options, keeps_records);
-    let (inner, mut effort, mut simulated_us) = (Rc::clone(&state), SearchStats::default(), 0);
+    let inner = Rc::clone(&state);
+    let mut effort = SearchStats::default();
+    let mut simulated_us = 0;
     let outcome = panics::catch(|| {
         runtime.block_on(async {
             if !inner.options.less.off.contains(&CLUSTER) {
@@ -237,7 +239,8 @@ async fn wait_for_watchers(state: &Rc<State>, rng: &mut Rng) {
 
 /// Whether every watcher has received every event.
 fn are_watchers_caught_up(state: &State) -> bool {
-    let (raft, spans) = (state.raft.borrow(), state.spans.borrow());
+    let raft = state.raft.borrow();
+    let spans = state.spans.borrow();
     let until = state.quiet_revision.get();
     let mut open = state.open.borrow().clone().into_iter();
     raft.lost_at.is_some()

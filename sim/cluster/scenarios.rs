@@ -91,8 +91,8 @@ struct Context {
 /// Starts the scenario of a rule, unless one is running. `draw` selects it.
 pub(super) fn start_for_rule(state: &State, member: usize, draw: u64) {
     let options = &state.options;
-    let allowed =
-        Vec::from_iter(possible_scenarios(options).filter(|it| (it.runs_in_rules)(options)));
+    let allowed: Vec<_> =
+        possible_scenarios(options).filter(|it| (it.runs_in_rules)(options)).collect();
     if !allowed.is_empty() && !state.is_scenario_running.get() {
         let mut rng = Rng::new(draw);
         start(state, rng.pick::<&Scenario>(&allowed), member, rng, false);
@@ -101,7 +101,8 @@ pub(super) fn start_for_rule(state: &State, member: usize, draw: u64) {
 
 /// Runs the seed's scenarios on the recovered cluster.
 pub(super) async fn run_alone(state: &Rc<State>, cluster: &mut impl Cluster) -> CheckResult {
-    let (options, mut rng) = (&state.options, state.options.rng_for("scenarios"));
+    let options = &state.options;
+    let mut rng = state.options.rng_for("scenarios");
     for scenario in possible_scenarios(options).filter(|it| (it.runs_alone)(options)) {
         if state.counts.borrow().full_disks > 0 {
             cluster.run_for(outage::FREE_SPACE_DELAY_US).await;
@@ -126,7 +127,8 @@ fn start(state: &State, scenario: &'static Scenario, member: usize, rng: Rng, is
         format!("scenario: {}", scenario.invariant)
     });
     state.is_scenario_running.set(true);
-    let (id, exits) = (state.timestamp().1, state.counts.borrow().ends);
+    let id = state.timestamp().1;
+    let exits = state.counts.borrow().ends;
     world::start(state.scenario_host.get(), "scenario", move || async move {
         let context = Context { member, rng, id, is_alone };
         let result = timeout(scenario.timeout, (scenario.run)(context)).await;

@@ -77,7 +77,8 @@ impl Setup {
 
 /// Runs the episode of a seed, in a world of its own. Call it outside of a simulation.
 pub(super) fn check(options: &Options, trace: &mut Trace) -> CheckResult {
-    let (mut rng, noted) = (options.rng_for("service"), Arc::default());
+    let mut rng = options.rng_for("service");
+    let noted = Arc::default();
     let (invariant, service) = *rng.pick(&SERVICES);
     run_episode((invariant, 0), trace, |steps| {
         let result = standalone::run_world(options, || simulate(service, rng, Arc::clone(&noted)));
@@ -134,7 +135,7 @@ fn start_proxy(namespace: &str, members: Range<usize>) {
     let endpoints = members.map(|member| format!("http://{}:{CLIENT_PORT}", address(member)));
     let flags = [
         format!("--listen-addr={}:{CLIENT_PORT}", address(PROXY)),
-        format!("--endpoints={}", Vec::from_iter(endpoints).join(",")),
+        format!("--endpoints={}", endpoints.into_iter().collect::<Vec<_>>().join(",")),
         format!("--namespace={namespace}"),
     ];
     world::start(PROXY, "proxy", move || async move {

@@ -119,7 +119,8 @@ impl Environment for SeededEnvironment {
     }
 
     fn turned(&mut self, host: Host, node: &Node<Reader>) {
-        let (id, raft) = (node.id(), node.raft());
+        let id = node.id();
+        let raft = node.raft();
         let standing = MemberStatus { id, term: raft.term().0, leader: raft.leader().0 };
         let mut seen = self.observations.borrow_mut();
         seen.standings.insert(host, standing);

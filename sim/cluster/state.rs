@@ -375,7 +375,8 @@ impl State {
         request: Request,
         token: Option<String>,
     ) -> Exchange {
-        let (members, setting) = (self.members.borrow(), &self.options.setting);
+        let members = self.members.borrow();
+        let setting = &self.options.setting;
         let credentials = match token {
             Some(token) => Credentials::Token(token.into()),
             None if host.is_none() || (setting.has_tls && !setting.has_proxy) => {
@@ -431,7 +432,8 @@ impl State {
 
     /// Adds an operation, and returns its index in the history.
     pub(super) fn begin_op(&self, client: usize, node: usize, ask: OpRequest) -> usize {
-        let (called, outcome) = (self.timestamp(), Outcome::Unknown);
+        let called = self.timestamp();
+        let outcome = Outcome::Unknown;
         let mut ops = self.ops.borrow_mut();
         ops.push(Op { client, node, incarnation: 0, ask, called, returned: None, outcome });
         ops.len() - 1
@@ -441,7 +443,8 @@ impl State {
     pub(super) fn end_op(&self, at: usize, incarnation: Option<u64>, outcome: Outcome) {
         let op = &mut self.ops.borrow_mut()[at];
         op.incarnation = incarnation.unwrap_or(u64::MAX - at as u64);
-        (op.outcome, op.returned) = (outcome, Some(self.timestamp()));
+        op.outcome = outcome;
+        op.returned = Some(self.timestamp());
     }
 
     /// Waits so long that a periodic task runs several times, however short the fault phase is.

@@ -39,7 +39,8 @@ pub fn start(host: usize, number: usize, mut rng: Rng) {
 
 impl WatcherMachine {
     async fn run(mut self) {
-        let (state, number) = (Rc::clone(&self.state), self.number);
+        let state = Rc::clone(&self.state);
+        let number = self.number;
         sleep(Duration::from_micros(self.role.first_pause_us(&state.options))).await;
         let is_library = state.options.profile == Profile::Client;
         let library = is_library.then(|| library::new_client(&state, &mut self.rng));

@@ -59,7 +59,8 @@ fn check_body(rng: &mut Rng, steps: &mut Vec<String>) -> Check {
     let bytes_max = *rng.pick(&[30, 300, 70_000]);
     let mut decoder = MessageDecoder::new(bytes_max, compression.map_err(|status| status.message)?);
     // For each message: where it starts and ends in the body, and its result.
-    let (mut body, mut expected) = (Vec::new(), Vec::new());
+    let mut body = Vec::new();
+    let mut expected = Vec::new();
     for _ in 0..rng.between(1, 8) {
         let (flag, payload, decoded) = draw_message(rng, bytes_max, encoding == Some("gzip"));
         steps.push(format!("{encoding:?}: flag {flag}, {} of {bytes_max} bytes", payload.len()));
@@ -70,7 +71,8 @@ fn check_body(rng: &mut Rng, steps: &mut Vec<String>) -> Check {
     }
     let lengths = expected.iter().map(|(start, end, _)| end - start - 5);
     require!(message::message_lengths(&body).eq(lengths));
-    let (body, mut pushed) = (Bytes::from(body), 0);
+    let body = Bytes::from(body);
+    let mut pushed = 0;
     for (start, end, decoded) in expected {
         // An excessive length is rejected as soon as the prefix is complete.
         let needed = if end - start - 5 > bytes_max { start + 5 } else { end };
@@ -110,7 +112,8 @@ fn check_timeout(rng: &mut Rng, steps: &mut Vec<String>) -> Check {
         ("s", None),
     ];
     let (letter, unit) = *rng.pick(&units);
-    let (count, width) = (rng.below(1_000) as u32, rng.below(10) as usize);
+    let count = rng.below(1_000) as u32;
+    let width = rng.below(10) as usize;
     let (digits, is_number) = match rng.below(8) {
         0 => (String::new(), false),
         1 => (format!("+{count}"), false),

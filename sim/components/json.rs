@@ -159,7 +159,8 @@ fn spelling<T: Copy>(
     rng: &mut Rng,
     all: &[(&'static str, Option<T>)],
 ) -> (&'static str, Option<T>) {
-    let (first, second) = (*rng.pick(all), *rng.pick(all));
+    let first = *rng.pick(all);
+    let second = *rng.pick(all);
     if first.1.is_some() { first } else { second }
 }
 
@@ -172,7 +173,8 @@ fn draw_request(rng: &mut Rng) -> ((&'static str, &'static str), String, Option<
         let expected = expected.map(|name| pb::AuthRoleAddRequest { name }.encode_to_vec());
         return (("etcdserverpb.Auth", "RoleAdd"), object(rng, vec![name]), expected);
     }
-    let (mut texts, mut success) = (Vec::new(), Vec::new());
+    let mut texts = Vec::new();
+    let mut success = Vec::new();
     for _ in 0..rng.below(3) {
         let (text, range) = draw_range(rng);
         let name = *rng.pick(&["request_range", "requestRange"]);
@@ -191,8 +193,10 @@ fn draw_request(rng: &mut Rng) -> ((&'static str, &'static str), String, Option<
 }
 
 fn draw_range(rng: &mut Rng) -> (String, Option<pb::RangeRequest>) {
-    let (key, limit) = (spelling(rng, &BYTES), spelling(rng, &NUMBERS));
-    let (order, keys_only) = (spelling(rng, &SORT_ORDERS), spelling(rng, &BOOLEANS));
+    let key = spelling(rng, &BYTES);
+    let limit = spelling(rng, &NUMBERS);
+    let order = spelling(rng, &SORT_ORDERS);
+    let keys_only = spelling(rng, &BOOLEANS);
     let is_number = limit.0.starts_with(|first: char| first == '-' || first.is_ascii_digit());
     let quote = if is_number && rng.chance_permille(500) { "\"" } else { "" };
     let mut members = vec![
@@ -204,7 +208,10 @@ fn draw_range(rng: &mut Rng) -> (String, Option<pb::RangeRequest>) {
     let is_duplicate = rng.chance_permille(50);
     members.extend(is_duplicate.then(|| member(rng, "keysOnly", "true")));
     let range = || {
-        let (key, limit, sort_order, keys_only) = (key.1?.into(), limit.1?, order.1?, keys_only.1?);
+        let key = key.1?.into();
+        let limit = limit.1?;
+        let sort_order = order.1?;
+        let keys_only = keys_only.1?;
         Some(pb::RangeRequest { key, limit, sort_order, keys_only, ..Default::default() })
     };
     (object(rng, members), range().filter(|_| !is_duplicate))

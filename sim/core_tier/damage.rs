@@ -37,7 +37,8 @@ pub(crate) fn inflict(disk: &MemDisk, draw: u64) -> Option<InjectedDamage> {
     let files = sealed_files(disk);
     let file = files.get(rng.below(files.len().max(1) as u64) as usize)?.clone();
     let len = disk.len(&file).ok()?.filter(|len| *len > 0)?;
-    let (offset, bit) = (rng.below(len), rng.below(8) as u8);
+    let offset = rng.below(len);
+    let bit = rng.below(8) as u8;
     let is_in_wal = file.parent().as_str() == WAL;
     let text = match kind {
         3 => {
@@ -70,7 +71,8 @@ pub(crate) fn remove_store(disk: &MemDisk) -> Option<InjectedDamage> {
 
 /// Runs operations on the disk of a member that does not run. A failure leaves some of them done.
 fn execute(disk: &MemDisk, ops: impl IntoIterator<Item = DiskOp>) -> Option<()> {
-    let (mut disk, mut is_changed) = (disk.clone(), false);
+    let mut disk = disk.clone();
+    let mut is_changed = false;
     for op in ops {
         is_changed |= disk.execute(&op).is_ok();
     }
@@ -85,7 +87,8 @@ pub(crate) fn keeps_files(draw: u64) -> bool {
 /// Zeroes a sector of the newest segment that several later writes follow.
 fn zero_synced_wal_sector(disk: &MemDisk, rng: &mut Rng) -> Option<InjectedDamage> {
     // Offsets of the records that follow an entry and a state: each begins another write.
-    let (mut writes, mut before) = (Vec::new(), [RecordKind::Crc; 2]);
+    let mut writes = Vec::new();
+    let mut before = [RecordKind::Crc; 2];
     Wal::records(&disk.snapshot_image(), &FileName::new(WAL), &mut |record| {
         if record.kind == RecordKind::Crc {
             writes.clear();
@@ -112,7 +115,8 @@ pub(crate) fn check_start_without_wal(disk: &MemDisk, config: &Config) -> CheckR
         return Ok(());
     }
     let config = Config { wal_dir: FileName::new("elsewhere"), ..config.clone() };
-    let (reader, before) = (copy.clone(), copy.ops());
+    let reader = copy.clone();
+    let before = copy.ops();
     let is_refused = Node::open(&mut copy, reader, config, Time::from_ms(1)).is_err();
     if is_refused && copy.ops() == before {
         return Ok(());
@@ -129,9 +133,10 @@ pub(crate) fn check_quarantine(before: &MemDisk, after: &MemDisk) -> CheckResult
     };
     let new_files = |dir: &str| {
         let dir = FileName::new(dir);
-        let (old, new) = (before.list(&dir).unwrap_or_default(), after.list(&dir));
+        let old = before.list(&dir).unwrap_or_default();
+        let new = after.list(&dir);
         let names = new.unwrap_or_default().into_iter().filter(|name| !old.contains(name));
-        Vec::from_iter(names.map(|name| dir.join(&name)))
+        names.map(|name| dir.join(&name)).collect::<Vec<_>>()
     };
     for copy in [new_files(QUARANTINE), new_files(WAL)].concat() {
         let original = match copy.base().split_once(".from-byte-") {

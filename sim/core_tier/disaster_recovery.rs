@@ -71,7 +71,9 @@ pub fn drill(seed: u64, now_us: u64, members: &[Member], raft: &RaftCheck) -> Ch
         && !(has_own_entries && *revision < compacted)
     {
         let all = Bytes::from_static(&[0]);
-        let (key, range_end, revision) = (all.clone(), all, *revision);
+        let key = all.clone();
+        let range_end = all;
+        let revision = *revision;
         let r = pb::RangeRequest { key, range_end, revision, ..Default::default() };
         let r: pb::RangeResponse = survivor.call(Method::Range, &r)?;
         HashCheck::check_content(place, revision, &r.kvs, &raft.model)?;
@@ -113,7 +115,8 @@ impl Survivor {
         // The operator has also made space on the disk.
         config.quota_bytes = 0;
         config.auto_compaction = norn_node::AutoCompaction::Off;
-        let (reader, now) = (disk.clone(), norn_node::Time::from_ms(now_ms));
+        let reader = disk.clone();
+        let now = norn_node::Time::from_ms(now_ms);
         let node = Node::open(&mut disk, reader, config, now);
         let node = node.map_err(|error| violation(place, &error.to_string()))?;
         let host = Host::streaming(node, disk.clone());
@@ -139,8 +142,11 @@ impl Survivor {
             }
         }
         let node = self.host.node();
-        let (raft, members) = (node.raft(), node.members());
-        let (applied, commit, last) = (node.applied(), raft.committed(), raft.last_index());
+        let raft = node.raft();
+        let members = node.members();
+        let applied = node.applied();
+        let commit = raft.committed();
+        let last = raft.last_index();
         let state = format!("{applied} of {commit} of {last} applied, members {members:?}");
         Err(violation(self.index, &format!("no {for_what} within a minute; {state}")))
     }
@@ -167,7 +173,8 @@ impl Survivor {
         request: &impl prost::Message,
     ) -> Result<M, Failure> {
         self.call_ids += 1;
-        let (call_id, body) = (CallId(self.call_ids), request.encode_to_vec().into());
+        let call_id = CallId(self.call_ids);
+        let body = request.encode_to_vec().into();
         let call = NodeInput::Call { id: call_id, method, body, credentials: Credentials::Server };
         let response = self.run_until("response", vec![call], |_, seen| {
             let mut replies = seen.replies.into_iter();

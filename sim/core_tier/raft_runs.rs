@@ -77,7 +77,8 @@ const WEIGHTS: [(Step, u64); 17] = [
 
 /// Runs the groups of a seed. Returns a hash of what they did.
 pub(crate) fn run_all(seed: u64) -> Result<u64, Failure> {
-    let (mut rng, mut hash) = (Rng::new(seed ^ 0x5261_6674), 0);
+    let mut rng = Rng::new(seed ^ 0x5261_6674);
+    let mut hash = 0;
     for number in 0..RUNS_PER_SEED {
         let mut group = Group::new(rng.fork(number));
         let result = panics::catch(|| group.run())
@@ -175,8 +176,8 @@ impl Group {
 
     fn step(&mut self, step: Step) -> CheckResult {
         let count = self.replicas.len();
-        let (any, peer) =
-            (self.rng.below(count as u64) as usize, self.rng.between(1, count as u64));
+        let any = self.rng.below(count as u64) as usize;
+        let peer = self.rng.between(1, count as u64);
         let has = |work: fn(&Replica) -> bool| {
             (any..count).chain(0..any).find(|at| work(&self.replicas[*at].0))
         };
@@ -186,7 +187,9 @@ impl Group {
             Step::TimeOut | Step::Report => None,
             _ => has(|replica| replica.raft.is_leader()).filter(|_| self.rng.chance_permille(600)),
         };
-        let (at, peer, draw) = (preferred.unwrap_or(any), NodeId(peer), self.rng.next());
+        let at = preferred.unwrap_or(any);
+        let peer = NodeId(peer);
+        let draw = self.rng.next();
         self.steps.push((step, at + 1));
         let position = draw as usize % self.network.len().max(1);
         let unique = Bytes::copy_from_slice(&draw.to_le_bytes());
@@ -223,7 +226,7 @@ impl Group {
                 return self.turn(at, |replica| _ = replica.raft.propose_conf_change(change));
             }
             Step::Report => {
-                self.replicas[at].1.traffic.may_campaign_early = draw % 4 == 0;
+                self.replicas[at].1.traffic.may_campaign_early = draw.is_multiple_of(4);
                 return self.turn(at, |replica| match draw % 4 {
                     0 => replica.raft.forget_leader(),
                     1 => replica.raft.report_unreachable(peer),
@@ -312,7 +315,8 @@ impl Group {
 
     /// Ends the faults. Every member must then apply a new entry.
     fn recover(&mut self) -> CheckResult {
-        let (count, goal) = (self.replicas.len(), self.committed.next());
+        let count = self.replicas.len();
+        let goal = self.committed.next();
         self.cut.clear();
         self.is_fast.fill(true);
         for _ in 0..RECOVERY_TICKS {

@@ -86,7 +86,8 @@ impl RestoredCluster {
             let place = DataDirPaths::new(&saved.join(name));
             let restored = options.restore(&database, &place).map_err(violation)?;
             let mut disk = LayeredDisk::plain(place);
-            let (members, token) = (restored.members, "new".to_owned());
+            let members = restored.members;
+            let token = "new".to_owned();
             let config =
                 Config { start: Start::New { members, token }, ..Config::new(name, &url(name)) };
             let reader = disk.reader();
@@ -95,7 +96,8 @@ impl RestoredCluster {
             state::check_data(hosts.len(), &node, model, index)?;
             hosts.insert(node.id(), Host::streaming(node, disk));
         }
-        let (on_their_way, replies) = (Vec::new(), BTreeMap::new());
+        let on_their_way = Vec::new();
+        let replies = BTreeMap::new();
         Ok(RestoredCluster { hosts, in_flight: on_their_way, replies, now_ms: 1, call_ids: 0 })
     }
 
@@ -134,7 +136,8 @@ impl RestoredCluster {
         let mut last = None;
         while self.now_ms < until {
             self.call_ids += 1;
-            let (call_id, body) = (CallId(self.call_ids), r.encode_to_vec().into());
+            let call_id = CallId(self.call_ids);
+            let body = r.encode_to_vec().into();
             self.turn(
                 id,
                 vec![NodeInput::Call {
@@ -180,7 +183,8 @@ impl RestoredCluster {
                 return Err(violation(format!("revisions {found:?} and {revision}")));
             }
         }
-        let (first, last) = (*self.hosts.keys().next().expect("three"), found.unwrap_or(0));
+        let first = *self.hosts.keys().next().expect("three");
+        let last = found.unwrap_or(0);
         // The lost cluster may have been full, and its alarms must be disarmed before writes are
         // accepted.
         let raised: pb::AlarmResponse =
@@ -230,7 +234,8 @@ pub fn restore(seed: u64) -> Result<usize, Failure> {
     if !is_fit || world.raft.lost_at.is_some() {
         return Ok(0);
     }
-    let (config, mut disk) = (member.config.clone(), member.disk.inner.snapshot_image());
+    let config = member.config.clone();
+    let mut disk = member.disk.inner.snapshot_image();
     disk.crash(seed);
     // The disk may have committed entries that no member had applied yet. The cluster runs until
     // they are applied.
@@ -246,7 +251,8 @@ pub fn restore(seed: u64) -> Result<usize, Failure> {
     let reader = disk.clone();
     let node = Node::open(&mut disk, reader, config, Time::default());
     let node = node.map_err(violation)?;
-    let (commit, last_index) = (node.raft().committed(), node.raft().last_index().0);
+    let commit = node.raft().committed();
+    let last_index = node.raft().last_index().0;
     let least = world.raft.model.at_index.get(&commit.0).map_or(1, |(revision, _)| *revision);
     let gap = if seed.is_multiple_of(2) { 0 } else { REVISION_BUMP };
     RestoredCluster::restore(&lost, &dir.path().join("saved"), gap, last_index, &world.raft.model)?

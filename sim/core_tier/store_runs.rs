@@ -35,7 +35,8 @@ pub(crate) fn run_all(seed: u64) -> Result<u64, Failure> {
 }
 
 fn run(seed: u64) -> Result<u64, Failure> {
-    let (mut hash, mut steps) = (0, Vec::new());
+    let mut hash = 0;
+    let mut steps = Vec::new();
     let result = panics::catch(|| {
         let mut store = Workload::new(fresh_disk(), Rng(mix(seed))).expect("an empty disk");
         store.acknowledges_late = store.rng.below(4) > 0;
@@ -54,14 +55,17 @@ fn run(seed: u64) -> Result<u64, Failure> {
     });
     result.map(|()| hash).map_err(|problem| {
         let runs = steps.chunk_by(|a, b| a == b).map(|run| format!("{} x {}", run.len(), run[0]));
-        let detail =
-            format!("{problem}\nin the store-only run, after {}", Vec::from_iter(runs).join(", "));
+        let detail = format!(
+            "{problem}\nin the store-only run, after {}",
+            runs.into_iter().collect::<Vec<_>>().join(", ")
+        );
         Failure::new("The store returns what was written, or names the damaged file.", detail)
     })
 }
 
 fn restart(store: &mut Workload) {
-    let (mut disk, seed) = (store.disk.clone(), store.rng.next_u64());
+    let mut disk = store.disk.clone();
+    let seed = store.rng.next_u64();
     if store.rng.one_in(2) {
         disk.crash(seed);
     } else {
@@ -104,7 +108,8 @@ fn locate(
 /// Flips a bit of a live record, and reads it in two of all the ways.
 fn damage_record(store: &mut Workload) {
     let (mut disk, mut log) = cold_copy(store);
-    let (live, rng) = (store.model.live(store.model.applied, &store.model.dead), &mut store.rng);
+    let live = store.model.live(store.model.applied, &store.model.dead);
+    let rng = &mut store.rng;
     let Some((&revision, (_, value))) = live.iter().nth(rng.below(live.len() as u64 + 1) as usize)
     else {
         return;
@@ -117,7 +122,8 @@ fn damage_record(store: &mut Workload) {
 
     // A failed read must not make the next one succeed.
     for way in [rng.below(7), rng.below(7)] {
-        let (all, mut bytes_left) = (live.keys().copied(), usize::MAX);
+        let all = live.keys().copied();
+        let mut bytes_left = usize::MAX;
         let mut visit = |_, _, _, _: &Bytes| ControlFlow::Continue(());
         let result = match way {
             0 => log.read(revision.0, revision.1).map(drop),
@@ -142,11 +148,12 @@ fn damage_record(store: &mut Workload) {
 /// replaces the file, or a start meets it.
 fn damage_file(store: &mut Workload) {
     let (mut disk, mut log) = cold_copy(store);
-    let (targets, rng) = (Vec::from_iter(ScrubTarget::for_revision_log(&log)), &mut store.rng);
+    let targets: Vec<_> = ScrubTarget::for_revision_log(&log).collect();
+    let rng = &mut store.rng;
     assert!(targets.iter().all(|target| target.verify(&disk).is_ok()));
     let target = &targets[rng.below(targets.len() as u64) as usize];
-    let (file, len) =
-        (target.file(), disk.len(target.file()).ok().flatten().expect("it is verified"));
+    let file = target.file();
+    let len = disk.len(target.file()).ok().flatten().expect("it is verified");
     // Half of the flips hit the file's header.
     let offset = if rng.one_in(2) { rng.below(len.min(36)) } else { rng.below(len) };
     assert!(disk.flip_bit(file, offset, rng.below(8) as u8));

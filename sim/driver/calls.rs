@@ -86,8 +86,12 @@ pub(crate) struct CallGenerator {
 
 impl CallGenerator {
     pub(crate) fn new(options: &Options, abilities: Abilities) -> CallGenerator {
-        let (rng, tokens, unserved) = (options.rng_for("calls"), BTreeMap::new(), BTreeMap::new());
-        let (is_burst, repeatable, leases) = (false, None, Vec::new());
+        let rng = options.rng_for("calls");
+        let tokens = BTreeMap::new();
+        let unserved = BTreeMap::new();
+        let is_burst = false;
+        let repeatable = None;
+        let leases = Vec::new();
         CallGenerator { rng, abilities, drawn: 0, is_burst, repeatable, tokens, leases, unserved }
     }
 
@@ -111,7 +115,7 @@ impl CallGenerator {
         model: &Model,
         members: &[MemberView],
     ) -> Option<Call> {
-        let running = Vec::from_iter(members.iter().filter(|member| member.status.is_some()));
+        let running: Vec<_> = members.iter().filter(|member| member.status.is_some()).collect();
         let mut target = **running.get(self.rng.below(running.len().max(1) as u64) as usize)?;
         let last = self.repeatable.take().filter(|_| self.is_burst);
         let (request, caller) = match last.filter(|_| self.rng.chance_permille(REPEAT_PERMILLE)) {
@@ -196,8 +200,10 @@ pub(crate) struct HistoryWatch {
 impl HistoryWatch {
     pub(crate) fn new(node: usize, r: &pb::WatchCreateRequest, model: &Model) -> HistoryWatch {
         let key = Some(if r.key.is_empty() { "\0".into() } else { r.key.clone() });
-        let (end, start) = (r.range_end.clone(), r.start_revision);
-        let (no_put, no_delete) = (r.filters.contains(&0), r.filters.contains(&1));
+        let end = r.range_end.clone();
+        let start = r.start_revision;
+        let no_put = r.filters.contains(&0);
+        let no_delete = r.filters.contains(&1);
         let history =
             WatchHistory { node, key, end, start, no_put, no_delete, ..Default::default() };
         // Of the first revision, a compaction may have left nothing to deliver.

@@ -61,7 +61,8 @@ impl Client {
         drawn: &mut usize,
     ) -> Option<(OpRequest, u64)> {
         let number = self.workload.next_number(options);
-        (*drawn, self.attempts) = ((*drawn).max(number + 1), 0);
+        *drawn = (*drawn).max(number + 1);
+        self.attempts = 0;
         let timeout_us = match self.rng.below(LONG_DEADLINE_ONE_IN) {
             0 => LONG_DEADLINE_US,
             _ => self.rng.between(options.deadline_us / 2, options.deadline_us),
@@ -103,7 +104,8 @@ impl Client {
         let response = EventKind::Answer { op: at, client: op.client, end, revision };
         trace.record_with_detail(moment.0, response, || format!("{outcome:?}"));
         self.workload.observe(&op.ask, &outcome);
-        (op.outcome, op.returned) = (outcome, Some(moment));
+        op.outcome = outcome;
+        op.returned = Some(moment);
     }
 
     /// The highest revision in any of its responses.

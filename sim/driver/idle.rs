@@ -19,10 +19,12 @@ const OLD_FILES_MAX: usize = 5 + 2;
 
 /// Runs the episodes of a seed. Returns whether it has any.
 pub(crate) async fn run_episodes(cluster: &mut impl Cluster) -> Result<bool, Failure> {
-    let (episodes, mut number) = (draw_episodes(cluster.options()), rules::FIRST_IDLE_STEP);
+    let episodes = draw_episodes(cluster.options());
+    let mut number = rules::FIRST_IDLE_STEP;
     for steps in &episodes {
         let Some(leader) = converge(cluster).await? else { break };
-        let (from_us, mut until_us) = (cluster.now_us(), 0);
+        let from_us = cluster.now_us();
+        let mut until_us = 0;
         for step in steps {
             cluster.run_for((from_us + step.after_us).saturating_sub(cluster.now_us())).await;
             number += 1;
@@ -84,7 +86,8 @@ fn leftover_files(disk: &MemDisk, history: &FileHistory, applied: u64) -> Vec<St
     let count_old = |names: &[String], suffix: &str| {
         indexes(names, suffix).into_iter().take_while(|index| *index < history.checkpoint).count()
     };
-    let (snapshots, segments) = (count_old(&snap, ".snap"), count_old(&wal, ".wal"));
+    let snapshots = count_old(&snap, ".snap");
+    let segments = count_old(&wal, ".wal");
     let database_index = |name: &str| u64::from_str_radix(name.strip_suffix(".snap.db")?, 16).ok();
     let is_leftover = |name: &String| {
         name.starts_with("tmp")

@@ -58,7 +58,8 @@ impl MemberStatus {
         let raft = node.raft();
         let is_sending_snapshot =
             raft.is_leader() && raft.progress().any(|(_, it)| it.state == ProgressState::Snapshot);
-        let (term, leader) = (raft.term().0, raft.leader().0);
+        let term = raft.term().0;
+        let leader = raft.leader().0;
         MemberStatus { applied: node.applied(), term, leader, is_sending_snapshot }
     }
 }

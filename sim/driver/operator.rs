@@ -74,10 +74,11 @@ pub(crate) fn start(cluster: &mut impl Cluster) {
 }
 
 pub(crate) fn run(cluster: &mut impl Cluster, task: Task) {
-    let (mut rng, members) = (rng_at(cluster), cluster.members());
+    let mut rng = rng_at(cluster);
+    let members = cluster.members();
     // A learner would reject the operator's calls.
     let running = members.iter().filter(|it| it.is_voter && it.status.is_some());
-    let running = Vec::from_iter(running.map(|it| it.node));
+    let running: Vec<_> = running.map(|it| it.node).collect();
     let at = (!running.is_empty()).then(|| *rng.pick(&running));
     let pause_us = match task {
         Task::ChangeMembership if cluster.is_healed() => return,
@@ -132,7 +133,8 @@ pub(crate) fn change_membership(cluster: &mut impl Cluster, at: usize) {
     let mix = &mut cluster.options().rng_for("operator");
     let weights = [*mix.pick(&[1, 4, 12]), *mix.pick(&[0, 3, 6]), *mix.pick(&[1, 3, 12])];
     let learner_permille = *mix.pick(&[300, 600, 1000]);
-    let (mut rng, members) = (rng_at(cluster).fork(at as u64), cluster.members());
+    let mut rng = rng_at(cluster).fork(at as u64);
+    let members = cluster.members();
     // The IDs are unknown until a member has applied its first entries.
     if members.iter().any(|it| it.id == 0) {
         return;

@@ -194,7 +194,8 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
             members.iter().filter(|member| member.is_voter).map(|member| member.node).collect();
         let election_us = cluster.options().election_us();
         let ttl_us = (LEASE_ELECTIONS * election_us).next_multiple_of(1_000_000) + 2_000_000;
-        let (rng, victims) = (Rng::new(plan.seed), Vec::new());
+        let rng = Rng::new(plan.seed);
+        let victims = Vec::new();
         OutageRun {
             cluster,
             clients,
@@ -296,7 +297,8 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
             options.pre_vote && !options.is_mixed && !options.hardships.has_mixed_flags;
         let is_safe = has_pre_votes || self.victims.is_empty();
         let within_us = fast_failover_us(options).filter(|_| is_safe && !has_small_limits(options));
-        let (target, leader) = (*self.rng.pick(&self.healthy), self.healthy_leader());
+        let target = *self.rng.pick(&self.healthy);
+        let leader = self.healthy_leader();
         let Some(within_us) = within_us.filter(|_| leader.is_some_and(|(node, _)| node != target))
         else {
             return Ok(());
@@ -325,7 +327,7 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
                 _ => how,
             };
             let followers = self.healthy.iter().copied().filter(|node| *node != self.leader);
-            let follower = *self.rng.pick(&Vec::from_iter(followers));
+            let follower = *self.rng.pick(&followers.into_iter().collect::<Vec<_>>());
             let hits_leader =
                 nth == 0 && self.plan.hits_leader && !matches!(how, Disruption::RejectLeader);
             let node = if hits_leader { self.leader } else { follower };
@@ -344,7 +346,8 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
     /// Waits until the healthy members have replaced the leader of `term`, and returns their term.
     async fn check_failover(&mut self, term: u64) -> Checked<u64> {
         let options = self.cluster.options();
-        let (election_us, fast_us) = (options.election_us(), fast_failover_us(options));
+        let election_us = options.election_us();
+        let fast_us = fast_failover_us(options);
         // With more victims, they may keep each other from noticing or vote for each other.
         match (self.victims.as_slice(), fast_us) {
             ([(_, Disruption::Kill)], Some(within_us)) => {
@@ -386,7 +389,8 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
     async fn wait_for_writes(&mut self, invariant: &'static str) -> Checked<u64> {
         let from_us = self.cluster.now_us();
         loop {
-            let (leader, op) = (self.healthy_leader(), self.submit_write());
+            let leader = self.healthy_leader();
+            let op = self.submit_write();
             let retry_us = self.cluster.now_us() + client_timeout_us(self.cluster.options());
             while self.cluster.outcome(op).is_none() && self.cluster.now_us() < retry_us {
                 self.step().await?;
@@ -438,7 +442,8 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
 
     /// Lets the clients work. Returns their operations.
     async fn run_for(&mut self, us: u64) -> Checked<Vec<usize>> {
-        let (until_us, mut ops) = (self.cluster.now_us() + us, Vec::new());
+        let until_us = self.cluster.now_us() + us;
+        let mut ops = Vec::new();
         while self.cluster.now_us() < until_us {
             ops.extend(self.step().await?);
         }
@@ -448,7 +453,8 @@ impl<'a, C: Cluster> OutageRun<'a, C> {
     /// Sends the requests that are due, and advances the time. Returns the operations of healthy
     /// members.
     async fn step(&mut self) -> Checked<Vec<usize>> {
-        let (now_us, election_us) = (self.cluster.now_us(), self.cluster.options().election_us());
+        let now_us = self.cluster.now_us();
+        let election_us = self.cluster.options().election_us();
         let timeout_us = client_timeout_us(self.cluster.options());
         let mut ops =
             self.clients.step(self.cluster, &self.healthy, now_us.saturating_sub(timeout_us));

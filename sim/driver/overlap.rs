@@ -40,8 +40,8 @@ struct OverlapRun<'a, C> {
 pub(crate) async fn run(cluster: &mut impl Cluster, overlap: Overlap) -> CheckResult {
     let Some(leader) = converge(cluster).await? else { return Ok(()) };
     let mut rng = cluster.options().rng_for("overlap run");
-    let mut others =
-        Vec::from_iter(cluster.members().iter().map(|it| it.node).filter(|it| *it != leader));
+    let mut others: Vec<_> =
+        cluster.members().iter().map(|it| it.node).filter(|it| *it != leader).collect();
     let Some(follower) = others.pop().filter(|_| !others.is_empty()) else { return Ok(()) };
     let subject = match overlap {
         (Activity::SendingSnapshot, _) => leader,
@@ -136,7 +136,8 @@ impl<C: Cluster> OverlapRun<'_, C> {
     }
 
     async fn begin(&mut self) {
-        let ((activity, interruption), subject) = (self.overlap, self.subject);
+        let (activity, interruption) = self.overlap;
+        let subject = self.subject;
         match activity {
             Activity::ChunkedRead => self.fill(LONG_RANGE_BATCHES, LONG_RANGE_VALUE_BYTES).await,
             _ => self.fill(3, 0).await,
@@ -164,8 +165,10 @@ impl<C: Cluster> OverlapRun<'_, C> {
 
     /// Sends what makes the subject begin the activity.
     async fn send_activity(&mut self) {
-        let ((activity, _), subject) = (self.overlap, self.subject);
-        let (key, range_end) = (Bytes::from("o/"), Bytes::from("o0"));
+        let (activity, _) = self.overlap;
+        let subject = self.subject;
+        let key = Bytes::from("o/");
+        let range_end = Bytes::from("o0");
         let revision = self.cluster.with_model(|model| model.revision);
         match activity {
             Activity::SendingSnapshot => self.outrun(self.follower).await,
@@ -214,7 +217,8 @@ impl<C: Cluster> OverlapRun<'_, C> {
     }
 
     async fn interrupt(&mut self) {
-        let (subject, election_us) = (self.subject, self.cluster.options().election_us());
+        let subject = self.subject;
+        let election_us = self.cluster.options().election_us();
         let for_us = self.rng.between(election_us / 4, 2 * election_us);
         let how = match self.overlap.1 {
             Interruption::Election => {
@@ -236,8 +240,8 @@ impl<C: Cluster> OverlapRun<'_, C> {
             }
             Interruption::Compaction => {
                 self.fill(4, 0).await;
-                let (revision, physical) =
-                    (self.cluster.with_model(|it| it.revision), self.rng.below(2) == 0);
+                let revision = self.cluster.with_model(|it| it.revision);
+                let physical = self.rng.below(2) == 0;
                 return self.send_to_leader(Request::Compact(pb::CompactionRequest {
                     revision,
                     physical,
@@ -245,7 +249,8 @@ impl<C: Cluster> OverlapRun<'_, C> {
             }
             Interruption::MembershipChange => {
                 let Some(spare) = self.cluster.spare_machine() else { return };
-                let (at, is_learner) = (self.cluster.leader(), self.rng.below(2) == 0);
+                let at = self.cluster.leader();
+                let is_learner = self.rng.below(2) == 0;
                 return operator::add_machine(
                     self.cluster,
                     at.unwrap_or(subject),

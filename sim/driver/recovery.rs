@@ -23,7 +23,9 @@ const POLL_INTERVAL_US: u64 = 500_000;
 /// Waits until every voter has served a write, and all members have applied the same entries.
 /// Returns the machines that have served.
 pub(crate) async fn wait_until_served(cluster: &mut impl Cluster) -> Result<Vec<usize>, Failure> {
-    let (from_us, mut probes, mut served) = (cluster.now_us(), BTreeMap::new(), Vec::new());
+    let from_us = cluster.now_us();
+    let mut probes = BTreeMap::new();
+    let mut served = Vec::new();
     while !cluster.has_failed() {
         // Probes are repeated, because each may fail in an election.
         for member in cluster.members() {

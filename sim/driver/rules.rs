@@ -59,13 +59,15 @@ impl ArmedRules {
     ) -> Vec<DueStep> {
         let mut due = Vec::new();
         for (rule, levels) in self.rules.iter_mut().filter(|(rule, _)| rule.times > 0) {
-            let (trigger, level) = (rule.trigger, triggers::level(rule.trigger, node));
+            let trigger = rule.trigger;
+            let level = triggers::level(rule.trigger, node);
             let fires = match levels.insert(machine, (level, incarnation)) {
                 Some((last, of)) if of == incarnation => level != last && level != 0,
                 _ => trigger == Trigger::Started,
             };
             if fires && now_us >= rule.from_us {
-                (rule.times, rule.from_us) = (rule.times - 1, now_us + rule.interval_us);
+                rule.times -= 1;
+                rule.from_us = now_us + rule.interval_us;
                 for step in &rule.firings[(rule.times % rule.firings.len() as u64) as usize] {
                     self.fired += 1;
                     due.push(DueStep {
@@ -90,7 +92,7 @@ pub(crate) fn execute(cluster: &mut impl Cluster, due: DueStep) {
     let others: Vec<usize> = others.filter(|node| *node != due.node).collect();
     let targets = match due.step.target {
         Target::Same => vec![due.node],
-        Target::Leader => Vec::from_iter(cluster.leader()),
+        Target::Leader => cluster.leader().into_iter().collect::<Vec<_>>(),
         Target::Other(_) if others.is_empty() => Vec::new(),
         Target::Other(number) => vec![others[number % others.len()]],
         Target::AllOthers => others,

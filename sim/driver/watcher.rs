@@ -79,7 +79,8 @@ impl Watcher {
     ) -> Bytes {
         let before = self.span.replace(run.spans.len()).map(|span| &run.spans[span]);
         let watch = draw((run.options, run.model), before, &mut self.rng);
-        let (notifies, may_split) = (self.rng.chance_permille(500), self.rng.chance_permille(500));
+        let notifies = self.rng.chance_permille(500);
+        let may_split = self.rng.chance_permille(500);
         let request = workload::watch(&watch, notifies, watch_id, may_split);
         let event = EventKind::Watch { watcher: self.number, node, start: watch.start };
         run.trace.record(run.moment.0, event);
@@ -108,7 +109,9 @@ impl Watcher {
             return Ok(Reaction::Continue);
         }
         let span = &mut run.spans[self.span.expect("it has opened a watch")];
-        let (watcher, node, events) = (self.number, span.node, response.events.len());
+        let watcher = self.number;
+        let node = span.node;
+        let events = response.events.len();
         let event = EventKind::Told { watcher, node, revision, events };
         run.trace.record_with_detail(run.moment.0, event, || format!("{response:?}"));
         let cancel_permille = CANCEL_PERMILLE[usize::from(run.options.watchers > MANY_WATCHERS)];
@@ -165,7 +168,8 @@ fn draw(
     if let Some(start) = special {
         watch.start = start;
         watch.key.take_if(|_| bits & 64 != 0);
-        (watch.no_put, watch.no_delete) = (bits & 0x300 == 0x100, bits & 0x300 == 0x200);
+        watch.no_put = bits & 0x300 == 0x100;
+        watch.no_delete = bits & 0x300 == 0x200;
     }
     // A range that ends before it starts would be rejected.
     if watch.key.as_ref().is_none_or(|key| *key >= watch.end && watch.end != "\0") {
@@ -177,6 +181,8 @@ fn draw(
 /// The watch that continues this one.
 fn resume(before: &WatchHistory) -> WatchHistory {
     let WatchHistory { key, end, no_put, no_delete, .. } = before;
-    let (key, end, start) = (key.clone(), end.clone(), before.resume_revision());
+    let key = key.clone();
+    let end = end.clone();
+    let start = before.resume_revision();
     WatchHistory { key, end, start, no_put: *no_put, no_delete: *no_delete, ..Default::default() }
 }

@@ -4,8 +4,10 @@ use std::fmt::Debug;
 
 /// Names the first field in which two values differ, and shows it for both.
 pub(crate) fn first_difference(actual: &impl Debug, expected: &impl Debug) -> String {
-    let (actual, expected) = (format!("{actual:#?}"), format!("{expected:#?}"));
-    let (actual, expected) = (Vec::from_iter(actual.lines()), Vec::from_iter(expected.lines()));
+    let actual = format!("{actual:#?}");
+    let expected = format!("{expected:#?}");
+    let actual: Vec<_> = actual.lines().collect();
+    let expected: Vec<_> = expected.lines().collect();
     let at = actual.iter().zip(&expected).take_while(|(one, other)| one == other).count();
     // The lines that enclose the difference, each with the number of its items so far.
     let mut path: Vec<(&str, usize)> = Vec::new();
@@ -25,7 +27,8 @@ pub(crate) fn first_difference(actual: &impl Debug, expected: &impl Debug) -> St
         if line.ends_with('[') { format!("{field}[{items}]") } else { field }
     };
     let path: String = path.iter().map(name).collect();
-    let (actual, expected) = (item_at(&actual[at..]), item_at(&expected[at..]));
+    let actual = item_at(&actual[at..]);
+    let expected = item_at(&expected[at..]);
     format!(
         "first difference in {}\n  actual:   {actual}\n  expected: {expected}",
         if path.is_empty() { "the result" } else { &path }
@@ -40,7 +43,12 @@ fn item_at(lines: &[&str]) -> String {
     let depth = |line: &str| line.len() - line.trim_start().len();
     let inner = lines[1..].iter().take_while(|line| depth(line) > depth(first)).count();
     let item = &lines[..lines.len().min(if inner > 0 { inner + 2 } else { 1 })];
-    Vec::from_iter(item.iter().map(|line| line.trim())).join(" ").trim_end_matches(',').to_owned()
+    item.iter()
+        .map(|line| line.trim())
+        .collect::<Vec<_>>()
+        .join(" ")
+        .trim_end_matches(',')
+        .to_owned()
 }
 
 #[cfg(test)]

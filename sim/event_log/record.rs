@@ -186,8 +186,12 @@ impl NodeStatus {
 
 impl fmt::Display for NodeStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (role, term, leader) = (self.role(), self.term, self.leader);
-        let (commit, applied, revision) = (self.commit, self.applied, self.revision);
+        let role = self.role();
+        let term = self.term;
+        let leader = self.leader;
+        let commit = self.commit;
+        let applied = self.applied;
+        let revision = self.revision;
         write!(
             f,
             "{role:?} term {term} leader {leader:x} commit {commit} applied {applied} revision {revision}"
@@ -289,7 +293,8 @@ impl fmt::Display for EventKind {
             EventKind::Place { node, place } => write!(f, "status    {} {place}", n(node)),
             EventKind::Send { id, from, to, kind, term, index, entries, copies } => {
                 let name = MessageKind::from_number(kind.into()).unwrap_or_default().name();
-                let (from, to) = (n(from), n(to));
+                let from = n(from);
+                let to = n(to);
                 write!(f, "send      #{id} {from} -> {to} {name} term {term} index {index}")?;
                 if entries > 0 {
                     write!(f, " entries {entries}")?;
@@ -328,7 +333,8 @@ impl fmt::Display for EventKind {
 
 impl fmt::Display for TraceRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (s, us) = (self.at / 1_000_000, self.at % 1_000_000);
+        let s = self.at / 1_000_000;
+        let us = self.at % 1_000_000;
         write!(f, "{s:3}.{us:06} {} {}", self.what, self.more)
     }
 }

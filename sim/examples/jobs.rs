@@ -101,7 +101,8 @@ mod jobs {
             let turns = Rc::new(RefCell::new(Vec::<JobLease>::new()));
             for number in 0..WORKERS {
                 let channel = cluster.channel(number);
-                let (kv, leases) = (KvClient::new(channel.clone()), LeaseClient::new(channel));
+                let kv = KvClient::new(channel.clone());
+                let leases = LeaseClient::new(channel);
                 spawn(work(Worker { kv, leases, is_mended: self.is_mended }, Rc::clone(&turns)));
             }
             match self.is_calm {

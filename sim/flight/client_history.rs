@@ -120,12 +120,14 @@ impl HistoryRecorder {
                 if self.history.ops.len() >= HISTORY_MAX {
                     return;
                 }
-                let (client, op) = (self.clients.allocate(), self.history.ops.len());
+                let client = self.clients.allocate();
+                let op = self.history.ops.len();
                 let (node, incarnation) = node;
                 trace.record_with_detail(at.0, EventKind::Ask { op, client, node }, || {
                     format!("{ask:?}")
                 });
-                let (outcome, returned) = (Outcome::Unknown, None);
+                let outcome = Outcome::Unknown;
+                let returned = None;
                 self.history.ops.push(Op {
                     client,
                     node,
@@ -200,7 +202,8 @@ impl HistoryRecorder {
     ) {
         let Some(op) = self.open.remove(&(node, call_id)) else { return };
         let entry = &mut self.history.ops[op];
-        (entry.outcome, entry.returned) = (workload::decode_outcome(&entry.ask, result), Some(at));
+        entry.outcome = workload::decode_outcome(&entry.ask, result);
+        entry.returned = Some(at);
         let (end, revision) = entry.outcome.end();
         let what = EventKind::Answer { op, client: entry.client, end, revision };
         trace.record_with_detail(at.0, what, || format!("{:?}", entry.outcome));
@@ -235,7 +238,8 @@ impl HistoryRecorder {
         let Some(stream) = self.streams.get_mut(&(node, stream)) else { return };
         let Ok(response) = pb::WatchResponse::decode(response) else { return };
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
-        let (watcher, events) = (stream.lane, response.events.len());
+        let watcher = stream.lane;
+        let events = response.events.len();
         let what = EventKind::Told { watcher, node, revision, events };
         trace.record_with_detail(at.0, what, || format!("{response:?}"));
         let id = response.watch_id;

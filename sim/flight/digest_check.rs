@@ -39,7 +39,8 @@ impl DigestCheck {
         }
         let (revision, by) = *self.revisions.entry(now.applied).or_insert((now.revision, node));
         if revision != now.revision {
-            let (at, now) = (now.applied, now.revision);
+            let at = now.applied;
+            let now = now.revision;
             let detail = format!("index {at}: {revision} on n{}, {now} on n{}", by + 1, node + 1);
             return Err(Failure::new("The same log gives the same revision.", detail));
         }

@@ -19,7 +19,8 @@ pub struct RecordedDisk {
 
 impl RecordedDisk {
     pub fn new(files: LayeredDisk) -> RecordedDisk {
-        let (waiting, script) = (BTreeMap::new(), Vec::new());
+        let waiting = BTreeMap::new();
+        let script = Vec::new();
         RecordedDisk { files, waiting, script, empty_polls: 0, is_free: false }
     }
 
@@ -35,7 +36,8 @@ impl RecordedDisk {
     /// Begins a turn with these completions.
     pub fn begin_turn(&mut self, mut script: Vec<(u32, Completion)>) {
         script.reverse();
-        (self.script, self.empty_polls) = (script, 0);
+        self.script = script;
+        self.empty_polls = 0;
     }
 
     fn next(&mut self) -> Option<Completion> {

@@ -93,7 +93,8 @@ fn recorded_status(id: u64, standing: &norn_flight::NodeStatus) -> NodeStatus {
 type MessageKey = (u8, u64, u64, u64, u64, u64, usize);
 
 fn message_key(message: &Message) -> MessageKey {
-    let (from, to) = (message.from.0, message.to.0);
+    let from = message.from.0;
+    let to = message.to.0;
     let entries = message.entries.len();
     (message.kind as u8, from, to, message.term.0, message.index.0, message.commit.0, entries)
 }
@@ -330,7 +331,9 @@ impl Replay {
             ));
         }
         let summary = &mut self.summaries[node];
-        (summary.id, summary.cluster, summary.lives) = (id, started.cluster_id(), life);
+        summary.id = id;
+        summary.cluster = started.cluster_id();
+        summary.lives = life;
         self.raft.set_host(id, node);
         self.raft.on_restart(id);
         self.raft.observe_initial_state(started);

@@ -32,7 +32,7 @@ pub fn write_copy_with(dir: &Path, mut mutated: BTreeMap<PathBuf, String>) -> Re
     add_dependencies(&mut mutated)?;
     let _lock = lock(dir)?;
     for input in INPUTS {
-        let sources = BTreeSet::from_iter(files(workspace(), input)?);
+        let sources: BTreeSet<_> = files(workspace(), input)?.into_iter().collect();
         for file in &sources {
             let content = match mutated.remove(file) {
                 Some(text) => text.into_bytes(),
@@ -55,7 +55,7 @@ fn add_dependencies(mutated: &mut BTreeMap<PathBuf, String>) -> Result<(), Error
         let mut manifests = file.ancestors().map(|dir| dir.join("Cargo.toml"));
         manifests.find(|manifest| workspace().join(manifest).is_file())
     };
-    let mut manifests = BTreeSet::from_iter(mutated.keys().filter_map(manifest_of));
+    let mut manifests: BTreeSet<_> = mutated.keys().filter_map(manifest_of).collect();
     manifests.remove(Path::new("sim/planted/Cargo.toml"));
     for manifest in manifests {
         let text = fs::read_to_string(workspace().join(&manifest)).map_err(io_error(&manifest))?;

@@ -71,21 +71,26 @@ fn apply(source: &str, edits: &[(&Path, &Edit)]) -> Result<String, Error> {
     for &(patch, edit) in edits {
         let starts: Vec<usize> = source.match_indices(&edit.snippet).map(|(at, _)| at).collect();
         let [start] = starts[..] else {
-            let (file, snippet) = (edit.file.clone(), edit.snippet.clone());
+            let file = edit.file.clone();
+            let snippet = edit.snippet.clone();
             return Err(Error::Stale { patch: patch.into(), file, count: starts.len(), snippet });
         };
         located.push((start, patch, edit));
     }
     located.sort_by_key(|(start, ..)| *start);
-    let (mut mutated, mut end, mut previous) = (String::new(), 0, Path::new(""));
+    let mut mutated = String::new();
+    let mut end = 0;
+    let mut previous = Path::new("");
     for (start, patch, edit) in located {
         if start < end {
-            let (first, second) = (previous.into(), patch.into());
+            let first = previous.into();
+            let second = patch.into();
             return Err(Error::Overlap { first, second, file: edit.file.clone() });
         }
         mutated += &source[end..start];
         mutated += &edit.replacement.replace("mutant!(", "::norn_planted::mutant!(");
-        (end, previous) = (start + edit.snippet.len(), patch);
+        end = start + edit.snippet.len();
+        previous = patch;
     }
     Ok(mutated + &source[end..])
 }
@@ -112,7 +117,7 @@ mod tests {
         let mutants = patches.iter().filter(|patch| patch.invariant.is_some());
         let mut names: Vec<&str> = mutants.filter_map(|patch| patch.mutant.as_deref()).collect();
         names.sort_unstable();
-        assert_eq!(names, Vec::from_iter(catalogue.iter().copied()));
+        assert_eq!(names, catalogue.iter().copied().collect::<Vec<_>>());
 
         let edits = patches.iter().flat_map(|patch| &patch.edits);
         let switches = edits.flat_map(|edit| edit.replacement.split("mutant!(").skip(1));
@@ -137,7 +142,7 @@ mod tests {
             replacement: replacement.into(),
         };
         let edits: Vec<Edit> = pairs.iter().map(edit).collect();
-        apply(source, &Vec::from_iter(edits.iter().map(|edit| (Path::new("a.toml"), edit))))
+        apply(source, &edits.iter().map(|edit| (Path::new("a.toml"), edit)).collect::<Vec<_>>())
     }
 
     #[test]

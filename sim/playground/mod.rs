@@ -106,7 +106,9 @@ impl Playground {
         let Some(host) = &member.host else { return view };
         let place = NodeStatus::from_node(host.node());
         view.role = format!("{:?}", place.role());
-        (view.term, view.commit, view.revision) = (place.term, place.commit, place.revision);
+        view.term = place.term;
+        view.commit = place.commit;
+        view.revision = place.revision;
         view.leader = self.world.members.iter().position(|other| other.id == place.leader);
         let raft = host.node().raft();
         let last = raft.last_index().0;

@@ -98,7 +98,7 @@ impl Case {
             "--bug" => {
                 let name = value()?;
                 let found = BUGS.iter().find(|(n, _)| *n == name);
-                let names = Vec::from_iter(BUGS.iter().map(|(name, _)| *name)).join(", ");
+                let names = BUGS.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
                 self.bug = Some(found.ok_or(format!("no bug {name}; choose one of {names}"))?.1);
             }
             "--plant" => {
@@ -141,7 +141,8 @@ impl Case {
 
     /// Name of this case, for file names.
     pub fn name(&self) -> String {
-        let (tier, profile) = (self.tier.name(), profile_name(self.profile));
+        let tier = self.tier.name();
+        let profile = profile_name(self.profile);
         let bug = BUGS.iter().find(|(_, bug)| Some(*bug) == self.bug).map(|(name, _)| *name);
         let injected = bug.or(self.plant.map(Mutant::name));
         let injected = injected.map_or(String::new(), |name| format!("-{name}"));
@@ -186,7 +187,8 @@ mod tests {
     fn seed_file_tags_select_tier_and_profile() {
         let text = "# seeds\n7 once failed\n8 @cluster @storm also @home\n";
         let seven = Case { seed: 7, ..Case::default() };
-        let (tier, profile) = (Tier::Cluster, Profile::Storm);
+        let tier = Tier::Cluster;
+        let profile = Profile::Storm;
         let eight = Case { tier, profile, seed: 8, ..Case::default() };
         assert_eq!(parse_seed_file(text).unwrap(), [seven, eight]);
         assert!(parse_seed_file("9 @nowhere").is_err());
@@ -204,7 +206,8 @@ mod tests {
         };
         let line = "--seed 8 --profile storm --tier cluster --plant WatchSkips --less ops=3";
         assert_eq!(case.flags().join(" "), line);
-        let (mut read, flags) = (Case::default(), case.flags());
+        let mut read = Case::default();
+        let flags = case.flags();
         for pair in flags.chunks(2) {
             assert_eq!(read.apply_flag(&pair[0], || Ok(pair[1].clone())), Ok(true));
         }

@@ -340,7 +340,8 @@ fn draw_crash(options: &Options, rng: &mut Rng) -> Fault {
 
 fn draw_upgrades(options: &Options, rng: &mut Rng, list: &mut Vec<(u64, Fault)>) {
     for node in 0..options.nodes {
-        let (at, is_old) = (rng.below(options.safety_us), rng.chance_permille(500));
+        let at = rng.below(options.safety_us);
+        let is_old = rng.chance_permille(500);
         let down_us = rng.heavy_tailed(200_000);
         if options.is_mixed && options.profile != Profile::Calm && is_old {
             list.push((at, Fault::Upgrade { node, down_us }));

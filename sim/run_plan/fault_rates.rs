@@ -28,7 +28,8 @@ pub struct FaultRates {
 impl FaultRates {
     pub fn draw(profile: Profile, rng: &mut Rng) -> FaultRates {
         let mut fault = |low: u64, high: u64, permille: u64| {
-            let (value, on) = (rng.between(low, high), rng.chance_permille(permille));
+            let value = rng.between(low, high);
+            let on = rng.chance_permille(permille);
             if !profile.is_fault_free() && (on || profile.has_all_faults()) { value } else { 0 }
         };
         let seconds = 1_000_000;
@@ -41,7 +42,8 @@ impl FaultRates {
         };
         let has_mixed_flags = rng.chance_permille(300) && !profile.is_fault_free();
         let mut fault = |low: u64, high: u64, permille: u64| {
-            let (value, on) = (rng.between(low, high), rng.chance_permille(permille));
+            let value = rng.between(low, high);
+            let on = rng.chance_permille(permille);
             if !profile.is_fault_free() && (on || profile.has_all_faults()) { value } else { 0 }
         };
         FaultRates {

@@ -90,7 +90,8 @@ impl Options {
 
     /// Removes what is outside of the focus from what was drawn, and intensifies the rest.
     pub(super) fn narrow_to_focus(&mut self) {
-        let (focus, r) = (self.focus(), &mut self.rng_for("narrowing"));
+        let focus = self.focus();
+        let r = &mut self.rng_for("narrowing");
         if focus == Everything {
             return;
         }
@@ -99,16 +100,19 @@ impl Options {
         self.tick_ms = *r.pick(&[30, 100, 100]);
         let drawn_us = self.safety_us;
         self.safety_us = (r.between(6, 16) * self.election_us()).clamp(1_500_000, 6_000_000);
-        (self.ops_max, self.clients) = (r.between(40, 200) as usize, self.clients.min(4));
+        self.ops_max = r.between(40, 200) as usize;
+        self.clients = self.clients.min(4);
         self.keep_faults_of(focus, drawn_us);
         self.keep_deployment_of(focus);
         if !is_any(&[Requests, Storage, Watches]) {
-            (self.has_inspector, self.has_long_values) = (false, false);
+            self.has_inspector = false;
+            self.has_long_values = false;
             (self.stories[1..5]).fill(0);
             self.value_bytes = self.value_bytes.min(100);
         }
         if !is_any(&[Requests, Watches]) {
-            (self.guests, self.watchers) = (0, self.watchers.min(1));
+            self.guests = 0;
+            self.watchers = self.watchers.min(1);
         }
         let is_paused = self.last_pause_us > 0 && focus == Leases;
         self.last_pause_us = if is_paused { r.between(3, 7) * self.election_us() } else { 0 };
@@ -119,18 +123,22 @@ impl Options {
             Consensus => self.nodes = self.nodes.max(3),
             Membership => {
                 self.member_every_us = r.between(1, 8) * self.safety_us / 40;
-                (self.is_mixed, self.hardships.has_mixed_flags) = (true, true);
+                self.is_mixed = true;
+                self.hardships.has_mixed_flags = true;
                 self.quota_bytes = *r.pick(&[0, 0, 1, 10_000]);
             }
             Storage => {
                 // A short run writes little.
                 self.quota_bytes /= 8;
-                (*deletes, *compactions) = (r.between(2, 8), r.between(1, 5));
-                (self.nodes, self.setting.has_backups) = (self.nodes.min(3), true);
+                *deletes = r.between(2, 8);
+                *compactions = r.between(1, 5);
+                self.nodes = self.nodes.min(3);
+                self.setting.has_backups = true;
             }
             Leases => {
                 *leases = 40;
-                (self.clients, self.think_us) = (2, *r.pick(&[60_000, 500_000]));
+                self.clients = 2;
+                self.think_us = *r.pick(&[60_000, 500_000]);
                 self.safety_us *= 2;
             }
             Watches => {
@@ -138,12 +146,14 @@ impl Options {
                 self.watchers = MANY_WATCHERS + r.between(1, 16) as usize;
                 self.slow_watcher_permille = *r.pick(&[0, 300, 800]);
                 if r.below(30) == 0 {
-                    (self.watchers, self.ops_max, self.has_inspector) =
-                        (CROWD_OF_WATCHERS, 10, false);
+                    self.watchers = CROWD_OF_WATCHERS;
+                    self.ops_max = 10;
+                    self.has_inspector = false;
                 }
             }
             Requests => {
-                (self.nodes, self.has_inspector) = (*r.pick(&[1, 1, 3]), true);
+                self.nodes = *r.pick(&[1, 1, 3]);
+                self.has_inspector = true;
                 self.guests = r.below(3) as usize;
             }
             Overlap => self.prepare_overlap(r),
@@ -152,29 +162,46 @@ impl Options {
 
     /// A quiet cluster of three, whose followers soon need a snapshot, and whose tasks take steps.
     fn prepare_overlap(&mut self, r: &mut Rng) {
-        (self.nodes, self.clients, self.watchers, self.think_us) = (3, 2, 1, 60_000);
-        (self.safety_us, self.tick_ms, self.election_ticks) = (600_000, 100, 5);
-        (self.latency_us, self.disk_us) = (self.latency_us.min(1_000), self.disk_us.min(1_000));
-        (self.snapshot_count, self.catch_up_entries, self.memory_entries) = (25, 10, 5);
-        (self.compact_records, self.compact_pause_ms, self.watch_revisions) = (30, 10, 1);
-        (self.pre_vote, self.is_mixed, self.hardships.has_mixed_flags) = (true, false, false);
-        (self.limits, self.slow_disk_permille) = (norn_node::Limits::default(), 0);
-        (self.snapshot_crash_permille, self.wal_segment_bytes) = (0, 16 << 10);
-        (self.guests, self.has_inspector) = (r.below(2) as usize, r.below(2) == 0);
+        self.nodes = 3;
+        self.clients = 2;
+        self.watchers = 1;
+        self.think_us = 60_000;
+        self.safety_us = 600_000;
+        self.tick_ms = 100;
+        self.election_ticks = 5;
+        self.latency_us = self.latency_us.min(1_000);
+        self.disk_us = self.disk_us.min(1_000);
+        self.snapshot_count = 25;
+        self.catch_up_entries = 10;
+        self.memory_entries = 5;
+        self.compact_records = 30;
+        self.compact_pause_ms = 10;
+        self.watch_revisions = 1;
+        self.pre_vote = true;
+        self.is_mixed = false;
+        self.hardships.has_mixed_flags = false;
+        self.limits = norn_node::Limits::default();
+        self.slow_disk_permille = 0;
+        self.snapshot_crash_permille = 0;
+        self.wal_segment_bytes = 16 << 10;
+        self.guests = r.below(2) as usize;
+        self.has_inspector = r.below(2) == 0;
         self.setting.has_users = self.guests > 0;
         if matches!(
             self.overlap(),
             Some((Activity::MembershipChange, _) | (_, Interruption::MembershipChange))
         ) {
             // The operator's machines exist, but it makes no change of its own.
-            (self.member_every_us, self.strict_reconfig) = (1 << 40, false);
+            self.member_every_us = 1 << 40;
+            self.strict_reconfig = false;
         }
     }
 
     /// The faults that are kept stay as many as in the `drawn_us` that the run would have lasted.
     fn keep_faults_of(&mut self, focus: Focus, drawn_us: u64) {
         let network = [Consensus, Membership, Leases];
-        let (all, safety_us) = ([Consensus, Membership, Storage, Watches], self.safety_us);
+        let all = [Consensus, Membership, Storage, Watches];
+        let safety_us = self.safety_us;
         let intervals: [(&mut u64, &[Focus]); 19] = [
             (&mut self.crash_every_us, &all),
             (&mut self.blackout_every_us, &[Consensus, Membership, Storage]),
@@ -200,8 +227,11 @@ impl Options {
             *every_us = if homes.contains(&focus) { *every_us * safety_us / drawn_us } else { 0 };
         }
         if !network.contains(&focus) {
-            (self.loss_permille, self.duplicate_permille, self.tail_permille) = (0, 0, 0);
-            (self.late_reply_permille, self.garble_permille) = (0, 0);
+            self.loss_permille = 0;
+            self.duplicate_permille = 0;
+            self.tail_permille = 0;
+            self.late_reply_permille = 0;
+            self.garble_permille = 0;
             self.hardships.long_pause_every_us = 0;
         }
         if focus != Storage {

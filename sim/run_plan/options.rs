@@ -228,8 +228,10 @@ impl Options {
         options.draw_limits(&mut Rng::new(seed ^ 0x004c_696d_6974));
         if !options.is_mixed && mix(seed ^ 0x004c_6f6e_6773).is_multiple_of(8) {
             // The members' limits must then be large enough for them.
-            (options.has_long_values, options.limits) = (true, Limits::default());
-            (options.watch_responses, options.watch_revisions) = (128, 1_000);
+            options.has_long_values = true;
+            options.limits = Limits::default();
+            options.watch_responses = 128;
+            options.watch_revisions = 1_000;
         }
         // Make members time requests out while their clients still wait.
         if !calm && mix(seed ^ 0x5061_7469_656e).is_multiple_of(4) {
@@ -253,7 +255,8 @@ impl Options {
         let storm = profile.has_all_faults();
         let snapshot_count = *r.pick(&[10, 25, 60, 200, 2000]);
         let mut fault = |low: u64, high: u64, permille: u64| {
-            let (value, on) = (r.between(low, high), r.chance_permille(permille));
+            let value = r.between(low, high);
+            let on = r.chance_permille(permille);
             if !calm && (on || storm) { value } else { 0 }
         };
         let seconds = 1_000_000;
@@ -376,16 +379,21 @@ impl Options {
     /// follow.
     pub fn for_playground(seed: u64, nodes: usize) -> Options {
         let mut options = Options::draw(seed, Profile::Busy, None);
-        (options.nodes, options.clients, options.watchers) = (nodes, 3, 2);
-        (options.think_us, options.latency_us) = (400_000, 20_000);
+        options.nodes = nodes;
+        options.clients = 3;
+        options.watchers = 2;
+        options.think_us = 400_000;
+        options.latency_us = 20_000;
         options
     }
 
     /// Draws the faults that wait for a trigger, from their own RNG.
     fn draw_triggered_faults(&mut self, r: &mut Rng) {
-        let (calm, storm) = (self.profile.is_fault_free(), self.profile.has_all_faults());
+        let calm = self.profile.is_fault_free();
+        let storm = self.profile.has_all_faults();
         let mut fault = |low: u64, high: u64, permille: u64| {
-            let (value, on) = (r.between(low, high), r.chance_permille(permille));
+            let value = r.between(low, high);
+            let on = r.chance_permille(permille);
             if !calm && (on || storm) { value } else { 0 }
         };
         self.election_fault_every_us = fault(300_000, 4_000_000, 250);
@@ -402,20 +410,37 @@ impl Options {
     /// Three members with the sizes that servers have by default, on a good network and good disks,
     /// and enough clients to keep them busy until the end.
     fn saturate(&mut self) {
-        (self.nodes, self.safety_us, self.clients, self.ops_max) = (3, 5_000_000, 32, usize::MAX);
-        (self.is_mixed, self.guests, self.has_inspector) = (false, 0, false);
+        self.nodes = 3;
+        self.safety_us = 5_000_000;
+        self.clients = 32;
+        self.ops_max = usize::MAX;
+        self.is_mixed = false;
+        self.guests = 0;
+        self.has_inspector = false;
         // Not zero: a client that finds no member retries, and time must advance.
         self.think_us = 4;
-        (self.tick_ms, self.election_ticks, self.deadline_us) = (100, 10, 4_000_000);
-        (self.latency_us, self.disk_us) = (100, 1_000);
-        (self.keys, self.value_bytes) = (64, 100);
-        (self.snapshot_count, self.catch_up_entries, self.memory_entries) = (10_000, 5_000, 100);
-        (self.wal_segment_bytes, self.revlog_segment_bytes) = (64_000_000, 64 << 20);
-        (self.image_debt_bytes, self.image_step_bytes) = (32 << 20, 64 << 10);
-        (self.compact_records, self.compact_pause_ms) = (1_000, 10);
-        (self.wal_spare_pieces, self.work_pause_ms) = (64, 5);
-        (self.cache_bytes, self.message_bytes) = (64 << 20, 1 << 20);
-        (self.watch_responses, self.watch_revisions) = (128, 1000);
+        self.tick_ms = 100;
+        self.election_ticks = 10;
+        self.deadline_us = 4_000_000;
+        self.latency_us = 100;
+        self.disk_us = 1_000;
+        self.keys = 64;
+        self.value_bytes = 100;
+        self.snapshot_count = 10_000;
+        self.catch_up_entries = 5_000;
+        self.memory_entries = 100;
+        self.wal_segment_bytes = 64_000_000;
+        self.revlog_segment_bytes = 64 << 20;
+        self.image_debt_bytes = 32 << 20;
+        self.image_step_bytes = 64 << 10;
+        self.compact_records = 1_000;
+        self.compact_pause_ms = 10;
+        self.wal_spare_pieces = 64;
+        self.work_pause_ms = 5;
+        self.cache_bytes = 64 << 20;
+        self.message_bytes = 1 << 20;
+        self.watch_responses = 128;
+        self.watch_revisions = 1000;
         self.slow_watcher_permille = 0;
     }
 
@@ -426,7 +451,8 @@ impl Options {
     }
 
     fn draw_members(&mut self, rng: &mut Rng) {
-        let (every, is_on) = (rng.between(300_000, 3_000_000), rng.chance_permille(350));
+        let every = rng.between(300_000, 3_000_000);
+        let is_on = rng.chance_permille(350);
         if self.profile.has_all_faults() || (self.profile == Profile::Swarm && is_on) {
             self.member_every_us = every;
         }
@@ -434,9 +460,12 @@ impl Options {
     }
 
     fn draw_quota_and_rot(&mut self, rng: &mut Rng) {
-        let (quota, has_quota) = (rng.between(20_000, 300_000), rng.chance_permille(150));
-        let (every, gets_full) = (rng.between(1_000_000, 8_000_000), rng.chance_permille(200));
-        let (flips, rots) = (rng.between(1_000_000, 8_000_000), rng.chance_permille(200));
+        let quota = rng.between(20_000, 300_000);
+        let has_quota = rng.chance_permille(150);
+        let every = rng.between(1_000_000, 8_000_000);
+        let gets_full = rng.chance_permille(200);
+        let flips = rng.between(1_000_000, 8_000_000);
+        let rots = rng.chance_permille(200);
         // The operator makes no other membership change while replacing a member with a bad disk.
         let rots = if self.profile.has_all_faults() { rng.chance_permille(500) } else { rots };
         if !self.profile.is_fault_free() && rots {
@@ -454,8 +483,10 @@ impl Options {
     /// Draws read errors and misdirected writes.
     fn draw_disks(&mut self, rng: &mut Rng) {
         let storm = self.profile.has_all_faults();
-        let (reads, fails_reads) = (rng.between(1_000_000, 8_000_000), rng.chance_permille(200));
-        let (writes, misdirects) = (rng.between(1_000_000, 8_000_000), rng.chance_permille(200));
+        let reads = rng.between(1_000_000, 8_000_000);
+        let fails_reads = rng.chance_permille(200);
+        let writes = rng.between(1_000_000, 8_000_000);
+        let misdirects = rng.chance_permille(200);
         if self.profile.is_fault_free() {
             return;
         }
@@ -477,7 +508,8 @@ impl Options {
     }
 
     fn draw_message_corruption(&mut self, rng: &mut Rng) {
-        let (permille, is_on) = (rng.between(1, 30), rng.chance_permille(200));
+        let permille = rng.between(1, 30);
+        let is_on = rng.chance_permille(200);
         if self.profile.has_all_faults() || (self.profile == Profile::Swarm && is_on) {
             self.garble_permille = permille;
         }
@@ -485,7 +517,8 @@ impl Options {
 
     /// Uses its own RNG, so that the other draws of a seed stay the same.
     fn draw_elections(&mut self, rng: &mut Rng) {
-        let (weight, is_on) = (rng.between(1, 12), rng.chance_permille(300));
+        let weight = rng.between(1, 12);
+        let is_on = rng.chance_permille(300);
         self.stories[6] = if is_on { weight } else { 0 };
     }
 

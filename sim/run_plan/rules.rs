@@ -175,7 +175,8 @@ pub(crate) fn draw(options: &Options, first_fault: usize) -> (Vec<Rule>, usize) 
 
 /// Draws the episodes that the recovered cluster has while it is idle. They have no trigger.
 pub(crate) fn draw_episodes(options: &Options) -> Vec<Vec<Step>> {
-    let (whole, mut rng) = (options.unreduced(), options.rng_for("episodes"));
+    let whole = options.unreduced();
+    let mut rng = options.rng_for("episodes");
     let count = match options.focus() {
         _ if !options.has_drills || options.profile.is_fault_free() => 0,
         Focus::Watches | Focus::Requests | Focus::Overlap => 0,
@@ -208,8 +209,8 @@ fn draw_rule(options: &Options, rng: &mut Rng) -> Rule {
     // In addition to the other steps, so that the core tier loses none.
     let one_in = if matches!(options.focus(), Focus::Requests | Focus::Watches) { 2 } else { 6 };
     if rng.below(one_in) == 0 {
-        let (after_us, action) =
-            (draw_delay_us(options, rng), Action::StartScenario { draw: rng.next() });
+        let after_us = draw_delay_us(options, rng);
+        let action = Action::StartScenario { draw: rng.next() };
         steps.push(Step { after_us, target: rng.pick(&steps).target, action });
     }
     Rule {
@@ -255,7 +256,8 @@ fn draw_disruption(options: &Options, rng: &mut Rng, trigger: Trigger) -> Vec<St
 }
 
 fn draw_steps(options: &Options, rng: &mut Rng) -> Vec<Step> {
-    let (mut steps, mut after_us) = (Vec::new(), 0);
+    let mut steps = Vec::new();
+    let mut after_us = 0;
     for _ in 0..rng.between(1, 4) {
         after_us += draw_delay_us(options, rng);
         let other = Target::Other(rng.below(8) as usize);

@@ -20,7 +20,8 @@ type Positions = BTreeMap<PathBuf, Vec<(usize, usize)>>;
 
 /// Builds in `dir`, and removes the mutants that do not compile. Returns the programs' directory.
 pub(crate) fn build(dir: &Path, mutants: &mut Vec<Mutant>) -> anyhow::Result<TempDir> {
-    let (copy, rejected_file) = (dir.join("source"), dir.join(REJECTED_FILE));
+    let copy = dir.join("source");
+    let rejected_file = dir.join(REJECTED_FILE);
     let mut rejected = fs::read_to_string(&rejected_file).unwrap_or_default();
     loop {
         mutants.retain(|mutant| !rejected.lines().any(|line| line == identity(mutant)));
@@ -33,8 +34,8 @@ pub(crate) fn build(dir: &Path, mutants: &mut Vec<Mutant>) -> anyhow::Result<Tem
         if errors.is_empty() {
             return keep_programs(&dir.join("sim"));
         }
-        let culprits =
-            BTreeSet::from_iter(errors.iter().filter_map(|error| blame(error, &positions)));
+        let culprits: BTreeSet<_> =
+            errors.iter().filter_map(|error| blame(error, &positions)).collect();
         if culprits.is_empty() {
             let texts: Vec<&str> =
                 errors.iter().filter_map(|error| error["rendered"].as_str()).collect();
@@ -67,10 +68,13 @@ fn mutate(mutants: &[Mutant]) -> (BTreeMap<PathBuf, String>, Positions) {
     for (at, mutant) in mutants.iter().enumerate() {
         by_file.entry(&mutant.file).or_default().push(at);
     }
-    let (mut files, mut positions) = (BTreeMap::new(), Positions::new());
+    let mut files = BTreeMap::new();
+    let mut positions = Positions::new();
     for (file, mut indexes) in by_file {
         indexes.sort_by_key(|at| mutants[*at].candidate.bytes.start);
-        let (source, mut text, mut end) = (&mutants[indexes[0]].source, String::new(), 0);
+        let source = &mutants[indexes[0]].source;
+        let mut text = String::new();
+        let mut end = 0;
         for at in indexes {
             let Mutant { id, candidate, .. } = &mutants[at];
             text += &source[end..candidate.bytes.start];

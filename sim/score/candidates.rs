@@ -49,8 +49,9 @@ impl Candidate {
     /// Code that behaves like the original unless switch `id` is on. It reads the switch only where
     /// that may make a difference.
     pub(crate) fn replacement(&self, source: &str, id: usize) -> String {
-        let (whole, on, op) =
-            (&source[self.bytes.clone()], format!("{IS_ON}({id})"), &self.operator);
+        let whole = &source[self.bytes.clone()];
+        let on = format!("{IS_ON}({id})");
+        let op = &self.operator;
         let text = |range: &Range<usize>| format!("({})", &source[range.clone()]);
         match &self.mutation {
             Mutation::NegateCondition | Mutation::SwapEquality => format!("(({whole}) != {on})"),
@@ -93,7 +94,8 @@ impl Collector {
     fn add(&mut self, mutation: Mutation, code: &impl Spanned, operator: Option<&BinOp>) {
         let Some(function) = self.function.clone() else { return };
         let operator = operator.and_then(|op| op.span().source_text()).unwrap_or_default();
-        let (bytes, line) = (code.span().byte_range(), code.span().start().line);
+        let bytes = code.span().byte_range();
+        let line = code.span().start().line;
         self.found.push(Candidate { mutation, bytes, line, function, operator });
     }
 
@@ -179,8 +181,8 @@ impl Visit<'_> for Collector {
                 self.add_condition(cond);
             }
             Expr::Binary(binary) if !binds(expr) => {
-                let (left, right) =
-                    (binary.left.span().byte_range(), binary.right.span().byte_range());
+                let left = binary.left.span().byte_range();
+                let right = binary.right.span().byte_range();
                 let mutation = match binary.op {
                     BinOp::Lt(_) | BinOp::Le(_) | BinOp::Gt(_) | BinOp::Ge(_) => {
                         Some(Mutation::MoveBoundary(left, right))

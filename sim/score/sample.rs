@@ -75,12 +75,14 @@ pub(crate) struct Mutant {
 
 impl Mutant {
     pub(crate) fn describe(&self) -> String {
-        let (file, change) = (self.file.display(), self.candidate.describe(&self.source));
+        let file = self.file.display();
+        let change = self.candidate.describe(&self.source);
         format!("{file}:{} {}: {change}", self.candidate.line, self.candidate.function)
     }
 
     fn overlaps(&self, other: &Mutant) -> bool {
-        let (a, b) = (&self.candidate.bytes, &other.candidate.bytes);
+        let a = &self.candidate.bytes;
+        let b = &other.candidate.bytes;
         self.file == other.file && a.start < b.end && b.start < a.end
     }
 }
@@ -99,11 +101,13 @@ pub(crate) fn draw(workspace: &Path, sample: u64) -> anyhow::Result<Vec<Mutant>>
                 let text =
                     format!("{} {} {}", context(), candidate.function, candidate.describe(&source));
                 let rank = shuffle(u64::from(crc32c::crc32c(text.as_bytes())) ^ sample << 32);
-                let (file, source) = (file.clone(), Arc::clone(&source));
+                let file = file.clone();
+                let source = Arc::clone(&source);
                 ranked.insert(rank, Mutant { id: 0, krate, file, source, candidate });
             }
         }
-        let (first, mut ranked) = (drawn.len(), ranked.into_values());
+        let first = drawn.len();
+        let mut ranked = ranked.into_values();
         while drawn.len() - first < DRAWN_PER_CRATE
             && let Some(mutant) = ranked.next()
         {

@@ -84,13 +84,16 @@ impl Trials {
             "grpc" | "server" => SERVER_LANES,
             _ => CORE_LANES,
         };
-        let (mut spent_us, mut seeds) = (vec![0; lanes.len()], vec![self.first_seed; lanes.len()]);
-        let (mut reached, mut changed) = (0, 0);
+        let mut spent_us = vec![0; lanes.len()];
+        let mut seeds = vec![self.first_seed; lanes.len()];
+        let mut reached = 0;
+        let mut changed = 0;
         while spent_us.iter().sum::<u64>() < self.budget_us {
             let at = (0..lanes.len())
                 .min_by_key(|at| spent_us[*at] / lanes[*at].1)
                 .context("no lanes")?;
-            let (lane, seed) = (lanes[at].0, seeds[at]);
+            let lane = lanes[at].0;
+            let seed = seeds[at];
             seeds[at] += 1;
             let cell = Arc::clone(
                 self.baselines.lock().expect("no panic").entry((lane, seed)).or_default(),
@@ -113,7 +116,8 @@ impl Trials {
                     total_us,
                 ));
             }
-            (reached, changed) = (reached + 1, changed + u64::from(run.trace != baseline.trace));
+            reached += 1;
+            changed += u64::from(run.trace != baseline.trace);
         }
         let verdict =
             if reached == 0 { Verdict::NotReached } else { Verdict::Survived { reached, changed } };
@@ -149,8 +153,8 @@ impl Trials {
         };
         command.env("NORN_GENERATED_MUTANT", mutant.map(|id| id.to_string()).unwrap_or_default());
         let output = command.args(flags(lane, seed)).output().context("sh")?;
-        let (stdout, stderr) =
-            (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         let reached = stderr
             .lines()
             .filter_map(|line| line.strip_prefix("reached mutant ")?.parse().ok())

@@ -23,7 +23,8 @@ fn run_seed(seed: u64, profile: Profile, bug: Option<HarnessMutant>) -> Report {
 
 fn assert_passed(report: &Report) {
     if let Some(failure) = &report.failure {
-        let (promise, detail) = (failure.promise, &failure.detail);
+        let promise = failure.promise;
+        let detail = &failure.detail;
         panic!("{promise}\n{detail}\nreplay: {}", report.options.replay_command());
     }
 }
@@ -97,7 +98,8 @@ fn regression_seeds_pass() {
 #[test]
 fn the_same_seed_is_the_same_run() {
     for n in [3, 7, 10, 21, 34] {
-        let (a, b) = (run_seed(n, Profile::Storm, None), run_seed(n, Profile::Storm, None));
+        let a = run_seed(n, Profile::Storm, None);
+        let b = run_seed(n, Profile::Storm, None);
         assert_eq!(a.trace_hash, b.trace_hash, "seed {n}");
         assert_ne!(a.trace_hash, run_seed(n + 1, Profile::Storm, None).trace_hash);
     }

@@ -47,12 +47,14 @@ impl AppendWorkload {
     pub fn observe(&mut self, request: &OpRequest, outcome: &Outcome) {
         let key = self.key();
         if let Some(kv) = returned_kvs(outcome).find(|kv| kv.key == key) {
-            (self.value, self.revision) = (kv.value.clone(), kv.mod_revision);
+            self.value = kv.value.clone();
+            self.revision = kv.mod_revision;
         } else if super::txn_succeeded(outcome)
             && let (OpRequest::Txn(txn), Outcome::Ok { revision, .. }) = (request, outcome)
             && let Some(Request::RequestPut(put)) = &txn.success[0].request
         {
-            (self.value, self.revision) = (put.value.clone(), *revision);
+            self.value = put.value.clone();
+            self.revision = *revision;
         }
         if self.value.iter().filter(|byte| **byte == b',').count() >= ELEMENTS_MAX {
             *self = AppendWorkload { list: self.list + 1, ..AppendWorkload::default() };

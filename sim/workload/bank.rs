@@ -27,7 +27,8 @@ pub fn balance(value: &[u8]) -> Option<i64> {
 }
 
 fn all_accounts_range() -> pb::RangeRequest {
-    let (key, range_end) = (Bytes::from_static(PREFIX), Bytes::from_static(END));
+    let key = Bytes::from_static(PREFIX);
+    let range_end = Bytes::from_static(END);
     pb::RangeRequest { key, range_end, ..Default::default() }
 }
 
@@ -40,7 +41,8 @@ impl BankWorkload {
         let from = ctx.rng.below(ACCOUNTS);
         let to = (from + ctx.rng.between(1, ACCOUNTS - 1)) % ACCOUNTS;
         let amount = ctx.rng.between(1, 9).cast_signed();
-        let (mut compare, mut success) = (Vec::new(), Vec::new());
+        let mut compare = Vec::new();
+        let mut success = Vec::new();
         for (account, change) in [(from, -amount), (to, amount)] {
             let key = Bytes::from(format!("b{account}"));
             let (balance, revision) = self.seen.get(&key).copied().unwrap_or_default();

@@ -52,7 +52,8 @@ impl ElectionWorkload {
         if let Some(request) = self.0.next_request(ctx, &value) {
             return request;
         }
-        let (key, queue) = (self.0.key(), &mut self.0);
+        let key = self.0.key();
+        let queue = &mut self.0;
         match queue.step {
             QueueState::First(since) if ctx.rng.chance_permille(300) => {
                 queue.step = QueueState::Idle;

@@ -88,7 +88,8 @@ impl KeyRequests<'_> {
         if let Some(range) = self.permitted_range() {
             return range;
         }
-        let (key, other) = (self.key(), Bytes::from(*self.rng.pick(&KEYS)));
+        let key = self.key();
+        let other = Bytes::from(*self.rng.pick(&KEYS));
         match self.rng.below(8) {
             0 | 1 => (PREFIX.into(), "~z".into()),
             2 => (key, "\0".into()),
@@ -109,7 +110,8 @@ impl KeyRequests<'_> {
 
     /// A revision at which something has happened, or one next to it.
     pub(crate) fn revision(&mut self) -> i64 {
-        let (kv, Past { revision, compacted, .. }) = (self.pair(), self.past);
+        let kv = self.pair();
+        let Past { revision, compacted, .. } = self.past;
         let recent = revision - self.rng.below(20).cast_signed();
         let known = [*revision, *compacted, recent, kv.mod_revision, kv.create_revision];
         let chosen = *self.rng.pick(&known);
@@ -126,7 +128,8 @@ impl KeyRequests<'_> {
     }
 
     pub(crate) fn range(&mut self) -> pb::RangeRequest {
-        let ((key, range_end), is_sorted) = (self.key_range(), self.one_in(2));
+        let (key, range_end) = self.key_range();
+        let is_sorted = self.one_in(2);
         pb::RangeRequest {
             key,
             range_end,
@@ -147,7 +150,8 @@ impl KeyRequests<'_> {
     fn put(&mut self) -> pb::PutRequest {
         let key = self.key();
         let ignore_value = key.starts_with(IGNORE_VALUE_PREFIX) && self.one_in(2);
-        let (ignore_lease, has_lease) = (self.one_in(8), self.one_in(3));
+        let ignore_lease = self.one_in(8);
+        let has_lease = self.one_in(3);
         self.tag.push('+');
         let padding = ".".repeat(self.rng.below(self.padding_max) as usize);
         let has_value = (!ignore_value && !self.one_in(20)) || self.is_invalid();
@@ -191,7 +195,7 @@ impl KeyRequests<'_> {
 
     /// Some write a key twice, and are rejected as a whole.
     fn txn(&mut self, depth: u32) -> pb::TxnRequest {
-        let mut compare = Vec::from_iter((0..self.rng.below(3)).map(|_| self.compare()));
+        let mut compare: Vec<_> = (0..self.rng.below(3)).map(|_| self.compare()).collect();
         if self.is_invalid() {
             compare = vec![self.compare(); TOO_MANY_OPS - self.rng.below(3) as usize];
         }

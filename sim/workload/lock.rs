@@ -30,7 +30,8 @@ impl LockWorkload {
         if let Some(request) = self.0.next_request(ctx, &Bytes::new()) {
             return request;
         }
-        let (key, queue) = (self.0.key(), &mut self.0);
+        let key = self.0.key();
+        let queue = &mut self.0;
         match queue.step {
             QueueState::First(_) if ctx.rng.chance_permille(300) => {
                 queue.step = QueueState::Idle;

@@ -94,8 +94,11 @@ impl GeneratorContext<'_> {
     }
 
     fn key_request(&mut self, past: &Past) -> OpRequest {
-        let (tag, padding_max) = (self.unique_tag(), self.options.value_bytes);
-        let (rng, invalid_permille, has_empty_ranges) = (&mut *self.rng, 0, true);
+        let tag = self.unique_tag();
+        let padding_max = self.options.value_bytes;
+        let rng = &mut *self.rng;
+        let invalid_permille = 0;
+        let has_empty_ranges = true;
         match (KeyRequests { rng, past, tag, padding_max, invalid_permille, has_empty_ranges })
             .draw()
         {

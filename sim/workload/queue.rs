@@ -46,7 +46,8 @@ impl WaitQueue {
     }
 
     pub(super) fn all_waiters_request(&self) -> pb::RangeRequest {
-        let (key, range_end) = (Bytes::from_static(self.prefix), Bytes::from_static(self.end));
+        let key = Bytes::from_static(self.prefix);
+        let range_end = Bytes::from_static(self.end);
         pb::RangeRequest { key, range_end, ..Default::default() }
     }
 

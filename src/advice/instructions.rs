@@ -35,7 +35,8 @@ fn move_aside(server: &Server, suffix: u64) -> String {
     let rename = format!("mv -T {member} {}", quote(&kept));
 
     let Some(wal_dir) = &server.wal_dir else { return rename };
-    let (wal_dir, kept_wal) = (quote(wal_dir), quote(&format!("{kept}/wal")));
+    let wal_dir = quote(wal_dir);
+    let kept_wal = quote(&format!("{kept}/wal"));
     format!(
         "{rename} && mkdir -p {kept_wal} && find {wal_dir} -maxdepth 1 -type f -exec mv -t \
          {kept_wal} {{}} +"
@@ -45,7 +46,8 @@ fn move_aside(server: &Server, suffix: u64) -> String {
 /// How the member itself gives up its data, and becomes a member of the cluster of `target`.
 pub(crate) fn replace(situation: &Situation, host: &Server, target: &Data) -> String {
     let own = &situation.own;
-    let (name, urls) = (&own.name, quote(&own.peer_urls.join(",")));
+    let name = &own.name;
+    let urls = quote(&own.peer_urls.join(","));
     let stop = format!("stop {name}, and run `{}` on its host", move_aside(own, situation.suffix));
     let target = situation.newest_in_cluster(target);
     let registered = target.member_at(&own.peer_urls);
@@ -120,7 +122,8 @@ pub(crate) fn recover(situation: &Situation, survivor: &Server) -> String {
 }
 
 fn recover_in_place(survivor: &Server) -> String {
-    let (name, dir) = (&survivor.name, quote(data_dir(survivor)));
+    let name = &survivor.name;
+    let dir = quote(data_dir(survivor));
 
     match &survivor.wal_dir {
         None => format!("stop {name}, run `nornutl recover {dir}` on its host, and start it"),

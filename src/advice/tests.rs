@@ -356,7 +356,8 @@ fn damaged_member_is_salvaged_before_it_joins_a_recovery() {
 
 #[test]
 fn clusters_with_one_id_differ_by_their_leaders_and_members() {
-    let (a, b) = (forced("a", &old(1, 7)), forced("b", &old(2, 7)));
+    let a = forced("a", &old(1, 7));
+    let b = forced("b", &old(2, 7));
     assert!(a.is_foreign(&b));
 
     let during_an_election = |id| Data { leader: id, ..old(id, 7) };

@@ -118,7 +118,8 @@ impl Archive {
         (verb, object): (&str, &str),
         mut attempt: impl AsyncFnMut() -> io::Result<T>,
     ) -> Result<T, Error> {
-        let (mut backoff, mut first_failure) = (Backoff::up_to(BACKOFF_MAX), None);
+        let mut backoff = Backoff::up_to(BACKOFF_MAX);
+        let mut first_failure = None;
         let mut attempts = 0;
         loop {
             attempts += 1;
@@ -163,7 +164,8 @@ impl Archive {
 
     /// A name may be visited more than once.
     pub(crate) async fn list(&self, visit: &mut dyn FnMut(&str)) -> Result<(), Error> {
-        let (mut manifests, mut segments) = (BTreeSet::new(), BTreeSet::new());
+        let mut manifests = BTreeSet::new();
+        let mut segments = BTreeSet::new();
         let mut visit = |text: &str| {
             visit(text);
             let (newest, name) = match Name::parse(text) {

@@ -476,7 +476,8 @@ impl Survey<'_> {
             chain.snapshots.push(snapshot);
             return;
         }
-        let (timeline, cluster_id) = (self.number, manifest.cluster_id);
+        let timeline = self.number;
+        let cluster_id = manifest.cluster_id;
         let range = RestorableRange { timeline, cluster_id, first, last, snapshots: 1 };
         self.timeline.chains.push(Chain { range, snapshots: vec![snapshot], last_segment, end });
     }

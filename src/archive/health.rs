@@ -102,12 +102,14 @@ impl Checker {
                 Err(Error::Object(error)) if plans < PLANS_MAX => self.unusable.push(error),
                 Err(error) => return Err(error),
             }
-            (plans, self.cursor) = (plans + 1, None);
+            plans += 1;
+            self.cursor = None;
         }
     }
 
     async fn read(&mut self, archive: &Archive, plan: &Plan<'_>) -> Result<(), Error> {
-        let (host, snapshot) = (&*archive.host, plan.snapshot);
+        let host = &*archive.host;
+        let snapshot = plan.snapshot;
         if self.snapshot == Some(snapshot.name()) {
             let index = self.rereads % snapshot.manifest.chunks().count();
             let chunk = snapshot.manifest.chunks().nth(index).expect("the index is in range");
@@ -117,14 +119,17 @@ impl Checker {
             })?;
             self.rereads += 1;
         } else {
-            let (mut chunks, mut done) = (pin!(archive.read_chunks(snapshot)), 0);
+            let mut chunks = pin!(archive.read_chunks(snapshot));
+            let mut done = 0;
             while let Some(chunk) = chunks.next().await {
                 done += chunk?.len() as u64;
                 host.progress("checking the snapshot", done, snapshot.manifest.bytes);
             }
-            (self.snapshot, self.cursor) = (Some(snapshot.name()), None);
+            self.snapshot = Some(snapshot.name());
+            self.cursor = None;
         }
-        let (anchor, last) = (snapshot.id.anchor, plan.chain.last_segment);
+        let anchor = snapshot.id.anchor;
+        let last = plan.chain.last_segment;
         self.cursor.take_if(|cursor| cursor.sequence > last);
         let cursor = self.cursor.get_or_insert_with(|| Cursor::after(snapshot));
         let mut reader = LogReader::ahead(archive, plan.log, cursor.sequence + 1..=last);

@@ -126,7 +126,8 @@ impl History {
     }
 
     pub(crate) async fn download(archive: &Archive, plan: &Plan<'_>) -> Result<History, Error> {
-        let (host, manifest) = (&*archive.host, &plan.snapshot.manifest);
+        let host = &*archive.host;
+        let manifest = &plan.snapshot.manifest;
         let mut snapshot = Spool::new(host)?;
         let mut chunks = pin!(archive.read_chunks(plan.snapshot));
         while let Some(chunk) = chunks.next().await {
@@ -161,7 +162,8 @@ impl History {
     }
 
     async fn replay(&mut self, archive: &Archive, plan: &Plan<'_>) -> Result<(), Error> {
-        let (anchor, last) = (plan.snapshot.id.anchor, plan.chain.last_segment);
+        let anchor = plan.snapshot.id.anchor;
+        let last = plan.chain.last_segment;
         let mut reader = LogReader::ahead(archive, plan.log, anchor + 1..=last);
         let mut cursor = Cursor::after(plan.snapshot);
         while self.point.revision < plan.revision {
@@ -222,7 +224,8 @@ impl History {
         /// Progress is reported at this interval, because it reads a clock.
         const PROGRESS_BYTES: u64 = 1 << 20;
         let last = last.min(self.point.revision);
-        let (total, mut done) = (self.snapshot.len() + self.changes.len(), 0);
+        let total = self.snapshot.len() + self.changes.len();
+        let mut done = 0;
         Database::open(&self.snapshot)?.scan(KEY_BUCKET, &mut |key, record| {
             let invalid = || Error::Snapshot(format!("{} is not a revision", norn_go::quote(key)));
             let (revision, is_tombstone) = Revision::from_bytes(key).ok_or_else(invalid)?;

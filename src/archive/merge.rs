@@ -71,7 +71,8 @@ impl Merger {
         timeline: &Timeline,
         grace: Duration,
     ) -> Result<(), Error> {
-        let (log, now) = (&timeline.log, archive.host.monotonic());
+        let log = &timeline.log;
+        let now = archive.host.monotonic();
         let mut parts: BTreeMap<Extent, BTreeSet<Extent>> = BTreeMap::new();
         for part in &log.objects {
             if let Some(pack) = log.holder(part.first).filter(|pack| pack.len() > part.len()) {
@@ -118,7 +119,9 @@ async fn read_parts(
             return Ok(None);
         }
         let mut reader = LogReader::ahead(archive, log, extent.first..=extent.last);
-        let (mut segments, mut bytes, mut previous) = (Vec::new(), 0, None);
+        let mut segments = Vec::new();
+        let mut bytes = 0;
+        let mut previous = None;
         for sequence in extent.first..=extent.last {
             let object = reader.read_sealed(sequence).await?;
             let name = Name::Segment(log.timeline, sequence);

@@ -33,7 +33,8 @@ pub(crate) struct Cursor {
 
 impl Cursor {
     pub fn after(snapshot: &Snapshot) -> Cursor {
-        let (sequence, manifest) = (snapshot.id.anchor, &snapshot.manifest);
+        let sequence = snapshot.id.anchor;
+        let manifest = &snapshot.manifest;
         Cursor { sequence, digest: manifest.anchor_digest.to_vec(), revision: manifest.revision }
     }
 

@@ -61,7 +61,8 @@ impl History {
         compact_revision: Option<i64>,
     ) -> Result<RestoreSummary, Error> {
         let database = Database::open(&self.snapshot)?;
-        let (oldest, newest) = (database.compacted()?, self.point().revision);
+        let oldest = database.compacted()?;
+        let newest = self.point().revision;
         let compacted = match compact_revision {
             Some(revision) if (oldest..=newest).contains(&revision) => revision,
             Some(_) => return Err(Error::CompactRevision { oldest, newest }),

@@ -52,8 +52,10 @@ impl<'a> Retention<'a> {
     /// chain, whatever its age.
     fn base(&self) -> Option<&'a Snapshot> {
         let age = self.period.saturating_add(self.period.min(GRACE_MAX));
-        let (now, steady_now) = (self.archive.host.now(), Timestamp(self.steady_ms));
-        let (mut base, mut steady_time) = (None, Timestamp(0));
+        let now = self.archive.host.now();
+        let steady_now = Timestamp(self.steady_ms);
+        let mut base = None;
+        let mut steady_time = Timestamp(0);
         for snapshot in self.timeline.chains.iter().flat_map(|chain| &chain.snapshots) {
             let manifest = &snapshot.manifest;
             // Release 0.1.0 recorded only the wall clock. No snapshot is older than an earlier one.

@@ -108,7 +108,8 @@ impl Database<'_> {
         visit: &mut dyn FnMut(&Bytes, &Bytes) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let Some(bucket) = self.reader.bucket(bucket)? else { return Ok(()) };
-        let (mut result, mut previous) = (Ok(()), Vec::new());
+        let mut result = Ok(());
+        let mut previous = Vec::new();
         self.reader.scan(&bucket, &[], &mut |key, value| {
             result = match previous[..] < key[..] {
                 true => visit(key, value),
@@ -141,7 +142,8 @@ impl Database<'_> {
     pub fn revision(&self) -> Result<i64, Error> {
         let missing = || Error::Snapshot("the bucket \"key\" is missing".to_owned());
         let bucket = self.reader.bucket(KEY_BUCKET)?.ok_or_else(missing)?;
-        let (mut present, mut absent) = (1, Revision::MAIN_MAX);
+        let mut present = 1;
+        let mut absent = Revision::MAIN_MAX;
         while absent - present > 1 {
             let middle = present + (absent - present) / 2;
             let (key, len) = Revision::new(middle, 0).to_bytes(false);

@@ -38,7 +38,8 @@ impl Source<'_> {
         if !self.is_compacted(known.min(current)).await? {
             return Ok(known);
         }
-        let (mut gone, mut readable) = (known.max(1), current);
+        let mut gone = known.max(1);
+        let mut readable = current;
         while readable - gone > 1 {
             let middle = gone + (readable - gone) / 2;
             *(if self.is_compacted(middle).await? { &mut gone } else { &mut readable }) = middle;

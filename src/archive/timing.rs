@@ -63,7 +63,8 @@ pub(crate) async fn candidates(
     chain: &Chain,
     time: Timestamp,
 ) -> Result<Vec<Candidate>, Error> {
-    let (oldest, mut found) = (&chain.snapshots[0], Vec::new());
+    let oldest = &chain.snapshots[0];
+    let mut found = Vec::new();
     let candidate = |revision: i64, trust| Candidate {
         timeline: chain.range.timeline,
         revision: revision.max(chain.range.first.revision),
@@ -135,7 +136,8 @@ async fn read_before(
 /// The credibility of `time` in the period that ends with `last`, at `end_ms`.
 fn trust(last: &Header, mut end_ms: u64, precedes_jump: bool, time: Timestamp) -> Trust {
     let period = last.clock;
-    let (mut start_ms, follows_jump) = (period.start_ms, period.number > 0);
+    let mut start_ms = period.start_ms;
+    let follows_jump = period.number > 0;
     // A forward jump across a restart looks like downtime. It shows only in retrospect: by a jump
     // shortly before or after it.
     if period.resumed_ms > 0 {
@@ -164,8 +166,10 @@ async fn search(
     time: Timestamp,
 ) -> Result<(i64, Option<Timestamp>), Error> {
     // The next revision was committed after `confirmed_ms`, and received at `arrived`.
-    let (mut revision, mut confirmed_ms) = (end.header.last_revision, end.header.confirmed_ms);
-    let (mut arrived, mut later) = (time, end.sequence + 1);
+    let mut revision = end.header.last_revision;
+    let mut confirmed_ms = end.header.confirmed_ms;
+    let mut arrived = time;
+    let mut later = end.sequence + 1;
     while end.header.end_ms > time.0 && first < later {
         let middle = first + (later - first) / 2;
         let (segment, _) = read_before(reader, middle, end).await?;

@@ -164,7 +164,8 @@ async fn read_keys(
     filter: &KeyFilter,
     mut revision: Option<i64>,
 ) -> Result<(KeySet, pb::ResponseHeader), Error> {
-    let (mut set, mut header) = (KeySet::default(), pb::ResponseHeader::default());
+    let mut set = KeySet::default();
+    let mut header = pb::ResponseHeader::default();
     let mut ranges = filter.ranges();
     let mut pager = Pager::new(cluster);
     while let Some((key, range_end)) = ranges.pop() {

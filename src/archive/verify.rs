@@ -97,7 +97,8 @@ impl Verifier<'_> {
         let archive = self.archive;
         let mut reader = LogReader::ahead(archive, &timeline.log, sequences.clone());
         let mut previous: Option<(u64, Digest)> = None;
-        let (first, last) = (*sequences.start(), *sequences.end());
+        let first = *sequences.start();
+        let last = *sequences.end();
         for sequence in sequences {
             archive.host.progress("verifying the log", sequence + 1 - first, last + 1 - first);
             let (header, digest) = match reader.read(sequence).await {

@@ -102,7 +102,8 @@ impl Arguments {
     /// `None`: no flag selects keys.
     pub fn selected_keys(&self) -> CommandResult<Option<SelectedKeys>> {
         let values = |flag| self.line.occurrences(flag).into_iter().map(go::unescape_bytes);
-        let (mut filter, mut words) = (KeyFilter::default(), Vec::new());
+        let mut filter = KeyFilter::default();
+        let mut words = Vec::new();
         for prefix in values("prefix") {
             filter = filter.prefix(&prefix);
             words.push(go::quote(&prefix));
@@ -138,7 +139,8 @@ impl Arguments {
         access: Access,
         temporary_dir: PathBuf,
     ) -> CommandResult<(Archive, Rc<RealHost>)> {
-        let (target, key) = (self.target()?, self.key()?);
+        let target = self.target()?;
+        let key = self.key()?;
         let store = store::open(target, access);
         let store = store.map_err(|e| failure(format!("{}: {e}", go::quote(target.as_bytes()))))?;
         let host = Rc::new(RealHost::new(temporary_dir));

@@ -167,7 +167,8 @@ fn run_scenarios(
         for (row, (description, goal)) in rows.iter().enumerate() {
             let cells: Vec<&Cell> = columns.iter().map(|column| &column[row]).collect();
             let texts: Vec<&str> = cells.iter().map(|cell| cell.text.as_str()).collect();
-            let (texts, verdict) = (texts.join(" | "), verdict(&cells));
+            let texts = texts.join(" | ");
+            let verdict = verdict(&cells);
             writeln!(table, "| {description} | {texts} | {goal} | {verdict} |")
                 .expect("writing to a string");
         }

@@ -42,7 +42,9 @@ pub fn measure(
 }
 
 fn search(mut is_served: impl FnMut(u64) -> Result<bool, BenchError>) -> Result<u64, BenchError> {
-    let (mut served, mut failed, mut nodes) = (0, u64::MAX, FIRST_NODES);
+    let mut served = 0;
+    let mut failed = u64::MAX;
+    let mut nodes = FIRST_NODES;
     while served == 0 || failed == u64::MAX {
         match is_served(nodes)? {
             true => (served, nodes) = (nodes, nodes * GROWTH),

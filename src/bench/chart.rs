@@ -41,7 +41,8 @@ pub fn bar_chart(title: &str, rows: &[(String, f64)]) -> String {
         );
         write_text(&mut out, LEFT + width + 6.0, y + 14.0, "start", &format!("{value:.1}"));
     }
-    let (one, bottom) = (LEFT + scale, height - 8.0);
+    let one = LEFT + scale;
+    let bottom = height - 8.0;
     let _ = writeln!(
         out,
         "<line x1=\"{one:.1}\" y1=\"32\" x2=\"{one:.1}\" y2=\"{bottom}\" stroke=\"#444\" stroke-dasharray=\"3 3\"/>\n</svg>"

@@ -98,8 +98,8 @@ impl ServerRound<'_> {
 
     fn measure(&mut self, name: &str, options: &Options) -> Result<Report, BenchError> {
         let report = block_on(run_workload(options))?;
-        let (p50, p99) =
-            (report.latency.quantile_micros(0.5), report.latency.quantile_micros(0.99));
+        let p50 = report.latency.quantile_micros(0.5);
+        let p99 = report.latency.quantile_micros(0.99);
         eprintln!(
             "  {name}: {:.0}/s, server {:.2} us, loader {:.2} us, p50 {p50:.0} us, p99 {p99:.0} us, errors {:?}",
             report.per_second(),
@@ -253,7 +253,8 @@ impl ServerRound<'_> {
         }
         drop(cluster);
         let member = Target::one_member(binary, dir)?;
-        let (options, [medium, large]) = (self.options(&member.servers), &production::ONE_MEMBER);
+        let options = self.options(&member.servers);
+        let [medium, large] = &production::ONE_MEMBER;
         self.add_workload(&member, benchmark, medium)?;
         let saved = block_on(whole_store::download_snapshot(&options))?;
         self.add_cost("snapshot of 500 MB in values of 20 kB", "s", saved.took.as_secs_f64());

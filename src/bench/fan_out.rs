@@ -27,7 +27,8 @@ pub async fn run(shared: Rc<RunState>) -> io::Result<()> {
     let mut readers = Vec::new();
     for conn in 0..o.conns {
         let wire = open_watches(&shared, conn).await?;
-        let (received, shared) = (Rc::clone(&received), Rc::clone(&shared));
+        let received = Rc::clone(&received);
+        let shared = Rc::clone(&shared);
         readers.push(tokio::task::spawn_local(read_events(shared, wire, received)));
     }
     let mut writer = shared.connect(0).await?;
@@ -66,7 +67,8 @@ impl MessageCounter {
 /// Number of watchers of a key. Watcher `n` watches key `n` modulo the number of keys.
 fn watcher_count(shared: &RunState, key: u64) -> u64 {
     let o = &shared.options;
-    let (all, keys) = (o.watchers as u64, o.watched_keys);
+    let all = o.watchers as u64;
+    let keys = o.watched_keys;
     all / keys + u64::from(key < all % keys)
 }
 

@@ -234,7 +234,8 @@ fn measure_put_latency(
         let idle = scope.spawn(|| block_on(run_workload(idle)));
         let (report, took) = run_with_background(options, long)?;
         let idle = idle.join().map_err(|_| BenchError::ThreadPanicked)??;
-        let ([p99, longest], [idle, _]) = (tail_latencies(&report), tail_latencies(&idle));
+        let [p99, longest] = tail_latencies(&report);
+        let [idle, _] = tail_latencies(&idle);
         Ok(([p99, longest, idle], took))
     })
 }
@@ -246,12 +247,14 @@ fn repeat_until_done(
     pause: Duration,
     long: impl Fn() -> Result,
 ) -> Result<f64> {
-    let (mut times, mut took) = (0, Duration::ZERO);
+    let mut times = 0;
+    let mut took = Duration::ZERO;
     while !is_done.load(Ordering::Relaxed) {
         std::thread::sleep(pause);
         let began = Instant::now();
         long()?;
-        (times, took) = (times + 1, took + began.elapsed());
+        times += 1;
+        took += began.elapsed();
     }
     Ok(took.as_secs_f64() / f64::from(times.max(1)))
 }

@@ -92,8 +92,8 @@ pub async fn measure_expiry(options: &Options, count: u64) -> Result<ExpiryRepor
     let due = Instant::now() + Duration::from_secs(options.ttl.max(0) as u64);
     pipeline(&mut wire, grants).await?;
     let puts = ids().map(|id| {
-        let (key, value) =
-            (format!("leased-{id}").into_bytes().into(), shared.value.clone().into());
+        let key = format!("leased-{id}").into_bytes().into();
+        let value = shared.value.clone().into();
         let put = pb::PutRequest { key, value, lease: id, ..Default::default() };
         (PUT, put.encode_to_vec())
     });
@@ -113,7 +113,8 @@ pub async fn measure_expiry(options: &Options, count: u64) -> Result<ExpiryRepor
     let left = left.encode_to_vec();
     let mut message = Vec::new();
     requests::encode_put(&mut message, b"written meanwhile", &shared.value);
-    let (mut latencies, mut last_poll) = (Histogram::default(), due);
+    let mut latencies = Histogram::default();
+    let mut last_poll = due;
     wire.keeps_messages = true;
     loop {
         let start = Instant::now();

@@ -23,7 +23,9 @@ pub fn measure_stalls(duration: Duration) -> SchedulerStalls {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let watch = || {
         let begin = Instant::now();
-        let (mut last, mut sum, mut longest) = (begin, Duration::ZERO, Duration::ZERO);
+        let mut last = begin;
+        let mut sum = Duration::ZERO;
+        let mut longest = Duration::ZERO;
         while last - begin < duration {
             let now = Instant::now();
             let gap = now - last;

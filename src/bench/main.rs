@@ -437,22 +437,24 @@ async fn run_one_shot(
         }
         "snapshot" => {
             let saved = whole_store::download_snapshot(options).await?;
-            let (megabytes, took) = (saved.bytes as f64 / 1e6, saved.took.as_secs_f64());
+            let megabytes = saved.bytes as f64 / 1e6;
+            let took = saved.took.as_secs_f64();
             let cpu = saved.server_cpu.as_secs_f64() * 1e3 / megabytes;
             format!("{megabytes:.1} MB in {took:.2} s, server CPU {cpu:.2} ms per MB\n")
         }
         "defrag" => {
             let puts = whole_store::defragment(options).await?;
-            let (count, p50, max) =
-                (puts.count(), puts.quantile_micros(0.5), puts.quantile_micros(1.0));
+            let count = puts.count();
+            let p50 = puts.quantile_micros(0.5);
+            let max = puts.quantile_micros(1.0);
             format!("{count} puts meanwhile: p50 {p50:.0} us, max {max:.0} us\n")
         }
         _ => {
             let leases = line.int("leases").max(1) as u64;
             let expired = lease::measure_expiry(options, leases).await?;
             let cpu = expired.server_cpu.as_secs_f64() * 1e6 / leases as f64;
-            let (p99, max) =
-                (expired.puts.quantile_micros(0.99), expired.puts.quantile_micros(1.0));
+            let p99 = expired.puts.quantile_micros(0.99);
+            let max = expired.puts.quantile_micros(1.0);
             format!(
                 "{leases} leases expired {:.2} s after they were due, server CPU {cpu:.1} us each; puts meanwhile: p99 {p99:.0} us, \
                  max {max:.0} us\n",

@@ -44,7 +44,8 @@ fn provenance(args: &[String]) -> String {
 
 pub fn comparison_report(figures: &ComparisonResults, args: &[String]) -> MarkdownReport {
     let last = figures.costs.servers.len() - 1;
-    let (first, norn) = (&figures.costs.servers[0], &figures.costs.servers[last]);
+    let first = &figures.costs.servers[0];
+    let norn = &figures.costs.servers[last];
     let ratios: Vec<(String, f64)> = figures
         .costs
         .rows

@@ -103,8 +103,11 @@ pub async fn run_workload(options: &Options) -> Result<Report, BenchError> {
     let sampler = spawn_local(sample_peak_memory(pids.clone(), Rc::clone(&rss_max)));
     tokio::time::sleep(options.warmup).await;
     let own = [std::process::id()];
-    let (start, server, loader) = (Instant::now(), process::cpu_sum(pids), process::cpu_sum(&own));
-    let (written, threads) = (process::written_sum(pids), process::thread_cpu(pids));
+    let start = Instant::now();
+    let server = process::cpu_sum(pids);
+    let loader = process::cpu_sum(&own);
+    let written = process::written_sum(pids);
+    let threads = process::thread_cpu(pids);
     shared.measuring.set(true);
     tokio::time::sleep(options.duration).await;
     shared.measuring.set(false);

@@ -60,7 +60,9 @@ impl StatusDecoder {
     }
 
     fn decode(&mut self, block: &[u8]) -> Option<CallResult> {
-        let (mut code, mut text, mut http) = (None, String::new(), None);
+        let mut code = None;
+        let mut text = String::new();
+        let mut http = None;
         let read = self.decoder.decode_with_cb(block, |name, value| match &*name {
             b"grpc-status" => code = std::str::from_utf8(&value).ok().and_then(|v| v.parse().ok()),
             b"grpc-message" => text = String::from_utf8_lossy(&value).into_owned(),

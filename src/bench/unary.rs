@@ -102,7 +102,8 @@ pub async fn call(
     message: &[u8],
 ) -> io::Result<Result<Vec<u8>, CallFailure>> {
     let ours = wire.open_stream(path, message, true);
-    let (mut events, mut response) = (Vec::new(), Vec::new());
+    let mut events = Vec::new();
+    let mut response = Vec::new();
     loop {
         wire.exchange(&mut events).await?;
         for event in events.drain(..) {

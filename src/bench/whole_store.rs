@@ -118,7 +118,8 @@ pub struct SnapshotReport {
 pub async fn download_snapshot(options: &Options) -> Result<SnapshotReport, BenchError> {
     let shared = RunState::new(options);
     let mut wire = shared.connect(0).await?;
-    let (start, cpu) = (Instant::now(), process::cpu_sum(&options.pids));
+    let start = Instant::now();
+    let cpu = process::cpu_sum(&options.pids);
     let before = wire.received_bytes();
     wire.open_stream(SNAPSHOT, &[], true);
     let mut events = Vec::new();
@@ -137,7 +138,8 @@ pub async fn download_snapshot(options: &Options) -> Result<SnapshotReport, Benc
 /// Defragments while one client puts as fast as it can. Returns the latencies of the puts.
 pub async fn defragment(options: &Options) -> Result<Histogram, BenchError> {
     let shared = RunState::new(options);
-    let (mut writer, mut other) = (shared.connect(0).await?, shared.connect(0).await?);
+    let mut writer = shared.connect(0).await?;
+    let mut other = shared.connect(0).await?;
     let mut puts = Histogram::default();
     let mut message = Vec::new();
     requests::encode_put(&mut message, b"written meanwhile", &shared.value);
@@ -171,7 +173,8 @@ pub async fn hash_keys(options: &Options) -> Result<Duration, BenchError> {
 
 /// Writes one key.
 pub async fn put(options: &Options, key: &str) -> Result<(), BenchError> {
-    let (shared, mut message) = (RunState::new(options), Vec::new());
+    let shared = RunState::new(options);
+    let mut message = Vec::new();
     requests::encode_put(&mut message, key.as_bytes(), &shared.value);
     call(&mut shared.connect(0).await?, requests::PUT, &message).await??;
     Ok(())

@@ -270,7 +270,8 @@ impl GrpcConnection {
         let mut at = 0;
         while let Some(head) = self.input.get(at..at + 9) {
             let length = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
-            let (kind, flags) = (head[3], head[4]);
+            let kind = head[3];
+            let flags = head[4];
             let stream = u32::from_be_bytes([head[5], head[6], head[7], head[8]]) & WINDOW_MAX;
             if self.input.len() < at + 9 + length {
                 break;

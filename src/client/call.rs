@@ -78,7 +78,8 @@ impl EncodedRequest {
         // Keep a keep-alive stream open until its response arrives: some servers do not respond on
         // a half-closed stream.
         let is_whole = path != WATCH.path && path != LEASE_KEEP_ALIVE.path;
-        let (path, headers) = (PathAndQuery::from_static(path), HeaderMap::new());
+        let path = PathAndQuery::from_static(path);
+        let headers = HeaderMap::new();
         Ok(EncodedRequest {
             path,
             headers,
@@ -424,7 +425,8 @@ impl RetryState {
             exchange.await
         };
         let (exchange, first) = result?;
-        let (connection, token) = (Arc::clone(connection), self.token.clone());
+        let connection = Arc::clone(connection);
+        let token = self.token.clone();
         Ok(OpenedStream { exchange, first, connection, token })
     }
 

@@ -124,7 +124,8 @@ impl Connection {
                 }
             }
         }
-        let (tasks, watched) = (Arc::clone(world), Arc::clone(&pulse));
+        let tasks = Arc::clone(world);
+        let watched = Arc::clone(&pulse);
         world.spawn(Box::pin(async move {
             // Calls on the connection see the error themselves. The task ends once no handle or
             // call is left.

@@ -88,7 +88,8 @@ impl Leadership {
     /// # Errors
     /// [`Error::SessionLost`]: this session is no longer the leader.
     pub async fn proclaim(&self, value: impl Binary) -> Result<(), Error> {
-        let (client, key) = (self.0.session.client(), &self.0.key);
+        let client = self.0.session.client();
+        let key = &self.0.key;
         let proclaimed = client
             .txn()
             .when(Compare::create_revision(key).is(self.fencing_token()))

@@ -96,7 +96,8 @@ mod tests {
             .flat_map(|text| encode_frame(&(*text).to_owned(), 100).expect("short enough"))
             .collect();
         for size in 1..=sent.len() {
-            let (mut frames, mut found) = (FrameDecoder::new(100), Vec::new());
+            let mut frames = FrameDecoder::new(100);
+            let mut found = Vec::new();
             for piece in sent.chunks(size) {
                 frames.push(Bytes::copy_from_slice(piece));
                 while let Some(message) = frames.next().expect("a good message") {

@@ -88,12 +88,16 @@ impl KeepaliveState {
         keep_alive: KeepaliveConfig,
     ) {
         let Some(mut pings) = pings else { return pending().await };
-        let (mut activity, mut quiet_since, mut pinged) = (0, world.now(), None);
+        let mut activity = 0;
+        let mut quiet_since = world.now();
+        let mut pinged = None;
         loop {
             world.sleep(CHECK_INTERVAL).await;
-            let (now, count) = (world.now(), self.activity.load(Relaxed));
+            let now = world.now();
+            let count = self.activity.load(Relaxed);
             if count != activity {
-                (activity, quiet_since) = (count, now);
+                activity = count;
+                quiet_since = now;
                 continue;
             }
             let timeout = match (self.calls.load(Relaxed), self.streams.load(Relaxed)) {
@@ -118,12 +122,15 @@ impl KeepaliveState {
     /// Runs while a ping is in flight. Returns when the transport has been inactive for `timeout`,
     /// plus the time that the requests in flight may need.
     async fn wait_dead(&self, world: &dyn Runtime, timeout: Duration) {
-        let (mut activity, mut quiet_since) = (self.activity.load(Relaxed), world.now());
+        let mut activity = self.activity.load(Relaxed);
+        let mut quiet_since = world.now();
         loop {
             world.sleep(CHECK_INTERVAL.min(timeout)).await;
-            let (now, count) = (world.now(), self.activity.load(Relaxed));
+            let now = world.now();
+            let count = self.activity.load(Relaxed);
             if count != activity {
-                (activity, quiet_since) = (count, now);
+                activity = count;
+                quiet_since = now;
             }
             let quiet = now.saturating_sub(quiet_since);
             let is_unresponsive = quiet >= UNRESPONSIVE_AFTER.min(timeout);

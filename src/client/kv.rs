@@ -102,7 +102,8 @@ impl Client {
     /// # Ok(()) });
     /// ```
     pub fn put(&self, key: impl Binary, value: impl Binary) -> Put {
-        let (key, value) = (key.into_bytes(), value.into_bytes());
+        let key = key.into_bytes();
+        let value = value.into_bytes();
         let request = pb::PutRequest { key, value, ..Default::default() };
         Put { client: self.clone(), request }
     }
@@ -253,7 +254,8 @@ impl Range {
             SortBy::ModRevision => SortTarget::Mod,
             SortBy::Value => SortTarget::Value,
         };
-        (self.request.sort_target, self.request.sort_order) = (target.into(), order.into());
+        self.request.sort_target = target.into();
+        self.request.sort_order = order.into();
         self
     }
 
@@ -277,7 +279,8 @@ impl Range {
     /// ```
     pub fn pages(mut self, size: i64) -> Pages {
         self.request.limit = size.max(1);
-        (self.request.sort_target, self.request.sort_order) = (0, 0);
+        self.request.sort_target = 0;
+        self.request.sort_order = 0;
         Pages { range: self, in_flight: None, is_done: false }
     }
 
@@ -485,7 +488,8 @@ impl IntoFuture for Delete {
 
 impl From<pb::RangeResponse> for RangeResponse {
     fn from(reply: pb::RangeResponse) -> RangeResponse {
-        let (revision, kvs) = (revision_of(reply.header), convert_kvs(reply.kvs));
+        let revision = revision_of(reply.header);
+        let kvs = convert_kvs(reply.kvs);
         RangeResponse { revision, kvs, count: reply.count, has_more: reply.more }
     }
 }
@@ -501,7 +505,8 @@ impl From<pb::PutResponse> for PutResponse {
 
 impl From<pb::DeleteRangeResponse> for DeleteResponse {
     fn from(reply: pb::DeleteRangeResponse) -> DeleteResponse {
-        let (revision, previous) = (revision_of(reply.header), convert_kvs(reply.prev_kvs));
+        let revision = revision_of(reply.header);
+        let previous = convert_kvs(reply.prev_kvs);
         DeleteResponse { revision, count: reply.deleted, previous }
     }
 }

@@ -151,7 +151,8 @@ impl Options {
     /// Sets the maximum request and response sizes, in bytes. The defaults are 2 MiB and 2 GiB.
     #[must_use]
     pub fn message_limits(mut self, request: usize, response: usize) -> Options {
-        (self.send_bytes_max, self.response_bytes_max) = (request, response);
+        self.send_bytes_max = request;
+        self.response_bytes_max = response;
         self
     }
 

@@ -128,7 +128,8 @@ fn is_in_cidr(ip: IpAddr, network: &str, length: &str) -> Option<bool> {
         IpAddr::V4(ip) => (u128::from(ip.to_bits()) << 96, 32),
         IpAddr::V6(ip) => (ip.to_bits(), 128),
     };
-    let ((ip, ip_length), (network, network_length)) = (bits(ip), bits(network.parse().ok()?));
+    let (ip, ip_length) = bits(ip);
+    let (network, network_length) = bits(network.parse().ok()?);
     let length: u32 = length.parse().ok()?;
     if length > network_length {
         return None;

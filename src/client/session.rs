@@ -31,7 +31,8 @@ impl Client {
         // The server raises a TTL that is below its minimum.
         let grant = Confirmation { sent, received: self.runtime().now(), ttl: seconds(lease.ttl) };
         let kept = LeaseKeepAlive::spawn(self, lease.id, Some(grant));
-        let (client, places) = (self.clone(), AtomicUsize::new(0));
+        let client = self.clone();
+        let places = AtomicUsize::new(0);
         Ok(Session(Arc::new(SessionInner {
             client,
             keep_alive: kept,
@@ -111,7 +112,8 @@ impl Drop for SessionInner {
         if self.is_closed.load(Relaxed) {
             return;
         }
-        let (client, lease) = (self.client.with_timeout(CLEANUP_TIMEOUT), self.keep_alive.id());
+        let client = self.client.with_timeout(CLEANUP_TIMEOUT);
+        let lease = self.keep_alive.id();
         self.client.runtime().spawn(Box::pin(async move {
             // If this fails, the lease expires after its TTL.
             let _ = client.revoke(lease).await;

@@ -31,7 +31,8 @@ impl Client {
     /// # Ok(()) });
     /// ```
     pub fn txn(&self) -> Txn {
-        let (request, repeat) = (pb::TxnRequest::default(), Idempotency::Never);
+        let request = pb::TxnRequest::default();
+        let repeat = Idempotency::Never;
         Txn { client: self.clone(), request, idempotency: repeat }
     }
 }

@@ -57,7 +57,8 @@ impl Client {
     /// # Errors
     /// The user exists already.
     pub async fn add_user(&self, name: &str, password: &str) -> Result<(), Error> {
-        let (name, password) = (name.to_owned(), password.to_owned());
+        let name = name.to_owned();
+        let password = password.to_owned();
         let request = pb::AuthUserAddRequest { name, password, ..Default::default() };
         self.call(&method::USER_ADD, &request).await.map(drop)
     }
@@ -119,7 +120,8 @@ impl Client {
     /// # Errors
     /// There is no such user.
     pub async fn change_password(&self, name: &str, password: &str) -> Result<(), Error> {
-        let (name, password) = (name.to_owned(), password.to_owned());
+        let name = name.to_owned();
+        let password = password.to_owned();
         let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
         self.call(&method::USER_CHANGE_PASSWORD, &request).await.map(drop)
     }
@@ -129,7 +131,8 @@ impl Client {
     /// # Errors
     /// There is no such user or role.
     pub async fn grant_role(&self, user: &str, role: &str) -> Result<(), Error> {
-        let (user, role) = (user.to_owned(), role.to_owned());
+        let user = user.to_owned();
+        let role = role.to_owned();
         self.call(&method::USER_GRANT_ROLE, &pb::AuthUserGrantRoleRequest { user, role })
             .await
             .map(drop)
@@ -150,7 +153,8 @@ impl Client {
     /// # Errors
     /// The user does not have the role.
     pub async fn revoke_role(&self, user: &str, role: &str) -> Result<(), Error> {
-        let (name, role) = (user.to_owned(), role.to_owned());
+        let name = user.to_owned();
+        let role = role.to_owned();
         self.call(&method::USER_REVOKE_ROLE, &pb::AuthUserRevokeRoleRequest { name, role })
             .await
             .map(drop)

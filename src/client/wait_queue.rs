@@ -53,7 +53,8 @@ impl Waiter {
         let client = session.client();
         // From here on the key may exist even if this future is dropped, so create the `Waiter`
         // now: it deletes the key on drop.
-        let (session, key) = (session.clone(), key);
+        let session = session.clone();
+        let key = key;
         let mut waiter = Waiter {
             session,
             key,
@@ -100,7 +101,8 @@ impl Waiter {
             if found.kvs.first().is_none_or(|kv| kv.create_revision != self.fencing_token) {
                 return Err(Error::SessionLost);
             }
-            (self.seen_at, self.revision) = (found.revision, found.revision);
+            self.seen_at = found.revision;
+            self.revision = found.revision;
         }
         Ok(())
     }
@@ -165,7 +167,8 @@ impl Drop for Waiter {
         }
         // The task holds the client, not the session: a session with no other handle must end here,
         // and revoking its lease deletes the key.
-        let (client, key) = (self.session.client().with_timeout(CLEANUP_TIMEOUT), self.key.clone());
+        let client = self.session.client().with_timeout(CLEANUP_TIMEOUT);
+        let key = self.key.clone();
         let stopped = self.session.renewals_stopped();
         let deletes_max = if self.fencing_token == 0 { UNCONFIRMED_DELETES_MAX } else { 1 };
         let task = async move { clean_up(&client, &key, deletes_max, stopped).await };
@@ -182,7 +185,8 @@ async fn clean_up(
     deletes_max: u32,
     renewals_stopped: impl Future<Output = ()>,
 ) {
-    let (mut renewals_stopped, mut deletes) = (std::pin::pin!(renewals_stopped), 0);
+    let mut renewals_stopped = std::pin::pin!(renewals_stopped);
+    let mut deletes = 0;
     loop {
         if let Ok(existed) = delete(client, key).await {
             deletes += 1;

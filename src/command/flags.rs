@@ -326,7 +326,9 @@ impl CliSpec {
 
     /// The output of the `help` command with these arguments.
     fn help_on(&self, words: &[String], examples: &str) -> String {
-        let (mut subs, mut target, mut names) = (self.commands, None, Vec::new());
+        let mut subs = self.commands;
+        let mut target = None;
+        let mut names = Vec::new();
         for word in words {
             target = subs.iter().find(|s| s.name == word);
             let Some(spec) = target else { break };
@@ -477,7 +479,8 @@ impl CliSpec {
                 if c == 'h' {
                     return Err(CommandError::new(HELP_SENTINEL, ""));
                 }
-                let (c, rest) = (quote_char(c), &body[at..]);
+                let c = quote_char(c);
+                let rest = &body[at..];
                 return exit::failed(format!("unknown shorthand flag: {c} in -{rest}"));
             };
             let rest = &body[at + c.len_utf8()..];

@@ -55,7 +55,8 @@ impl Config {
             }
         }
         let text = |name: &str| line.text(name).to_owned();
-        let (send, receive) = (line.int("max-request-bytes"), line.int("max-recv-bytes"));
+        let send = line.int("max-request-bytes");
+        let receive = line.int("max-recv-bytes");
         if receive > 0 && send > receive {
             let text = format!(
                 "gRPC message recv limit ({receive} bytes) must be greater than send limit ({send} bytes)"
@@ -127,7 +128,8 @@ fn endpoints(line: &CommandLine) -> CommandResult<Vec<String>> {
 }
 
 fn user(line: &CommandLine) -> CommandResult<Option<(String, String)>> {
-    let (user, password) = (line.text("user"), line.text("password"));
+    let user = line.text("user");
+    let password = line.text("password");
     if user.is_empty() || !line.text("auth-jwt-token").is_empty() {
         return Ok(None);
     }

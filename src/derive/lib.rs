@@ -39,7 +39,8 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
 
 /// The bodies of `put` and `take`.
 fn expand_enum(name: &Ident, data: &DataEnum) -> syn::Result<(TokenStream, TokenStream)> {
-    let (mut puts, mut takes) = (Vec::new(), Vec::new());
+    let mut puts = Vec::new();
+    let mut takes = Vec::new();
     for (position, variant) in data.variants.iter().enumerate() {
         let variant_name = &variant.ident;
         let Ok(tag) = u8::try_from(position) else {
@@ -71,7 +72,9 @@ struct FieldCode {
 
 impl FieldCode {
     fn new(fields: &Fields) -> syn::Result<FieldCode> {
-        let (mut bindings, mut puts, mut values) = (Vec::new(), Vec::new(), Vec::new());
+        let mut bindings = Vec::new();
+        let mut puts = Vec::new();
+        let mut values = Vec::new();
         for (field, member) in fields.iter().zip(fields.members()) {
             if is_skipped(field)? {
                 values.push(quote! { #member: ::core::default::Default::default() });

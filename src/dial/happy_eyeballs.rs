@@ -20,7 +20,8 @@ pub fn interleave_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let is_first = addresses.first().map(SocketAddr::is_ipv4);
     let (some, others): (Vec<_>, Vec<_>) =
         addresses.into_iter().partition(|address| Some(address.is_ipv4()) == is_first);
-    let (mut some, mut others) = (some.into_iter(), others.into_iter());
+    let mut some = some.into_iter();
+    let mut others = others.into_iter();
     let mut all = Vec::new();
     loop {
         let before = all.len();
@@ -94,7 +95,10 @@ mod tests {
     #[test]
     fn interleaves_ipv6_and_ipv4() {
         let order = |texts: &[&str]| interleave_families(addresses(texts));
-        let (a, b, c, d) = ("[::1]:1", "[::2]:1", "10.0.0.1:1", "10.0.0.2:1");
+        let a = "[::1]:1";
+        let b = "[::2]:1";
+        let c = "10.0.0.1:1";
+        let d = "10.0.0.2:1";
         assert_eq!(order(&[a, b, c, d]), addresses(&[a, c, b, d]));
         assert_eq!(order(&[c, a, b]), addresses(&[c, a, b]));
         assert_eq!(order(&[a, b]), addresses(&[a, b]));
@@ -108,7 +112,8 @@ mod tests {
     /// Runs a race. Returns the port that won or whose error was returned, and the start time of
     /// each attempt in milliseconds.
     async fn race(responses: &[AttemptResult]) -> (Result<u16, String>, Vec<u64>) {
-        let (start, tried) = (Instant::now(), RefCell::new(Vec::new()));
+        let start = Instant::now();
+        let tried = RefCell::new(Vec::new());
         let to = (0..responses.len() as u16).map(|port| SocketAddr::from(([10, 0, 0, 1], port)));
         let dial = |address: SocketAddr| {
             tried.borrow_mut().push(start.elapsed().as_millis() as u64);

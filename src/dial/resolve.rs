@@ -30,7 +30,8 @@ pub(crate) async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
 pub(crate) async fn resolve_destination(address: &str) -> io::Result<Vec<SocketAddr>> {
     let found = resolve(address).await?;
     let [only] = found[..] else { return Ok(found) };
-    let (ipv4, ipv6) = (IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST));
+    let ipv4 = IpAddr::from(Ipv4Addr::LOCALHOST);
+    let ipv6 = IpAddr::from(Ipv6Addr::LOCALHOST);
     let loopback = match only.ip() {
         ip if !ip.is_unspecified() => return Ok(found),
         IpAddr::V4(_) => [ipv4, ipv6],

@@ -179,8 +179,8 @@ mod tests {
             let mut bytes = [0; DATAGRAM_BYTES];
             while let Ok((length, client)) = socket.recv_from(&mut bytes) {
                 let query = Packet::parse(&bytes[..length]).unwrap();
-                let (name, mut response) =
-                    (query.questions[0].qname.clone(), Packet::new_reply(query.id()));
+                let name = query.questions[0].qname.clone();
+                let mut response = Packet::new_reply(query.id());
                 if name.to_string() == "_s._tcp.etcd.b.local" {
                     let srv = SRV {
                         priority: 0,

@@ -44,8 +44,11 @@ impl ResolvConf {
     /// The defaults are the C library's: the server on localhost, and the domain of `hostname`.
     pub(crate) fn parse(text: &str, hostname: &str) -> ResolvConf {
         let own_domain = hostname.split_once('.').map(|(_, domain)| domain);
-        let (mut servers, mut search, mut ndots) = (Vec::new(), Vec::from_iter(own_domain), 1);
-        let (mut timeout_s, mut attempts) = (5, 2);
+        let mut servers = Vec::new();
+        let mut search: Vec<_> = own_domain.into_iter().collect();
+        let mut ndots = 1;
+        let mut timeout_s = 5;
+        let mut attempts = 2;
         for line in text.lines() {
             let mut words =
                 line.split_whitespace().take_while(|word| !word.starts_with(['#', ';']));

@@ -23,7 +23,8 @@ impl DiskFault {
         command.args(["-f", "--output=/dev/null", &format!("--attach={pid}")]);
         command.args([format!("--trace={calls}"), format!("--inject={calls}:{effect}")]);
         let mut fault = DiskFault(command.stdin(Stdio::null()).stderr(Stdio::null()).spawn()?);
-        let (line, began) = (format!("TracerPid:\t{}\n", fault.0.id()), Instant::now());
+        let line = format!("TracerPid:\t{}\n", fault.0.id());
+        let began = Instant::now();
         // It attaches to one thread after the other. One that has ended has no status.
         let is_traced = |thread: DirEntry| {
             read_to_string(thread.path().join("status")).map_or(true, |it| it.contains(&line))

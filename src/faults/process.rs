@@ -128,7 +128,8 @@ impl ServerProcess {
         limit: Duration,
         is_wanted: impl Fn(&str) -> bool,
     ) -> Result<String, MissingLine> {
-        let (mut searched, mut found) = (0, None);
+        let mut searched = 0;
+        let mut found = None;
         let must_wait = |log: &mut LogContents| {
             found = log.lines[searched..].iter().find(|line| is_wanted(line)).cloned();
             searched = log.lines.len();

@@ -107,7 +107,8 @@ impl Relay {
     }
 
     fn accept_on(&mut self, listener: TcpListener) {
-        let (shared, is_stopped) = (Arc::clone(&self.shared), Arc::new(AtomicBool::new(false)));
+        let shared = Arc::clone(&self.shared);
+        let is_stopped = Arc::new(AtomicBool::new(false));
         let stop = Arc::clone(&is_stopped);
         let thread = thread::spawn(move || {
             for dialer in listener.incoming().take_while(|_| !is_stopped.load(SeqCst)).flatten() {
@@ -182,7 +183,8 @@ impl Shared {
         connections.retain(|it| it.strong_count() > 0);
         connections.push(Arc::downgrade(&connection));
         for from in [0, 1] {
-            let (shared, connection) = (Arc::clone(self), Arc::clone(&connection));
+            let shared = Arc::clone(self);
+            let connection = Arc::clone(&connection);
             thread::spawn(move || {
                 // The scope ends when the delayed chunks are delivered.
                 drop(thread::scope(|scope| shared.copy(&connection, from, scope)));
@@ -200,8 +202,11 @@ impl Shared {
         from: usize,
         scope: &'a thread::Scope<'a, '_>,
     ) -> io::Result<()> {
-        let (mut source, mut sink) = (&connection.sockets[from], &connection.sockets[1 - from]);
-        let (mut buffer, mut counted, mut busy_until) = (vec![0; CHUNK_BYTES], 0, Instant::now());
+        let mut source = &connection.sockets[from];
+        let mut sink = &connection.sockets[1 - from];
+        let mut buffer = vec![0; CHUNK_BYTES];
+        let mut counted = 0;
+        let mut busy_until = Instant::now();
         // A second thread delivers the chunks, from the first one that is delayed.
         let mut delayed = None;
         loop {
@@ -222,7 +227,8 @@ impl Shared {
                 allowed = len.min(limit.saturating_sub(counted));
                 counted += allowed;
             }
-            let (link, now) = (*lock(&self.link), Instant::now());
+            let link = *lock(&self.link);
+            let now = Instant::now();
             if let Some(rate) = link.bytes_per_second {
                 // The link makes up for a thread that woke late, but not for a longer idle time.
                 let start = busy_until.max(now.checked_sub(2 * POLL).unwrap_or(now));
@@ -295,7 +301,8 @@ mod tests {
     fn slow_link_delivers_everything_before_the_end() {
         let delay = Duration::from_millis(50);
         let (_relay, mut dialer, target) = connect(Link { delay, bytes_per_second: Some(100_000) });
-        let (began, text) = (Instant::now(), "x".repeat(10_000));
+        let began = Instant::now();
+        let text = "x".repeat(10_000);
         dialer.write_all(text.as_bytes()).unwrap();
         drop(dialer);
         assert_eq!(io::read_to_string(target).unwrap(), text);

@@ -362,7 +362,8 @@ impl LayeredDisk {
     }
 
     fn new(lower: Option<DataDirPaths>, upper: DataDirPaths, syncs: bool) -> LayeredDisk {
-        let (lower, upper) = (lower.map(Arc::new), Arc::new(upper));
+        let lower = lower.map(Arc::new);
+        let upper = Arc::new(upper);
         let files = LayeredReader { lower, upper, syncs, state: Arc::default() };
         LayeredDisk { files, done: VecDeque::new(), is_stopped: false }
     }
@@ -428,7 +429,8 @@ mod tests {
 
     #[test]
     fn lower_directory_is_never_modified() {
-        let (below, above) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let below = tempfile::tempdir().unwrap();
+        let above = tempfile::tempdir().unwrap();
         for name in ["a", "b", "c"] {
             std::fs::write(below.path().join(name), name).unwrap();
         }
@@ -456,7 +458,8 @@ mod tests {
 
     #[test]
     fn directory_rename_replaces_a_lower_directory() {
-        let (below, above) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let below = tempfile::tempdir().unwrap();
+        let above = tempfile::tempdir().unwrap();
         std::fs::create_dir(below.path().join("rev")).unwrap();
         for name in ["f", "g"] {
             std::fs::write(below.path().join("rev").join(name), "old").unwrap();

@@ -118,7 +118,8 @@ impl DeferredCopies {
         // A file that the member keeps appending to needs a copy, not a hard link.
         let all = file_names(&self.revisions)?;
         for name in all.iter().filter(|name| is_growing(name, &all)) {
-            let (file, copy) = (self.revisions.join(name), self.revisions.join("copy"));
+            let file = self.revisions.join(name);
+            let copy = self.revisions.join("copy");
             entries::copy(&file, &copy)?;
             entries::rename(&copy, &file)?;
         }
@@ -189,9 +190,11 @@ fn capture_changing_files(
 
 /// Copies a file sparsely. An unused segment is mostly zeros.
 fn copy_sparse(from: &Path, to: &Path) -> io::Result<()> {
-    let (from, to) = (File::open(from)?, File::create(to)?);
+    let from = File::open(from)?;
+    let to = File::create(to)?;
     let len = from.metadata()?.len();
-    let (mut buffer, mut at) = (vec![0; 64 << 10], 0);
+    let mut buffer = vec![0; 64 << 10];
+    let mut at = 0;
     while at < len {
         let count = from.read_at(&mut buffer, at)?;
         if count == 0 {
@@ -211,7 +214,8 @@ pub const WAL_PREFIX_BYTES: usize = 4 << 10;
 /// Creates a sparse stub with the same length and prefix. That suffices for the WAL of a running
 /// member, which does not read it.
 fn create_wal_stub(from: &Path, to: &Path) -> io::Result<()> {
-    let (from, to) = (File::open(from)?, File::create(to)?);
+    let from = File::open(from)?;
+    let to = File::create(to)?;
     let len = from.metadata()?.len();
     let mut head = vec![0; WAL_PREFIX_BYTES.min(usize::try_from(len).unwrap_or(WAL_PREFIX_BYTES))];
     from.read_exact_at(&mut head, 0)?;

@@ -128,11 +128,13 @@ impl Redactor {
     }
 
     fn redact_put(&self, r: &mut pb::PutRequest) {
-        (r.key, r.value) = (self.digest(&r.key), self.digest(&r.value));
+        r.key = self.digest(&r.key);
+        r.value = self.digest(&r.value);
     }
 
     fn redact_range(&self, key: &mut Bytes, end: &mut Bytes) {
-        (*key, *end) = (self.digest(key), self.digest(end));
+        *key = self.digest(key);
+        *end = self.digest(end);
     }
 
     fn redact_txn(&self, r: &mut pb::TxnRequest) {

@@ -50,7 +50,8 @@ impl RecordingWriter {
 
     pub(crate) fn write(&mut self, frames: &[u8]) -> io::Result<()> {
         if self.bytes >= FILE_BYTES {
-            (self.number, self.bytes) = (self.number + 1, 0);
+            self.number += 1;
+            self.bytes = 0;
             self.file = create(&self.options, self.part, self.number)?;
             self.enforce_size_limit()?;
         }
@@ -60,7 +61,9 @@ impl RecordingWriter {
     }
 
     pub(crate) fn begin_part(&mut self, part: u64) -> io::Result<()> {
-        (self.part, self.number, self.bytes) = (part, 1, 0);
+        self.part = part;
+        self.number = 1;
+        self.bytes = 0;
         self.file = create(&self.options, part, 1)?;
         self.enforce_size_limit()
     }
@@ -69,7 +72,8 @@ impl RecordingWriter {
     /// with a process start or an image.
     fn enforce_size_limit(&self) -> io::Result<()> {
         let dir = &self.options.dir;
-        let (mut parts, mut total) = (VecDeque::new(), 0);
+        let mut parts = VecDeque::new();
+        let mut total = 0;
         for number in part_numbers(dir)? {
             let path = part_dir(dir, number);
             let bytes = disk_usage(&path)?;

@@ -56,7 +56,8 @@ pub(crate) fn append_end_marker(out: &mut Vec<u8>) {
 /// Returns the next frame's payload, or `None` at the end of the file or at a torn frame.
 pub(crate) fn next(from: &mut Bytes) -> Option<Bytes> {
     let number = |at: usize| Some(u32::from_le_bytes(from.get(at..at + 4)?.try_into().ok()?));
-    let (len, sum) = (number(0)? as usize, number(4)?);
+    let len = number(0)? as usize;
+    let sum = number(4)?;
     let content = from.get(HEADER_BYTES..HEADER_BYTES.checked_add(len)?)?;
     if crc32c::crc32c(content) != sum {
         return None;

@@ -143,8 +143,8 @@ pub fn open_runs(dir: &Path) -> Result<Vec<RecordedRun>, ReadError> {
     let mut runs = Vec::new();
     let mut last = None;
     for number in part_numbers(dir).map_err(with_path)? {
-        let (mut turns, part) =
-            (RecordedEvents::open(dir, number), RecordingPart(part_dir(dir, number)));
+        let mut turns = RecordedEvents::open(dir, number);
+        let part = RecordingPart(part_dir(dir, number));
         // A process that exited immediately may have recorded nothing.
         let Some(mut frame) = turns.next_frame()? else { continue };
         let begin = PartHeader::take(&mut frame).map_err(|error| turns.decode_error(error))?;
@@ -193,7 +193,8 @@ impl RecordingPart {
 
 impl RecordedEvents {
     fn open(dir: &Path, part: u64) -> RecordedEvents {
-        let (frames, build) = (Bytes::new(), String::new());
+        let frames = Bytes::new();
+        let build = String::new();
         RecordedEvents { dir: dir.to_owned(), part, file: 0, frames, build, is_whole: false }
     }
 
@@ -213,7 +214,8 @@ impl RecordedEvents {
             }
             let next = self.path(self.file + 1);
             if !self.frames.is_empty() && next.exists() {
-                let (path, bytes_left) = (self.path(self.file), self.frames.len());
+                let path = self.path(self.file);
+                let bytes_left = self.frames.len();
                 return Err(ReadError::Damaged { path, bytes_left });
             }
             let bytes = match fs::read(&next) {

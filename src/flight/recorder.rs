@@ -84,7 +84,8 @@ struct WriteQueue {
 
 impl WriteQueue {
     fn take(&mut self) -> Vec<WriteTask> {
-        (self.bytes, self.is_idle) = (0, false);
+        self.bytes = 0;
+        self.is_idle = false;
         std::mem::take(&mut self.work)
     }
 }
@@ -288,7 +289,8 @@ impl Recorder {
 
     /// Stops the recorder after an error, without waiting for its threads.
     pub fn abort(mut self) {
-        (self.writer, self.image_writer) = (None, None);
+        self.writer = None;
+        self.image_writer = None;
         self.shared.lock_queue().work.clear();
     }
 
@@ -344,7 +346,8 @@ impl Recorder {
     fn capture_image<R: Reader>(&mut self, node: &Node<R>, dir: PathBuf) -> io::Result<()> {
         let unfinished = create_private(&dir.join(UNFINISHED_IMAGE_FILE))?;
         let files = self.directory()?.capture_running(&dir)?;
-        let (image, shared) = (node.image(), Arc::clone(&self.shared));
+        let image = node.image();
+        let shared = Arc::clone(&self.shared);
         let write = move || match write_image(image, files, &dir, unfinished) {
             Ok(bytes) => shared.image_bytes.store(bytes, Ordering::Relaxed),
             Err(error) => shared.fail(RecordError::capture(dir, error)),
@@ -398,7 +401,8 @@ fn run_writer(files: &mut RecordingWriter, shared: &SharedState) {
             queue.is_idle = true;
             queue = shared.wakeup.wait(queue).expect("no holder of this lock panics");
         }
-        let (work, is_closed) = (queue.take(), queue.is_closed);
+        let work = queue.take();
+        let is_closed = queue.is_closed;
         drop(queue);
         if let Err(error) = run_tasks(files, work) {
             return shared.fail(RecordError::Write(error.into()));

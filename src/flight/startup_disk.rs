@@ -93,7 +93,8 @@ mod tests {
             |len| DiskOp::Write { file: file.clone(), offset: 0, data: vec![1; len].into() };
         let ops = [DiskOp::Create { file: file.clone() }, write(100), write(5)];
         let run = |disk: &mut StartupDisk<'_>| ops.each_ref().map(|op| disk.execute(op).is_ok());
-        let (mut small, part) = (MemDisk::new(), tempfile::tempdir().unwrap());
+        let mut small = MemDisk::new();
+        let part = tempfile::tempdir().unwrap();
         small.limit_bytes(Some(10));
         let mut recorded = StartupDisk::new(&mut small);
         assert_eq!(run(&mut recorded), [true, false, true]);

@@ -24,7 +24,8 @@ pub enum DurationError {
 pub fn format_duration(d: Duration) -> String {
     let nanos = d.as_nanos();
     let decimal = |value: u128, unit: u128, name: &str| {
-        let (whole, mut rest) = (value / unit, value % unit);
+        let whole = value / unit;
+        let mut rest = value % unit;
         let mut width = unit.ilog10() as usize;
         if rest == 0 {
             return format!("{whole}{name}");
@@ -142,11 +143,13 @@ fn unit_ns(unit: &str, text: &str) -> Result<u64, DurationError> {
 
 /// Nanoseconds in `0.fraction` units, with as many digits as fit and with Go's rounding.
 fn fraction_ns(fraction: &str, unit: u64) -> u64 {
-    let (mut value, mut scale) = (0u64, 1.0);
+    let mut value = 0u64;
+    let mut scale = 1.0;
     for digit in fraction.bytes() {
         let more = value.checked_mul(10).and_then(|v| v.checked_add(u64::from(digit - b'0')));
         let Some(more) = more.filter(|more| *more <= DURATION_MAX) else { break };
-        (value, scale) = (more, scale * 10.0);
+        value = more;
+        scale *= 10.0;
     }
     (value as f64 * (unit as f64 / scale)) as u64
 }

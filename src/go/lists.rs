@@ -20,7 +20,8 @@ const SEPARATORS: [char; 3] = [',', '\r', '\n'];
 /// A quote is not closed, or does not enclose a whole item.
 pub fn parse_list(text: &str) -> Result<Vec<String>, ListError> {
     let column = |rest: &str| text.len() - rest.len() + 1;
-    let (mut items, mut rest) = (Vec::new(), text);
+    let mut items = Vec::new();
+    let mut rest = text;
     loop {
         let mut item = String::new();
         if rest.starts_with('"') {

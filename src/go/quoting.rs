@@ -45,7 +45,8 @@ fn push_quoted(out: &mut String, c: char) {
 /// does not escape these either. The character is tested after a letter, because Rust escapes a
 /// combining mark at the start of a string.
 fn is_printable(c: char) -> bool {
-    matches!(c, ' '..='~') || !String::from_iter(['a', c]).escape_debug().any(|out| out == '\\')
+    matches!(c, ' '..='~')
+        || !['a', c].into_iter().collect::<String>().escape_debug().any(|out| out == '\\')
 }
 
 /// The inverse of [`quote`], used for transaction commands. Returns `None` if `text` is not a

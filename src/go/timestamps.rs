@@ -5,10 +5,12 @@ use std::time::Duration;
 /// Formats a log timestamp such as `2026-11-21T08:45:29.244330Z`.
 pub fn timestamp(since_epoch: Duration) -> String {
     let seconds = since_epoch.as_secs();
-    let (days, second) = ((seconds / 86_400) as i64, seconds % 86_400);
+    let days = (seconds / 86_400) as i64;
+    let second = seconds % 86_400;
     // Civil date from days, in the calendar that starts its year in March.
     let z = days + 719_468;
-    let (era, day_of_era) = (z.div_euclid(146_097), z.rem_euclid(146_097));
+    let era = z.div_euclid(146_097);
+    let day_of_era = z.rem_euclid(146_097);
     let year_of_era =
         (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);

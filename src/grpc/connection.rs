@@ -248,7 +248,8 @@ impl Connection {
         }
         if self.counts_as_flood(head, payload) {
             if now.saturating_sub(self.unanswered_since) > FLOOD_WINDOW {
-                (self.unanswered, self.unanswered_since) = (0, now);
+                self.unanswered = 0;
+                self.unanswered_since = now;
             }
             self.unanswered += 1;
             if self.unanswered > FLOOD_FRAMES_MAX {
@@ -412,7 +413,8 @@ impl Connection {
     }
 
     fn go_away(&mut self, last: u32, reason: Reason, debug_data: &[u8]) {
-        let (last, reason) = (last.to_be_bytes(), (reason as u32).to_be_bytes());
+        let last = last.to_be_bytes();
+        let reason = (reason as u32).to_be_bytes();
         write_control_frame(
             &mut self.output,
             frame::GOAWAY,

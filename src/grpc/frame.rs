@@ -201,7 +201,8 @@ mod tests {
             all.extend(frame(*kind, *stream, payload));
         }
         for size in 1..all.len() + 1 {
-            let (mut decoder, mut found) = (FrameDecoder::default(), Vec::new());
+            let mut decoder = FrameDecoder::default();
+            let mut found = Vec::new();
             for mut chunk in all.chunks(size) {
                 while let Some((head, payload)) = decoder.next(&mut chunk).unwrap() {
                     found.push((head.kind, head.stream, payload.to_vec()));

@@ -26,8 +26,13 @@ impl RequestHead {
     /// `:authority` is accepted, because etcd clients send URLs, address lists and socket paths in
     /// it.
     pub fn new(fields: Vec<Field>) -> Option<RequestHead> {
-        let (mut method, mut path, mut scheme, mut authority) = (None, None, None, None);
-        let (mut content_length, mut seen_regular, mut bytes) = (None, false, 0);
+        let mut method = None;
+        let mut path = None;
+        let mut scheme = None;
+        let mut authority = None;
+        let mut content_length = None;
+        let mut seen_regular = false;
+        let mut bytes = 0;
         for (at, field) in fields.iter().enumerate() {
             bytes += field.name().len() + field.value().len() + FIELD_BYTES;
             let slot = match field.kind {
@@ -54,7 +59,9 @@ impl RequestHead {
                 return None;
             }
         }
-        let (method, path, _) = (method?, path?, scheme?);
+        let method = method?;
+        let path = path?;
+        let _ = scheme?;
         let head = RequestHead { fields, method, path, bytes, content_length };
         (!head.path().is_empty()).then_some(head)
     }

@@ -117,7 +117,8 @@ mod tests {
     const SHORT: Duration = Duration::from_nanos(1);
 
     fn keepalive() -> Keepalive {
-        let (interval, timeout) = (Duration::from_secs(60), Duration::from_secs(20));
+        let interval = Duration::from_secs(60);
+        let timeout = Duration::from_secs(20);
         Keepalive::new(KeepaliveConfig { ping_min: MIN, interval, timeout }, Time::ZERO)
     }
 

@@ -119,7 +119,9 @@ mod tests {
         let lengths =
             [3, COPIED_MAX.get() + 1, 5, 5, 2 * COPIED_MAX.get(), COPIED_MAX.get() + 9, 1];
         for step in [1, 7, COPIED_MAX.get(), 100_000] {
-            let (mut output, mut wanted, mut got) = (Output::default(), Vec::new(), Vec::new());
+            let mut output = Output::default();
+            let mut wanted = Vec::new();
+            let mut got = Vec::new();
             for (at, len) in lengths.into_iter().enumerate() {
                 let data = vec![at as u8; len];
                 wanted.extend_from_slice(&data);

@@ -118,10 +118,13 @@ mod simulation {
 
     impl TinyRange {
         pub(super) const fn new(file: &str, range: &RangeInclusive<u32>) -> TinyRange {
-            let (low, high) = (*range.start(), *range.end());
-            let (mut id, mut rest) = ((low as u64) << 32 | high as u64, file.as_bytes());
+            let low = *range.start();
+            let high = *range.end();
+            let mut id = (low as u64) << 32 | high as u64;
+            let mut rest = file.as_bytes();
             while let [first, tail @ ..] = rest {
-                (id, rest) = (mix(id ^ *first as u64), tail);
+                id = mix(id ^ *first as u64);
+                rest = tail;
             }
             TinyRange { id, low, count: high - low + 1 }
         }
@@ -158,7 +161,10 @@ mod simulation {
                 (FIRST.get(), SECOND.get())
             };
             let all = [1, 2, 100].into_iter().flat_map(|a| [3, 4, 200].map(|b| (a, b)));
-            assert_eq!(BTreeSet::from_iter((0..200).map(values)), BTreeSet::from_iter(all));
+            assert_eq!(
+                (0..200).map(values).collect::<BTreeSet<_>>(),
+                all.into_iter().collect::<BTreeSet<_>>()
+            );
             assert_eq!((FIRST.get(), SECOND.get()), (100, 200));
         }
     }

@@ -82,7 +82,8 @@ impl Block {
             Ordering::Equal => {}
         }
         let rest = &key[shared..];
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         while low < high {
             let middle = usize::midpoint(low, high);
             match self.suffix(middle).cmp(rest) {
@@ -116,7 +117,8 @@ impl Block {
     }
 
     pub(crate) fn remove(&mut self, i: usize) {
-        let (start, end) = (self.start(i), self.ends[i] as usize);
+        let start = self.start(i);
+        let end = self.ends[i] as usize;
         self.suffixes.drain(start..end);
         self.ends.remove(i);
         for other in &mut self.ends[i..] {

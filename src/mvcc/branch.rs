@@ -109,7 +109,8 @@ impl<T: Clone + Summary> Branch<T> {
             self.fences.remove(i.saturating_sub(1));
         }
         self.has_history.remove(i);
-        let (counted, child) = (self.live_counts.remove(i), self.children.remove(i));
+        let counted = self.live_counts.remove(i);
+        let child = self.children.remove(i);
         assert_eq!(counted as usize, child.live_count(), "child {i} was not recounted");
         self.assert_lengths();
         Arc::unwrap_or_clone(child)
@@ -133,7 +134,8 @@ impl<T: Clone + Summary> Branch<T> {
 
     /// Checks that each child has a count, and that there is one fence between neighbours.
     fn assert_lengths(&self) {
-        let (children, fences) = (self.len(), self.fences.ends.len());
+        let children = self.len();
+        let fences = self.fences.ends.len();
         assert_eq!(self.live_counts.len(), children, "counts and children of a branch");
         assert_eq!(fences, children.saturating_sub(1), "fences between {children} children");
         assert_eq!(self.fences.start(fences), self.fences.bytes.len(), "end of the last fence");
@@ -181,7 +183,8 @@ impl Fences {
 
     /// Number of fences that are not greater than `key`.
     fn upper_bound(&self, key: &[u8]) -> usize {
-        let (mut low, mut high) = (0, self.ends.len());
+        let mut low = 0;
+        let mut high = self.ends.len();
         while low < high {
             let middle = usize::midpoint(low, high);
             if self.get(middle) <= key {
@@ -203,7 +206,8 @@ impl Fences {
     }
 
     fn remove(&mut self, i: usize) {
-        let (start, end) = (self.start(i), self.ends[i] as usize);
+        let start = self.start(i);
+        let end = self.ends[i] as usize;
         self.bytes.drain(start..end);
         self.ends.remove(i);
         for other in &mut self.ends[i..] {

@@ -172,9 +172,11 @@ fn decode_history(from: &mut &[u8]) -> Option<KeyHistory> {
 }
 
 fn decode_generation(from: &mut &[u8]) -> Option<Generation> {
-    let (created, version) = (take_i64(from)?, take_i64(from)?);
+    let created = take_i64(from)?;
+    let version = take_i64(from)?;
     let mut generation = Generation { created, version, revisions: Vec::new() };
-    let (count, mut main) = (take_varint(from)?, created);
+    let count = take_varint(from)?;
+    let mut main = created;
     // Each revision takes at least two bytes. A larger count is corrupt and must not be allocated.
     if count > from.len() as u64 / 2 {
         return None;

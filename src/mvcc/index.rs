@@ -124,7 +124,8 @@ impl KeyIndex {
         let Some(blocks) = self.groups.iter().next_back() else {
             return self.upsert(key, |_| unreachable!("the index is empty"), || history);
         };
-        let (group, block) = (self.groups.len() - 1, blocks.len() - 1);
+        let group = self.groups.len() - 1;
+        let block = blocks.len() - 1;
         let slot = blocks.iter().next_back().map_or(0, Block::len);
         self.key_count += 1;
         self.insert(Position { group, block, slot }, key, history);
@@ -158,7 +159,9 @@ impl KeyIndex {
         needs_key: bool,
         mut each: impl FnMut(&[u8], KeyMeta) -> ControlFlow<()>,
     ) -> Option<Vec<u8>> {
-        let (mut key, mut seen, mut next) = (Vec::new(), 0, None);
+        let mut key = Vec::new();
+        let mut seen = 0;
+        let mut next = None;
         self.walk(range, |block, slot| {
             if seen == keys_max {
                 block.key_into(slot, next.insert(Vec::new()));
@@ -408,7 +411,9 @@ impl KeyIndex {
 
     /// Checks the numbers of keys against each other and against the groups.
     fn assert_counts(&self) {
-        let (live, keys, groups) = (self.live_count, self.key_count, self.groups.len());
+        let live = self.live_count;
+        let keys = self.key_count;
+        let groups = self.groups.len();
         assert!(live <= keys, "{live} of {keys} keys are live");
         assert_eq!(keys == 0, groups == 0, "{keys} keys are in {groups} groups");
         debug_assert_eq!(
@@ -525,7 +530,8 @@ mod tests {
     }
 
     fn block_ends(block: &Block) -> (Vec<u8>, Vec<u8>) {
-        let (mut first, mut last) = (Vec::new(), Vec::new());
+        let mut first = Vec::new();
+        let mut last = Vec::new();
         block.key_into(0, &mut first);
         block.key_into(block.len() - 1, &mut last);
         (first, last)
@@ -558,7 +564,8 @@ mod tests {
                     }
                     _ => {
                         let at = main - i64::from(n % 5);
-                        let (mut died, mut want) = (Vec::new(), Vec::new());
+                        let mut died = Vec::new();
+                        let mut want = Vec::new();
                         let mut from = None;
                         loop {
                             from = index.compact(at, from.as_deref(), 37, &mut |r| died.push(r));
@@ -584,7 +591,9 @@ mod tests {
         for main in 2..40_002i64 {
             index.put(&(main % 400).to_be_bytes(), Revision::new(main, 0));
         }
-        let (mut next, mut steps, mut died) = (None, 0, 0);
+        let mut next = None;
+        let mut steps = 0;
+        let mut died = 0;
         loop {
             let before = died;
             next = index.compact(40_002, next.as_deref(), 1000, &mut |_| died += 1);

@@ -80,7 +80,8 @@ impl LongRuns {
     fn push(&mut self, run: Pieces) {
         self.runs.push(run);
         self.merge_bytes += self.largest_bytes;
-        (self.held_bytes, self.largest_bytes) = (0, 0);
+        self.held_bytes = 0;
+        self.largest_bytes = 0;
     }
 }
 
@@ -187,7 +188,9 @@ where
         let is_done = scan.read_view(self, usize::MAX, &mut kvs)?;
         assert!(is_done, "a read without a budget stops after {} keys", kvs.len());
         assert_eq!(kvs.len(), scan.returned, "records and keys of a response");
-        let (more, count, revision) = (scan.more(), scan.count(), scan.revision());
+        let more = scan.more();
+        let count = scan.count();
+        let revision = scan.revision();
         Ok(RangeResult { kvs, more, count, revision })
     }
 
@@ -226,8 +229,8 @@ impl RangeScan {
         // All keys must be collected if an explicit order differs from the index's, or if filters
         // apply to a response that is not in index order. As in etcd, a sort target without an
         // order sorts only the keys within the limit.
-        let (has_bounds, is_sorted) =
-            (request.has_bounds(), !is_in_order && request.sort_order != SortOrder::None);
+        let has_bounds = request.has_bounds();
+        let is_sorted = !is_in_order && request.sort_order != SortOrder::None;
         let mut walk = IndexWalk {
             remaining: Some(request.range.clone()),
             visited: 0,
@@ -542,7 +545,8 @@ impl RangeScan {
         keys_max: usize,
         take: impl FnOnce(&RangeRequest, &[MatchedKey]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (room, last) = (self.limit - self.returned, self.last_visible());
+        let room = self.limit - self.returned;
+        let last = self.last_visible();
         match &mut self.phase {
             ScanPhase::InOrder(walk) => {
                 let mut advanced = walk.clone();
@@ -571,7 +575,8 @@ impl RangeScan {
                 self.returned += found.len();
                 *at += found.len();
                 if *at >= runs[*run].len() {
-                    (*run, *at) = (*run + 1, 0);
+                    *run += 1;
+                    *at = 0;
                 }
             }
             _ => unreachable!("they are prepared"),
@@ -593,7 +598,8 @@ impl RangeScan {
     where
         F: Fn(&[Revision], &mut Vec<Bytes>) -> Result<(), E>,
     {
-        let (order, last) = (SortSpec::from_request(&self.request), self.last_visible());
+        let order = SortSpec::from_request(&self.request);
+        let last = self.last_visible();
         while !self.is_prepared() && !budget.is_spent() {
             match &mut self.phase {
                 ScanPhase::Sorting(walk, runs) => {
@@ -626,7 +632,8 @@ impl RangeScan {
                     runs.push(run);
                     self.more = walk.found > self.limit;
                     if walk.remaining.is_none() || long_runs.is_due() {
-                        let (walk, mut runs) = (walk.clone(), std::mem::take(runs));
+                        let walk = walk.clone();
+                        let mut runs = std::mem::take(runs);
                         self.phase = if order.target == SortTarget::Key {
                             runs.reverse();
                             sorted_phase(runs, walk.visited)
@@ -644,7 +651,8 @@ impl RangeScan {
                     budget.spend(keys_max);
                     let Ok(merged) = merge.step(order, keys_max, |_| Ok::<_, Infallible>(0));
                     let Some(merged) = merged else { continue };
-                    let (walk, long_runs) = (walk.clone(), &mut self.long_runs);
+                    let walk = walk.clone();
+                    let long_runs = &mut self.long_runs;
                     self.phase = if walk.remaining.is_some() {
                         long_runs.push(merged);
                         ScanPhase::Sorting(walk, Vec::new())

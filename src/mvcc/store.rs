@@ -290,13 +290,14 @@ impl Store {
                 Some((modified.main, created, version))
             };
             let changes = mains.into_iter().map(|main| describe(main).unwrap_or((main, 0, 0)));
-            let changes = Vec::from_iter(describe(*compacted).into_iter().chain(changes));
+            let changes: Vec<_> = describe(*compacted).into_iter().chain(changes).collect();
             if !changes.is_empty() {
                 add(format!("key {}", key.escape_ascii()), format!("{changes:?}"));
             }
             ControlFlow::Continue(())
         });
-        let (live, before) = (index.count_live(&all), (current - 1).max(*compacted));
+        let live = index.count_live(&all);
+        let before = (current - 1).max(*compacted);
         let derived = count_deltas.delta_since(&all, before).map(|delta| live as i64 - delta);
         let earlier = derived.unwrap_or_else(|| index.count_at(&all, before) as i64);
         add("live keys".into(), format!("{live} = {}, before {earlier}", index.live_count()));
@@ -402,7 +403,8 @@ impl WriteTxn<'_> {
     /// Deletes the live keys of a range, in key order; returns how many.
     pub fn delete_range(&mut self, range: &KeyRange) -> usize {
         // The records of all tombstones share one buffer, and each key is the end of its record.
-        let (mut records, mut lengths) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut lengths = Vec::new();
         let mut add = |key: &[u8]| {
             let start = records.len();
             encode_tombstone(key, &mut records);

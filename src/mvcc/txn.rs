@@ -301,7 +301,8 @@ impl PutRequest {
     ) -> Result<PutResult, Error<V::Error>> {
         let previous = self.prev_kv.then(|| KeyRange::Key(self.key.clone()));
         let returns_previous = reads.before_write(txn, previous)?;
-        let (mut value, mut lease) = (self.value.clone(), self.lease);
+        let mut value = self.value.clone();
+        let mut lease = self.lease;
         let mut prev_kv = None;
         if returns_previous || self.ignore_value || self.ignore_lease {
             prev_kv = txn.live(values, &self.key).map_err(Error::Values)?;

@@ -116,7 +116,8 @@ pub(crate) fn txn<R: Reader>(
     turn.counters.add(&OpCounts::txn(&request, &result));
     record_changes(state, watchers, &changes)?;
     fits?;
-    let (header, scans) = (state.header_at(result.revision), reads.into_scans());
+    let header = state.header_at(result.revision);
+    let scans = reads.into_scans();
     Ok(match scans.is_empty() {
         true => Response::Encoded(convert::txn_reply(&header, &result)),
         false => Response::Unread(Layout::txn(&header, &result, scans)),

@@ -93,7 +93,8 @@ impl<R: Reader> Backend<R> {
             let last = self.revisions.last().map(|last| (last.main, last.sub));
             assert!(last < Some((main, sub)), "revision {main}.{sub} after {last:?}");
             self.bytes += change.record.len();
-            let (tombstone, value) = (change.tombstone, change.record.clone());
+            let tombstone = change.tombstone;
+            let value = change.record.clone();
             self.revisions.push(RevisionRecord { main, sub, tombstone, value });
         }
     }
@@ -107,7 +108,8 @@ impl<R: Reader> Backend<R> {
     }
 
     pub(crate) fn set(&mut self, table: Table, key: impl Into<Bytes>, value: impl Into<Bytes>) {
-        let (key, value): (Bytes, Bytes) = (key.into(), value.into());
+        let key: Bytes = key.into();
+        let value: Bytes = value.into();
         self.bytes += key.len() + value.len();
         self.tables.push(TableRecord { table, key, value: Some(value) });
     }
@@ -120,7 +122,8 @@ impl<R: Reader> Backend<R> {
     pub(crate) fn commit(&mut self, index: u64, term: u64, ops: &mut Vec<DiskOp>) -> AppendId {
         let before = self.log.applied_index();
         assert!(index >= before, "entry {index} is recorded as applied after entry {before}");
-        let (bytes, count) = (self.bytes, self.revisions.len() + self.tables.len());
+        let bytes = self.bytes;
+        let count = self.revisions.len() + self.tables.len();
         assert!(bytes == 0 || count > 0, "{bytes} bytes without a change");
         let batch =
             Batch { applied_index: index, term, revisions: &self.revisions, tables: &self.tables };

@@ -67,7 +67,8 @@ impl BackgroundTasks {
     pub(crate) fn on_state_replaced<R: Reader>(&mut self, log: &RevisionLog<R>, scanned: u64) {
         assert!(!self.checkpoints.is_writing, "a checkpoint of the old state is in flight");
         assert!(!self.collector.is_writing, "a step of the old state's collector is in flight");
-        let (applied, appended) = (Index(log.applied_index()), log.appended_bytes());
+        let applied = Index(log.applied_index());
+        let appended = log.appended_bytes();
         self.checkpoints.on_state_replaced(applied, appended);
         self.log_memory.on_state_replaced(applied);
         self.images = IndexImages::new(appended + scanned, None);

@@ -242,10 +242,12 @@ fn resume<D: Disk, R: Reader>(
     plan: &BootPlan,
     survey: Survey<R>,
 ) -> Result<(Store<R>, Identity), BootError> {
-    let (reader, config) = (files.reader, files.config);
+    let reader = files.reader;
+    let config = files.config;
     let Survey { findings, log, store, fetched, .. } = survey;
     let mut log = log.expect("only a bootstrap has no WAL");
-    let (states, base) = (&findings.states, log.start().index);
+    let states = &findings.states;
+    let base = log.start().index;
     let is_restored = log.origin() == Some(LogOrigin::Restore);
     let checkpoint = Checkpoint::read(log.snapshot.as_ref());
     let source = match *plan {
@@ -327,7 +329,8 @@ fn open_wal<D: Disk, R: Reader>(
     log: LogOnDisk,
     checkpoint: Option<Checkpoint>,
 ) -> Result<OpenWal, BootError> {
-    let (owner, start) = (log.owner, log.start());
+    let owner = log.owner;
+    let start = log.start();
     let (wal, replay) = Wal::open_inspected(files.disk, log.wal, files.config.wal_options())?;
     if let Some(repair) = &replay.repaired {
         let fields = vec![
@@ -359,11 +362,13 @@ fn skip_to<D: Disk, R: Reader>(
         term: Term(term),
         conf_state: members.conf_state(),
     };
-    let (name, mut ops) = (SnapName { term, index }, Vec::new());
+    let name = SnapName { term, index };
+    let mut ops = Vec::new();
     snap_file::save(&files.config.snap_dir, name, &codec::encode_snapshot(&snapshot), &mut ops);
     let conf_state = codec::encode_conf_state(&snapshot.conf_state);
     open.wal.skip_to(&WalSnapshot { index, term, conf_state }, state, &mut ops);
-    (open.start, open.replay.state) = (WalPosition { index, term }, Some(state));
+    open.start = WalPosition { index, term };
+    open.replay.state = Some(state);
     open.replay.entries.clear();
     execute_ops(files.disk, &ops)
 }
@@ -391,12 +396,14 @@ impl<R: Reader> Node<R> {
     ) -> Node<R> {
         assert!(config.tick_ms > 0, "invalid tick interval of {} ms", config.tick_ms);
         assert!(config.compact_records > 0, "compact_records must be positive");
-        let (scanned_bytes, image) = (restored.scanned_bytes, restored.image);
+        let scanned_bytes = restored.scanned_bytes;
+        let image = restored.image;
         let image_refused = restored.image_refused.clone();
         let Identity { id, cluster_id, log_id, raft, wal, saved: _, evidence, wants_checkpoint } =
             identity;
         let received = ReceivedDatabases::find(&reader, &config);
-        let (backend, committed) = (Backend::new(log, reader), raft.committed());
+        let backend = Backend::new(log, reader);
+        let committed = raft.committed();
         let images = IndexImages::new(scanned_bytes, image);
         let mut node = Node {
             peer_filter: PeerFilter::new(&raft),
@@ -418,7 +425,8 @@ impl<R: Reader> Node<R> {
             turn: Turn::new(config, id, now),
             has_pending_ready: false,
         };
-        (node.state.log_id, node.tasks.checkpoints.is_wanted) = (log_id, wants_checkpoint);
+        node.state.log_id = log_id;
+        node.tasks.checkpoints.is_wanted = wants_checkpoint;
         let Node { turn, log, state, liveness, .. } = &mut node;
         state.skip_finished_compaction();
         turn.emit(NodeEvent::MembersChanged);

@@ -129,7 +129,8 @@ impl ChunkedRange {
     pub(crate) fn estimate_sort_bytes<R: Reader>(&self, view: &ReadView<'_, R>) -> usize {
         let sorted = self.layout.pairs().filter(|pairs| pairs.scan.needs_sorting());
         let bytes = sorted.map(|Pairs { scan, .. }| {
-            let (keys, request) = (scan.keys_to_visit(view.store), scan.request());
+            let keys = scan.keys_to_visit(view.store);
+            let request = scan.request();
             if request.sort_target == SortTarget::Value {
                 let value_bytes = view.values.mean_record_bytes();
                 return keys * SORTED_KEY_BYTES + RangeScan::sorted_value_bytes(keys, value_bytes);
@@ -175,7 +176,8 @@ impl ChunkedRange {
             if length > REPLY_BYTES_MAX {
                 return Err(Error::ReplyTooLong(length));
             }
-            (self.at, self.left) = (0, length);
+            self.at = 0;
+            self.left = length;
             return Ok(RangeStep::Length(length));
         };
         let is_done = within_step(view, keys, |values, keys| match &mut self.stage {
@@ -237,7 +239,8 @@ impl ChunkedRange {
             }
             self.at += 1;
         }
-        let (bytes, left) = (w.len() as u64, self.left);
+        let bytes = w.len() as u64;
+        let left = self.left;
         assert!(bytes <= left, "{bytes} bytes are read, and {left} more were announced");
         self.left -= bytes;
         let is_complete = self.at == self.layout.0.len();

@@ -309,7 +309,8 @@ impl Members {
 
     /// Whether a voter may be added without losing the quorum at once. For strict checks.
     pub fn can_add_voter(&self) -> bool {
-        let (started, voters) = (self.started_voters(), self.voters().count());
+        let started = self.started_voters();
+        let voters = self.voters().count();
         (started == 1 && voters == 1) || started >= quorum(voters + 1)
     }
 

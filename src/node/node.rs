@@ -431,13 +431,15 @@ impl<R: Reader> Node<R> {
         if !self.peer_filter.admits(turn, &log.raft, state, &message) {
             return;
         }
-        let (kind, stamp) = (message.kind, std::mem::take(&mut message.vote));
+        let kind = message.kind;
+        let stamp = std::mem::take(&mut message.vote);
         // The peer may reach this member in ways that do not count as a connection.
         if liveness.peers.contains_key(&message.from)
             || state.members.member(message.from.0).is_some()
         {
             let peer = liveness.peers.entry(message.from).or_default();
-            (peer.is_lost, peer.heard_at) = (false, Some(turn.now));
+            peer.is_lost = false;
+            peer.heard_at = Some(turn.now);
         }
         self.failover.observe(turn, &mut log.raft, &message);
         let is_out_of_space = self.health.observe(turn, &message);
@@ -510,7 +512,8 @@ impl<R: Reader> Node<R> {
             return self.act_on_health();
         }
         let exports = &mut snapshots.exports;
-        let (lacked_space, is_exporting) = (health.disk.lacks_space(turn), exports.is_writing());
+        let lacked_space = health.disk.lacks_space(turn);
+        let is_exporting = exports.is_writing();
         if has_freed_spare {
             health.disk.on_spare_released(turn);
         } else if lacked_space || !is_exporting {
@@ -596,7 +599,8 @@ impl<R: Reader> Node<R> {
         if !(is_due || watchers.has_parts()) || std::mem::replace(&mut watchers.has_stepped, true) {
             return;
         }
-        let (header, State { store, backend, .. }) = (state.header(), &*state);
+        let header = state.header();
+        let State { store, backend, .. } = &*state;
         let mut stepped = Ok(false);
         if is_due {
             watchers.caught_up_at = turn.now;
@@ -615,7 +619,8 @@ impl<R: Reader> Node<R> {
 
     /// Removes compacted revisions.
     fn compact(&mut self) {
-        let (readers, disk) = ((&mut self.chunked_reads, &self.watchers), &self.health.disk);
+        let readers = (&mut self.chunked_reads, &self.watchers);
+        let disk = &self.health.disk;
         self.tasks.limit_wait_for_readers(&mut self.turn, &self.state, disk, readers);
         if self.next_compaction_step_at().is_some_and(|due| due <= self.turn.now) {
             let Node { turn, log, state, tasks, .. } = self;
@@ -664,8 +669,10 @@ impl<R: Reader> Node<R> {
     /// too: a server that continued after a violation could acknowledge writes that are lost.
     fn assert_index_order(&self) {
         let compacted_index = self.log.raft.storage().first_index().prev();
-        let (applied, committed) = (self.state.applied, self.log.raft.committed());
-        let (known, last) = (self.log.raft.applied(), self.log.raft.last_index());
+        let applied = self.state.applied;
+        let committed = self.log.raft.committed();
+        let known = self.log.raft.applied();
+        let last = self.log.raft.last_index();
         let durable = Index(self.log.work.durable_commit());
         let checkpoint = self.tasks.checkpoints.index();
         let is_behind = self.log.work.install.is_some();
@@ -683,7 +690,8 @@ impl<R: Reader> Node<R> {
     /// Asserts that the state is consistent between turns, when other threads read it.
     fn assert_state_consistent(&self) {
         let State { applied, backend, store, lessor, members, .. } = &self.state;
-        let (saved, last) = (backend.log.applied_index(), backend.log.last_main());
+        let saved = backend.log.applied_index();
+        let last = backend.log.last_main();
         assert!(saved == applied.0, "the revision log has entry {saved}, and {applied} is applied");
         let current = store.current();
         assert!(last <= current, "the revision log has revision {last}, the index {current}");
@@ -692,7 +700,8 @@ impl<R: Reader> Node<R> {
         assert!(leads || !lessor.is_primary(), "a former leader still runs lease timers");
         // Raft knows the members of a snapshot, and the initial members, before they are applied.
         if *applied == raft.committed() {
-            let (voters, known) = (&raft.membership().voters.incoming, members.voters());
+            let voters = &raft.membership().voters.incoming;
+            let known = members.voters();
             let are_equal = known.map(Member::node_id).eq(voters.iter().copied());
             assert!(are_equal, "{voters:?} vote in raft, and not in {members:?}");
         }

@@ -113,7 +113,8 @@ impl<R: Reader> State<R> {
         if !std::mem::take(&mut work.has_applied) || turn.is_failed {
             return;
         }
-        let (index, term) = (self.applied.0, self.applied_term.0);
+        let index = self.applied.0;
+        let term = self.applied_term.0;
         work.next_bulk.add_applied(|ops| self.backend.commit(index, term, ops));
     }
 

@@ -119,7 +119,8 @@ impl<T> BlockDeque<T> {
 
     /// Like [`slice::partition_point`].
     pub(crate) fn partition_point(&self, is_before: impl Fn(&T) -> bool) -> usize {
-        let (mut low, mut high) = (0, self.len);
+        let mut low = 0;
+        let mut high = self.len;
         while low < high {
             let middle = low + (high - low) / 2;
             if self.get(middle).is_some_and(&is_before) {
@@ -216,7 +217,8 @@ mod tests {
         /// Compares with a plain deque.
         #[test]
         fn matches_vec_deque_model(ops in prop::collection::vec(op(), 1..30), probe in 0..6000usize) {
-            let (mut blocks, mut model) = (BlockDeque::default(), VecDeque::new());
+            let mut blocks = BlockDeque::default();
+            let mut model = VecDeque::new();
             let mut next = 0u64;
             for op in ops {
                 match op {

@@ -72,8 +72,8 @@ impl Changer<'_> {
             return Err(ChangeError::SimpleWhileJoint);
         }
         draft.apply(changes)?;
-        let (before, after) =
-            (&self.tracker.membership.voters.incoming, &draft.membership.voters.incoming);
+        let before = &self.tracker.membership.voters.incoming;
+        let after = &draft.membership.voters.incoming;
         let only_in = |a: &[NodeId], b: &[NodeId]| a.iter().filter(|id| !b.contains(id)).count();
         if only_in(before, after) + only_in(after, before) > 1 {
             return Err(ChangeError::ManyVotersAtOnce);

@@ -88,7 +88,8 @@ impl Raft {
         } else {
             Bytes::new()
         };
-        let (index, log_term) = (self.log.last_index(), self.log.last_term());
+        let index = self.log.last_index();
+        let log_term = self.log.last_term();
         for to in self.tracker.membership.voters.ids() {
             if to == self.id {
                 // Our own vote counts once it is durable, like any other.
@@ -132,7 +133,9 @@ impl Raft {
             // ahead of ours.
             self.send(Message { term: message.term, ..Message::new(response, message.from) });
             if !is_pre_vote {
-                let (from, term, before) = (message.from, self.term, self.vote);
+                let from = message.from;
+                let term = self.term;
+                let before = self.vote;
                 let is_only = before.is_none() || before == from;
                 assert!(is_only, "a vote for {from} in term {term} after one for {before}");
                 self.election_elapsed = 0;
@@ -305,8 +308,10 @@ impl Raft {
         let Some(progress) = self.tracker.progress(to) else {
             return;
         };
-        let (is_learner, matched) = (progress.is_learner, progress.matched);
-        let (id, term) = (self.id, self.term);
+        let is_learner = progress.is_learner;
+        let matched = progress.matched;
+        let id = self.id;
+        let term = self.term;
         if is_learner {
             note!(self.sink, Debug, "{to} is learner. Ignored transferring leadership");
             return;

@@ -403,7 +403,8 @@ impl Log {
             snapshot.index,
             snapshot.term
         );
-        let (index, committed) = (snapshot.index, self.committed);
+        let index = snapshot.index;
+        let committed = self.committed;
         assert!(index > committed, "a snapshot of {index} replaces a log committed to {committed}");
         self.committed = index;
         self.unstable.restore(snapshot);

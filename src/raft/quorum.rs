@@ -104,7 +104,8 @@ fn majority_vote(voters: &[NodeId], votes: impl Fn(NodeId) -> Option<bool>) -> V
         return VoteResult::Won;
     }
     let needed = voters.len() / 2 + 1;
-    let (mut yes, mut open) = (0, 0);
+    let mut yes = 0;
+    let mut open = 0;
     for &voter in voters {
         match votes(voter) {
             Some(true) => yes += 1,

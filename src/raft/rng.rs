@@ -30,7 +30,8 @@ mod tests {
 
     #[test]
     fn rng_is_deterministic_and_covers_range() {
-        let (mut a, mut b) = (Rng::new(7), Rng::new(7));
+        let mut a = Rng::new(7);
+        let mut b = Rng::new(7);
         let mut seen = [0u32; 10];
         for _ in 0..1000 {
             let n = a.below(10);

@@ -177,7 +177,9 @@ impl Unstable {
 
     /// Checks that the parts follow each other as in the drawing above.
     fn assert_order(&self) {
-        let (offset, given, end) = (self.offset, self.offset_in_progress, self.end());
+        let offset = self.offset;
+        let given = self.offset_in_progress;
+        let end = self.end();
         assert!(offset <= given, "storage was given entries to {given}, and has them to {offset}");
         assert!(given <= end, "storage was given entries to {given}, and the log ends at {end}");
         let snapshot = self.snapshot.as_ref().map(|snapshot| snapshot.index);

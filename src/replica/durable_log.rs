@@ -28,7 +28,8 @@ impl DurableLog {
         initial: ConfState,
         options: WalOptions,
     ) -> Result<(DurableLog, MemStorage), Error> {
-        let (dir, owner) = (FileName::new(WAL_DIR), Bytes::from(id.to_string()));
+        let dir = FileName::new(WAL_DIR);
+        let owner = Bytes::from(id.to_string());
         if !Wal::exists(disk, &dir)? {
             disk.execute(&DiskOp::MakeDir { dir: FileName::new(SNAPSHOT_DIR) })?;
             disk.execute(&DiskOp::SyncDir { dir: FileName::new("") })?;
@@ -71,12 +72,16 @@ impl DurableLog {
         state: Option<HardState>,
         sync: bool,
     ) -> Result<(), DiskError> {
-        let entries = Vec::from_iter(entries.iter().map(|entry| WalEntry {
-            term: entry.term.0,
-            index: entry.index.0,
-            data: codec::encode_entry(entry),
-        }));
-        let (state, mut ops) = (state.map(wal_state), Vec::new());
+        let entries: Vec<_> = entries
+            .iter()
+            .map(|entry| WalEntry {
+                term: entry.term.0,
+                index: entry.index.0,
+                data: codec::encode_entry(entry),
+            })
+            .collect();
+        let state = state.map(wal_state);
+        let mut ops = Vec::new();
         self.wal.append(&Save { entries: &entries, state, snapshot: None, sync }, &mut ops);
         execute(disk, &ops)
     }
@@ -89,7 +94,8 @@ impl DurableLog {
         state: HardState,
     ) -> Result<(), DiskError> {
         self.add_snapshot(disk, snapshot, |wal, record, ops| {
-            let (state, snapshot) = (Some(wal_state(state)), Some(record));
+            let state = Some(wal_state(state));
+            let snapshot = Some(record);
             wal.append(&Save { entries: &[], state, snapshot, sync: true }, ops);
         })
     }
@@ -112,9 +118,12 @@ impl DurableLog {
         snapshot: &Snapshot,
         write_record: impl FnOnce(&mut Wal, WalSnapshot, &mut Vec<DiskOp>),
     ) -> Result<(), DiskError> {
-        let (dir, index, term) = (FileName::new(SNAPSHOT_DIR), snapshot.index.0, snapshot.term.0);
+        let dir = FileName::new(SNAPSHOT_DIR);
+        let index = snapshot.index.0;
+        let term = snapshot.term.0;
         // An interrupted attempt may have left a record for this name, so it is never truncated.
-        let (file, to) = (dir.join("next"), SnapName { term, index }.file(&dir));
+        let file = dir.join("next");
+        let to = SnapName { term, index }.file(&dir);
         let data = snap_file::encode(&codec::encode_snapshot(snapshot));
         let mut ops = vec![
             DiskOp::Create { file: file.clone() },
@@ -158,7 +167,8 @@ mod tests {
     #[test]
     fn entries_without_their_state_prove_a_term_and_a_commit_index() {
         let mut disk = MemDisk::new();
-        let (kind, term) = (EntryKind::ConfChange, Term(3));
+        let kind = EntryKind::ConfChange;
+        let term = Term(3);
         let entries = [1, 2].map(|at| Entry { kind, term, index: Index(at), ..Entry::default() });
         open(&mut disk, 1).unwrap().0.append(&mut disk, &entries, None, true).unwrap();
         let state = open(&mut disk, 1).unwrap().1.hard_state();

@@ -92,7 +92,8 @@ impl<M: StateMachine> Replica<M> {
     /// Starts from what `disk` has, or as a new member if it is empty.
     pub fn open(disk: &mut impl Disk, options: &Options) -> Result<Replica<M>, Error> {
         let mut config = Config::new(options.id, options.seed);
-        (config.step_down_on_removal, config.uncommitted_bytes_max) = (true, UNCOMMITTED_BYTES_MAX);
+        config.step_down_on_removal = true;
+        config.uncommitted_bytes_max = UNCOMMITTED_BYTES_MAX;
         config.validate()?;
         let initial = ConfState { voters: options.initial_voters.clone(), ..ConfState::default() };
         let (log, storage) = DurableLog::open(disk, options.id, initial, options.wal)?;
@@ -100,7 +101,8 @@ impl<M: StateMachine> Replica<M> {
             snapshot if snapshot.is_empty() => M::default(),
             snapshot => M::restore(&snapshot.data).map_err(Error::Restore)?,
         };
-        let (raft, snapshot_entries) = (RawNode::new(config, storage)?, options.snapshot_entries);
+        let raft = RawNode::new(config, storage)?;
+        let snapshot_entries = options.snapshot_entries;
         Ok(Replica { raft, log, state, reads: Vec::new(), snapshot_entries })
     }
 
@@ -175,7 +177,8 @@ impl<M: StateMachine> Replica<M> {
                 events.push(Event::Send(message));
             }
         }
-        let (applied, seed) = (self.raft.applied(), self.raft.config().seed.to_le_bytes());
+        let applied = self.raft.applied();
+        let seed = self.raft.config().seed.to_le_bytes();
         for read in self.reads.extract_if(.., |read| read.index <= applied) {
             // The response to a read of an earlier start may have an index that is too low by now.
             let id = read.context.strip_prefix(&seed).and_then(|id| id.try_into().ok());
@@ -212,7 +215,8 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn is_snapshot_due(&self) -> bool {
-        let (storage, applied) = (self.raft.storage(), self.raft.applied());
+        let storage = self.raft.storage();
+        let applied = self.raft.applied();
         let last = storage.own_snapshot();
         applied.since(last.index) >= self.snapshot_entries.max(1)
             || storage.payload_bytes(last.index, applied) >= SNAPSHOT_BYTES
@@ -221,7 +225,8 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn take_snapshot(&mut self, disk: &mut impl Disk) -> Result<(), Error> {
-        let (index, members) = (self.raft.applied(), self.raft.conf_state());
+        let index = self.raft.applied();
+        let members = self.raft.conf_state();
         let storage = self.raft.storage_mut();
         let state = storage.hard_state();
         let snapshot = storage.create_snapshot(index, members, self.state.save());

@@ -77,7 +77,8 @@ fn initial_members(config: &MemberConfig) -> Vec<Member> {
 
 /// Checks that the entry of this member in `--initial-cluster` has the URLs that it advertises.
 async fn check_initial_cluster(config: &MemberConfig) -> Result<(), BootstrapError> {
-    let (name, text) = (&config.name, &config.initial_cluster_text);
+    let name = &config.name;
+    let text = &config.initial_cluster_text;
     let own = own_urls(config)?;
     let is_same = same_address::urls_match(own, &config.advertise_peer_urls).await;
     for url in own.iter().filter(|_| !is_same) {
@@ -250,9 +251,11 @@ async fn check_not_bootstrapped(
 /// The peers are those of the membership, and any that have joined since. The flags may list
 /// others.
 pub fn spawn_bootstrap_checks(core: &Rc<Core>, config: &Rc<MemberConfig>) {
-    let (core, config) = (Rc::clone(core), Rc::clone(config));
+    let core = Rc::clone(core);
+    let config = Rc::clone(config);
     task::spawn_local(async move {
-        let (mut asked, reported) = (BTreeSet::new(), ReportedUrls::default());
+        let mut asked = BTreeSet::new();
+        let reported = ReportedUrls::default();
         while core.with_node(|node| node.log_origin().is_some()) {
             let is_needed = core.with_node(Node::needs_bootstrap_check);
             for id in core.transport.peer_urls().into_keys() {
@@ -274,7 +277,8 @@ pub fn spawn_bootstrap_checks(core: &Rc<Core>, config: &Rc<MemberConfig>) {
 type ReportedUrls = Rc<RefCell<BTreeMap<u64, BTreeSet<String>>>>;
 
 async fn ask_peer(core: Rc<Core>, config: Rc<MemberConfig>, peer: u64, reported: ReportedUrls) {
-    let (own, own_urls) = (core.transport.id(), &config.advertise_peer_urls);
+    let own = core.transport.id();
+    let own_urls = &config.advertise_peer_urls;
     let is_ours = |cluster| cluster == core.transport.cluster_id();
     for attempt in 0_usize.. {
         let Some(origin) = core.with_node(Node::log_origin) else { return };

@@ -154,7 +154,8 @@ impl Server {
         if self.resume.is_some() {
             return;
         }
-        let ((has_begun, begins), (resume, over)) = (channel(), channel());
+        let (has_begun, begins) = channel();
+        let (resume, over) = channel();
         let _ = self.commands.send(FaultCommand::Pause(PauseRequest { has_begun, resume: over }));
         // An error means that the server has ended.
         if begins.recv().is_ok() {
@@ -227,7 +228,8 @@ mod tests {
                 load::start_thread("test", load::ThreadLoad::new(), thread).unwrap();
             },
         ];
-        let (dir, other_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let other_dir = tempfile::tempdir().unwrap();
         let (other, other_address) = start(other_dir.path());
         for panic in panics {
             // Each start also shows that the previous server has released the data directory.

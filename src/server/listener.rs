@@ -190,7 +190,8 @@ pub async fn accept_connections(
                 if is_client_listener {
                     let _ = stream.limit_unsent(KERNEL_UNSENT_BYTES);
                 }
-                let (core, config) = (Rc::clone(&core), Rc::clone(&config));
+                let core = Rc::clone(&core);
+                let config = Rc::clone(&config);
                 let context = Rc::clone(&context);
                 task::spawn_local(serve_connection(
                     core,
@@ -312,14 +313,17 @@ async fn serve_http1(
 ) {
     // The WebSocket call that the connection becomes when HTTP has ended.
     let upgrade = Rc::new(RefCell::new(None));
-    let (node, kept) = (Rc::clone(&core), Rc::clone(&upgrade));
+    let node = Rc::clone(&core);
+    let kept = Rc::clone(&upgrade);
     let shared = SharedStream::new(stream);
     let (stream, probes) = HalfCloseStream::new(shared.clone());
     let service = service_fn(move |mut request: Request<Incoming>| {
         let probe = probes.begin(&request);
         add_connection_info(&mut request, remote, tls_peer.as_ref());
-        let (core, config) = (Rc::clone(&node), Rc::clone(&config));
-        let (upgrade, stream) = (Rc::clone(&kept), shared.clone());
+        let core = Rc::clone(&node);
+        let config = Rc::clone(&config);
+        let upgrade = Rc::clone(&kept);
+        let stream = shared.clone();
         Box::pin(async move {
             let mut response = match serves {
                 ListenerKind::Peers if responder::is_request(&request) => {

@@ -164,7 +164,7 @@ impl Log {
         };
         let names = if outputs.is_empty() { "default" } else { outputs }.split(',');
         let names = names.map(|name| name.strip_prefix("file://").unwrap_or(name));
-        let names = BTreeSet::from_iter(names);
+        let names: BTreeSet<_> = names.into_iter().collect();
         if names.len() > 1 && names.contains("default") {
             let text = "multi logoutput for \"default\" is not supported yet";
             return Err(LogError::Output(text.into()));
@@ -282,7 +282,8 @@ impl AdmittedLine<'_> {
     #[track_caller]
     pub(crate) fn write(self, logger: Option<&str>, fields: &[(&str, Value<'_>)]) {
         let AdmittedLine { log, level, text } = self;
-        let (name, fields) = (level.name(), JsonFields(fields));
+        let name = level.name();
+        let fields = JsonFields(fields);
         let caller = caller(Location::caller());
         // The macro makes one `event!` for each level, because `tracing` fixes the level of an
         // `event!` at compile time.

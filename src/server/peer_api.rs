@@ -219,7 +219,8 @@ fn serve_stream(core: &Rc<Core>, path: &str, request: &Request<Incoming>) -> Res
     let Some(parts) = core.transport.attach(from, kind) else {
         return page(404, PLAIN, "error sender not found\n");
     };
-    let (local, remote) = (format!("{:x}", core.transport.id()), format!("{from:x}"));
+    let local = format!("{:x}", core.transport.id());
+    let remote = format!("{from:x}");
     let fields = [
         ("stream-writer-type", kind.log_name().into()),
         ("local-member-id", (&local).into()),

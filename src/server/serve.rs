@@ -70,7 +70,8 @@ struct ProcessState {
 
 /// Runs the server on the current thread until it ends. It restarts to repair a damaged store.
 pub fn run_member(mut config: MemberConfig, log: Log) -> ProcessExit {
-    let (log, mut process) = (Rc::new(log), ProcessState::default());
+    let log = Rc::new(log);
+    let mut process = ProcessState::default();
     loop {
         // Each run has its own runtime. Dropping it drops all tasks, listeners and files.
         let ran = runtime::block_on(run_once(
@@ -90,7 +91,8 @@ pub fn run_member(mut config: MemberConfig, log: Log) -> ProcessExit {
             {
                 log.warn("restarting to repair the store", &[]);
                 // The cluster may have gained members since the flag took effect.
-                (process.has_restarted, config.force_new_cluster) = (true, false);
+                process.has_restarted = true;
+                config.force_new_cluster = false;
             }
             Ok(RunOutcome::Restart) => {
                 let error = format!(
@@ -107,7 +109,8 @@ pub fn run_member(mut config: MemberConfig, log: Log) -> ProcessExit {
 
 /// Runs an embedded server until its program stops it.
 pub(crate) fn run_embedded(config: MemberConfig, log: Log, owner: EmbedderLink) {
-    let (log, mut process) = (Rc::new(log), ProcessState::default());
+    let log = Rc::new(log);
+    let mut process = ProcessState::default();
     let served = runtime::block_on(async {
         runtime::select! {
             served = run_once(Rc::new(config), Rc::clone(&log), Some(&owner), &mut process) => served,

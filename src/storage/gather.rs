@@ -36,7 +36,8 @@ impl GatherBuffer {
                 offset += len;
             }
         };
-        let (mut copied, mut taken) = (self.copied.split().freeze(), 0);
+        let mut copied = self.copied.split().freeze();
+        let mut taken = 0;
         for (at, shared) in self.shared.drain(..) {
             emit(copied.split_to(at - taken));
             emit(shared);

@@ -57,8 +57,11 @@ impl Identity {
         let Some(mut body) = bytes.strip_prefix(&MAGIC).filter(|_| bytes.len() == BYTES) else {
             return Ok(None);
         };
-        let (member_id, cluster_id) = (body.get_u64_le(), body.get_u64_le());
-        let (sequence, offset, crc) = (body.get_u64_le(), body.get_u64_le(), body.get_u32_le());
+        let member_id = body.get_u64_le();
+        let cluster_id = body.get_u64_le();
+        let sequence = body.get_u64_le();
+        let offset = body.get_u64_le();
+        let crc = body.get_u32_le();
         let is_intact = body.get_u32_le() == crc32c::crc32c(&bytes[..BYTES - 4]);
         let synced = WalMark { sequence, offset, crc };
         Ok(is_intact.then_some(Identity { member_id, cluster_id, synced }))

@@ -69,7 +69,8 @@ pub fn reserve_wal_copy(
     segment: &FileName,
     ops: &mut Vec<DiskOp>,
 ) -> Result<FileName, DiskError> {
-    let (dir, newest) = (segment.parent(), format!("{}.broken", segment.base()));
+    let dir = segment.parent();
+    let newest = format!("{}.broken", segment.base());
     // In byte order: by segment, then its numbered copies, then its newest one.
     let mut copies = disk.list(&dir)?;
     copies.retain(|name| name.contains(".wal.") && name.ends_with(".broken"));
@@ -157,7 +158,9 @@ mod tests {
 
     #[test]
     fn the_oldest_entries_are_removed_beyond_the_count() {
-        let (mut disk, dir, file) = (MemDisk::new(), FileName::new("m/q"), FileName::new("m/f"));
+        let mut disk = MemDisk::new();
+        let dir = FileName::new("m/q");
+        let file = FileName::new("m/f");
         create(&mut disk, &dir.join("notes of the operator"), 1);
         for _ in 0..ENTRIES_MAX + 3 {
             create(&mut disk, &file, 1);
@@ -169,7 +172,9 @@ mod tests {
 
     #[test]
     fn oversized_entry_is_kept_until_the_next() {
-        let (mut disk, dir, rev) = (MemDisk::new(), FileName::new("m/q"), FileName::new("m/rev"));
+        let mut disk = MemDisk::new();
+        let dir = FileName::new("m/q");
+        let rev = FileName::new("m/rev");
         for (len, kept) in [(1, 1), (BYTES_MAX + 1, 2), (1, 1)] {
             create(&mut disk, &rev.join("segment"), len);
             let moved = move_into(&mut disk, &dir, &rev).unwrap();
@@ -180,7 +185,8 @@ mod tests {
 
     #[test]
     fn copies_of_a_segment_are_rotated() {
-        let (mut disk, segment) = (MemDisk::new(), FileName::new("wal/1.wal"));
+        let mut disk = MemDisk::new();
+        let segment = FileName::new("wal/1.wal");
         for len in 1..=7 {
             create(&mut disk, &segment, len);
             let mut ops = Vec::new();

@@ -103,7 +103,8 @@ pub fn encode(snapshot: &[u8]) -> Bytes {
 /// The encoded raftpb.Snapshot in the body of a `.snap` file.
 pub fn decode(file: &FileName, body: &Bytes) -> Result<Bytes, SnapError> {
     let corrupt = |what| SnapError::Corrupt { file: file.clone(), what };
-    let (mut crc, mut data) = (0, Bytes::new());
+    let mut crc = 0;
+    let mut data = Bytes::new();
     let mut fields = Fields::new(body.clone());
     while let Some(field) = fields.next().map_err(|_| corrupt("not a snapshot file"))? {
         match field {

@@ -81,7 +81,8 @@ impl Cluster {
             _ => tempfile::Builder::new().prefix("norn-").tempdir()?,
         };
         let member = || {
-            let (client_port, peer_port) = (Port::reserve()?, Port::reserve()?);
+            let client_port = Port::reserve()?;
+            let peer_port = Port::reserve()?;
             Ok::<_, Error>(Member { server: None, is_paused: false, client_port, peer_port })
         };
         let members = (0..count).map(|_| member()).collect::<Result<_, _>>()?;

@@ -40,7 +40,8 @@ impl KeyPairPaths {
         let public = signing.public_key();
         let public = public.as_ref().map_or(&[][..], |public| public.as_ref());
         if leaf.key.info != public {
-            let (cert, key) = (cert.clone(), key.clone());
+            let cert = cert.clone();
+            let key = key.clone();
             return Err(match leaf.key.has_same_algorithm(public) {
                 true => LoadError::KeyMismatch { cert, key },
                 false => LoadError::KeyTypeMismatch { cert, key },

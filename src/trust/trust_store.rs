@@ -337,7 +337,8 @@ impl<'a> ChainBuilder<'a> {
 
         let mut chains = Vec::new();
         // The last error of a candidate issuer, and a hint for the "unknown authority" error.
-        let (mut failure, mut hint) = (None, None);
+        let mut failure = None;
+        let mut hint = None;
         for (role, candidate) in trusted.chain(intermediates) {
             self.signatures += 1;
             if self.signatures > SIGNATURES_MAX {
@@ -431,8 +432,10 @@ fn format_rfc3339(seconds: i64) -> String {
         return format!("@{seconds}");
     };
     let time = time.to_datetime();
-    let (date, month) = (time.date(), u8::from(time.month()));
+    let date = time.date();
+    let month = u8::from(time.month());
     let (hour, minute, second) = time.to_hms();
-    let (year, day) = (date.year(), date.day());
+    let year = date.year();
+    let day = date.day();
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
 }

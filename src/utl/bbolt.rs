@@ -389,7 +389,8 @@ mod tests {
     #[test]
     fn copy_applies_edits_and_keeps_other_keys() {
         let dir = tempfile::tempdir().unwrap();
-        let (first, second) = (dir.path().join("a"), dir.path().join("b"));
+        let first = dir.path().join("a");
+        let second = dir.path().join("b");
         let mut writer = BoltWriter::new(Vec::new(), 4096, 7);
         for bucket in ["members", "meta"] {
             writer.bucket(bucket.as_bytes()).unwrap();

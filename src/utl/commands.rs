@@ -230,7 +230,8 @@ fn snapshot_restore(line: &CommandLine) -> CommandResult {
     };
     let restored = wanted.restore(&database, &place).map_err(command_error)?;
     for member in &restored.members {
-        let (id, cluster) = (format!("{:x}", member.id), format!("{:x}", restored.cluster_id));
+        let id = format!("{:x}", member.id);
+        let cluster = format!("{:x}", restored.cluster_id);
         let urls = member.peer_urls.join(",");
         let fields = [
             ("cluster-id", &*cluster),

@@ -128,7 +128,8 @@ async fn no_rpc_takes_more_than_the_budget() {
     let mut padding = Vec::new();
     prost::encoding::bytes::encode(1_000, &vec![0_u8; 1_400_000], &mut padding);
     for (service, method, ..) in ROUTES {
-        let (path, largest) = (format!("/{service}/{method}"), largest(service, method));
+        let path = format!("/{service}/{method}");
+        let largest = largest(service, method);
         // With a lease that does not exist, these do not wait for each other.
         let fails = lock::LockRequest { name: bytes("l"), lease: LEASE + 1 }.encode_to_vec();
         let small = if matches!(*method, "Lock" | "Campaign") { fails } else { Vec::new() };

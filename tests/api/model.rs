@@ -176,7 +176,8 @@ impl Api {
 
     /// The names that a module exports. `visited` guards against cyclic glob imports.
     fn exports(&self, module: ItemId, visited: &mut Vec<ItemId>) -> Vec<(String, Target)> {
-        let (mut named, mut globbed) = (Vec::new(), Vec::new());
+        let mut named = Vec::new();
+        let mut globbed = Vec::new();
         visited.push(module);
         for child in self.children(module.krate, &self.item(module)["inner"]["module"]["items"]) {
             let import = &child["inner"]["use"];

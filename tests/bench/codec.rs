@@ -110,7 +110,8 @@ fn bench_reply_encode(c: &mut Criterion) {
 /// log.
 fn bench_log_records(c: &mut Criterion) {
     let mut group = c.benchmark_group("codec/log");
-    let (command, head) = (Command::Put(put_request()), command_header());
+    let command = Command::Put(put_request());
+    let head = command_header();
     group.bench_function("command_encode", |b| b.iter(|| black_box(&command).encode(&head)));
     let encoded = command.encode(&head);
     group.bench_function("command_decode", |b| {
@@ -141,7 +142,8 @@ fn bench_revlog_batches(c: &mut Criterion) {
         let dir = FileName::new("revlog");
         let (mut log, _) = RevisionLog::open(&mut disk, reader, dir, RevLogOptions::default())
             .expect("an empty disk");
-        let (mut index, mut ops) = (1, Vec::new());
+        let mut index = 1;
+        let mut ops = Vec::new();
         let mut records: Vec<RevisionRecord> = (0..count)
             .map(|_| RevisionRecord { main: 0, sub: 0, tombstone: false, value: value.clone() })
             .collect();

@@ -58,7 +58,8 @@ pub(crate) fn value() -> Bytes {
 
 /// A store in which every key was put once in each round.
 pub(crate) fn store(keys: u64, rounds: u64) -> (Store, Records) {
-    let (mut store, mut records) = (Store::new(), Records::default());
+    let mut store = Store::new();
+    let mut records = Records::default();
     for n in (0..rounds).flat_map(|_| 0..keys) {
         let mut txn = store.write();
         txn.put(key(n), value(), 0);

@@ -70,7 +70,8 @@ fn bench_fan_out(c: &mut Criterion) {
     let each = |n: u64| watch_key(keys[n as usize].clone());
     // The ranges overlap with none of the changed keys: this measures the search through them.
     let ranges = |n: u64| {
-        let (start, mut end) = (key(n), key(n).to_vec());
+        let start = key(n);
+        let mut end = key(n).to_vec();
         end.push(0);
         pb::WatchCreateRequest { key: start, range_end: end.into(), ..Default::default() }
     };
@@ -80,7 +81,8 @@ fn bench_fan_out(c: &mut Criterion) {
         ("1000_keys_with_a_watcher/txn_of_all", watchers(each), &keys, WATCHERS),
         ("1000_ranges_with_a_watcher/put", watchers(ranges), &keys[500..501], 1),
     ];
-    let (store, records) = (Store::new(), Records::default());
+    let store = Store::new();
+    let records = Records::default();
     let mut group = c.benchmark_group("watch");
     for (name, mut watchers, changed, responses) in request {
         // Each round needs a new revision, because a watcher is notified of each revision only

@@ -33,7 +33,7 @@ impl AutoFaults {
     pub fn start(mut rng: Rng, setup: ServerSetup) -> (AutoFaults, Cluster, Vec<String>) {
         let setup = setup.flag("--initial-cluster-state=auto");
         let prepare = |n| Server::prepare(ServerSetup { name: format!("n{n}"), ..setup.clone() });
-        let mut servers = Vec::from_iter((1..=MEMBERS_MAX).map(prepare));
+        let mut servers: Vec<_> = (1..=MEMBERS_MAX).map(prepare).collect();
         let urls = servers.iter().map(Server::client_url).collect();
         let spare = servers.split_off(if rng.chance(50) { 1 } else { 3 });
         let faults = AutoFaults { rng, spare, wipes: 0, leader_wipes: 0, kills: 0 };
@@ -47,7 +47,8 @@ impl AutoFaults {
     /// Grows the cluster or wipes a member, and waits until all members vote.
     pub async fn inject_next(&mut self, cluster: &mut Cluster) {
         pause(self.rng.between(0, 500)).await;
-        let (leader, count) = (cluster.leader().await, cluster.servers.len());
+        let leader = cluster.leader().await;
+        let count = cluster.servers.len();
         let joining = if count == 1 || (count < MEMBERS_MAX && self.rng.chance(10)) {
             println!("  grow to {}", count + 2);
             cluster.servers.extend(self.spare.drain(..2));

@@ -79,7 +79,8 @@ async fn read_history(client: &norn_tests::Client, first: i64, last: i64) -> Eve
 
 /// A watch on all keys, which therefore reports every revision.
 pub fn watch_all(start_revision: i64) -> WatchCreateRequest {
-    let (key, range_end) = (bytes("\0"), bytes("\0"));
+    let key = bytes("\0");
+    let range_end = bytes("\0");
     WatchCreateRequest { key, range_end, start_revision, ..Default::default() }
 }
 

@@ -109,7 +109,8 @@ impl Round<'_> {
 
     /// Returns the outcome.
     async fn run(&mut self, number: usize, target: Option<&str>) -> Result<String, String> {
-        let (is_read_first, is_restarted) = (self.rng.chance(30), self.rng.chance(50));
+        let is_read_first = self.rng.chance(30);
+        let is_restarted = self.rng.chance(50);
         if target.is_none() {
             self.compact(number as i64).await?;
         }
@@ -193,7 +194,8 @@ impl Round<'_> {
         if !is_allowed || !end.reason.contains("nornctl member replace") {
             return Err(format!("the member does not start: {end:?}"));
         }
-        let (endpoints, name) = (self.cluster.urls().join(","), self.server().setup.name.clone());
+        let endpoints = self.cluster.urls().join(",");
+        let name = self.server().setup.name.clone();
         let mut command = self.nornctl(&endpoints);
         command.args(["--command-timeout=2s", "member", "replace", "--wait=50s", &name]);
         let spawned = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
@@ -230,7 +232,8 @@ impl Round<'_> {
 
     /// HashKV of each member at one revision. It reads every revision that is not compacted.
     async fn hashes(&self) -> Result<Vec<(u32, i64)>, String> {
-        let (mut hashes, mut revision) = (Vec::new(), None);
+        let mut hashes = Vec::new();
+        let mut revision = None;
         for url in self.cluster.urls() {
             let client = Client::new(&url);
             let failed = |status| format!("{url}: {status}");

@@ -24,7 +24,8 @@ pub struct Damage {
 /// be changed. Without it, the file and the offset are random.
 pub fn inflict(dir: &Path, rng: &mut Rng, target: Option<(&str, &str)>) -> io::Result<Damage> {
     let (file, content) = choose_file(dir, rng, target)?;
-    let (is_in_used_part, shape) = (rng.chance(USED_PART_PERCENT), rng.below(4));
+    let is_in_used_part = rng.chance(USED_PART_PERCENT);
+    let shape = rng.below(4);
     let used = content.used_len();
     let end = if is_in_used_part && used > 0 { used } else { content.len };
     let marker = target.and_then(|(_, text)| content.find(text));

@@ -119,7 +119,7 @@ async fn run(options: &Options) -> Vec<String> {
         (faults.summary(), Vec::new())
     } else if options.rounds > 0 {
         let problem = corruption::run(&mut cluster, rng, options.rounds).await.err();
-        (format!("{} rounds", options.rounds), Vec::from_iter(problem))
+        (format!("{} rounds", options.rounds), problem.into_iter().collect::<Vec<_>>())
     } else {
         let mut faults = faults::FaultInjector::new(rng, options.wipe);
         while start.elapsed() < Duration::from_secs(options.seconds) {

@@ -92,7 +92,8 @@ pub async fn start(access: &Arc<ApiserverAccess>, label: String) -> Result<Check
         }
     }
     let stop = Arc::new(AtomicBool::new(false));
-    let (reported, expected) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(u64::MAX)));
+    let reported = Arc::new(AtomicU64::new(0));
+    let expected = Arc::new(AtomicU64::new(u64::MAX));
     let writers = (0..WRITERS)
         .map(|writer| {
             tokio::spawn(run_writer(

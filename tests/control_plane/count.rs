@@ -34,7 +34,8 @@ async fn count_requests_during(
     action: impl AsyncFnOnce(&mut ControlPlane) -> Result<(), String>,
 ) {
     let requests = report.step(cluster, name, async |cluster| {
-        let (start, before) = (Instant::now(), request_counts(cluster).await?);
+        let start = Instant::now();
+        let before = request_counts(cluster).await?;
         action(cluster).await?;
         let after = request_counts(cluster).await?;
         Ok((start.elapsed(), before, after))

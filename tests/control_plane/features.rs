@@ -136,7 +136,8 @@ pub async fn scale(cluster: &mut ControlPlane, name: &str, replicas: usize) -> R
 }
 
 async fn check_deployment(cluster: &mut ControlPlane) -> Result<(), String> {
-    let (before, after) = (5, 12);
+    let before = 5;
+    let after = 12;
     create_deployment(cluster, "web", before).await?;
     let list = require_success(cluster.api.get(PODS).await)?;
     let revision = list.body["metadata"]["resourceVersion"].as_str().unwrap_or("0").to_owned();
@@ -283,7 +284,9 @@ async fn check_paginated_list(cluster: &mut ControlPlane) -> Result<String, Stri
         let map = json!({"metadata": {"name": format!("m{n:05}")}, "data": {"n": n.to_string()}});
         require_success(cluster.api.post(maps, &map).await)?;
     }
-    let (mut names, mut revisions, mut tokens) = (Vec::new(), BTreeSet::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut revisions = BTreeSet::new();
+    let mut tokens = Vec::new();
     let mut path = format!("{maps}?limit={PAGE}");
     loop {
         let page = require_success(cluster.api.get(&path).await)?;

@@ -71,7 +71,8 @@ fn main() -> ExitCode {
 
 fn parse_options(args: &mut CommandLine) -> Result<Options, UsageError> {
     let kubernetes = args.path("--kubernetes")?;
-    let (nodes, rounds) = (args.number("--nodes", 20)?, args.number("--rounds", 1)?);
+    let nodes = args.number("--nodes", 20)?;
+    let rounds = args.number("--rounds", 1)?;
     let count = args.number("--count", 0)?;
     let only = args.value("--only")?.unwrap_or_default();
     let ctl = args.value("--ctl")?;
@@ -81,7 +82,9 @@ fn parse_options(args: &mut CommandLine) -> Result<Options, UsageError> {
 }
 
 async fn run(options: Options) -> Vec<String> {
-    let (nodes, rounds, only) = (options.nodes, options.rounds, options.only.clone());
+    let nodes = options.nodes;
+    let rounds = options.rounds;
+    let only = options.only.clone();
     let count = options.count;
     let mut cluster = ControlPlane::prepare(options);
     let mut report = Report { only, ..Report::default() };
@@ -130,7 +133,8 @@ impl Report {
         if self.steps >= SETUP_STEPS && !name.contains(&self.only) {
             return None;
         }
-        let (start, cpu) = (Instant::now(), cluster.store.cpu());
+        let start = Instant::now();
+        let cpu = cluster.store.cpu();
         let done = action(cluster).await;
         let cpu = cluster.store.cpu().saturating_sub(cpu);
         let mark = if done.is_ok() { "ok" } else { "FAILED" };

@@ -38,7 +38,8 @@ pub async fn start(access: &Arc<ApiserverAccess>, count: usize) -> Result<(), St
     tokio::spawn(watch_pods(Arc::clone(access), work));
     let pods = Arc::new(tokio::sync::Mutex::new(pods));
     for _ in 0..CONNECTIONS {
-        let (mut api, pods) = (ApiClient::new(access), Arc::clone(&pods));
+        let mut api = ApiClient::new(access);
+        let pods = Arc::clone(&pods);
         tokio::spawn(async move {
             loop {
                 let next = pods.lock().await.recv().await;

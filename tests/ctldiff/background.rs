@@ -72,7 +72,8 @@ impl BackgroundCommand {
                 || child.try_wait().expect("a child can be waited for").is_some()
         };
         poll::within(limit, || is_written(&mut self.child).then_some(())).ok_or_else(|| {
-            let (stdout, stderr) = (self.stdout.text(), self.stderr.text());
+            let stdout = self.stdout.text();
+            let stderr = self.stderr.text();
             format!("no {count} times {text:?} in:\n{stdout}\n{stderr}")
         })
     }

@@ -155,13 +155,17 @@ fn compare(options: &Options, tools: &Tools, scenario: &Scenario) -> Counts {
         ScriptRunner::start(&environment, tools, &runtime, binary, scenario.nodes, scenario.flags)
             .run(&lines)
     };
-    let (etcd, norn) = (run(&options.servers.etcd), run(&options.servers.norn));
+    let etcd = run(&options.servers.etcd);
+    let norn = run(&options.servers.norn);
 
     let title = format!("etcdctl {}, {}", tools.label, scenario.name);
-    let (mut report, mut compared, mut differing) = (String::new(), 0, 0);
+    let mut report = String::new();
+    let mut compared = 0;
+    let mut differing = 0;
     for (at, line) in lines.iter().enumerate() {
         let (Some(a), Some(b)) = (etcd.outputs.get(&at), norn.outputs.get(&at)) else { continue };
-        let (a, b) = (normalize_output(a, &etcd, scenario), normalize_output(b, &norn, scenario));
+        let a = normalize_output(a, &etcd, scenario);
+        let b = normalize_output(b, &norn, scenario);
         compared += 1;
         let parts = [
             ("exit", &a.code, &b.code),

@@ -105,7 +105,8 @@ fn parse_step(text: &str) -> Option<Step> {
         }
         "await" => {
             let mut parts = rest.splitn(3, ' ');
-            let (name, count) = (parts.next()?.to_owned(), parts.next()?.parse().ok()?);
+            let name = parts.next()?.to_owned();
+            let count = parts.next()?.parse().ok()?;
             Step::Await { name, count, text: parts.next()?.replace("\\n", "\n") }
         }
         "interrupt" => Step::Interrupt { name: next()? },
@@ -121,7 +122,9 @@ fn parse_step(text: &str) -> Option<Step> {
 }
 
 fn split_words(text: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None;
     for c in text.chars() {
         match quote {
             Some(q) if c == q => quote = None,

@@ -231,7 +231,8 @@ impl<'a> ScriptRunner<'a> {
     }
 
     fn until(&self, text: &str, words: &[String], stdin: &str) -> Result<CommandOutput, String> {
-        let (text, start) = (self.expand_variables(text), Instant::now());
+        let text = self.expand_variables(text);
+        let start = Instant::now();
         loop {
             let response = self.ctl(words, stdin)?;
             if response.stdout.contains(&text) || response.stderr.contains(&text) {

@@ -102,8 +102,10 @@ impl Normalize for StatusResponse {
         // Norn reports an earlier patch release, as documented.
         self.version.truncate(self.version.rfind('.').unwrap_or(0));
         // Sizes and raft's indexes may differ.
-        (self.db_size, self.db_size_in_use) = (0, 0);
-        (self.raft_index, self.raft_applied_index) = (0, 0);
+        self.db_size = 0;
+        self.db_size_in_use = 0;
+        self.raft_index = 0;
+        self.raft_applied_index = 0;
         // Protobuf's text format varies its spaces on purpose.
         for error in &mut self.errors {
             *error = error.split_whitespace().collect::<Vec<_>>().join(" ");

@@ -504,7 +504,8 @@ impl OpGenerator {
             let count = if self.rng.chance(1) { 129 } else { self.rng.below(5) };
             (0..count).map(|_| self.txn_op(depth, puts, read_only)).collect()
         };
-        let (success, failure) = (branch(), branch());
+        let success = branch();
+        let failure = branch();
         Txn { compares, success, failure }
     }
 

@@ -86,7 +86,8 @@ pub async fn run(etcd: &Path, norn: &Path, list: &[Op], all: bool) -> Vec<Differ
         for side in &mut sides {
             results.push(apply(side, op, &reached).await);
         }
-        let (theirs, ours) = (&results[0], &results[1]);
+        let theirs = &results[0];
+        let ours = &results[1];
         if theirs.text != ours.text {
             let died = if sides[1].server.is_running() { "" } else { " (the second server died)" };
             let panics = sides[1].server.panics().join("\n    ");
@@ -360,7 +361,9 @@ async fn merged_range_stream(client: &Client, request: RangeRequest) -> OpResult
             broken.push_str("an early chunk with a header, more or count; ");
         }
         if i == last {
-            (merged.header, merged.more, merged.count) = (part.header, part.more, part.count);
+            merged.header = part.header;
+            merged.more = part.more;
+            merged.count = part.count;
         }
         merged.kvs.extend(part.kvs);
     }

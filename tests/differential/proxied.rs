@@ -52,7 +52,8 @@ impl Token {
         let request = AuthenticateRequest { name: name.to_owned(), password: name.to_owned() };
         let text =
             proxy.auth.clone().authenticate(request).await.expect("a token").into_inner().token;
-        let (mut member, token) = (member.maintenance.clone(), text.clone());
+        let mut member = member.maintenance.clone();
+        let token = text.clone();
         let keeper = tokio::spawn(async move {
             loop {
                 sleep(TOKEN_USE_INTERVAL).await;
@@ -84,7 +85,8 @@ impl Side {
         let mut command = Command::new(binary);
         command.args(["grpc-proxy", "start", "--endpoints", &server.client_address()]);
         let forwarder = Forwarder::start(command.arg("--data-dir").arg(server.dir().join("proxy")));
-        let (member, proxy) = (server.client(), Client::new(&forwarder.port.url()));
+        let member = server.client();
+        let proxy = Client::new(&forwarder.port.url());
         enable_auth(&proxy).await.expect("authentication is enabled through the proxy");
         let root = Token::new(&proxy, &member, "root").await;
         let alice = Token::new(&proxy, &member, "alice").await;
@@ -118,7 +120,8 @@ impl Side {
 async fn enable_auth(client: &Client) -> Result<(), Status> {
     let mut auth = client.auth.clone();
     for name in ["root", "alice"] {
-        let (name, password) = (name.to_owned(), name.to_owned());
+        let password = name.to_owned();
+        let name = name.to_owned();
         auth.role_add(AuthRoleAddRequest { name: name.clone() }).await?;
         let user = AuthUserAddRequest { name: name.clone(), password, ..Default::default() };
         auth.user_add(user).await?;
@@ -143,7 +146,8 @@ struct Run {
 /// Runs the operations. The first difference ends the run, unless `all` is set and it concerns no
 /// watch.
 pub async fn run(etcd: &Path, norn: &Path, list: &[Op], all: bool) -> Vec<Difference> {
-    let (etcd, norn) = (Side::start(etcd).await, Side::start(norn).await);
+    let etcd = Side::start(etcd).await;
+    let norn = Side::start(norn).await;
     let reached = ReachedRevisions { revision: 1, compacted: 0 };
     let mut run = Run { etcd, norn, streams: Default::default(), caller: User::Root, reached };
     for stream in 0..STREAMS {
@@ -165,7 +169,8 @@ pub async fn run(etcd: &Path, norn: &Path, list: &[Op], all: bool) -> Vec<Differ
         }
         let [theirs, ours] = run.apply(op).await;
         if theirs != ours {
-            let (caller, reached) = (run.caller, run.reached);
+            let caller = run.caller;
+            let reached = run.reached;
             let text = format!(
                 "{op:?} as {caller:?} at {reached:?}\n    etcd: {theirs}\n    norn: {ours}"
             );
@@ -250,8 +255,10 @@ impl Run {
             }
             AuthChange::SetRole(is_granted) => {
                 for (side, result) in [&self.etcd, &self.norn].into_iter().zip(&mut results) {
-                    let (mut auth, root) = (side.proxy.auth.clone(), side.token(User::Root));
-                    let (name, role) = ("alice".to_owned(), "alice".to_owned());
+                    let mut auth = side.proxy.auth.clone();
+                    let root = side.token(User::Root);
+                    let name = "alice".to_owned();
+                    let role = "alice".to_owned();
                     let error = if is_granted {
                         let request = AuthUserGrantRoleRequest { user: name, role };
                         auth.user_grant_role(with_token(root, request)).await.err()
@@ -333,7 +340,8 @@ async fn call(
     fn render<T: Normalize + std::fmt::Debug>(response: Response<T>) -> String {
         render_normalized(Ok(response.into_inner()))
     }
-    let (mut kv, mut lease) = (client.kv.clone(), client.lease.clone());
+    let mut kv = client.kv.clone();
+    let mut lease = client.lease.clone();
     let call = async {
         Ok(match op {
             Op::Put(put) => render(kv.put(with_token(token, pair::put_request(put))).await?),

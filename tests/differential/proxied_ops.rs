@@ -45,7 +45,8 @@ fn adapt(mut op: Op) -> Option<Op> {
         Op::Delete(delete) => !delete.key.0.is_empty(),
         Op::Txn(txn) => is_plain_txn(txn),
         Op::Watch(watch) => {
-            (watch.id, watch.fragment) = (0, false);
+            watch.id = 0;
+            watch.fragment = false;
             !watch.key.0.is_empty()
         }
         Op::Grant { id, .. } => *id != 0,

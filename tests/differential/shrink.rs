@@ -6,7 +6,8 @@ use crate::ops::Op;
 use crate::pair::Difference;
 
 pub async fn shrink(options: &Options, list: Vec<Op>, found: Difference) -> (Vec<Op>, Difference) {
-    let (mut best, mut last) = (list, found);
+    let mut best = list;
+    let mut last = found;
     let mut chunk_len = best.len() / 2;
     let mut runs = 0;
     while chunk_len > 0 {
@@ -19,7 +20,8 @@ pub async fn shrink(options: &Options, list: Vec<Op>, found: Difference) -> (Vec
             match first_difference(options, &fewer).await {
                 Some(found) => {
                     fewer.truncate(found.at + 1);
-                    (best, last) = (fewer, found);
+                    best = fewer;
+                    last = found;
                 }
                 None => at += chunk_len,
             }
@@ -36,7 +38,8 @@ pub async fn shrink(options: &Options, list: Vec<Op>, found: Difference) -> (Vec
             runs += 1;
             if let Some(found) = first_difference(options, &fewer).await {
                 fewer.truncate(found.at + 1);
-                (best, last) = (fewer, found);
+                best = fewer;
+                last = found;
                 continue 'again;
             }
             if runs >= options.shrink_runs {

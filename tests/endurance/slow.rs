@@ -99,7 +99,8 @@ async fn stall_and_reset(
     hops: &[Vec<Relay>],
     time: Duration,
 ) -> Result<usize, Box<dyn std::error::Error>> {
-    let (until, stall) = (Instant::now() + time, STALL.min(time / 2));
+    let until = Instant::now() + time;
+    let stall = STALL.min(time / 2);
     let mut resets = 0;
     while Instant::now() + stall < until {
         let open = |_| client.watch(BULK_KEY).start_revision(1).into_future();

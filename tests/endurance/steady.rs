@@ -68,7 +68,8 @@ impl Workload {
             .collect();
         let leases: JoinSet<_> =
             (0..LEASES).map(|index| keep_lease(client.clone(), index)).collect();
-        let (_, leases) = (watching.join_all().await, leases.join_all().await);
+        let _ = watching.join_all().await;
+        let leases = leases.join_all().await;
         while stats.taken.load(SeqCst) < 2 * LOCKS {
             sleep(PAUSE).await;
         }

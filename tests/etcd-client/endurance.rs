@@ -39,7 +39,9 @@ async fn renew(client: &mut Client, id: i64) {
     let Ok((mut keeper, mut responses)) = client.lease_keep_alive(id).await else { return };
     while keeper.keep_alive().await.is_ok() {
         match responses.message().await {
-            Ok(Some(response)) if response.ttl() > 0 => sleep(Duration::from_secs(TTL as u64 / 3)).await,
+            Ok(Some(response)) if response.ttl() > 0 => {
+                sleep(Duration::from_secs(TTL as u64 / 3)).await
+            }
             _ => return,
         }
     }
@@ -49,7 +51,8 @@ pub async fn endure(endpoints: &str, time: Duration) {
     let mut client = connect(endpoints).await;
     let seen = Arc::new(Stats::default());
     for place in 0..2 * LOCKS {
-        let (mut client, seen) = (client.clone(), Arc::clone(&seen));
+        let mut client = client.clone();
+        let seen = Arc::clone(&seen);
         tokio::spawn(async move {
             let id = client.lease_grant(TTL, None).await.expect("a response").id();
             if place < LOCKS {
@@ -87,7 +90,8 @@ pub async fn endure(endpoints: &str, time: Duration) {
         sleep(PAUSE).await;
     }
     println!("ready");
-    let (until, mut all) = (Instant::now() + time, 0);
+    let until = Instant::now() + time;
+    let mut all = 0;
     while Instant::now() < until {
         for key in 0..WATCHES {
             all += 1;
@@ -103,7 +107,11 @@ pub async fn endure(endpoints: &str, time: Duration) {
     let there = client.get("leased/", Some(options)).await.map_or(0, |response| response.count());
     let of = |count: &AtomicUsize| count.load(SeqCst);
     println!("locks and elections: {} lost", of(&seen.lost));
-    println!("watches: {} of {all} events received, {} watches ended", of(&seen.events), of(&seen.ended));
+    println!(
+        "watches: {} of {all} events received, {} watches ended",
+        of(&seen.events),
+        of(&seen.ended)
+    );
     println!("leases: {} of {LEASES} ended", LEASES as i64 - there);
     println!("writes with an unknown outcome: {}", of(&seen.unknown));
 }

@@ -87,7 +87,10 @@ async fn keys(mut client: Client) {
         .with_limit(2)
         .with_sort(SortTarget::Key, SortOrder::Descend);
     let response = client.get("key/", Some(options)).await.expect(EXPECT_RESPONSE);
-    assert_eq!((response.kvs()[0].key(), response.count(), response.more()), (&b"key/7"[..], 7, true));
+    assert_eq!(
+        (response.kvs()[0].key(), response.count(), response.more()),
+        (&b"key/7"[..], 7, true)
+    );
     let old = client.get("key/1", Some(GetOptions::new().with_revision(first))).await;
     assert_eq!(old.expect(EXPECT_RESPONSE).kvs()[0].value(), b"one");
     let options = DeleteOptions::new().with_range("key/4").with_prev_key();
@@ -134,7 +137,8 @@ async fn events(stream: &mut WatchStream, count: usize) -> Vec<String> {
         assert!(!response.canceled(), "{}", response.cancel_reason());
         for event in response.events() {
             let kv = event.kv().expect("a key");
-            let (key, value) = (kv.key_str().expect("text"), kv.value_str().expect("text"));
+            let key = kv.key_str().expect("text");
+            let value = kv.value_str().expect("text");
             out.push(format!("{:?} {key}={value}", event.event_type()));
         }
     }
@@ -162,8 +166,10 @@ async fn watches(mut client: Client) {
         }
     }
     // Many events arrive in several messages.
-    let mut stream =
-        client.watch("many/", Some(WatchOptions::new().with_prefix())).await.expect(EXPECT_RESPONSE);
+    let mut stream = client
+        .watch("many/", Some(WatchOptions::new().with_prefix()))
+        .await
+        .expect(EXPECT_RESPONSE);
     for i in 0..200 {
         client.put(format!("many/{i}"), "x", None).await.expect(EXPECT_RESPONSE);
     }
@@ -185,7 +191,10 @@ async fn leases(mut client: Client) {
     client.lease_revoke(id).await.expect(EXPECT_RESPONSE);
     assert_eq!(client.get("leased", None).await.expect(EXPECT_RESPONSE).count(), 0);
     let text = "etcdserver: requested lease not found";
-    assert_eq!(expect_status(client.lease_revoke(id).await), (tonic::Code::NotFound, text.to_owned()));
+    assert_eq!(
+        expect_status(client.lease_revoke(id).await),
+        (tonic::Code::NotFound, text.to_owned())
+    );
     assert_eq!(expect_status(client.put("leased", "x", leased).await).1, text);
 
     let id = client.lease_grant(1, None).await.expect(EXPECT_RESPONSE).id();
@@ -248,13 +257,15 @@ impl QueueEntry {
                 .with_max_create_revision(self.revision - 1)
                 .with_sort(SortTarget::Create, SortOrder::Descend)
                 .with_limit(1);
-            let before = self.client.get(self.prefix.clone(), Some(options)).await.expect(EXPECT_RESPONSE);
+            let before =
+                self.client.get(self.prefix.clone(), Some(options)).await.expect(EXPECT_RESPONSE);
             let Some(kv) = before.kvs().first() else { return };
             let from = before.header().expect("a header").revision() + 1;
             let options = WatchOptions::new()
                 .with_start_revision(from)
                 .with_filters([WatchFilterType::NoPut]);
-            let mut stream = self.client.watch(kv.key(), Some(options)).await.expect(EXPECT_RESPONSE);
+            let mut stream =
+                self.client.watch(kv.key(), Some(options)).await.expect(EXPECT_RESPONSE);
             events(&mut stream, 1).await;
         }
     }
@@ -313,10 +324,12 @@ async fn maintenance(mut client: Client, members: usize) {
     assert_eq!(client.status().await.expect(EXPECT_RESPONSE).version(), "3.7.1");
     assert_ne!(client.hash_kv(0).await.expect(EXPECT_RESPONSE).hash(), 0);
     client.defragment().await.expect(EXPECT_RESPONSE);
-    let alarms = client.alarm(AlarmAction::Get, AlarmType::None, None).await.expect(EXPECT_RESPONSE);
+    let alarms =
+        client.alarm(AlarmAction::Get, AlarmType::None, None).await.expect(EXPECT_RESPONSE);
     assert!(alarms.alarms().is_empty());
     let mut snapshot = client.snapshot().await.expect(EXPECT_RESPONSE);
-    let (mut got, mut left) = (0, 1);
+    let mut got = 0;
+    let mut left = 1;
     while let Some(chunk) = snapshot.message().await.expect(EXPECT_RESPONSE) {
         got += chunk.blob().len();
         left = chunk.remaining_bytes();

@@ -46,7 +46,8 @@ fn main() -> ExitCode {
     let options = program::parse_options(USAGE, parse_options);
     let missing = Mutex::new(Vec::new());
     let Counts { compared, differing } = diff::compare_all(options.seeds.clone(), 1, |seed| {
-        let (etcd, norn) = (start(&options.servers.etcd), start(&options.servers.norn));
+        let etcd = start(&options.servers.etcd);
+        let norn = start(&options.servers.norn);
         let counts = compare(seed, options.requests, [&etcd, &norn]);
         *missing.lock().expect("no panic") =
             metrics::missing_metrics(&etcd.client_address(), &norn.client_address());

@@ -15,7 +15,8 @@ const EXCLUDED: &[(&str, &str)] = &[
 
 /// Metrics that etcd has and Norn lacks, except those in `EXCLUDED`.
 pub fn missing_metrics(etcd: &str, norn: &str) -> Vec<String> {
-    let (etcd, norn) = (metric_names(etcd), metric_names(norn));
+    let etcd = metric_names(etcd);
+    let norn = metric_names(norn);
     let is_left_out = |name: &str| {
         EXCLUDED.iter().any(|(left, _)| match left.strip_suffix('*') {
             Some(prefix) => name.starts_with(prefix),

@@ -331,7 +331,8 @@ impl Cacher {
         let Some(kv) = event.kv else {
             return self.record_problem("an event of nothing".to_owned());
         };
-        let (key, revision) = (text(&kv.key), kv.mod_revision);
+        let key = text(&kv.key);
+        let revision = kv.mod_revision;
         let before = self.cache.get(&key);
         if is_put && kv.create_revision == kv.mod_revision {
             if before.is_some() || event.prev_kv.is_some() {

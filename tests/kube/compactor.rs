@@ -16,7 +16,9 @@ const KEY: &str = "compact_rev_key";
 /// Runs the compactor. Returns the number of compactions.
 pub async fn run(shared: Arc<RunState>) -> usize {
     let mut endpoint = FailoverClient::new(&shared, 0);
-    let (mut version, mut revision, mut done) = (0, 0, 0);
+    let mut version = 0;
+    let mut revision = 0;
+    let mut done = 0;
     let mut next = Instant::now() + COMPACTION_INTERVAL;
     loop {
         while Instant::now() < next {

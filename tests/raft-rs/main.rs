@@ -31,7 +31,8 @@ trait Group {
 }
 
 fn time_round<G: Group>(batch: u64) -> Duration {
-    let (mut group, payload) = (G::elect(), Bytes::from(vec![7; PAYLOAD_BYTES]));
+    let mut group = G::elect();
+    let payload = Bytes::from(vec![7; PAYLOAD_BYTES]);
     let started = Instant::now();
     for _ in 0..ENTRIES_PER_ROUND / batch {
         group.replicate(&payload, batch);
@@ -46,7 +47,8 @@ fn main() {
         "| entries per batch | norn-raft, ns per entry | raft-rs | ratio |\n|---|---|---|---|"
     );
     for batch in [1, 100] {
-        let (mut own, mut other) = (Duration::MAX, Duration::MAX);
+        let mut own = Duration::MAX;
+        let mut other = Duration::MAX;
         for _ in 0..ROUNDS {
             own = own.min(time_round::<norn::Nodes>(batch));
             other = other.min(time_round::<raft_rs::Nodes>(batch));

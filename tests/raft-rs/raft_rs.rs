@@ -74,7 +74,8 @@ impl Group for Nodes {
         self.nodes[0].step(proposal).expect("the leader takes proposals");
         self.run_until_idle();
         for node in &self.nodes {
-            let (applied, storage) = (node.raft.raft_log.applied, node.store());
+            let applied = node.raft.raft_log.applied;
+            let storage = node.store();
             if applied >= storage.first_index().expect("a log") + LOG_ENTRIES_MAX {
                 storage.wl().compact(applied).expect("an index in the log");
             }

@@ -75,7 +75,8 @@ impl DurableStateCheck {
     pub fn on_restart(&mut self, id: u64) {
         self.unobserved.remove(&id);
         let disk = self.members.entry(id).or_default();
-        (disk.is_fresh, disk.led) = (true, None);
+        disk.is_fresh = true;
+        disk.led = None;
     }
 
     /// Checks a member. Call it after every turn. `is_elected`: it leads, and this term had no
@@ -222,7 +223,9 @@ impl DurableState {
     ) -> Result<bool, Failure> {
         let storage = raft.storage();
         let hard = storage.hard_state();
-        let (term, vote, last) = (hard.term.0, hard.vote.0, storage.last_index().0);
+        let term = hard.term.0;
+        let vote = hard.vote.0;
+        let last = storage.last_index().0;
         let last_term = storage.term(Index(last)).map_or(0, |term| term.0);
         let now = (term, vote, (last_term, last));
         // Index of the first entry on the disk that was about to be replaced by a queued one.
@@ -242,7 +245,9 @@ impl DurableState {
             return Err(Failure::new(promise, detail));
         }
         self.is_fresh = false;
-        (self.term, self.vote, self.base) = (term, vote, storage.first_index().0 - 1);
+        self.term = term;
+        self.vote = vote;
+        self.base = storage.first_index().0 - 1;
         let is_changed = (last_term, last) != self.last;
         if is_changed {
             self.last = (last_term, last);
@@ -299,7 +304,8 @@ impl DurableState {
         raft: &RawNode,
         committed: &CommittedLog<'_>,
     ) -> CheckResult {
-        let (first, end) = (raft.first_unstable().0.max(self.base + 1), raft.last_index().0);
+        let first = raft.first_unstable().0.max(self.base + 1);
+        let end = raft.last_index().0;
         if first > end {
             self.diverged_at = None;
             // If the durable log ends elsewhere, a snapshot is in flight after the entries queued
@@ -324,7 +330,8 @@ impl DurableState {
             // Entries that have reached the disk need not be remembered.
             self.in_flight = self.in_flight.split_off(&(self.last.1 + 1, 0));
         }
-        let (parted, before) = (parts.map(|(index, _)| index), self.diverged_at);
+        let parted = parts.map(|(index, _)| index);
+        let before = self.diverged_at;
         self.diverged_at = parted;
         let Some(from) = parted else { return Ok(()) };
         // A committed entry may still be replaced by a leader of an earlier term than the one that

@@ -40,10 +40,13 @@ impl ApplyTimes {
 /// run. `None`: clocks may jump, and durations are not checked.
 pub fn check(ops: &[Op], model: &Model, times: &ApplyTimes, drift_ppm: Option<u64>) -> CheckResult {
     // The leases that can only expire. Generated calls, which are not in `ops`, may revoke theirs.
-    let mut expiring = BTreeSet::from_iter(ops.iter().filter_map(|op| match op.ask {
-        OpRequest::Grant { id, .. } => Some(id),
-        _ => None,
-    }));
+    let mut expiring: BTreeSet<_> = ops
+        .iter()
+        .filter_map(|op| match op.ask {
+            OpRequest::Grant { id, .. } => Some(id),
+            _ => None,
+        })
+        .collect();
     for op in ops {
         if let OpRequest::Revoke { id } = op.ask {
             expiring.remove(&id);

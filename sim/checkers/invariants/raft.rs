@@ -92,7 +92,8 @@ impl RaftCheck {
         }
         self.advance_model();
         let expected = self.model.at_index.get(&node.applied());
-        let (revision, applied) = (node.store().current(), node.applied());
+        let revision = node.store().current();
+        let applied = node.applied();
         if applied > 0 && expected.is_none_or(|(wanted, _)| *wanted != revision) {
             self.lost_at.get_or_insert(applied);
         }
@@ -135,7 +136,8 @@ impl RaftCheck {
 
     /// Checks a member. Call it after every turn.
     pub fn observe<R: Reader>(&mut self, node: &Node<R>) -> CheckResult {
-        let (id, raft) = (node.id(), node.raft());
+        let id = node.id();
+        let raft = node.raft();
         let term = raft.term().0;
         let is_elected = raft.is_leader() && !self.leaders.contains_key(&term);
         if raft.is_leader() {
@@ -147,7 +149,8 @@ impl RaftCheck {
         }
         let now = (term, raft.committed().0, node.applied());
         let before = self.last.insert(id, now);
-        let (is_start, before) = (before.is_none(), before.unwrap_or_default());
+        let is_start = before.is_none();
+        let before = before.unwrap_or_default();
         if now.0 < before.0 || now.1 < before.1 || now.2 < before.2 {
             let detail = format!("{id:x}: (term, commit, applied) {before:?} then {now:?}");
             return Err(Failure::new(
@@ -191,7 +194,8 @@ impl RaftCheck {
     }
 
     fn observe_deployment<R: Reader>(&mut self, node: &Node<R>, has_new_state: bool) {
-        let (known, config) = (&mut self.responses.deployment, node.config());
+        let known = &mut self.responses.deployment;
+        let config = node.config();
         known.leaders.extend(node.is_leader().then_some((node.id(), node.raft().term().0)));
         if has_new_state {
             known.bases.insert(node.id(), node.applied());
@@ -257,7 +261,8 @@ impl RaftCheck {
     }
 
     fn record_unapplied_entries<R: Reader>(&mut self, node: &Node<R>) {
-        let (raft, coming) = (node.raft(), self.unapplied.entry(node.id()).or_default());
+        let raft = node.raft();
+        let coming = self.unapplied.entry(node.id()).or_default();
         // Entries past the log's end were replaced, and stay so if the log grows again.
         coming.split_off(&(raft.last_index().0 + 1));
         for index in (node.applied() + 1..=raft.last_index().0).rev() {
@@ -292,7 +297,9 @@ impl RaftCheck {
     }
 
     fn compare_revision<R: Reader>(&mut self, node: &Node<R>) -> CheckResult {
-        let (index, revision, id) = (node.applied(), node.store().current(), node.id());
+        let index = node.applied();
+        let revision = node.store().current();
+        let id = node.id();
         let (first, by) = *self.revisions.entry(index).or_insert((revision, id));
         if first != revision {
             let detail = format!("index {index}: {first} on {by:x}, {revision} on {id:x}");
@@ -314,7 +321,8 @@ impl RaftCheck {
             && self.model.applied >= index
             && version.map(|(_, version)| version.as_str()) != node.cluster_version()
         {
-            let (is, detail) = (node.cluster_version(), version);
+            let is = node.cluster_version();
+            let detail = version;
             let detail = format!("index {index}: {is:?} on {id:x}, {detail:?} in the model");
             return Err(Failure::new("The same log gives the same cluster version.", detail));
         }

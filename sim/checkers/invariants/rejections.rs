@@ -12,8 +12,8 @@ pub fn check(ops: &[Op], model: &Model, times: &ApplyTimes) -> CheckResult {
         let (Outcome::Refused(reason), Some(returned)) = (&op.outcome, op.returned) else {
             continue;
         };
-        let (from, until) =
-            (times.applied_index_at(op.called.0), times.applied_index_at(returned.0));
+        let from = times.applied_index_at(op.called.0);
+        let until = times.applied_index_at(returned.0);
         if !reason_held(&op.ask, reason, model, (from, until)) {
             let detail = format!("{op:?}\nbetween the entries {from} and {until} of the log");
             return Err(Failure::new("Every rejection has a valid cause.", detail).with_ops(&[op]));
@@ -49,7 +49,8 @@ fn reason_held(ask: &OpRequest, reason: &str, model: &Model, (from, until): (u64
         }
         OpRequest::Query(r) if is(Error::FutureRevision) => r.revision > at(from).0,
         OpRequest::Write(r) if is(Error::KeyNotFound) => {
-            let (first, last) = (at(from).0, at(until).0);
+            let first = at(from).0;
+            let last = at(until).0;
             (first..=last).any(|revision| model.get_at(&r.key, revision).is_none())
         }
         _ => true,

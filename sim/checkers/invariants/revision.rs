@@ -112,11 +112,12 @@ fn check_compaction(ops: &[Op]) -> CheckResult {
 
 fn check_response(op: &Op, model: &Model) -> CheckResult {
     let Outcome::Ok { revision, answer: actual } = &op.outcome else { return Ok(()) };
-    let (revision, base) = (*revision, revision - i64::from(actual.wrote(&op.ask)));
+    let revision = *revision;
+    let base = revision - i64::from(actual.wrote(&op.ask));
     let mut view = ModelView::at(model, base);
     let expected = match &op.ask {
         OpRequest::Get { key, .. } => {
-            Ok(OpResponse::Found(Vec::from_iter(model.get_at(key, base))))
+            Ok(OpResponse::Found(model.get_at(key, base).into_iter().collect::<Vec<_>>()))
         }
         OpRequest::Range { revision: at, .. } => {
             Ok(OpResponse::Found(model.at(if *at > 0 { *at } else { base })))

@@ -65,7 +65,8 @@ fn compare<R: Reader>(
 
 /// See [`Node::state_rows`]. A row that only the node has is a difference too.
 fn expected_rows(state: &ModelState<'_>, ttl_min: i64) -> Rows {
-    let (ModelState { model, index, revision, compacted, tables }, mut rows) = (state, Rows::new());
+    let ModelState { model, index, revision, compacted, tables } = state;
+    let mut rows = Rows::new();
     let mut add = |name: String, value: String| drop(rows.insert(name, value));
     add("applied".into(), format!("{index} in term {}", tables.term));
     add("cluster version".into(), format!("{:?}", tables.version));
@@ -77,13 +78,13 @@ fn expected_rows(state: &ModelState<'_>, ttl_min: i64) -> Rows {
     for states in model.histories("") {
         let kept = states.range(..=compacted).next_back().filter(|(_, kv)| kv.version > 0);
         let later = states.range(compacted + 1..).take_while(|(at, _)| *at <= revision);
-        let changes = Vec::from_iter(kept.into_iter().chain(later).map(|(_, kv)| kv));
+        let changes: Vec<_> = kept.into_iter().chain(later).map(|(_, kv)| kv).collect();
         if let Some(first) = changes.first() {
             let changes =
                 changes.iter().map(|kv| (kv.mod_revision, kv.create_revision, kv.version));
             add(
                 format!("key {}", first.key.escape_ascii()),
-                format!("{:?}", Vec::from_iter(changes)),
+                format!("{:?}", changes.into_iter().collect::<Vec<_>>()),
             );
         }
     }
@@ -102,15 +103,18 @@ fn expected_rows(state: &ModelState<'_>, ttl_min: i64) -> Rows {
         .for_each(|(kind, id)| add(format!("alarm {kind} of {id:x}"), String::new()));
     tables.removed.iter().for_each(|id| add(format!("removed member {id:x}"), String::new()));
     for it in tables.members.values().cloned() {
-        let (peer_urls, client_urls) = (it.peer_ur_ls, it.client_ur_ls);
+        let peer_urls = it.peer_ur_ls;
+        let client_urls = it.client_ur_ls;
         let member =
             Member { id: it.id, peer_urls, is_learner: it.is_learner, name: it.name, client_urls };
         add(format!("member {:x}", it.id), format!("{member:?}"));
     }
-    let (auth, bytes) = (&tables.auth, |name: &String| Bytes::from(name.clone()));
+    let auth = &tables.auth;
+    let bytes = |name: &String| Bytes::from(name.clone());
     add("authentication".into(), format!("{} at revision {}", auth.is_enabled, auth.revision));
     for (name, roles) in &auth.users {
-        let (password, roles) = (tables.passwords.get(name), Vec::from_iter(roles));
+        let password = tables.passwords.get(name);
+        let roles: Vec<_> = roles.iter().collect();
         add(format!("user {name}"), format!("{:?}, {password:?}, {roles:?}", bytes(name)));
     }
     for (name, permissions) in &auth.roles {

@@ -213,9 +213,10 @@ impl Model {
                 self.tables.version = Some(r.ver);
             }
             Command::ClusterMemberAttrSet(r) => {
-                let (member, published) =
-                    (self.tables.members.get_mut(&r.member_id)?, r.member_attributes?);
-                (member.name, member.client_ur_ls) = (published.name, published.client_urls);
+                let member = self.tables.members.get_mut(&r.member_id)?;
+                let published = r.member_attributes?;
+                member.name = published.name;
+                member.client_ur_ls = published.client_urls;
             }
             Command::DowngradeVersionTest => {}
         }

@@ -128,8 +128,8 @@ impl ModelState<'_> {
         if !matches!(request, Request::LeaseKeepAlive(_) | Request::LeaseTimeToLive(_)) {
             self.check_permissions(request, user)?;
         }
-        let (mut view, tables) =
-            (ModelView::of(self.model, self.revision, self.compacted), self.tables);
+        let mut view = ModelView::of(self.model, self.revision, self.compacted);
+        let tables = self.tables;
         Ok(self.with_header(match request {
             Request::Range(r) => Response::Range(view.checked_range(r)?),
             Request::RangeStream(r) => Response::RangeStream(view.checked_range(r)?),
@@ -194,10 +194,12 @@ impl ModelState<'_> {
     }
 
     fn read_users(&self, request: &Request) -> Result<Response, Error> {
-        let (auth, header) = (&self.tables.auth, None);
+        let auth = &self.tables.auth;
+        let header = None;
         Ok(match request {
             Request::AuthStatus(_) => {
-                let (enabled, auth_revision) = (auth.is_enabled, auth.revision);
+                let enabled = auth.is_enabled;
+                let auth_revision = auth.revision;
                 Response::AuthStatus(pb::AuthStatusResponse { header, enabled, auth_revision })
             }
             Request::Authenticate(r) => {
@@ -244,7 +246,7 @@ impl ModelState<'_> {
             version: norn_node::SERVER_VERSION.to_owned(),
             raft_term: *term,
             raft_applied_index: self.index,
-            errors: BTreeSet::from_iter(alarms.iter().map(describe)).into_iter().collect(),
+            errors: alarms.iter().map(describe).collect::<BTreeSet<_>>().into_iter().collect(),
             storage_version: self.tables.storage_version.clone().unwrap_or_default(),
             downgrade_info: Some(pb::DowngradeInfo {
                 enabled: downgrade.is_some(),

@@ -55,7 +55,8 @@ impl Tables {
     /// Applies a request that its user may make. `None`: it is one that only reads.
     pub(super) fn change(&mut self, request: &Request) -> Result<Option<Response>, Error> {
         let hash = |text: &str| BASE64_STANDARD.decode(text).map_err(|_| Error::NoPasswordUser);
-        let (users, mut password) = (&self.auth.users, None);
+        let users = &self.auth.users;
+        let mut password = None;
         match request {
             Request::Alarm(r) => return Ok(Some(self.change_alarms(*r))),
             Request::Authenticate(_) => self.logins += 1,
@@ -144,7 +145,7 @@ impl Tables {
         new: pb::Member,
         learners_max: u64,
     ) -> Result<Response, Error> {
-        let others = Vec::from_iter(self.members.values().filter(|other| other.id != new.id));
+        let others: Vec<_> = self.members.values().filter(|other| other.id != new.id).collect();
         let is_taken =
             others.iter().flat_map(|it| &it.peer_ur_ls).any(|url| new.peer_ur_ls.contains(url));
         let learners = others.iter().filter(|other| other.is_learner).count();

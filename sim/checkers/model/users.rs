@@ -36,7 +36,8 @@ pub struct AuthModel {
 
 impl Default for AuthModel {
     fn default() -> AuthModel {
-        let (users, roles) = (BTreeMap::new(), BTreeMap::new());
+        let users = BTreeMap::new();
+        let roles = BTreeMap::new();
         AuthModel { is_enabled: false, revision: 1, users, roles }
     }
 }
@@ -102,7 +103,8 @@ impl AuthModel {
 
     /// Applies a request. True if it has changed something.
     pub fn apply(&mut self, name: &str, request: &AuthRequest) -> bool {
-        let (before, request) = (self.clone(), super::client_request(request.clone()));
+        let before = self.clone();
+        let request = super::client_request(request.clone());
         self.check_root(name).and_then(|()| self.change(&request)).is_ok() && *self != before
     }
 
@@ -115,7 +117,8 @@ impl AuthModel {
             Request::AuthEnable(_) => {
                 require(self.users.contains_key(ROOT), Error::RootUserNotExist)?;
                 require(self.is_root(ROOT), Error::RootRoleNotExist)?;
-                (self.is_enabled, counts) = (true, false);
+                self.is_enabled = true;
+                counts = false;
             }
             Request::AuthDisable(_) => counts = std::mem::take(&mut self.is_enabled),
             Request::UserAdd(r) => {

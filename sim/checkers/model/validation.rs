@@ -167,7 +167,8 @@ fn written_keys(branch: &[pb::RequestOp]) -> Result<Writes<'_>, Error> {
     }
     for op in ops() {
         if let TxnOp::RequestTxn(r) = op {
-            let (success, failure) = (written_keys(&r.success)?, written_keys(&r.failure)?);
+            let success = written_keys(&r.success)?;
+            let failure = written_keys(&r.failure)?;
             success.0.union(&failure.0).try_for_each(|key| put(&mut all, key))?;
             all.1.extend(success.1.into_iter().chain(failure.1));
         }

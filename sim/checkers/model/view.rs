@@ -60,8 +60,10 @@ impl<'a> ModelView<'a> {
 
     /// The state at an earlier revision, for replaying a request that was accepted then.
     pub fn at(model: &'a Model, base: i64) -> ModelView<'a> {
-        let (written, changes) = (BTreeMap::new(), Vec::new());
-        let (compacted, has_headers) = (model.compacted, false);
+        let written = BTreeMap::new();
+        let changes = Vec::new();
+        let compacted = model.compacted;
+        let has_headers = false;
         ModelView { model, base, compacted, has_headers, written, changes, may_reject: false }
     }
 

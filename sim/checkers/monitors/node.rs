@@ -241,7 +241,8 @@ impl MemberMonitors {
     }
 
     fn check<R: Reader>(&mut self, node: &Node<R>, has_lease_checkpoints: bool) -> CheckResult {
-        let (at, before) = (self.raft.last_turn(), self.applied.replace(node.applied()));
+        let at = self.raft.last_turn();
+        let before = self.applied.replace(node.applied());
         let has_applied = before != Some(node.applied());
         self.base = self.base.max(if before.is_none() { node.applied() } else { 0 });
         let was_compacting =
@@ -254,10 +255,13 @@ impl MemberMonitors {
         let responses = self.replies.drain(..);
         let responses =
             responses.filter_map(|(id, result)| Some((self.pending.remove(&id)?, result)));
-        let (responses, log_lines) =
-            (Vec::from_iter(responses), std::mem::take(&mut self.log_lines));
-        let (confirmed, base, pending) = (self.raft.confirmed(), self.base, &self.pending);
-        let (responses, log_lines) = (&responses[..], &log_lines[..]);
+        let responses: Vec<_> = responses.into_iter().collect();
+        let log_lines = std::mem::take(&mut self.log_lines);
+        let confirmed = self.raft.confirmed();
+        let base = self.base;
+        let pending = &self.pending;
+        let responses = &responses[..];
+        let log_lines = &log_lines[..];
         let has_written = std::mem::take(&mut self.has_written);
         let turn = Turn {
             node,

@@ -126,7 +126,8 @@ impl RaftMonitors {
         let awake_ms = self.at.awake_ms + now_ms.saturating_sub(self.at.now_ms).min(tick_ms);
         self.at = Moment { turn: self.at.turn + 1, now_ms, awake_ms, committed: *committed };
         *committed = raft.committed().max(*committed);
-        let (before, after) = (self.state.take(), RaftState::of(raft));
+        let before = self.state.take();
+        let after = RaftState::of(raft);
         let before = before.as_ref().unwrap_or(&after);
         let turn =
             Turn { raft, before, after: &after, traffic: &self.traffic, at: self.at, tick_ms };
@@ -138,7 +139,8 @@ impl RaftMonitors {
             .and_then(|()| self.acknowledgements.check(&turn))
             .and_then(|()| self.read_index.check(&turn))
             .map_err(|failure| {
-                let (before, after) = (before.status, after.status);
+                let before = before.status;
+                let after = after.status;
                 let detail = format!("{}\nbefore: {before:?}\nafter: {after:?}", failure.detail);
                 Failure { detail, ..failure }
             })?;

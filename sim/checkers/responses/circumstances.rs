@@ -19,7 +19,8 @@ impl ResponseCheck {
         error: &Error,
     ) -> bool {
         let request = &exchange.request;
-        let (first, last) = (model.state(exchange.first_local_index()), model.state(model.applied));
+        let first = model.state(exchange.first_local_index());
+        let last = model.state(model.applied);
         let was_auth_enabled_meanwhile = || {
             let mut states = model.table_changes(first.index);
             states.any(|it| !it.tables.auth.is_enabled)

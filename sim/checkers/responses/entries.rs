@@ -47,7 +47,8 @@ impl ResponseCheck {
         {
             return Ok(());
         }
-        let (mut fitting, mut closest) = (Vec::new(), None);
+        let mut fitting = Vec::new();
+        let mut closest = None;
         for (index, logged) in model.requests.range(exchange.newest + 1..) {
             let state = model.state(*index);
             let is_own = (users.contains(&logged.user) || !has_user(&logged.request))
@@ -90,8 +91,9 @@ impl ResponseCheck {
         exchange: &Exchange,
         actual: &Outcome,
     ) -> bool {
-        let (request, tables, is_server) =
-            (&exchange.request, state.tables, exchange.path != Path::Node);
+        let request = &exchange.request;
+        let tables = state.tables;
+        let is_server = exchange.path != Path::Node;
         let is_current = state.index >= state.model.state_change_at(exchange.newest);
         let error = match request {
             Request::Downgrade(r) if r.action == DowngradeAction::Cancel as i32 => {
@@ -132,7 +134,7 @@ impl ResponseCheck {
         exchange: &Exchange,
         logged: &Request,
     ) -> bool {
-        let sorted = |urls: &[String]| BTreeSet::from_iter(urls.to_vec());
+        let sorted = |urls: &[String]| urls.iter().cloned().collect::<BTreeSet<_>>();
         let is_server = exchange.path != Path::Node;
         match (&exchange.request, logged) {
             (Request::LeaseGrant(sent), Request::LeaseGrant(r)) => {

@@ -62,7 +62,9 @@ pub(crate) fn check_forked_database(
         };
     }
     let names = |bucket| rows(bucket).map(|rows| rows.into_iter().map(|(key, _)| key).collect());
-    let (leases, users, roles) = (names("lease")?, names("authUsers")?, names("authRoles")?);
+    let leases = names("lease")?;
+    let users = names("authUsers")?;
+    let roles = names("authRoles")?;
     let actual = Contents { keys: live.into_values().collect(), leases, users, roles };
     let state = model.state(index);
     let mut expected = Contents {

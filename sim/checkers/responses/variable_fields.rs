@@ -17,7 +17,8 @@ impl ResponseCheck {
         actual: &Outcome,
         expected: &Outcome,
     ) -> Outcome {
-        let (mut actual, model) = (actual.clone()?, state.model);
+        let mut actual = actual.clone()?;
+        let model = state.model;
         let Ok(expected) = expected else {
             // The hash that a compaction has computed stays available.
             let is_kept = match (&exchange.request, &actual, expected) {
@@ -144,13 +145,17 @@ impl ResponseCheck {
             r.errors.push("no leader, and no error that says so".to_owned());
         }
         // The amount of white space is not specified.
-        r.errors.iter_mut().for_each(|it| *it = Vec::from_iter(it.split_whitespace()).join(" "));
+        r.errors
+            .iter_mut()
+            .for_each(|it| *it = it.split_whitespace().collect::<Vec<_>>().join(" "));
         r.errors.sort();
         if r.raft_index >= r.raft_applied_index {
             r.raft_index = 0;
         }
         if (0..=r.db_size).contains(&r.db_size_in_use) && r.db_size_quota != 0 {
-            (r.db_size, r.db_size_in_use, r.db_size_quota) = (0, 0, 0);
+            r.db_size = 0;
+            r.db_size_in_use = 0;
+            r.db_size_quota = 0;
         }
         if exchange.member.is_none() {
             r.is_learner = wanted.is_learner;

@@ -57,8 +57,11 @@ fn rerun_with_mutants() -> Result<RunStatus, String> {
 fn format_summary(summary: &Summary) -> String {
     let mut text = String::new();
     for (at, member) in summary.members.iter().enumerate() {
-        let (name, id, build) = (&member.name, member.id, &member.build);
-        let (lives, turns) = (member.lives, member.turns);
+        let name = &member.name;
+        let id = member.id;
+        let build = &member.build;
+        let lives = member.lives;
+        let turns = member.turns;
         let cluster = member.cluster;
         text += &format!(
             "n{} is {name} ({id:x}) of cluster {cluster:x}, recorded by {build}: {lives} starts, {turns} turns\n",
@@ -66,7 +69,8 @@ fn format_summary(summary: &Summary) -> String {
         );
     }
     for difference in &summary.differences {
-        let (node, at) = (difference.node + 1, difference.at_us as f64 / 1e6);
+        let node = difference.node + 1;
+        let at = difference.at_us as f64 / 1e6;
         text += &format!("n{node} diverges from its recording, {at:.6} s after the first start\n");
         if difference.failed == (true, false) {
             text += "  it failed there, because of its disk or another external cause\n";

@@ -21,10 +21,12 @@ pub fn shrink(args: &Args) -> Result<RunStatus, String> {
     let budget = Budget::new(args.runs, args.time);
     let mut shrinker = Shrinker::new(&case, budget, |case| runner.run(case))?;
     shrinker.tells = !args.is_quiet;
-    let (from, small) = (shrinker.size(), shrinker.shrink()?);
+    let from = shrinker.size();
+    let small = shrinker.shrink()?;
     let (ran, recording) = runner.record(&small)?;
     if ran.promise.as_deref() != Some(shrinker.invariant()) {
-        let (invariant, now) = (shrinker.invariant(), ran.promise.unwrap_or_default());
+        let invariant = shrinker.invariant();
+        let now = ran.promise.unwrap_or_default();
         println!("NOT THE SAME RUN: violated {invariant:?}, but {now:?} when rerun");
         return Ok(RunStatus::Difference);
     }

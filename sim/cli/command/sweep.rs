@@ -36,7 +36,8 @@ struct SweepTotals {
 
 pub fn sweep(args: &Args) -> Result<RunStatus, String> {
     let runner = Runner::new(&args.cases)?;
-    let (first, last) = (args.cases.first(), args.cases.last());
+    let first = args.cases.first();
+    let last = args.cases.last();
     let (first, last) = first.zip(last).ok_or("no seeds to run")?;
     let count = args.cases.len();
     println!(
@@ -49,7 +50,8 @@ pub fn sweep(args: &Args) -> Result<RunStatus, String> {
     if let Some(dir) = &args.keep {
         std::fs::create_dir_all(dir).map_err(|error| format!("{dir}: {error}"))?;
     }
-    let (started, sum) = (Instant::now(), Mutex::new(SweepTotals::default()));
+    let started = Instant::now();
+    let sum = Mutex::new(SweepTotals::default());
     let progress = Progress::new(count);
     let has_time = |_: &_| args.time.is_none_or(|time| started.elapsed() < time);
     let cases = args.cases.iter().enumerate().take_while(has_time);

@@ -69,7 +69,8 @@ const ACTIONS: [Action; 18] = {
 pub(super) async fn install(deployment: &Deployment, rng: &mut Rng) {
     let state = *rng.pick(&["auto", "auto", "auto", "auto", "new"]);
     for tenant in 0..*rng.pick(&[1, 1, 2]) {
-        let (spec, records) = (Spec { list: Vec::new(), state }, Default::default());
+        let spec = Spec { list: Vec::new(), state };
+        let records = Default::default();
         deployment.tenants.borrow_mut().push(Tenant { spec, records, has_left_processes: false });
         let sizes: &[usize] = if tenant == 0 { &[1, 2, 3, 3, 3, 3, 5] } else { &[1, 3] };
         grow(deployment, tenant, *rng.pick(sizes), rng);
@@ -103,7 +104,7 @@ fn down_time(rng: &mut Rng) -> Duration {
 /// Runs the fault phase, and ends all faults.
 pub(super) async fn run(deployment: &Rc<Deployment>, rng: &mut Rng) {
     // Each seed has only some of the actions, so that the rare ones meet.
-    let mut actions = Vec::from_iter(ACTIONS.into_iter().filter(|_| rng.chance_permille(500)));
+    let mut actions: Vec<_> = ACTIONS.into_iter().filter(|_| rng.chance_permille(500)).collect();
     actions.push(Action::Wipe);
     let burst_permille = *rng.pick(&[100, 500, 800]);
     for _ in 0..rng.between(1, ACTIONS_MAX) {
@@ -117,7 +118,7 @@ pub(super) async fn run(deployment: &Rc<Deployment>, rng: &mut Rng) {
             sleep(pause).await;
         }
         let tenants = deployment.tenants.borrow().len();
-        let listed = Vec::from_iter((0..tenants).flat_map(|tenant| deployment.listed(tenant)));
+        let listed: Vec<_> = (0..tenants).flat_map(|tenant| deployment.listed(tenant)).collect();
         let is_aimed = rng.chance_permille(400) && listed.contains(&last.get());
         let host = if is_aimed { last.get() } else { *rng.pick(&listed) };
         act(deployment, *rng.pick(&actions), host, rng);
@@ -128,8 +129,10 @@ pub(super) async fn run(deployment: &Rc<Deployment>, rng: &mut Rng) {
 
 fn act(deployment: &Rc<Deployment>, action: Action, host: Host, rng: &mut Rng) {
     deployment.note(host, format!("{action:?}"));
-    let (pod, kind) = (deployment.pod(host), *rng.pick(&[CrashKind::Process, CrashKind::Power]));
-    let (tenant, listed) = (pod.tenant, deployment.listed(pod.tenant));
+    let pod = deployment.pod(host);
+    let kind = *rng.pick(&[CrashKind::Process, CrashKind::Power]);
+    let tenant = pod.tenant;
+    let listed = deployment.listed(pod.tenant);
     let edit = |change: &dyn Fn(&mut Tenant)| change(&mut deployment.tenants.borrow_mut()[tenant]);
     let outage = Duration::from_micros(rng.below(OUTAGE_US_MAX));
     let mut start = |host| deployment.start_after(host, down_time(rng));

@@ -185,7 +185,8 @@ impl Deployment {
     }
 
     pub(super) fn note(&self, host: Host, step: impl std::fmt::Display) {
-        let (pod, at) = (&self.pods.borrow()[host], world::now().as_secs_f64());
+        let pod = &self.pods.borrow()[host];
+        let at = world::now().as_secs_f64();
         let step = format!("{at:.3} {}.t{}@{host}: {step}", pod.entry.host_name, pod.tenant);
         if self.failure.borrow().is_none() {
             self.steps.borrow_mut().push(step);
@@ -223,7 +224,8 @@ impl Deployment {
 
     /// Creates a pod with an empty volume on a new machine, and points its name there.
     pub(super) fn create(&self, tenant: usize, entry: Entry) -> Host {
-        let (host, spec) = (add_exact_machine(), self.spec(tenant));
+        let host = add_exact_machine();
+        let spec = self.spec(tenant);
         let records = &mut self.tenants.borrow_mut()[tenant].records;
         records.entry(entry.host_name.clone()).or_default().push(host);
         let mut volumes = self.volumes.borrow_mut();
@@ -279,7 +281,9 @@ impl Deployment {
             pod.killed_at = world::now();
         }
         world::kill(host, kind, seed);
-        (pod.status, pod.may_fail, pod.incarnation) = (None, false, pod.incarnation + 1);
+        pod.status = None;
+        pod.may_fail = false;
+        pod.incarnation = pod.incarnation + 1;
     }
 
     pub(super) fn start_after(&self, host: Host, delay: Duration) {
@@ -302,7 +306,7 @@ impl Deployment {
             format!("--name={}", pod.entry.name),
             "--data-dir=/data".to_owned(),
             "--listen-client-urls=http://0.0.0.0:2379".to_owned(),
-            format!("--initial-cluster={}", Vec::from_iter(list).join(",")),
+            format!("--initial-cluster={}", list.into_iter().collect::<Vec<_>>().join(",")),
             format!("--initial-cluster-state={}", pod.spec.state),
             format!("--initial-cluster-token=t{}", pod.tenant),
             format!("--force-new-cluster={}", pod.forces_new_cluster),
@@ -313,7 +317,8 @@ impl Deployment {
             args.push(format!("--initial-advertise-peer-urls={}", pod.entry.url()));
             args.push(format!("--advertise-client-urls=http://{}:2379", pod.entry.host_name));
         }
-        let (incarnation, was_removed) = (pod.incarnation + 1, pod.was_removed);
+        let incarnation = pod.incarnation + 1;
+        let was_removed = pod.was_removed;
         self.pods.borrow_mut()[host] = Pod { incarnation, forces_new_cluster: false, ..pod };
         world::start(host, "pod", move || async move {
             let exit = match was_removed {

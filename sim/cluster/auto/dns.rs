@@ -38,10 +38,12 @@ impl Dns {
         from: Host,
         name: &str,
     ) -> (Duration, Option<Host>) {
-        let (rng, pods) = (&mut self.rng, deployment.pods.borrow());
+        let rng = &mut self.rng;
+        let pods = deployment.pods.borrow();
         let tenants = deployment.tenants.borrow();
         let history = tenants[pods[from].tenant].records.get(name).map_or(&[][..], Vec::as_slice);
-        let (current, quick) = (history.last().copied(), rng.heavy_tailed(LOOKUP_US));
+        let current = history.last().copied();
+        let quick = rng.heavy_tailed(LOOKUP_US);
         if deployment.is_healed.get() {
             return (Duration::from_micros(quick), current);
         }

@@ -143,7 +143,8 @@ impl Environment for SeededEnvironment {
         let mut newest = self.deployment.newest_members.borrow_mut();
         let (applied, members) = newest.entry(node.cluster_id()).or_default();
         if node.applied() > *applied {
-            (*applied, *members) = (node.applied(), node.members().clone());
+            *applied = node.applied();
+            *members = node.members().clone();
         }
     }
 

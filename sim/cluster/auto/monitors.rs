@@ -92,7 +92,9 @@ impl Monitors {
 
     pub(super) fn on_generated(&mut self, host: Host, id: u64) {
         self.update_ids(host);
-        let (pod, from, until) = (self.deployment.pod(host), now(), now());
+        let pod = self.deployment.pod(host);
+        let from = now();
+        let until = now();
         self.ids
             .insert(id, GeneratedId { host, pod, from, until, is_current: true, initial_in: None });
     }
@@ -145,7 +147,9 @@ impl Monitors {
     }
 
     fn check_start(&mut self, host: Host, node: &Node<Reader>) -> CheckResult {
-        let (pod, cluster, id) = (self.deployment.pod(host), node.cluster_id(), node.id());
+        let pod = self.deployment.pod(host);
+        let cluster = node.cluster_id();
+        let id = node.id();
         let volume = self.deployment.volume(&pod);
         let is_new_cluster = self.clusters.insert(cluster);
         if volume.identity == Some((cluster, id)) || pod.spec.state == "new" {
@@ -158,8 +162,10 @@ impl Monitors {
     }
 
     fn check_bootstrap(&mut self, own: &Pod, node: &Node<Reader>) -> CheckResult {
-        let (cluster, mut names) = (node.cluster_id(), BTreeSet::new());
-        let (mut from, mut until) = (Duration::ZERO, now());
+        let cluster = node.cluster_id();
+        let mut names = BTreeSet::new();
+        let mut from = Duration::ZERO;
+        let mut until = now();
         for voter in node.raft().conf_state().voters {
             let unknown = || Failure::new(ONE_CLUSTER, format!("no server has generated {voter}"));
             let id = self.ids.get_mut(&voter.0).ok_or_else(unknown)?;
@@ -168,7 +174,8 @@ impl Monitors {
             require(agrees, ONE_CLUSTER, || format!("{voter} has {spec:?} of tenant {tenant}"))?;
             let is_free = id.initial_in.replace(cluster).is_none_or(|other| other == cluster);
             require(is_free, ONE_CLUSTER, || format!("{voter} is in two clusters"))?;
-            (from, until) = (from.max(id.from), until.min(id.until));
+            from = from.max(id.from);
+            until = until.min(id.until);
             names.insert(entry.name.clone());
         }
         require(names.len() == own.spec.list.len(), ONE_CLUSTER, || format!("only {names:?}"))?;
@@ -195,7 +202,8 @@ impl Monitors {
         change: &ConfChange,
         joins: &[JoinRequest],
     ) -> CheckResult {
-        let (id, is_removal) = (change.node_id.0, change.kind == ConfChangeKind::RemoveNode);
+        let id = change.node_id.0;
+        let is_removal = change.kind == ConfChangeKind::RemoveNode;
         let describe = || format!("{:?} {id:x} for {joins:x?}", change.kind);
         if is_removal && change.context.is_empty() {
             let is_wanted = self.deployment.removals.borrow().contains(&id);
@@ -207,7 +215,8 @@ impl Monitors {
         let join = joins.iter().find(is_cause);
         let sender = join.and_then(|join| Some((join, self.ids.get(&join.id)?.pod.clone())));
         let (join, sender) = sender.ok_or_else(|| Failure::new(ONLY_ON_REQUEST, describe()))?;
-        let (leader, volume) = (self.deployment.pod(host), self.deployment.volume(&sender));
+        let leader = self.deployment.pod(host);
+        let volume = self.deployment.volume(&sender);
         let is_invited = sender.tenant == leader.tenant && leader.spec.state != "new";
         let is_free = volume.identity.is_none_or(|it| it.1 != join.id || it.0 == node.cluster_id());
         require(is_invited && (is_free || !context.is_promote), ONLY_ON_REQUEST, describe)?;
@@ -223,7 +232,7 @@ impl Monitors {
             **voter == node.id() || is_joining || process.heard.get(voter) >= Some(&since)
         };
         // A sole voter has already applied the change.
-        let mut before = BTreeSet::from_iter(node.members().voters().map(|member| member.id));
+        let mut before: BTreeSet<_> = node.members().voters().map(|member| member.id).collect();
         before.retain(|voter| !context.is_promote || *voter != id);
         let mut after = before.clone();
         after.extend(context.is_promote.then_some(id));

@@ -47,11 +47,12 @@ pub(super) async fn remove(through: Host, id: u64) {
 }
 
 pub(super) async fn converge(deployment: &Deployment, tenant: usize) {
-    let (began, mut led_at) = (world::now(), world::now());
+    let began = world::now();
+    let mut led_at = world::now();
     while world::now() - began < CONVERGENCE_TIMEOUT {
         sleep(POLL_INTERVAL).await;
         let listed = deployment.listed(tenant);
-        let statuses = Vec::from_iter(listed.iter().filter_map(|it| deployment.pod(*it).status));
+        let statuses: Vec<_> = listed.iter().filter_map(|it| deployment.pod(*it).status).collect();
         match statuses.iter().find(|status| status.has_leader) {
             Some(status) if has_converged(deployment, &listed, status.cluster).await => return,
             Some(status) => {
@@ -74,7 +75,7 @@ fn fail_to_converge(deployment: &Deployment, tenant: usize) {
         format!("@{host} {} removed: {was_removed} {status:x?}", entry.host_name)
     };
     let pods = deployment.hosts(|pod| pod.tenant == tenant).into_iter().map(describe);
-    deployment.fail(ALL_VOTE, Vec::from_iter(pods).join("\n"));
+    deployment.fail(ALL_VOTE, pods.into_iter().collect::<Vec<_>>().join("\n"));
 }
 
 /// Whether all listed pods vote in the cluster, and serve its acknowledged writes.
@@ -86,15 +87,17 @@ async fn has_converged(deployment: &Deployment, listed: &[Host], cluster: u64) -
         return false;
     }
     let acknowledged = deployment.acknowledged.borrow().clone();
-    let (key, range_end) = (Bytes::from_static(b"k"), Bytes::from_static(b"l"));
-    let (mut all, mut first) = (pb::RangeRequest { key, range_end, ..Default::default() }, None);
+    let key = Bytes::from_static(b"k");
+    let range_end = Bytes::from_static(b"l");
+    let mut all = pb::RangeRequest { key, range_end, ..Default::default() };
+    let mut first = None;
     for host in listed {
         let Some(pb::RangeResponse { header, kvs, .. }) = call(*host, Method::Range, &all).await
         else {
             deployment.note(*host, "votes, but serves no read");
             return false;
         };
-        let keys = BTreeSet::from_iter(kvs.iter().map(|pair| &pair.key));
+        let keys: BTreeSet<_> = kvs.iter().map(|pair| &pair.key).collect();
         let lost = acknowledged
             .iter()
             .find(|write| write.cluster == cluster && !keys.contains(&write.key));
@@ -184,7 +187,7 @@ fn recover(deployment: &Deployment, tenant: usize) {
 /// Whether a member knows its cluster's newest members, and a quorum of them is running.
 fn can_be_elected(deployment: &Deployment, own: &Status) -> bool {
     let newest: Members = deployment.newest_members.borrow()[&own.cluster].1.clone();
-    let voters = Vec::from_iter(newest.voters().map(|member| member.id));
+    let voters: Vec<_> = newest.voters().map(|member| member.id).collect();
     let running = voters.iter().filter(|id| is_running(deployment, own.cluster, **id));
     let is_changing = |it: &Status| it.cluster == own.cluster && it.has_pending_change;
     own.members.conf_state() == newest.conf_state()

@@ -81,7 +81,7 @@ async fn upload(
     while let Some(message) = requests.recv().await {
         // Requests that are ready share a frame.
         let ready = [message].into_iter().chain(std::iter::from_fn(|| requests.try_recv().ok()));
-        let frames = Vec::from_iter(ready.map(|message| frame(&message, style.is_compressed)));
+        let frames: Vec<_> = ready.map(|message| frame(&message, style.is_compressed)).collect();
         let mut parts = style.split(frames.concat().into());
         let last = parts.pop().expect("a message has a prefix");
         for part in parts {

@@ -55,7 +55,8 @@ impl Style {
 
     /// Draws the style of a connection to a machine.
     pub fn draw(state: &State, host: usize) -> Style {
-        let (options, mut rng) = (&state.options, state.styles.borrow_mut());
+        let options = &state.options;
+        let mut rng = state.styles.borrow_mut();
         // The gateway rejects certificates that name a user, and these clients offer only HTTP/2.
         let has_gateway = !options.setting.has_tls && state.proxy.get() != Some(host);
         let small = if options.latency_us <= TINY_WINDOW_LATENCY_US { 500 } else { 16_000 };

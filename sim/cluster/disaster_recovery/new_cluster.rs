@@ -90,7 +90,8 @@ pub async fn call_with_retries<M: Message + Default>(
     request: &impl Message,
     expected: Option<Error>,
 ) -> Result<Option<M>, Failure> {
-    let (until, body) = (State::now_us() + RETRY_TIMEOUT_US, Bytes::from(request.encode_to_vec()));
+    let until = State::now_us() + RETRY_TIMEOUT_US;
+    let body = Bytes::from(request.encode_to_vec());
     loop {
         let attempt = async {
             Channel::open(host, REQUEST_TIMEOUT)
@@ -142,7 +143,8 @@ pub fn check_matches_old_cluster(
 
 /// All keys at a revision. `None`: it is compacted.
 pub async fn read_all(host: usize, revision: i64) -> Result<Option<pb::RangeResponse>, Failure> {
-    let (key, range_end) = (Bytes::from_static(&[0]), Bytes::from_static(&[0]));
+    let key = Bytes::from_static(&[0]);
+    let range_end = Bytes::from_static(&[0]);
     let all = pb::RangeRequest { key, range_end, revision, ..Default::default() };
     call_with_retries(host, Method::Range, &all, Some(Error::Compacted)).await
 }

@@ -143,7 +143,8 @@ impl RebuildFaults {
     async fn write(self: Rc<RebuildFaults>, mut rng: Rng) {
         for number in 0.. {
             madsim::time::sleep(POLL_INTERVAL).await;
-            let (hosts, key) = (self.hosts(), Bytes::from(format!("new/{number}")));
+            let hosts = self.hosts();
+            let key = Bytes::from(format!("new/{number}"));
             let put = workload::put(&key, &key, 0).encode_to_vec().into();
             if !hosts.is_empty()
                 && let Ok(channel) = Channel::open(*rng.pick(&hosts), REQUEST_TIMEOUT).await

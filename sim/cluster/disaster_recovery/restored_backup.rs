@@ -43,9 +43,11 @@ pub async fn restore_backup(state: &Rc<State>, rng: &mut Rng, client_host: usize
 
 /// Restores one machine after the other. Old members still run on the others meanwhile.
 async fn restore(state: &State, rng: &mut Rng, backup: &Backup) -> CheckResult {
-    let (faults, saved) = (RebuildFaults::begin(rng), backup.revision);
+    let faults = RebuildFaults::begin(rng);
+    let saved = backup.revision;
     faults.interrupt_starts(rng.below(backups::MEMBERS as u64) as usize);
-    let (bump, has_kubeadm_flags) = (*rng.pick(&[0, REVISION_BUMP]), rng.chance_permille(750));
+    let bump = *rng.pick(&[0, REVISION_BUMP]);
+    let has_kubeadm_flags = rng.chance_permille(750);
     for host in 0..backups::MEMBERS {
         crash(host, CrashKind::Process, rng);
         backups::restore(state, backup, host, bump.unsigned_abs())

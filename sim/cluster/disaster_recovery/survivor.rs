@@ -55,7 +55,8 @@ pub async fn force_new_cluster(state: &Rc<State>, rng: &mut Rng, client_host: us
 
 /// `hosts`: the survivor and the machines of the new members. `revision`: one that it had applied.
 async fn rebuild(rng: &mut Rng, hosts: [usize; 3], revision: i64) -> CheckResult {
-    let (faults, [survivor, second, third]) = (RebuildFaults::begin(rng), hosts);
+    let faults = RebuildFaults::begin(rng);
+    let [survivor, second, third] = hosts;
     let command_line = |count: usize| {
         let bootstrap =
             InitialCluster { token: "sim", hosts: &hosts[..count], is_joined: count > 1 };

@@ -49,7 +49,8 @@ async fn read(
     if matches!(ask, OpRequest::Range { revision: 1.., .. })
         && response.kvs.len() as i64 <= 10 * PAGE_KEYS
     {
-        let (mut pages, mut kvs) = (range.pages(PAGE_KEYS), Vec::new());
+        let mut pages = range.pages(PAGE_KEYS);
+        let mut kvs = Vec::new();
         while let Some(page) = pages.next().await {
             let Ok(page) = page else { return Ok(response) };
             kvs.extend(page);

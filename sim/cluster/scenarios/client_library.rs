@@ -44,7 +44,8 @@ async fn run(Context { mut rng, .. }: Context) -> Result<(), Stop> {
 async fn hand_over_lock(client: &Client) -> Result<(), Stop> {
     let name = format!("{CLIENT_LOCK_PREFIX}handoff");
     // Sessions that outlast the scenario, so that only a release can hand the lock over.
-    let (a, b) = (client.session(SCENARIO.timeout).await?, client.session(SCENARIO.timeout).await?);
+    let a = client.session(SCENARIO.timeout).await?;
+    let b = client.session(SCENARIO.timeout).await?;
     let first = a.lock(&name).await?;
     require!(first.is_held());
     let token = first.fencing_token();
@@ -128,7 +129,8 @@ async fn inspect(client: &Client) -> Result<(), Stop> {
     require!(members.iter().any(|member| member.id == status.member_id));
     require!(client.http_get("/version").await.is_ok_and(|body| body.contains("etcdserver")));
     require!(client.http_get("/nothing").await.is_err());
-    let (mut snapshot, mut bytes) = (client.snapshot().await?, 0);
+    let mut snapshot = client.snapshot().await?;
+    let mut bytes = 0;
     while let Some(chunk) = snapshot.next().await? {
         bytes += chunk.len();
     }

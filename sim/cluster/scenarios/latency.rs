@@ -35,7 +35,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
 async fn measure(member: usize) -> Result<(), Stop> {
     let limit = Duration::from_millis(state().options.tick_ms / 2);
     let channel = Channel::open(member, REQUEST_TIMEOUT).await?;
-    let (key, mut watch) = (Bytes::from_static(b"probe"), channel.watch());
+    let key = Bytes::from_static(b"probe");
+    let mut watch = channel.watch();
     let create = pb::WatchCreateRequest { key: key.clone(), ..Default::default() };
     let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
     watch.send(&pb::WatchRequest { request_union }.encode_to_vec().into());
@@ -61,7 +62,8 @@ async fn measure(member: usize) -> Result<(), Stop> {
     let fast_rounds = |step: usize| {
         rounds.iter().filter(|round| Duration::from_micros(round[step]) < limit).count()
     };
-    let (fast_writes, fast_reads) = (fast_rounds(0), fast_rounds(1));
+    let fast_writes = fast_rounds(0);
+    let fast_reads = fast_rounds(1);
     require!(fast_writes >= ROUNDS / 2);
     require!(fast_reads >= ROUNDS / 2);
     Ok(())

@@ -114,8 +114,8 @@ async fn check_long_leases(first: usize, last: usize) -> Result<(), String> {
     let lasted_s = (State::now_us() - from) as f64 / 1e6;
     // Members measure time by their own clocks.
     let wrong = UNRENEWED_TTL_S as f64 * state().options.drift_ppm as f64 / 1e6 + 1.0;
-    let (least, most) =
-        (UNRENEWED_TTL_S as f64 - wrong, (UNRENEWED_TTL_S + EXPIRY_SLACK_S) as f64 + wrong);
+    let least = UNRENEWED_TTL_S as f64 - wrong;
+    let most = (UNRENEWED_TTL_S + EXPIRY_SLACK_S) as f64 + wrong;
     if !(least..=most).contains(&lasted_s) {
         return Err(format!("a lease of {UNRENEWED_TTL_S} s ended after {lasted_s} s"));
     }

@@ -50,8 +50,8 @@ impl Metrics {
 async fn fetch(member: usize) -> Result<Vec<u8>, CallError> {
     let mut connection = connect_http2(member, REQUEST_TIMEOUT).await?.ready().await?;
     let request = http::Request::get("http://norn/metrics").body(()).expect("it is valid");
-    let (mut body, mut page) =
-        (connection.send_request(request, true)?.0.await?.into_body(), Vec::new());
+    let mut body = connection.send_request(request, true)?.0.await?.into_body();
+    let mut page = Vec::new();
     while let Some(data) = body.data().await.transpose()? {
         body.flow_control().release_capacity(data.len())?;
         page.extend(data);

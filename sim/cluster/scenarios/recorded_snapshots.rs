@@ -32,7 +32,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 async fn run(member: usize) -> Result<(), Stop> {
     let state = state();
-    let (voters, away) = (state.running_voters(), find_follower(&state, member)?);
+    let voters = state.running_voters();
+    let away = find_follower(&state, member)?;
     let leader = state.leader().filter(|_| voters.len() > 2).ok_or(Stop::Inconclusive)?;
     for _ in 0..2 {
         sleep(LOG_RETENTION).await;
@@ -53,7 +54,7 @@ async fn run(member: usize) -> Result<(), Stop> {
 /// change, and then fewer succeed.
 async fn write_many(leader: usize, count: usize, bytes: usize) {
     let Ok(channel) = Channel::open(leader, REQUEST_TIMEOUT).await else { return };
-    let values =
-        Vec::from_iter((0..count).map(|nth| format!("missed {nth:bytes$} at {}", State::now_us())));
+    let values: Vec<_> =
+        (0..count).map(|nth| format!("missed {nth:bytes$} at {}", State::now_us())).collect();
     join_all(values.iter().map(|value| put_probe(&channel, value))).await;
 }

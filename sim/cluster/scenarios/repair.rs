@@ -70,7 +70,8 @@ async fn run(Context { member, mut rng, .. }: Context) -> Result<(), Stop> {
 
 /// Scrubs a member until nothing is damaged, and it has caught up.
 async fn wait_until_intact(state: &State, host: usize) -> Result<(), Stop> {
-    let (wanted, mut report) = (state.raft.borrow().model.applied, None);
+    let wanted = state.raft.borrow().model.applied;
+    let mut report = None;
     let is_intact = |report: &ScrubResponse| report.damaged.is_empty() && report.files > 0;
     let repaired = timeout(REPAIR_TIMEOUT, async {
         while state.applied(host) < wanted || !report.as_ref().is_some_and(is_intact) {

@@ -59,7 +59,8 @@ fn classify(error: CallError) -> Stop {
 }
 
 async fn run(Context { member, mut rng, id, .. }: Context) -> Result<(), Stop> {
-    let (prefix, end) = (format!("crowd/{id}/"), Bytes::from(format!("crowd/{id}0")));
+    let prefix = format!("crowd/{id}/");
+    let end = Bytes::from(format!("crowd/{id}0"));
     let all = WatchHistory { key: Some(prefix.clone().into()), end, ..WatchHistory::default() };
     let (channel, stream) = open(member, &all).await.map_err(classify)?;
     let watcher = spawn_local(receive_all_events(stream));

@@ -77,7 +77,8 @@ async fn run(Context { member, mut rng, id, .. }: Context) -> Result<(), Stop> {
 /// Writes the values, and reads them as events and as ranges. Returns whether the events are right.
 /// The channel checks the ranges.
 async fn write_and_read_back(member: usize, id: u64, step_bytes: usize) -> Result<bool, CallError> {
-    let (key, range_end) = (Bytes::from(format!("slow/{id}/")), Bytes::from(format!("slow/{id}0")));
+    let key = Bytes::from(format!("slow/{id}/"));
+    let range_end = Bytes::from(format!("slow/{id}0"));
     let channel = open_when_serving(member).await?;
     // The watch has its own connection, so that other responses do not flush its events.
     let mut stream = Channel::open(member, REQUEST_TIMEOUT).await?.watch();

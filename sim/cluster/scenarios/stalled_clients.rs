@@ -74,7 +74,8 @@ async fn stall_uploads(member: usize) -> Result<(), String> {
     open_when_serving(member).await.map_err(|error| format!("{error:?}"))?;
     let begin =
         async |bytes| begin_upload(member, bytes).await.map_err(|error| format!("{error:?}"));
-    let (mut slow, mut stalled) = (begin(SLOW_UPLOAD_BYTES).await?.0, Vec::new());
+    let mut slow = begin(SLOW_UPLOAD_BYTES).await?.0;
+    let mut stalled = Vec::new();
     for count in 0..STALLED_UPLOADS {
         // The slow upload and the first stalled one must not wait.
         if count < 2 {
@@ -121,7 +122,8 @@ async fn stay_silent(member: usize) -> Result<(), String> {
     // The member may still be starting.
     let _ = timeout(REQUEST_TIMEOUT, wire.read_u8()).await;
     // The interval before the ping, and then its timeout.
-    let (start_us, expected) = (State::now_us(), 2 * KEEPALIVE_TIME);
+    let start_us = State::now_us();
+    let expected = 2 * KEEPALIVE_TIME;
     let _ = timeout(2 * expected, wire.read_to_end(&mut Vec::new())).await;
     match Duration::from_micros(State::now_us() - start_us) {
         kept if kept.abs_diff(expected) < expected / 4 => Ok(()),

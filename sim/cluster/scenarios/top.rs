@@ -39,7 +39,8 @@ async fn measure(member: usize) -> Result<(), Stop> {
         let op =
             pb::RequestOp { request: Some(pb::request_op::Request::RequestRange(read.clone())) };
         let txn = pb::TxnRequest { success: vec![op], ..Default::default() };
-        let (mut received, mut sent) = (0, 0);
+        let mut received = 0;
+        let mut sent = 0;
         for (method, body) in
             [(Method::Range, read.encode_to_vec()), (Method::Txn, txn.encode_to_vec())]
         {

@@ -52,7 +52,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 async fn run(Context { member, mut rng, is_alone, .. }: Context) -> Result<(), Stop> {
     // The gateway rejects certificates that name a user.
     let has_gateway = !state().options.setting.has_tls;
-    let requests = Vec::from_iter((0..REQUESTS).map(|_| requests::draw(&mut rng, has_gateway)));
+    let requests: Vec<_> = (0..REQUESTS).map(|_| requests::draw(&mut rng, has_gateway)).collect();
     let connection = connect_http2(member, REQUEST_TIMEOUT).await.or(Err(Stop::Inconclusive))?;
     let unmet =
         |problem| Stop::Unmet(Failure::new(ACCOUNTING, format!("n{}: {problem}", member + 1)));
@@ -81,7 +81,8 @@ async fn send(connection: &SendRequest<Bytes>, request: &Request) -> Result<Resp
         let (response, mut upload) = connection.send_request(request.head(), false)?;
         upload.send_data(Bytes::from_static(request.body), !request.stays_open)?;
         let (head, mut download) = response.await?.into_parts();
-        let (mut headers, mut body) = (head.headers, Vec::new());
+        let mut headers = head.headers;
+        let mut body = Vec::new();
         while let Some(data) = download.data().await.transpose()? {
             download.flow_control().release_capacity(data.len())?;
             body.extend(data);

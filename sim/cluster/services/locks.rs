@@ -54,7 +54,8 @@ impl Session {
     }
 
     async fn acquire(&self, lease: i64) -> Check {
-        let (name, channel) = (self.name.clone(), &self.channel);
+        let name = self.name.clone();
+        let channel = &self.channel;
         let key = if self.queue.is_election {
             let request = election::CampaignRequest { name, lease, value: "elected".into() };
             let won = channel.request::<election::CampaignResponse>(Rpc::CAMPAIGN, &request);
@@ -121,10 +122,12 @@ pub(super) async fn run(mut setup: Setup) -> Check {
         Rc::new(Session { queue: Rc::clone(&queue), channel, name, lease: Cell::new(0) })
     });
     let mut tasks: [Option<JoinHandle<Check>>; SESSIONS] = Default::default();
-    let (mut observer, mut expired) = (None, Vec::new());
+    let mut observer = None;
+    let mut expired = Vec::new();
     for _ in 0..STEPS {
         let at = setup.rng.below(SESSIONS as u64) as usize;
-        let (session, draw) = (&sessions[at], setup.rng.below(10));
+        let session = &sessions[at];
+        let draw = setup.rng.below(10);
         let note = |setup: &Setup, step| {
             setup.note(format!("session {at}, lease {}: {step}", session.lease.get()));
         };
@@ -152,7 +155,8 @@ pub(super) async fn run(mut setup: Setup) -> Check {
                 }
                 for (session, task) in sessions.iter().zip(&mut tasks) {
                     if task.is_none() && setup.rng.chance_permille(700) {
-                        let (rounds, rng) = (setup.rng.below(5), setup.rng.fork(1));
+                        let rounds = setup.rng.below(5);
+                        let rng = setup.rng.fork(1);
                         *task = Some(spawn_local(Rc::clone(session).contend(rounds, rng)));
                     }
                 }
@@ -183,16 +187,18 @@ async fn check_queue(
     sessions: &[Rc<Session>],
     observer: Option<&mut (Responses, Option<(i64, Bytes)>)>,
 ) -> Check {
-    let (key, range_end) = (setup.stored_key("q/"), setup.stored_key("q0"));
+    let key = setup.stored_key("q/");
+    let range_end = setup.stored_key("q0");
     let request = pb::RangeRequest { key, range_end, ..Default::default() };
     let mut keys = call::<pb::RangeResponse>(&setup.member, Method::Range, &request).await?.kvs;
     keys.sort_by_key(|kv| kv.lease);
     let mut leases: Vec<i64> = sessions.iter().map(|session| session.lease.get()).collect();
     leases.retain(|lease| *lease != 0);
     leases.sort_unstable();
-    require_eq!(Vec::from_iter(keys.iter().map(|kv| kv.lease)), leases);
+    require_eq!(keys.iter().map(|kv| kv.lease).collect::<Vec<_>>(), leases);
 
-    let (first, session) = (keys.iter().min_by_key(|kv| kv.create_revision), &sessions[0]);
+    let first = keys.iter().min_by_key(|kv| kv.create_revision);
+    let session = &sessions[0];
     let holder = session.queue.holder.borrow().as_ref().map(|(lease, _)| *lease);
     require_eq!(holder, first.map(|kv| kv.lease));
     let first = first.map(|kv| (kv.mod_revision, kv.value.clone()));

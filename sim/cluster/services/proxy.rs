@@ -144,7 +144,7 @@ impl Episode {
         request: impl Message + std::fmt::Debug,
         take_header: impl Fn(&mut R) -> Option<pb::ResponseHeader>,
     ) -> Check {
-        self.setup.note(Vec::from_iter(format!("{request:?}").split_whitespace()).join(" "));
+        self.setup.note(format!("{request:?}").split_whitespace().collect::<Vec<_>>().join(" "));
         let essence =
             |mut response: R| (take_header(&mut response).map(|it| it.revision), response);
         let expected = call(&self.twin, method, &request).await.map(essence);
@@ -166,7 +166,8 @@ impl Episode {
 
     fn draw_request(&mut self, depth: u64) -> Request {
         let (key, range_end) = self.draw_range();
-        let (revision, rng) = (self.draw_revision(), &mut self.setup.rng);
+        let revision = self.draw_revision();
+        let rng = &mut self.setup.rng;
         let prev_kv = rng.chance_permille(500);
         match rng.below(if depth < 2 { 10 } else { 8 }) {
             0..=3 => Request::RequestRange(pb::RangeRequest {
@@ -178,7 +179,8 @@ impl Episode {
                 ..Default::default()
             }),
             4..=6 => {
-                let (key, len) = (Bytes::from(*rng.pick(&KEYS)), *rng.pick(&[1, 1, 1, 20_000]));
+                let key = Bytes::from(*rng.pick(&KEYS));
+                let len = *rng.pick(&[1, 1, 1, 20_000]);
                 let value = format!("{:len$}", rng.below(1_000)).into();
                 let request = put(&key, &value, *rng.pick(&[0, LEASE]));
                 Request::RequestPut(pb::PutRequest { prev_kv, ..request })
@@ -202,7 +204,8 @@ impl Episode {
     }
 
     async fn create_watcher(&mut self, at: usize) -> Check {
-        let ((key, range_end), past) = (self.draw_range(), self.draw_revision());
+        let (key, range_end) = self.draw_range();
+        let past = self.draw_revision();
         let rng = &mut self.setup.rng;
         let create = pb::WatchCreateRequest {
             key,
@@ -228,7 +231,8 @@ impl Episode {
         let (key, range_end) = self.draw_range();
         let serializable = !self.is_bypassed;
         let read = pb::RangeRequest { key, range_end, serializable, ..Default::default() };
-        let (Setup { rng, proxy, .. }, twin) = (&mut self.setup, &self.twin);
+        let Setup { rng, proxy, .. } = &mut self.setup;
+        let twin = &self.twin;
         let write = put(&(*rng.pick(&KEYS)).into(), &rng.below(1_000).to_string().into(), 0);
         let [first, second, third] = [(); 3].map(|()| Duration::from_micros(rng.below(4_000)));
         let rejected = pb::PutRequest { lease: LEASE + 1, ..write.clone() };
@@ -250,13 +254,13 @@ impl Episode {
         self.settle().await?;
         let members = self.setup.members.clone();
         let links = |from: usize, to: &[usize]| {
-            Vec::from_iter(to.iter().flat_map(|to| [(from, *to), (*to, from)]))
+            to.iter().flat_map(|to| [(from, *to), (*to, from)]).collect::<Vec<_>>()
         };
         let chosen = self.setup.rng.below(members.end as u64) as usize;
         let status: pb::StatusResponse = call(&connect(chosen).await, Method::Status, &()).await?;
         let lags =
             chosen != MEMBER && status.header.is_some_and(|it| it.member_id != status.leader);
-        let others = Vec::from_iter(members.filter(|it| !lags || *it != chosen));
+        let others: Vec<_> = members.filter(|it| !lags || *it != chosen).collect();
         if lags {
             self.setup.note(format!("member {chosen} lags, and becomes the proxy's only one"));
             world::reject(links(chosen, &[&others[..], &[PROXY]].concat()));
@@ -277,11 +281,13 @@ impl Episode {
 
     async fn write_directly(&mut self) -> Check {
         for _ in 0..self.setup.rng.below(3) {
-            let (key, value) = (*self.setup.rng.pick(&KEYS), Bytes::from("direct"));
+            let key = *self.setup.rng.pick(&KEYS);
+            let value = Bytes::from("direct");
             let stored = put(&self.setup.stored_key(key), &value, 0);
             call::<()>(&self.setup.member, Method::Put, &stored).await?;
             call::<()>(&self.twin, Method::Put, &put(&key.into(), &value, 0)).await?;
-            (self.revision, self.is_bypassed) = (self.revision + 1, true);
+            self.revision = self.revision + 1;
+            self.is_bypassed = true;
         }
         Ok(())
     }

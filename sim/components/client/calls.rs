@@ -166,7 +166,8 @@ impl Caller {
             let result = members.expect_result(&task, Duration::ZERO)?;
             return check_error(result, Effect::Rejected, &unknown(8, ""));
         }
-        let (mut reaction, mut delay) = (draw_reaction(&mut members.rng), Duration::ZERO);
+        let mut reaction = draw_reaction(&mut members.rng);
+        let mut delay = Duration::ZERO;
         let repeat_permille = *members.rng.pick(&[0, 0, 0, 0, 0, 800, 990]);
         loop {
             if failed.is_none() {
@@ -361,7 +362,8 @@ impl Caller {
         retries: &mut Retries,
         failed: &Failed,
     ) -> Option<Duration> {
-        let (status, now) = (failed.status, members.now() + failed.delay);
+        let status = failed.status;
+        let now = members.now() + failed.delay;
         let is_learner = status.known_as == Some(EtcdError::NotSupportedForLearner);
         if failed.is_transport || status.code == UNAVAILABLE || is_learner {
             self.abandon(members);
@@ -421,7 +423,8 @@ fn vanish(
     op: &Operation,
     retries: &Retries,
 ) -> Check<Failed> {
-    let (start, link) = (members.now(), &mut members.links[call.link]);
+    let start = members.now();
+    let link = &mut members.links[call.link];
     link.is_silent = true;
     let is_recent = link.pings[1..].last().is_some_and(|at| start - *at < LONG_TIME);
     let latest = Duration::from_secs(if is_recent { 6 } else { 2 });

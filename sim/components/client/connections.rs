@@ -28,7 +28,8 @@ fn draw_timeout(members: &mut Members<'_>) -> (Duration, Duration) {
 
 /// Concurrent calls share one connection and one token, as soon as any member accepts it.
 pub(super) fn dial(members: &mut Members<'_>) -> Check {
-    let (count, (configured, dial_timeout)) = (members.order.len(), draw_timeout(members));
+    let count = members.order.len();
+    let (configured, dial_timeout) = draw_timeout(members);
     let draw = |_| *members.rng.pick(&[Port::Accepts, Port::Refuses, Port::DropsPackets]);
     let ports: Vec<Port> = (0..count).map(draw).collect();
     members.steps.push(format!("{ports:?}, dial timeout {configured:?}"));

@@ -61,7 +61,8 @@ impl Runtime for SharedWorld {
     }
 
     fn sleep(&self, length: Duration) -> BoxFuture<()> {
-        let (world, deadline) = (self.clone(), self.now().saturating_add(length));
+        let world = self.clone();
+        let deadline = self.now().saturating_add(length);
         Box::pin(poll_fn(move |cx| {
             let mut world = world.lock();
             if world.now >= deadline {
@@ -186,7 +187,8 @@ pub(super) struct Executor {
 
 impl Executor {
     pub fn spawn<T: 'static>(&mut self, future: impl IntoFuture<Output = T> + 'static) -> Task<T> {
-        let (output, mut future) = (Rc::new(RefCell::new(None)), Box::pin(future.into_future()));
+        let output = Rc::new(RefCell::new(None));
+        let mut future = Box::pin(future.into_future());
         let slot = Rc::downgrade(&output);
         let woken = self.add(Box::pin(poll_fn(move |cx| match slot.upgrade() {
             Some(slot) => future.as_mut().poll(cx).map(|value| drop(slot.replace(Some(value)))),

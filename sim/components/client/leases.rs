@@ -59,13 +59,15 @@ pub(super) fn run(members: &mut Members<'_>) -> Check {
     let client = members.client(|options| options)?;
     let ttl = Duration::from_secs(*members.rng.pick(&[1, 6, 12]));
     let (handle, lost, confirmed) = if members.rng.chance_permille(500) {
-        let (sent, latency) = (members.now(), ttl / 7 * members.rng.below(3) as u32);
+        let sent = members.now();
+        let latency = ttl / 7 * members.rng.below(3) as u32;
         let session = start_session(members, &client, (ttl, latency))?;
         let clone = session.clone();
         let lost = members.executor.spawn(async move { clone.lost().await });
         (Handle::Session(session), lost, Some((sent, latency, ttl)))
     } else {
-        let (kept, clone) = (client.keep_alive(LEASE), client.clone());
+        let kept = client.keep_alive(LEASE);
+        let clone = client.clone();
         // Another handle of the same lease, which ends first.
         drop(clone.keep_alive(LEASE));
         let clone = kept.clone();
@@ -137,7 +139,8 @@ impl Holder {
     /// Lets all but an instant of `length` pass, and checks the handle around the lease's expiry.
     /// Returns the rest.
     fn wait(&mut self, members: &mut Members<'_>, length: Duration) -> Check<Duration> {
-        let (start, end) = (members.now(), members.now() + length);
+        let start = members.now();
+        let end = members.now() + length;
         let expiry = self.valid_until().into_iter().flat_map(|until| [until - NANOSECOND, until]);
         for moment in expiry.filter(|moment| (start..end).contains(moment)) {
             members.expect_silence(moment - members.now())?;
@@ -197,7 +200,8 @@ impl Holder {
         members: &mut Members<'_>,
     ) -> Check<Option<Task<Result<Duration, Error>>>> {
         let Handle::KeepAlive(kept) = &self.handle else { return Ok(None) };
-        let (mut kept, has_earlier) = (kept.clone(), self.confirmed.is_some());
+        let mut kept = kept.clone();
+        let has_earlier = self.confirmed.is_some();
         let task = members.executor.spawn(async move {
             if has_earlier {
                 kept.renewed().await?;
@@ -211,8 +215,8 @@ impl Holder {
 
     fn reject_renewal(mut self, members: &mut Members<'_>, delay: Duration) -> Check {
         let (mut call, _) = self.expect_renewals(members, delay)?;
-        let (renewed, is_expired) =
-            (self.await_renewal(members)?, members.rng.chance_permille(500));
+        let renewed = self.await_renewal(members)?;
+        let is_expired = members.rng.chance_permille(500);
         match is_expired {
             true => members.respond(&mut call, &pb::LeaseKeepAliveResponse::default()),
             false => members.finish(&call, DENIED.code, DENIED.text),

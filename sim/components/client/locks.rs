@@ -43,7 +43,7 @@ impl Queue {
         self.revision += 3;
         pb::RangeResponse {
             header: header(self.revision),
-            kvs: Vec::from_iter(kv),
+            kvs: kv.into_iter().collect::<Vec<_>>(),
             ..Default::default()
         }
     }
@@ -118,8 +118,9 @@ impl Queue {
         let earlier = members.rng.chance_permille(400).then_some(self.revision);
         let found = self.found(earlier.map(|revision| key_value(key, revision)));
         let response = Some(pb::response_op::Response::ResponseRange(found));
-        let responses = Vec::from_iter(earlier.map(|_| pb::ResponseOp { response }));
-        let (header, succeeded) = (header(self.revision), earlier.is_none());
+        let responses: Vec<_> = earlier.map(|_| pb::ResponseOp { response }).into_iter().collect();
+        let header = header(self.revision);
+        let succeeded = earlier.is_none();
         members.respond(call, &pb::TxnResponse { header, succeeded, responses });
         earlier.unwrap_or(self.revision)
     }
@@ -189,7 +190,8 @@ fn expect_delete(
 
 /// A dropped waiter deletes its key until it has existed, or `deletes_max` times.
 fn expect_cleanup(members: &mut Members<'_>, key: &str, deletes_max: u64) -> Check {
-    let (mut delay, mut deletes) = (Duration::ZERO, 0);
+    let mut delay = Duration::ZERO;
+    let mut deletes = 0;
     let existing_permille = *members.rng.pick(&[0, 300]);
     while deletes < deletes_max {
         let has_failed = members.rng.chance_permille(250);
@@ -205,7 +207,9 @@ fn expect_cleanup(members: &mut Members<'_>, key: &str, deletes_max: u64) -> Che
 /// An observer reports each new leader or value once, and otherwise waits for a change.
 pub(super) fn observe(members: &mut Members<'_>) -> Check {
     let mut leaders = members.client(|options| options)?.observe("name");
-    let (mut queue, mut reported, mut watch) = (Queue { revision: 100 }, None, None);
+    let mut queue = Queue { revision: 100 };
+    let mut reported = None;
+    let mut watch = None;
     for _ in 0..4 {
         let task = members.executor.spawn(async move { (leaders.next().await, leaders) });
         let leader = loop {

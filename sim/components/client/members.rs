@@ -70,11 +70,13 @@ pub(super) fn header(revision: i64) -> Option<pb::ResponseHeader> {
 
 impl<'a> Members<'a> {
     pub fn new(mut rng: Rng, steps: &'a mut Vec<String>) -> Members<'a> {
-        let (executor, count) = (Executor::default(), rng.between(1, 3) as usize);
+        let executor = Executor::default();
+        let count = rng.between(1, 3) as usize;
         executor.world.lock().ports = vec![Port::Accepts; count];
         executor.world.lock().random = rng.below(100);
         // etcd's policy. The members send no pings.
-        let (ping_min, never) = (Duration::from_secs(5), Duration::MAX);
+        let ping_min = Duration::from_secs(5);
+        let never = Duration::MAX;
         let limits = Limits {
             streams_max: u32::MAX,
             stream_window: 1 << 20,
@@ -82,14 +84,17 @@ impl<'a> Members<'a> {
             header_bytes_max: 1 << 20,
             keepalive: KeepaliveConfig { ping_min, interval: never, timeout: never },
         };
-        let (order, links, arrived) = ((0..count).collect(), Vec::new(), VecDeque::new());
+        let order = (0..count).collect();
+        let links = Vec::new();
+        let arrived = VecDeque::new();
         Members { rng, steps, executor, links, limits, order, arrived, issued_tokens: 0 }
     }
 
     /// Creates the client, with its endpoints in any spelling.
     pub fn client(&mut self, configure: impl FnOnce(Options) -> Options) -> Check<Client> {
         let spell = |member| {
-            let (scheme, end) = (self.rng.pick(&["", "http://"]), self.rng.pick(&["", "/", " "]));
+            let scheme = self.rng.pick(&["", "http://"]);
+            let end = self.rng.pick(&["", "/", " "]);
             format!("{scheme}{}{end}", authority(member))
         };
         let endpoints: Vec<String> = (0..self.order.len()).map(spell).collect();
@@ -125,13 +130,16 @@ impl<'a> Members<'a> {
     /// Moves the bytes of all connections. Returns whether there were any.
     fn transfer(&mut self) -> Check<bool> {
         let mut world = self.executor.world.lock();
-        let (now, mut has_moved) = (world.now, false);
+        let now = world.now;
+        let mut has_moved = false;
         for (at, pipe) in world.pipes.iter_mut().enumerate() {
             if at == self.links.len() {
-                let (server, frames) = (Connection::new(self.limits, now), FrameDecoder::default());
+                let server = Connection::new(self.limits, now);
+                let frames = FrameDecoder::default();
                 self.links.push(Link { server, is_silent: false, pings: Vec::new(), frames });
             }
-            let (link, input) = (&mut self.links[at], std::mem::take(&mut pipe.to_member));
+            let link = &mut self.links[at];
+            let input = std::mem::take(&mut pipe.to_member);
             let mut rest = &input[..];
             while let Ok(Some((head, _))) = link.frames.next(&mut rest) {
                 if head.kind == frame::PING && !head.has_flag(frame::ACK) {
@@ -255,7 +263,8 @@ impl<'a> Members<'a> {
 
     pub fn finish(&mut self, call: &Call, code: u8, text: &str) {
         self.steps.push(format!("status {code} {text:?}"));
-        let (code, text) = (code.to_string(), percent_encoded(text));
+        let code = code.to_string();
+        let text = percent_encoded(text);
         let status = [(&b"grpc-status"[..], code.as_bytes()), (b"grpc-message", text.as_bytes())];
         let server = &mut self.links[call.link].server;
         match call.has_headers {
@@ -301,7 +310,8 @@ impl<'a> Members<'a> {
 
     /// Demands a ping on this connection within a window from now.
     pub fn expect_ping(&mut self, link: usize, earliest: Duration, latest: Duration) -> Check {
-        let (start, count) = (self.now(), self.links[link].pings.len());
+        let start = self.now();
+        let count = self.links[link].pings.len();
         self.run_until(start + latest, |members| members.links[link].pings.len() > count)?;
         require_eq!(self.links[link].pings.len(), count + 1);
         require!(self.now() >= start + earliest);

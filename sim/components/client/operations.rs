@@ -92,14 +92,16 @@ fn draw_range(rng: &mut Rng, client: &Client) -> Operation {
     ];
     let (keys, key, end) = rng.pick(&ranges).clone();
     let serializable = rng.chance_permille(400);
-    let (key, range_end) = (key.into(), end.into());
+    let key = key.into();
+    let range_end = end.into();
     let request = pb::RangeRequest { key, range_end, serializable, ..Default::default() };
     let range = if serializable { client.range(keys).serializable() } else { client.range(keys) };
     Operation { needs_leader: !serializable, ..operation("KV/Range", Read, request, range) }
 }
 
 fn draw_relayed(rng: &mut Rng, client: Client) -> Operation {
-    let (needs_leader, forwards_token) = (rng.chance_permille(500), rng.chance_permille(500));
+    let needs_leader = rng.chance_permille(500);
+    let forwards_token = rng.chance_permille(500);
     let mut headers = http::HeaderMap::new();
     if needs_leader {
         headers.insert("hasleader", HeaderValue::from_static("true"));
@@ -107,7 +109,8 @@ fn draw_relayed(rng: &mut Rng, client: Client) -> Operation {
     if forwards_token {
         headers.insert("token", HeaderValue::from_static(FORWARDED_TOKEN));
     }
-    let (path, repeat) = ("/etcdserverpb.KV/Txn", *rng.pick(&[Read, Harmless, Never]));
+    let path = "/etcdserverpb.KV/Txn";
+    let repeat = *rng.pick(&[Read, Harmless, Never]);
     let relayed = RelayedCall { path: PathAndQuery::from_static(path), headers, repeat };
     let request = "opaque".to_owned();
     let message = request.encode_to_vec();
@@ -121,7 +124,8 @@ fn draw_relayed(rng: &mut Rng, client: Client) -> Operation {
 }
 
 fn draw_administration(rng: &mut Rng, c: Client) -> Operation {
-    let (id, peer_ur_ls) = (7, vec!["url".to_owned()]);
+    let id = 7;
+    let peer_ur_ls = vec!["url".to_owned()];
     match rng.below(10) {
         0 => {
             let call = async move { c.grant(Duration::from_millis(2_001)).await };
@@ -154,8 +158,8 @@ fn draw_administration(rng: &mut Rng, c: Client) -> Operation {
             operation("Cluster/MemberRemove", Never, pb::MemberRemoveRequest { id }, call)
         }
         6 => {
-            let (request, call) =
-                (pb::MoveLeaderRequest { target_id: id }, async move { c.move_leader(id).await });
+            let request = pb::MoveLeaderRequest { target_id: id };
+            let call = async move { c.move_leader(id).await };
             operation("Maintenance/MoveLeader", Harmless, request, call)
         }
         7 => operation("Auth/AuthEnable", Never, (), async move { c.enable_auth().await }),

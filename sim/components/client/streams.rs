@@ -18,8 +18,8 @@ use crate::components::Check;
 const STREAM_PAGE_KEYS: i64 = 1_000;
 
 pub(super) fn paginate(members: &mut Members<'_>) -> Check {
-    let (size, fixed) =
-        (*members.rng.pick(&[0, 1, 3, STREAM_PAGE_KEYS]), *members.rng.pick(&[0, 4]));
+    let size = *members.rng.pick(&[0, 1, 3, STREAM_PAGE_KEYS]);
+    let fixed = *members.rng.pick(&[0, 4]);
     let client = members.client(|options| options)?;
     let range = client.range(prefix("k")).descending(SortBy::Value).at_revision(fixed);
     let task =
@@ -40,10 +40,14 @@ pub(super) fn paginate(members: &mut Members<'_>) -> Check {
             }
             keys
         });
-    let (mut start, mut revision, mut expected) = (Bytes::from("k"), fixed, Vec::new());
+    let mut start = Bytes::from("k");
+    let mut revision = fixed;
+    let mut expected = Vec::new();
     for page in 0.. {
         let mut call = members.expect_call("KV/Range", Duration::ZERO)?;
-        let (key, range_end, limit) = (start.clone(), "l".into(), size.max(1));
+        let key = start.clone();
+        let range_end = "l".into();
+        let limit = size.max(1);
         let request = pb::RangeRequest { key, range_end, limit, revision, ..Default::default() };
         require_eq!(members.read::<pb::RangeRequest>(&mut call)?, request);
         if members.rng.chance_permille(100) {
@@ -53,11 +57,12 @@ pub(super) fn paginate(members: &mut Members<'_>) -> Check {
         }
         let more = members.rng.chance_permille(700);
         let count = members.rng.between(more.into(), limit.min(3) as u64);
-        let keys = Vec::from_iter((0..count).map(|nth| Bytes::from(format!("k{page:03}{nth}"))));
+        let keys: Vec<_> = (0..count).map(|nth| Bytes::from(format!("k{page:03}{nth}"))).collect();
         expected.extend(keys.iter().cloned().map(Some));
         let kvs =
             keys.iter().map(|key| mvccpb::KeyValue { key: key.clone(), ..Default::default() });
-        let (header, kvs) = (header(10 + page), kvs.collect());
+        let header = header(10 + page);
+        let kvs = kvs.collect();
         members.respond(&mut call, &pb::RangeResponse { header, kvs, more, count: 0 });
         let Some(last) = keys.last().filter(|_| more) else { break };
         start = [&last[..], b"\0"].concat().into();
@@ -71,7 +76,8 @@ pub(super) fn download_snapshot(members: &mut Members<'_>) -> Check {
     let timeout = Duration::from_secs(2);
     let client = members.client(|options| options.timeout(Some(timeout)))?;
     let task = members.executor.spawn(async move {
-        let (mut snapshot, mut bytes) = (client.snapshot().await?, Vec::new());
+        let mut snapshot = client.snapshot().await?;
+        let mut bytes = Vec::new();
         while let Some(chunk) = snapshot.next().await? {
             bytes.extend(chunk);
         }
@@ -90,7 +96,8 @@ pub(super) fn download_snapshot(members: &mut Members<'_>) -> Check {
     members.expect_silence(2 * timeout)?;
     let chunks = members.rng.between(2, 3);
     for nth in 0..chunks {
-        let (blob, version) = (vec![nth as u8].into(), if nth == 0 { "3.7" } else { "" }.into());
+        let blob = vec![nth as u8].into();
+        let version = if nth == 0 { "3.7" } else { "" }.into();
         let chunk = pb::SnapshotResponse { header: None, remaining_bytes: 2 - nth, blob, version };
         members.send(&mut call, &chunk);
     }
@@ -103,7 +110,8 @@ pub(super) fn download_snapshot(members: &mut Members<'_>) -> Check {
 
 /// A proxy's stream avoids excluded members, and passes messages on unchanged.
 pub(super) fn relay(members: &mut Members<'_>) -> Check {
-    let (client, filter) = (members.client(|options| options)?, EndpointFilter::default());
+    let client = members.client(|options| options)?;
+    let filter = EndpointFilter::default();
     let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
     let relayed = RelayedCall { path, headers: http::HeaderMap::new(), repeat: Idempotency::Read };
     let mut stream = client.with_relay_filter(filter.clone()).relay_stream(relayed);

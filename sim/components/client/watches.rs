@@ -123,7 +123,8 @@ async fn consume(
 pub(super) fn run(members: &mut Members<'_>) -> Check {
     use Consumer::{Raw, RawWithLeader, RawWithProgress, Typed};
     let consumer = *members.rng.pick(&[Typed, Raw, RawWithProgress, RawWithLeader]);
-    let (has_password, start) = (members.rng.chance_permille(500), *members.rng.pick(&[0, 5]));
+    let has_password = members.rng.chance_permille(500);
+    let start = *members.rng.pick(&[0, 5]);
     members.steps.push(format!("{consumer:?} watch from {start}, password: {has_password}"));
     let client = members.client(|o| if has_password { o.user(USER, PASSWORD) } else { o })?;
     let mut watcher = Watcher {
@@ -184,7 +185,8 @@ impl Watcher {
             let end = next + members.rng.below(3) as i64;
             let mut batch: Vec<_> = (next..end).flat_map(events).collect();
             let lead = if batch.is_empty() { 0 } else { members.rng.below(9) as i64 };
-            let (revision, all) = (end - 1 + lead, revisions(&batch));
+            let revision = end - 1 + lead;
+            let all = revisions(&batch);
             members.steps.push(format!("events {all:?} at revision {revision}"));
             while batch.len() > 1 && members.rng.chance_permille(400) {
                 let events = batch.drain(..1).collect();
@@ -194,7 +196,10 @@ impl Watcher {
             let response = pb::WatchResponse { events: batch, ..Default::default() };
             members.send(call, &pb::WatchResponse { header: header(revision), ..response });
             members.settle()?;
-            require_eq!(self.received.take(), Vec::from_iter(self.expect_delivery(revision, all)));
+            require_eq!(
+                self.received.take(),
+                self.expect_delivery(revision, all).into_iter().collect::<Vec<_>>()
+            );
             next = end;
         }
         Ok(next)

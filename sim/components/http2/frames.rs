@@ -130,7 +130,8 @@ impl Episode<'_> {
             1 => self.send(GOAWAY, 0, 0, &[0; 8]),
             _ => {
                 let len = draw_size(&mut self.rng, PAYLOAD_MAX);
-                let (kind, payload) = (self.rng.between(10, 255), draw_bytes(&mut self.rng, len));
+                let kind = self.rng.between(10, 255);
+                let payload = draw_bytes(&mut self.rng, len);
                 self.send(kind as u8, 0xff, any_stream, &payload)
             }
         }

@@ -108,11 +108,13 @@ impl Episode<'_> {
                     &borrowed(&trailers),
                 );
                 stream.unsent_headers = Some((with_status(200, &fields), false));
-                (stream.has_response, stream.ending) = (true, Some(Ending::Trailers(trailers)));
+                stream.has_response = true;
+                stream.ending = Some(Ending::Trailers(trailers));
                 "sends a unary response"
             }
             (false, drawn) => {
-                let (status, ends) = (*self.rng.pick(&[200, 200, 404, 503]), drawn < 16);
+                let status = *self.rng.pick(&[200, 200, 404, 503]);
+                let ends = drawn < 16;
                 self.server.send_headers(id, status, &borrowed(&fields), ends);
                 stream.unsent_headers = Some((with_status(status, &fields), ends));
                 stream.has_response = true;

@@ -22,7 +22,9 @@ static STATIC_TABLE: LazyLock<Fields> = LazyLock::new(|| {
 /// The code of each byte, and its length in bits. The code is canonical, so each code word is the
 /// successor of the previous one. A word is complete if the digit 0 can follow it.
 static HUFFMAN_CODES: LazyLock<[(u32, u32); 256]> = LazyLock::new(|| {
-    let (mut decoder, mut codes, mut code) = (HuffmanDecoder::new(), [(0, 0); 256], 0);
+    let mut decoder = HuffmanDecoder::new();
+    let mut codes = [(0, 0); 256];
+    let mut code = 0;
     for bits in 5..=30 {
         while let Ok([byte, b'0']) = decoder.decode(&pack([(code, bits), (0, 5)])).as_deref() {
             codes[usize::from(*byte)] = (code, bits);
@@ -35,9 +37,12 @@ static HUFFMAN_CODES: LazyLock<[(u32, u32); 256]> = LazyLock::new(|| {
 
 /// Concatenates code words, and pads the last byte with ones.
 fn pack(words: impl IntoIterator<Item = (u32, u32)>) -> Vec<u8> {
-    let (mut bytes, mut pending, mut count) = (Vec::new(), 0_u64, 0);
+    let mut bytes = Vec::new();
+    let mut pending = 0_u64;
+    let mut count = 0;
     for (code, bits) in words {
-        (pending, count) = (pending << bits | u64::from(code), count + bits);
+        pending = pending << bits | u64::from(code);
+        count = count + bits;
         while count >= 8 {
             count -= 8;
             bytes.push((pending >> count) as u8);

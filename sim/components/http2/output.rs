@@ -82,7 +82,8 @@ impl Episode<'_> {
         while output.io_slices(&mut slices) == slices.len() {
             slices.resize(4 * slices.len(), IoSlice::new(&[]));
         }
-        let (mut old, mut new) = (&self.unwritten[..], Vec::new());
+        let mut old = &self.unwritten[..];
+        let mut new = Vec::new();
         for slice in &slices {
             let (front, back) = slice.split_at(slice.len().min(old.len()));
             require!(old.starts_with(front));
@@ -126,7 +127,8 @@ impl Episode<'_> {
                 .find(|each| word(&each[..2]) == u32::from(id))
                 .map(|each| word(&each[2..]))
         };
-        let (streams, mut window) = (self.limits.streams_max, self.limits.stream_window.into());
+        let streams = self.limits.streams_max;
+        let mut window = self.limits.stream_window.into();
         if self.backpressure != Backpressure::Off {
             window = THROTTLED_WINDOW.min(window);
         }
@@ -174,7 +176,8 @@ impl Episode<'_> {
     }
 
     fn check_headers(&mut self, first: &Frame<'_>, rest: &mut &[u8]) -> Check {
-        let (mut block, mut flags) = (first.payload.to_vec(), first.flags & !END_STREAM);
+        let mut block = first.payload.to_vec();
+        let mut flags = first.flags & !END_STREAM;
         while flags != END_HEADERS {
             let next = split_frame(rest)?;
             require_eq!((flags, next.kind, next.stream), (0, CONTINUATION, first.stream));
@@ -257,7 +260,8 @@ impl Episode<'_> {
     }
 
     fn check_accounting(&self) -> Check {
-        let (usage, streams) = (self.server.memory_usage(), self.streams.values());
+        let usage = self.server.memory_usage();
+        let streams = self.streams.values();
         require_eq!(self.server.data_bytes(), self.data_bytes);
         require_eq!(usage.unread, streams.clone().map(|stream| stream.unread.len()).sum::<usize>());
         let headers = hpack::size(streams.clone().flat_map(|stream| &stream.fields));

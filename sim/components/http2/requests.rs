@@ -71,7 +71,8 @@ impl Episode<'_> {
 
     pub(super) fn open_stream(&mut self) -> Check {
         let id = (self.last_stream + 1 + 2 * self.rng.below(2) as u32) | 1;
-        let (mut fields, ends) = (self.draw_fields(), self.rng.chance_permille(250));
+        let mut fields = self.draw_fields();
+        let ends = self.rng.chance_permille(250);
         let announced = self.rng.chance_permille(200).then(|| draw_size(&mut self.rng, 300));
         for _ in 0..self.rng.between(1, 2) {
             fields.extend(announced.map(|bytes| field("content-length", bytes.to_string())));
@@ -150,13 +151,15 @@ impl Episode<'_> {
         if self.backpressure == Backpressure::Refuse {
             bytes_max = bytes_max.min(REFUSED_BLOCK_BYTES_MAX);
         }
-        let (mut kind, mut sent) = (HEADERS, 0);
+        let mut kind = HEADERS;
+        let mut sent = 0;
         let (flags, payload) = loop {
             // Leaves space for padding and priority.
             let most = (block.len() - sent).min(PAYLOAD_MAX - 261);
             let is_split = self.rng.chance_permille(250);
             let len = if is_split { draw_size(&mut self.rng, most) } else { most };
-            let (mut flags, mut payload) = (0, block[sent..sent + len].to_vec());
+            let mut flags = 0;
+            let mut payload = block[sent..sent + len].to_vec();
             sent += len;
             if kind == HEADERS {
                 if let Some(other) = dependency {
@@ -196,7 +199,8 @@ impl Episode<'_> {
         let Some(id) = self.pick_stream(|stream| !stream.is_request_complete) else {
             return Ok(());
         };
-        let (mut window, mut ends) = (self.recv_window, self.rng.chance_permille(100));
+        let mut window = self.recv_window;
+        let mut ends = self.rng.chance_permille(100);
         let mut announced = None;
         if let Some(stream) = self.streams.get(&id) {
             let throttle = i64::from(self.limits.stream_window) - self.acknowledged_window;

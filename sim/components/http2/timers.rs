@@ -49,7 +49,8 @@ impl Timers {
     }
 
     pub fn on_receive(&mut self, now: Duration) {
-        (self.last_received, self.ping_deadline) = (now, None);
+        self.last_received = now;
+        self.ping_deadline = None;
     }
 }
 
@@ -58,7 +59,8 @@ impl Episode<'_> {
         if self.rng.chance_permille(300) {
             return self.acknowledge_ping();
         }
-        let (timers, policy) = (&mut self.timers, self.limits.keepalive.ping_min);
+        let timers = &mut self.timers;
+        let policy = self.limits.keepalive.ping_min;
         let interval = if self.streams.is_empty() { IDLE_PING_INTERVAL_MIN } else { policy };
         let allowed_at = timers.last_client_ping.map_or(self.now, |last| last + interval);
         let early = allowed_at.saturating_sub(NANOSECOND);
@@ -101,10 +103,12 @@ impl Episode<'_> {
     }
 
     pub(super) fn pass_time(&mut self) -> Check {
-        let (due, soon) = (self.next_deadline(), self.now + Duration::from_secs(1));
+        let due = self.next_deadline();
+        let soon = self.now + Duration::from_secs(1);
         self.now = self.now.max(*self.rng.pick(&[soon, due - NANOSECOND, due]));
         self.steps.push(format!("time: {:?}, with a deadline at {due:?}", self.now));
-        let (timers, config) = (&mut self.timers, self.limits.keepalive);
+        let timers = &mut self.timers;
+        let config = self.limits.keepalive;
         match timers.ping_deadline {
             Some(deadline) => self.has_timed_out = self.now >= deadline,
             None if self.now >= timers.last_received + config.interval => {
@@ -130,7 +134,8 @@ impl Episode<'_> {
             let announcement = Control::GoAway { last: WINDOW_MAX as u32, code: 0 };
             self.expected.extend([announcement, Control::Ping]);
             self.observe()?;
-            let (until, ping) = (self.now + GOAWAY_ACK_TIMEOUT, self.timers.server_ping.clone());
+            let until = self.now + GOAWAY_ACK_TIMEOUT;
+            let ping = self.timers.server_ping.clone();
             self.shutdown = Shutdown::Announced { until, ping };
         }
         Ok(())

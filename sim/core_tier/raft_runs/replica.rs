@@ -54,7 +54,8 @@ impl Replica {
             ConfState { voters: (1..=voters).map(NodeId).collect(), ..Default::default() };
         let data = Bytes::from_static(&[0; 8]);
         let snapshot = Snapshot { data, index: Index(1), term: Term(1), conf_state };
-        let (mut disk, mut ops) = (MemDisk::new(), Vec::new());
+        let mut disk = MemDisk::new();
+        let mut ops = Vec::new();
         let wal = Wal::create(&mut disk, FileName::new(WAL_DIR), Bytes::new(), WAL_OPTIONS);
         let mut wal = wal.expect("the disk is empty");
         let state = Some(WalHardState { term: 1, vote: 0, commit: 1 });
@@ -95,7 +96,8 @@ impl Replica {
 
     /// Loses power, and restarts from the WAL.
     pub(super) fn crash(&mut self, seed: u64) -> Result<(), WalError> {
-        let (mut disk, dir) = (self.disk.clone(), FileName::new(WAL_DIR));
+        let mut disk = self.disk.clone();
+        let dir = FileName::new(WAL_DIR);
         disk.crash(seed);
         disk.defer(false);
         let start = Wal::newest_snapshot(&disk, &dir)?.expect("the first one is synced");
@@ -145,15 +147,18 @@ impl Replica {
                 data: codec::encode_entry(entry),
             };
             let entries: Vec<WalEntry> = append.entries.iter().map(encode).collect();
-            let (term, vote, commit) = (append.term.0, append.vote.0, append.commit.0);
-            let (state, saved) =
-                (WalHardState { term, vote, commit }, self.raft.storage().hard_state());
+            let term = append.term.0;
+            let vote = append.vote.0;
+            let commit = append.commit.0;
+            let state = WalHardState { term, vote, commit };
+            let saved = self.raft.storage().hard_state();
             let has_voted = term > 0 && (saved.term.0, saved.vote.0) != (term, vote);
             let snapshot = append.snapshot.as_deref();
             self.snapshots.extend(snapshot.map(|snapshot| (snapshot.index.0, snapshot.clone())));
-            let (sync, mut ops) =
-                (has_voted || snapshot.is_some() || !entries.is_empty(), Vec::new());
-            let (state, snapshot) = ((term > 0).then_some(state), snapshot.map(wal_snapshot));
+            let sync = has_voted || snapshot.is_some() || !entries.is_empty();
+            let mut ops = Vec::new();
+            let state = (term > 0).then_some(state);
+            let snapshot = snapshot.map(wal_snapshot);
             self.wal.append(&Save { entries: &entries, state, snapshot, sync }, &mut ops);
             self.submit(ops);
         }
@@ -195,7 +200,8 @@ impl Replica {
 
     fn install(&mut self, snapshot: &Snapshot) {
         let digest = snapshot.data.first_chunk().expect("a digest");
-        (self.applied, self.digest) = (snapshot.index, u64::from_le_bytes(*digest));
+        self.applied = snapshot.index;
+        self.digest = u64::from_le_bytes(*digest);
         self.output.applied.push((self.applied, self.digest));
     }
 
@@ -238,7 +244,8 @@ impl Replica {
     }
 
     fn snapshot(&self) -> Option<Snapshot> {
-        let (data, index) = (Bytes::copy_from_slice(&self.digest.to_le_bytes()), self.applied);
+        let data = Bytes::copy_from_slice(&self.digest.to_le_bytes());
+        let index = self.applied;
         Some(Snapshot {
             data,
             index,
@@ -250,13 +257,15 @@ impl Replica {
     /// Compacts the log but for `kept` applied entries, and the WAL too if it is idle.
     pub(super) fn compact(&mut self, kept: u64) {
         let Some(snapshot) = self.snapshot() else { return };
-        let (log, index) = (self.raft.storage_mut(), snapshot.index);
+        let log = self.raft.storage_mut();
+        let index = snapshot.index;
         if log.create_snapshot(index, snapshot.conf_state.clone(), snapshot.data.clone()).is_err() {
             return;
         }
         _ = log.compact(index.minus(kept));
         if self.appends.is_empty() && index <= log.hard_state().commit {
-            let (record, mut ops) = (Some(wal_snapshot(&snapshot)), Vec::new());
+            let record = Some(wal_snapshot(&snapshot));
+            let mut ops = Vec::new();
             self.wal.append(
                 &Save { entries: &[], state: None, snapshot: record, sync: true },
                 &mut ops,

@@ -29,8 +29,8 @@ pub(super) struct StreamedRange {
 }
 
 pub(super) fn generator(options: &Options) -> CallGenerator {
-    let (guests, has_fixed_members) =
-        (options.guests, options.machines() == options.nodes && options.stray_every_us == 0);
+    let guests = options.guests;
+    let has_fixed_members = options.machines() == options.nodes && options.stray_every_us == 0;
     let abilities = Abilities {
         guests,
         has_guest_certificates: true,
@@ -53,8 +53,9 @@ fn prepare_for_node(request: &mut Request, number: u64) -> Bytes {
             r.hashed_password = hash(&mut r.password);
         }
         Request::Authenticate(pb::AuthenticateRequest { name, password }) => {
-            let (name, password, simple_token) =
-                (name.clone(), password.clone(), format!("{number:016}"));
+            let name = name.clone();
+            let password = password.clone();
+            let simple_token = format!("{number:016}");
             return pb::InternalAuthenticateRequest { name, password, simple_token }
                 .encode_to_vec()
                 .into();
@@ -86,8 +87,11 @@ impl World {
         by: &Credentials,
     ) {
         let Some(node) = self.members[node].host.as_ref().map(|host| host.node()) else { return };
-        let (member, applied, newest) = (Some(node.id()), node.applied(), self.raft.model.applied);
-        let (credentials, path) = (by.clone(), Path::Node);
+        let member = Some(node.id());
+        let applied = node.applied();
+        let newest = self.raft.model.applied;
+        let credentials = by.clone();
+        let path = Path::Node;
         let exchange =
             Exchange { request, credentials, path, member, applied, slowest: applied, newest };
         self.exchanges.insert(call_id, exchange);
@@ -113,7 +117,8 @@ impl World {
     }
 
     pub(super) fn send_generated(&mut self, mut call: Call) {
-        let (node, method) = (call.target.node, call.request.method());
+        let node = call.target.node;
+        let method = call.request.method();
         let body = prepare_for_node(&mut call.request, call.number);
         self.trace.record_with_detail(self.now, EventKind::Log { node }, || format!("{call:?}"));
         let credentials = match &call.caller {
@@ -131,7 +136,8 @@ impl World {
             return self.complete_call(call_id, &call, &Err(error));
         }
         if let Request::Watch(create) = &call.request {
-            let (stream, body) = (StreamId(call_id), create_watch(create));
+            let stream = StreamId(call_id);
+            let body = create_watch(create);
             let watch = HistoryWatch::new(node, create, &self.raft.model);
             self.generated_watches.insert(stream, (call, watch));
             let open = NodeInput::WatchOpen { stream, credentials };
@@ -187,7 +193,8 @@ impl World {
     /// Handles a response to a generated watch. Returns false for other streams.
     pub(super) fn on_generated_watch_response(&mut self, stream: StreamId, body: &Bytes) -> bool {
         let Some((call, mut watch)) = self.generated_watches.remove(&stream) else { return false };
-        let (node, incarnation) = (call.target.node, call.target.incarnation);
+        let node = call.target.node;
+        let incarnation = call.target.incarnation;
         if watch.is_new() {
             self.complete_call(stream.0, &call, &Ok(body.clone()));
         }
@@ -206,7 +213,8 @@ impl World {
 
     /// Reads the next chunk of a streamed response. The member's state may change between chunks.
     pub(super) fn next_chunk(&mut self, mut streamed: StreamedRange) {
-        let (call_id, target) = (streamed.call_id, streamed.call.target);
+        let call_id = streamed.call_id;
+        let target = streamed.call.target;
         let member = &self.members[target.node];
         let Some(host) = member.host.as_ref().filter(|_| member.incarnation == target.incarnation)
         else {

@@ -42,7 +42,8 @@ impl World {
     }
 
     pub(super) fn start_client_op(&mut self, client: usize) {
-        let (endpoints, role) = (self.endpoints(), &mut self.clients[client]);
+        let endpoints = self.endpoints();
+        let role = &mut self.clients[client];
         let node = role.choose_endpoint(&self.options, &endpoints);
         let Some(node) = node.filter(|_| !self.is_healed) else { return };
         let host = self.members[node].host.as_ref();
@@ -87,7 +88,8 @@ impl World {
 
     /// Returns whether the client makes another attempt.
     pub(super) fn try_retry(&mut self, op: usize, end: &AttemptEnd) -> bool {
-        let (endpoints, role) = (self.endpoints(), &mut self.clients[self.ops[op].client]);
+        let endpoints = self.endpoints();
+        let role = &mut self.clients[self.ops[op].client];
         let retry = role.retry(&self.options, (&self.ops[op], end), &endpoints);
         let Some((node, backoff_us)) = retry else { return false };
         self.ops[op].node = node;
@@ -152,7 +154,8 @@ impl World {
     pub(super) fn complete_op(&mut self, op: usize, outcome: Outcome) {
         self.in_flight.remove(&op);
         self.number += 1;
-        let (client, moment) = (self.ops[op].client, (self.now, self.number));
+        let client = self.ops[op].client;
+        let moment = (self.now, self.number);
         self.clients[client].complete((op, &mut self.ops[op]), outcome, moment, &mut self.trace);
         self.schedule_client(client);
     }

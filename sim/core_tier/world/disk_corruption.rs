@@ -47,12 +47,14 @@ impl World {
         if !self.may_corrupt_disk(node) {
             return;
         }
-        let (mut rng, disk) = (Rng::new(draw), &self.members[node].disk);
+        let mut rng = Rng::new(draw);
+        let disk = &self.members[node].disk;
         let files = sealed_files(disk);
         if files.is_empty() {
             return;
         }
-        let (to, sector) = (rng.pick(&files).clone(), rng.next());
+        let to = rng.pick(&files).clone();
+        let sector = rng.next();
         if to.parent() == self.members[node].config.wal_dir {
             self.damaged_wals.insert(node);
         }

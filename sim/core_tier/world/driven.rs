@@ -159,7 +159,8 @@ impl Cluster for World {
     }
 
     fn disrupt(&mut self, node: usize, how: Disruption, for_us: u64) {
-        let (machines, until) = (self.members.len(), self.now + for_us);
+        let machines = self.members.len();
+        let until = self.now + for_us;
         match how {
             Disruption::Kill | Disruption::PowerLoss => {
                 if self.members[node].host.is_some() {
@@ -194,7 +195,8 @@ impl Cluster for World {
             Disruption::FillDisk => self.free_disk(node),
             Disruption::HangDisk | Disruption::HangBackgroundWrites => {
                 self.hung.remove(&node);
-                (self.stalled, self.members[node].disk_armed) = (None, [false; 2]);
+                self.stalled = None;
+                self.members[node].disk_armed = [false; 2];
                 self.schedule_disk_completions(node);
             }
             Disruption::Isolate(_) | Disruption::Reject | Disruption::RejectLeader => {

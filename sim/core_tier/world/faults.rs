@@ -184,7 +184,9 @@ impl World {
 
     /// Ends all faults. From now on, the cluster has to recover.
     pub fn heal(&mut self) {
-        (self.is_healed, self.lagging, self.stalled) = (true, None, None);
+        self.is_healed = true;
+        self.lagging = None;
+        self.stalled = None;
         self.hung.clear();
         self.losing_appends.clear();
         self.trace.record(self.now, EventKind::Heal);

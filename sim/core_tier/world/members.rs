@@ -43,9 +43,12 @@ impl World {
         }
         let member = &mut self.members[node];
         let mut disk = member.disk.clone();
-        let (config, clock) = (member.config.clone(), member.clock);
-        let (reader, now) = (disk.clone(), clock.time_at(self.now));
-        let (ops_before, before) = (disk.inner.ops(), disk.inner.snapshot_image());
+        let config = member.config.clone();
+        let clock = member.clock;
+        let reader = disk.clone();
+        let now = clock.time_at(self.now);
+        let ops_before = disk.inner.ops();
+        let before = disk.inner.snapshot_image();
         let open = || {
             let inspection = Inspection::new(reader, &config)?;
             // An intact disk never has a missing store. If it seems to, `open` reports why.
@@ -528,7 +531,8 @@ fn draw_flags(config: &mut Config, options: &Options) {
     let rng = &mut Rng::new(config.seed);
     config.learners_max = *rng.pick(&[1, 1, 3]);
     config.strict_reconfig_check = rng.chance_permille(200);
-    (config.wals_max, config.snapshots_max) = (*rng.pick(&[1, 5]), *rng.pick(&[1, 5]));
+    config.wals_max = *rng.pick(&[1, 5]);
+    config.snapshots_max = *rng.pick(&[1, 5]);
     config.quota_bytes = *rng.pick(&[options.quota_bytes.cast_signed(), -1]);
     let periodic = AutoCompaction::Periodic { retention_ms: 1_000 };
     config.auto_compaction = *rng.pick(&[AutoCompaction::Off, AutoCompaction::Off, periodic]);
@@ -544,7 +548,8 @@ fn draw_flags(config: &mut Config, options: &Options) {
     config.cache_bytes = *rng.pick(&[0, 4096, 1 << 20]) as usize;
     config.image_debt_bytes = *rng.pick(&[1, 500, 5000, u64::MAX]);
     config.image_step_bytes = *rng.pick(&[1, 60, 4096]) as usize;
-    let (responses, revisions) = (*rng.pick(&[128, 4, 1]), *rng.pick(&[1000, 10, 1]));
+    let responses = *rng.pick(&[128, 4, 1]);
+    let revisions = *rng.pick(&[1000, 10, 1]);
     config.watch_limits = watch_limits(responses as usize, revisions as usize);
     config.watch_progress_interval_ms = *rng.pick(&[200, 2_000, 600_000]);
 }
@@ -562,7 +567,9 @@ pub(super) fn initial_members(options: &Options, rng: &mut Rng) -> Vec<Member> {
         .collect();
     let member = |(number, initial_member): (usize, &norn_node::Member)| {
         let mut member = empty_machine(options, number, rng);
-        (member.id, member.is_founder, member.is_member) = (initial_member.id, true, true);
+        member.id = initial_member.id;
+        member.is_founder = true;
+        member.is_member = true;
         member.config.start = Start::New { members: initial_members.clone(), token: "sim".into() };
         member
     };

@@ -38,7 +38,8 @@ impl Membership {
     /// How a machine with an empty disk starts. Returns `None` if it no longer belongs to the
     /// cluster.
     pub fn join(&self, id: u64) -> Option<Start> {
-        let (cluster_id, members) = (self.cluster_id, self.members.clone());
+        let cluster_id = self.cluster_id;
+        let members = self.members.clone();
         self.has(id).then_some(Start::Join { cluster_id, member_id: id, members })
     }
 }
@@ -59,11 +60,13 @@ impl World {
     /// Records a membership change that a member has applied.
     pub(super) fn on_members_changed(&mut self, node: usize) {
         let Some(host) = &self.members[node].host else { return };
-        let (applied, known) = (host.node().applied(), &mut self.membership);
+        let applied = host.node().applied();
+        let known = &mut self.membership;
         if applied <= known.applied {
             return;
         }
-        (known.applied, known.cluster_id) = (applied, host.node().cluster_id());
+        known.applied = applied;
+        known.cluster_id = host.node().cluster_id();
         known.members = host.node().members().iter().cloned().collect();
         for member in known.members.clone() {
             let url = member.peer_urls.first().cloned().unwrap_or_default();
@@ -72,7 +75,8 @@ impl World {
                 continue;
             };
             if !self.members[slot].is_member && !self.members[slot].is_retired {
-                (self.members[slot].id, self.members[slot].is_member) = (member.id, true);
+                self.members[slot].id = member.id;
+                self.members[slot].is_member = true;
                 self.by_id.insert(member.id, slot);
                 self.counts.joins += 1;
                 let after = self.membership.rng.heavy_tailed(200_000);

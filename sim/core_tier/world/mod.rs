@@ -392,7 +392,8 @@ impl World {
         }
         let faults = fault::draw(&whole, fault_rng);
         let (rules, rule_count) = rules::draw(&self.options, faults.len());
-        (self.rules, self.counts.faults) = (ArmedRules::new(rules), faults.len() + rule_count);
+        self.rules = ArmedRules::new(rules);
+        self.counts.faults = faults.len() + rule_count;
         for (at, fault) in Reductions::filter_faults(&self.options, faults, Fault::node) {
             if let Fault::Upgrade { node, .. } = fault {
                 self.members[node].version = OLDER;

@@ -79,8 +79,10 @@ impl World {
     }
 
     fn find_loss(&self, running: &Node<SimDisk>, copy: &Node<SimDisk>) -> Option<String> {
-        let (durable, found) = (running.raft().storage(), copy.raft().storage());
-        let (before, after) = (durable.hard_state(), found.hard_state());
+        let durable = running.raft().storage();
+        let found = copy.raft().storage();
+        let before = durable.hard_state();
+        let after = found.hard_state();
         let has_vote = after.term > before.term
             || (after.term == before.term && (before.vote.is_none() || before.vote == after.vote));
         let has_log = found.last_index() >= before.commit.min(durable.last_index())
@@ -88,7 +90,8 @@ impl World {
         let revision = self.raft.model.at_index.get(&copy.applied()).map(|(revision, _)| *revision);
         let has_store = revision.is_none_or(|revision| revision == copy.store().current());
         (!(has_vote && has_log && has_store)).then(|| {
-            let (status, current) = (copy.raft().status(), copy.store().current());
+            let status = copy.raft().status();
+            let current = copy.store().current();
             format!(
                 "{before:?} was durable; it has {status:?}, revision {current} for {revision:?}"
             )

@@ -28,10 +28,12 @@ const NO_FALSE_DAMAGE: &str = "A scrub finds no damage on an intact disk.";
 /// Scrubs the files that are being created or replaced. A periodic scrub rarely meets one.
 pub(super) fn scrub_new_files<R: Reader>(node: &Node<R>, disk: &MemDisk) -> CheckResult {
     let ops = node.writes_in_flight().flat_map(|batch| &batch.ops);
-    let new = Vec::from_iter(ops.filter_map(|op| match op {
-        DiskOp::Create { file } | DiskOp::Rename { to: file, .. } => Some(file),
-        _ => None,
-    }));
+    let new: Vec<_> = ops
+        .filter_map(|op| match op {
+            DiskOp::Create { file } | DiskOp::Rename { to: file, .. } => Some(file),
+            _ => None,
+        })
+        .collect();
     let targets = if new.is_empty() { Vec::new() } else { node.scrub_targets() };
     for target in targets.iter().filter(|target| new.contains(&target.file())) {
         if let Some(error) = target.verify(&disk.snapshot_image()).err().filter(|e| e.is_damage()) {
@@ -55,7 +57,8 @@ impl World {
         let is_awake = member.paused_until <= self.now;
         let Some(host) = member.host.as_ref().filter(|_| is_awake) else { return };
         // Use a copy, so that the scrub's reads do not consume an injected read error.
-        let (disk, targets) = (member.disk.inner.snapshot_image(), host.node().scrub_targets());
+        let disk = member.disk.inner.snapshot_image();
+        let targets = host.node().scrub_targets();
         let damaged =
             targets.iter().filter_map(|target| Some((target, target.verify(&disk).err()?)));
         let damaged: Vec<_> = damaged.filter(|(_, error)| error.is_damage()).collect();
@@ -88,7 +91,8 @@ impl World {
         let member = &mut self.members[node];
         member.host = Some(Host::streaming(rewriting, disk));
         if has_faults && rng.chance_permille(CRASH_PERMILLE) {
-            let (batches, sends) = (rng.between(1, 8), rng.chance_permille(500));
+            let batches = rng.between(1, 8);
+            let sends = rng.chance_permille(500);
             member.crash_in = Some(CrashPoint { batches, power: true, sends, down_us: RESTART_US });
         }
         self.turn(node, NodeInput::Wake);
@@ -109,14 +113,15 @@ impl World {
     /// Requests the state of a random peer, which may be down, partitioned, lagging or damaged.
     pub(super) fn fetch_state(&mut self, node: usize) {
         self.schedule(FETCH_RETRY_US, ScheduledEvent::Start { node });
-        let (id, donor) =
-            (self.members[node].id, self.rng.below(self.members.len() as u64) as usize);
+        let id = self.members[node].id;
+        let donor = self.rng.below(self.members.len() as u64) as usize;
         let host = self.members[donor].host.as_ref();
         let knows_it = host.is_some_and(|host| host.node().members().member(id).is_some());
         if knows_it && !self.network.is_cut(donor, node) {
             self.next_call_id += 1;
             self.waiting.insert(self.next_call_id, (donor, PendingCall::Donor { to: node }));
-            let (call_id, by) = (CallId(self.next_call_id), Credentials::Server);
+            let call_id = CallId(self.next_call_id);
+            let by = Credentials::Server;
             self.turn(
                 donor,
                 NodeInput::Call {
@@ -150,7 +155,8 @@ impl World {
         );
         let member = &mut self.members[to];
         let Some(data) = data.ok().filter(|_| member.host.is_none()) else { return };
-        let (dir, file) = (member.config.snap_dir.clone(), member.config.fetched_database_file());
+        let dir = member.config.snap_dir.clone();
+        let file = member.config.fetched_database_file();
         let tmp = dir.join("tmp-received-repair.db");
         let ops = [
             DiskOp::Create { file: tmp.clone() },

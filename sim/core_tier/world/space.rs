@@ -51,7 +51,8 @@ impl World {
 
     /// Returns false if the member has restarted meanwhile, or the run has failed.
     fn run_until_true(&mut self, node: usize, holds: impl Fn(&World) -> bool) -> bool {
-        let (from, incarnation) = (self.now, self.members[node].incarnation);
+        let from = self.now;
+        let incarnation = self.members[node].incarnation;
         while self.failure.is_none() && self.members[node].incarnation == incarnation {
             if holds(self) {
                 return true;
@@ -68,7 +69,8 @@ impl World {
     }
 
     fn check_files(&self, node: usize, revision: i64) -> CheckResult {
-        let (disk, model) = (&self.members[node].disk, &self.raft.model);
+        let disk = &self.members[node].disk;
+        let model = &self.raft.model;
         let newer = model.events.range(revision..).flat_map(|(_, events)| events);
         let live: u64 = model
             .at(revision)

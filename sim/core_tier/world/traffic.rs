@@ -126,7 +126,8 @@ impl World {
         let ok = result.is_ok();
         if let (true, Some(transfer)) = (ok, self.transfers.get(&number)) {
             self.counts.snapshots += 1;
-            let (to, message) = (transfer.to, transfer.message.clone());
+            let to = transfer.to;
+            let message = transfer.message.clone();
             self.trace.record(self.now, EventKind::Arrive { id: transfer.id, to });
             let index = message.snapshot.as_ref().map_or(0, |s| s.index.0);
             let file = FileName::new(format!("member/snap/{index:016x}.snap.db"));

@@ -30,7 +30,8 @@ impl World {
     /// file.
     pub(super) fn on_read_error(&mut self, node: usize, reason: &str) {
         self.counts.unread += 1;
-        let (member, disk) = (&self.members[node], &self.members[node].disk.inner);
+        let member = &self.members[node];
+        let disk = &self.members[node].disk.inner;
         let file = disk.unreadable().map(|file| file.to_string()).unwrap_or_default();
         // The member may have failed for another reason first.
         let has_other_cause = member.is_rotten || member.may_fail || disk.is_limited();

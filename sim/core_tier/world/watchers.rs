@@ -93,7 +93,9 @@ impl World {
         let (role, run) = self.watcher_in_context(watcher);
         let body = role.open(run, (node, incarnation), id);
         let slot = &mut self.watchers[watcher];
-        (slot.stream, slot.id, slot.on) = (stream, id, on);
+        slot.stream = stream;
+        slot.id = id;
+        slot.on = on;
         let mut inputs = Vec::new();
         if shared.is_none() {
             inputs.push(NodeInput::WatchOpen { stream, credentials: self.root_credentials() });
@@ -134,8 +136,8 @@ impl World {
     pub(super) fn schedule_watch_drain(&mut self, node: usize, stream: StreamId) -> u64 {
         let delay = watcher::draw_delay_us(&self.options, self.is_healed, &mut self.rng);
         let drain = delay.unwrap_or(DRAIN_US);
-        let (incarnation, input) =
-            (self.members[node].incarnation, NodeInput::WatchDrained { stream, count: 1 });
+        let incarnation = self.members[node].incarnation;
+        let input = NodeInput::WatchDrained { stream, count: 1 };
         self.schedule(drain, ScheduledEvent::Input { node, incarnation, input });
         drain
     }

@@ -56,7 +56,8 @@ impl Etcd {
         loop {
             let mut word = [0; 8];
             self.wal.read_exact_at(&mut word, self.wal_offset).unwrap();
-            let (bytes, padding) = (u64::from_le_bytes(word) << 8 >> 8, u64::from(word[7] & 7));
+            let bytes = u64::from_le_bytes(word) << 8 >> 8;
+            let padding = u64::from(word[7] & 7);
             let mut record = vec![0; bytes as usize];
             self.wal.read_exact_at(&mut record, self.wal_offset + 8).unwrap();
             let Some(record) = WalRecord::decode(&record[..]).ok().filter(|_| bytes > 0) else {
@@ -72,15 +73,14 @@ impl Etcd {
 
     async fn open(&self, request: &Request, token: &str) -> OpenCall {
         let pool = DescriptorPool::decode(norn_proto::DESCRIPTORS).unwrap();
-        let (name, is_stream) = (
-            request.message_name().replace("Create", ""),
-            matches!(request, Request::RangeStream(_)),
-        );
-        let methods = pool.services().flat_map(|service| Vec::from_iter(service.methods()));
+        let name = request.message_name().replace("Create", "");
+        let is_stream = matches!(request, Request::RangeStream(_));
+        let methods = pool.services().flat_map(|service| service.methods().collect::<Vec<_>>());
         let mut methods = methods.filter(|it| it.input().name().eq_ignore_ascii_case(&name));
         let method = methods.find(|it| (it.name() == "RangeStream") == is_stream).unwrap();
         let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
-        let headers = Vec::from_iter([("token", token)].into_iter().filter(|_| !token.is_empty()));
+        let headers: Vec<_> =
+            [("token", token)].into_iter().filter(|_| !token.is_empty()).collect();
         let mut call = self.connection.open_call(&path, &headers).await;
         let body = if let Request::Watch(create) = request {
             create_watch(create)
@@ -95,8 +95,8 @@ impl Etcd {
     async fn call(&mut self, request: &Request, token: &str) -> Result<Bytes, Error> {
         let credentials =
             if token.is_empty() { Credentials::None } else { Credentials::Token(token.into()) };
-        let (member, applied) =
-            (self.model.state(self.applied).tables.members.keys().next().copied(), self.applied);
+        let member = self.model.state(self.applied).tables.members.keys().next().copied();
+        let applied = self.applied;
         let exchange = Exchange {
             request: request.clone(),
             credentials,
@@ -121,7 +121,8 @@ impl Etcd {
         expect(self.check.check(&self.model, &exchange, &result));
         self.applied = self.check.last_claimed().max(self.applied);
         if let (Request::Watch(create), Ok(first)) = (request, &result) {
-            let (mut watch, mut body) = (HistoryWatch::new(0, create, &self.model), first.clone());
+            let mut watch = HistoryWatch::new(0, create, &self.model);
+            let mut body = first.clone();
             while !watch.receive(Message::decode(body).unwrap()) {
                 body = call.next().await.unwrap();
             }
@@ -157,7 +158,8 @@ async fn read_response(request: &Request, call: &mut OpenCall) -> Result<Bytes, 
     if !matches!(request, Request::RangeStream(_) | Request::Snapshot(_)) {
         return call.next().await;
     }
-    let (mut range, mut file) = (pb::RangeResponse::default(), Vec::new());
+    let mut range = pb::RangeResponse::default();
+    let mut file = Vec::new();
     loop {
         match (call.next().await, request) {
             (Ok(chunk), Request::RangeStream(_)) => append_chunk(&mut range, chunk),
@@ -192,9 +194,11 @@ async fn run_seed(binary: &std::path::Path, seed: u64) {
     let setup = ServerSetup::with_binary(binary).with_short_timeouts().flag("--bcrypt-cost=4");
     let server = Server::start_with(setup);
     let wal = server.data_dir().join("member/wal/0000000000000000-0000000000000000.wal");
-    let (connection, wal) =
-        (Connection::open(&server.client_address()).await.unwrap(), File::open(wal).unwrap());
-    let (model, check, root_token) = (Model::new(), ResponseCheck::default(), String::new());
+    let connection = Connection::open(&server.client_address()).await.unwrap();
+    let wal = File::open(wal).unwrap();
+    let model = Model::new();
+    let check = ResponseCheck::default();
+    let root_token = String::new();
     let mut etcd = Etcd { connection, wal, wal_offset: 0, model, check, root_token, applied: 0 };
     // Until then, etcd differs as documented. Before its first commit it reports no version at all.
     until_async("etcd's storage version", Duration::from_secs(60), async || {
@@ -207,8 +211,10 @@ async fn run_seed(binary: &std::path::Path, seed: u64) {
     etcd.applied = etcd.model.applied;
     let id = *etcd.model.state(etcd.applied).tables.members.keys().next().unwrap();
     let known = &mut etcd.check.deployment;
-    (known.ttl_minimums, known.request_limits) = ([1].into(), [3 << 19].into());
-    (known.bases, known.leaders) = ([(id, 0)].into(), [(id, u64::MAX)].into());
+    known.ttl_minimums = [1].into();
+    known.request_limits = [3 << 19].into();
+    known.bases = [(id, 0)].into();
+    known.leaders = [(id, u64::MAX)].into();
 
     let options = Options {
         has_inspector: true,

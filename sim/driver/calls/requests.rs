@@ -59,8 +59,8 @@ impl CallGenerator {
         past: &'a Past,
         has_empty_ranges: bool,
     ) -> KeyRequests<'a> {
-        let (tag, invalid_permille) =
-            (format!("{}{}", key_requests::CALL_TAG, self.drawn), *self.rng.pick(&[0, 0, 0, 60]));
+        let tag = format!("{}{}", key_requests::CALL_TAG, self.drawn);
+        let invalid_permille = *self.rng.pick(&[0, 0, 0, 60]);
         KeyRequests {
             rng: &mut self.rng,
             past,
@@ -72,7 +72,8 @@ impl CallGenerator {
     }
 
     fn draw_key_request(&mut self, options: &Options, model: &Model, caller: &Caller) -> Request {
-        let (past, kind) = (self.past(model), self.rng.below(500));
+        let past = self.past(model);
+        let kind = self.rng.below(500);
         let mut keys = self.keys(&past, *caller == Caller::Root);
         keys.padding_max = options.value_bytes;
         match kind {
@@ -88,7 +89,8 @@ impl CallGenerator {
                 range => range,
             }),
             50..100 => {
-                let ((key, range_end), start_revision) = (keys.key_range(), keys.revision());
+                let (key, range_end) = keys.key_range();
+                let start_revision = keys.revision();
                 let rng = keys.rng;
                 Request::Watch(pb::WatchCreateRequest {
                     key,
@@ -163,7 +165,8 @@ impl CallGenerator {
 
     fn draw_maintenance(&mut self, options: &Options, model: &Model) -> Request {
         let past = self.past(model);
-        let (revision, flag) = (self.keys(&past, false).revision(), self.rng.chance_permille(500));
+        let revision = self.keys(&past, false).revision();
+        let flag = self.rng.chance_permille(500);
         let may_disturb = !options.profile.is_fault_free() && self.rng.chance_permille(500);
         match self.rng.below(20) {
             0 => Request::Defragment(Default::default()),
@@ -193,17 +196,19 @@ impl CallGenerator {
 
     /// The operator makes the changes that need a machine. These are rejected, or change nothing.
     fn draw_member_request(&mut self, model: &Model, may_move_leader: bool) -> Request {
-        let (tables, rng) = (model.state(model.applied).tables, &mut self.rng);
+        let tables = model.state(model.applied).tables;
+        let rng = &mut self.rng;
         let gone =
-            *rng.pick(&Vec::from_iter(tables.removed.iter().copied().chain([UNKNOWN_MEMBER])));
+            *rng.pick(&tables.removed.iter().copied().chain([UNKNOWN_MEMBER]).collect::<Vec<_>>());
         let unknown = pb::Member {
             id: gone,
             peer_ur_ls: vec!["nowhere:2380".to_owned()],
             ..Default::default()
         };
         let voters = tables.members.values().filter(|member| !member.is_learner);
-        let all = Vec::from_iter(voters.chain([&unknown]));
-        let (one, other) = ((*rng.pick(&all)).clone(), (*rng.pick(&all)).clone());
+        let all: Vec<_> = voters.chain([&unknown]).collect();
+        let one = (*rng.pick(&all)).clone();
+        let other = (*rng.pick(&all)).clone();
         let is_fixed = self.abilities.has_fixed_members;
         match rng.below(6) {
             0 => {
@@ -231,7 +236,8 @@ impl CallGenerator {
     /// Writes, deletes or reads many keys with one request.
     fn draw_bulk_request(&mut self, options: &Options, model: &Model) -> Request {
         let key = |number: u64| Bytes::from(format!("c/{number:03}"));
-        let (from, number) = (self.rng.below(BULK_KEYS), self.drawn);
+        let from = self.rng.below(BULK_KEYS);
+        let number = self.drawn;
         let range_end = key(from + 1 + self.rng.below(BULK_KEYS / 4));
         match self.rng.below(6) {
             0..2 => {
@@ -255,7 +261,8 @@ impl CallGenerator {
                 prev_kv: true,
             }),
             kind => {
-                let (past, limit) = (self.past(model), *self.rng.pick(&[0, 5, 40]));
+                let past = self.past(model);
+                let limit = *self.rng.pick(&[0, 5, 40]);
                 // etcd's sort is not stable for this many keys.
                 let range = self.keys(&past, false).range();
                 let range =

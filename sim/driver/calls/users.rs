@@ -14,7 +14,8 @@ const PASSWORDS: [&str; 3] = [ROOT_PASSWORD, ROOT_PASSWORD, "other"];
 
 impl CallGenerator {
     pub(super) fn draw_caller(&mut self) -> Caller {
-        let (abilities, name) = (self.abilities, self.pick_user());
+        let abilities = self.abilities;
+        let name = self.pick_user();
         match (self.rng.below(20), self.tokens.get(&name)) {
             _ if abilities.guests == 0 => Caller::Root,
             (0, _) if abilities.allows_anonymous => Caller::Anonymous,
@@ -98,7 +99,8 @@ impl CallGenerator {
     }
 
     pub(super) fn draw_auth_request(&mut self, model: &Model) -> Request {
-        let (name, role) = (self.pick_user(), self.pick_role());
+        let name = self.pick_user();
+        let role = self.pick_role();
         let password = self.pick_password(&name);
         match self.rng.below(40) {
             0 => Request::AuthDisable(Default::default()),
@@ -126,7 +128,7 @@ impl CallGenerator {
             19..24 => self.grant_permission(role, model),
             24..28 => {
                 // It may be a permission of another role.
-                let all = Vec::from_iter(model.users.roles.values().flatten());
+                let all: Vec<_> = model.users.roles.values().flatten().collect();
                 let chosen = all.get(self.rng.below(all.len().max(1) as u64) as usize);
                 let Permission { key, range_end, .. } =
                     chosen.copied().cloned().unwrap_or_default();

@@ -34,7 +34,8 @@ impl<C: Cluster> OutageRun<'_, C> {
         followers.retain(|node| *node != self.leader);
         let first = self.rng.below(followers.len() as u64) as usize;
         followers.rotate_left(first);
-        let (member, spares) = (followers[0], (self.healthy.len() - 1) / 2 - 1);
+        let member = followers[0];
+        let spares = (self.healthy.len() - 1) / 2 - 1;
         let hits_leader = self.plan.hits_leader || handicap == Handicap::IsCutOff;
         let faulty = if hits_leader { self.leader } else { followers[1] };
         self.cluster.note(member, || format!("outage: {handicap:?}"));
@@ -65,7 +66,8 @@ impl<C: Cluster> OutageRun<'_, C> {
     }
 
     async fn wait_for_catch_up(&mut self, member: usize) -> Checked {
-        let (wanted, from_us) = (self.cluster.with_model(|it| it.applied), self.cluster.now_us());
+        let wanted = self.cluster.with_model(|it| it.applied);
+        let from_us = self.cluster.now_us();
         loop {
             let members = self.cluster.members();
             let status = members.iter().find(|view| view.node == member).and_then(|it| it.status);

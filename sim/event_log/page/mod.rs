@@ -170,7 +170,9 @@ impl OpenIntervals {
             EventKind::Place { node, place } => {
                 self.ids.insert(place.id, node);
                 let leader = self.ids.get(&place.leader).map_or(-1, |node| *node as i64);
-                let (term, commit, applied) = (place.term, place.commit, place.applied);
+                let term = place.term;
+                let commit = place.commit;
+                let applied = place.applied;
                 let role = place.role;
                 let row = (at, node, role, term, leader, commit, applied, place.revision);
                 rows.places.push(row);
@@ -182,8 +184,10 @@ impl OpenIntervals {
             }
             EventKind::Answer { op, end, revision, .. } => {
                 if let Some(op) = self.ops.remove(&op).map(|op| &mut rows.ops[op]) {
-                    (op.1, op.4, op.5, op.7) =
-                        (ends, end as u8, revision, truncate_detail(&record.more));
+                    op.1 = ends;
+                    op.4 = end as u8;
+                    op.5 = revision;
+                    op.7 = truncate_detail(&record.more);
                 }
             }
             EventKind::Watch { watcher, node, start } => {
@@ -225,7 +229,8 @@ impl OpenIntervals {
     fn mark_arrived(&self, id: u64, at: u64, rows: &mut PageData<'_>) {
         let Some(message) = self.messages.get(&id).map(|m| &mut rows.messages[*m]) else { return };
         let mut copy = *message;
-        (copy.1, copy.8) = (at.cast_signed(), 0);
+        copy.1 = at.cast_signed();
+        copy.8 = 0;
         if message.1 < 0 {
             *message = copy;
         } else {

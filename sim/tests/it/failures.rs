@@ -19,7 +19,8 @@ fn run_sim(args: &[&str], dir: &Path) -> Output {
 }
 
 fn combined_output(output: &Output) -> String {
-    let (out, err) = (&output.stdout, &output.stderr);
+    let out = &output.stdout;
+    let err = &output.stderr;
     format!("{}{}", String::from_utf8_lossy(out), String::from_utf8_lossy(err))
 }
 
@@ -70,7 +71,8 @@ fn failure_is_saved_shrunk_replayed_and_reported() {
     assert_output(&shrunk, 0, "replay: cargo sim replay small.case");
     assert_eq!(violated_invariant(&shrunk), violated_invariant(&swept));
     let case = SavedFailure::read(&dir.join("small.case")).unwrap().case().unwrap();
-    let (asks, faults) = (case.less.asks.clone().unwrap(), case.less.faults.clone().unwrap());
+    let asks = case.less.asks.clone().unwrap();
+    let faults = case.less.faults.clone().unwrap();
     assert!(asks.len() <= 20 && faults.len() <= 2, "{}", case.command_line());
 
     assert_output(&run_sim(&["replay", "small.case"], &dir), 2, "the same run as the saved one");

@@ -75,7 +75,8 @@ impl Buffer {
         if has_jumped {
             self.begin_period(now);
         } else if now.time.0.saturating_sub(end_ms) > DOWNTIME_MS_MIN {
-            (self.header.clock.paused_ms, self.header.clock.resumed_ms) = (end_ms, now.time.0);
+            self.header.clock.paused_ms = end_ms;
+            self.header.clock.resumed_ms = now.time.0;
         }
         has_jumped
     }
@@ -91,9 +92,12 @@ impl Buffer {
         }
         let number = self.header.clock.number.saturating_add(1);
         self.header.clock = ClockPeriod { number, start_ms: now.time.0, ..ClockPeriod::default() };
-        (self.header.end_ms, self.header.confirmed_ms, self.cut_confirmed_ms) = (now.time.0, 0, 0);
+        self.header.end_ms = now.time.0;
+        self.header.confirmed_ms = 0;
+        self.cut_confirmed_ms = 0;
         self.confirmations.clear();
-        (self.jumps, self.is_header_new) = (now.jumps, true);
+        self.jumps = now.jumps;
+        self.is_header_new = true;
     }
 
     pub fn header(&self) -> &Header {
@@ -119,7 +123,8 @@ impl Buffer {
 
     /// Adds the next revision, which arrived at `now`.
     pub fn push(&mut self, transaction: &Transaction, now: Timestamp) {
-        let (header, revision) = (&mut self.header, transaction.revision);
+        let header = &mut self.header;
+        let revision = transaction.revision;
         assert_eq!(revision, header.last_revision + 1, "revisions are consecutive");
         self.changes.extend_from_slice(&transaction.changes);
         header.last_revision = revision;

@@ -55,8 +55,8 @@ pub(super) async fn watch(
         };
         session.update(|session| session.deliveries += 1);
         let Item::Transaction(transaction) = item else { continue };
-        let (revision, next) =
-            (transaction.revision, session.read().buffer.header().last_revision + 1);
+        let revision = transaction.revision;
+        let next = session.read().buffer.header().last_revision + 1;
         if revision < next {
             continue;
         }

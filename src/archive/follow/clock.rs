@@ -37,7 +37,9 @@ pub(super) struct Clock {
 
 impl Clock {
     pub fn read(&self, host: &dyn Host) -> Reading {
-        let (before, time, after) = (host.monotonic(), host.now(), host.monotonic());
+        let before = host.monotonic();
+        let time = host.now();
+        let after = host.monotonic();
         let mut reading = Reading { time, jumps: 0, before, after };
         if let Some(last) = self.last.get() {
             let step = Duration::from_millis(STEP_MS_MAX);

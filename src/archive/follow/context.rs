@@ -142,18 +142,21 @@ impl Context {
     }
 
     pub fn status(&self) -> FollowerStatus {
-        let (mut status, schedule) = (self.status.borrow().clone(), self.schedule.borrow());
+        let mut status = self.status.borrow().clone();
+        let schedule = self.schedule.borrow();
         status.snapshot = schedule.snapshot.as_ref().map(|s| self.time_of(&s.manifest));
         status.is_restorable &= schedule.followed.is_none() || schedule.snapshot.is_some();
         if let Some(mixed) = &*self.mixed_endpoints.borrow() {
-            (status.is_restorable, status.problem) = (false, Some(mixed.to_string()));
+            status.is_restorable = false;
+            status.problem = Some(mixed.to_string());
         }
         status
     }
 
     /// The time of a snapshot, as the wall clock would show it now.
     pub fn time_of(&self, manifest: &Manifest) -> Timestamp {
-        let (now, followed) = (self.host().now().0, &self.schedule.borrow().followed);
+        let now = self.host().now().0;
+        let followed = &self.schedule.borrow().followed;
         let age = self.clock.steady_ms(self.host()).saturating_sub(manifest.steady_time());
         let at_most = now.saturating_sub(age);
         let is_comparable =
@@ -221,7 +224,8 @@ impl Context {
         let Some(Head { timeline, header: saved, .. }) = &session.durable else { return };
         let buffered = session.buffer.header();
         let header = if buffered.last_revision == saved.last_revision { buffered } else { saved };
-        (status.timeline, status.revision) = (*timeline, header.last_revision);
+        status.timeline = *timeline;
+        status.revision = header.last_revision;
         // After a jump of the clock, nothing is confirmed until the next read.
         if header.confirmed_ms > 0 {
             status.confirmed = Timestamp(header.confirmed_ms);

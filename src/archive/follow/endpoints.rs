@@ -32,7 +32,8 @@ pub(super) async fn compare(cx: &Context) -> Option<MixedEndpoints> {
         });
         join_all(reads).await.into_iter().flatten().collect::<Vec<_>>()
     };
-    let (earlier, later) = (read_all().await, read_all().await);
+    let earlier = read_all().await;
+    let later = read_all().await;
     let pairs = || earlier.iter().flat_map(|first| later.iter().map(move |second| (first, second)));
     // Two clusters may have one ID. But in one cluster, a linearizable read never goes back.
     let found = pairs().find(|((a, first), (b, second))| {

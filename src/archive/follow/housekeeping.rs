@@ -29,7 +29,8 @@ struct Housekeeper {
 }
 
 pub(super) async fn run(cx: &Context) -> Infallible {
-    let (host, mut housekeeper) = (cx.host(), Housekeeper::default());
+    let host = cx.host();
+    let mut housekeeper = Housekeeper::default();
     let interval = (cx.options.retention / 4).clamp(INTERVAL_MIN, INTERVAL_MAX);
     let first_passes = || {
         let now = host.monotonic();
@@ -73,8 +74,10 @@ impl Housekeeper {
             return Ok(());
         }
         // These belong to `followed`, whereas the follower may move on during the listing.
-        let (steady_ms, id) = (cx.clock.steady_ms(cx.host()), cx.schedule.borrow().own_timeline_id);
-        let (archive, period) = (&cx.archive, cx.options.retention);
+        let steady_ms = cx.clock.steady_ms(cx.host());
+        let id = cx.schedule.borrow().own_timeline_id;
+        let archive = &cx.archive;
+        let period = cx.options.retention;
         let catalog = Catalog::load_without(archive, &self.unusable).await?;
         let own = catalog.timelines.get(&followed.timeline).filter(|found| Some(found.id) == id);
         let Some(timeline) = own else { return Ok(()) };

@@ -63,7 +63,8 @@ pub(super) async fn is_contradicted(cx: &Context, timeline: &Timeline) -> Result
     if !is_small(newest, head) {
         return Ok(false);
     }
-    let (log, revision) = (&timeline.log, chain.range.last.revision);
+    let log = &timeline.log;
+    let revision = chain.range.last.revision;
     let plan = Plan { log, chain, snapshot: newest, revision, timing: None };
     let history = History::download(&cx.archive, &plan).await;
     Ok(compare(cx, history, 0).await?.is_some_and(|agreement| agreement.contradicting > 0))

@@ -108,7 +108,8 @@ impl Follower {
     }
 
     async fn run_sessions(&self) -> Result<(), Error> {
-        let (cx, host) = (&self.cx, self.cx.host());
+        let cx = &self.cx;
+        let host = self.cx.host();
         let mut backoff = Backoff::up_to(BACKOFF_MAX);
         let mut known: Option<LogEnd> = None;
         while !*self.is_stopping.read() {
@@ -142,9 +143,11 @@ impl Follower {
 
     /// Runs a session, and stands by if it is displaced. Returns where to resume, if that is known.
     async fn follow(&self, start: Start) -> Option<LogEnd> {
-        let (cx, host) = (&self.cx, self.cx.host());
+        let cx = &self.cx;
+        let host = self.cx.host();
         let timeline = start.end.head.timeline;
-        let (number, revision) = (timeline.to_string(), start.header.last_revision.to_string());
+        let number = timeline.to_string();
+        let revision = start.header.last_revision.to_string();
         host.log(Level::Info, "following", &[("timeline", &number), ("revision", &revision)]);
         match self.session(start).await {
             Ok(end) => Some(end),

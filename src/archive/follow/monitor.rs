@@ -34,9 +34,12 @@ struct Repairs {
 }
 
 pub(super) async fn run(cx: &Context) -> Infallible {
-    let (host, mut checker) = (cx.host(), Checker::default());
-    let (mut checks, interval) = (0, cx.options.check_interval);
-    let (mut backoff, mut repairs) = (Backoff::up_to(interval), Repairs::default());
+    let host = cx.host();
+    let mut checker = Checker::default();
+    let mut checks = 0;
+    let interval = cx.options.check_interval;
+    let mut backoff = Backoff::up_to(interval);
+    let mut repairs = Repairs::default();
     let requested = || cx.is_check_due.wait(|is_due| *is_due);
     // The first session asks for a check. Without a cluster, there may be none.
     unless(host.sleep(interval / 10), requested()).await;
@@ -73,7 +76,8 @@ fn publish(cx: &Context, problem: Option<String>) {
         cx.host().log(Level::Warning, message, &[("error", problem)]);
     }
     let mut status = cx.status.borrow_mut();
-    (status.is_restorable, status.problem) = (problem.is_none(), problem);
+    status.is_restorable = problem.is_none();
+    status.problem = problem;
 }
 
 /// Withdraws the last result while the store does not respond, as on a hung mount. Never returns.
@@ -94,7 +98,8 @@ async fn probe(cx: &Context) {
 
 async fn check(cx: &Context, checker: &mut Checker, repairs: &mut Repairs) -> Result<(), Error> {
     let relied_on = || cx.schedule.borrow().snapshot.as_ref().map(Snapshot::name);
-    let (before, followed) = (relied_on(), cx.schedule.borrow().followed.clone());
+    let before = relied_on();
+    let followed = cx.schedule.borrow().followed.clone();
     let result =
         checker.run(&cx.archive, followed.as_ref().map(|followed| followed.timeline)).await;
     if let Some(followed) = &followed {
@@ -171,7 +176,8 @@ async fn is_replaced(cx: &Context, catalog: &Catalog, followed: &Followed) -> Re
 fn is_cut_off(cx: &Context, log: &Log) -> bool {
     let schedule = cx.schedule.borrow();
     let followed = schedule.followed.as_ref().filter(|followed| followed.timeline == log.timeline);
-    let (stretches, next) = (log.stretches(), followed.map(|followed| followed.last_segment + 1));
+    let stretches = log.stretches();
+    let next = followed.map(|followed| followed.last_segment + 1);
     stretches.last().zip(next).is_some_and(|(last, next)| next < *last.start())
 }
 

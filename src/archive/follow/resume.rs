@@ -93,7 +93,8 @@ async fn from_store(cx: &Context, catalog: &Catalog) -> Result<Start, Error> {
     let mut timelines: Vec<&Timeline> =
         catalog.timelines.values().rev().filter(is_candidate).collect();
     // After a gap, only a timeline that no other has replaced may be continued.
-    let (current, mut unproven) = (catalog.current_timelines(), timelines.clone());
+    let current = catalog.current_timelines();
+    let mut unproven = timelines.clone();
     unproven.retain(|timeline| current.contains(&timeline.log.timeline));
     // The timeline of a trial restore may be a prefix of the real one, so the longest comes first.
     timelines.sort_by_key(|t| Reverse(t.head.as_ref().map(|head| head.header.last_revision)));
@@ -125,7 +126,8 @@ async fn from_store(cx: &Context, catalog: &Catalog) -> Result<Start, Error> {
             Continuity::Matching(_) | Continuity::Unproven => {}
         }
     }
-    let (unproven, mut relative) = (unproven.first().copied(), None);
+    let unproven = unproven.first().copied();
+    let mut relative = None;
     if let Some(timeline) = unproven {
         match compare_keys(cx, timeline, position).await? {
             Relation::Continues(start) => return Ok(*start),
@@ -258,14 +260,16 @@ async fn unbroken(
 fn note_gap(cx: &Context, head: &Head, start: Start) -> Start {
     cx.status.borrow_mut().gaps += 1;
     let message = "the log cannot be continued: the backup has a gap until the next snapshot";
-    let (last, next) = (head.header.last_revision.to_string(), start.position.revision.to_string());
+    let last = head.header.last_revision.to_string();
+    let next = start.position.revision.to_string();
     cx.host().log(Level::Warning, message, &[("last-revision", &last), ("next-revision", &next)]);
     start
 }
 
 /// Starts a run at the cluster's current revision.
 async fn new_run(cx: &Context, end: LogEnd) -> Result<Start, Error> {
-    let (head, revision_offset) = (&end.head, cx.source().revision_offset_max().await?);
+    let head = &end.head;
+    let revision_offset = cx.source().revision_offset_max().await?;
     let position = cx.position().await?;
     if position.cluster_id != head.header.cluster_id
         || position.revision < head.header.last_revision.max(1)

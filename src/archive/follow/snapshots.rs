@@ -83,7 +83,8 @@ async fn wait_for_period(session: &Shared<Session>, period: u64) {
 }
 
 async fn reason_for_snapshot(cx: &Context, head: &Head) -> Option<&'static str> {
-    let (host, options) = (cx.host(), &cx.options);
+    let host = cx.host();
+    let options = &cx.options;
     let Some(Snapshot { manifest: last, .. }) = cx.schedule.borrow().snapshot.clone() else {
         return Some("the end of the log has no snapshot");
     };
@@ -157,7 +158,8 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
     let (spool, times) = download(cx, session).await?;
     // The stream names no revision, and the member may have been behind or ahead.
     let database = Database::open(&spool)?;
-    let (revision, (auth_enabled, auth_revision)) = (database.revision()?, database.auth_status()?);
+    let revision = database.revision()?;
+    let (auth_enabled, auth_revision) = database.auth_status()?;
     if revision < anchor.header.last_revision {
         cx.cluster.switch_member();
         return Err(Error::Snapshot(format!("its revision {revision} is behind the log")));
@@ -197,7 +199,8 @@ async fn take_snapshot(cx: &Context, session: &Shared<Session>, reason: &str) ->
     cx.request_check();
     cx.status.borrow_mut().snapshots += 1;
     cx.schedule.borrow_mut().auth_due = host.monotonic().saturating_add(cx.options.auth_interval);
-    let (revision_text, size) = (revision.to_string(), norn_go::format_size(spool.len()));
+    let revision_text = revision.to_string();
+    let size = norn_go::format_size(spool.len());
     host.log(Level::Info, "saved a snapshot", &[("revision", &revision_text), ("size", &size)]);
     Ok(())
 }
@@ -222,7 +225,8 @@ struct Times {
 
 /// Downloads to a file, so that a slow store does not keep the member's snapshot open.
 async fn download(cx: &Context, session: &Shared<Session>) -> Result<(Spool, Times), Error> {
-    let (mut spool, mut checksum) = (Spool::new(cx.host())?, ChecksumVerifier::new());
+    let mut spool = Spool::new(cx.host())?;
+    let mut checksum = ChecksumVerifier::new();
     let mut stream = cx.cluster.snapshot().await?;
     let mut time = None;
     while let Some(bytes) = stream.next().await? {
@@ -310,7 +314,8 @@ async fn upload(
     let uploads = stream::iter(offsets).map(|(offset, index)| async move {
         create(cx, Name::Chunk(timeline, id, index), &spool.read(offset, chunk_bytes)?).await
     });
-    let (mut uploads, mut digests) = (pin!(uploads.buffered(UPLOADS_MAX)), Vec::new());
+    let mut uploads = pin!(uploads.buffered(UPLOADS_MAX));
+    let mut digests = Vec::new();
     while let Some(digest) = uploads.next().await {
         digests.push(digest?);
     }

@@ -27,7 +27,8 @@ const IDLE_MAX: Duration = Duration::from_secs(600);
 pub(super) async fn stand_by(cx: &Context, timeline: u32, mut next: u64) -> Option<LogEnd> {
     let host = cx.host();
     let stall_max = STALL_MAX.saturating_add(cx.options.interval);
-    let (mut end, mut grown) = (None, host.monotonic());
+    let mut end = None;
+    let mut grown = host.monotonic();
     // A revision that the log lacked, and since when.
     let mut awaited: Option<(Position, Duration)> = None;
     let idle_max =
@@ -38,7 +39,9 @@ pub(super) async fn stand_by(cx: &Context, timeline: u32, mut next: u64) -> Opti
                 let head = Head { timeline, sequence: next, digest, header: segment.header };
                 cx.clock.set_steady(host, cx.steady_time_of(&head.header));
                 cx.follow(&head, &head.header);
-                (end, next, grown) = (Some(LogEnd::found(cx, head)), next + 1, host.monotonic());
+                end = Some(LogEnd::found(cx, head));
+                next += 1;
+                grown = host.monotonic();
                 continue;
             }
             Err(Error::Object(ObjectError { defect: Defect::Missing, .. })) => {}
@@ -61,7 +64,8 @@ pub(super) async fn stand_by(cx: &Context, timeline: u32, mut next: u64) -> Opti
                     awaited.get_or_insert((position, host.monotonic()));
                 }
                 let mut status = cx.status.borrow_mut();
-                (status.timeline, status.revision) = (timeline, log.last_revision);
+                status.timeline = timeline;
+                status.revision = log.last_revision;
                 let saved =
                     Some(position).filter(is_saved).or(reached.map(|(position, _)| position));
                 status.confirmed = saved.map_or(status.confirmed, |position| position.now.time);

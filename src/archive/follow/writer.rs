@@ -29,7 +29,8 @@ pub(super) async fn write(
     mut end: LogEnd,
 ) -> Result<LogEnd, Displaced> {
     let host = cx.host();
-    let (mut due, mut is_first) = (Duration::ZERO, true);
+    let mut due = Duration::ZERO;
+    let mut is_first = true;
     loop {
         session.wait(|session| session.is_closed || session.buffer.has_segment()).await;
         let is_urgent = |session: &Session| session.is_closed || session.buffer.has_full_segment();
@@ -38,7 +39,9 @@ pub(super) async fn write(
             return Ok(LogEnd { jumps: session.read().buffer.jumps(), ..end });
         };
         due = host.monotonic().saturating_add(cx.options.interval);
-        let (header, head, sequence) = (&mut segment.header, &end.head, end.head.sequence + 1);
+        let header = &mut segment.header;
+        let head = &end.head;
+        let sequence = end.head.sequence + 1;
         header.writer_id = cx.writer_id;
         header.steady_ms = cx.clock.steady_ms(host);
         header.previous_digest = if sequence == 1 { Vec::new() } else { head.digest.to_vec() };
@@ -48,7 +51,8 @@ pub(super) async fn write(
         let name = Name::Segment(head.timeline, sequence);
         let object = cx.archive.seal(name, &segment.encode_to_vec());
         append(cx, &mut end, &object, std::mem::take(&mut is_first)).await?;
-        let (digest, header) = (digest_of(&object), segment.header.clone());
+        let digest = digest_of(&object);
+        let header = segment.header.clone();
         end.head = Head { sequence, digest, header, ..end.head };
         cx.status.borrow_mut().segments += 1;
         cx.schedule.borrow_mut().has_saved_data |= !segment.changes.is_empty();
@@ -72,12 +76,14 @@ async fn append(
     object: &Bytes,
     is_first: bool,
 ) -> Result<(), Displaced> {
-    let (head, next) = (&end.head, end.head.sequence + 1);
+    let head = &end.head;
+    let next = end.head.sequence + 1;
     let name = Name::Segment(head.timeline, next);
     let pause_max = cx.options.check_interval.min(cx.options.retention) / 2;
     let was_paused = || cx.now().at_most_since(end.seen) > pause_max;
     let attempt = async || {
-        let (began, conditions) = (cx.now(), cx.conditions.get());
+        let began = cx.now();
+        let conditions = cx.conditions.get();
         if (was_paused() || conditions == Conditions::Ignored) && !is_stored(cx, head).await? {
             return Ok(Some(Err(Displaced::HeadDeleted)));
         }

@@ -169,7 +169,9 @@ mod tests {
 
     #[test]
     fn keys_names_and_versions_are_checked() {
-        let (right, wrong, other) = (key("1"), key("2"), Name::Segment(1, 2));
+        let right = key("1");
+        let wrong = key("2");
+        let other = Name::Segment(1, 2);
         let plain = seal(NAME, b"secret value", None, [0; NONCE_BYTES]);
         let encrypted = seal(NAME, b"secret value", Some(&right), [0; NONCE_BYTES]);
         assert!(!encrypted.windows(6).any(|bytes| bytes == b"secret"));

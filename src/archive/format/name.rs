@@ -45,7 +45,8 @@ impl Name {
             Name::Segment(timeline, sequence(file)?)
         } else if kind == "packs" {
             let (first, last) = file.split_once('-')?;
-            let (first, last): (u64, u64) = (sequence(first)?, sequence(last)?);
+            let first: u64 = sequence(first)?;
+            let last: u64 = sequence(last)?;
             let is_aligned = |len: &u64| first + len - 1 == last && last.is_multiple_of(*len);
             PACK_LENGTHS.iter().any(is_aligned).then_some(Name::Pack(timeline, first, last))?
         } else {

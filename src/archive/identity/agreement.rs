@@ -97,7 +97,8 @@ impl History {
         let mut agreement = Agreement::default();
         for (key, range_end) in filter.ranges() {
             let end = if range_end.is_empty() { successor(&key) } else { range_end };
-            let (mut next, end) = (Some(key), Some(end).filter(|end| *end != UNBOUNDED));
+            let mut next = Some(key);
+            let end = Some(end).filter(|end| *end != UNBOUNDED);
             while let Some(start) = next {
                 let batch = self.batch(start, end.clone())?;
                 next = batch.end.clone().filter(|_| batch.end != end);
@@ -127,7 +128,8 @@ impl History {
         agreement: &mut Agreement,
     ) -> Result<(), ClusterError> {
         let last = self.point().revision;
-        let (mut next, mut pager) = (Some(start), Pager::new(cluster));
+        let mut next = Some(start);
+        let mut pager = Pager::new(cluster);
         while let Some(key) = next.clone() {
             // A member counts all keys of the range for each page, so the range is kept short.
             let page_end = keys.range(key.clone()..).nth(pager.limit()).map(|(key, _)| key.clone());
@@ -149,7 +151,8 @@ impl History {
 pub(crate) async fn last_write(cluster: &dyn Cluster, revision: i64) -> Result<i64, ClusterError> {
     /// Without values, a page can be longer.
     const PAGE_KEYS: i64 = 10_000;
-    let (mut next, mut last) = (Some(UNBOUNDED), 0);
+    let mut next = Some(UNBOUNDED);
+    let mut last = 0;
     while let Some(key) = next {
         let request = pb::RangeRequest {
             key,

@@ -10,7 +10,8 @@ use crate::arguments::{Arguments, failure};
 use crate::store::Access;
 
 pub async fn run(args: &Arguments) -> CommandResult {
-    let (from, to) = (args.selection("from")?, args.selection("to")?);
+    let from = args.selection("from")?;
+    let to = args.selection("to")?;
     let selected = args.selected_keys()?.map(|selected| selected.filter);
     let filter = selected.unwrap_or_else(|| KeyFilter::default().prefix(b""));
     let (archive, host) = args.archive(Access::Read)?;

@@ -7,7 +7,8 @@ use norn_go as go;
 
 /// The point that a target selected.
 pub fn chosen(history: &History, target: Target) -> String {
-    let (Point { revision, time, .. }, timeline) = (history.point(), history.timeline());
+    let Point { revision, time, .. } = history.point();
+    let timeline = history.timeline();
     let mut text = match target {
         Target::Time(instant) => {
             format!("revision {revision} of timeline {timeline}, the state at {instant}")
@@ -42,9 +43,10 @@ pub fn ranges(catalog: &Catalog) -> String {
     let mut previous: Option<RestorableRange> = None;
     for range in catalog.ranges() {
         let mut row = |from: Point, to: Point, revisions: String, snapshots: String| {
-            let (timeline, cluster) =
-                (range.timeline.to_string(), format!("{:x}", range.cluster_id));
-            let (from, to) = (from.time.to_string(), to.time.to_string());
+            let timeline = range.timeline.to_string();
+            let cluster = format!("{:x}", range.cluster_id);
+            let from = from.time.to_string();
+            let to = to.time.to_string();
             rows.push(vec![timeline, cluster, from, to, revisions, snapshots]);
         };
         if let Some(before) = previous.filter(|before| before.timeline == range.timeline) {

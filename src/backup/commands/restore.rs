@@ -23,7 +23,8 @@ pub async fn run(args: &Arguments) -> CommandResult {
     let selection = args.selection("to")?;
     let compact_revision = args.positive("compact-revision")?;
     let name = args.required("output")?;
-    let (output, dir) = (Path::new(name), entries::parent(Path::new(name)));
+    let output = Path::new(name);
+    let dir = entries::parent(Path::new(name));
     let invalid = |error: io::Error| match error.kind() {
         ErrorKind::AlreadyExists => args.invalid("output", "it exists, and is never overwritten"),
         _ => args.invalid("output", error),

@@ -17,7 +17,8 @@ const SHOWN_MAX: usize = 50;
 const SERVICES: &[u8] = b"/registry/services/specs/";
 
 pub async fn run(args: &Arguments) -> CommandResult {
-    let (selection, resume) = (args.selection("to")?, args.positive("resume")?);
+    let selection = args.selection("to")?;
+    let resume = args.positive("resume")?;
     let Some(keys) = args.selected_keys()? else {
         return exit::bad_args("--prefix is required, or else --exact-key or --namespace");
     };
@@ -38,7 +39,8 @@ pub async fn run(args: &Arguments) -> CommandResult {
     let is_dry_run = args.line.bool("dry-run");
     println!("Putting {} back to {}", keys.description, print::chosen(&history, selection.target));
     if !is_same {
-        let (backup, cluster) = (history.cluster_id(), plan.cluster_id);
+        let backup = history.cluster_id();
+        let cluster = plan.cluster_id;
         let mismatch = match backup == cluster {
             true => "this cluster has the backup's ID, but does not show its history".to_owned(),
             false => {

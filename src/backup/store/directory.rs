@@ -47,7 +47,8 @@ impl Directory {
         name: &str,
         operation: impl FnOnce(&Path, &Path) -> io::Result<T> + Send + 'static,
     ) -> StoreFuture<'static, T> {
-        let (root, path) = (self.root.clone(), self.root.join(name));
+        let root = self.root.clone();
+        let path = self.root.join(name);
         Box::pin(async move {
             let run = move || {
                 let describe = |error: io::Error| {

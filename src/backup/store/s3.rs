@@ -165,7 +165,8 @@ fn check_credentials(builder: &AmazonS3Builder) -> Result<(), OpenError> {
 fn describe(error: &Error) -> io::Error {
     let causes =
         || std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
-    let (text, cause) = (error.to_string(), causes().last().map(ToString::to_string));
+    let text = error.to_string();
+    let cause = causes().last().map(ToString::to_string);
     let text = match cause.filter(|cause| !text.contains(cause)) {
         Some(cause) => format!("{text}: {cause}"),
         None => text,
@@ -238,7 +239,8 @@ impl ObjectStore for Bucket {
     fn list<'a>(&'a self, visit: &'a mut dyn FnMut(&str)) -> StoreFuture<'a, ()> {
         Box::pin(async move {
             let prefix = Some(format!("{}/", self.prefix)).filter(|prefix| prefix != "/");
-            let (mut options, mut previous) = (PaginatedListOptions::default(), None);
+            let mut options = PaginatedListOptions::default();
+            let mut previous = None;
             loop {
                 let page = self.client.list_paginated(prefix.as_deref(), options).await;
                 let page = page.map_err(|error| describe(&error))?;

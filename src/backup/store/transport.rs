@@ -114,7 +114,8 @@ impl HttpService for Transport {
             let body = HttpResponseBody::new(http_body_util::StreamBody::new(frames));
             return Ok(HttpResponse::from_parts(parts, body));
         }
-        let (mut pieces, mut page) = (std::pin::pin!(pieces), Vec::new());
+        let mut pieces = std::pin::pin!(pieces);
+        let mut page = Vec::new();
         while page.len() < LISTING_BYTES_MAX
             && let Some(piece) = pieces.next().await
         {
@@ -209,7 +210,8 @@ mod tests {
         };
         let request = request.body(Bytes::new().into()).unwrap();
         let (response, mut socket) = tokio::join!(transport.call(request), serve);
-        let (mut body, mut content) = (response?.into_body().bytes_stream(), Vec::new());
+        let mut body = response?.into_body().bytes_stream();
+        let mut content = Vec::new();
         while content.len() < 10 {
             let mut next = body.next();
             if !content.is_empty() {

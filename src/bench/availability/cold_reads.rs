@@ -40,13 +40,15 @@ fn measure(target: &Target<'_>) -> Result<Cell> {
     let delay = format!("--inject=pread64:delay_enter={}ms", READ_LATENCY.as_millis());
     let cold = [&warm[..], &["--inject=preadv2:error=EAGAIN".to_owned(), delay]].concat();
     require_strace(&cold)?;
-    let ((warm, _), (cold, reads)) = (run_traced(target, warm)?, run_traced(target, cold)?);
+    let (warm, _) = run_traced(target, warm)?;
+    let (cold, reads) = run_traced(target, cold)?;
     if reads.quantile(0.5) < READ_LATENCY {
         return Err("most reads were not delayed: the server reads in another way"
             .to_owned()
             .into());
     }
-    let (p99, p99_warm) = (cold.quantile(0.99), warm.quantile(0.99));
+    let p99 = cold.quantile(0.99);
+    let p99_warm = warm.quantile(0.99);
     let text = format!(
         "p99 {}, warm {} ({:.1} times); {} errors",
         milliseconds(p99),
@@ -61,7 +63,8 @@ fn measure(target: &Target<'_>) -> Result<Cell> {
 fn run_traced(target: &Target<'_>, options: Vec<String>) -> Result<(Latencies, Latencies)> {
     let wrapper = [vec!["strace".to_owned()], options].concat();
     let servers = target.start(1, Launch { wrapper, ..Launch::default() })?;
-    let (endpoint, duration) = (&servers.endpoints()[0], target.plan.duration);
+    let endpoint = &servers.endpoints()[0];
+    let duration = target.plan.duration;
     let half = target.plan.scaled(KEYS / 2);
     block_on(async {
         fill(endpoint, 2 * half, usize::MAX, VALUE_BYTES).await?;

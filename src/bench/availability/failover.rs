@@ -162,12 +162,14 @@ async fn observe_degraded<F>(
     }
     writer.wait_for_new_write().await?;
     let fault = inject()?;
-    let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
+    let mut last = Instant::now();
+    let mut longest = Duration::ZERO;
     let end = last + target.plan.duration * 2;
     while writer.next_success(end).await? {
         longest = longest.max(std::mem::replace(&mut last, Instant::now()).elapsed());
     }
-    let (at_end, is_stopped) = (last.elapsed(), last.elapsed() > ELECTION_TIMEOUT);
+    let at_end = last.elapsed();
+    let is_stopped = last.elapsed() > ELECTION_TIMEOUT;
     // A leader that cannot commit cannot revoke either, so expiry only shows after the fault.
     heal(fault);
     writer.wait_for_new_write().await?;

@@ -64,7 +64,8 @@ pub fn scenarios() -> impl Iterator<Item = Scenario> {
 
 fn measure(target: &Target<'_>, flood: Flood) -> Result<Vec<Cell>> {
     let servers = target.start(1, Launch::default())?;
-    let (plan, endpoint) = (target.plan, &servers.endpoints()[0]);
+    let plan = target.plan;
+    let endpoint = &servers.endpoints()[0];
     let alone = block_on(async {
         if flood == Flood::Lists {
             fill(endpoint, plan.scaled(LISTED_KEYS), usize::MAX, 64).await?;
@@ -95,7 +96,9 @@ fn measure(target: &Target<'_>, flood: Flood) -> Result<Vec<Cell>> {
         flooded.map_err(|error| format!("the flood has ended early ({error})"))?;
         measured
     })?;
-    let (p99, p99_alone, errors) = (beside.quantile(0.99), alone.quantile(0.99), beside.errors);
+    let p99 = beside.quantile(0.99);
+    let p99_alone = alone.quantile(0.99);
+    let errors = beside.errors;
     let text = format!(
         "p99 {}, alone {} ({:.1} times); {errors} errors",
         milliseconds(p99),
@@ -107,7 +110,8 @@ fn measure(target: &Target<'_>, flood: Flood) -> Result<Vec<Cell>> {
 
 /// Samples as `nornctl top` does by default, until the flooder is in the first row.
 async fn time_to_name(endpoint: &str, flood: Flood) -> Result<Cell> {
-    let (began, client) = (Instant::now(), Client::new(endpoint)?.with_timeout(TOP_TIMEOUT));
+    let began = Instant::now();
+    let client = Client::new(endpoint)?.with_timeout(TOP_TIMEOUT);
     let request = TopRequest { duration_ms: 1_000, depth: 2, limit: 5, ..Default::default() };
     while began.elapsed() < TOP_TIMEOUT {
         let report = client.call(&method::TOP, &request).await?;
@@ -145,7 +149,8 @@ async fn run_flood(plan: &Plan, endpoint: &str, flood: Flood) -> Result<()> {
 
 async fn create_watches(connection: &mut GrpcConnection, count: usize) -> Result<()> {
     let watch = pb::WatchCreateRequest { key: "flood/key".into(), ..Default::default() };
-    let (request, mut stream) = (encode_watch_create(watch), 0);
+    let request = encode_watch_create(watch);
+    let mut stream = 0;
     for number in 0..count {
         while !connection.has_window(request.len() + 5) {
             poll(connection, Duration::from_secs(1)).await?;

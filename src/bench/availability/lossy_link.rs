@@ -28,7 +28,8 @@ impl LossyLinks {
 
     pub fn lose_large_packets(&self, peer_url: &str, id: u64) {
         for (url, relay) in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter() {
-            let (is_own, header) = (url == peer_url, format!("{SENDER_HEADER}{id:x}\r\n"));
+            let is_own = url == peer_url;
+            let header = format!("{SENDER_HEADER}{id:x}\r\n");
             relay.set_rule(move |chunk| {
                 let is_victim =
                     if chunk.is_from_dialer { chunk.head.contains(&header) } else { is_own };

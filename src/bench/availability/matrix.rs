@@ -37,10 +37,12 @@ const RESULT_COLUMNS: [&str; 7] = [
 /// failure.
 pub fn run(plan: &Plan, selection: &Selection, programs: &ClientPrograms) -> AvailabilityResults {
     let target = |at: usize, is_norn| Target { plan, binary: &plan.binaries[at].1, is_norn };
-    let (etcd, norn) = (target(0, false), target(plan.binaries.len() - 1, true));
+    let etcd = target(0, false);
+    let norn = target(plan.binaries.len() - 1, true);
     let columns = [&Case::COLUMNS[..], &RESULT_COLUMNS].concat();
     let mut table = format!("| {} |\n{}|\n", columns.join(" | "), "|---".repeat(columns.len()));
-    let (mut baselines, mut failures) = (BTreeMap::new(), 0);
+    let mut baselines = BTreeMap::new();
+    let mut failures = 0;
     let cases = selection.cases();
     for (number, case) in cases.iter().enumerate() {
         // etcd has no budget, so one run serves both.

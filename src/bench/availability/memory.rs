@@ -60,18 +60,22 @@ pub fn scenarios() -> impl Iterator<Item = Scenario> {
 }
 
 fn measure(target: &Target<'_>, case: Case, count: usize) -> Result<Cell> {
-    let (plan, has_budget) = (target.plan, target.has_flag(BUDGET_FLAG)?);
-    let mut flags = Vec::from_iter(has_budget.then(|| format!("{BUDGET_FLAG}={BUDGET_MB}MB")));
+    let plan = target.plan;
+    let has_budget = target.has_flag(BUDGET_FLAG)?;
+    let mut flags: Vec<_> =
+        has_budget.then(|| format!("{BUDGET_FLAG}={BUDGET_MB}MB")).into_iter().collect();
     if case == Case::ReadsReleasedTogether {
         // The leader is paused for a moment, which must not cause an election by itself.
         flags.push("--election-timeout=5000".to_owned());
     }
     let servers = target.start(3, Launch { flags, ..Launch::default() })?;
     let member = usize::from(case == Case::ReadsReleasedTogether);
-    let (endpoints, pid) = (servers.endpoints(), servers.pids()[member]);
+    let endpoints = servers.endpoints();
+    let pid = servers.pids()[member];
     let term = || block_on(async { Ok(status(&endpoints[2]).await?.raft_term) });
     block_on(prepare(plan, &endpoints[member], case))?;
-    let (term_before, is_done) = (term()?, AtomicBool::new(false));
+    let term_before = term()?;
+    let is_done = AtomicBool::new(false);
     let (growth, errors) = std::thread::scope(|scope| {
         let before = rss(pid).unwrap_or(0);
         let is_done = &is_done;
@@ -85,7 +89,8 @@ fn measure(target: &Target<'_>, case: Case, count: usize) -> Result<Cell> {
         let text = format!("killed at {} MB", plan.memory_cap / 1_000_000);
         return Ok(Cell { text, verdict: Verdict::Met(false) });
     };
-    let (megabytes, elections) = (growth / 1_000_000, term()? - term_before);
+    let megabytes = growth / 1_000_000;
+    let elections = term()? - term_before;
     let mut text = format!("+{megabytes} MB; {elections} elections");
     match &errors {
         Ok(0) => {}
@@ -103,7 +108,8 @@ fn measure(target: &Target<'_>, case: Case, count: usize) -> Result<Cell> {
 /// to protect the machine.
 pub fn peak_memory(pid: u32, cap: u64, is_done: &AtomicBool) -> Option<u64> {
     let high_water_mark = || status_field(pid, "VmHWM:").map_or(0, |kib| kib * 1024);
-    let (earlier_mark, mut peak) = (high_water_mark(), 0);
+    let earlier_mark = high_water_mark();
+    let mut peak = 0;
     while !is_done.load(Ordering::Relaxed) {
         peak = peak.max(rss(pid).unwrap_or(0));
         if peak > cap {
@@ -177,7 +183,8 @@ async fn run_case(
         }
         Case::DeleteUnderWatchers => {
             let watchers = stalled_watchers(endpoint, count, &prev_kv).await?;
-            let (key, range_end) = (watch.key, watch.range_end);
+            let key = watch.key;
+            let range_end = watch.range_end;
             let delete = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
             let mut delete = pipeline(DELETE_RANGE, delete.encode_to_vec()).await?;
             (watchers, advance_for(&mut delete, 1, plan.duration * 3).await?)

@@ -65,7 +65,8 @@ pub fn data_key(number: usize) -> String {
 pub async fn fill(endpoint: &str, puts: usize, keys: usize, value_bytes: usize) -> Result<()> {
     let client = Client::new(endpoint)?.with_timeout(FILL_TIMEOUT);
     let put = async |number| {
-        let (key, value) = (data_key(number % keys).into(), vec![b'v'; value_bytes].into());
+        let key = data_key(number % keys).into();
+        let value = vec![b'v'; value_bytes].into();
         client.call(&method::PUT, &pb::PutRequest { key, value, ..Default::default() }).await
     };
     let puts = stream::iter(0..puts).map(put).buffer_unordered(FILL_CONCURRENCY);
@@ -135,9 +136,11 @@ pub async fn call_in_turn(
     mut next: impl FnMut(usize) -> (&'static str, Vec<u8>),
 ) -> Result<Latencies> {
     let mut connection = GrpcConnection::connect(endpoint, None).await?;
-    let (began, mut latencies) = (Instant::now(), Latencies::default());
+    let began = Instant::now();
+    let mut latencies = Latencies::default();
     for number in (0..).take_while(|_| began.elapsed() < duration) {
-        let ((path, request), sent) = (next(number), Instant::now());
+        let (path, request) = next(number);
+        let sent = Instant::now();
         let stream = connection.open_stream(path, &request, true);
         let response = async {
             loop {

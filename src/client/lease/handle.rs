@@ -43,7 +43,8 @@ impl LeaseKeepAlive {
         let publisher = Arc::new(publisher);
         client.inner.kept_leases.insert(id, &publisher);
         let (running, task) = watch::channel(());
-        let (runtime, client) = (Arc::clone(client.runtime()), client.clone());
+        let runtime = Arc::clone(client.runtime());
+        let client = client.clone();
         runtime.spawn(Box::pin(async move {
             select! {
                 biased;

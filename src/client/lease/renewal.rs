@@ -99,12 +99,14 @@ async fn renew_hedged(
     lease: i64,
     last: Option<Confirmation>,
 ) -> (Duration, Result<pb::LeaseKeepAliveResponse, Error>) {
-    let (runtime, pool) = (client.runtime(), &client.inner.pool);
+    let runtime = client.runtime();
+    let pool = &client.inner.pool;
     let hedge_delay = last.map_or(ASSUMED_TTL / HEDGE_DELAY_DIVISOR, Confirmation::hedge_delay);
     let client = &client.with_timeout(last.map_or(ASSUMED_TTL, |last| last.ttl));
     let mut in_flight = Vec::new();
     loop {
-        let (sent, connection) = (runtime.now(), pool.primary());
+        let sent = runtime.now();
+        let connection = pool.primary();
         in_flight.push(Box::pin(async move { (sent, client.send_keep_alive(lease).await) }));
         // The newest comes first, because its response proves the most.
         let completed = poll_fn(|cx| {

@@ -216,7 +216,8 @@ impl ResumedWatch {
     }
 
     fn reopen(&mut self, failure: AttemptError) {
-        let (client, request) = (self.client.clone(), self.request.clone());
+        let client = self.client.clone();
+        let request = self.request.clone();
         self.fragments.clear();
         let mut tries = retry_state(self.fail_without_leader);
         if let StreamState::Open(opened) = &self.state {

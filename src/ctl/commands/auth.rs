@@ -241,7 +241,8 @@ pub async fn role(c: &Context, action: &str) -> CommandResult {
 }
 
 fn permission_range(c: &Context, rest: &[String]) -> CommandResult<(Bytes, Bytes)> {
-    let (prefix, from_key) = (c.line.bool("prefix"), c.line.bool("from-key"));
+    let prefix = c.line.bool("prefix");
+    let from_key = c.line.bool("from-key");
     if prefix && from_key {
         return bad_args("--from-key and --prefix flags are mutually exclusive");
     }

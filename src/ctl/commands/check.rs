@@ -72,7 +72,9 @@ struct WriteLoad<'a> {
 
 impl WriteLoad<'_> {
     async fn run(&self, connections: &[Client], what: &'static str) -> WriteResults {
-        let (results, next, start) = (WriteResults::default(), Cell::new(0), Instant::now());
+        let results = WriteResults::default();
+        let next = Cell::new(0);
+        let start = Instant::now();
         let progress = RefCell::new(Progress::new(what));
         let value = Bytes::from(vec![b'x'; VALUE_BYTES]);
         let one = async |client: &Client| {

@@ -59,7 +59,8 @@ pub(super) async fn import(c: &Context) -> CommandResult {
     if puts.iter().all(|put| put.value.is_empty()) && !c.line.bool("empty-values") {
         return bad_args(format!("{path}: {}", InputError::NoValues));
     }
-    let (client, detaches) = (c.client().await?, c.line.bool("detach-expired-leases"));
+    let client = c.client().await?;
+    let detaches = c.line.bool("detach-expired-leases");
     let write = async |put: &pb::PutRequest| {
         let outcome = match create(&client, put.clone()).await {
             Ok(Outcome::LeaseExpired) if detaches => {
@@ -70,7 +71,8 @@ pub(super) async fn import(c: &Context) -> CommandResult {
         (go::quote(&put.key), outcome)
     };
     let mut writes = stream::iter(&puts).map(write).buffered(CONCURRENT_WRITES_MAX);
-    let (mut created, mut existing) = (0, 0);
+    let mut created = 0;
+    let mut existing = 0;
     while let Some((key, outcome)) = writes.next().await {
         match outcome {
             Ok(Outcome::Created) => created += 1,

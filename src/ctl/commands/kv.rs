@@ -92,7 +92,8 @@ pub fn range_request(line: &CommandLine) -> CommandResult<pb::RangeRequest> {
         ("CreateRev", "min-create-rev", "max-create-rev"),
         ("ModRev", "min-mod-rev", "max-mod-rev"),
     ] {
-        let (a, b) = (line.int(low), line.int(high));
+        let a = line.int(low);
+        let b = line.int(high);
         if b > 0 && a > b {
             return feature(format!("getMin{what}(={a}) > getMax{what}(={b})"));
         }
@@ -136,7 +137,8 @@ fn check_prefix_conflict(line: &CommandLine) -> CommandResult {
 
 /// Reads the key and the end of the range from the arguments and from `--prefix` or `--from-key`.
 fn key_range(line: &CommandLine) -> CommandResult<(Bytes, Bytes)> {
-    let (prefix, from_key) = (line.bool("prefix"), line.bool("from-key"));
+    let prefix = line.bool("prefix");
+    let from_key = line.bool("from-key");
     let mut key = go::unescape_bytes(&line.args[0]);
     if prefix || from_key {
         if line.args.len() > 1 {

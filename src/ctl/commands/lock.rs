@@ -64,7 +64,8 @@ fn session_error(command: &str, error: Error) -> CommandError {
 /// Returns on the first SIGINT or SIGTERM.
 async fn wait_for_interrupt() {
     let caught = |kind| signal(kind).expect("the system lets programs catch these signals");
-    let (mut int, mut term) = (caught(SignalKind::interrupt()), caught(SignalKind::terminate()));
+    let mut int = caught(SignalKind::interrupt());
+    let mut term = caught(SignalKind::terminate());
     tokio::select! { _ = int.recv() => {}, _ = term.recv() => {} }
 }
 

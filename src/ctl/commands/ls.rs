@@ -38,8 +38,8 @@ impl Cursor {
 
     /// Returns the entries of a page, and moves past them.
     fn advance<'a>(&mut self, page: &'a pb::RangeResponse) -> Vec<Entry<'a>> {
-        let mut entries =
-            Vec::from_iter(page.kvs.iter().map(|kv| Entry::of(&kv.key, self.prefix_len, 1)));
+        let mut entries: Vec<_> =
+            page.kvs.iter().map(|kv| Entry::of(&kv.key, self.prefix_len, 1)).collect();
         entries.dedup();
         let last = entries.last().filter(|_| page.more);
         self.request = self.request.take().zip(last).map(|(request, last)| {
@@ -136,13 +136,16 @@ mod tests {
         prefix: &[u8],
     ) -> (Vec<Vec<u8>>, usize, usize) {
         let store = keys.into_iter().map(|key| (key, 0)).collect();
-        let (mut names, mut requests, mut read) = (Vec::new(), 0, 0);
+        let mut names = Vec::new();
+        let mut requests = 0;
+        let mut read = 0;
         let mut cursor = Cursor::new(prefix, 0);
         while let Some(request) = &cursor.request {
             assert!(request.keys_only);
             assert_eq!(request.revision == 0, requests == 0, "later pages are pinned");
             let page = fake_range(&store, request);
-            (requests, read) = (requests + 1, read + page.kvs.len());
+            requests += 1;
+            read += page.kvs.len();
             names.extend(cursor.advance(&page).iter().map(|entry| entry.name.to_vec()));
         }
         (names, requests, read)
@@ -176,7 +179,7 @@ mod tests {
                 below.map(|key| Entry::of(key, prefix.len(), 1).name.to_vec()).collect();
             let (names, requests, _) = list(keys[1..].to_vec(), prefix);
             assert!(requests <= names.len() + 1);
-            assert_eq!(names, Vec::from_iter(wanted), "{prefix:?}");
+            assert_eq!(names, wanted.into_iter().collect::<Vec<_>>(), "{prefix:?}");
         }
     }
 

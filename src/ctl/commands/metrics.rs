@@ -16,7 +16,8 @@ impl Series {
         let mut labels = Vec::new();
         while let Some(pair) = rest.strip_prefix(['{', ',']) {
             let (label, quoted) = pair.split_once("=\"")?;
-            let (mut value, mut chars) = (String::new(), quoted.chars());
+            let mut value = String::new();
+            let mut chars = quoted.chars();
             loop {
                 match chars.next()? {
                     '"' => break,

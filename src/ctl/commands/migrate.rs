@@ -136,7 +136,8 @@ fn print_plan(before: &[MemberStatus], old: &pb::Member, name: &str, urls: &[Str
         true => println!("  4. compare its data with that of the others, unless it runs etcd 3.5"),
         false => println!("  4. NOT compare its data: members before 3.6 hash theirs differently"),
     }
-    let (old_name, old_id) = (&old.name, short_id(old.id));
+    let old_name = &old.name;
+    let old_id = short_id(old.id);
     let last = match needs_old_member(before.len()) {
         true => format!("remove {old_name} ({old_id}), which then exits by itself"),
         false => format!("wait until you have stopped {old_name} ({old_id}), and remove it"),

@@ -64,7 +64,8 @@ async fn scrub_member(c: &Context, endpoint: &str) -> Result<(), ScrubError> {
     if left > 0 {
         return Err(ScrubError::Unrepaired { left, files: report.files });
     }
-    let (files, size) = (report.files, go::format_size(report.bytes));
+    let files = report.files;
+    let size = go::format_size(report.bytes);
     let took = go::format_duration(start.elapsed());
     println!("Finished scrubbing member[{endpoint}]: {files} files, {size}. took {took}");
     Ok(())

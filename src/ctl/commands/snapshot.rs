@@ -57,7 +57,8 @@ pub async fn save(c: &Context) -> CommandResult {
         .map_err(|e| interrupted(format!("could not rename {part} to {path} ({e})")))?;
     drop(partial);
     entries::sync_dir(entries::parent(Path::new(path))).map_err(interrupted)?;
-    let (size, took) = (go::format_size(size), go::format_duration(start.elapsed()));
+    let size = go::format_size(size);
+    let took = go::format_duration(start.elapsed());
     log::line(
         "info",
         "",
@@ -79,7 +80,8 @@ async fn receive(c: &Context, mut file: &File) -> CommandResult<String> {
     let mut snapshot = client.snapshot().await.map_err(stream_error)?;
     log::line("info", "client", "opened snapshot stream; downloading", &[]);
     log::line("info", "", "fetching snapshot", &[("endpoint", &c.config.endpoints[0])]);
-    let (mut progress, mut received) = (Progress::new("saving"), 0);
+    let mut progress = Progress::new("saving");
+    let mut received = 0;
     while let Some(chunk) = snapshot.next().await.map_err(stream_error)? {
         file.write_all(&chunk).map_err(interrupted)?;
         let before = received;

@@ -139,7 +139,8 @@ impl<'a> Member<'a> {
     /// Starts a call, or continues the one in flight. It may be canceled.
     async fn sample(&mut self, config: &'a Config, request: TopRequest) -> Sample {
         let (_, call) = self.in_flight.get_or_insert_with(|| {
-            let (endpoint, mut client) = (self.endpoint.clone(), self.client.take());
+            let endpoint = self.endpoint.clone();
+            let mut client = self.client.take();
             let call = async move {
                 let sample = measure(config, &endpoint, &mut client, request).await;
                 (client, sample)
@@ -147,7 +148,8 @@ impl<'a> Member<'a> {
             (Instant::now(), call.boxed_local())
         });
         let (client, sample) = call.await;
-        (self.client, self.in_flight) = (client, None);
+        self.client = client;
+        self.in_flight = None;
         sample
     }
 }
@@ -176,7 +178,8 @@ async fn sample_all<'a>(
         if sample.is_ok() && !c.config.command_timeout_set {
             deadline.get_or_insert(tokio::time::Instant::now() + STRAGGLER_TIMEOUT);
         }
-        (samples[at], is_awaited[at]) = (Some(sample), false);
+        samples[at] = Some(sample);
+        is_awaited[at] = false;
         if deadline.is_some() && !is_awaited.contains(&true) {
             break;
         }

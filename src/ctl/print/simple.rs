@@ -185,7 +185,8 @@ fn role_text(out: &mut Vec<u8>, role: &str, permissions: &[authpb::Permission]) 
             out.extend_from_slice(b"\t[, <open ended>\n");
         }
         for p in permissions.iter().filter(|p| kinds.iter().any(|k| *k as i32 == p.perm_type)) {
-            let (key, end) = (String::from_utf8_lossy(&p.key), &p.range_end[..]);
+            let key = String::from_utf8_lossy(&p.key);
+            let end = &p.range_end[..];
             let text = match end {
                 b"" => format!("\t{key}\n"),
                 b"\0" => format!("\t[{key}, <open ended>\n"),

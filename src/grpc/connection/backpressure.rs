@@ -120,7 +120,8 @@ impl Connection {
     /// Lets the client send `bytes` more on a stream, whatever its window is, because the handler
     /// will read them.
     pub fn release_ahead(&mut self, id: u32, bytes: usize) {
-        let (threshold, bytes) = (self.stream_update_bytes(), bytes.try_into().unwrap_or(u32::MAX));
+        let threshold = self.stream_update_bytes();
+        let bytes = bytes.try_into().unwrap_or(u32::MAX);
         if let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.is_read)
             && let Some(bytes) = stream.receiving.release_ahead(bytes, threshold)
         {

@@ -38,13 +38,15 @@ impl Connection {
         self.growth.bytes = self.growth.bytes.saturating_add(bytes);
         let is_due = self.growth.bytes >= self.limits.connection_window / 2;
         if is_due && !self.growth.is_sampling && self.may_grow() {
-            (self.growth.is_sampling, self.growth.bytes) = (true, 0);
+            self.growth.is_sampling = true;
+            self.growth.bytes = 0;
             write_control_frame(&mut self.output, frame::PING, 0, &SAMPLE_PING);
         }
     }
 
     pub(super) fn finish_sample(&mut self) {
-        let (sample, before) = (self.growth.bytes, self.limits.connection_window);
+        let sample = self.growth.bytes;
+        let before = self.limits.connection_window;
         let was_sampling = std::mem::take(&mut self.growth.is_sampling);
         if !was_sampling || sample < before / 4 || !self.may_grow() {
             self.growth.bytes = 0;

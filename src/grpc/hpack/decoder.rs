@@ -50,7 +50,8 @@ impl Decoder {
     pub fn decode(&mut self, block: &[u8], bytes_max: usize) -> Result<Fields, Malformed> {
         let mut block = BlockReader(block);
         let mut fields = Vec::with_capacity(FIELDS_EXPECTED);
-        let (mut bytes, mut may_resize) = (0, true);
+        let mut bytes = 0;
+        let mut may_resize = true;
         while let Some(first) = block.peek() {
             // RFC 7541, section 6: the leading bits select the representation.
             let field = match first {
@@ -264,7 +265,8 @@ mod tests {
         /// Differential test against another HPACK encoder.
         #[test]
         fn decodes_what_another_hpack_encoder_writes(blocks in prop::collection::vec(prop::collection::vec(field(), 0..9), 1..20)) {
-            let (mut encoder, mut decoder) = (loona_hpack::Encoder::new(), Decoder::default());
+            let mut encoder = loona_hpack::Encoder::new();
+            let mut decoder = Decoder::default();
             for fields in blocks {
                 let block = encoder.encode(fields.iter().map(|(name, value)| (&name[..], &value[..])));
                 prop_assert_eq!(to_pairs(&decoder.decode(&block, 1 << 20).unwrap()), fields);
@@ -273,7 +275,9 @@ mod tests {
 
         #[test]
         fn every_text_is_read_from_its_code(text in prop::collection::vec(any::<u8>(), 0..100)) {
-            let (mut code, mut bits, mut have) = (Vec::new(), 0_u64, 0);
+            let mut code = Vec::new();
+            let mut bits = 0_u64;
+            let mut have = 0;
             for byte in &text {
                 let (length, value) = huffman::tests::code(*byte);
                 bits = bits << length | u64::from(value);

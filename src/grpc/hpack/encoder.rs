@@ -121,7 +121,8 @@ mod tests {
     /// Differential test against another HPACK decoder.
     #[test]
     fn reference_decoder_reads_our_blocks() {
-        let (mut encoder, mut decoder) = (Encoder::default(), loona_hpack::Decoder::new());
+        let mut encoder = Encoder::default();
+        let mut decoder = loona_hpack::Decoder::new();
         let long = "x".repeat(1_000);
         let lists: [(u16, &[(&str, &str)]); 6] = [
             (200, &[("content-type", "application/grpc"), ("grpc-status", "0")]),

@@ -33,7 +33,8 @@ const BYTES: [(u32, &[u8]); 21] = [
 /// The first code of each length, as the highest bits of a word.
 const FIRST: [u32; BYTES.len()] = {
     let mut first = [0; BYTES.len()];
-    let (mut code, mut at) = (0_u32, 0);
+    let mut code = 0_u32;
+    let mut at = 0;
     while at < BYTES.len() {
         first[at] = code;
         code += (BYTES[at].1.len() as u32) << (32 - BYTES[at].0);
@@ -75,7 +76,8 @@ pub struct Malformed;
 pub fn decode(code: &[u8], text: &mut Vec<u8>) -> Result<(), Malformed> {
     let mut code = code.iter();
     // The bit buffer, most significant bit first, and the number of bits in it.
-    let (mut bits, mut have) = (0_u64, 0_u32);
+    let mut bits = 0_u64;
+    let mut have = 0_u32;
     loop {
         while have <= 56
             && let Some(byte) = code.next()

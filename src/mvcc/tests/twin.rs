@@ -58,7 +58,8 @@ fn hash(store: &Store, log: &MemoryLog, main: i64) -> (u32, i64) {
 /// Without this rule, one hash step over megabyte-sized records would read a gigabyte.
 #[test]
 fn hash_step_budget_counts_large_records_by_size() {
-    let (mut store, mut log) = (Store::new(), MemoryLog::default());
+    let mut store = Store::new();
+    let mut log = MemoryLog::default();
     for i in 0..10u8 {
         let mut txn = store.write();
         txn.put(Bytes::from(vec![i]), Bytes::from(vec![i; 20 << 10]), 0);
@@ -82,10 +83,12 @@ fn hash_step_budget_counts_large_records_by_size() {
 fn a_compaction_changes_the_hash_only_of_an_emptied_store() {
     let mut changed = 0;
     for history in 0..5u32.pow(5) {
-        let (mut store, mut log) = (Store::new(), MemoryLog::default());
+        let mut store = Store::new();
+        let mut log = MemoryLog::default();
         for step in (0..5).map(|position| history / 5u32.pow(position) % 5) {
             let key = if step % 2 == 0 { "a" } else { "b" };
-            let (main, compacted) = (store.current(), store.compacted());
+            let main = store.current();
+            let compacted = store.compacted();
             if step < 2 {
                 put(&mut store, &mut log, key, "");
                 assert!(!store.is_hash_ambiguous(main + 1, compacted), "{history}");
@@ -111,7 +114,8 @@ fn a_compaction_changes_the_hash_only_of_an_emptied_store() {
 /// The check values of etcd's HashKV.
 #[test]
 fn hashes_equal_etcds() {
-    let (mut store, mut log) = (Store::new(), MemoryLog::default());
+    let mut store = Store::new();
+    let mut log = MemoryLog::default();
     assert_eq!(hash(&store, &log, 0), (1_084_519_789, -1));
     put(&mut store, &mut log, "foo", "bar");
     assert_eq!(hash(&store, &log, 0), (3_305_255_506, -1));

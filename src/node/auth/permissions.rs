@@ -18,7 +18,8 @@ pub(super) struct MergedPermissions {
 
 impl MergedPermissions {
     pub(super) fn new<'a>(permissions: impl Iterator<Item = &'a Permission>) -> MergedPermissions {
-        let (mut read, mut write) = (Vec::new(), Vec::new());
+        let mut read = Vec::new();
+        let mut write = Vec::new();
         for permission in permissions {
             let span = span(&KeyRange::new(permission.key.clone(), permission.range_end.clone()));
             let kind = permission.perm_type();

@@ -390,7 +390,8 @@ impl AuthStore {
         r: &pb::AuthRoleGrantPermissionRequest,
     ) -> Result<(), Error> {
         let permission = r.perm.clone().ok_or(Error::PermissionNotGiven)?;
-        let (key, end) = (&permission.key, &permission.range_end);
+        let key = &permission.key;
+        let end = &permission.range_end;
         let is_range = end.is_empty() || end[..] == [0] || end > key;
         if key.is_empty() || !is_range {
             return Err(Error::InvalidAuthMgmt);

@@ -98,7 +98,8 @@ impl AutoCompactor {
         state: &State<R>,
         proposals: &mut Proposals,
     ) {
-        let (current, is_leader) = (state.store.current(), raft.is_leader());
+        let current = state.store.current();
+        let is_leader = raft.is_leader();
         let Some(target) = self.due_revision(turn.now, current, is_leader) else { return };
         assert!(target <= current, "compaction at {target}, and {current} is current");
         self.record_proposed(target, turn.now);

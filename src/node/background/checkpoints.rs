@@ -66,7 +66,9 @@ impl Checkpoints {
 
     /// Resets after the state was replaced by a snapshot, which is already durable.
     pub(crate) fn on_state_replaced(&mut self, index: Index, appended: u64) {
-        (self.index, self.appended, self.is_saving) = (index, appended, false);
+        self.index = index;
+        self.appended = appended;
+        self.is_saving = false;
     }
 
     /// Whether a checkpoint is due. `is_wanted` is true if space reclamation or a repair waits for
@@ -163,7 +165,8 @@ impl Checkpoints {
         let mut ops = Vec::new();
         let Some(ticket) = state.backend.log.checkpoint(&mut ops) else { return false };
         let conf_state = state.members.conf_state();
-        let (index, term) = (state.applied, state.applied_term);
+        let index = state.applied;
+        let term = state.applied_term;
         assert!(index >= self.index, "checkpoint of {index} after that of {}", self.index);
         let saved = state.backend.log.applied_index();
         assert!(saved == index.0, "a checkpoint of {index} has the entries up to {saved}");
@@ -171,7 +174,8 @@ impl Checkpoints {
         let name = SnapName { term: term.0, index: index.0 };
         snap_file::save(&turn.config.snap_dir, name, &body, &mut ops);
         work.next_bulk.ops().append(&mut ops);
-        (self.is_writing, self.is_wanted) = (true, false);
+        self.is_writing = true;
+        self.is_wanted = false;
         self.index = index;
         self.appended = state.backend.log.appended_bytes();
         self.taken_at = turn.now;

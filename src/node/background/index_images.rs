@@ -223,7 +223,8 @@ impl IndexImages {
         assert!(matches!(job.part, ImageSection::Complete), "an image ends in {:?}", job.part);
         assert!(!job.is_writing, "an image is finished before its last chunk is on disk");
         backend.log.finish_index(job.writer, work.next_bulk.ops());
-        let (begun, before) = (job.appended_at, self.appended_at);
+        let begun = job.appended_at;
+        let before = self.appended_at;
         assert!(begun >= before, "an image of {begun} appended bytes replaces one of {before}");
         self.scanned_bytes = 0;
         self.appended_at = job.appended_at;

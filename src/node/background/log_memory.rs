@@ -44,7 +44,8 @@ impl LogRetention {
     pub(super) fn trim<R: Reader>(&mut self, turn: &Turn, log: &mut Log, state: &State<R>) {
         self.update_trim_target(turn, log, state);
 
-        let (to, applied) = (self.trim_to, state.applied);
+        let to = self.trim_to;
+        let applied = state.applied;
         assert!(to <= applied, "entries up to {to} are to be trimmed, and {applied} is applied");
         // Trims at least twice as many entries as were applied, or the in-memory log would grow.
         let trimmed_at = std::mem::replace(&mut self.trimmed_at, state.applied);
@@ -65,7 +66,8 @@ impl LogRetention {
     }
 
     fn update_trim_target<R: Reader>(&mut self, turn: &Turn, log: &mut Log, state: &State<R>) {
-        let (applied, before) = (state.applied, self.decided_at);
+        let applied = state.applied;
+        let before = self.decided_at;
         assert!(before <= applied, "entry {applied} is the last applied one after {before}");
         let is_kept = applied.since(before) <= turn.config.memory_entries;
         let has_peers = state.members.iter().nth(1).is_some();

@@ -220,7 +220,8 @@ impl SpaceReclaimer {
             return true;
         }
         let log = &state.backend.log;
-        let (dead, all) = (log.dead_bytes(), log.size_on_disk());
+        let dead = log.dead_bytes();
+        let all = log.size_on_disk();
         if self.dead_record_count == Some(log.dead_record_count()) || dead < DEAD_BYTES_MIN.get() {
             return false;
         }

@@ -65,7 +65,8 @@ pub(super) fn find_member_file(
     disk: &impl DiskRead,
     config: &Config,
 ) -> Result<Option<FileName>, DiskError> {
-    let (identity, db) = (config.rev_dir.join(identity::FILE), config.etcd_database_file());
+    let identity = config.rev_dir.join(identity::FILE);
+    let db = config.etcd_database_file();
     let mut files = Vec::new();
     files.extend(disk.len(&identity)?.map(|_| identity));
     files.extend(is_directory(disk, &db)?.then_some(db));

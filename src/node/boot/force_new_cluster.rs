@@ -81,7 +81,8 @@ impl Survivor<'_> {
     /// Replaces uncommitted entries that would remove this member with empty ones, since the
     /// majority that could commit them is gone. Returns the position of the first changed entry.
     fn drop_own_removal(&mut self, term: u64) -> Option<usize> {
-        let (commit, id) = (self.state.commit, self.id);
+        let commit = self.state.commit;
+        let id = self.id;
         let removes = |entry: &Entry| {
             entry.index.0 > commit
                 && entry.kind == EntryKind::ConfChange
@@ -92,7 +93,8 @@ impl Survivor<'_> {
         let first = self.entries.iter().position(removes)?;
         for entry in &mut self.entries[first..] {
             if removes(entry) {
-                (entry.kind, entry.data) = (EntryKind::Normal, Bytes::new());
+                entry.kind = EntryKind::Normal;
+                entry.data = Bytes::new();
             }
             entry.term = Term(term);
         }

@@ -72,7 +72,8 @@ pub(super) fn create_identity<D: Disk>(
         Start::Join { members, .. } => LearnerEvidence::at_join(members),
         _ => LearnerEvidence::default(),
     };
-    let (log_id, saved) = (LogId::default(), WalHardState::default());
+    let log_id = LogId::default();
+    let saved = WalHardState::default();
     Ok(Identity { id, cluster_id, log_id, raft, wal, saved, evidence, wants_checkpoint: false })
 }
 
@@ -116,10 +117,12 @@ pub(super) fn restart<D: Disk>(
     if config.force_new_cluster && !is_unused {
         let members = members.clone();
         let state = WalHardState { commit, ..saved };
-        let (entries, evidence) = (&mut entries, &evidence);
+        let entries = &mut entries;
+        let evidence = &evidence;
         let survivor = Survivor { id, members, applied, state, entries, evidence };
         let (state, forced) = survivor.force_new_cluster(disk, &mut wal, config)?;
-        (saved, commit) = (state, state.commit);
+        saved = state;
+        commit = state.commit;
         notes.extend(forced);
     }
     let wants_checkpoint = evidence.is_incomplete(&entries) && !config.is_offline();
@@ -230,7 +233,8 @@ mod tests {
             };
             entries.map(entry).collect()
         };
-        let (normal, change) = (EntryKind::Normal, EntryKind::ConfChange);
+        let normal = EntryKind::Normal;
+        let change = EntryKind::ConfChange;
         assert_eq!(proven_commit(&log(&[])), 0);
         assert_eq!(proven_commit(&log(&[normal, change, normal])), 0);
         assert_eq!(proven_commit(&log(&[change, normal, change, normal])), 5);

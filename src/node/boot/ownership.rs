@@ -28,7 +28,9 @@ pub(super) fn is_own<R: Reader>(
     database: &DatabaseSummary,
     store: StoreFinding,
 ) -> Result<bool, BootError> {
-    let (id, start, members) = (log.owner.member, log.start(), &database.members);
+    let id = log.owner.member;
+    let start = log.start();
+    let members = &database.members;
     let knows = |id| members.member(id).is_some() || members.is_removed(id);
     // etcd commits its database before it records a snapshot, unless a leader has sent that one.
     if database.index < start.index {

@@ -51,7 +51,8 @@ pub(super) fn verify(
             replay_change(entry, &mut members, |change| evidence.limit(entry.index, change))?;
         }
         if let Some(checkpoint) = checkpoint.filter(|checkpoint| checkpoint.index == entry.index) {
-            let (mut recorded, replayed) = (checkpoint.members.clone(), members.conf_state());
+            let mut recorded = checkpoint.members.clone();
+            let replayed = members.conf_state();
             recorded.voters.sort_unstable();
             recorded.learners.sort_unstable();
             if (&recorded.voters, &recorded.learners) != (&replayed.voters, &replayed.learners) {

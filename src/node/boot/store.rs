@@ -104,7 +104,8 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
 
     /// Opens the empty store of an interrupted first start, or creates one.
     pub(super) fn open_or_create(&mut self) -> Result<Store<R>, BootError> {
-        let (dir, options) = (self.config.rev_dir.clone(), self.config.revlog_options());
+        let dir = self.config.rev_dir.clone();
+        let options = self.config.revlog_options();
         let Some(store) = InspectedLog::read(self.disk, self.reader.clone(), dir, options)? else {
             return self.create();
         };
@@ -116,7 +117,8 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
     pub(super) fn create(&mut self) -> Result<Store<R>, BootError> {
         let rev_dir = &self.config.rev_dir;
         make_dir(self.disk, rev_dir)?;
-        let (options, salt) = (self.config.revlog_options(), self.config.revlog_salt());
+        let options = self.config.revlog_options();
+        let salt = self.config.revlog_salt();
         let log =
             RevisionLog::create(self.disk, self.reader.clone(), rev_dir.clone(), options, salt)?;
         let restored = RestoredState::scan(&log, self.config)?;
@@ -253,7 +255,8 @@ impl<D: Disk, R: Reader> BootFiles<'_, D, R> {
                 "this database is older than the member's data, and is NOT used; to go back to a backup, run nornutl snapshot restore",
             ),
         };
-        let (from, dir) = (self.config.etcd_database_file(), self.config.snap_dir.clone());
+        let from = self.config.etcd_database_file();
+        let dir = self.config.snap_dir.clone();
         let names = self.disk.list(&dir)?;
         let name = format!("{prefix}{index}");
         let mut choices = std::iter::once(name.clone()).chain((2..).map(|n| format!("{name}.{n}")));

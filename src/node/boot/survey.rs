@@ -192,7 +192,8 @@ impl<R: Reader> Survey<R> {
             RevLogError::Disk(error) if !error.is_media_error() => Err(inaccessible(&error)),
             error => Ok(CandidateState::Damaged(ScrubError::from(error).to_string())),
         };
-        let (dir, options) = (config.rev_dir.clone(), config.revlog_options());
+        let dir = config.rev_dir.clone();
+        let options = config.revlog_options();
         let store = match InspectedLog::read(reader, reader.clone(), dir, options) {
             Ok(Some(store)) => store,
             Ok(None) => return Ok(CandidateState::Absent),

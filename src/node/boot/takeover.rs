@@ -22,7 +22,8 @@ pub(super) fn read_recorded_membership<D: DiskRead>(
     if let Some(at) = log.snapshot.as_ref().filter(|at| at.index > 0) {
         let name = SnapName { term: at.term, index: at.index };
         snapshot = read_snapshot(disk, &name.file(&config.snap_dir))?.unwrap_or_default();
-        (snapshot.index, snapshot.term) = (Index(at.index), Term(at.term));
+        snapshot.index = Index(at.index);
+        snapshot.term = Term(at.term);
         if snapshot.conf_state.voters.is_empty() {
             snapshot.conf_state = codec::decode_conf_state(at.conf_state.clone())
                 .map_err(|error| BootError(format!("write-ahead log snapshot record: {error}")))?;

@@ -47,7 +47,8 @@ impl<R: Reader> Inspection<R> {
                 quarantine::move_into(disk, &config.quarantine_dir(), dir)?;
             }
         }
-        let (from, mut ops) = (config.wal_dir.join(segment), Vec::new());
+        let from = config.wal_dir.join(segment);
+        let mut ops = Vec::new();
         let to = quarantine::reserve_wal_copy(disk, &from, &mut ops)?;
         ops.extend([DiskOp::Rename { from, to }, DiskOp::SyncDir { dir: config.wal_dir.clone() }]);
         execute_ops(disk, &ops)

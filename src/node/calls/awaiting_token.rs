@@ -54,7 +54,8 @@ impl CallsAwaitingToken {
             return Err(Error::TooManyRequests);
         }
         let deadline = turn.now + turn.config.request_timeout_ms();
-        let (body, credentials) = (body.clone(), turn.credentials.clone());
+        let body = body.clone();
+        let credentials = turn.credentials.clone();
         let unconfirmed_since = Some(turn.ids.next());
         self.waiting.push(CallAwaitingToken {
             call_id,

@@ -217,7 +217,9 @@ impl Proposals {
         assert!(last <= Some(deadline), "deadline {deadline:?} after {last:?}");
         self.deadlines.push_back((deadline, id));
         self.held.push((id, data));
-        let (held, pending, deadlines) = (self.queued_count(), self.len(), self.deadlines.len());
+        let held = self.queued_count();
+        let pending = self.len();
+        let deadlines = self.deadlines.len();
         assert!(held <= pending, "{held} of {pending} proposals wait for a leader");
         assert!(pending <= deadlines, "{deadlines} of {pending} proposals have a deadline");
     }
@@ -236,7 +238,9 @@ impl Proposals {
         let mut rest = all.into_iter().peekable();
 
         while rest.peek().is_some_and(|(_, data)| has_room_for(raft, data.len() as u64)) {
-            let (mut ids, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let mut ids = Vec::new();
+            let mut batch = Vec::new();
+            let mut bytes = 0;
             let fits =
                 |bytes: usize| bytes <= PROPOSAL_BYTES.get() && has_room_for(raft, bytes as u64);
             while let Some((id, data)) =
@@ -279,7 +283,8 @@ impl Proposals {
             return;
         }
         let capacity = turn.config.limits.held_proposals.saturating_sub(self.held.len());
-        let (mut retried, mut failed) = (Vec::new(), Vec::new());
+        let mut retried = Vec::new();
+        let mut failed = Vec::new();
         for (id, proposal) in &mut self.pending {
             if proposal.term.take_if(|submitted| *submitted < term).is_none() {
                 continue;

@@ -58,7 +58,8 @@ impl StateHash {
         if self.next_lease.is_some() {
             return Ok(self.hash_leases(records_max));
         }
-        let (mut seen, mut next) = (0, None);
+        let mut seen = 0;
+        let mut next = None;
         let blocked_at = backend
             .try_scan(self.next, self.to_main, &mut |revision, tombstone, record| {
                 if seen >= records_max {
@@ -112,7 +113,8 @@ pub(crate) fn table_checksums<R: Reader>(backend: &Backend<R>) -> Vec<(&'static 
 
 /// Checksum of the tables, and the number of bytes that went into it.
 fn hash_tables<R: Reader>(backend: &Backend<R>, tables: &[Table]) -> (u32, usize) {
-    let (mut crc, mut len) = (0, 0);
+    let mut crc = 0;
+    let mut len = 0;
     let mut add = |bytes: &[u8]| {
         crc = crc32c::crc32c_append(crc, bytes);
         len += bytes.len();

@@ -24,10 +24,12 @@ impl Layout {
             return Ok(Err(Unread::TooLarge));
         }
         let values = LimitedValues::new(view.values, limits);
-        let (mut read, mut keys_left) = (Vec::new(), limits.keys.saturating_add(1));
+        let mut read = Vec::new();
+        let mut keys_left = limits.keys.saturating_add(1);
         let mut capacity = self.0.len() * ITEM_CAPACITY;
         for pairs in self.pairs() {
-            let (mut scan, mut kvs) = (pairs.scan.clone(), Vec::new());
+            let mut scan = pairs.scan.clone();
+            let mut kvs = Vec::new();
             // Large values use up a step's budget, but only `values` is to limit the bytes.
             let budget = keys_left.saturating_add(limits.bytes >> 10);
             match Unread::split(scan.read(view.store, &values, budget, &mut kvs))? {
@@ -41,7 +43,8 @@ impl Layout {
             capacity += kvs.iter().map(|kv| kv.len() + PAIR_PREFIX_BYTES).sum::<usize>();
             read.push((scan, kvs));
         }
-        let (mut w, mut read) = (Writer::with_capacity(capacity), read.into_iter());
+        let mut w = Writer::with_capacity(capacity);
+        let mut read = read.into_iter();
         self.encode(&mut w, &mut |w, pairs| {
             let (scan, kvs) = read.next().expect("each scan was read");
             kvs.iter().for_each(|kv| w.message(pairs.kind.field(), kv));
@@ -52,9 +55,11 @@ impl Layout {
 
     /// Whether the index shows that reading is pointless, given the store's mean record size.
     fn is_known_to_exceed<R: Reader>(&self, view: &ReadView<'_, R>, limits: ReadLimits) -> bool {
-        let (mut keys, mut values) = (0, 0);
+        let mut keys = 0;
+        let mut values = 0;
         for pairs in self.pairs() {
-            let (count, request) = (pairs.scan.keys_to_visit(view.store), pairs.scan.request());
+            let count = pairs.scan.keys_to_visit(view.store);
+            let request = pairs.scan.request();
             keys += count;
             values += if request.keys_only || request.count_only { 0 } else { count };
         }

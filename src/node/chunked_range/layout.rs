@@ -67,7 +67,8 @@ impl Layout {
         result: &TxnResult,
         scans: Vec<(usize, RangeScan)>,
     ) -> Layout {
-        let (mut scans, mut position) = (scans.into_iter().peekable(), 0);
+        let mut scans = scans.into_iter().peekable();
+        let mut position = 0;
         let mut layout = Layout::default();
         layout.push_txn(header, result, &mut || {
             position += 1;
@@ -131,7 +132,8 @@ impl Layout {
     /// Sets the lengths of the nested messages from those of the pairs. Returns the total length.
     pub(super) fn measure(&mut self) -> u64 {
         // From the end, so that the content of a message comes before its start.
-        let (mut outer, mut length) = (Vec::new(), 0);
+        let mut outer = Vec::new();
+        let mut length = 0;
         for item in self.0.iter_mut().rev() {
             match item {
                 Item::Encoded(encoded) => length += encoded.len() as u64,

@@ -117,7 +117,8 @@ impl RangeStream {
         }
         let bytes = || self.chunk.iter().map(Bytes::len).sum::<usize>();
         debug_assert_eq!(self.chunk_bytes, bytes(), "bytes counted, and bytes of the chunk");
-        let (before, max) = (self.chunk.len(), self.chunk_keys_max);
+        let before = self.chunk.len();
+        let max = self.chunk_keys_max;
         assert!(before < max, "a chunk of at most {max} keys has {before}, and was not sent");
         let records = RECORDS_PER_STEP.get().min(max - before);
         let read = read_step(scan, view, records, &mut self.chunk)?;
@@ -158,7 +159,8 @@ impl RangeStream {
             self.chunk_keys_max = (self.chunk_keys_max / 2).max(1);
         }
         self.chunk.clear();
-        (self.chunk_bytes, self.is_first_chunk) = (0, false);
+        self.chunk_bytes = 0;
+        self.is_first_chunk = false;
         Ok(StreamStep::Message(message))
     }
 }

@@ -109,7 +109,8 @@ impl Leases {
             matches!(command, Command::LeaseRevoke(_) | Command::LeaseCheckpoint(_))
         });
         if !state.lessor.is_primary() {
-            let (count, leads) = (self.waiting_count(), state.lessor.is_primary());
+            let count = self.waiting_count();
+            let leads = state.lessor.is_primary();
             assert!(leads || count == 0, "{count} renewals wait for a member that does not lead");
             return;
         }
@@ -246,7 +247,8 @@ pub(crate) fn time_to_live<R: Reader>(
     body: Bytes,
 ) -> Result<Dispatch, Error> {
     let request: pb::LeaseTimeToLiveRequest = decode(body)?;
-    let (id, keys) = (LeaseId(request.id), request.keys);
+    let id = LeaseId(request.id);
+    let keys = request.keys;
     if keys {
         let caller = state.caller(turn)?;
         state.check_lease(&caller, Access::Read, id)?;

@@ -367,7 +367,8 @@ impl Log {
         self.wal.append_unencoded(&save, entries, &mut ops);
         let batch = self.work.new_batch(DiskQueue::Log, ops);
         turn.out.disk.push(batch.clone());
-        let (is_synced, mark) = (true, self.wal.mark());
+        let is_synced = true;
+        let mark = self.wal.mark();
         self.work.log = Some(LogWrite {
             batch,
             is_synced,
@@ -393,7 +394,8 @@ impl Log {
             return false;
         }
         let storage = self.raft.storage();
-        let (from, to) = (Index(checkpoint.index).next(), storage.last_index().next());
+        let from = Index(checkpoint.index).next();
+        let to = storage.last_index().next();
         // A checkpoint started before the corruption was found may be too old. Another one follows.
         let Ok(entries) = storage.entries(from, to, u64::MAX) else { return false };
         let entries: Vec<WalEntry> = entries.iter().map(wal_entry).collect();
@@ -487,7 +489,8 @@ impl Log {
                     vec![("file", file.to_string())],
                 );
                 rewind_failed_batch(&mut write.batch.ops, ran);
-                (write.retry_at, write.has_lacked_space) = (Some(turn.now + RETRY_MS), true);
+                write.retry_at = Some(turn.now + RETRY_MS);
+                write.has_lacked_space = true;
                 self.work.log = Some(write);
                 // A step of the preallocation that is in flight is about to fail, or to end.
                 let has_freed_spare = self.work.is_preparing_spare
@@ -618,7 +621,8 @@ impl WriteQueues {
                 break;
             }
         }
-        let (count, snapshot) = (gathered.appends.len(), &gathered.snapshot);
+        let count = gathered.appends.len();
+        let snapshot = &gathered.snapshot;
         assert!(snapshot.is_none() || count == 1, "{snapshot:?} with {count} messages");
         gathered
     }
@@ -635,11 +639,14 @@ impl AppendBatch {
             self.entries.push(entry.clone());
         }
         if append.term.0 != 0 {
-            let (term, vote, commit) = (append.term.0, append.vote.0, append.commit.0);
+            let term = append.term.0;
+            let vote = append.vote.0;
+            let commit = append.commit.0;
             self.state = Some(WalHardState { term, vote, commit });
         }
         if let Some(received) = append.snapshot.as_ref().filter(|s| !s.is_empty()) {
-            let (index, term) = (received.index.0, received.term.0);
+            let index = received.index.0;
+            let term = received.term.0;
             let conf_state = codec::encode_conf_state(&received.conf_state);
             self.snapshot = Some(WalSnapshot { index, term, conf_state });
             let body = codec::encode_snapshot(received);

@@ -213,7 +213,8 @@ fn differences(stored: &Members, members: &Members) -> Vec<Note> {
         None => "no member".to_owned(),
     };
     let note = |id: u64| {
-        let (database, log) = (describe(stored.member(id)), describe(members.member(id)));
+        let database = describe(stored.member(id));
+        let log = describe(members.member(id));
         let is_new = database != log;
         let fields = vec![("member-id", format!("{id:x}")), ("database", database), ("log", log)];
         is_new.then_some((

@@ -59,7 +59,8 @@ impl<R: Reader> Node<R> {
                 }
                 self.apply_entry(entry, request);
             }
-            let (last, applied) = (message.entries.last(), self.state.applied);
+            let last = message.entries.last();
+            let applied = self.state.applied;
             let is_applied = last.is_none_or(|last| last.index <= applied);
             assert!(
                 is_applied,
@@ -92,7 +93,8 @@ impl<R: Reader> Node<R> {
                     .apply_v2_request(V2Request::read(&entry.data).expect("it is no v3 request")),
             },
             EntryKind::ConfChange => {
-                let (changes, data) = (&mut self.membership.changes, entry.data.clone());
+                let changes = &mut self.membership.changes;
+                let data = entry.data.clone();
                 self.tasks.checkpoints.is_wanted |=
                     changes.apply(turn, log, state, liveness, &mut self.outbox, data);
             }
@@ -148,8 +150,8 @@ impl<R: Reader> Node<R> {
         let proposal = self.calls.proposals.take(header.id);
         let op = command.op_index();
         let before = self.state.store.current();
-        let (position, call) =
-            ((self.state.applied.0, before), proposal.as_ref().map(|p| p.call_id));
+        let position = (self.state.applied.0, before);
+        let call = proposal.as_ref().map(|p| p.call_id);
         self.turn.journal.begin_command(position, &header, &command, call);
         let caller = Caller { name: header.username, revision: header.auth_revision };
         let is_local = proposal.as_ref().is_some_and(|proposal| proposal.call_id.is_some());
@@ -160,7 +162,8 @@ impl<R: Reader> Node<R> {
                 .map(Response::Encoded),
         };
         let Node { turn, state, chunked_reads, tasks, .. } = self;
-        let (current, compacted) = (state.store.current(), state.store.compacted());
+        let current = state.store.current();
+        let compacted = state.store.compacted();
         assert!((before..=before + 1).contains(&current), "revision {current} after {before}");
         assert!(compacted <= current, "compacted at {compacted} of revision {current}");
         turn.journal.end_command(result.as_ref().err(), current);
@@ -246,7 +249,8 @@ impl<R: Reader> Node<R> {
             Command::Auth(r) => {
                 let mut w = Writer::default();
                 w.header(&state.header());
-                let (applied, ttl_ms) = (state.applied, turn.config.auth_token_ttl_ms);
+                let applied = state.applied;
+                let ttl_ms = turn.config.auth_token_ttl_ms;
                 let reply = state.auth.apply(caller, &r, w, applied, turn.now, ttl_ms)?;
                 if let Some((text, fields)) = auth::log_line(&r) {
                     turn.info(text, fields);

@@ -89,8 +89,9 @@ impl<R: Reader> Node<R> {
         }
         state.check_method(turn, method)?;
         turn.journal.record_call(call_id, method);
-        let (raft, proposals, changes) =
-            (&mut log.raft, &mut calls.proposals, &mut membership.changes);
+        let raft = &mut log.raft;
+        let proposals = &mut calls.proposals;
+        let changes = &mut membership.changes;
         match method {
             Method::Range => keys::range(turn, state, &mut self.chunked_reads, call_id, body),
             Method::Put => keys::put(turn, state, calls, body),

@@ -345,7 +345,8 @@ impl<R: Reader> Node<R> {
     /// The leader, if it is this member or was heard within an election timeout. A learner never
     /// campaigns, so it would remember its last leader forever.
     pub fn live_leader(&self) -> Option<u64> {
-        let (turn, leader) = (&self.turn, self.log.raft.leader());
+        let turn = &self.turn;
+        let leader = self.log.raft.leader();
         let is_live = self.liveness.has_heard(turn, leader, turn.config.election_ms());
         (is_live || self.is_leader()).then_some(leader.0)
     }

@@ -24,7 +24,8 @@ impl<R: Reader> Node<R> {
         if log.work.has_identity_file(&config.rev_dir) {
             targets.push(ScrubTarget::for_identity(&config.rev_dir));
         }
-        let (newest, is_writing) = (tasks.checkpoints.index().0, tasks.checkpoints.is_writing);
+        let newest = tasks.checkpoints.index().0;
+        let is_writing = tasks.checkpoints.is_writing;
         let is_complete = |name: &SnapName| name.index + u64::from(is_writing) <= newest;
         // A directory that cannot be listed has nothing to verify.
         let names = state.backend.reader().list(&config.snap_dir).unwrap_or_default();
@@ -38,7 +39,8 @@ impl<R: Reader> Node<R> {
     /// not an input, so a recording of the node ends here.
     pub fn rewrite(&mut self, target: &ScrubTarget) {
         let Node { turn, log, state, tasks, .. } = self;
-        let (file, store) = (target.file(), &mut state.backend.log);
+        let file = target.file();
+        let store = &mut state.backend.log;
         if target.is_wal() {
             log.work.rewrites_wal = true;
             return;
@@ -61,7 +63,8 @@ impl<R: Reader> Node<R> {
 
     /// Whether the work of [`Node::rewrite`] is still in progress.
     pub fn is_rewriting(&self) -> bool {
-        let (work, checkpoints) = (&self.log.work, &self.tasks.checkpoints);
+        let work = &self.log.work;
+        let checkpoints = &self.tasks.checkpoints;
         work.rewrites_wal
             || work.is_recording_checkpoint()
             || !work.has_identity_file(&self.turn.config.rev_dir)

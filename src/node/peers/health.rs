@@ -85,7 +85,8 @@ impl Health {
     }
 
     pub(crate) fn serves_clients(&self, turn: &Turn) -> bool {
-        let (disk, ticks) = (&self.disk, turn.config.election_ticks);
+        let disk = &self.disk;
+        let ticks = turn.config.election_ticks;
         policy::serves_clients(disk.lacks_space(turn), disk.blocked_ticks(), ticks)
     }
 
@@ -121,7 +122,9 @@ impl Health {
 
     /// Sends the leader a report without waiting for its next heartbeat.
     pub(crate) fn report_now(&mut self, turn: &mut Turn, log: &Log, applied: Index) {
-        let (from, to, term) = (log.raft.id(), log.raft.leader(), log.raft.term());
+        let from = log.raft.id();
+        let to = log.raft.leader();
+        let term = log.raft.term();
         if log.has_leader() && to != from {
             let mut message =
                 Message { from, term, ..Message::new(MessageKind::HeartbeatResp, to) };
@@ -209,7 +212,8 @@ impl Health {
         log: &mut Log,
         liveness: &PeerLiveness,
     ) -> Option<Reason> {
-        let (leader, raft) = (self.leader(turn, log), &mut log.raft);
+        let leader = self.leader(turn, log);
+        let raft = &mut log.raft;
         let is_transferring = !raft.leader_transferee().is_none();
         if !raft.is_leader() || is_transferring || turn.now < self.next_resignation {
             return None;
@@ -263,7 +267,8 @@ impl Health {
         } else {
             self.disk.is_slow(turn).then_some(Reason::DiskSlow)
         };
-        let (disk, is_wal_full) = (&self.disk, self.is_wal_full(turn, log));
+        let disk = &self.disk;
+        let is_wal_full = self.is_wal_full(turn, log);
         let votes_late = fault == Some(Reason::DiskStalled) && disk.has_slow_writes(turn);
         Leader {
             id: log.raft.id(),
@@ -278,6 +283,7 @@ impl Health {
 }
 
 fn transfer_fields(raft: &RawNode, successor: NodeId) -> Vec<(&'static str, String)> {
-    let (local, successor) = (raft.id().to_string(), successor.to_string());
+    let local = raft.id().to_string();
+    let successor = successor.to_string();
     vec![("local-member-id", local), ("transferee-member-id", successor)]
 }

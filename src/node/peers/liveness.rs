@@ -235,7 +235,8 @@ impl PeerLiveness {
             return Error::TimeoutDueToLeaderFail;
         }
         let connected = |id| self.active_since(id).is_some_and(|since| since <= started);
-        let (own, leader) = (raft.id(), raft.leader());
+        let own = raft.id();
+        let leader = raft.leader();
         let is_cut_off = if leader == own {
             let voters = members.voters();
             let reached = voters.filter(|m| m.node_id() == own || connected(m.node_id())).count();

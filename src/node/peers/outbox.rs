@@ -220,7 +220,8 @@ impl Outbox {
         }
         let queue = self.queues.entry(message.to).or_default();
         if queue.since.is_none() {
-            (queue.log_bytes_at_send, queue.overshoot) = (self.log_bytes, 0);
+            queue.log_bytes_at_send = self.log_bytes;
+            queue.overshoot = 0;
         }
         if message.kind == MessageKind::Heartbeat {
             queue.since.get_or_insert(turn.now);
@@ -258,7 +259,8 @@ impl Outbox {
                 queue.send(bytes, turn.now, &mut turn.out.messages);
                 continue;
             }
-            let (grown, before) = (self.log_bytes, queue.log_bytes_at_send);
+            let grown = self.log_bytes;
+            let before = queue.log_bytes_at_send;
             assert!(before <= grown, "the log grew by {before} bytes, and then by {grown}");
             let growth = grown - before;
             let allowed =

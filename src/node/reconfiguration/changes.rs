@@ -97,11 +97,13 @@ impl PendingChanges {
                 return Err(Error::Unhealthy);
             }
         }
-        let (id, context) = (member.id, ChangeContext { member, is_promote: false });
+        let id = member.id;
+        let context = ChangeContext { member, is_promote: false };
         if !r.is_learner {
             return self.enqueue(turn, call_id, ConfChangeKind::AddNode, id, context.to_json());
         }
-        let (kind, limit) = (ConfChangeKind::AddLearnerNode, turn.config.learners_max);
+        let kind = ConfChangeKind::AddLearnerNode;
+        let limit = turn.config.learners_max;
         match state.members.check(kind, id, &context, limit) {
             Err(Error::TooManyLearners) if is_current => Err(Error::TooManyLearners),
             // Another member may already have acknowledged a promotion or removal.
@@ -331,7 +333,8 @@ fn notify_removed_member(
     let Some((index, log_term)) = sent.and_then(|at| Some((at, raft.term_at(at)?))) else {
         return;
     };
-    let (term, commit) = (raft.term(), raft.committed());
+    let term = raft.term();
+    let commit = raft.committed();
     let last = Message {
         from: raft.id(),
         term,
@@ -402,7 +405,8 @@ fn change_reply<R: Reader>(state: &State<R>, added: Option<u64>) -> Bytes {
     let Some(member) = added.and_then(|id| state.members.member(id)) else {
         return list_reply(state);
     };
-    let (header, member) = (Some(header(state)), Some(to_proto(member)));
+    let header = Some(header(state));
+    let member = Some(to_proto(member));
     pb::MemberAddResponse { header, member, members: members_to_proto(state) }
         .encode_to_vec()
         .into()

@@ -221,7 +221,8 @@ pub(crate) fn propose(turn: &mut Turn, raft: &mut RawNode, request: JoinRequest,
             (ConfChangeKind::AddNode, id, ChangeContext { member, is_promote: true }.to_json())
         }
     };
-    let (node_id, context) = (NodeId(node_id), context.into());
+    let node_id = NodeId(node_id);
+    let context = context.into();
     // If the proposal is dropped, the member asks again.
     let _ = raft.propose_conf_change(ConfChange { id: turn.ids.next(), kind, node_id, context });
 }

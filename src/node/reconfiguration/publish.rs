@@ -57,7 +57,8 @@ impl Membership {
         }
         if id == state.id.0 && is_own && self.publish != PublishState::Done {
             self.publish = PublishState::Done;
-            let (name, urls) = (&turn.config.name, turn.config.client_urls.join(" "));
+            let name = &turn.config.name;
+            let urls = turn.config.client_urls.join(" ");
             let fields = vec![
                 ("local-member-id", state.id.to_string()),
                 ("local-member-attributes", format!("{{Name:{name} ClientURLs:[{urls}]}}")),

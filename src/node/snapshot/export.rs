@@ -282,8 +282,8 @@ impl Exports {
         for _ in 0..usize::from(running.is_some()) + queued.len() {
             turn.warn("failed to create a snapshot", vec![("error", reason.clone())]);
         }
-        let mut members =
-            Vec::from_iter(running.and_then(|job| abort(turn, work, job, reason.clone())));
+        let mut members: Vec<_> =
+            running.and_then(|job| abort(turn, work, job, reason.clone())).into_iter().collect();
         members.extend(queued.into_iter().filter_map(|next| reject(turn, next, reason.clone())));
         if !members.is_empty() {
             self.backoff_until = turn.now + NO_SPACE_BACKOFF_MS;

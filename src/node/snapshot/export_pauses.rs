@@ -23,7 +23,8 @@ pub(super) struct ExportPauses {
 
 impl ExportPauses {
     pub(super) fn on_exported(&mut self, began: Time, now: Time) {
-        (self.last_duration_ms, self.last_end) = (now.since(began), now);
+        self.last_duration_ms = now.since(began);
+        self.last_end = now;
     }
 
     /// Until when the next export leaves the store to a compaction or the collector.

@@ -47,10 +47,13 @@ pub(crate) fn check<R: Reader>(reader: &R, file: &FileName) -> Result<DatabaseSu
     while let Some(from) = next {
         next = read_rows(&db, file, Table::Lease, &from, BATCH_RECORDS.get())?.1;
     }
-    let (mut next, mut last, mut revisions) = (Some(Bytes::new()), (0, -1), 0);
+    let mut next = Some(Bytes::new());
+    let mut last = (0, -1);
+    let mut revisions = 0;
     while let Some(from) = next {
         let (batch, rest) = read_revisions(&db, file, &from, &mut last)?;
-        (next, revisions) = (rest, revisions + batch.len());
+        next = rest;
+        revisions += batch.len();
     }
     let is_version =
         |row: &&TableRecord| row.table == Table::Cluster && row.key == "clusterVersion";
@@ -81,7 +84,9 @@ fn read_small_tables<S: PageSource>(
     db: &BoltReader<S>,
     file: &FileName,
 ) -> Result<(u64, u64, Vec<TableRecord>), BootError> {
-    let (mut index, mut term, mut tables) = (0, 0, Vec::new());
+    let mut index = 0;
+    let mut term = 0;
+    let mut tables = Vec::new();
     for table in TABLES.into_iter().filter(|table| *table != Table::Lease) {
         for row in read_rows(db, file, table, &[], usize::MAX)?.0 {
             match (table, &row.key[..]) {
@@ -134,12 +139,15 @@ impl<R: Reader> Import<R> {
         file: &FileName,
         recorded: &RecordedMembership,
     ) -> Result<(Import<R>, Vec<Note>), BootError> {
-        let (main, applied) = (log.last_main(), log.applied_index());
+        let main = log.last_main();
+        let applied = log.applied_index();
         assert!((main, applied) == (0, 0), "{file} is added to revision {main}, entry {applied}");
         let db = BoltReader::open(FileSource { disk: &reader, file: file.clone() })?;
         let (index, term, mut tables) = read_small_tables(&db, file)?;
         let notes = recorded.correct(index, &mut tables)?;
-        let (file, stage, last) = (file.clone(), ImportStage::Leases(Bytes::new()), (0, -1));
+        let file = file.clone();
+        let stage = ImportStage::Leases(Bytes::new());
+        let last = (0, -1);
         Ok((Import { reader, file, log, index, term, tables, stage, last }, notes))
     }
 
@@ -147,7 +155,8 @@ impl<R: Reader> Import<R> {
     pub(crate) fn step(&mut self, ops: &mut Vec<DiskOp>) -> Result<Option<ImportBatch>, BootError> {
         // Opening the database again costs two small reads.
         let db = BoltReader::open(FileSource { disk: &self.reader, file: self.file.clone() })?;
-        let (mut leases, mut revisions) = (Vec::new(), Vec::new());
+        let mut leases = Vec::new();
+        let mut revisions = Vec::new();
         let next = match &self.stage {
             ImportStage::Complete => return Ok(None),
             ImportStage::Leases(from) => {
@@ -186,7 +195,8 @@ pub(crate) fn import<D: Disk, R: Reader>(
     file: &FileName,
     recorded: &RecordedMembership,
 ) -> Result<(RevisionLog<R>, Vec<Note>), BootError> {
-    let (dir, options) = (config.rev_dir.clone(), config.revlog_options());
+    let dir = config.rev_dir.clone();
+    let options = config.revlog_options();
     let log = RevisionLog::create(disk, reader.clone(), dir, options, config.revlog_salt())?;
     let (mut import, notes) = Import::begin(log, reader.clone(), file, recorded)?;
     let mut ops = Vec::new();
@@ -212,7 +222,9 @@ fn read_rows<S: PageSource>(
     count: usize,
 ) -> Result<(Vec<TableRecord>, Option<Bytes>), BootError> {
     let bucket = bucket_name(table);
-    let (mut rows, mut next, mut refused) = (Vec::new(), None, None);
+    let mut rows = Vec::new();
+    let mut next = None;
+    let mut refused = None;
     let Some(found) = db.bucket(bucket.as_bytes())? else { return Ok((rows, next)) };
     db.scan(&found, from, &mut |key, value| {
         if rows.len() == count {
@@ -242,7 +254,9 @@ fn read_revisions<S: PageSource>(
     from: &[u8],
     last: &mut (i64, i64),
 ) -> Result<(Vec<RevisionRecord>, Option<Bytes>), BootError> {
-    let (mut records, mut next, mut failed) = (Vec::new(), None, None);
+    let mut records = Vec::new();
+    let mut next = None;
+    let mut failed = None;
     let Some(bucket) = db.bucket(KEY_BUCKET.as_bytes())? else { return Ok((records, next)) };
     let mut bytes = 0;
     db.scan(&bucket, from, &mut |key, value| {
@@ -275,7 +289,8 @@ fn parse_revision(key: &[u8], value: &[u8], last: (i64, i64)) -> Result<Revision
     let value = Bytes::copy_from_slice(value);
     let (revision, tombstone) = Revision::from_bytes(key)
         .ok_or_else(|| format!("a revision key of {} bytes", key.len()))?;
-    let (main, sub) = (revision.main, revision.sub);
+    let main = revision.main;
+    let sub = revision.sub;
     let is_number =
         (0..=Revision::MAIN_MAX).contains(&main) && (0..=i64::from(u32::MAX)).contains(&sub);
     if !is_number || (main, sub) <= last {

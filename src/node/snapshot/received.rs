@@ -149,7 +149,8 @@ impl ReceivedDatabases {
         let is_left = |file: &FileName| {
             self.waiting.values().chain(&self.removing).any(|other| other == file)
         };
-        let (dir, max) = (&turn.config.snap_dir, turn.config.snapshots_max);
+        let dir = &turn.config.snap_dir;
+        let max = turn.config.snapshots_max;
         // A directory that cannot be listed now will be purged at the next checkpoint.
         let _ = snap_file::purge_up_to(reader, dir, recorded, max, &is_left, &mut ops);
         work.next_bulk.end_part(BulkPart::Other);

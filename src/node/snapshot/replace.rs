@@ -69,7 +69,8 @@ impl<R: Reader> Replacement<R> {
         );
         let (import, notes) =
             Import::begin(log, reader.clone(), &install.file, &install.recorded_membership())?;
-        let (keys, writing) = (KeyLoader::new(config), PendingWrite::Checkpoint(ticket));
+        let keys = KeyLoader::new(config);
+        let writing = PendingWrite::Checkpoint(ticket);
         Ok((Replacement { import, keys, writing, pace: Pacer::default() }, notes))
     }
 
@@ -251,7 +252,8 @@ fn log_notes(turn: &mut Turn, notes: Vec<Note>) {
 }
 
 fn check_index<R: Reader>(log: &RevisionLog<R>, install: &PendingInstall) -> Result<(), BootError> {
-    let (index, wanted) = (log.applied_index(), install.snapshot.index);
+    let index = log.applied_index();
+    let wanted = install.snapshot.index;
     if index == wanted.0 {
         return Ok(());
     }
@@ -288,7 +290,8 @@ pub(crate) fn clear_leftovers<D: Disk>(disk: &mut D, config: &Config) -> Result<
 /// no remnant that looks like a corrupt store.
 pub(crate) fn remove_store<D: Disk>(disk: &mut D, config: &Config) -> Result<(), BootError> {
     clear_leftovers(disk, config)?;
-    let (from, [_, to]) = (config.rev_dir.clone(), config.next_and_old_dirs());
+    let from = config.rev_dir.clone();
+    let [_, to] = config.next_and_old_dirs();
     let dir = from.parent();
     execute_ops(disk, &[DiskOp::Rename { from, to }, DiskOp::SyncDir { dir }])?;
     clear_leftovers(disk, config)

@@ -171,7 +171,8 @@ mod tests {
 
     #[test]
     fn image_newer_than_the_log_is_rejected_without_attaching_keys() {
-        let (mut index, mut with) = (KeyIndex::new(), lessor());
+        let mut index = KeyIndex::new();
+        let mut with = lessor();
         let key = Bytes::from_static(b"k");
         index.put(&key, Revision::new(2, 0));
         with.attach(&key, 7);

@@ -251,16 +251,21 @@ impl Lessor {
             self.leases.iter().map(|(id, lease)| (lease.remaining_ms(), *id)).collect();
         order.sort_unstable();
         let spread = order.len() >= SPREAD_THRESHOLD.get();
-        let (mut unspread, mut second, mut in_second) = (0, 0, 0);
+        let mut unspread = 0;
+        let mut second = 0;
+        let mut in_second = 0;
         for (left_ms, id) in order {
             let mut left_ms = left_ms;
             if spread {
                 let wanted = left_ms / 1000;
                 if wanted > unspread {
-                    (unspread, second, in_second) = (wanted, wanted, 0);
+                    unspread = wanted;
+                    second = wanted;
+                    in_second = 0;
                 }
                 if in_second == SPREAD_PER_SECOND.get() {
-                    (second, in_second) = (second + 1, 0);
+                    second += 1;
+                    in_second = 0;
                 }
                 in_second += 1;
                 left_ms = left_ms.max(second * 1000);
@@ -268,7 +273,8 @@ impl Lessor {
             let expires = now + left_ms + extend_ms;
             self.set_expiry(id, expires, now);
         }
-        let (clocks, leases) = (self.due.len(), self.leases.len());
+        let clocks = self.due.len();
+        let leases = self.leases.len();
         assert!(clocks == leases, "{clocks} timers for {leases} leases on the leader");
     }
 
@@ -282,7 +288,9 @@ impl Lessor {
         self.backlog.clear();
         self.checkpoints_due.clear();
         for lease in self.leases.values_mut() {
-            (lease.expires, lease.due, lease.checkpoint_due) = (None, None, None);
+            lease.expires = None;
+            lease.due = None;
+            lease.checkpoint_due = None;
             if lease.checkpoint == CheckpointState::Resetting {
                 lease.checkpoint = CheckpointState::Set;
             }
@@ -414,10 +422,13 @@ impl Lessor {
     /// robin from all TTLs, and from each alternately the one that expired first and last.
     fn take_from_backlog(&mut self) -> Vec<i64> {
         let first_of = |ttl: i64| (ttl, Time::default(), i64::MIN);
-        let (mut taken, mut from_ttl, mut takes_oldest) = (Vec::new(), i64::MIN, true);
+        let mut taken = Vec::new();
+        let mut from_ttl = i64::MIN;
+        let mut takes_oldest = true;
         while taken.len() < EXPIRED_MAX.get() && !self.backlog.is_empty() {
             let Some(&oldest) = self.backlog.range(first_of(from_ttl)..).next() else {
-                (from_ttl, takes_oldest) = (i64::MIN, !takes_oldest);
+                from_ttl = i64::MIN;
+                takes_oldest = !takes_oldest;
                 continue;
             };
             from_ttl = oldest.0.saturating_add(1);

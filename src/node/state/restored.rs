@@ -83,8 +83,8 @@ impl RestoredState {
         let revision = |key: &[u8]| {
             meta.get(key).and_then(|value| Revision::from_bytes(&value)).map_or(-1, |(r, _)| r.main)
         };
-        let (finished, scheduled) =
-            (revision(b"finishedCompactRev"), revision(b"scheduledCompactRev"));
+        let finished = revision(b"finishedCompactRev");
+        let scheduled = revision(b"scheduledCompactRev");
         let last = keys.last.max(log.last_main());
         let store = Store::restore(keys.index, last, finished, scheduled);
         let cluster_version = stored_cluster_version(log);
@@ -122,9 +122,11 @@ impl<R: Reader> State<R> {
 
     /// Replaces the state with that of a received snapshot, stored in `log`.
     pub(crate) fn replace(&mut self, log: RevisionLog<R>, new: RestoredState) {
-        let (before, applied) = (self.applied, Index(log.applied_index()));
+        let before = self.applied;
+        let applied = Index(log.applied_index());
         assert!(applied >= before, "a snapshot of entry {applied} replaces entry {before}");
-        (self.applied, self.applied_term) = (applied, Term(log.term()));
+        self.applied = applied;
+        self.applied_term = Term(log.term());
         self.backend = Backend::new(log, self.backend.reader().clone());
         self.store = new.store;
         self.lessor = new.lessor;

@@ -30,7 +30,8 @@ impl RequestRate {
 
     /// `value` under load, and proportionally less otherwise.
     pub(crate) fn scale(self, now: Time, value: u64) -> u64 {
-        let (RequestRate { current, previous, .. }, loaded) = (self.at(now), LOADED_REQUESTS.get());
+        let RequestRate { current, previous, .. } = self.at(now);
+        let loaded = LOADED_REQUESTS.get();
         value.saturating_mul(current.max(previous).min(loaded)) / loaded
     }
 
@@ -50,7 +51,8 @@ mod tests {
 
     #[test]
     fn pause_follows_the_load_of_two_windows() {
-        let (mut rate, start) = (RequestRate::default(), Time::default());
+        let mut rate = RequestRate::default();
+        let start = Time::default();
         rate.record(start, 250);
         assert_eq!((rate.scale(start, 8), rate.is_under_load(start)), (2, false));
         rate.record(start + 99, 5_000);

@@ -122,7 +122,8 @@ impl<W> Node<W> {
 
 fn insert<W: Ord>(tree: &mut Tree<W>, range: KeyRange, watcher: W, priority: u64) {
     let Some(node) = tree else {
-        let (max_end, watchers) = (RangeEnd::from_range(&range), BTreeSet::from([watcher]));
+        let max_end = RangeEnd::from_range(&range);
+        let watchers = BTreeSet::from([watcher]);
         *tree =
             Some(Box::new(Node { range, watchers, priority, max_end, left: None, right: None }));
         return;
@@ -187,7 +188,8 @@ fn join<W>(left: Tree<W>, right: Tree<W>) -> Tree<W> {
         (Some(left), Some(right)) => (left, right),
         (left, right) => return left.or(right),
     };
-    let (before, after) = (&left.range, &right.range);
+    let before = &left.range;
+    let after = &right.range;
     debug_assert!(
         compare_ranges(before, after) == Ordering::Less,
         "{before:?} comes before {after:?}"

@@ -56,7 +56,9 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
         source: (&'a Store, &'a V),
         may_stream: bool,
     ) -> Delivery<'a, V> {
-        let (by_key, encoded, response_bytes_max) = (Vec::new(), Vec::new(), usize::MAX);
+        let by_key = Vec::new();
+        let encoded = Vec::new();
+        let response_bytes_max = usize::MAX;
         Delivery {
             events,
             by_key,
@@ -113,7 +115,8 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
         let mut bytes_left = to.responses.capacity(to.outbox).max(to.outbox.overshoot_max());
         let left_min = bytes_left.saturating_sub(self.response_bytes_max);
         let reads_max = to.outbox.limits.catch_up_revisions / READS_DIVISOR;
-        let (mut rest, mut obstacle) = (indexes, None);
+        let mut rest = indexes;
+        let mut obstacle = None;
         self.encoded.clear();
         while let (Some(first), None) = (rest.first(), obstacle)
             && bytes_left >= left_min
@@ -185,7 +188,8 @@ impl<'a, V: Values<Error: std::fmt::Display>> Delivery<'a, V> {
     /// Queues a revision to be read from history.
     fn stream(&self, Target { id, watcher, responses, outbox }: Target<'_>, main: i64) {
         let with_previous = watcher.prev_kv && has_previous_state(self.source.0, main);
-        let (encoder, filter) = (self.encoder.clone(), watcher.filter.clone());
+        let encoder = self.encoder.clone();
+        let filter = watcher.filter.clone();
         let streamed =
             StreamedResponse::new(encoder, filter, (with_previous, watcher.fragment), main);
         // A filter may leave nothing, and then a progress notification is due.

@@ -80,7 +80,7 @@ pub(super) fn select_events<'a>(
     changes: &[Change],
     ranges: impl Iterator<Item = &'a KeyRange>,
 ) -> Vec<Event> {
-    let mut by_key = Vec::from_iter(0..changes.len());
+    let mut by_key: Vec<_> = (0..changes.len()).collect();
     by_key.sort_unstable_by_key(|at| &changes[*at].key);
     let mut is_needed = vec![false; changes.len()];
     for range in ranges {
@@ -122,7 +122,9 @@ pub(crate) fn read_history<V: Values<Error: std::fmt::Display>>(
     let mut events: Vec<EncodedEvent> = Vec::new();
     let mut upto = current;
     let mut damaged = None;
-    let (mut last, mut revisions, mut bytes) = (0, 0, 0);
+    let mut last = 0;
+    let mut revisions = 0;
+    let mut bytes = 0;
     let mut visit = |revision: Revision, tombstone, record: &Bytes| {
         if revision.main != last {
             let is_over_limit =

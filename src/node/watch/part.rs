@@ -64,7 +64,8 @@ impl WatchAssembler {
         match part {
             WatchPart::First { length, bytes } | WatchPart::Preview { length, bytes } => {
                 assert!(self.bytes.is_empty(), "a response begins within another");
-                (self.length, self.is_preview) = (length, is_preview);
+                self.length = length;
+                self.is_preview = is_preview;
                 self.bytes.extend_from_slice(&bytes);
             }
             WatchPart::Next(bytes) => self.bytes.extend_from_slice(&bytes),
@@ -73,7 +74,8 @@ impl WatchAssembler {
                 return None;
             }
         }
-        let (count, length) = (self.bytes.len() as u64, self.length);
+        let count = self.bytes.len() as u64;
+        let length = self.length;
         assert!(count <= length, "{count} bytes of a response of {length}");
         let response = (count == length).then(|| std::mem::take(&mut self.bytes).into());
         response.filter(|_| !self.is_preview)

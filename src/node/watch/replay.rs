@@ -55,7 +55,8 @@ impl ReplayPacer {
     pub(super) fn record_step(&mut self, bytes: usize, in_flight: usize, quantum: usize) {
         self.bytes += bytes;
         if self.bytes >= quantum {
-            (self.bytes, self.responses_ahead) = (0, in_flight);
+            self.bytes = 0;
+            self.responses_ahead = in_flight;
         }
     }
 

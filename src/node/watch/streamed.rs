@@ -97,7 +97,10 @@ impl StreamedResponse {
     /// previous values that are compacted are omitted.
     pub(super) fn survives_purge(&mut self, purged: i64) -> bool {
         if self.oldest_main() < purged && self.main == purged && !self.has_begun {
-            (self.with_previous, self.next, self.event_bytes, self.message) = (false, 0, 0, None);
+            self.with_previous = false;
+            self.next = 0;
+            self.event_bytes = 0;
+            self.message = None;
         }
         self.oldest_main() >= purged
     }
@@ -124,7 +127,8 @@ impl StreamedResponse {
         (store, values): (&Store, &V),
         mut visit: impl FnMut(&Event, Option<Revision>) -> Result<ControlFlow<()>, Error>,
     ) -> Result<ScanEnd, Error> {
-        let (mut end, mut records) = (Ok(ScanEnd::Complete), 0);
+        let mut end = Ok(ScanEnd::Complete);
+        let mut records = 0;
         let from = Revision::new(self.main, self.next);
         let blocked_at = values.try_scan(from, self.main, &mut |revision, tombstone, record| {
             self.next = revision.sub;
@@ -160,8 +164,8 @@ impl StreamedResponse {
         values: &V,
         has_preview: bool,
     ) -> Result<Step, Error> {
-        let (mut bytes, fragment_bytes) =
-            (self.event_bytes, self.encoder.event_bytes_max(self.may_split));
+        let mut bytes = self.event_bytes;
+        let fragment_bytes = self.encoder.event_bytes_max(self.may_split);
         let end = self.scan((store, values), |event, previous| {
             let previous = previous.map(|revision| values.record_bytes(revision)).transpose();
             let more = field_bytes(encoded_len(event, previous.map_err(storage_error)?) as u64);
@@ -195,7 +199,8 @@ impl StreamedResponse {
         split: &mut SplitEvents,
     ) -> Result<ScanEnd, Error> {
         // The first previous value that is being prefetched. Later events only start prefetches.
-        let (mut blocked_at, mut prefetched_bytes) = (None, 0);
+        let mut blocked_at = None;
+        let mut prefetched_bytes = 0;
         let with_previous = self.with_previous;
         let end = self.scan((store, values), |event, previous| {
             if part.bytes + prefetched_bytes >= part.bytes_max.min(left) {
@@ -257,7 +262,8 @@ impl StreamedResponse {
                     WatchOutput::Response(w.finish())
                 }
                 Some(head) => {
-                    let (length, bytes) = (head.len() as u64 + self.event_bytes, w.finish());
+                    let length = head.len() as u64 + self.event_bytes;
+                    let bytes = w.finish();
                     WatchOutput::Part(match message.is_preview {
                         true => WatchPart::Preview { length, bytes },
                         false => WatchPart::First { length, bytes },
@@ -304,7 +310,8 @@ impl Pieces {
             *sent = to;
             return ControlFlow::Break(());
         }
-        (*sent, self.events) = (0, self.events + 1);
+        *sent = 0;
+        self.events += 1;
         ControlFlow::Continue(())
     }
 }

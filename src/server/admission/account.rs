@@ -112,7 +112,8 @@ impl Account {
     /// cannot wait for their memory, and only other watchers count. All of them get half of the
     /// budget at most.
     pub(crate) fn admits_watcher(&self) -> bool {
-        let (held, used) = (self.held.of(Use::Watchers), self.budget.used.of(Use::Watchers));
+        let held = self.held.of(Use::Watchers);
+        let used = self.budget.used.of(Use::Watchers);
         let admits = held < SHARE_MIN.production() || held + 2 * used < self.budget.limit;
         if !admits {
             self.report(Action::Reject, Use::Watchers);
@@ -158,7 +159,8 @@ impl Account {
     /// Reserves another chunk of a response that has begun. It must not queue behind those that
     /// wait for it to end, and it may exceed the share while half of the budget is free.
     pub(crate) async fn reserve_next_chunk(self: &Arc<Account>) -> (SemaphorePermit<'_>, Charge) {
-        let (budget, bytes) = (&self.budget, READ_BYTES.get());
+        let budget = &self.budget;
+        let bytes = READ_BYTES.get();
         let turn = self.next_chunk_queue.acquire().await.expect("it is never closed");
         let may_take = || {
             budget.free() > (2 * (self.held.of(Use::Streaming) + bytes)).min(budget.limit / 2)
@@ -193,7 +195,9 @@ impl Turn<'_> {
     /// its own memory. Otherwise it joins the budget's queue, so connections are served round
     /// robin.
     pub(crate) async fn reserve(&self, bytes: usize) -> Charge {
-        let (account, what, budget) = (self.account, self.what, &self.account.budget);
+        let account = self.account;
+        let what = self.what;
+        let budget = &self.account.budget;
         let is_light = || account.held.of(what) < SHARE_MIN.get();
         let may_take = || {
             let total = account.held.of(what).saturating_add(bytes);

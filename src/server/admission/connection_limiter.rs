@@ -120,7 +120,8 @@ mod tests {
     #[test]
     fn rate_limiter_spreads_connections_over_intervals() {
         let passed = crate::platform::runtime::block_on(async {
-            let (pace, began) = (RateLimiter::default(), Instant::now());
+            let pace = RateLimiter::default();
+            let began = Instant::now();
             for _ in 0..5 * TLS_CONNECTIONS_PER_INTERVAL {
                 pace.throttle().await;
             }

@@ -269,7 +269,8 @@ impl FairQueue {
         }
         let mut left = TURN_UNITS.get();
         let mut heavy_left = if is_contended { CONTENDED_TURN_UNITS.get() } else { left };
-        let (mut blocked, mut passed_over) = (Vec::new(), Vec::new());
+        let mut blocked = Vec::new();
+        let mut passed_over = Vec::new();
         while left > 0
             && (heavy_left > 0 || self.has_light)
             && let Some((group, client)) = self.next_client()
@@ -346,7 +347,8 @@ fn take_from(
     inputs: &mut Vec<NodeInput>,
     is_wanted: impl Fn(CallId) -> bool,
 ) -> i64 {
-    let (mut queue, mut spent) = (client.queue.borrow_mut(), 0);
+    let mut queue = client.queue.borrow_mut();
+    let mut spent = 0;
     while spent < most
         && let Some(input) = queue.pop_front()
     {
@@ -405,7 +407,9 @@ mod tests {
         fn push(&mut self, client: &Rc<Client>, label: u64, count: usize, bytes: usize) {
             for _ in 0..count {
                 self.calls.push(client.begin_call());
-                let (call_id, method, body) = (CallId(label), Method::Put, vec![0; bytes].into());
+                let call_id = CallId(label);
+                let method = Method::Put;
+                let body = vec![0; bytes].into();
                 self.queue.push(
                     client,
                     NodeInput::Call { id: call_id, method, body, credentials: Credentials::None },
@@ -416,7 +420,8 @@ mod tests {
         /// Runs a turn, and counts the calls that it takes by label.
         fn turn<const N: usize>(&mut self) -> ([usize; N], Vec<Rc<Client>>) {
             self.now = self.now + 1;
-            let (mut inputs, mut counts) = (Vec::new(), [0; N]);
+            let mut inputs = Vec::new();
+            let mut counts = [0; N];
             let blocked = self.queue.take(self.now, &mut inputs, |_| true);
             for input in inputs {
                 let NodeInput::Call { id: call_id, .. } = input else { unreachable!() };
@@ -451,7 +456,8 @@ mod tests {
     #[test]
     fn connections_of_a_user_share_by_cost() {
         let mut bench = Bench::new();
-        let (events, leases) = (bench.connect("apiserver"), bench.connect("apiserver"));
+        let events = bench.connect("apiserver");
+        let leases = bench.connect("apiserver");
         bench.push(&events, 0, 1_000, 9 * BYTES_PER_UNIT.get());
         bench.push(&leases, 1, 1_000, 0);
         bench.end_contention();
@@ -462,7 +468,8 @@ mod tests {
     #[test]
     fn large_response_delays_only_its_connection() {
         let mut bench = Bench::new();
-        let (lists, gets) = (bench.connect("a"), bench.connect("a"));
+        let lists = bench.connect("a");
+        let gets = bench.connect("a");
         lists.charge_bytes(1_000 * BYTES_PER_UNIT.get());
         bench.push(&lists, 0, 1_000, 0);
         bench.push(&gets, 1, 1_000, 0);
@@ -491,7 +498,8 @@ mod tests {
     #[test]
     fn flood_is_limited_in_rate_only_beside_a_light_connection() {
         let mut bench = Bench::new();
-        let (flood, quiet) = (bench.connect("a"), bench.connect("a"));
+        let flood = bench.connect("a");
+        let quiet = bench.connect("a");
         bench.push(&flood, 0, 3 * FLOOD_CALLS.get(), 0);
         bench.push(&quiet, 1, 1, 0);
         assert_eq!(bench.turn().0, [FLOOD_UNITS_PER_MS.get() as usize, 1]);

@@ -43,7 +43,8 @@ impl Account {
     /// Whether the limits have failed to bound a connection. Many connections can use theirs at
     /// once, until streams alone take the budget. Or its client ignores the throttle.
     fn must_refuse_streams(&self, limits: &Limits) -> bool {
-        let (limit, used) = (self.budget.limit, self.budget.used.of(Use::Streams));
+        let limit = self.budget.limit;
+        let used = self.budget.used.of(Use::Streams);
         let allowed = limit.saturating_add(limit / 4).saturating_sub(used) / 4;
         let unread_max = limit.saturating_add(2 * limits.connection_window as usize);
         (used >= limit && self.held.of(Use::Streams) > allowed.max(SHARE_MIN.production()))
@@ -77,13 +78,16 @@ impl Meter {
 
     /// Returns whether there may be new frames to write.
     pub(crate) fn update(&mut self, connection: &mut Connection) -> bool {
-        let (usage, output_before) = (connection.memory_usage(), connection.output().len());
-        let (streams, unsent) = (usage.streams - usage.unread, usage.unsent - usage.streaming);
+        let usage = connection.memory_usage();
+        let output_before = connection.output().len();
+        let streams = usage.streams - usage.unread;
+        let unsent = usage.unsent - usage.streaming;
         let buffers = [streams, usage.unread, unsent, usage.streaming];
         let rounded = buffers.map(|bytes| bytes / GRANULARITY.get() * GRANULARITY.get());
         self.charges.iter_mut().zip(rounded).for_each(|(charge, bytes)| charge.resize(bytes));
         let account = &self.account;
-        let (before, share) = (connection.backpressure(), account.budget.share());
+        let before = connection.backpressure();
+        let share = account.budget.share();
         let inbound = [Use::Streams, Use::Unread, Use::Uploads, Use::Requests];
         let inbound: usize = inbound.into_iter().map(|what| account.held.of(what)).sum();
         // The threshold for ending a throttle is lower, so that it is stable.
@@ -109,7 +113,8 @@ impl Meter {
 
     /// Raises the limit by an eighth or more, before the client has to wait for that.
     fn raise_stream_limit(&mut self, connection: &mut Connection, open: u32) {
-        let (account, limit) = (&self.account, connection.limits().streams_max);
+        let account = &self.account;
+        let limit = connection.limits().streams_max;
         let configured = account.budget.streams_max;
         if open < limit / 2 || limit >= configured {
             self.is_at_stream_limit = false;

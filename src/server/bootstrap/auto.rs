@@ -204,7 +204,8 @@ impl Applicant {
                 Decision::Join(cluster) => return self.join(id, cluster, &round),
                 Decision::Adopt(added, cluster) => return self.join(added, cluster, &round),
                 Decision::Confirm(members) => {
-                    (confirming, backoff) = (Some(members), INITIAL_BACKOFF);
+                    confirming = Some(members);
+                    backoff = INITIAL_BACKOFF;
                 }
                 Decision::Ask(leader) => {
                     if self.ask(dialer, &leader, id, &list[name]).await {
@@ -278,8 +279,10 @@ impl Applicant {
 
     /// Runs until the open node votes and can serve clients, or has been stopped to start over.
     pub(crate) async fn wait_until_voting(&self, core: &Core) {
-        let (id, dialer) = (core.transport.id(), &core.transport.dialer);
-        let (mut phase, mut backoff) = (core.phase(), INITIAL_BACKOFF);
+        let id = core.transport.id();
+        let dialer = &core.transport.dialer;
+        let mut phase = core.phase();
+        let mut backoff = INITIAL_BACKOFF;
         loop {
             let cluster = report::own_cluster(core, id);
             let member = |id| cluster.members.iter().find(|member| member.id == id);

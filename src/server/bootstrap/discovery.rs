@@ -76,7 +76,9 @@ async fn discover_from_dns(
     log: &Rc<Log>,
 ) -> Result<String, DiscoveryError> {
     let targets = norn_dns::discover("etcd-server", service_name, domain)?;
-    let (mut members, mut unnamed, mut has_own) = (Vec::new(), 0, false);
+    let mut members = Vec::new();
+    let mut unnamed = 0;
+    let mut has_own = false;
     for (scheme, target) in targets {
         let host = match target.host.parse::<IpAddr>() {
             Ok(IpAddr::V6(address)) => format!("[{address}]"),

@@ -11,7 +11,8 @@ pub async fn urls_match(some: &[String], others: &[String]) -> bool {
     if some.len() != others.len() {
         return false;
     }
-    let (mut some, mut others) = (some.to_vec(), others.to_vec());
+    let mut some = some.to_vec();
+    let mut others = others.to_vec();
     some.sort();
     others.sort();
     some == others || resolve_all(&some).await == resolve_all(&others).await

@@ -147,7 +147,8 @@ fn request_stream(
         ),
         _ => (credentials(core, headers, extensions), None),
     };
-    let (caller, remote) = (Caller { core: Rc::clone(core), by }, RemoteAddress::of(extensions));
+    let caller = Caller { core: Rc::clone(core), by };
+    let remote = RemoteAddress::of(extensions);
     let certificate = TlsPeerIdentity::common_name_of(extensions);
     let forwarded_token = match METHODS[route].route {
         Route::Promote => token(headers).map(Box::from),
@@ -169,7 +170,8 @@ fn request_stream(
 
 /// Starts the span of a call that a task serves, if the call is sampled.
 fn sample_call(core: &Core, route: usize, headers: &impl Metadata) -> Option<CallSpan> {
-    let (tracer, GrpcMethod { service, name, .. }) = (core.telemetry()?, METHODS[route]);
+    let tracer = core.telemetry()?;
+    let GrpcMethod { service, name, .. } = METHODS[route];
     Some(CallSpan::new(tracer, tracer.sample(headers, (service, name))?))
 }
 
@@ -269,7 +271,8 @@ async fn serve_in_task(
     deadline: Option<Duration>,
 ) {
     let UnaryResponder { mut respond, call } = response;
-    let (core, span) = (Rc::clone(&stream_request.caller.core), stream_request.span.clone());
+    let core = Rc::clone(&stream_request.caller.core);
+    let span = stream_request.span.clone();
     let deadline = Deadline::after(deadline);
     let served = deadline.run(dispatch(stream_request, needs_leader));
     let result = tokio::select! {
@@ -312,7 +315,8 @@ async fn dispatch(mut stream_request: RequestStream, needs_leader: bool) -> Resu
     let message = poll_fn(|cx| stream_request.poll_unary(cx)).await?;
     let _span = stream_request.span.as_ref().map(|span| span.operation(&message));
     let RequestStream { caller, remote, route: at, .. } = &stream_request;
-    let (began, request_bytes) = (Instant::now(), message.len());
+    let began = Instant::now();
+    let request_bytes = message.len();
     // A lock or a campaign may wait for long, and must not keep the memory of its request.
     let kept = if matches!(route, Route::Recipe(_)) { Bytes::new() } else { message.clone() };
     let result = serve_message(&stream_request, route, message).await;

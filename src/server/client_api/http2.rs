@@ -106,7 +106,8 @@ pub async fn serve_connection(
         extensions.insert(RemoteAddress(address));
     }
     let client = core.connect_client(wire.remote_address());
-    let (server, config) = (Rc::clone(&core), Rc::clone(config));
+    let server = Rc::clone(&core);
+    let config = Rc::clone(config);
     let accept = move |request, respond| accept(&server, &config, request, &extensions, respond);
     let served = Some(Rc::clone(&client));
     let stop = async {
@@ -190,7 +191,8 @@ async fn serve_client(
             let _ = wire.register_here();
         }
     };
-    let (mut served, mut stopped) = (pin!(served), pin!(stop));
+    let mut served = pin!(served);
+    let mut stopped = pin!(stop);
     let mut is_shutting_down = false;
     poll_fn(|cx| {
         if !is_shutting_down && stopped.as_mut().poll(cx).is_ready() {
@@ -217,7 +219,8 @@ fn accept(
         return respond.reset(Reason::ProtocolError);
     };
     *request.extensions_mut() = extensions.clone();
-    let (core, config) = (Rc::clone(core), Rc::clone(config));
+    let core = Rc::clone(core);
+    let config = Rc::clone(config);
     tokio::task::spawn_local(async move {
         let method = request.method().clone();
         let page = routes::serve_request(core, &config, request);

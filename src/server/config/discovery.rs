@@ -38,7 +38,8 @@ impl Discovery {
     /// The flags conflict or are incomplete. The message is etcd's.
     pub fn from_flags(values: &FlagValues) -> Result<Discovery, ConfigError> {
         let text = |name: &str| values.text(name).to_owned();
-        let (token, endpoints) = (text("discovery-token"), text("discovery-endpoints"));
+        let token = text("discovery-token");
+        let endpoints = text("discovery-endpoints");
         let domain = text("discovery-srv");
         let is_listed = values.is_set("initial-cluster") && !text("initial-cluster").is_empty();
         let ways = [is_listed, !domain.is_empty(), !endpoints.is_empty()];

@@ -83,7 +83,8 @@ pub fn load(path: &str, flags: &FlagValues) -> Result<FlagValues, ConfigFileErro
     }
     values.notes.extend(flags.notes.iter().cloned());
     for flag in FLAGS.iter().filter(|flag| flag.is_norn_only()) {
-        let (name, beside) = (flag.name, flags.text(flag.name));
+        let name = flag.name;
+        let beside = flags.text(flag.name);
         if !flags.is_set(name) || beside.is_empty() {
             continue;
         }

@@ -339,7 +339,8 @@ pub fn parse_feature_gates(text: &str) -> Result<BTreeMap<String, bool>, GateErr
         let Some((name, value)) = pair.split_once('=') else {
             return Err(GateError::MissingValue { name: pair.to_owned() });
         };
-        let (name, value) = (name.trim(), value.trim());
+        let name = name.trim();
+        let value = value.trim();
         if !GATES.contains(&name) {
             return Err(GateError::Unknown { name: name.to_owned() });
         }

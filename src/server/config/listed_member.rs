@@ -50,7 +50,7 @@ pub(super) fn with_defaults(
     let list = urls::parse_cluster(given.text("initial-cluster"))?;
     let name = match is_given("name") {
         true => given.text("name").to_owned(),
-        false => find_name(Vec::from_iter(&list), host_name())?,
+        false => find_name(list.iter().collect::<Vec<_>>(), host_name())?,
     };
     // A member with data starts even if a shorter list omits it. Its entry was probably like the
     // others.
@@ -61,11 +61,11 @@ pub(super) fn with_defaults(
             values.set(flag, value.join(","));
         }
     };
-    let wanted = Vec::from_iter(peer_urls.iter().map(|url| bindable(url)));
+    let wanted: Vec<_> = peer_urls.iter().map(|url| bindable(url)).collect();
     // A port that is bound on all addresses cannot be bound on one of them too.
     let widest = |url: &String| Some(with_host(url, "0.0.0.0")).filter(|all| wanted.contains(all));
-    let mut listen_urls =
-        Vec::from_iter(wanted.iter().map(|url| widest(url).unwrap_or(url.clone())));
+    let mut listen_urls: Vec<_> =
+        wanted.iter().map(|url| widest(url).unwrap_or(url.clone())).collect();
     listen_urls.sort();
     listen_urls.dedup();
     set_default("listen-peer-urls", listen_urls);
@@ -83,7 +83,7 @@ fn find_name(list: Vec<(&String, &Vec<String>)>, host_name: String) -> Result<St
         let is_own = |name: &str| part(name).eq_ignore_ascii_case(part(&host_name));
         let is_own_host = |url: &String| host(url).parse::<IpAddr>().is_err() && is_own(host(url));
         let own = list.iter().filter(|(name, urls)| is_own(name) || urls.iter().any(is_own_host));
-        match Vec::from_iter(own)[..] {
+        match own.into_iter().collect::<Vec<_>>()[..] {
             [] => {}
             [(name, _)] => return Ok((*name).clone()),
             _ => return Err(ConfigError::AmbiguousHostName { host_name }),
@@ -114,7 +114,7 @@ fn client_urls(values: &FlagValues, peer_url: &str) -> Vec<String> {
         ip if ip.is_unspecified() => Some(with_host(url, own_host)),
         ip => (!ip.is_loopback()).then(|| url.clone()),
     });
-    let mut external = Vec::from_iter(external);
+    let mut external: Vec<_> = external.into_iter().collect();
     external.dedup();
     if external.is_empty() { listen_urls } else { external }
 }
@@ -126,7 +126,8 @@ mod tests {
     /// The name, and then the URLs: peers' listen and advertise, and clients' advertise.
     fn derive(host_name: &str, flags: &str) -> String {
         let args = format!("--initial-cluster-state=auto --initial-cluster={flags}");
-        let given = flags::parse(&Vec::from_iter(args.split(' ').map(str::to_owned)), []).unwrap();
+        let given =
+            flags::parse(&args.split(' ').map(str::to_owned).collect::<Vec<_>>(), []).unwrap();
         let names =
             ["name", "listen-peer-urls", "initial-advertise-peer-urls", "advertise-client-urls"];
         match with_defaults(&given, || host_name.to_owned()) {

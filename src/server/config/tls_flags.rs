@@ -55,7 +55,8 @@ impl Options {
         if self.is_auto && self.own.is_empty() && self.auto_years == 0 {
             return Err(OptionsError::ZeroValidity);
         }
-        let (min, max) = (values.text("tls-min-version"), values.text("tls-max-version"));
+        let min = values.text("tls-min-version");
+        let max = values.text("tls-max-version");
         self.versions = TlsVersions::read(min, max)?;
         self.suites = values.list("cipher-suites");
         self.validate_suites()?;

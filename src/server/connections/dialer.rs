@@ -72,7 +72,8 @@ impl Dialer {
     /// Makes a dialer that gives up sooner on an address at which no host responds. The time
     /// of a DNS lookup does not count.
     pub(crate) fn with_connect_timeout(&self, connect_timeout: Duration) -> Dialer {
-        let (tls, links) = (self.tls.clone(), Arc::clone(&self.links));
+        let tls = self.tls.clone();
+        let links = Arc::clone(&self.links);
         Dialer { tls, links, local: self.local, connect_timeout: Some(connect_timeout) }
     }
 
@@ -116,7 +117,8 @@ impl Dialer {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let (sender, connection) = http1::handshake(TokioIo::new(self.dial(url).await?)).await?;
-        let (links, url) = (Arc::clone(&self.links), url.to_owned());
+        let links = Arc::clone(&self.links);
+        let url = url.to_owned();
         task::spawn_local(async move {
             // The user of the connection sees its end.
             runtime::select! {

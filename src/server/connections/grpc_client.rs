@@ -112,7 +112,8 @@ impl GrpcClient {
             options = options.keep_alive_always();
         }
         let client = options.client()?;
-        let (filter, failures) = (EndpointFilter::default(), LogThrottle::default());
+        let filter = EndpointFilter::default();
+        let failures = LogThrottle::default();
         let client = RefCell::new(client.with_relay_filter(filter.clone()));
         Ok(GrpcClient { client, filter, next_endpoint: Cell::new(0), log, failures })
     }

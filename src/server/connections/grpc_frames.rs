@@ -56,7 +56,8 @@ impl MessageReader {
     /// The length for which the next message needs memory before it is read or decompressed, and
     /// the number of its bytes that have not arrived.
     fn reservation(&self) -> Option<(usize, usize)> {
-        let (buffered, bytes_max) = (self.0.buffered(), self.0.bytes_max());
+        let buffered = self.0.buffered();
+        let bytes_max = self.0.bytes_max();
         let len = self.0.next_len().filter(|len| *len <= bytes_max)?;
         let missing = (PREFIX_BYTES + len).saturating_sub(buffered.len());
         match missing {

@@ -82,7 +82,8 @@ pub(crate) async fn drive_metered(
     account: Option<&Arc<Account>>,
 ) -> DriveOutcome {
     let mut meter = account.map(|account| owner.with(|connection| Meter::new(account, connection)));
-    let (mut check, mut is_check_due) = (pin!(sleep(Duration::ZERO)), false);
+    let mut check = pin!(sleep(Duration::ZERO));
+    let mut is_check_due = false;
     let mut timer = pin!(sleep(Duration::ZERO));
     poll_fn(|cx| {
         // This task needs no wakeups while it is running.
@@ -104,7 +105,8 @@ pub(crate) async fn drive_metered(
                 return Poll::Ready(DriveOutcome::Closed);
             }
         }
-        let (mut reads, mut read_bytes) = (0, READ_BYTES.get());
+        let mut reads = 0;
+        let mut read_bytes = READ_BYTES.get();
         loop {
             let mut written = poll_write(owner, wire, cx);
             if let Some(meter) = &mut meter

@@ -214,7 +214,8 @@ impl ConnectionHandle {
         client: Option<Rc<Client>>,
     ) -> ConnectionHandle {
         let location = Location::Local(Box::new(connection));
-        let (waiting, carried_over) = (BTreeMap::new(), BTreeMap::new());
+        let waiting = BTreeMap::new();
+        let carried_over = BTreeMap::new();
         let state =
             Rc::new(RefCell::new(HandleState { location, writer: None, waiting, carried_over }));
         ConnectionHandle { state, client }

@@ -181,7 +181,8 @@ impl IoThreadPool {
     }
 
     fn spawn_io_thread(self: &Rc<IoThreadPool>) {
-        let (commands, events) = (Mailbox::new(), Mailbox::new());
+        let commands = Mailbox::new();
+        let events = Mailbox::new();
         let load = ThreadLoad::new();
         let other = Rc::new(IoThread {
             sender: Rc::new(BatchSender::new(Arc::clone(&commands))),
@@ -192,7 +193,8 @@ impl IoThreadPool {
             should_return: Cell::new(false),
         });
         let Some(server) = self.server.upgrade() else { return };
-        let (sender_box, node) = (Arc::clone(&events), server.node());
+        let sender_box = Arc::clone(&events);
+        let node = server.node();
         let accounts = other.accounts.clone();
         let host = move || io_thread::run_metered(commands, sender_box, node, accounts);
         if load::start_thread("norn-connections", load, host).is_err() {
@@ -298,7 +300,8 @@ impl IoThread {
         };
         let connections = self.connections.borrow();
         let Some(served) = connections.get(&id) else { return };
-        let (link, accept) = (served.link.clone(), Rc::clone(&served.accept));
+        let link = served.link.clone();
+        let accept = Rc::clone(&served.accept);
         drop(connections);
         link.handle_event(event);
         if let Some((stream, head)) = request {

@@ -107,7 +107,8 @@ impl Core {
     ) -> Body {
         // The stream may outlive its token.
         let name = self.with_node(|node| node.user_name(by).map(Into::into));
-        let (core, by) = (Rc::clone(self), name.map_or_else(|| by.clone(), Credentials::Name));
+        let core = Rc::clone(self);
+        let by = name.map_or_else(|| by.clone(), Credentials::Name);
         Body::from_stream(stream::poll_fn(move |cx| {
             let part = body.poll_part(cx);
             if core.diagnostics.activity.is_measuring()

@@ -81,7 +81,8 @@ pub(super) fn spawn(core: &Rc<Core>, unread: UnreadResponse) {
     running.set(running.get() + 1);
     let running = RunningGuard(Rc::clone(core));
     task::spawn_local(async move {
-        let (core, account) = (&running.0, Arc::clone(&unread.client.account));
+        let core = &running.0;
+        let account = Arc::clone(&unread.client.account);
         runtime::select! {
             () = watch_for_compaction(core, &account, unread.range.oldest_revision()) => {}
             () = read(core, unread) => {}
@@ -174,7 +175,8 @@ async fn read_long(
 ) {
     let reader =
         ResponseReader::new(Arc::clone(&core.event_loop.node), Arc::clone(&client.account));
-    let (account, method) = (Arc::clone(&client.account), info.method());
+    let account = Arc::clone(&client.account);
+    let method = info.method();
     let UnaryResponder { respond, call } = match waiter {
         Waiter::Client(responder) => responder,
         Waiter::Task(mut waiter) => {
@@ -296,7 +298,8 @@ async fn collect_response(
     account: Arc<Account>,
     mut range: ChunkedRange,
 ) -> Result<Bytes, Error> {
-    let (mut all, mut reserved) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut reserved = None;
     loop {
         match next_step(&mut reader, &mut range).await? {
             RangeStep::Later => {}

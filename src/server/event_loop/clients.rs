@@ -30,7 +30,8 @@ pub(super) struct Clients {
 
 impl Clients {
     pub(super) fn new(config: &MemberConfig, log: &Log) -> Clients {
-        let (bytes, log) = (config.memory_budget_bytes(), Some(log.clone()));
+        let bytes = config.memory_budget_bytes();
+        let log = Some(log.clone());
         let budget = MemoryBudget::new(bytes, config.streams_max, log);
         let server = Rc::new(Client::server(Account::open(&budget, None)));
         Clients { budget, server, by_address: RefCell::default() }

@@ -43,7 +43,8 @@ pub(super) struct TurnEnd<T> {
 
 impl EventLoop {
     pub(super) fn new(node: SharedNode, disk: Disk, wake: Arc<Notify>, started: Instant) -> Self {
-        let (node, disk) = (Arc::new(node), RefCell::new(disk));
+        let node = Arc::new(node);
+        let disk = RefCell::new(disk);
         EventLoop {
             node,
             disk,
@@ -86,8 +87,10 @@ impl EventLoop {
         &self,
         inspect: impl FnOnce(&mut Node<Reader>, &mut TurnOutputs) -> T,
     ) -> TurnEnd<T> {
-        let (mut outputs, mut node) = (self.outputs.borrow_mut(), self.node.lock_for_turn());
-        let (outputs, now) = (&mut *outputs, self.now());
+        let mut outputs = self.outputs.borrow_mut();
+        let mut node = self.node.lock_for_turn();
+        let outputs = &mut *outputs;
+        let now = self.now();
         let (inputs, blocked) = self.inbox.borrow_mut().take(now, |id| outputs.calls.is_live(id));
         runtime::observe_turn_inputs(&inputs);
         if let Some(recorder) = &mut outputs.flight {

@@ -72,7 +72,8 @@ impl Core {
         }
         // Put the emptied vectors back to reuse their allocations.
         let mut outputs = self.event_loop.outputs.borrow_mut();
-        (outputs.responses, outputs.completed) = (responses, completed);
+        outputs.responses = responses;
+        outputs.completed = completed;
     }
 
     fn deliver_messages_and_events(self: &Rc<Core>) {

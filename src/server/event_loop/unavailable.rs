@@ -80,7 +80,8 @@ impl Core {
         let closes =
             is_unavailable && node.lacks_disk_space() && node.members().voters().count() > 1;
         closes_channels.send_if_modified(|before| std::mem::replace(before, closes) != closes);
-        let (now, mut ended) = (node.now(), ended.borrow_mut());
+        let now = node.now();
+        let mut ended = ended.borrow_mut();
         ended.retain(|_, (_, last)| is_unavailable && now.since(*last) <= RETRY_GAP_MS);
         if !is_unavailable {
             return;

@@ -191,7 +191,8 @@ impl WatchSender {
             && !batch.is_empty()
         {
             *last_batch_bytes = batch.len().min(BATCH_BYTES_MAX.get());
-            let (batch, responses) = (std::mem::take(batch), std::mem::take(batch_responses));
+            let batch = std::mem::take(batch);
+            let responses = std::mem::take(batch_responses);
             self.send(BodyPart::Message, batch.into(), Content::Node(responses));
         }
     }

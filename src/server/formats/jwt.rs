@@ -166,7 +166,10 @@ impl JwtProvider {
             return Ok(None);
         }
 
-        let (mut method, mut public, mut private, mut ttl) = ("", "", "", DEFAULT_TTL);
+        let mut method = "";
+        let mut public = "";
+        let mut private = "";
+        let mut ttl = DEFAULT_TTL;
         for option in options {
             let (name, value) = option
                 .split_once('=')
@@ -190,7 +193,8 @@ impl JwtProvider {
             let read = (!path.is_empty()).then(|| norn_trust::read_file(path)).transpose();
             read.map(|bytes| bytes.filter(|bytes| !bytes.is_empty()))
         };
-        let (public_file, private_file) = (file(public)?, file(private)?);
+        let public_file = file(public)?;
+        let private_file = file(private)?;
         let unfit = |path: &str| JwtError::UnsuitableKey {
             path: path.to_owned(),
             method: method.to_owned(),

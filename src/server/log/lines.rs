@@ -56,7 +56,9 @@ impl LineWriter {
     /// Starts the thread that writes the lines. It runs until the process exits.
     pub(super) fn start_thread(self: &Arc<LineWriter>) -> std::io::Result<()> {
         let queue = Arc::new(LineQueue::default());
-        let (writer, lines, mut reported) = (Arc::clone(self), Arc::clone(&queue), 0);
+        let writer = Arc::clone(self);
+        let lines = Arc::clone(&queue);
+        let mut reported = 0;
         std::thread::Builder::new().name("norn-output".to_owned()).spawn(move || {
             loop {
                 lines.write_next(|line, dropped| {

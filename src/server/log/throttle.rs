@@ -55,7 +55,8 @@ impl LogThrottle {
     /// suppressed.
     pub fn clear(&self, source: &str) -> Option<u64> {
         let mut kinds = self.0.borrow_mut();
-        let (before, mut suppressed) = (kinds.len(), 0);
+        let before = kinds.len();
+        let mut suppressed = 0;
         kinds.retain(|(at, _), kind| {
             suppressed += if at == source { kind.suppressed } else { 0 };
             at != source
@@ -70,7 +71,8 @@ mod tests {
 
     #[test]
     fn first_error_is_logged_and_repeats_are_counted() {
-        let (throttle, start) = (LogThrottle::default(), Instant::now());
+        let throttle = LogThrottle::default();
+        let start = Instant::now();
         let count = |source, cause, seconds| {
             throttle.count_at(source, cause, start + Duration::from_secs(seconds))
         };
@@ -84,7 +86,8 @@ mod tests {
 
     #[test]
     fn memory_is_bounded() {
-        let (throttle, start) = (LogThrottle::default(), Instant::now());
+        let throttle = LogThrottle::default();
+        let start = Instant::now();
         for source in 0..3 * KINDS_MAX as u64 {
             let now = start + Duration::from_millis(source);
             assert_eq!(throttle.count_at(&source.to_string(), "refused", now), Some(0));

@@ -229,7 +229,8 @@ impl Reception {
             self.verify_partial(partial, start).await?;
         }
 
-        let (data_dir, name) = (self.core.data_dir(), self.final_name());
+        let data_dir = self.core.data_dir();
+        let name = self.final_name();
         let mut file = SnapshotReceiver::open_partial(data_dir, &name, partial, start.offset)?;
         match self.copy_body(&mut file).await {
             Ok(len) => self.finish(file).await.map(|()| start.offset + len),

@@ -31,7 +31,8 @@ pub(crate) fn advertised_version(core: &Core) -> Option<(u64, u64)> {
 pub(crate) fn start(core: &Rc<Core>) {
     core.warn_of_version_rise();
     let Some(limit) = core.max_cluster_version else { return };
-    let (core, mut has_warned) = (Rc::clone(core), false);
+    let core = Rc::clone(core);
+    let mut has_warned = false;
     let mut report = move || {
         let version = advertised_version(&core);
         core.enqueue(NodeInput::PeerVersion { peer: core.transport.id(), version });

@@ -311,8 +311,8 @@ mod tests {
     /// The log keeps an entry for long, and counts only its own bytes.
     #[test]
     fn decoded_entry_pins_no_other_bytes() {
-        let (mut encoder, mut decoder) =
-            (Encoder::new(StreamKind::MsgApp), Decoder::new(StreamKind::MsgApp, 1, 2));
+        let mut encoder = Encoder::new(StreamKind::MsgApp);
+        let mut decoder = Decoder::new(StreamKind::MsgApp, 1, 2);
         for message in [append(3, 3, 9, 1, 9), append(3, 3, 10, 50, 9)] {
             decoder.push(&encoded(&mut encoder, &message).concat());
         }

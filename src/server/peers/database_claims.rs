@@ -45,7 +45,8 @@ mod tests {
 
     #[test]
     fn name_is_taken_from_its_claim_until_its_file_is_removed() {
-        let (claims, mut disk) = (DatabaseClaims::default(), MemDisk::new());
+        let claims = DatabaseClaims::default();
+        let mut disk = MemDisk::new();
         let file = FileName::new("1.snap.db");
         claims.claim(&disk, &file).unwrap();
         claims.claim(&disk, &file).unwrap_err();

@@ -59,7 +59,8 @@ impl ExportParts {
             let len = Cell::new(local.reader().len(&file).ok().flatten());
             Rc::new(PartQueue { len, in_file: Cell::new(u64::MAX), ..PartQueue::default() })
         });
-        let (all, local) = (Rc::clone(self), Rc::clone(local));
+        let all = Rc::clone(self);
+        let local = Rc::clone(local);
         ExportReader { all, local, file, queue, offset: Cell::new(0) }
     }
 }
@@ -123,7 +124,9 @@ impl<L: LocalMember> ExportReader<L> {
     }
 
     async fn read_file(&self, len: usize) -> Result<Bytes, ExportError> {
-        let (reader, file, offset) = (self.local.reader(), self.file.clone(), self.offset());
+        let reader = self.local.reader();
+        let file = self.file.clone();
+        let offset = self.offset();
         let read = async move { reader.read_at(&file, offset, len) };
         let bytes = runtime::run_on_helper(read).await?;
         if bytes.is_empty() { Err(ExportError::Truncated(self.file.clone())) } else { Ok(bytes) }

@@ -273,7 +273,8 @@ impl Transport {
 
     /// Logs that the member `from` has taken this one for the member `to`.
     pub(crate) fn log_id_mismatch(&self, log: &Log, from: u64, to: &str) {
-        let (local, from) = (format!("{:x}", self.id()), format!("{from:x}"));
+        let local = format!("{:x}", self.id());
+        let from = format!("{from:x}");
         if self.dial_errors.count("ID mismatch", &from).is_some() {
             let fields = [
                 ("local-member-id", (&local).into()),
@@ -304,7 +305,8 @@ impl Transport {
     /// Completes when the connections that a peer has opened to this member are closed. They break
     /// when its process ends, but not when a proxy in front of it restarts.
     async fn wait_for_writers_closed(&self, peer: u64) {
-        let senders = |peer: &Peer| Vec::from_iter(peer.writers.values().map(|w| w.parts.clone()));
+        let senders =
+            |peer: &Peer| peer.writers.values().map(|w| w.parts.clone()).collect::<Vec<_>>();
         let senders = self.peers.borrow().get(&peer).map(senders).unwrap_or_default();
         for sender in senders {
             sender.closed().await;
@@ -313,7 +315,8 @@ impl Transport {
 
     /// All known URLs by peer, including senders that are not in the local log.
     pub(crate) fn peer_urls(&self) -> BTreeMap<u64, BTreeSet<String>> {
-        let (peers, unknown) = (self.peers.borrow(), self.unknown_peers.borrow());
+        let peers = self.peers.borrow();
+        let unknown = self.unknown_peers.borrow();
         let all = |peer: &Peer| peer.urls.iter().chain(&peer.announced_urls).cloned().collect();
         let unknown = unknown.iter().map(|(id, peer)| (*id, peer.urls.iter().cloned().collect()));
         peers.iter().map(|(id, peer)| (*id, all(peer))).chain(unknown).collect()
@@ -322,7 +325,8 @@ impl Transport {
     /// Logs that a message to or from `peer` is dropped. Repeats are counted.
     pub(crate) fn log_drop(&self, log: &Log, peer: u64, reason: &str) {
         let Some(repeated) = self.dial_errors.count("dropped", reason) else { return };
-        let (peer, count) = (format!("{peer:x}"), repeated.saturating_add(1).cast_signed());
+        let peer = format!("{peer:x}");
+        let count = repeated.saturating_add(1).cast_signed();
         let fields = [
             ("reason", reason.into()),
             ("remote-peer-id", (&peer).into()),
@@ -399,14 +403,17 @@ impl Transport {
             return self.on_send_failed(&**local, to, "too many messages wait for the peer");
         }
         pipeline.in_flight.set(pipeline.in_flight.get() + 1);
-        let (pipeline, transport) = (Rc::clone(pipeline), Rc::clone(self));
-        let (local, urls) = (Rc::clone(local), urls.to_vec());
+        let pipeline = Rc::clone(pipeline);
+        let transport = Rc::clone(self);
+        let local = Rc::clone(local);
+        let urls = urls.to_vec();
         task::spawn_local(async move {
             let mut next = Some(message);
             while let Some(message) = next {
                 let mut body = Vec::new();
                 codec::encode_message_into(&message, &mut body);
-                let (len, taken) = (body.len(), pipeline.accepted.get());
+                let len = body.len();
+                let taken = pipeline.accepted.get();
                 let is_proposal = message.kind == MessageKind::Prop;
                 if transport.try_post(&urls, &pipeline, body.into(), is_proposal).await {
                     transport.metrics.sent(to, len);

@@ -108,10 +108,12 @@ impl FileDisk {
             metrics,
         });
         let (done_in, done) = mpsc::channel();
-        let (mut workers, mut worker_writers) = (Vec::new(), Vec::new());
+        let mut workers = Vec::new();
+        let mut worker_writers = Vec::new();
         let mut start = |name: &str, yields_cpu: bool| {
             let (batches_in, batches) = mpsc::channel::<DiskBatch>();
-            let (done, wake) = (done_in.clone(), wake.clone());
+            let done = done_in.clone();
+            let wake = wake.clone();
             let writer =
                 Arc::new(Mutex::new(FileWriter::new(Arc::clone(&root), Arc::clone(&lock))));
             worker_writers.push(Arc::clone(&writer));

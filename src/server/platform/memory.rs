@@ -16,7 +16,7 @@ fn limit_under(root: &Path) -> Option<u64> {
         let kib = line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB")?;
         kib.parse::<u64>().ok()?.checked_mul(1 << 10)
     });
-    let mut limits = Vec::from_iter(machine);
+    let mut limits: Vec<_> = machine.into_iter().collect();
     for line in read("proc/self/cgroup").lines() {
         let [_, controllers, group] = line.splitn(3, ':').collect::<Vec<_>>()[..] else { continue };
         let (mount, files): (_, &[_]) = match controllers {

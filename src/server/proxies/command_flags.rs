@@ -28,7 +28,8 @@ impl CommandFlags {
     /// An unknown flag, or a missing or invalid value.
     pub fn parse(table: &'static [Flag], args: &[String]) -> Result<CommandFlags, FlagError> {
         let mut values: Vec<String> = table.iter().map(|flag| flag.default.to_owned()).collect();
-        let (mut args, mut given) = (args.iter(), BTreeSet::new());
+        let mut args = args.iter();
+        let mut given = BTreeSet::new();
         while let Some(arg) = args.next() {
             let flag_text =
                 arg.strip_prefix("--").ok_or_else(|| FlagError::UnknownArgument(arg.clone()))?;

@@ -118,8 +118,10 @@ async fn serve(mut options: Options, log: Rc<Log>) -> Result<(), ProxyError> {
 
 fn build_proxy(options: &mut Options, log: &Rc<Log>) -> Result<Proxy, ErrorKind> {
     let http_tls = tls::Options { speaks_http2: false, ..options.upstream_tls.clone() };
-    let (keepalive, bytes_max) = (options.keepalive, options.response_bytes_max);
-    let (tls, endpoints) = (&options.upstream_tls, &options.endpoints);
+    let keepalive = options.keepalive;
+    let bytes_max = options.response_bytes_max;
+    let tls = &options.upstream_tls;
+    let endpoints = &options.endpoints;
     let upstream = GrpcClient::new(tls, endpoints, keepalive, bytes_max, Rc::clone(log))?;
     let upstream = Rc::new(upstream);
     let namespace = Namespace::new(&options.namespace);

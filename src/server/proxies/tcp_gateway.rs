@@ -122,7 +122,8 @@ pub(crate) async fn forward_connections(options: Options, log: Log) -> Result<()
             continue;
         };
         first_endpoint += 1;
-        let (endpoints, log) = (Rc::clone(&endpoints), Rc::clone(&log));
+        let endpoints = Rc::clone(&endpoints);
+        let log = Rc::clone(&log);
         task::spawn_local(forward(client, endpoints, first_endpoint, log));
     }
 }

@@ -45,7 +45,8 @@ pub async fn check_before_serving(core: &Rc<Core>) -> Result<(), InitialCheckErr
         let theirs = match data_hash::fetch_from_member(core, &urls, own.revision).await {
             Ok(theirs) => theirs,
             Err(error) => {
-                let (text, error) = ("failed hash kv request", error.to_string());
+                let text = "failed hash kv request";
+                let error = error.to_string();
                 core.log
                     .warn(text, &[("remote-peer-id", (&peer).into()), ("error", (&error).into())]);
                 continue;
@@ -99,7 +100,8 @@ async fn compare_newest(core: &Rc<Core>) -> Result<(), CallError> {
         match data_hash::fetch_from_member(core, &urls, first.revision).await {
             Ok(hash) => peer_hashes.push((id, hash)),
             Err(error) => {
-                let (id, error) = (hex(id), error.to_string());
+                let id = hex(id);
+                let error = error.to_string();
                 let fields = [("remote-peer-id", (&id).into()), ("error", (&error).into())];
                 core.log.warn("failed hash kv request", &fields);
             }
@@ -181,7 +183,8 @@ async fn compare_compactions(core: &Rc<Core>, verified: &mut i64) -> Result<(), 
     let others = data_hash::other_members(core);
     let mut checked = 0;
     for own in hashes {
-        let (revision, compacted) = (own.hash_revision, own.compact_revision);
+        let revision = own.hash_revision;
+        let compacted = own.compact_revision;
         checked += 1;
         let mut peer_hashes = BTreeMap::from([(core.transport.id(), own.hash)]);
         for (id, urls) in &others {

@@ -96,7 +96,8 @@ pub(crate) async fn verify_rebuilt_store(core: &Rc<Core>) -> bool {
         core.log.info("no peer's hash can be compared with the rebuilt store", &[]);
         return true;
     }
-    let (dir, peers) = (core.data_dir().display(), differing.join(", "));
+    let dir = core.data_dir().display();
+    let peers = differing.join(", ");
     let reason = format!(
         "{dir}: the store that was rebuilt from the write-ahead log differs from that of {peers}; keep a copy of the directory, and {REMEDY}"
     );

@@ -171,14 +171,16 @@ enum RepairError {
 }
 
 async fn repair(core: &Core, target: ScrubTarget, error: &ScrubError) -> DamagedFile {
-    let (file, text) = (target.file().to_string(), error.to_string());
+    let file = target.file().to_string();
+    let text = error.to_string();
     let repaired = if error.is_damage() {
         core.disk_metrics.repair.record_damage();
         core.log.error(
             "scrub found a damaged file",
             &[("file", (&file).into()), ("error", (&text).into())],
         );
-        let (reader, live) = (core.reader(), target.clone());
+        let reader = core.reader();
+        let live = target.clone();
         match disk::in_background(move |_| live.verify_live_revisions(&reader)).await {
             Ok(Ok(())) => rewrite(core, target).await.map(|()| Outcome::Rewritten),
             Ok(Err(error)) if error.is_damage() => {
@@ -234,7 +236,8 @@ async fn rewrite(core: &Core, target: ScrubTarget) -> Result<(), RepairError> {
 /// member keeps serving meanwhile, and also if there is no source, because most of its data is
 /// intact. The error explains why there is no source.
 async fn prepare_rebuild(core: &Core) -> Result<(), RepairError> {
-    let (reader, config) = (core.reader(), core.with_node(|node| node.config().clone()));
+    let reader = core.reader();
+    let config = core.with_node(|node| node.config().clone());
     let needed = REBUILD_SPACE_FACTOR * core.with_node(|node| node.db_bytes().1);
     if let Some(free) = disk::free_bytes(&reader).await.filter(|free| *free < needed) {
         return Err(RepairError::NoSpace { needed, free });
@@ -244,12 +247,14 @@ async fn prepare_rebuild(core: &Core) -> Result<(), RepairError> {
     if in_wal.await == Ok(true) {
         return Ok(());
     }
-    let (member, cluster) = (core.transport.id(), core.transport.cluster_id());
+    let member = core.transport.id();
+    let cluster = core.transport.cluster_id();
     let urls = core.with_node(|node| transfer::peer_urls(node.members(), member));
     if urls.is_empty() {
         return Err(RepairError::NoPeer);
     }
-    let (dialer, data_dir) = (&core.transport.dialer, core.data_dir());
+    let dialer = &core.transport.dialer;
+    let data_dir = core.data_dir();
     let requester =
         SnapshotFetcher { dialer, log: &core.log, member, cluster, data_dir, file: &file };
     let mut failures = Vec::new();

@@ -113,14 +113,18 @@ impl Startup<'_> {
         damage: &str,
     ) -> Result<Inspection<Reader>, StartupError> {
         let file = &self.node_config.fetched_database_file();
-        let (dialer, log, data_dir) = (self.dialer, self.log, self.config.data_dir.as_path());
+        let dialer = self.dialer;
+        let log = self.log;
+        let data_dir = self.config.data_dir.as_path();
         let requester = SnapshotFetcher { dialer, log, member, cluster, data_dir, file };
         let no_snapshot = |failures| {
             self.with_directories(StoreError::NoSnapshot { damage: damage.to_owned(), failures })
         };
-        let (began, mut backoff) = (Instant::now(), INITIAL_BACKOFF);
+        let began = Instant::now();
+        let mut backoff = INITIAL_BACKOFF;
         loop {
-            let (mut failures, mut may_change) = (Vec::new(), false);
+            let mut failures = Vec::new();
+            let mut may_change = false;
             for url in urls {
                 let why = match requester.fetch(url).await {
                     Ok(()) => match self.inspect_once(reader) {

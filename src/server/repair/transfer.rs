@@ -217,7 +217,9 @@ impl SnapshotFetcher<'_> {
     async fn download(&self, mut body: Incoming) -> Result<(), FetchError> {
         let mut file = SnapshotReceiver::create(self.data_dir, self.file).map_err(failed)?;
         // The last bytes are held back: they may be the hash.
-        let (mut held, mut hash, mut has_begun) = (BytesMut::new(), Context::new(&SHA256), false);
+        let mut held = BytesMut::new();
+        let mut hash = Context::new(&SHA256);
+        let mut has_begun = false;
         while let Some(frame) = time::timeout(IDLE_TIMEOUT, body.frame())
             .await
             .map_err(|_| failed("the transfer has stalled"))?
@@ -225,7 +227,8 @@ impl SnapshotFetcher<'_> {
             let Ok(mut data) = frame.map_err(failed)?.into_data() else { continue };
             if !has_begun {
                 let Some(at) = data.iter().position(|byte| *byte != 0) else { continue };
-                (data, has_begun) = (data.slice(at + 1..), true);
+                data = data.slice(at + 1..);
+                has_begun = true;
             }
             held.extend_from_slice(&data);
             let chunk = held.split_to(held.len().saturating_sub(HASH_BYTES));

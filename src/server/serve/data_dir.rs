@@ -27,7 +27,8 @@ pub(super) async fn open(
     }
     let mut has_waited = false;
     loop {
-        let (dir, wal_dir) = (&config.data_dir, config.wal_dir.as_deref());
+        let dir = &config.data_dir;
+        let wal_dir = config.wal_dir.as_deref();
         let opened = Disk::open(dir, wal_dir, config.no_fsync, Arc::clone(metrics), wake.clone());
         match opened {
             Err(DiskError::Locked { file }) => {

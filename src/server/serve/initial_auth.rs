@@ -94,7 +94,8 @@ pub(super) async fn enable(
         return Ok(());
     }
 
-    let (core, config) = (Rc::clone(core), Rc::clone(config));
+    let core = Rc::clone(core);
+    let config = Rc::clone(config);
     task::spawn_local(async move {
         while is_due(&core, &config) {
             time::sleep(AGREEMENT_INTERVAL).await;
@@ -123,7 +124,8 @@ async fn do_peers_agree(core: &Core, config: &MemberConfig, unknown: Unknown) ->
 
     let members = core.with_node(|node| node.members().clone());
     let objections = members.iter().filter(|member| member.id != id).map(async |member| {
-        let (dialer, sender) = (&core.transport.dialer, Sender { id, claims: false });
+        let dialer = &core.transport.dialer;
+        let sender = Sender { id, claims: false };
 
         let lacks_flag =
             match protocol::query(dialer, config, &member.peer_urls, sender, Some(&origin)).await {
@@ -204,7 +206,8 @@ fn parse_password(text: &str) -> Result<&str, Malformed> {
 }
 
 async fn take_steps(core: &Core, hashed_password: &str) -> Result<(), Error> {
-    let (name, hashed_password) = (ROOT.to_owned(), hashed_password.to_owned());
+    let name = ROOT.to_owned();
+    let hashed_password = hashed_password.to_owned();
     let user = pb::AuthUserAddRequest { name: name.clone(), hashed_password, ..Default::default() };
     let grant = pb::AuthUserGrantRoleRequest { user: name.clone(), role: name.clone() };
     for (call, request) in [

@@ -51,8 +51,8 @@ impl Listeners {
             .with_local_address(member_local_address(config, log));
         let peers = open_listeners(urls, ListenerKind::Peers, &peer, config).await?;
 
-        let (urls, http_urls) =
-            (config.listen_client_urls.as_slice(), &config.listen_client_http_urls);
+        let urls = config.listen_client_urls.as_slice();
+        let http_urls = &config.listen_client_http_urls;
         log.info("configuring client listeners", &[("listen-client-urls", urls.into())]);
         let all_urls = [urls, http_urls].concat();
         let client =

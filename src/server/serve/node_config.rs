@@ -14,7 +14,8 @@ const WATCH_STREAM_BYTES_MAX: usize = 48 << 20;
 pub(super) fn node_config(config: &MemberConfig, started: Instant) -> Config {
     let zero = time::unix().saturating_sub(started.elapsed());
     let first_url = config.advertise_peer_urls.first().map_or("", |url| url.as_str());
-    let (defaults, budget) = (Config::new(&config.name, first_url), config.memory_budget_bytes());
+    let defaults = Config::new(&config.name, first_url);
+    let budget = config.memory_budget_bytes();
     // Writes wait or are rejected at this limit, so it is above what the budget admits.
     let entry_bytes_max = budget.max(config.request_bytes_max.saturating_mul(4)) as u64;
 

@@ -64,7 +64,8 @@ pub(super) async fn run_until_stopped(
     stop: &watch::Sender<bool>,
     mut trigger: ShutdownTrigger<'_>,
 ) -> Result<RunOutcome, DiskError> {
-    let (owner, mut phase) = (trigger.owner, core.phase());
+    let owner = trigger.owner;
+    let mut phase = core.phase();
     let signal = runtime::select! {
         signal = trigger.requested() => signal,
         () = async { _ = phase.wait_for(|phase| matches!(phase, Phase::Removed | Phase::Failed(_))).await } => {

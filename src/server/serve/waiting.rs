@@ -37,7 +37,7 @@ pub(super) async fn serve<'a>(
     log: &Log,
 ) -> Infallible {
     if let Some(applicant) = applicant {
-        let listeners = Vec::from_iter(listeners);
+        let listeners: Vec<_> = listeners.into_iter().collect();
         // Further connections wait in the backlog.
         let connections_max = FdBudget::current().clients.div_ceil(listeners.len().max(1));
         // It does not offer HTTP/2, which probes would prefer.

@@ -130,8 +130,8 @@ pub(crate) struct Measurement<'a> {
 impl Measurement<'_> {
     pub(crate) fn finish(self, limit: usize) -> nornpb::TopResponse {
         let limit = limit.min(NAMES_KEPT);
-        let (measurements, open) =
-            (self.activity.measurements.borrow(), self.activity.open.borrow());
+        let measurements = self.activity.measurements.borrow();
+        let open = self.activity.open.borrow();
         let Tables { total, clients, hosts, users, prefixes, .. } = &measurements[&self.id];
         let by_bytes = |table: &HeavyHitters<Vec<u8>>| {
             let rows = table.heaviest(limit).into_iter();

@@ -82,7 +82,8 @@ impl AuditLog {
         log: &Log,
         committed: u64,
     ) -> Result<(AuditLog, CloseOnDrop), AuditError> {
-        let (path, rotation) = (config.path.as_path(), Rotation::read(&config.rotation_json));
+        let path = config.path.as_path();
+        let rotation = Rotation::read(&config.rotation_json);
         let rotation = rotation.map_err(AuditError::Rotation)?;
         // It stays open until the file is, or the reader would see the end of its input.
         let _pipe = open_if_pipe(path)?;
@@ -90,7 +91,8 @@ impl AuditLog {
         let mut file = LogFile::open_private(path, rotation)
             .map_err(|source| AuditError::Open { path: path.to_owned(), source })?;
         if let Err(error) = repaired {
-            let (path, error) = (path.display().to_string(), error.to_string());
+            let path = path.display().to_string();
+            let error = error.to_string();
             log.warn(
                 "cannot check or repair the last line of the audit log; it may not be valid JSON",
                 &[("path", (&path).into()), ("error", (&error).into())],

@@ -85,8 +85,8 @@ impl SlowLog {
         disk: &DiskMetrics,
     ) {
         if let Some(took) = apply.filter(|took| *took > self.apply_threshold) {
-            let (took, expected) =
-                (norn_go::format_duration(took), norn_go::format_duration(self.apply_threshold));
+            let took = norn_go::format_duration(took);
+            let expected = norn_go::format_duration(self.apply_threshold);
             // If several requests were applied together, it is unknown which of them took the time.
             let request = match (completed.len(), completed.next()) {
                 (1, Some(info)) => describe_request(info.method(), info.body()),
@@ -101,8 +101,8 @@ impl SlowLog {
             self.log.warn("apply request took too long", &fields);
         }
         if let Some(took) = disk.take_slow_sync(SLOW_SYNC_THRESHOLD) {
-            let (took, expected) =
-                (norn_go::format_duration(took), norn_go::format_duration(SLOW_SYNC_THRESHOLD));
+            let took = norn_go::format_duration(took);
+            let expected = norn_go::format_duration(SLOW_SYNC_THRESHOLD);
             let fields = [("took", (&took).into()), ("expected-duration", (&expected).into())];
             self.log.warn("slow fdatasync", &fields);
         }
@@ -121,7 +121,8 @@ impl SlowLog {
         response: Option<ResponseStats>,
     ) {
         let Some(level) = self.request_log_level(took) else { return };
-        let (method, body) = (info.method(), info.body());
+        let method = info.method();
+        let body = info.body();
         let route = METHODS.iter().position(|known| known.route == Route::Unary(method));
         // Other methods are steps of an RPC that has its own line.
         let Some(route) = route else { return };

@@ -144,8 +144,10 @@ impl RequestTracer {
         }
         let trace =
             parent.map_or_else(|| u128::from_be_bytes(runtime::secure_random()), |p| p.trace);
-        let (unix, began) = (time::unix(), Instant::now());
-        let (id, parent) = (runtime::seed(), parent.map(|parent| parent.span));
+        let unix = time::unix();
+        let began = Instant::now();
+        let id = runtime::seed();
+        let parent = parent.map(|parent| parent.span);
         Some(SampledRequest { trace, id, parent, service, method, unix, began })
     }
 
@@ -194,7 +196,8 @@ impl RequestTracer {
         code: u8,
     ) {
         let Some(traced) = self.traced.borrow_mut().remove(&call_id) else { return };
-        let (request, ended) = (traced.request, Instant::now());
+        let request = traced.request;
+        let ended = Instant::now();
         let taken = traced.dequeued_at.unwrap_or(began);
         let committed = traced.committed_at.unwrap_or(began);
         // If a quorum was faster than the local disk, the request did not wait for the disk.

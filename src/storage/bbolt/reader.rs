@@ -149,7 +149,8 @@ impl<S: PageSource> BoltReader<S> {
         if value.len() < BUCKET_BYTES {
             return Err(corrupt(self.root, "a bucket is too short"));
         }
-        let (root, sequence) = (u64_at(value, 0), u64_at(value, 8));
+        let root = u64_at(value, 0);
+        let sequence = u64_at(value, 8);
         let inline = (root == 0).then(|| value.slice(BUCKET_BYTES..));
         Ok(Bucket { root, inline, sequence })
     }
@@ -229,7 +230,8 @@ fn walk_leaf(page: &Page, from: &[u8], visit: Visit<'_>) -> Result<ControlFlow<(
     if !page.is_leaf {
         return Err(corrupt(page.id, "expected a leaf"));
     }
-    let (mut low, mut high) = (0, page.count);
+    let mut low = 0;
+    let mut high = page.count;
     while low < high {
         let middle = usize::midpoint(low, high);
         if leaf_element(page, middle)?.key < from {
@@ -256,7 +258,8 @@ fn walk_leaf(page: &Page, from: &[u8], visit: Visit<'_>) -> Result<ControlFlow<(
 
 /// The last child whose first key is <= `from`, else the first one.
 fn seek_branch(page: &Page, from: &[u8]) -> Result<usize, BoltError> {
-    let (mut low, mut high) = (0, page.count);
+    let mut low = 0;
+    let mut high = page.count;
     while low < high {
         let middle = usize::midpoint(low, high);
         if branch_element(page, middle)?.0 <= from {
@@ -334,7 +337,9 @@ fn parse_meta(
         && u64_at(meta, 56) == fnv1a(&meta[..56])
         && page_bytes.is_power_of_two()
         && (1024..=1 << 24).contains(&page_bytes);
-    let (root, pages, txid) = (u64_at(meta, 16), u64_at(meta, 40), u64_at(meta, 48));
+    let root = u64_at(meta, 16);
+    let pages = u64_at(meta, 40);
+    let txid = u64_at(meta, 48);
     Ok(valid.then_some(BoltReader { source: (), page_bytes, root, pages, txid }))
 }
 

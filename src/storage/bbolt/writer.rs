@@ -136,7 +136,8 @@ impl<K: PageSink> BoltWriter<K> {
             "page size {page_bytes}"
         );
         assert!(txid >= 1, "the meta pages have two consecutive transactions");
-        let (page_bytes, buffer) = (page_bytes as usize, BytesMut::new());
+        let page_bytes = page_bytes as usize;
+        let buffer = BytesMut::new();
         let pages = PageWriter { sink, is_measuring: false, page_bytes, next: 2, buffer };
         BoltWriter { pages, txid, buckets: Vec::new(), open: None }
     }

@@ -135,7 +135,8 @@ mod tests {
 
     fn disk() -> (MemDisk, FileName, FileName) {
         let mut disk = MemDisk::new();
-        let (a, b) = (FileName::new("d/a"), FileName::new("b"));
+        let a = FileName::new("d/a");
+        let b = FileName::new("b");
         disk.execute(&DiskOp::MakeDir { dir: FileName::new("d") }).unwrap();
         for file in [&a, &b] {
             disk.execute(&DiskOp::Create { file: file.clone() }).unwrap();

@@ -296,13 +296,15 @@ impl State {
             Ok(()) if !last => {}
             Ok(()) => {
                 let first = self.queues[queue as usize].pop_front().expect("it was there");
-                let (id, ran) = (first.batch.id, first.batch.ops.len());
+                let id = first.batch.id;
+                let ran = first.batch.ops.len();
                 self.done.push_back(Completion { id, ran, result: Ok(()) });
             }
             Err(error) => {
                 // Later batches depend on this one, and fail with it.
                 for waiting in std::mem::take(&mut self.queues[queue as usize]) {
-                    let (id, result) = (waiting.batch.id, Err(error.clone()));
+                    let id = waiting.batch.id;
+                    let result = Err(error.clone());
                     let ran = waiting.ran.saturating_sub(1);
                     self.done.push_back(Completion { id, ran, result });
                 }
@@ -483,7 +485,8 @@ mod tests {
         let mut seen = [false; 2];
         for seed in 0..100 {
             let mut disk = MemDisk::new();
-            let (old, new) = (name("old"), name("new"));
+            let old = name("old");
+            let new = name("new");
             run(
                 &mut disk,
                 &[DiskOp::Create { file: old.clone() }, DiskOp::SyncDir { dir: name("") }],
@@ -500,7 +503,8 @@ mod tests {
     #[test]
     fn a_directory_is_removed_when_it_is_empty() {
         let mut disk = MemDisk::new();
-        let (dir, file) = (name("d"), name("d/f"));
+        let dir = name("d");
+        let file = name("d/f");
         run(
             &mut disk,
             &[DiskOp::MakeDir { dir: dir.clone() }, DiskOp::Create { file: file.clone() }],

@@ -41,7 +41,8 @@ impl Pages {
         let mut at = offset as usize;
         assert!(at + data.len() <= self.len, "a write beyond the end of the file");
         while !data.is_empty() {
-            let (number, from) = (at / PAGE, at % PAGE);
+            let number = at / PAGE;
+            let from = at % PAGE;
             let (now, later) = data.split_at(data.len().min(PAGE - from));
             self.page(number)[from..from + now.len()].copy_from_slice(now);
             at += now.len();
@@ -57,7 +58,8 @@ impl Pages {
     fn zero(&mut self, mut from: usize, to: usize) {
         assert!(to <= self.len, "zeroes beyond the end of the file");
         while from < to {
-            let (number, start) = (from / PAGE, from % PAGE);
+            let number = from / PAGE;
+            let start = from % PAGE;
             let end = PAGE.min(start + (to - from));
             if end - start == PAGE {
                 self.pages[number] = None;
@@ -144,7 +146,8 @@ mod tests {
             acts in actions(),
             reads in prop::collection::vec((0u64..4 * PAGE as u64, 0usize..3 * PAGE), 1..10),
         ) {
-            let (mut pages, mut model) = (Pages::default(), Vec::<u8>::new());
+            let mut pages = Pages::default();
+            let mut model = Vec::<u8>::new();
             let mut copies = Vec::new();
             for act in acts {
                 match act {
@@ -160,7 +163,8 @@ mod tests {
                         model[at..at + data.len()].copy_from_slice(&data);
                     }
                     Action::Zero(from, to) => {
-                        let (from, to) = (from.min(model.len()), to.min(model.len()));
+                        let from = from.min(model.len());
+                        let to = to.min(model.len());
                         pages.fill_zero(from as u64, to as u64);
                         model[from..to].fill(0);
                     }

@@ -107,7 +107,8 @@ impl DataChange {
     /// Applies the part of the change that falls into `from..to`.
     fn apply_part(&self, bytes: &mut Pages, from: u64, to: u64) {
         let (offset, len) = self.span();
-        let (from, to) = (from.max(offset), to.min(offset + len));
+        let from = from.max(offset);
+        let to = to.min(offset + len);
         if from >= to {
             return;
         }
@@ -504,7 +505,8 @@ impl FileTree {
         }
         self.files.retain(|id, file| {
             if !named.contains(id) {
-                (file.live, file.durable) = (Pages::default(), Pages::default());
+                file.live = Pages::default();
+                file.durable = Pages::default();
             }
             named.contains(id) || !file.pending.is_empty()
         });
@@ -579,7 +581,8 @@ impl FileTree {
             let mut lost = LostSectors::default();
             for (at, change) in pending.into_iter().enumerate() {
                 let (offset, len) = change.span();
-                let (bytes, lost) = (&mut file.durable, &mut lost);
+                let bytes = &mut file.durable;
+                let lost = &mut lost;
                 match (mode, rng.below(4)) {
                     (0, _) | (2.., 0) => change.apply_sectors(bytes, lost, &mut || false),
                     (1, _) | (2.., 1) => change.apply_sectors(bytes, lost, &mut || true),

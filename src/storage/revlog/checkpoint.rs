@@ -57,14 +57,16 @@ impl Manifest {
             segments: Vec::new(),
             tables: Vec::new(),
         };
-        let (segments, tables) = (body.get_u32_le(), body.get_u32_le());
+        let segments = body.get_u32_le();
+        let tables = body.get_u32_le();
         manifest.salt = body.get_u32_le();
         if body.len() / MANIFEST_SEGMENT_BYTES < segments as usize {
             return None;
         }
         for _ in 0..segments {
-            let (first, last, generation) =
-                (body.get_u64_le(), body.get_u64_le(), body.get_u32_le());
+            let first = body.get_u64_le();
+            let last = body.get_u64_le();
+            let generation = body.get_u32_le();
             manifest.segments.push(ManifestSegment {
                 name: SegmentName { first, last, generation },
                 live_version: body.get_u32_le(),

@@ -268,7 +268,8 @@ impl<R: DiskRead> RevisionLog<R> {
     }
 
     fn discard(&mut self, segment: &Segment) {
-        let (file, durable) = (&segment.file, self.durable_segment);
+        let file = &segment.file;
+        let durable = self.durable_segment;
         assert!(
             segment.name.last < durable,
             "{file} is discarded, and the checkpoint is in {durable}"
@@ -359,7 +360,8 @@ impl<R: DiskRead> RevisionLog<R> {
                 segment.file
             );
             let Some(slot) = segment.slots.get(run.slot) else {
-                (run.source, run.slot) = (run.source + 1, 0);
+                run.source += 1;
+                run.slot = 0;
                 chunk = ReadAhead::default();
                 continue;
             };
@@ -392,7 +394,8 @@ impl<R: DiskRead> RevisionLog<R> {
     /// Checks that the target has as many records and bytes as live in the sources.
     fn assert_copied(&self, run: &GcRun) {
         let sources = self.segments.iter().skip_while(|segment| segment.uid != run.sources[0].0);
-        let (mut records, mut bytes) = (0, SEGMENT_HEADER_BYTES);
+        let mut records = 0;
+        let mut bytes = SEGMENT_HEADER_BYTES;
         for source in sources.take(run.sources.len()) {
             records += source.live_records;
             bytes += source.live_bytes;

@@ -218,7 +218,8 @@ impl<R: DiskRead> RevisionLog<R> {
         assert_eq!(buffer.len(), 0, "bytes are left of the batch before");
         if self.active().bytes >= self.opts.segment_bytes || std::mem::take(&mut self.should_roll) {
             let before = self.active();
-            let (name, chain) = (SegmentName::appended(before.name.last + 1), before.chain);
+            let name = SegmentName::appended(before.name.last + 1);
+            let chain = before.chain;
             let segment = self.new_segment(name, chain);
             ops.push(DiskOp::Create { file: segment.file.clone() });
             buffer.copied.put_slice(&name.header(chain));
@@ -238,7 +239,9 @@ impl<R: DiskRead> RevisionLog<R> {
                 last = revision;
                 active.push(slot);
             });
-        let (uid, file, len) = (active.uid, active.file.clone(), buffer.len());
+        let uid = active.uid;
+        let file = active.file.clone();
+        let len = buffer.len();
         active.bytes = offset + len as u64;
         self.totals.add(active);
         self.appended_bytes += len as u64;
@@ -271,7 +274,8 @@ impl<R: DiskRead> RevisionLog<R> {
     /// their buffers.
     pub fn mark_written(&mut self, up_to: AppendId) {
         while let Some(first) = self.tail.front().filter(|first| first.id <= up_to.0) {
-            let (uid, end) = (first.uid, first.offset + first.bytes.len() as u64);
+            let uid = first.uid;
+            let end = first.offset + first.bytes.len() as u64;
             if let Some(segment) = self.segments.iter_mut().rev().find(|segment| segment.uid == uid)
             {
                 let Segment { file, written, bytes, .. } = &*segment;
@@ -282,7 +286,8 @@ impl<R: DiskRead> RevisionLog<R> {
             self.tail_bytes -= first.bytes.len();
             self.tail.pop_front();
         }
-        let (writes, bytes) = (self.tail.len(), self.tail_bytes);
+        let writes = self.tail.len();
+        let bytes = self.tail_bytes;
         assert_eq!(writes == 0, bytes == 0, "{writes} writes in flight have {bytes} bytes");
     }
 
@@ -576,7 +581,8 @@ impl<R: DiskRead> RevisionLog<R> {
         record: &Bytes,
     ) -> Result<Bytes, RevLogError> {
         record::check_record(slot, record).ok_or_else(|| {
-            let (file, offset) = (segment.file.clone(), u64::from(slot.offset));
+            let file = segment.file.clone();
+            let offset = u64::from(slot.offset);
             self.record_if_corrupt(RevLogError::Corrupt {
                 file,
                 offset,
@@ -610,7 +616,8 @@ impl<R: DiskRead> RevisionLog<R> {
         slot: &Slot,
         on_miss: OnMiss,
     ) -> Result<Option<Bytes>, RevLogError> {
-        let (offset, len) = (u64::from(slot.offset), slot.record_len());
+        let offset = u64::from(slot.offset);
+        let len = slot.record_len();
         if offset >= segment.written {
             // The record is still in memory, as it was encoded, and needs no check.
             let offset = offset + RECORD_HEADER_BYTES as u64;
@@ -653,14 +660,17 @@ impl<R: DiskRead> RevisionLog<R> {
         len: usize,
         on_miss: OnMiss,
     ) -> Result<Option<Bytes>, RevLogError> {
-        let (mut record, mut left) = (BytesMut::with_capacity(len), len);
+        let mut record = BytesMut::with_capacity(len);
+        let mut left = len;
         while left > 0 {
             let end = (start + left).min(BLOCK_BYTES.get() as usize);
             // After a miss the loop continues, so that the other blocks are prefetched too.
             if let Some(bytes) = self.block(segment, block, end, on_miss)? {
                 record.put_slice(&bytes[start..end]);
             }
-            (left, block, start) = (left - (end - start), block + 1, 0);
+            left -= end - start;
+            block += 1;
+            start = 0;
         }
         Ok((record.len() == len).then(|| record.freeze()))
     }

@@ -110,7 +110,8 @@ pub(super) fn encode_batch(
     let body = u32::try_from(revisions + tables).expect("a batch is shorter than 4 GiB");
     let shared = values().filter(|value| is_shared(value)).map(Bytes::len).sum::<usize>();
     out.copied.reserve(BATCH_HEADER_BYTES + body as usize - shared);
-    let (start, end) = (out.copied.len(), out.len() + BATCH_HEADER_BYTES + body as usize);
+    let start = out.copied.len();
+    let end = out.len() + BATCH_HEADER_BYTES + body as usize;
     out.copied.put_u32_le(body);
     out.copied.put_u32_le(0);
     out.copied.put_u64_le(batch.applied_index);
@@ -136,7 +137,8 @@ pub(super) fn encode_batch(
         );
         if is_shared(value) {
             chain = crc32c::crc32c_append(chain, &out.copied[chained..]);
-            (chain, chained) = (crc32c::crc32c_append(chain, value), out.copied.len());
+            chain = crc32c::crc32c_append(chain, value);
+            chained = out.copied.len();
             out.share(value.clone());
         } else {
             out.copied.put_slice(value);
@@ -186,7 +188,8 @@ pub(super) fn decode_table_record(from: &mut Bytes) -> Option<TableRecord> {
     let table = Table::parse(from.get_u8())?;
     let present = from.get_u8();
     from.advance(2);
-    let (key_len, value_len) = (from.get_u32_le() as usize, from.get_u32_le() as usize);
+    let key_len = from.get_u32_le() as usize;
+    let value_len = from.get_u32_le() as usize;
     if present > 1 || key_len.checked_add(value_len)? > from.len() {
         return None;
     }
@@ -210,7 +213,8 @@ impl BatchHeader {
     pub(super) fn parse(mut from: &[u8]) -> BatchHeader {
         let body_len = u64::from(from.get_u32_le());
         from.advance(4);
-        let (applied_index, term) = (from.get_u64_le(), from.get_u64_le());
+        let applied_index = from.get_u64_le();
+        let term = from.get_u64_le();
         BatchHeader {
             body_len,
             applied_index,
@@ -260,9 +264,11 @@ pub(super) fn decode_record_header(mut from: &[u8], offset: u64) -> Option<Slot>
     }
     from.advance(4);
     let len = from.get_u32_le();
-    let (main, sub) = (from.get_i64_le(), from.get_i64_le());
+    let main = from.get_i64_le();
+    let sub = from.get_i64_le();
     let offset = u32::try_from(offset).ok()?;
-    let (valid, sub) = (main >= 0 && len & DEAD == 0, u32::try_from(sub).ok()?);
+    let valid = main >= 0 && len & DEAD == 0;
+    let sub = u32::try_from(sub).ok()?;
     valid.then_some(Slot {
         main_high: (main >> 32) as u32,
         main_low: main as u32,

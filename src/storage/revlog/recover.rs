@@ -139,7 +139,8 @@ impl<R: DiskRead> InspectedLog<R> {
             kept.push(quarantine::move_into(disk, dir, &file)?);
         }
         if let Some(TornTail { file, offset, .. }) = &self.recovered.cut {
-            let (name, mut ops) = (format!("{}.from-byte-{offset}", file.base()), Vec::new());
+            let name = format!("{}.from-byte-{offset}", file.base());
+            let mut ops = Vec::new();
             let to = quarantine::reserve(disk, dir, &name, &mut ops)?;
             ops.iter().try_for_each(|op| disk.execute(op))?;
             quarantine::copy(disk, file, *offset, &to)?;
@@ -345,7 +346,8 @@ impl<R: DiskRead> RevisionLog<R> {
         unsynced: &mut Vec<(FileName, Range<u64>)>,
     ) -> Result<Option<TornTail>, RevLogError> {
         let active = self.segments.last_mut().expect("load_segments checked");
-        let (file, from) = (active.file.clone(), active.bytes);
+        let file = active.file.clone();
+        let from = active.bytes;
         let mut batches = BatchReader::open(disk, active)?;
         while batches.offset < manifest.offset {
             let at = batches.offset;
@@ -372,14 +374,19 @@ impl<R: DiskRead> RevisionLog<R> {
                 self.applied_index = header.applied_index;
                 self.term = header.term;
             }
-            let (end, chain, file_bytes) = (batches.offset, batches.chain, batches.file_bytes);
-            (active.bytes, active.written, active.chain) = (end, end, chain);
+            let end = batches.offset;
+            let chain = batches.chain;
+            let file_bytes = batches.file_bytes;
+            active.bytes = end;
+            active.written = end;
+            active.chain = chain;
             unsynced.push((active.file.clone(), unproven_from..end));
             unproven_from = 0;
             if let Some(slot) = active.slots.last() {
                 self.last = self.last.max(slot.revision());
             }
-            let (file, number) = (active.file.clone(), active.name.last);
+            let file = active.file.clone();
+            let number = active.name.last;
             let uid = active.uid;
             changes.drain(..).for_each(|change| self.change_table(&change));
             self.dirty.insert(uid);
@@ -571,7 +578,8 @@ impl BatchReader {
     fn open(disk: &impl DiskRead, segment: &Segment) -> Result<BatchReader, RevLogError> {
         let file = segment.file.clone();
         let file_bytes = disk.len(&file)?.unwrap_or(0);
-        let (offset, chain) = (segment.bytes, segment.chain);
+        let offset = segment.bytes;
+        let chain = segment.chain;
         Ok(BatchReader { file, file_bytes, offset, chain, chunk: Bytes::new(), chunk_at: 0 })
     }
 

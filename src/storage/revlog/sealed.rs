@@ -10,7 +10,8 @@ pub(super) const HEADER_BYTES: usize = 24;
 
 /// Header of a sealed file with this body.
 fn header<'a>(magic: [u8; 8], parts: impl Iterator<Item = &'a Bytes>) -> Bytes {
-    let (mut len, mut crc) = (0, 0);
+    let mut len = 0;
+    let mut crc = 0;
     for part in parts {
         len += part.len() as u64;
         crc = crc32c::crc32c_append(crc, part);
@@ -123,7 +124,8 @@ pub(super) fn visit_body(
         return Err(corrupt(0, "damaged header"));
     }
     let body_len = u64::from(word(8)) | u64::from(word(12)) << 32;
-    let (mut at, mut crc) = (HEADER_BYTES as u64, 0);
+    let mut at = HEADER_BYTES as u64;
+    let mut crc = 0;
     if len.checked_sub(at) != Some(body_len) {
         return Err(corrupt(8, "the file does not have its length"));
     }

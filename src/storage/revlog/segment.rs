@@ -189,7 +189,9 @@ impl Segment {
     /// unlike a binary search of a large segment.
     fn search(&self, revision: (i64, i64)) -> Option<usize> {
         let (guess, last) = self.interpolate(revision)?;
-        let (mut from, mut to, mut step) = (guess, guess, 4);
+        let mut from = guess;
+        let mut to = guess;
+        let mut step = 4;
         while from > 0 && self.slots[from].revision() > revision {
             from = from.saturating_sub(step);
             step *= 2;
@@ -206,7 +208,8 @@ impl Segment {
     /// The interpolated slot index of a revision, and the last index. `None`: not in this segment.
     fn interpolate(&self, revision: (i64, i64)) -> Option<(usize, usize)> {
         let last = self.slots.len().checked_sub(1)?;
-        let (low, high) = (self.slots[0].revision().0, self.slots[last].revision().0);
+        let low = self.slots[0].revision().0;
+        let high = self.slots[last].revision().0;
         if revision.0 < low || revision.0 > high {
             return None;
         }
@@ -301,7 +304,9 @@ impl Segment {
             generation: body.get_u32_le(),
         };
         let found = body.get_u32_le();
-        let (covers, chain, count) = (body.get_u64_le(), body.get_u32_le(), body.get_u32_le());
+        let covers = body.get_u64_le();
+        let chain = body.get_u32_le();
+        let count = body.get_u32_le();
         if name != self.name || found != version || body.len() != count as usize * SLOT_BYTES {
             return None;
         }

@@ -67,7 +67,8 @@ impl<R: DiskRead> RevisionLog<R> {
     pub fn rewrite(&mut self, file: &FileName, ops: &mut Vec<DiskOp>) {
         if self.images.files.last() == Some(file) {
             self.images.files.pop();
-            (self.images.dead_count, self.images.bytes) = (None, 0);
+            self.images.dead_count = None;
+            self.images.bytes = 0;
             ops.push(DiskOp::Remove { file: file.clone() });
         }
         for segment in &mut self.segments {
@@ -145,7 +146,8 @@ impl<'a, D: DiskRead> ChunkedReader<'a, D> {
         }
         if at + len > self.chunk_at + self.chunk.len() as u64 {
             let wanted = len.max(CHUNK_BYTES.get() as u64).min(self.end - at);
-            (self.chunk, self.chunk_at) = (self.disk.read_at(self.file, at, wanted as usize)?, at);
+            self.chunk = self.disk.read_at(self.file, at, wanted as usize)?;
+            self.chunk_at = at;
             if (self.chunk.len() as u64) < len {
                 return Err(corrupt(self.file, at, "the file ends before its records"));
             }

@@ -79,7 +79,8 @@ impl Encoder {
 
     /// Encodes an entry as `raftpb.Entry`. The buffer begins at `offset` of its file.
     pub(super) fn entry(&mut self, entry: &UnencodedEntry<'_>, offset: u64) {
-        let (mut head, payload) = (std::mem::take(&mut self.scratch), entry.payload);
+        let mut head = std::mem::take(&mut self.scratch);
+        let payload = entry.payload;
         head.clear();
         wire::put_varint_field(&mut head, 1, entry.kind.into());
         wire::put_varint_field(&mut head, 2, entry.term);
@@ -196,7 +197,9 @@ pub(super) struct RawRecord {
 }
 
 pub(super) fn parse_record(record: Bytes) -> Option<RawRecord> {
-    let (mut kind, mut crc, mut data) = (None, None, Bytes::new());
+    let mut kind = None;
+    let mut crc = None;
+    let mut data = Bytes::new();
     let mut fields = Fields::new(record);
     while let Some(field) = fields.next().ok()? {
         match field {
@@ -216,7 +219,8 @@ pub(super) fn parse_record(record: Bytes) -> Option<RawRecord> {
 /// The length of the record that starts here, derived from its own fields instead of its frame
 /// header. `None` if this is not the start of a data record or a CRC record.
 pub(super) fn self_described_len(start: &Bytes) -> Option<u64> {
-    let (mut at, mut kind) = (0, 0);
+    let mut at = 0;
+    let mut kind = 0;
     for tag in [0x08, 0x10, 0x1a] {
         if *start.get(at)? != tag {
             return None;
@@ -273,7 +277,8 @@ pub(super) fn parse_snapshot(data: Bytes) -> Option<WalSnapshot> {
 
 /// Term and index of an encoded raftpb.Entry.
 pub(super) fn parse_entry(data: Bytes) -> Option<(u64, u64)> {
-    let (mut term, mut index) = (0, 0);
+    let mut term = 0;
+    let mut index = 0;
     let mut fields = Fields::new(data);
     while let Some(field) = fields.next().ok()? {
         match field {

@@ -78,7 +78,8 @@ pub(super) fn check_end(disk: &impl DiskRead, tail: &mut Tail) -> Result<(), Wal
         return Ok(());
     }
     if hole::was_synced(disk, &tail.file, tail.offset, tail.file_bytes)? {
-        let (file, offset) = (tail.file.clone(), tail.offset);
+        let file = tail.file.clone();
+        let offset = tail.offset;
         return Err(WalError::Corrupt { file, offset, what: "a hole that synced records follow" });
     }
     tail.torn.get_or_insert("data after the last record");
@@ -96,7 +97,8 @@ pub(super) fn newest_snapshot(
     if segments.is_empty() {
         return Err(WalError::NotFound { dir: dir.clone(), index: 0 });
     }
-    let (mut snapshots, mut commit) = (Vec::new(), None);
+    let mut snapshots = Vec::new();
+    let mut commit = None;
     for segment in segments.chunks(1).rev() {
         let (found, last_commit) = snapshots_in(disk, dir, segment)?;
         snapshots.extend(found);
@@ -118,7 +120,8 @@ pub(super) fn snapshots_in(
     dir: &FileName,
     segments: &[SegmentName],
 ) -> Result<(Vec<WalSnapshot>, Option<u64>), WalError> {
-    let (mut snapshots, mut commit) = (Vec::new(), None);
+    let mut snapshots = Vec::new();
+    let mut commit = None;
     scan::scan(disk, dir, segments, &mut |record| {
         match record.kind {
             RecordKind::Snapshot => {

@@ -337,7 +337,8 @@ impl Wal {
             self.encoder.state(&state);
             self.state = Some(state);
         }
-        let (file, len) = (self.tail(), self.encoder.buffer.len() as u64);
+        let file = self.tail();
+        let len = self.encoder.buffer.len() as u64;
         // An aligned frame header is within one sector, so no power loss tears it.
         assert!(self.offset.is_multiple_of(8), "{file}: a frame at byte {}", self.offset);
         self.encoder.buffer.take(self.offset, |offset, data| {
@@ -690,7 +691,8 @@ impl Wal {
     }
 
     fn assert_tail_held(&self) {
-        let (released, all) = (self.released, self.segments.len());
+        let released = self.released;
+        let all = self.segments.len();
         assert!(released < all, "{released} of {all} segments are released");
     }
 

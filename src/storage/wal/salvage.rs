@@ -82,7 +82,8 @@ impl Scanner {
             self.wal.damage.push(Damage::whole_file(file, "empty"));
             self.mark_gap();
         }
-        let (mut at, mut is_in_damage) = (0, false);
+        let mut at = 0;
+        let mut is_in_damage = false;
         while at < used {
             let (is_intact, next) = match frame_at(bytes, at) {
                 Some((record, next)) => (self.take(file, record, at == 0), next),
@@ -94,7 +95,8 @@ impl Scanner {
                 self.wal.damage.push(Damage::at(file, at, "damaged records"));
                 self.mark_gap();
             }
-            (at, is_in_damage) = (next, !is_intact);
+            at = next;
+            is_in_damage = !is_intact;
         }
     }
 
@@ -141,7 +143,8 @@ impl Scanner {
             }
             RecordKind::Snapshot => {
                 let snapshot = frame::parse_snapshot(data)?;
-                let (index, term) = (snapshot.index, snapshot.term);
+                let index = snapshot.index;
+                let term = snapshot.term;
                 // A leader's snapshot replaces a log that does not lead up to it.
                 if self.wal.entries.get(&index).is_none_or(|entry| entry.term != term) {
                     let commit = self.wal.commit;

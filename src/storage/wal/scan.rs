@@ -114,9 +114,11 @@ pub(super) fn scan(
         {
             return Err(reader.corrupt("zeros instead of a record"));
         }
-        let (crc_at_start, offset) = (crc, reader.offset);
+        let crc_at_start = crc;
+        let offset = reader.offset;
         crc = reader.crc;
-        let (file, file_bytes) = (reader.file, reader.file_bytes);
+        let file = reader.file;
+        let file_bytes = reader.file_bytes;
         let unproven_from = unproven.from;
         tail = Some(Tail {
             file,
@@ -224,7 +226,8 @@ impl ReplayBuilder {
                     }
                 }
                 if snapshot.index > self.start.index {
-                    let (index, term) = (snapshot.index, snapshot.term);
+                    let index = snapshot.index;
+                    let term = snapshot.term;
                     self.later_snapshots.push(WalPosition { index, term });
                 }
                 self.last_index = self.last_index.max(snapshot.index);
@@ -330,7 +333,8 @@ const CHUNK_BYTES: Knob<usize> = Knob::new(256 << 10, 64..=1_000);
 impl<'a, D: DiskRead> Reader<'a, D> {
     fn open(disk: &'a D, file: FileName, is_last: bool, crc: u32) -> Result<Self, WalError> {
         let file_bytes = disk.len(&file)?.unwrap_or(0);
-        let (chunk, chunk_at) = (Bytes::new(), 0);
+        let chunk = Bytes::new();
+        let chunk_at = 0;
         Ok(Reader { disk, file, file_bytes, is_last, crc, offset: 0, chunk, chunk_at })
     }
 
@@ -486,7 +490,8 @@ impl<'a, D: DiskRead> Reader<'a, D> {
     /// Bytes of the file; `None` if it ends before. `len` must not exceed what the file's length
     /// justifies.
     fn bytes(&mut self, at: u64, len: u64) -> Result<Option<Bytes>, WalError> {
-        let (file, end) = (&self.file, self.file_bytes);
+        let file = &self.file;
+        let end = self.file_bytes;
         assert!(at + len <= end, "{file}: {len} bytes at {at} reach beyond {end}");
         let len = len as usize;
         let inside = |chunk: &Bytes, chunk_at: u64| {

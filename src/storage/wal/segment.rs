@@ -46,7 +46,8 @@ pub(super) fn find_start_segment(
     let at = at.ok_or_else(|| WalError::NotFound { dir: dir.clone(), index })?;
     for pair in names[at..].windows(2) {
         if pair[1].sequence != pair[0].sequence.wrapping_add(1) {
-            let (before, after) = (pair[0].sequence, pair[1].sequence);
+            let before = pair[0].sequence;
+            let after = pair[1].sequence;
             return Err(WalError::Gap { dir: dir.clone(), before, after });
         }
     }

@@ -182,7 +182,8 @@ fn verifies_chains_and_intermediate_constraints() {
 
     let short = root_ca(|params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)));
     let store = trust_store_with(&[&short]);
-    let (near, intermediate) = (leaf(&short, |_| {}), intermediate_ca(&short, |_| {}));
+    let near = leaf(&short, |_| {});
+    let intermediate = intermediate_ca(&short, |_| {});
     let far = leaf(&intermediate, |_| {});
     assert_eq!(store.verify(&near, &[], Purpose::Client, None, NOW), Ok(()));
     let result = store.verify(&far, &[parse_cert(&intermediate)], Purpose::Client, None, NOW);
@@ -483,7 +484,8 @@ fn fixture(name: &str) -> String {
 #[test]
 fn invalid_pem_files_give_descriptive_errors() {
     let dir = tempfile::tempdir().unwrap();
-    let (cert, key) = (fixture("small.pem"), fixture("small.key"));
+    let cert = fixture("small.pem");
+    let key = fixture("small.key");
     let other = KeyPair::generate().unwrap().serialize_pem();
     let encrypted = key.replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY");
     let cut = cert.replace("MI", "Mi");

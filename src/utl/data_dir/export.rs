@@ -69,7 +69,8 @@ pub(crate) fn export_for(
         if let Some(limit) = target.or(version.lowered) {
             version::check_entry(entry, limit)?;
         }
-        let (term, index) = (entry.term.0, entry.index.0);
+        let term = entry.term.0;
+        let index = entry.index.0;
         following.push(WalEntry { term, index, data: codec::encode_entry(entry) });
     }
     let initial_log = InitialLog {

@@ -207,7 +207,8 @@ mod tests {
 
     #[test]
     fn chooses_the_most_up_to_date_log() {
-        let (short, long) = (candidate(Some(1), 3, 10), candidate(Some(2), 2, 20));
+        let short = candidate(Some(1), 3, 10);
+        let long = candidate(Some(2), 2, 20);
         let all = [short.clone(), long.clone(), candidate(None, 3, 9)];
         let (best, loss) = choose(&all).unwrap();
         assert_eq!((best.path.clone(), loss), (short.path, DataLoss::Nothing));

@@ -95,7 +95,8 @@ impl RecoveryInput {
     /// or it is a member's directory and this one has gaps.
     fn is_superseded_by(&self, other: &RecoveryInput) -> bool {
         let (Some(salvaged), None) = (&self.salvaged, &other.salvaged) else { return false };
-        let (own, other) = (&self.candidate, &other.candidate);
+        let own = &self.candidate;
+        let other = &other.candidate;
         (other.term, other.index) >= (own.term, own.index)
             || (salvaged.report.has_gaps && other.member.is_some())
     }

@@ -127,14 +127,15 @@ impl<'a> Rebuilder<'a, '_> {
                     (base, entries)
                 }
                 ReplayBase::Point(at) => {
-                    let (point, entries) = (&self.store.log.points[at], self.entries_after(at));
+                    let point = &self.store.log.points[at];
+                    let entries = self.entries_after(at);
                     let has_entry = self.wal.entries.contains_key(&point.applied_index);
                     let is_in_wal = has_entry || !entries.is_empty();
                     if !is_in_wal || !leads_to_target(point.applied_index, &entries) {
                         continue;
                     }
-                    let (tables, with_dead) =
-                        (self.store.log.tables_at(at), !point.is_after_checkpoint);
+                    let tables = self.store.log.tables_at(at);
+                    let with_dead = !point.is_after_checkpoint;
                     (self.store.write_state(at, &tables, point.last_main, with_dead)?, entries)
                 }
             };

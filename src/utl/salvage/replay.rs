@@ -85,7 +85,8 @@ pub(super) fn replay(
             }
             _ => {}
         }
-        let (term, index) = (initial_log.applied.term, initial_log.state.commit + 1);
+        let term = initial_log.applied.term;
+        let index = initial_log.state.commit + 1;
         let data = codec::encode_entry(&Entry { term: Term(term), index: Index(index), ..entry });
         initial_log.following.push(WalEntry { term, index, data });
         initial_log.state.commit = index;
@@ -96,7 +97,8 @@ pub(super) fn replay(
     let edits = restore::membership_edits(&pair, initial_log.applied);
     bootstrap::write_member(&place, &initial_log, &base.open()?, edits)?;
     let mut member = OfflineMember::writable(place.clone())?;
-    let (applied, commit) = (member.node().applied(), initial_log.state.commit);
+    let applied = member.node().applied();
+    let commit = initial_log.state.commit;
     if applied != commit {
         return Err(ReplayError::Unapplied { count: commit.abs_diff(applied) });
     }

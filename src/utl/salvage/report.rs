@@ -117,7 +117,8 @@ impl Report {
         let mut unnamed_up_to = None;
         let mut ranges: Vec<(Revision, Revision)> = Vec::new();
         for gap in &store.log.gaps {
-            let (first, last) = (revision(gap.first), revision(gap.last));
+            let first = revision(gap.first);
+            let last = revision(gap.last);
             match ranges.last_mut() {
                 Some((_, end)) if gap.is_tombstone.is_some() && first.main <= end.main + 1 => {
                     *end = last;

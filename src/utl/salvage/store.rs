@@ -187,7 +187,8 @@ impl<'a> SalvagedStore<'a> {
             Ok(())
         })?;
         let point = &self.log.points[point];
-        let (index, term) = (point.applied_index, point.term);
+        let index = point.applied_index;
+        let term = point.term;
         Ok(AppliedState { index, term, _scratch: Some(scratch), ..AppliedState::from_file(&path)? })
     }
 
@@ -197,7 +198,8 @@ impl<'a> SalvagedStore<'a> {
         replayed: &AppliedState,
         from: i64,
     ) -> Result<ReplayComparison, SalvageError> {
-        let (records, gaps) = (&self.log.records, &self.log.gaps);
+        let records = &self.log.records;
+        let gaps = &self.log.gaps;
         let mut result = ReplayComparison::default();
         let mut seen = BTreeSet::new();
         let mut failed = None;

@@ -70,7 +70,8 @@ pub fn hash_kv(database: &Database, revision: i64) -> Result<KvHash, HashError> 
     };
     let values = Revisions { database, bucket };
     let mut index = KeyIndex::new();
-    let (mut last, mut damaged) = (1, None);
+    let mut last = 1;
+    let mut damaged = None;
     values.scan(Revision::default(), i64::MAX, &mut |revision, tombstone, record| {
         match KeyValue::decode(record) {
             Ok(kv) => {
@@ -91,7 +92,8 @@ pub fn hash_kv(database: &Database, revision: i64) -> Result<KvHash, HashError> 
         let value = database.value("meta", key)?;
         Ok(value.and_then(|value| Revision::from_bytes(&value)).map_or(-1, |(r, _)| r.main))
     };
-    let (finished, scheduled) = (number(b"finishedCompactRev")?, number(b"scheduledCompactRev")?);
+    let finished = number(b"finishedCompactRev")?;
+    let scheduled = number(b"scheduledCompactRev")?;
     let store = Store::restore(index, last.max(finished).max(scheduled), finished, scheduled);
 
     match store.hash(revision)? {

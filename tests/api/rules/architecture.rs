@@ -341,6 +341,7 @@ fn find_cycle(edges: &ImportGraph) -> Option<ModulePath> {
         done.insert(at.clone());
         false
     }
-    let (mut path_so_far, mut done) = (ModulePath::new(), BTreeSet::new());
+    let mut path_so_far = ModulePath::new();
+    let mut done = BTreeSet::new();
     edges.keys().any(|from| visit(from, edges, &mut path_so_far, &mut done)).then_some(path_so_far)
 }

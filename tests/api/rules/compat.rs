@@ -68,5 +68,5 @@ fn old_modules(compat: &str) -> BTreeSet<String> {
 fn old_modules_are_found() {
     let compat =
         "//! Old names.\n\npub use a::{b, c as d, Type};\npub mod e {\n    pub mod f {}\n}\n";
-    assert_eq!(Vec::from_iter(old_modules(compat)), ["b", "d", "e"]);
+    assert_eq!(old_modules(compat).into_iter().collect::<Vec<_>>(), ["b", "d", "e"]);
 }

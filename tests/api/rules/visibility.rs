@@ -28,7 +28,7 @@ fn needless_pub_does_not_increase() {
     let sources = sources("");
     let released =
         std::fs::read_to_string(repository_root().join("tests/api/released.txt")).unwrap();
-    let released = BTreeSet::from_iter(words(&released));
+    let released: BTreeSet<_> = words(&released).collect();
     let mut crates: BTreeMap<PathBuf, BTreeSet<&str>> = BTreeMap::new();
     for (path, text) in &sources {
         crates.entry(crate_of(path)).or_default().extend(words(text));

@@ -121,7 +121,8 @@ pub struct Filler(Option<(mpsc::Sender<()>, JoinHandle<()>)>);
 
 impl Filler {
     fn start(dir: &Path) -> io::Result<Filler> {
-        let (file, dir) = (tempfile::tempfile_in(dir)?, dir.to_owned());
+        let file = tempfile::tempfile_in(dir)?;
+        let dir = dir.to_owned();
         fill(&file, &dir)?;
         let (stop, stopped) = mpsc::channel();
         let thread = thread::spawn(move || {
@@ -149,7 +150,8 @@ fn fill(file: &File, dir: &Path) -> io::Result<()> {
         if space.f_bavail == 0 {
             return Ok(());
         }
-        let (end, free) = (file.metadata()?.len(), space.f_bavail * space.f_frsize);
+        let end = file.metadata()?.len();
+        let free = space.f_bavail * space.f_frsize;
         // The member may have taken some of the space meanwhile.
         match fallocate(file, FallocateFlags::empty(), end, free.min(FILL_STEP_BYTES)) {
             Ok(()) | Err(Errno::NOSPC | Errno::INTR) => {}

@@ -90,7 +90,8 @@ pub async fn kill(
 }
 
 pub async fn pause(run: &mut Run, targets: Targets, length: Duration) -> Result<(), Problem> {
-    let (members, start) = (run.resolve(targets), Instant::now());
+    let members = run.resolve(targets);
+    let start = Instant::now();
     run.members.signal(&members, Signal::STOP);
     sleep(length).await;
     run.members.signal(&members, Signal::CONT);
@@ -111,7 +112,8 @@ pub async fn restart_proxies(
     targets: Targets,
     down: Duration,
 ) -> Result<(), Problem> {
-    let (members, start) = (run.resolve(targets), Instant::now());
+    let members = run.resolve(targets);
+    let start = Instant::now();
     for member in &members {
         run.members.proxies[*member].relay.stop_listening();
         run.members.proxies[*member].relay.close_connections();

@@ -81,7 +81,8 @@ impl Leases {
     /// Waits for the abandoned leases to expire. The cluster must have a leader, which may just
     /// have restarted them with an additional election timeout.
     pub async fn wait_for_expiry(&self, watches: &Watches, stalls: &Stalls) -> Result<(), Problem> {
-        let (start, stalled_before) = (Instant::now(), stalls.total());
+        let start = Instant::now();
+        let stalled_before = stalls.total();
         loop {
             let is_due = |(key, lease): &(&String, &Lease)| {
                 !lease.is_renewed && watches.deleted_at(key).is_none()

@@ -207,7 +207,8 @@ impl Members {
             let (leader, leading) = statuses.iter().find(|s| leads(s)).ok_or("there is none")?;
             let committed = *committed.get_or_insert(leading.raft_index);
             for (member, status) in statuses.iter().filter(|(m, _)| healthy.contains(m)) {
-                let (name, applied) = (member_name(*member), status.raft_applied_index);
+                let name = member_name(*member);
+                let applied = status.raft_applied_index;
                 if (status.leader, status.raft_term) != (leading.leader, leading.raft_term) {
                     return Err(format!("{name} does not follow {}", member_name(*leader)));
                 }
@@ -226,7 +227,8 @@ impl Members {
         expected.sort();
         for (member, client) in self.clients.iter().enumerate() {
             let list = eventually("a member list", async || {
-                let (mut cluster, request) = (client.cluster.clone(), MemberListRequest::default());
+                let mut cluster = client.cluster.clone();
+                let request = MemberListRequest::default();
                 let call = tokio::time::timeout(CALL_TIMEOUT, cluster.member_list(request));
                 call.await.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("no response")))
             });

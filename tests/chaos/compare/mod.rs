@@ -56,10 +56,11 @@ impl Options {
         etcd: PathBuf,
         flags: Vec<String>,
     ) -> Result<Options, UsageError> {
-        let (seeds, jobs) =
-            (args.range("--seeds")?.unwrap_or(1..5), args.number("--jobs", DEFAULT_JOBS)?);
+        let seeds = args.range("--seeds")?.unwrap_or(1..5);
+        let jobs = args.number("--jobs", DEFAULT_JOBS)?;
         let old: Option<PathBuf> = args.value("--upgrade-from")?;
-        let (is_verbose, binary) = (args.flag("--verbose"), program::server(args)?);
+        let is_verbose = args.flag("--verbose");
+        let binary = program::server(args)?;
         if seeds.is_empty() || jobs == 0 {
             return Err(UsageError::Rejected(
                 "--seeds and --jobs must allow at least one schedule".to_owned(),
@@ -73,7 +74,8 @@ impl Options {
 
     fn replay_command(&self, seed: u64) -> String {
         let program = std::env::args().next().unwrap_or_default();
-        let (server, etcd) = (self.subject.binary.display(), self.reference.binary.display());
+        let server = self.subject.binary.display();
+        let etcd = self.reference.binary.display();
         let mut words = vec![format!("{program} --server {server} --etcd {etcd}")];
         if self.is_upgrade {
             words.push(format!("--upgrade-from {}", self.subject.first_binary.display()));
@@ -92,9 +94,11 @@ struct SeedResult {
 
 pub fn main(options: &Options) -> ExitCode {
     let capabilities = Capabilities::acquire();
-    let (server, etcd) = (options.subject.binary.display(), options.reference.binary.display());
+    let server = options.subject.binary.display();
+    let etcd = options.reference.binary.display();
     println!("norn-chaos: {server} beside {etcd}, seeds {:?}", options.seeds);
-    let (start, seeds) = (Instant::now(), Mutex::new(options.seeds.clone()));
+    let start = Instant::now();
+    let seeds = Mutex::new(options.seeds.clone());
     let next_seed = || seeds.lock().expect("no holder of the seeds panics").next();
     let job = || -> Vec<SeedResult> {
         std::iter::from_fn(next_seed).map(|seed| run_seed(options, capabilities, seed)).collect()
@@ -129,7 +133,8 @@ fn run_seed(options: &Options, capabilities: Capabilities, seed: u64) -> SeedRes
     let failures = report::failures(&subject, &reference);
     let has_failed = !failures.is_empty();
     let steps: Vec<_> = subject.steps.iter().cloned().zip(reference.steps.clone()).collect();
-    let (word, seconds) = (if has_failed { "FAILED" } else { "ok" }, start.elapsed().as_secs());
+    let word = if has_failed { "FAILED" } else { "ok" };
+    let seconds = start.elapsed().as_secs();
     let mut lines =
         vec![format!("seed {seed}: {word} in {seconds} s: {}", report::comparison(&steps))];
     lines.extend(failures.iter().map(|failure| format!("PROBLEM: seed {seed}: {failure}")));

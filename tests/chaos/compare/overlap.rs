@@ -16,12 +16,14 @@ use super::verdict::Impact;
 const MISSED_WRITES: usize = 120;
 
 pub async fn run(run: &mut Run, fault: DiskFault, handicap: Handicap) -> Result<(), Problem> {
-    let (faulty, leader) = (run.resolve(fault.targets), run.leadership.leader);
+    let faulty = run.resolve(fault.targets);
+    let leader = run.leadership.leader;
     let count = run.members.count();
     let others = (0..count).filter(|member| *member != leader && !faulty.contains(member));
     // The first has the handicap. With the rest down, every quorum has it or the faulty member.
     let others: Vec<usize> = others.take(minority(count)).collect();
-    let (member, spares) = (others[0], &others[1..]);
+    let member = others[0];
+    let spares = &others[1..];
     run.members.kill(spares).await;
     run.down.clone_from(&others);
     if handicap == Handicap::IsCutOff {

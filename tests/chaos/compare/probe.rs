@@ -52,9 +52,11 @@ impl AvailabilityProber {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for turn in 0.. {
             ticks.tick().await;
-            let (member, next) = (turn % clients.len(), (turn + 1) % clients.len());
-            let (probe, client, other) =
-                (self.clone(), clients[member].clone(), clients[next].clone());
+            let member = turn % clients.len();
+            let next = (turn + 1) % clients.len();
+            let probe = self.clone();
+            let client = clients[member].clone();
+            let other = clients[next].clone();
             tokio::spawn(async move {
                 if load == Load::Reads {
                     if probe.read(&client, member).await {
@@ -96,7 +98,8 @@ impl AvailabilityProber {
         let Ok(response) = response.inspect_err(|status| self.note_error(status)) else {
             return false;
         };
-        let (revision, mut record) = (response.header.unwrap_or_default().revision, self.record());
+        let revision = response.header.unwrap_or_default().revision;
+        let mut record = self.record();
         if revision < known {
             record.problems.push(Problem::StaleRead { member, revision, known });
         }
@@ -108,7 +111,8 @@ impl AvailabilityProber {
     pub async fn time_failover(self, client: Client, start: Instant) -> Duration {
         let mut writes = JoinSet::new();
         while start.elapsed() < TIMEOUT {
-            let (probe, client) = (self.clone(), client.clone());
+            let probe = self.clone();
+            let client = client.clone();
             writes.spawn(async move { probe.write(&client).await.map(|_| start.elapsed()) });
             let interval = FAILOVER_RESOLUTION.max(start.elapsed() / FAILOVER_RESOLUTION_DIVISOR);
             tokio::time::sleep(interval).await;

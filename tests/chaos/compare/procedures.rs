@@ -74,7 +74,8 @@ async fn replace_stopped(run: &mut Run, member: usize) -> Result<(), Problem> {
     run.down = vec![member];
     run.members.server(member).kill();
     run.members.server(member).wipe();
-    let (client, url) = (run.healthy_client(), run.members.peer_url(member));
+    let client = run.healthy_client();
+    let url = run.members.peer_url(member);
     eventually("the removal of a member", async || match find(run, &url).await? {
         Some(old) => client.member_remove(old.id).await.map(drop),
         None => Ok(()),
@@ -93,7 +94,8 @@ async fn find(run: &Run, url: &str) -> Result<Option<Member>, Status> {
 /// Adds and starts a learner, and returns its ID.
 async fn add_learner(run: &mut Run, member: usize) -> Result<u64, Problem> {
     run.down = vec![member];
-    let (client, url) = (run.healthy_client(), run.members.peer_url(member));
+    let client = run.healthy_client();
+    let url = run.members.peer_url(member);
     let id = eventually("the addition of a learner", async || match find(run, &url).await? {
         Some(added) => Ok(added.id),
         None => client.member_add(&url, true).await.map(|r| r.member.unwrap_or_default().id),
@@ -131,7 +133,8 @@ pub async fn damage(run: &mut Run, target: Targets, seed: u64) -> Result<(), Pro
     } else if !repair(run, member).await? {
         let reason = run.members.server(member).exit_reason();
         if damage.kind != "wal" {
-            let (member, damage) = (member_name(member), damage.description);
+            let member = member_name(member);
+            let damage = damage.description;
             return Err(Problem::Unrepaired { member, damage, reason });
         }
         replace_stopped(run, member).await?;

@@ -45,8 +45,10 @@ pub struct PeerProxy {
 impl PeerProxy {
     /// A proxy for `target`, which is `host:port`. It does not listen yet.
     pub fn new(target: &str, isolated: Isolated) -> io::Result<PeerProxy> {
-        let (port, resets_large_requests) = (Port::reserve()?, Arc::new(AtomicBool::new(false)));
-        let (number, resets) = (port.number, Arc::clone(&resets_large_requests));
+        let port = Port::reserve()?;
+        let resets_large_requests = Arc::new(AtomicBool::new(false));
+        let number = port.number;
+        let resets = Arc::clone(&resets_large_requests);
         let relay = Relay::new(SocketAddr::from((Ipv4Addr::LOCALHOST, number)), target);
         relay.set_rule(move |chunk| {
             if !isolated.borrow().connects(parse_sender(chunk.head), number) {

@@ -27,7 +27,8 @@ pub fn violations(outcome: &Outcome) -> Vec<String> {
 /// A row for each step that both runs have finished.
 pub fn step_table(subject: &[Step], reference: &[Step]) -> Vec<String> {
     let cells = |step: &Step| {
-        let (outage, stall) = (step.outage.as_secs_f64(), step.stall.as_secs_f64());
+        let outage = step.outage.as_secs_f64();
+        let stall = step.stall.as_secs_f64();
         let length = step.length.as_secs_f64();
         format!("{length:6.2} {outage:6.2} {:9} {:5} {stall:5.2}", step.elections, step.split_votes)
     };
@@ -64,7 +65,8 @@ pub fn failover(pairs: &[(Step, Step)]) -> Option<String> {
     ours.sort();
     theirs.sort();
     let kills = ours.len();
-    let (ours, theirs) = (ours.get(kills / 2)?, theirs.get(kills / 2)?);
+    let ours = ours.get(kills / 2)?;
+    let theirs = theirs.get(kills / 2)?;
     Some(format!(
         "failover after a killed leader: {} ms, etcd {} ms, ratio {:.1} (medians of {kills})",
         ours.as_millis(),

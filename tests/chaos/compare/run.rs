@@ -115,7 +115,8 @@ impl Run {
             self.load_tasks.spawn(self.probe.clone().run(clients, load));
         }
         if load == Load::Writes {
-            let (stop, urls) = (Arc::<AtomicBool>::default(), self.members.cluster.urls());
+            let stop = Arc::<AtomicBool>::default();
+            let urls = self.members.cluster.urls();
             let task = tokio::spawn(clients::run(self.episode, urls, CLIENT_PAUSE, stop.clone()));
             self.client = Some((stop, task));
         }
@@ -145,7 +146,8 @@ impl Run {
             eventually("service", async || self.probe.served_after(settled)).await?;
         }
         let now = self.now();
-        let (start, end) = (std::mem::replace(&mut self.mark, now), &self.mark);
+        let start = std::mem::replace(&mut self.mark, now);
+        let end = &self.mark;
         // A restore resets the term.
         let elections = self.leadership.term.saturating_sub(before.term) as u32;
         let has_bad_disk = self.impaired.contains(&before.leader);
@@ -189,7 +191,8 @@ impl Run {
     /// Writes through each member, and waits for the watches. Returns the longest time that a
     /// member took, including its failed attempts.
     async fn write_through_all(&self) -> Result<Duration, Problem> {
-        let (mut slowest, mut revision) = (Duration::ZERO, 0);
+        let mut slowest = Duration::ZERO;
+        let mut revision = 0;
         for client in &self.members.clients {
             let start = Instant::now();
             let write = async || self.probe.write(client).await;

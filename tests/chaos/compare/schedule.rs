@@ -139,7 +139,8 @@ impl Schedule {
     /// With `is_upgrade`, a rolling restart under load precedes the seed's episodes.
     pub fn draw(seed: u64, is_upgrade: bool) -> Schedule {
         let mut rng = Rng::new(seed);
-        let (members, settings) = (*rng.pick(&[3, 3, 5]), Settings::draw(&mut rng));
+        let members = *rng.pick(&[3, 3, 5]);
+        let settings = Settings::draw(&mut rng);
         let mut generator = Generator { rng, members, settings };
         let upgrade = is_upgrade.then_some(Episode {
             load: Load::Writes,
@@ -196,7 +197,8 @@ impl Generator {
     }
 
     fn disk_fault(&mut self) -> DiskFault {
-        let (targets, delay) = (self.targets(minority(self.members)), self.duration(SYNC_DELAY_MS));
+        let targets = self.targets(minority(self.members));
+        let delay = self.duration(SYNC_DELAY_MS);
         let (state, length) = match self.rng.below(10) {
             0..5 => (DiskState::Full, LONG_MS),
             5..7 => (DiskState::Slow(delay), LONG_MS),
@@ -211,7 +213,8 @@ impl Generator {
         let state = *self.rng.pick(&[DiskState::Hung, DiskState::Hung, DiskState::Full]);
         let mut targets = self.targets(1);
         if handicap == Handicap::IsCutOff {
-            (targets.leader, targets.followers) = (true, 0);
+            targets.leader = true;
+            targets.followers = 0;
         }
         Action::Overlap(DiskFault { state, targets, length: self.duration(LONG_MS) }, handicap)
     }
@@ -226,7 +229,8 @@ impl Generator {
         let length = if self.rng.chance(60) { SHORT_MS } else { LONG_MS };
         match self.rng.below(20) {
             0..6 => {
-                let (down, resets) = (self.duration(MEMBER_DOWN_MS), self.rng.chance(40));
+                let down = self.duration(MEMBER_DOWN_MS);
+                let resets = self.rng.chance(40);
                 Action::Kill { targets, down, resets }
             }
             6 => {
@@ -256,7 +260,8 @@ impl Generator {
     }
 
     fn targets(&mut self, most: usize) -> Targets {
-        let (count, leader) = (1 + self.rng.below(most as u64) as usize, self.rng.chance(65));
+        let count = 1 + self.rng.below(most as u64) as usize;
+        let leader = self.rng.chance(65);
         let first = self.rng.below(self.members as u64 - 1) as usize;
         Targets { leader, followers: count - usize::from(leader), first }
     }
@@ -393,7 +398,8 @@ mod tests {
 
     #[test]
     fn upgrade_precedes_the_same_episodes() {
-        let (plain, upgrade) = (Schedule::draw(7, false), Schedule::draw(7, true));
+        let plain = Schedule::draw(7, false);
+        let upgrade = Schedule::draw(7, true);
         assert_eq!(upgrade.episodes[1..], plain.episodes);
         assert_eq!(upgrade.episodes[0].action, Some(Action::RollingRestart(plain.settings)));
         assert_eq!(upgrade.episodes[0].load, Load::Writes);

@@ -87,13 +87,17 @@ pub fn differences(subject: &[Step], reference: &[Step]) -> Vec<Difference> {
         assert_eq!(ours.name, theirs.name, "the schedule alone determines the steps");
         let limit = theirs.outage + ELECTION_TIMEOUT + ours.allowance();
         if ours.outage > limit {
-            let (step, subject, reference) = (ours.name.clone(), ours.outage, theirs.outage);
+            let step = ours.name.clone();
+            let subject = ours.outage;
+            let reference = theirs.outage;
             found.push(Difference::Outage { step, subject, reference, limit });
         }
         if ours.elections > theirs.elections + u32::from(is_election_due)
             && !ours.has_leader_fault()
         {
-            let (step, subject, reference) = (ours.name.clone(), ours.elections, theirs.elections);
+            let step = ours.name.clone();
+            let subject = ours.elections;
+            let reference = theirs.elections;
             found.push(Difference::Elections { step, subject, reference });
         }
         is_election_due = ours.impact == Impact::LeaderFault && ours.elections == 0;

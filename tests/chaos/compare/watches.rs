@@ -66,7 +66,8 @@ fn lock(record: &Mutex<Record>) -> MutexGuard<'_, Record> {
 impl Watches {
     /// Starts the watch of a member, or resumes it after [`Watches::stop`].
     pub fn start(&mut self, member: usize, client: &Client) {
-        let (record, client) = (self.record.clone(), client.clone());
+        let record = self.record.clone();
+        let client = client.clone();
         self.tasks.entry(member).or_insert_with(|| {
             tokio::spawn(async move {
                 loop {

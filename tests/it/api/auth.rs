@@ -21,7 +21,8 @@ use crate::assert_refused;
 pub async fn enable_auth(client: &Client) {
     let mut auth = client.auth.clone();
     for (name, password) in [("root", "secret"), ("alice", "wonder")] {
-        let (name, password) = (name.to_owned(), password.to_owned());
+        let name = name.to_owned();
+        let password = password.to_owned();
         let user = AuthUserAddRequest { name, password, ..Default::default() };
         auth.user_add(user).await.expect("a user");
     }
@@ -124,10 +125,8 @@ async fn simple_tokens_expire_after_auth_token_ttl() {
             Server::start_with(ServerSetup::single_member().flag("--bcrypt-cost=4").flag(flag));
         let client = server.client();
         enable_auth(&client).await;
-        let (alice, root) = (
-            authenticate(&client, "alice", "wonder").await.expect("alice's token"),
-            authenticate(&client, "root", "secret").await.expect("root's token"),
-        );
+        let alice = authenticate(&client, "alice", "wonder").await.expect("alice's token");
+        let root = authenticate(&client, "root", "secret").await.expect("root's token");
         let read = async |token: &str| {
             client.kv.clone().range(with_metadata("token", token, get("a"))).await
         };
@@ -232,7 +231,8 @@ async fn expired_jwt_is_rejected_on_open_streams() {
 async fn jwt_supports_1024_bit_rsa_keys() {
     let dir = tempfile::tempdir().unwrap();
     let Some(guide) = OpensslCerts::in_dir(dir.path()) else { return };
-    let (private, public) = (guide.path("jwt", "key"), guide.path("jwt", "pub"));
+    let private = guide.path("jwt", "key");
+    let public = guide.path("jwt", "pub");
     guide.openssl(&["genrsa", "-out", &private, "1024"]);
     guide.openssl(&["rsa", "-in", &private, "-pubout", "-out", &public]);
     for method in ["RS256", "RS384", "RS512", "PS256", "PS384"] {

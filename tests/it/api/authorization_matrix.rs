@@ -175,7 +175,8 @@ impl Side {
     async fn start(program: &Path, uses_jwt: bool, is_norn: bool) -> Side {
         let setup = ServerSetup::with_binary(program).with_short_timeouts();
         let mut server = Server::prepare(setup.flag("--bcrypt-cost=4").flag("--unsafe-no-fsync"));
-        let (secret, ttl) = (server.dir().join("secret"), TOKEN_TTL.as_secs());
+        let secret = server.dir().join("secret");
+        let ttl = TOKEN_TTL.as_secs();
         std::fs::write(&secret, "nobody knows this").unwrap();
         server.setup.flags.push(match uses_jwt {
             true => format!(
@@ -200,8 +201,9 @@ impl Side {
     }
 
     fn post(&self, path: &str, token: Option<&str>, request: &str) -> Value {
-        let headers = Vec::from_iter(token.map(|token| ("Authorization", token)));
-        let (address, path) = (self.cluster.servers[0].client_address(), format!("/v3/{path}"));
+        let headers: Vec<_> = token.map(|token| ("Authorization", token)).into_iter().collect();
+        let address = self.cluster.servers[0].client_address();
+        let path = format!("/v3/{path}");
         exchange_with(&address, "POST", &path, &headers, request.as_bytes()).json()
     }
 
@@ -253,8 +255,9 @@ impl Side {
         let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
         let mut json = serde_json::Deserializer::from_str(request);
         let request = DynamicMessage::deserialize(method.input(), &mut json).expect(name);
-        let mut call =
-            on.open_call(&path, &Vec::from_iter(token.map(|token| ("token", token)))).await;
+        let mut call = on
+            .open_call(&path, &token.map(|token| ("token", token)).into_iter().collect::<Vec<_>>())
+            .await;
         call.send(&request, !method.is_client_streaming());
         let verdict = match call.next().await {
             Ok(response) => {
@@ -274,8 +277,9 @@ impl Side {
         if !self.method(name).is_server_streaming() {
             return Verdict::of_json(&self.post(path, token, request));
         }
-        let headers = Vec::from_iter(token.map(|token| ("Authorization", token)));
-        let (address, path) = (self.cluster.servers[0].client_address(), format!("/v3/{path}"));
+        let headers: Vec<_> = token.map(|token| ("Authorization", token)).into_iter().collect();
+        let address = self.cluster.servers[0].client_address();
+        let path = format!("/v3/{path}");
         let first = match JsonLines::post_with(&address, &path, &headers, request.as_bytes())
             .expect(name)
         {
@@ -289,8 +293,8 @@ impl Side {
     /// response. [`Side::state`] shows whether it had an effect.
     fn websocket(&self, name: &str, path: &str, token: Option<&str>, request: &str) -> Verdict {
         let protocol = token.map(|token| format!("Bearer, {token}"));
-        let headers =
-            Vec::from_iter(protocol.as_deref().map(|text| ("Sec-WebSocket-Protocol", text)));
+        let headers: Vec<_> =
+            protocol.as_deref().map(|text| ("Sec-WebSocket-Protocol", text)).into_iter().collect();
         let address = self.cluster.servers[0].client_address();
         let (mut socket, response) = WebSocket::open(&address, &format!("/v3/{path}"), &headers);
         assert_eq!(response.status, 101, "{name}: {response:?}");
@@ -356,7 +360,8 @@ async fn verdicts(program: &Path, uses_jwt: bool, is_norn: bool) -> Vec<Cell> {
     open_watches.push(side.warm_proxy(Some(&expired)).await);
     let expired_at = Instant::now() + TOKEN_TTL + EXPIRY_DELAY;
 
-    let (before, mut cells) = (side.state(), Vec::new());
+    let before = side.state();
+    let mut cells = Vec::new();
     for user in [User::Deleted, User::Anonymous, User::Unprivileged, User::Expired, User::Root] {
         match user {
             // Checking a token would renew it.

@@ -16,7 +16,8 @@ async fn response_headers_match_etcd() {
     let me = client.put(put("a", "1")).await.unwrap().header.unwrap();
     client.put(put("a", "2")).await.unwrap();
     client.lease_grant(7, 600).await.unwrap();
-    let (mut cluster, mut maintenance) = (client.cluster.clone(), client.maintenance.clone());
+    let mut cluster = client.cluster.clone();
+    let mut maintenance = client.maintenance.clone();
     let mut auth = client.auth.clone();
     let url = server.peer_port.url();
     let update = MemberUpdateRequest { id: me.member_id, peer_ur_ls: vec![url] };

@@ -179,7 +179,8 @@ async fn forwarded_renewals_reuse_connection_and_follow_new_leader() {
     const RENEWALS: usize = 400;
     let mut cluster = Cluster::start(3);
     let at = cluster.leader().await;
-    let (leader, client) = (&cluster.servers[at], cluster.servers[(at + 1) % 3].client());
+    let leader = &cluster.servers[at];
+    let client = cluster.servers[(at + 1) % 3].client();
     client.lease_grant(7, 600).await.unwrap();
     let before = connections_to(&leader.peer_address());
     for _ in 0..RENEWALS {

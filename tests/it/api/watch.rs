@@ -276,7 +276,8 @@ async fn large_response_is_fragmented_when_requested() {
     let deletes = WatchCreateRequest { prev_kv: true, ..from_revision(deleted, watch_prefix("k")) };
     let create = WatchCreateRequest { fragment: true, ..deletes.clone() };
     assert!(stream.create(create).await.created);
-    let (mut events, mut fragments) = (0, 0);
+    let mut events = 0;
+    let mut fragments = 0;
     while events < 8 {
         let response = stream.next().await;
         events += response.events.len();

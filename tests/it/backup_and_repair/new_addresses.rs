@@ -45,7 +45,8 @@ async fn cluster_is_rebuilt_at_new_addresses_with_its_data() {
     let members = initial_cluster(&cluster.servers[..2]);
     let second = &mut cluster.servers[1];
     second.wipe();
-    (second.setup.initial_cluster, second.setup.existing) = (Some(members), true);
+    second.setup.initial_cluster = Some(members);
+    second.setup.existing = true;
     second.launch();
     second.wait_ready();
     let reply = second.client().range(get("k")).await.unwrap();

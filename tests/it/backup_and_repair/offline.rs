@@ -180,7 +180,8 @@ async fn save_snapshot_and_wipe(server: &mut Server) {
 /// Restores the snapshot of [`save_snapshot_and_wipe`] as the server's data.
 fn restore(server: &Server, args: &[&str]) -> Output {
     let url = server.peer_port.url();
-    let (file, dir) = (server.dir().join("backup.db"), server.data_dir());
+    let file = server.dir().join("backup.db");
+    let dir = server.data_dir();
     let mut command = Command::new(nornutl_path());
     command.args(["snapshot", "restore"]).arg(file).args(["--name=n1", "--data-dir"]).arg(dir);
     command.arg(format!("--initial-cluster=n1={url}"));

@@ -51,7 +51,7 @@ fn restore_member(server: &Server, backup: &Path, program: Option<&Path>, size: 
     // The other members never start.
     let others = (2..=size).map(|number| format!(",n{number}=unix://absent:{number}"));
     let flags = [
-        format!("--initial-cluster=n1={url}{}", String::from_iter(others)),
+        format!("--initial-cluster=n1={url}{}", others.into_iter().collect::<String>()),
         format!("--initial-advertise-peer-urls={url}"),
         format!("--initial-cluster-token={token}"),
         "--name=n1".to_owned(),
@@ -210,7 +210,8 @@ async fn database_that_was_not_imported_is_not_deleted() {
 #[tokio::test]
 async fn restored_database_does_not_replace_a_corrupt_store() {
     let (mut server, backup) = stopped_server().await;
-    let (member, old) = (server.data_dir().join("member"), server.dir().join("old"));
+    let member = server.data_dir().join("member");
+    let old = server.dir().join("old");
     fs::rename(&member, &old).unwrap();
     restore_member(&server, &backup, None, 1, DEFAULT_TOKEN);
     fs::rename(member.join("snap/db"), old.join("snap/db")).unwrap();
@@ -228,7 +229,8 @@ async fn restored_member_starts_after_a_forced_start_without_an_election() {
     for binary in server_binaries() {
         let (mut server, backup) = stopped_server().await;
         server.wipe();
-        let (url, absent) = (server.peer_port.url(), Server::prepare(ServerSetup::single_member()));
+        let url = server.peer_port.url();
+        let absent = Server::prepare(ServerSetup::single_member());
         let flags = [
             format!("--initial-cluster=n1={url},n2={}", absent.peer_port.url()),
             format!("--initial-advertise-peer-urls={url}"),
@@ -254,7 +256,8 @@ async fn restored_member_starts_after_a_forced_start_without_an_election() {
 #[tokio::test]
 async fn recover_does_not_silently_prefer_a_snapshot_from_before_a_restore() {
     let (mut server, backup) = stopped_server().await;
-    let (dir, new) = (server.data_dir(), server.dir().join("new"));
+    let dir = server.data_dir();
+    let new = server.dir().join("new");
     let old = server.dir().join("old");
     assert!(Command::new("cp").arg("-a").args([&dir, &old]).status().unwrap().success());
     server.launch();
@@ -271,7 +274,8 @@ async fn recover_does_not_silently_prefer_a_snapshot_from_before_a_restore() {
     assert!(recover(&old).stderr.contains("cannot tell whether"));
 
     server.wipe();
-    let (url, bump) = (server.peer_port.url(), "--bump-revision=1000");
+    let url = server.peer_port.url();
+    let bump = "--bump-revision=1000";
     let flags =
         [format!("--initial-cluster=n1={url}"), format!("--initial-advertise-peer-urls={url}")];
     restore(&earlier, &dir, &[&flags[0], &flags[1], "--name=n1", bump, "--mark-compacted"]);
@@ -346,7 +350,8 @@ async fn every_command_verifies_the_checksum_of_a_snapshot() {
 #[tokio::test]
 async fn db_placeholder_path_resolves_to_data_dir() {
     let (server, _) = stopped_server().await;
-    let (dir, copy) = (server.data_dir(), server.dir().join("copy.db"));
+    let dir = server.data_dir();
+    let copy = server.dir().join("copy.db");
     let db = dir.join("member/snap/db");
     let hash = nornutl(&["hashkv", path_str(&dir)]).ok();
     fs::copy(&db, &copy).unwrap();
@@ -370,7 +375,8 @@ async fn db_placeholder_path_resolves_to_data_dir() {
 #[tokio::test]
 async fn nornutl_keeps_replaced_files_and_files_with_temp_names() {
     let (server, backup) = stopped_server().await;
-    let (new, wal) = (server.dir().join("new"), server.dir().join("wal"));
+    let new = server.dir().join("new");
+    let wal = server.dir().join("wal");
     let mut decoys = Vec::new();
     let mut add_decoy = |file: PathBuf| {
         fs::create_dir_all(file.parent().unwrap()).unwrap();
@@ -428,7 +434,8 @@ async fn new_files_belong_to_the_owner_of_the_directory() {
 async fn a_member_from_before_a_restore_is_refused() {
     let mut cluster = Cluster::start(3);
     cluster.leader().await;
-    let (client, old) = (cluster.servers[0].client(), cluster.servers[2].client());
+    let client = cluster.servers[0].client();
+    let old = cluster.servers[2].client();
     fill(&client, 3).await;
     let backup = save_snapshot(&cluster.servers[0]).await;
     let before = old.put(put("k000", "after the backup")).await.unwrap().header.unwrap();

@@ -231,7 +231,8 @@ impl<'a> MistakeTrial<'a> {
     async fn start(&mut self) -> StartOutcome {
         let before = files::file_stamps(self.server.dir());
         let Err(end) = self.server.try_start() else {
-            let (client, server) = (self.server.client(), &mut *self.server);
+            let client = self.server.client();
+            let server = &mut *self.server;
             // A member with peers may have to wait for an election.
             let contents = until_async("data or an exit", TIMEOUT, async || {
                 let contents = StoreContents::read(&client).await.ok();
@@ -280,7 +281,8 @@ impl<'a> MistakeTrial<'a> {
 
     async fn try_file_mistake(&mut self, path: &Path, mistake: FileMistake<'_>) -> StartOutcome {
         self.reset();
-        let (dir, original) = (self.server.data_dir(), self.server.dir().join("original"));
+        let dir = self.server.data_dir();
+        let original = self.server.dir().join("original");
         fs::rename(dir.join(path), &original).unwrap();
         mistake.apply(&dir, path, &original);
         self.check_and_undo(&format!("{}: {}", path.display(), mistake.name()), |_| {
@@ -332,10 +334,8 @@ impl<'a> MistakeTrial<'a> {
 /// Runs every mistake on those entries of a member without peers that `is_chosen` accepts.
 /// `is_large`: the member gets a second WAL segment and an index image, which slow every start.
 async fn run_file_mistake_matrix(is_large: bool, is_chosen: fn(&Path) -> bool) {
-    let (mut server, mut stranger) = (
-        Server::prepare(ServerSetup::single_member()),
-        Server::prepare(ServerSetup::single_member()),
-    );
+    let mut server = Server::prepare(ServerSetup::single_member());
+    let mut stranger = Server::prepare(ServerSetup::single_member());
     let (_, mut foreign, _) = bootstrap_and_fill(&mut stranger, "them").await;
     let (_, mut twin, _) = bootstrap_and_fill(&mut server, "twin").await;
     let (mut older, mut image, mut contents) = bootstrap_and_fill(&mut server, "ours").await;
@@ -384,7 +384,8 @@ async fn run_file_mistake_matrix(is_large: bool, is_chosen: fn(&Path) -> bool) {
 /// that copies stay small.
 async fn enlarge(server: &mut Server, value: &str) -> DirImage {
     server.try_start().unwrap();
-    let (client, zeros) = (server.client(), "\0".repeat(1_400_000));
+    let client = server.client();
+    let zeros = "\0".repeat(1_400_000);
     for n in 0..25 {
         client.put(put(&format!("large-{value}/{n}"), &zeros)).await.unwrap();
     }
@@ -421,7 +422,8 @@ async fn flag_mistakes_lose_no_data() {
     let mut server =
         Server::prepare(ServerSetup::single_member().flag("--initial-cluster-token=ours"));
     let (_, image, contents) = bootstrap_and_fill(&mut server, "ours").await;
-    let (top, other_port) = (server.dir().display().to_string(), Port::reserve().unwrap());
+    let top = server.dir().display().to_string();
+    let other_port = Port::reserve().unwrap();
     let mut trial = MistakeTrial::new(&mut server, contents, Some(image));
     trial.try_identity_flag_mistakes(&other_port.url()).await;
     trial.try_flag_mistake("--data-dir", "dropped", None).await;
@@ -480,7 +482,8 @@ async fn stray_backups_and_stores_are_reported_and_kept() {
     save_backup(&server, &backup);
     fill(&server, 2, "ours").await;
     let contents = StoreContents::from_server(&server).await;
-    let (image, dir) = (kill_and_copy_data_dir(&mut server), server.data_dir());
+    let image = kill_and_copy_data_dir(&mut server);
+    let dir = server.data_dir();
     let mut trial = MistakeTrial::new(&mut server, contents, Some(image));
     let size = fs::metadata(&backup).unwrap().len();
     for place in [
@@ -515,7 +518,8 @@ async fn stray_backups_and_stores_are_reported_and_kept() {
 
     for name in ["rev.old", "rev.next", "rev.bak"] {
         trial.reset();
-        let (rev, moved) = (dir.join("member/rev"), dir.join("member").join(name));
+        let rev = dir.join("member/rev");
+        let moved = dir.join("member").join(name);
         fs::rename(&rev, &moved).unwrap();
         let inode = files::file_stamps(&moved)[Path::new("checkpoint")].0;
         trial
@@ -535,13 +539,12 @@ async fn stray_backups_and_stores_are_reported_and_kept() {
 
 #[tokio::test]
 async fn the_printed_remedies_work() {
-    let (mut server, mut stranger) = (
-        Server::prepare(ServerSetup::single_member()),
-        Server::prepare(ServerSetup::single_member()),
-    );
+    let mut server = Server::prepare(ServerSetup::single_member());
+    let mut stranger = Server::prepare(ServerSetup::single_member());
     let (_, foreign, _) = bootstrap_and_fill(&mut stranger, "them").await;
     let (_, image, contents) = bootstrap_and_fill(&mut server, "ours").await;
-    let (dir, backup) = (server.data_dir(), stranger.dir().join("backup.db"));
+    let dir = server.data_dir();
+    let backup = stranger.dir().join("backup.db");
     server.try_start().unwrap();
     save_backup(&server, &backup);
     server.kill();
@@ -593,11 +596,11 @@ pub fn setup_of_three() -> ServerSetup {
 async fn wal_and_flag_mistakes_on_one_of_three_lose_no_data() {
     let mut cluster = Cluster::start_with(3, &setup_of_three());
     let (older, other, contents) = fill_three_members(&mut cluster).await;
-    let (top, other_port) =
-        (cluster.servers[2].dir().display().to_string(), Port::reserve().unwrap());
+    let top = cluster.servers[2].dir().display().to_string();
+    let other_port = Port::reserve().unwrap();
     let mut trial = MistakeTrial::new(&mut cluster.servers[2], contents, None);
-    let (older, other) =
-        (FileMistake::From("older", &older), FileMistake::From("from another member", &other));
+    let older = FileMistake::From("older", &older);
+    let other = FileMistake::From("from another member", &other);
     for mistake in [FileMistake::Missing, FileMistake::Empty, older, other] {
         trial.try_file_mistake(Path::new("member/wal"), mistake).await;
     }
@@ -633,8 +636,8 @@ async fn store_mistakes_in_restored_cluster_lose_no_data() {
     let (older, other, contents) = fill_three_members(&mut cluster).await;
     let dir = cluster.servers[2].data_dir();
     let mut trial = MistakeTrial::new(&mut cluster.servers[2], contents, None);
-    let (older, other) =
-        (FileMistake::From("older", &older), FileMistake::From("from another member", &other));
+    let older = FileMistake::From("older", &older);
+    let other = FileMistake::From("from another member", &other);
     let rev = Path::new("member/rev");
     assert_eq!(trial.try_file_mistake(rev, FileMistake::Missing).await, StartOutcome::ServesAll);
     assert!(trial.log.iter().any(|line| line.contains("from a peer's snapshot")));

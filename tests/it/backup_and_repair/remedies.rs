@@ -66,7 +66,8 @@ async fn wrong_initial_cluster_error_lists_actual_members() {
     let members = initial_cluster(&cluster.servers);
     new.setup.initial_cluster = Some(format!("{members},{own}"));
     let why = startup_error(&mut new);
-    let (url, client) = (new.peer_port.url(), cluster.servers[0].client());
+    let url = new.peer_port.url();
+    let client = cluster.servers[0].client();
     let add = format!("nornctl member add n4 --peer-urls={url}");
     assert!(why.contains("member count is unequal") && why.contains(&add), "{why}");
 

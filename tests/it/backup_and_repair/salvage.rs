@@ -90,9 +90,10 @@ fn salvage(server: &Server, flags: &[&str]) -> (Output, PathBuf) {
 
 /// Replaces the server's data with a snapshot or another directory, and starts it.
 fn restore_and_start(server: &mut Server, from: &Path, flags: &[&str]) -> String {
-    let (new, url) = (server.dir().join("new"), server.peer_port.url());
-    let (cluster, urls) =
-        (format!("--initial-cluster=n1={url}"), format!("--initial-advertise-peer-urls={url}"));
+    let new = server.dir().join("new");
+    let url = server.peer_port.url();
+    let cluster = format!("--initial-cluster=n1={url}");
+    let urls = format!("--initial-advertise-peer-urls={url}");
     let args = ["snapshot", "restore", path_str(from), "--data-dir", path_str(&new), "--name=n1"];
     let printed = nornutl(&[&args[..], &[&cluster, &urls], flags].concat()).ok();
     server.wipe();
@@ -165,7 +166,8 @@ async fn recover_says_how_to_include_a_separate_wal() {
     fill(&server.client(), 3).await;
     server.terminate();
     remove_wal(&server);
-    let (dir, new) = (server.data_dir(), server.dir().join("new"));
+    let dir = server.data_dir();
+    let new = server.dir().join("new");
     let recover = || nornutl(&["recover", path_str(&dir), "--data-dir", path_str(&new)]).stdout;
     assert!(recover().contains(&format!("ln -s WAL_DIR {}/member/wal", dir.display())));
     std::os::unix::fs::symlink(server.dir().join("wal"), dir.join("member/wal")).unwrap();
@@ -271,7 +273,8 @@ async fn authentication_is_not_turned_off_without_consent() {
     corrupt(&server, "rev", "authEnabled");
     let (refused, file) = salvage(&server, &[]);
     assert!(refused.stderr.contains("--accept-auth-loss") && !file.exists(), "{refused:?}");
-    let (dir, new) = (server.data_dir(), server.dir().join("new"));
+    let dir = server.data_dir();
+    let new = server.dir().join("new");
     let args =
         ["snapshot", "restore", path_str(&dir), "--skip-hash-check", "--data-dir", path_str(&new)];
     assert!(nornutl(&args).stderr.contains("--accept-auth-loss") && !new.exists());

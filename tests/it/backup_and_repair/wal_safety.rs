@@ -44,7 +44,8 @@ fn record_at_sector(wal: &[u8], from: usize) -> Option<usize> {
 #[tokio::test]
 async fn zeroed_sector_inside_wal_is_not_mistaken_for_its_end() {
     let mut server = Server::start();
-    let (dir, client) = (server.data_dir(), server.client());
+    let dir = server.data_dir();
+    let client = server.client();
     server.kill();
     let before_the_writes = DirImage::read(&dir);
     server.try_start().unwrap();

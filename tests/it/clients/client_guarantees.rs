@@ -24,14 +24,15 @@ fn start(setup: ServerSetup) -> (Server, Client) {
 async fn nothing_is_held_after_a_close_a_revocation_or_a_noticed_deletion() {
     let (_server, client) = start(ServerSetup::single_member());
     let session = client.session(TTL).await.unwrap();
-    let (lock, leadership) =
-        (session.lock("a").await.unwrap(), session.campaign("e", "").await.unwrap());
+    let lock = session.lock("a").await.unwrap();
+    let leadership = session.campaign("e", "").await.unwrap();
     assert!(lock.is_held() && leadership.is_held());
     session.clone().close().await.unwrap();
     assert!(!lock.is_held() && !leadership.is_held() && !session.is_alive());
 
     let session = client.session(TTL).await.unwrap();
-    let (deleted, revoked) = (session.lock("a").await.unwrap(), session.lock("b").await.unwrap());
+    let deleted = session.lock("a").await.unwrap();
+    let revoked = session.lock("b").await.unwrap();
     client.delete(deleted.key()).await.unwrap();
     timeout(TIMEOUT, deleted.lost()).await.unwrap();
     assert!(!deleted.is_held() && revoked.is_held());
@@ -79,7 +80,8 @@ async fn fragments_of_a_revision_are_delivered_together() {
     for number in 0..8 {
         client.put(format!("f/{number}"), vec![7; 900_000]).await.unwrap();
     }
-    let (key, range_end) = ("f/".into(), "f0".into());
+    let key = "f/".into();
+    let range_end = "f0".into();
     let request =
         WatchCreateRequest { key, range_end, prev_kv: true, fragment: true, ..Default::default() };
     let mut watch = ResumedWatch::open(&client, request).await.unwrap();

@@ -103,7 +103,9 @@ fn run_with_faults(program: &mut Command, cluster: &mut Cluster, parts_wanted: u
         .spawn()
         .unwrap();
     let mut responses = child.stdin.take().unwrap();
-    let (mut parts, mut killed, mut first) = (Vec::new(), None, 0);
+    let mut parts = Vec::new();
+    let mut killed = None;
+    let mut first = 0;
     for line in BufReader::new(child.stdout.take().unwrap()).lines() {
         let line = line.unwrap();
         match line.as_str() {

@@ -79,7 +79,8 @@ impl Scenario {
     async fn write_concurrently(&self, prefix: &str) -> Vec<String> {
         let mut writers = JoinSet::new();
         for writer in 0..WRITERS {
-            let (client, prefix) = (self.server.client(), format!("{prefix}{writer}/"));
+            let client = self.server.client();
+            let prefix = format!("{prefix}{writer}/");
             writers.spawn(async move {
                 let mut events = Vec::new();
                 for n in 0..WRITES_PER_WRITER {
@@ -188,7 +189,8 @@ fn run_beside_etcd(abilities: Abilities, start: impl Fn(&str) -> Driver + Sync) 
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let server = Server::start_with(setup.with_short_timeouts());
-            let (client, driver) = (server.client(), start(&server.client_address()));
+            let client = server.client();
+            let driver = start(&server.client_address());
             Scenario { server, client, driver }.run(abilities).await;
         });
     };

@@ -17,7 +17,8 @@ fn link_with_delay(server: &Server, delay: Duration) -> Relay {
 
 #[tokio::test]
 async fn session_survives_a_round_trip_of_nearly_a_third_of_its_ttl() {
-    let (server, ttl) = (Server::start(), Duration::from_secs(3));
+    let server = Server::start();
+    let ttl = Duration::from_secs(3);
     let link = link_with_delay(&server, ttl * 3 / 20);
     let client = Client::new(link.address()).unwrap();
     client.status().await.unwrap();

@@ -94,7 +94,8 @@ async fn wait_for_expiry(server: &Server) {
 /// and the number of calls.
 async fn start_rejecting_server() -> (String, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, calls) = (listener.local_addr().unwrap(), Arc::new(AtomicUsize::new(0)));
+    let address = listener.local_addr().unwrap();
+    let calls = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&calls);
     tokio::spawn(async move {
         let (socket, _) = listener.accept().await.unwrap();

@@ -56,7 +56,8 @@ impl Worker {
 async fn partition_exposes_stale_read_bug() {
     let mut cluster = Cluster::start(3).expect("a cluster");
     let leader = cluster.wait_for("a leader", async |cluster| cluster.leader().await).await;
-    let (far, near) = ((leader + 1) % 3, (leader + 2) % 3);
+    let far = (leader + 1) % 3;
+    let near = (leader + 2) % 3;
     let anna = Worker::connected_to(far, &cluster, "anna");
     let bert = Worker::connected_to(near, &cluster, "bert");
     assert!(anna.take_job().await && !bert.take_job().await);

@@ -30,7 +30,7 @@ fn prepare(count: usize) -> Cluster {
         ["--advertise-client-urls", "--listen-peer-urls", "--initial-advertise-peer-urls"];
     let setup = ServerSetup { omitted: derived.map(str::to_owned).into(), ..Default::default() };
     let server = |n| Server::prepare(ServerSetup { name: format!("n{n}"), ..setup.clone() });
-    let mut servers = Vec::from_iter((1..=count).map(server));
+    let mut servers: Vec<_> = (1..=count).map(server).collect();
     servers.iter_mut().for_each(|server| set_state(server, "auto"));
     set_list(&mut servers);
     Cluster { servers }
@@ -135,7 +135,8 @@ async fn wiped_leader_is_replaced_and_reported_with_mtls_and_authentication() {
     }
     start_all(&mut cluster);
     let leader = cluster.leader().await;
-    let (old, url) = (id_of(&cluster.servers[leader]).await, cluster.servers[leader].client_url());
+    let old = id_of(&cluster.servers[leader]).await;
+    let url = cluster.servers[leader].client_url();
     let ctl = |args: &str| {
         run(Command::new(nornctl_path()).args(["--endpoints", &url]).args(args.split(' ')), TIMEOUT)
     };
@@ -162,7 +163,8 @@ async fn longer_lists_grow_one_member_to_five_without_a_failed_write() {
     let mut cluster = prepare(5);
     set_list(&mut cluster.servers[..1]);
     cluster.servers[0].try_start().unwrap();
-    let (client, stop) = (cluster.servers[0].client(), Arc::new(AtomicBool::new(false)));
+    let client = cluster.servers[0].client();
+    let stop = Arc::new(AtomicBool::new(false));
     let is_stopped = Arc::clone(&stop);
     let writer = tokio::spawn(async move {
         while !is_stopped.load(Ordering::Relaxed) {
@@ -251,7 +253,8 @@ async fn removed_member_stays_idle_and_a_shorter_list_removes_nobody() {
     cluster.servers[2].try_start().unwrap();
     assert_all_vote(&cluster).await;
 
-    let (client, id) = (cluster.servers[0].client(), id_of(&cluster.servers[2]).await);
+    let client = cluster.servers[0].client();
+    let id = id_of(&cluster.servers[2]).await;
     until_async("the removal", TIMEOUT, async || client.member_remove(id).await.ok()).await;
     let removed = &mut cluster.servers[2];
     for _ in 0..2 {
@@ -275,7 +278,8 @@ async fn existing_cluster_adopts_auto_and_keeps_its_etcd_member_and_its_learner(
     let mut learner = cluster.servers.remove(3);
     cluster.servers[0].setup.binary = etcd;
     let mut cluster = Cluster::bootstrap(cluster.servers);
-    let (client, url) = (cluster.servers[0].client(), learner.peer_port.url());
+    let client = cluster.servers[0].client();
+    let url = learner.peer_port.url();
     client.put(put("k", "saved")).await.unwrap();
     until_async("a learner", TIMEOUT, async || client.member_add(&url, true).await.ok()).await;
     learner.setup.initial_cluster = Some(format!("{},n4={url}", initial_cluster(&cluster.servers)));
@@ -302,7 +306,7 @@ async fn existing_cluster_adopts_auto_and_keeps_its_etcd_member_and_its_learner(
     cluster.servers[2].wait_ready();
     cluster.assert_same_hash().await;
     let members = client.member_list().await.unwrap().members;
-    let learners = Vec::from_iter(members.iter().filter(|it| it.is_learner).map(|it| &it.name));
+    let learners: Vec<_> = members.iter().filter(|it| it.is_learner).map(|it| &it.name).collect();
     assert_eq!((members.len(), learners), (4, vec![&learner.setup.name]));
 }
 

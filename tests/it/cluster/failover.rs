@@ -72,7 +72,8 @@ async fn follower_that_alone_is_rejected_does_not_depose_the_leader() {
     let (mut cluster, relays) = start_with_relays(&ServerSetup::default());
     let leader = cluster.leader().await;
     cluster.servers.iter().for_each(wait_for_streams);
-    let (rejected, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let rejected = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let term = term_of(&cluster.servers[leader]).await;
     // The leader cannot reach the follower by POST either.
     relays[rejected].reject(Some(id_of(&cluster.servers[leader]).await));
@@ -127,7 +128,8 @@ async fn evidence_is_not_accepted_from_the_network() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader().await;
     let follower = &cluster.servers[(leader + 1) % 3];
-    let (from, to) = (id_of(&cluster.servers[leader]).await, id_of(follower).await);
+    let from = id_of(&cluster.servers[leader]).await;
+    let to = id_of(follower).await;
     let message =
         Message { from: NodeId(from), ..Message::new(MessageKind::Unreachable, NodeId(to)) };
     let mut body = Vec::new();

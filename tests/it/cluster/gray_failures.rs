@@ -55,7 +55,8 @@ async fn follower_that_cannot_apply_ends_watches_and_refuses_writes() {
     }
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader().await;
-    let (healthy, stalled) = (cluster.servers[leader].client(), &cluster.servers[(leader + 1) % 3]);
+    let healthy = cluster.servers[leader].client();
+    let stalled = &cluster.servers[(leader + 1) % 3];
     let mut stream = stalled.client().watch(watch("other")).await;
     grant_leases(&healthy, &[1, 2]).await;
     lock(&healthy, "l", 1).await.unwrap();
@@ -95,7 +96,8 @@ async fn etcdctl_uses_the_other_members_while_one_is_full() {
     let Some(etcdctl) = etcdctl().filter(|_| has_strace()) else { return };
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader().await;
-    let (healthy, full) = (cluster.servers[leader].client(), &cluster.servers[(leader + 1) % 3]);
+    let healthy = cluster.servers[leader].client();
+    let full = &cluster.servers[(leader + 1) % 3];
     let mut stream = full.client().watch(watch("other")).await;
     grant_leases(&healthy, &[1, 2]).await;
     lock(&healthy, "l", 1).await.unwrap();
@@ -148,7 +150,8 @@ async fn full_member_rejects_renewals_at_once_if_it_does_not_know_the_leader() {
     // A joining member asks the lower peer URLs first, and the full one's list of members is stale.
     let mut followers = [1, 2].map(|after| &cluster.servers[(leader + after) % 3]);
     followers.sort_by_key(|follower| follower.peer_port.url());
-    let (healthy, [full, follower]) = (cluster.servers[leader].client(), followers);
+    let healthy = cluster.servers[leader].client();
+    let [full, follower] = followers;
     grant_leases(&healthy, &[1]).await;
     let (requests, receiver) = tokio::sync::mpsc::channel(1);
     let mut client = full.client();
@@ -216,10 +219,12 @@ async fn slow_links_cause_neither_an_election_nor_repeated_appends() {
     });
     let leader = cluster.leader().await;
     cluster.servers.iter().for_each(wait_for_streams);
-    let (term, lagging) = (term_of(&cluster.servers[leader]).await, (leader + 1) % 3);
+    let term = term_of(&cluster.servers[leader]).await;
+    let lagging = (leader + 1) % 3;
     let id = id_of(&cluster.servers[lagging]).await;
     // This takes longer than an election timeout.
-    let (client, value) = (cluster.servers[leader].client(), "v".repeat(VALUE_BYTES));
+    let client = cluster.servers[leader].client();
+    let value = "v".repeat(VALUE_BYTES);
     client.put(put("a", &value)).await.unwrap();
     cluster.servers[lagging].kill();
     client.put(put("b", &value)).await.unwrap();

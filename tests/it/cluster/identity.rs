@@ -38,7 +38,8 @@ async fn grow_cluster() -> Cluster {
 pub async fn save_snapshot(server: &Server) -> PathBuf {
     let parts = server.client().snapshot().await.unwrap();
     let backup = server.dir().join("backup.db");
-    std::fs::write(&backup, Vec::from_iter(parts.into_iter().flat_map(|part| part.blob))).unwrap();
+    std::fs::write(&backup, parts.into_iter().flat_map(|part| part.blob).collect::<Vec<_>>())
+        .unwrap();
     backup
 }
 
@@ -102,7 +103,8 @@ async fn added_members_that_lose_their_disks_do_not_bootstrap_beside_the_first()
     cluster.servers[1..].iter_mut().for_each(Server::kill);
     for server in &mut cluster.servers[1..] {
         server.wipe();
-        (server.setup.initial_cluster, server.setup.existing) = (Some(members.clone()), false);
+        server.setup.initial_cluster = Some(members.clone());
+        server.setup.existing = false;
         let reason = server.try_start().unwrap_err().reason;
         assert!(reason.contains("already belongs to a cluster"), "{reason}");
     }
@@ -142,7 +144,8 @@ async fn late_restored_member_finds_a_leader_that_has_moved() {
     cluster.servers.iter_mut().for_each(Server::launch);
     cluster.servers.iter_mut().for_each(Server::wait_ready);
 
-    let (moved, port) = (&mut cluster.servers[0], Port::reserve().unwrap());
+    let moved = &mut cluster.servers[0];
+    let port = Port::reserve().unwrap();
     let id = id_of(moved).await;
     let mut update = Command::new(nornctl_path());
     update.args(["--endpoints", &moved.client_url(), "member", "update", &format!("{id:x}")]);

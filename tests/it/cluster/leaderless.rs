@@ -206,7 +206,8 @@ async fn require_leader_streams_are_closed_without_leader() {
         request_union: Some(watch_request::RequestUnion::CreateRequest(watch("a"))),
     };
     let renew = || LeaseKeepAliveRequest { id: 7 };
-    let (mut watch, mut lease) = (client.watch.clone(), client.lease.clone());
+    let mut watch = client.watch.clone();
+    let mut lease = client.lease.clone();
     let once_then_silent = |values: &'static [&'static str]| {
         with_hasleader(tokio_stream::once(create()).chain(tokio_stream::pending()), values)
     };

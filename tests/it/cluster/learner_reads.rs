@@ -35,12 +35,14 @@ async fn busy_learner_without_a_leader_refuses_linearizable_reads() {
     leader.kill();
 
     // Sorting by value costs the server much more than the client.
-    let (sort_order, sort_target) = (2, 4);
+    let sort_order = 2;
+    let sort_target = 4;
     let costly =
         RangeRequest { serializable: true, limit: 1, sort_order, sort_target, ..prefix("k") };
     let clients: Vec<Client> = (0..4).map(|_| learner.client()).collect();
     for client in clients.iter().cycle().take(16) {
-        let (client, costly) = (client.clone(), costly.clone());
+        let client = client.clone();
+        let costly = costly.clone();
         tokio::spawn(async move { while client.range(costly.clone()).await.is_ok() {} });
     }
     let has_thread = async || has_connection_thread(&learner).then_some(());

@@ -188,7 +188,8 @@ async fn removed_member_drains_clients_with_goaway() {
     let id = cluster.servers[away].client().status().await.unwrap().header.unwrap().member_id;
     let connection = Connection::open(&cluster.servers[away].client_address()).await.unwrap();
     let puts = tokio::spawn(async move {
-        let (mut done, mut unknown) = (0, 0);
+        let mut done = 0;
+        let mut unknown = 0;
         loop {
             let request = put(&format!("put/{:06}", done + unknown), "1");
             match connection.call("/etcdserverpb.KV/Put", &request).await {

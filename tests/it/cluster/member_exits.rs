@@ -18,7 +18,8 @@ fn kill_at_request(listener: TcpListener, mut server: Server, nth: usize) {
     let (mut client, _) = listener.accept().unwrap();
     drop(listener);
     let mut member = TcpStream::connect(server.client_address()).unwrap();
-    let (mut from, mut to) = (member.try_clone().unwrap(), client.try_clone().unwrap());
+    let mut from = member.try_clone().unwrap();
+    let mut to = client.try_clone().unwrap();
     std::thread::spawn(move || std::io::copy(&mut from, &mut to));
     let mut read = |len: usize| {
         let mut bytes = vec![0; len];
@@ -43,7 +44,8 @@ fn kill_at_request(listener: TcpListener, mut server: Server, nth: usize) {
 fn maintenance_commands_fail_when_their_member_is_killed() {
     // `snapshot save` requests the member's status first.
     for (args, nth) in [(&["snapshot", "save", "backup.db"][..], 2), (&["defrag"], 1)] {
-        let (server, port) = (Server::start(), Port::reserve().unwrap());
+        let server = Server::start();
+        let port = Port::reserve().unwrap();
         let listener = TcpListener::bind(port.address()).unwrap();
         let relay = std::thread::spawn(move || kill_at_request(listener, server, nth));
         let dir = tempfile::tempdir().unwrap();

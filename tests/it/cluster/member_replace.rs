@@ -173,7 +173,8 @@ async fn a_standby_learner_is_not_promoted() {
     let id = client.member_add(&standby.peer_port.url(), true).await.unwrap().member.unwrap().id;
     let members =
         format!("{},standby={}", initial_cluster(&cluster.servers), standby.peer_port.url());
-    (standby.setup.initial_cluster, standby.setup.existing) = (Some(members), true);
+    standby.setup.initial_cluster = Some(members);
+    standby.setup.existing = true;
     standby.launch();
     standby.wait_ready();
     for (target, error) in [

@@ -62,7 +62,8 @@ async fn stream_to_a_peer_that_does_not_know_the_sender_is_closed() {
     let leader = cluster.leader().await;
     let peer = (leader + 1) % 3;
     let header = async |nth: usize| cluster.servers[nth].client().status().await.unwrap().header;
-    let (to, from) = (header(leader).await.unwrap(), header(peer).await.unwrap().member_id);
+    let to = header(leader).await.unwrap();
+    let from = header(peer).await.unwrap().member_id;
     cluster.servers[peer].kill();
     let ids = format!("X-Server-Version: 3.7.1\r\nX-Etcd-Cluster-ID: {:x}\r\n", to.cluster_id);
     let mut stream = TcpStream::connect(cluster.servers[leader].peer_address()).unwrap();
@@ -73,7 +74,8 @@ async fn stream_to_a_peer_that_does_not_know_the_sender_is_closed() {
     );
     stream.write_all(request.as_bytes()).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let (mut stream, mut status) = (BufReader::new(stream), String::new());
+    let mut stream = BufReader::new(stream);
+    let mut status = String::new();
     stream.read_line(&mut status).unwrap();
     assert_eq!(status, "HTTP/1.1 200 OK\r\n");
 
@@ -112,7 +114,8 @@ async fn rejected_raft_stream_has_status_and_version_header() {
     let cluster_id = client.status().await.unwrap().header.unwrap().cluster_id;
     let address = cluster.servers[leader].peer_address();
     let send = |from: u64, cluster: u64, path: &str| {
-        let (from, cluster) = (format!("{from:x}"), format!("{cluster:x}"));
+        let from = format!("{from:x}");
+        let cluster = format!("{cluster:x}");
         let to = format!("{:x}", ids[leader]);
         let headers = [
             ("X-Server-From", from.as_str()),
@@ -145,10 +148,8 @@ async fn promotion_requires_root_on_client_and_peer_ports() {
     let client = cluster.servers[leader].client();
     let id = client.status().await.unwrap().header.unwrap().member_id;
     enable_auth(&client).await;
-    let (alice, root) = (
-        authenticate(&client, "alice", "wonder").await.expect("alice's token"),
-        authenticate(&client, "root", "secret").await.expect("root's token"),
-    );
+    let alice = authenticate(&client, "alice", "wonder").await.expect("alice's token");
+    let root = authenticate(&client, "root", "secret").await.expect("root's token");
 
     let address = cluster.servers[leader].peer_address();
     let path = format!("/members/promote/{id}");

@@ -79,7 +79,8 @@ async fn member_joins_with_equivalent_peer_url_spelling() {
 #[test]
 fn localhost_listener_binds_127_0_0_1() {
     let mut server = Server::prepare(ServerSetup::single_member());
-    let (clients, peers) = (server.client_port.number, server.peer_port.number);
+    let clients = server.client_port.number;
+    let peers = server.peer_port.number;
     server.setup.flags.extend([
         format!("--listen-client-urls=http://localhost:{clients}"),
         format!("--listen-peer-urls=http://localhost:{peers}"),

@@ -51,7 +51,8 @@ async fn config_file_overrides_flags_and_env() {
 #[test]
 fn empty_and_zero_values_in_a_file_mean_the_default() {
     let mut server = Server::prepare(ServerSetup::single_member());
-    let (path, log) = (server.dir().join("etcd.yml"), server.dir().join("member.log"));
+    let path = server.dir().join("etcd.yml");
+    let log = server.dir().join("member.log");
     let rest = format!(
         "initial-cluster-state: ''\nauto-compaction-retention: ''\nlog-format: ''\n\
          self-signed-cert-validity: 0\npeer-transport-security: {{auto-tls: true}}\n\

@@ -156,7 +156,8 @@ fn is_rejection(status: &norn_client::Status) -> bool {
 
 /// Runs a case with both programs. Returns a description of the difference, if there is one.
 fn compare(mut norn: Process, mut etcd: Process) -> Option<String> {
-    let (began, mut outcomes) = (Instant::now(), [Outcome::Undecided, Outcome::Undecided]);
+    let began = Instant::now();
+    let mut outcomes = [Outcome::Undecided, Outcome::Undecided];
     poll::within(TIMEOUT, || {
         for (outcome, process) in outcomes.iter_mut().zip([&mut norn, &mut etcd]) {
             if *outcome == Outcome::Undecided {
@@ -197,7 +198,8 @@ fn check(
     start: impl Fn(&Path, &Case) -> Process + Sync,
 ) {
     assert!(!cases.is_empty(), "the flag table has no numeric flags");
-    let (cases, differences) = (Mutex::new(cases), Mutex::new(Vec::new()));
+    let cases = Mutex::new(cases);
+    let differences = Mutex::new(Vec::new());
     let next = || cases.lock().unwrap().pop();
     std::thread::scope(|scope| {
         for _ in 0..JOBS {
@@ -324,7 +326,8 @@ fn nornd_flags_match_etcd() {
     });
     check(cases.collect(), [server_path(), &etcd], |program, case| {
         let ports = vec![Port::reserve().unwrap(), Port::reserve().unwrap()];
-        let (client, peer) = (ports[0].url(), ports[1].url());
+        let client = ports[0].url();
+        let peer = ports[1].url();
         let mut command = Command::new(program);
         command
             .args(["--unsafe-no-fsync", "--heartbeat-interval=10", "--election-timeout=50"])

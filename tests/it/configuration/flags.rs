@@ -220,7 +220,8 @@ fn every_flag_has_an_effect_or_logs_why_not() {
 #[tokio::test]
 async fn wal_logging_and_tuning_flags_take_effect() {
     let dir = tempfile::tempdir().unwrap();
-    let (wal, log) = (dir.path().join("wal"), dir.path().join("log"));
+    let wal = dir.path().join("wal");
+    let log = dir.path().join("log");
     let setup = ServerSetup::single_member()
         .flag(format!("--wal-dir={}", wal.display()))
         .flag(format!("--log-outputs={}", log.display()))
@@ -295,7 +296,8 @@ fn the_first_election_can_wait_for_a_whole_timeout() {
 #[test]
 fn unusual_values_that_etcd_accepts_are_accepted() {
     let mut server = Server::prepare(ServerSetup::single_member());
-    let (url, dir) = (server.client_url(), server.dir().display().to_string());
+    let url = server.client_url();
+    let dir = server.dir().display().to_string();
     std::fs::write(format!("{dir}/secret"), "secret").unwrap();
     server.setup.flags.extend([
         "--feature-gates=InitialCorruptCheck=True, CompactHashCheck = 1".to_owned(),

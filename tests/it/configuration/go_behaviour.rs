@@ -34,7 +34,8 @@ struct Programs {
 
 impl Programs {
     fn both() -> Vec<Programs> {
-        let (server, ctl) = (server_path().to_owned(), nornctl_path().to_owned());
+        let server = server_path().to_owned();
+        let ctl = nornctl_path().to_owned();
         let norn = Programs { is_etcd: false, server, ctl };
         let etcd = find_tool("NORN_TEST_ETCD", "etcd").zip(etcdctl());
         let etcd = etcd.map(|(server, ctl)| Programs { is_etcd: true, server, ctl });

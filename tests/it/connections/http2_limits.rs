@@ -111,7 +111,8 @@ fn h2spec_passes() {
     let all = check(&[]);
     assert!(all.contains("145 tests"), "{all}");
     let mut undecided = vec!["http2/6.9.1/3".to_owned()];
-    let (mut section, mut case) = ("", "");
+    let mut section = "";
+    let mut case = "";
     for line in all.lines().skip_while(|line| !line.starts_with("Failures:")).map(str::trim) {
         if line.starts_with(|first: char| first.is_ascii_digit()) {
             section = line.split(". ").next().unwrap();

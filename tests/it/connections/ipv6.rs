@@ -56,11 +56,13 @@ fn is_in_own_network() -> bool {
 
 /// Three members that listen on `0.0.0.0` and advertise these hosts, as charts configure them.
 fn prepare(setup: &ServerSetup, scheme: &str, hosts: [&str; 3]) -> Vec<Server> {
-    let (mut servers, mut members) = (Vec::new(), Vec::new());
+    let mut servers = Vec::new();
+    let mut members = Vec::new();
     for (index, host) in hosts.into_iter().enumerate() {
         let mut server =
             Server::prepare(ServerSetup { name: format!("n{index}"), ..setup.clone() });
-        let (client, peer) = (server.client_port.number, server.peer_port.number);
+        let client = server.client_port.number;
+        let peer = server.peer_port.number;
         server.setup.flags.extend([
             format!("--listen-client-urls=http://0.0.0.0:{client}"),
             format!("--advertise-client-urls=http://{host}:{client}"),
@@ -88,7 +90,8 @@ fn ipv6_client(server: &Server) -> Client {
 /// Writes a key through each member.
 async fn write_through_all(servers: &[Server], round: usize) {
     for server in servers {
-        let (client, key) = (ipv6_client(server), format!("{round}-{}", server.setup.name));
+        let client = ipv6_client(server);
+        let key = format!("{round}-{}", server.setup.name);
         until_async("a write", TIMEOUT, async || client.put(put(&key, "v")).await.ok()).await;
     }
 }

@@ -61,7 +61,8 @@ async fn gateway_uses_tcp_keepalive_on_both_sides() {
     let gateway = Forwarder::gateway(&cluster);
     let client = norn_tests::Client::new(&gateway.port.url());
     let _watch = client.watch(watch("a")).await;
-    let (member, own) = (cluster.servers[0].client_port.number, gateway.port.number);
+    let member = cluster.servers[0].client_port.number;
+    let own = gateway.port.number;
     wait_for_keepalive("keepalive to the client", |at, _| at == own);
     wait_for_keepalive("keepalive to the member", |_, other| other == member);
 }

@@ -45,7 +45,8 @@ fn every_rpc_and_flag_is_listed() {
 
 #[test]
 fn every_invariant_and_test_exists() {
-    let (page, tests) = (read(PAGE), Path::new(env!("CARGO_MANIFEST_DIR")));
+    let page = read(PAGE);
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
     let simulator = rust_sources(&tests.join("../sim"));
     let mut missing = captures(r"\*([^*\n]+\.)\*", &page);
     missing.retain(|invariant| !simulator.contains(&format!("\"{invariant}\"")));

@@ -39,9 +39,11 @@ fn example_calls(help: &str, name: &str) -> Vec<Vec<String>> {
 
 /// `known` is one of the commands. It shows that their lists were understood.
 fn assert_every_command_has_an_example(program: &Path, name: &str, known: &str) {
-    let (mut paths, mut checked) = (vec![Vec::new()], Vec::new());
+    let mut paths = vec![Vec::new()];
+    let mut checked = Vec::new();
     while let Some(path) = paths.pop() {
-        let (text, command) = (help(program, &path), path.join(" "));
+        let text = help(program, &path);
+        let command = path.join(" ");
         paths.extend(subcommands(&text).map(|sub| [&path[..], &[sub.to_owned()]].concat()));
         if path.is_empty() {
             continue;

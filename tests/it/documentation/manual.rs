@@ -201,7 +201,8 @@ fn exported_metrics(addresses: &[String]) -> BTreeSet<String> {
 
 #[tokio::test]
 async fn alerts_and_dashboard_read_metrics_that_exist() {
-    let (alerts, dashboard) = (alert_queries(), dashboard_queries());
+    let alerts = alert_queries();
+    let dashboard = dashboard_queries();
     assert!(alerts.len() > 10 && dashboard.len() > 20, "{alerts:#?}{dashboard:#?}");
     let mut read: BTreeSet<String> =
         alerts.iter().chain(&dashboard).flat_map(|query| metric_names(query)).collect();

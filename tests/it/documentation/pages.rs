@@ -218,7 +218,8 @@ fn migrating_from_etcd() {
 /// The command of the static pod that this kubeadm writes for the page's configuration.
 fn kubeadm_command(page: &mut Page, kubeadm: &Path) -> String {
     let documented = &page::blocks(&page::read("deploying/kubernetes.md"), "yaml")[0];
-    let (dir, kubeadm) = (page.dir().display().to_string(), kubeadm.display());
+    let dir = page.dir().display().to_string();
+    let kubeadm = kubeadm.display();
     let version = page.sh(&format!("{kubeadm} version -o short"));
     let config = format!(
         "apiVersion: kubeadm.k8s.io/v1beta4\nkind: InitConfiguration\n\

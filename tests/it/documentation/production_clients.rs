@@ -47,7 +47,8 @@ impl Drop for Example {
 
 /// `None` if the language's library is missing.
 fn example_command(language: &str) -> Option<Command> {
-    let (libraries, sources) = (libraries_dir(language)?, repository_root().join("docs/clients"));
+    let libraries = libraries_dir(language)?;
+    let sources = repository_root().join("docs/clients");
     let (program, args) = match language {
         "go" => (libraries.join("production"), vec![]),
         "python" => (libraries.join("bin/python"), vec![sources.join("production.py")]),
@@ -77,7 +78,8 @@ fn https_url(server: &Server) -> String {
 }
 
 fn start_secure_cluster(dir: &Path, ca: &TestCa) -> Cluster {
-    let (pair, password) = (ca.issue("server"), dir.join("password"));
+    let pair = ca.issue("server");
+    let password = dir.join("password");
     fs::write(&password, "secret").unwrap();
     let setup = ServerSetup::default()
         .flag(format!("--cert-file={}", pair.cert))
@@ -105,9 +107,10 @@ fn nornctl_as_root(server: &Server, ca: &TestCa, args: &str) -> Output {
 #[test]
 fn production_examples_keep_their_lease_and_resume_their_watch() {
     let languages = ["go", "python", "java", "node"];
-    let commands = Vec::from_iter(
-        languages.into_iter().filter_map(|language| Some((language, example_command(language)?))),
-    );
+    let commands: Vec<_> = languages
+        .into_iter()
+        .filter_map(|language| Some((language, example_command(language)?)))
+        .collect();
     // etcd has no --initial-root-password-file.
     if commands.is_empty() || server_is_etcd() {
         return;
@@ -125,12 +128,15 @@ fn production_examples_keep_their_lease_and_resume_their_watch() {
     ] {
         nornctl_as_root(&servers[0], &ca, args).ok();
     }
-    let endpoints = Vec::from_iter(servers.iter().map(https_url)).join(",");
-    let examples = Vec::from_iter(commands.into_iter().map(|(language, mut command)| {
-        command.env("ENDPOINTS", &endpoints).env("CA_FILE", &ca.file);
-        command.env("APP_USER", "app").env("APP_PASSWORD", "password");
-        Example::start(language, &mut command, dir.path())
-    }));
+    let endpoints = servers.iter().map(https_url).collect::<Vec<_>>().join(",");
+    let examples: Vec<_> = commands
+        .into_iter()
+        .map(|(language, mut command)| {
+            command.env("ENDPOINTS", &endpoints).env("CA_FILE", &ca.file);
+            command.env("APP_USER", "app").env("APP_PASSWORD", "password");
+            Example::start(language, &mut command, dir.path())
+        })
+        .collect();
     let mut expected = "PUT /config/mode first\n".to_owned();
     examples.iter().for_each(|example| example.assert_prints(&expected));
 

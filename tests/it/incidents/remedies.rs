@@ -218,7 +218,8 @@ fn only_damaged_copy(site: &mut Site) {
         site.point_clients_at([0]);
 
         for host in 1..3 {
-            let (name, url) = (site.hosts[host].name(), site.hosts[host].peer_url());
+            let name = site.hosts[host].name();
+            let url = site.hosts[host].peer_url();
             let add = format!("nornctl member replace {name} --peer-urls={url}");
             operator::run_member_replace(site, host, &add);
         }

@@ -194,7 +194,8 @@ fn member_was_replaced(site: &mut Site, runbook: &Runbook) {
 }
 
 fn member_lags(site: &mut Site, runbook: &Runbook) {
-    let (leader, lagging) = (site.leader(), follower(site));
+    let leader = site.leader();
+    let lagging = follower(site);
     site.point_clients_at([leader]);
 
     site.hosts[lagging].server.signal(Signal::STOP);
@@ -211,7 +212,8 @@ fn member_lags(site: &mut Site, runbook: &Runbook) {
 }
 
 fn writes_are_slow(site: &mut Site, runbook: &Runbook) {
-    let (slow, other) = (site.leader(), follower(site));
+    let slow = site.leader();
+    let other = follower(site);
     let seconds = format!("{}_sum", runbook.command("etcd_disk_wal_fsync"));
     let before = site.hosts[slow].metric(&seconds).unwrap();
 

@@ -272,7 +272,8 @@ fn copy_of_a_running_member_waits() {
     let copy = site.add_host("copy");
 
     site.hosts[0].stop();
-    let (original, copied) = (site.hosts[0].data_dir(), site.hosts[copy].data_dir());
+    let original = site.hosts[0].data_dir();
+    let copied = site.hosts[copy].data_dir();
     site.shell.sh(&format!("cp -a {} {}", original.display(), copied.display()));
     site.hosts[0].start();
 

@@ -292,7 +292,8 @@ async fn recorded_etcd_data_dir_opens_with_same_hash() {
     let opened = case.open(server_path(), |_| ()).await;
     let StartOutcome::Serves(content) = opened else { panic!("{opened:?}") };
     assert_eq!((content.revision, content.compacted, content.hash), (99, 40, 2_758_559_309));
-    let (first, second) = (0x76c4_a201_b311_fe03, 0x76c4_a201_b311_fe05);
+    let first = 0x76c4_a201_b311_fe03;
+    let second = 0x76c4_a201_b311_fe05;
     assert_eq!(content.leases, [(first, 3600, 6), (second, 7200, 0)]);
     assert_eq!(content.members, [16_567_550_682_093_418_180]);
     let leased = content.kvs.iter().filter(|kv| kv.lease == first).count();
@@ -314,7 +315,8 @@ async fn etcd_dump_logs_and_etcd_dump_db_read_what_norn_wrote() {
     let dump = run(Command::new(&logs).arg(&case.saved_dir), TIMEOUT).ok();
     let puts: Vec<&str> = dump.lines().filter(|line| line.contains("put:{")).collect();
     for kv in &content.kvs {
-        let (key, value) = (String::from_utf8_lossy(&kv.key), String::from_utf8_lossy(&kv.value));
+        let key = String::from_utf8_lossy(&kv.key);
+        let value = String::from_utf8_lossy(&kv.value);
         let wanted = [format!("key:\"{key}\""), format!("value:\"{value}\"")];
         let is_it = |line: &&&str| wanted.iter().all(|part| line.contains(part));
         assert!(puts.iter().find(is_it).is_some(), "{key}: {value} is not in\n{dump}");

@@ -190,8 +190,8 @@ async fn downloads_from_the_peer_port_are_recorded() {
     let (audits, mut cluster) = start_cluster();
     cluster.leader().await;
     let header = cluster.servers[1].client().status().await.unwrap().header.unwrap();
-    let (cluster_id, peer) =
-        (format!("{:x}", header.cluster_id), format!("{:x}", header.member_id));
+    let cluster_id = format!("{:x}", header.cluster_id);
+    let peer = format!("{:x}", header.member_id);
     audits[0].client_line(json!({ "operation": "PeerStream", "peer": peer }));
     let address = cluster.servers[0].peer_address();
     for (from, status) in [(&*peer, 200), ("dead", 412)] {
@@ -275,7 +275,8 @@ async fn file_is_rotated_followed_when_moved_and_complete_after_a_shutdown() {
 async fn entries_that_a_member_has_missed_are_marked_as_late() {
     let (audits, mut cluster) = start_cluster();
     let leader = cluster.leader().await;
-    let (client, absent) = (cluster.servers[leader].client(), (leader + 1) % 3);
+    let client = cluster.servers[leader].client();
+    let absent = (leader + 1) % 3;
     cluster.servers[absent].kill();
     client.delete(del("missed")).await.unwrap();
     cluster.servers[absent].launch();
@@ -321,7 +322,8 @@ async fn runbook_finds_deletes_of_binary_ranges() {
     }
     let audit = AuditFile::new();
     let mut server = Server::start_with(ServerSetup::single_member().flag(audit.flag()));
-    let (client, mut expected) = (server.client(), Vec::new());
+    let client = server.client();
+    let mut expected = Vec::new();
     let ranges: [(&[u8], &[u8], bool); 7] = [
         (b"/app/config", b"", true),
         (b"/app/", b"/app/\xff", true),

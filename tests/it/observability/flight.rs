@@ -91,7 +91,8 @@ async fn full_recording_drops_oldest_parts_and_still_replays() {
     }
     // The size of a recording depends on how the inputs were batched.
     let member = std::fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap().path();
-    let (client, mut attempts) = (server.client(), 0..10_000);
+    let client = server.client();
+    let mut attempts = 0..10_000;
     while member.join("000001").exists() {
         assert!(attempts.next().is_some(), "the first part is not deleted");
         client.put(put("k0", &value)).await.unwrap();

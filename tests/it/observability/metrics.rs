@@ -259,7 +259,8 @@ async fn alarm_gauge_decreases_when_alarm_is_disarmed() {
         };
         (count("NOSPACE"), count("CORRUPT"))
     };
-    let (full, corrupt) = (AlarmType::Nospace, AlarmType::Corrupt);
+    let full = AlarmType::Nospace;
+    let corrupt = AlarmType::Corrupt;
     assert_eq!(gauges_after(Get, full).await, (None, None));
     assert_eq!(gauges_after(Deactivate, full).await, (None, None));
     assert_eq!(gauges_after(Activate, full).await, (Some(1.0), None));
@@ -334,8 +335,8 @@ async fn peer_alert_clears_when_member_is_removed() {
     let clients = cluster.clients();
     let lost = (leader + 1) % 3;
     let id = clients[lost].status().await.unwrap().header.unwrap().member_id;
-    let (remote, address) =
-        (format!("Remote=\"{id:x}\""), cluster.servers[leader].client_address());
+    let remote = format!("Remote=\"{id:x}\"");
+    let address = cluster.servers[leader].client_address();
     let timeout = Duration::from_secs(60);
     until("a connection", timeout, || {
         (!peer_alert_fires(&MetricsPage::scrape(&address), &remote)).then_some(())

@@ -74,7 +74,8 @@ async fn peer_port_flood_does_not_partition_members() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut cluster = Cluster::start_with(3, &low_fd_limit_setup(&dir));
     let leader = cluster.leader().await;
-    let (flooded, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let flooded = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let members = open_connections(&cluster.servers[flooded].peer_address(), FLOOD_CONNECTIONS);
     let clients = open_connections(&cluster.servers[flooded].client_address(), FLOOD_CONNECTIONS);
     // Without the third member, every write needs the flooded one, and so does an election.

@@ -102,7 +102,8 @@ async fn large_responses_have_the_same_text_over_http2() {
         let request = ::http::Request::post(format!("http://localhost{path}")).body(()).unwrap();
         let (response, mut request) = sender.send_request(request, false).unwrap();
         request.send_data(Bytes::from(body), true).unwrap();
-        let (mut body, mut text) = (response.await.unwrap().into_body(), Vec::new());
+        let mut body = response.await.unwrap().into_body();
+        let mut text = Vec::new();
         while let Some(data) = body.data().await {
             let data = data.unwrap();
             body.flow_control().release_capacity(data.len()).unwrap();
@@ -222,7 +223,8 @@ async fn response_that_fails_after_its_start_is_aborted() {
     let body = txn_of_ranges(128);
     let head = "POST /v3/kv/txn HTTP/1.1\r\nHost: a\r\nGrpc-Timeout: 1S\r\nContent-Length";
     write!(stream, "{head}: {}\r\n\r\n{body}", body.len()).unwrap();
-    let (mut buffer, mut tail) = (vec![0; 64 << 10], Vec::new());
+    let mut buffer = vec![0; 64 << 10];
+    let mut tail = Vec::new();
     while let count @ 1.. = stream.read(&mut buffer).unwrap() {
         tail = buffer[..count].to_vec();
         // Limits the client to 60 MB/s.

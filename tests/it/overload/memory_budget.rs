@@ -235,7 +235,8 @@ async fn idle_watch_streams_hold_little() {
     let server = Server::start_with(ServerSetup::single_member());
     let (connection, _first) = open_watch(&server, 0).await;
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(watch("k"))) };
-    let (before, mut calls) = (server.rss_kib(), Vec::new());
+    let before = server.rss_kib();
+    let mut calls = Vec::new();
     for _ in 0..STREAMS {
         let mut call = connection.open_call("/etcdserverpb.Watch/Watch", &[]).await;
         call.send(&create, false);
@@ -252,7 +253,8 @@ async fn many_stalled_watch_streams_hold_two_responses_each() {
     const BYTES_PER_STREAM_MAX: u64 = 32_000;
     let (server, client) = start();
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(watch("k"))) };
-    let (mut connections, mut calls) = (Vec::new(), Vec::new());
+    let mut connections = Vec::new();
+    let mut calls = Vec::new();
     for _ in 0..STREAMS / 500 {
         let connection = Connection::open(&server.client_address()).await.unwrap();
         for _ in 0..500 {
@@ -274,7 +276,8 @@ async fn many_stalled_watch_streams_hold_two_responses_each() {
 #[test]
 fn repeated_headers_are_not_copied() {
     let server = Server::start();
-    let (peak, mut wire) = (Peak::reset(&server), RawH2Connection::connect(&server));
+    let peak = Peak::reset(&server);
+    let mut wire = RawH2Connection::connect(&server);
     (1..40).step_by(2).for_each(|stream| wire.open_with_repeated_header(stream, 1_000));
     wire.get_with_header_names(41, 0);
     assert!(wire.gets_response(41));
@@ -353,7 +356,8 @@ async fn stalled_streams_do_not_stall_their_connection() {
     let (server, client) = start();
     fill(&client, 200, 20_000).await;
     let connection = Connection::open_with_window(&server.client_address(), 1 << 30).await.unwrap();
-    let (path, request) = ("/etcdserverpb.KV/RangeStream", prefix("k"));
+    let path = "/etcdserverpb.KV/RangeStream";
+    let request = prefix("k");
     let mut streams = Vec::new();
     for _ in 0..20 {
         let mut stream = send_call(&connection, path, &request).await;
@@ -454,7 +458,8 @@ async fn unread_response_is_aborted_when_the_space_of_its_revisions_is_needed() 
     let (mut server, client) = start();
     fill(&client, 300, 100_000).await;
     let (mut unread, _connection) = compact_under_a_reader(&server, &client, Duration::ZERO).await;
-    let (action, alarm) = (alarm_request::AlarmAction::Activate.into(), AlarmType::Nospace.into());
+    let action = alarm_request::AlarmAction::Activate.into();
+    let alarm = AlarmType::Nospace.into();
     client.alarm(AlarmRequest { action, member_id: 1, alarm }).await.unwrap();
     let is_freed = async || (client.status().await.unwrap().db_size < 1_000_000).then_some(());
     until_async("free space", TIMEOUT, is_freed).await;
@@ -577,7 +582,8 @@ async fn streams_that_fill_the_share_can_be_read_one_after_the_other() {
     }
     fill(&client, 6, 1_000_000).await;
     let connection = Connection::open_with_window(&server.client_address(), 1 << 30).await.unwrap();
-    let (request, mut streams) = (RangeRequest { serializable: true, ..prefix("k") }, Vec::new());
+    let request = RangeRequest { serializable: true, ..prefix("k") };
+    let mut streams = Vec::new();
     for _ in 0..20 {
         streams.push(send_call(&connection, "/etcdserverpb.KV/RangeStream", &request).await);
     }
@@ -621,7 +627,8 @@ async fn waiting_candidates_and_unread_observers_delay_no_call() {
     let are_queued =
         async || (client.range(count.clone()).await.unwrap().count == 15).then_some(());
     until_async("all candidates", TIMEOUT, are_queued).await;
-    let (request, waits) = (LeaderRequest { name: bytes("e") }, actions(&server, "wait"));
+    let request = LeaderRequest { name: bytes("e") };
+    let waits = actions(&server, "wait");
     for _ in 0..30 {
         calls.push(send_call(&connection, "/v3electionpb.Election/Observe", &request).await);
     }
@@ -651,7 +658,8 @@ async fn sort_by_value_holds_few_values() {
 #[tokio::test]
 async fn watchers_beyond_the_budget_are_rejected_with_a_reason() {
     let (mut server, client) = start();
-    let (mut stream, create) = (client.open_watch(), watch(&"k".repeat(100_000)));
+    let mut stream = client.open_watch();
+    let create = watch(&"k".repeat(100_000));
     let mut created = 0;
     let rejection = loop {
         match stream.create(create.clone()).await {

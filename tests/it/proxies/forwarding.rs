@@ -66,7 +66,8 @@ fn gateway_rejects_unknown_flags() {
 async fn proxy_namespace_isolates_keys() {
     let cluster = Cluster::start_with(1, &ServerSetup::single_member());
     let proxy = Forwarder::proxy(&cluster, &["--namespace=a/"]);
-    let (inside, outside) = (Client::new(&proxy.port.url()), cluster.servers[0].client());
+    let inside = Client::new(&proxy.port.url());
+    let outside = cluster.servers[0].client();
     outside.put(put("b", "not its own")).await.unwrap();
     inside.put(put("k", "1")).await.unwrap();
     let keys = async |client: &Client| -> Vec<String> {
@@ -86,7 +87,8 @@ async fn proxy_namespace_isolates_keys() {
 async fn proxy_caches_serializable_reads_until_a_write() {
     let cluster = Cluster::start_with(1, &ServerSetup::single_member());
     let proxy = Forwarder::proxy(&cluster, &[]);
-    let (client, direct) = (Client::new(&proxy.port.url()), cluster.servers[0].client());
+    let client = Client::new(&proxy.port.url());
+    let direct = cluster.servers[0].client();
     let read = async |serializable: bool| {
         let request = RangeRequest { serializable, ..get("k") };
         client.range(request).await.unwrap().kvs[0].value.clone()
@@ -140,7 +142,8 @@ async fn proxy_progress_waits_for_newly_created_watch() {
     }
     let cluster = Cluster::start_with(1, &ServerSetup::single_member());
     let proxy = Forwarder::proxy(&cluster, &[]);
-    let (client, member) = (Client::new(&proxy.port.url()), &cluster.servers[0]);
+    let client = Client::new(&proxy.port.url());
+    let member = &cluster.servers[0];
     client.put(put("old", "1")).await.unwrap();
     let mut stream = client.open_watch();
     stream.create(watch("quiet")).await;
@@ -185,7 +188,10 @@ async fn proxy_progress_is_correct_for_all_watches_of_busy_stream() {
         tokio::spawn(async move { while client.put(put(key, "")).await.is_ok() {} });
     }
     let began = Instant::now();
-    let (mut events, mut newest, mut responses, mut next_request_at) = (0, 1, 0, 0);
+    let mut events = 0;
+    let mut newest = 1;
+    let mut responses = 0;
+    let mut next_request_at = 0;
     while responses < 300 {
         assert!(began.elapsed() < 2 * TIMEOUT, "only {responses} responses among {events} events");
         if events >= next_request_at {
@@ -195,12 +201,14 @@ async fn proxy_progress_is_correct_for_all_watches_of_busy_stream() {
         }
         let response = stream.next().await;
         for pair in response.events.iter().flat_map(|event| &event.kv) {
-            (events, newest) = (events + 1, pair.mod_revision.max(newest));
+            events += 1;
+            newest = pair.mod_revision.max(newest);
         }
         if response.watch_id == -1 {
             let revision = response.header.unwrap().revision;
             assert_eq!((revision, revision), (newest, 1 + events), "response {responses}");
-            (responses, next_request_at) = (responses + 1, events + 1);
+            responses += 1;
+            next_request_at = events + 1;
         }
     }
 }

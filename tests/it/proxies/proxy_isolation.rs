@@ -39,7 +39,8 @@ impl Setup {
         let setup = ServerSetup::single_member().flag("--bcrypt-cost=4").flag("--unsafe-no-fsync");
         let cluster = Cluster::start_with(1, &setup);
         let proxy = Forwarder::proxy(&cluster, flags);
-        let (member, client) = (cluster.servers[0].client(), Client::new(&proxy.port.url()));
+        let member = cluster.servers[0].client();
+        let client = Client::new(&proxy.port.url());
         Setup { _cluster: cluster, member, proxy, client }
     }
 
@@ -112,10 +113,12 @@ async fn stalled_reader_whose_token_has_become_invalid_must_reconnect() {
     enable_auth(&setup.member).await;
     let root = authenticate(&setup.member, "root", "secret").await.unwrap();
     let alice = authenticate(&setup.member, "alice", "wonder").await.unwrap();
-    let (one, other) = (setup.connect().await, setup.connect().await);
+    let one = setup.connect().await;
+    let other = setup.connect().await;
     let mut stalled = open_watches(&one, &[("token", &alice)], &["a"]).await;
     let mut reader = open_watches(&other, &[("token", &alice)], &["a"]).await;
-    let (name, password) = ("alice".to_owned(), "new".to_owned());
+    let name = "alice".to_owned();
+    let password = "new".to_owned();
     let change = AuthUserChangePasswordRequest { name, password, ..Default::default() };
     let mut member = setup.member.clone();
     member.auth.user_change_password(with_metadata("token", &root, change)).await.unwrap();
@@ -204,7 +207,8 @@ async fn denied_renewal_does_not_fail_other_clients_of_the_proxy() {
     }
     enable_auth(&setup.member).await;
     let alice = authenticate(&setup.member, "alice", "wonder").await.unwrap();
-    let (connection, token) = (setup.connect().await, [("token", &alice[..])]);
+    let connection = setup.connect().await;
+    let token = [("token", &alice[..])];
     let mut allowed = connection.open_call(KEEP_ALIVE, &token).await;
     for _ in 0..20 {
         let mut denied = connection.open_call(KEEP_ALIVE, &token).await;

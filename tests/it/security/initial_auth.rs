@@ -23,7 +23,8 @@ fn succeeds(server: &Server, args: &str) -> bool {
 
 /// Sends anonymous reads from the launch on, and checks the first that the member responds to.
 fn assert_first_request_is_refused(server: &Server) {
-    let (address, body) = (server.client_address(), br#"{"key":"aw==","serializable":true}"#);
+    let address = server.client_address();
+    let body = br#"{"key":"aw==","serializable":true}"#;
     let page = until("a response", TIMEOUT, || {
         let page = http::try_exchange(&address, "POST", "/v3/kv/range", body, TIMEOUT);
         page.ok().filter(|page| page.status != 503)

@@ -119,7 +119,8 @@ fn url(server: &Server) -> String {
 fn prepare(page: &Page, name: &str) -> Server {
     let setup = ServerSetup { name: name.to_owned(), ..ServerSetup::default() };
     let mut server = Server::prepare(setup);
-    let (url, dir) = (url(&server), page.dir().display());
+    let url = url(&server);
+    let dir = page.dir().display();
     server.setup.omitted =
         ["--listen-client-urls", "--advertise-client-urls"].map(String::from).into();
     server.setup.flags = vec![
@@ -264,7 +265,8 @@ fn changes_members(secured: &mut Secured) {
         output.status.success().then_some(())
     });
 
-    let (old, new) = (secured.take_other(), prepare(&secured.page, "replaced"));
+    let old = secured.take_other();
+    let new = prepare(&secured.page, "replaced");
     drop(old);
     let replace = format!("nornctl member replace {id} --name=replaced {}", peer_urls(&new));
     // A member counts as down once it has not responded for the command timeout.
@@ -321,7 +323,10 @@ fn login_tests_cover_every_command() {
         !MEMBERSHIP.contains(&name.as_str())
             && !lines.iter().any(|line| line.contains(&format!("nornctl {name}")))
     });
-    assert_eq!(Vec::from_iter(untested), ["completion", "help", "options", "version"]);
+    assert_eq!(
+        untested.into_iter().collect::<Vec<_>>(),
+        ["completion", "help", "options", "version"]
+    );
 }
 
 #[test]
@@ -350,12 +355,13 @@ fn runbook_brings_back_deleted_keys_with_a_certificate() {
     let again = secured.sh("nornctl import --detach-expired-leases - < deleted.json");
     assert_eq!(again, "Keys created: 1. Left alone, because they exist: 4.\n");
     let state = |flags| secured.sh(&format!("nornctl get --prefix /app/ --hex {flags}"));
-    let (old, new) = (r"\x6f\x6c\x64", r"\x6e\x65\x77");
+    let old = r"\x6f\x6c\x64";
+    let new = r"\x6e\x65\x77";
     let mut expected: Vec<String> = state("--rev 6").lines().map(str::to_owned).collect();
     assert_eq!(
         (expected.len(), std::mem::replace(&mut expected[3], new.to_owned())),
         (10, old.into())
     );
-    assert_eq!(Vec::from_iter(state("").lines()), expected);
+    assert_eq!(state("").lines().collect::<Vec<_>>(), expected);
     assert!(secured.sh("nornctl lease timetolive $(cat alive) --keys").contains("[/app/alive]"));
 }

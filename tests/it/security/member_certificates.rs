@@ -46,7 +46,8 @@ fn repeated_tls_error_is_logged_once() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    let (ours, other) = (TestCa::new(dir.path(), "ours"), TestCa::new(dir.path(), "other"));
+    let ours = TestCa::new(dir.path(), "ours");
+    let other = TestCa::new(dir.path(), "other");
     let trusts = format!("--trusted-ca-file={}", ours.file);
     let mut server =
         prepare_tls_server(cert_flags(&ours.issue("server")).into_iter().chain([trusts]));

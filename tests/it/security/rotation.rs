@@ -51,12 +51,16 @@ fn metric(port: &Port, name: &str, flag: &str) -> f64 {
 #[test]
 fn client_ca_and_server_certificate_are_rotated_without_a_failed_handshake() {
     let dir = tempfile::tempdir().unwrap();
-    let (old, new) = (TestCa::new(dir.path(), "old"), TestCa::new(dir.path(), "new"));
-    let (trusted, both) = (format!("{}.trusted", old.file), format!("{}.both", old.file));
+    let old = TestCa::new(dir.path(), "old");
+    let new = TestCa::new(dir.path(), "new");
+    let trusted = format!("{}.trusted", old.file);
+    let both = format!("{}.both", old.file);
     bundle(&trusted, &[&old]);
     bundle(&both, &[&old, &new]);
-    let (in_use, renewed) = (old.issue("server"), new.issue("renewed"));
-    let (old_client, new_client) = (old.issue("old-client"), new.issue("new-client"));
+    let in_use = old.issue("server");
+    let renewed = new.issue("renewed");
+    let old_client = old.issue("old-client");
+    let new_client = new.issue("new-client");
     let (mut server, metrics) =
         start(cert_flags(&in_use).into_iter().chain([format!("--trusted-ca-file={trusted}")]));
     let address = server.client_address();
@@ -93,8 +97,10 @@ fn client_ca_and_server_certificate_are_rotated_without_a_failed_handshake() {
 #[tokio::test]
 async fn peer_ca_is_rotated_without_a_restart() {
     let dir = tempfile::tempdir().unwrap();
-    let (old, new) = (TestCa::new(dir.path(), "old"), TestCa::new(dir.path(), "new"));
-    let (pair, trusted) = (old.issue("member"), format!("{}.trusted", old.file));
+    let old = TestCa::new(dir.path(), "old");
+    let new = TestCa::new(dir.path(), "new");
+    let pair = old.issue("member");
+    let trusted = format!("{}.trusted", old.file);
     bundle(&trusted, &[&old]);
     let setup = ServerSetup::default()
         .flag(format!("--peer-cert-file={}", pair.cert))
@@ -137,7 +143,8 @@ fn own_expired_certificate_is_named_in_the_log_and_the_metrics() {
 #[test]
 fn idle_listener_does_not_fall_back_to_a_removed_ca() {
     let dir = tempfile::tempdir().unwrap();
-    let (old, new) = (TestCa::new(dir.path(), "old"), TestCa::new(dir.path(), "new"));
+    let old = TestCa::new(dir.path(), "old");
+    let new = TestCa::new(dir.path(), "new");
     let trusted = format!("{}.trusted", old.file);
     bundle(&trusted, &[&old]);
     let (server, metrics) = start(
@@ -180,7 +187,8 @@ fn crl_in_pem_is_accepted_and_an_invalid_one_is_reported() {
         .unwrap();
     let more = [format!("--trusted-ca-file={}", ca.file), format!("--client-crl-file={list}")];
     let (server, metrics) = start(cert_flags(&ca.issue("server")).into_iter().chain(more));
-    let (good, revoked) = (ca.issue_for("good", 6, &[]), ca.issue_for("revoked", 7, &[]));
+    let good = ca.issue_for("good", 6, &[]);
+    let revoked = ca.issue_for("revoked", 7, &[]);
     assert!(can_get(&server, &ca.file, Some(&good)) && !can_get(&server, &ca.file, Some(&revoked)));
     fs::write(&list, "nonsense").unwrap();
     wait_metric(&metrics, FAILED, "client-crl-file", 1.0);

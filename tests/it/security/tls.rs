@@ -133,7 +133,8 @@ pub fn watch_over_websocket(server: &Server, ca: &TestCa, own: &CertAndKey) {
 fn send_to_gateway(server: &Server, ca: &TestCa, own: &CertAndKey, parts: &[&[u8]]) {
     let mut stream = connect(&server.client_address(), &ca.file, Some(own), ALL_VERSIONS).unwrap();
     stream.write_all(&parts.concat()).unwrap();
-    let (mut response, mut byte) = (Vec::new(), [0]);
+    let mut response = Vec::new();
+    let mut byte = [0];
     while !response.ends_with(b"revision") {
         stream.read_exact(&mut byte).unwrap();
         response.extend(byte);
@@ -143,8 +144,10 @@ fn send_to_gateway(server: &Server, ca: &TestCa, own: &CertAndKey, parts: &[&[u8
 #[test]
 fn clients_with_a_certificate_are_served_and_others_are_not() {
     let dir = tempfile::tempdir().unwrap();
-    let (ours, other) = (TestCa::new(dir.path(), "ours"), TestCa::new(dir.path(), "other"));
-    let (client, stranger) = (ours.issue("client"), other.issue("stranger"));
+    let ours = TestCa::new(dir.path(), "ours");
+    let other = TestCa::new(dir.path(), "other");
+    let client = ours.issue("client");
+    let stranger = other.issue("stranger");
     let trusts = format!("--trusted-ca-file={}", ours.file);
     let flags = cert_flags(&ours.issue("server")).into_iter().chain([trusts]);
     let mut server = prepare_tls_server(flags.chain(["--client-cert-auth".to_owned()]));
@@ -222,7 +225,8 @@ fn one_port_serves_with_tls_and_without() {
 fn client_cert_common_name_is_the_user() {
     let dir = tempfile::tempdir().unwrap();
     let ours = TestCa::new(dir.path(), "ours");
-    let (root, alice) = (ours.issue("root"), ours.issue("alice"));
+    let root = ours.issue("root");
+    let alice = ours.issue("alice");
     let trusts = format!("--trusted-ca-file={}", ours.file);
     let flags = cert_flags(&ours.issue("server")).into_iter().chain([trusts]);
     let mut server = prepare_tls_server(flags.chain(["--client-cert-auth".to_owned()]));
@@ -250,7 +254,8 @@ fn client_cert_common_name_is_the_user() {
 #[test]
 fn renewed_certs_take_effect_on_next_connection() {
     let dir = tempfile::tempdir().unwrap();
-    let (old, new) = (TestCa::new(dir.path(), "old"), TestCa::new(dir.path(), "new"));
+    let old = TestCa::new(dir.path(), "old");
+    let new = TestCa::new(dir.path(), "new");
     let pair = old.issue("server");
     let mut server = prepare_tls_server(cert_flags(&pair));
     server.launch();
@@ -348,7 +353,8 @@ fn only_the_configured_tls_versions_are_accepted() {
 fn the_peer_port_checks_the_names_and_the_serial_of_a_certificate() {
     let dir = tempfile::tempdir().unwrap();
     let ca = TestCa::new(dir.path(), "ca");
-    let (member, crl) = (ca.issue("member"), ca.revoke(&[2]));
+    let member = ca.issue("member");
+    let crl = ca.revoke(&[2]);
     let named = ca.issue_for("named", 2, &["127.0.0.1", "peer.example"]);
     let elsewhere = ca.issue_for("elsewhere", 3, &["127.0.0.2"]);
     for (flag, accepted) in [
@@ -401,7 +407,8 @@ pub fn start_all(cluster: &mut Cluster) {
 #[tokio::test]
 async fn peer_tls_supports_replication_snapshots_and_joins() {
     let dir = tempfile::tempdir().unwrap();
-    let (ours, other) = (TestCa::new(dir.path(), "ours"), TestCa::new(dir.path(), "other"));
+    let ours = TestCa::new(dir.path(), "ours");
+    let other = TestCa::new(dir.path(), "other");
     let pair = ours.issue("member");
     let setup = ServerSetup::default()
         .flag(format!("--peer-cert-file={}", pair.cert))
@@ -512,7 +519,8 @@ fn members_with_auto_tls_do_not_verify_each_other() {
 fn invalid_tls_flags_fail_with_etcd_messages() {
     let dir = tempfile::tempdir().unwrap();
     let ours = TestCa::new(dir.path(), "ours");
-    let (pair, other) = (ours.issue("server"), ours.issue("other"));
+    let pair = ours.issue("server");
+    let other = ours.issue("other");
     let cert = format!("--cert-file={}", pair.cert);
     let key = |path: &str| format!("--key-file={path}");
     for (flags, text) in [
@@ -541,9 +549,11 @@ fn invalid_tls_flags_fail_with_etcd_messages() {
 fn config_file_sets_tls_options() {
     let dir = tempfile::tempdir().unwrap();
     let ours = TestCa::new(dir.path(), "ours");
-    let (own, client) = (ours.issue("server"), ours.issue("client"));
+    let own = ours.issue("server");
+    let client = ours.issue("client");
     let mut server = Server::prepare(ServerSetup::single_member());
-    let (clients, peers) = (server.client_address(), server.peer_address());
+    let clients = server.client_address();
+    let peers = server.peer_address();
     let yaml = format!(
         "name: n1
 data-dir: {}
@@ -572,8 +582,10 @@ peer-transport-security: {{cert-file: {cert}, key-file: {key}, trusted-ca-file: 
 fn restrictions_that_only_the_config_file_has_are_enforced() {
     let dir = tempfile::tempdir().unwrap();
     let ca = TestCa::new(dir.path(), "ca");
-    let (own, crl) = (ca.issue("server"), ca.revoke(&[3]));
-    let (good, bad) = (ca.issue_for("Acme, Inc", 2, &["a"]), ca.issue_for("Acme", 3, &["b"]));
+    let own = ca.issue("server");
+    let crl = ca.revoke(&[3]);
+    let good = ca.issue_for("Acme, Inc", 2, &["a"]);
+    let bad = ca.issue_for("Acme", 3, &["b"]);
     for restriction in [
         "  allowed-cn: ['Acme, Inc']\nClientTLSInfo: {AllowedCN: ''}".to_owned(),
         "  allowed-cn: []\nClientTLSInfo: {AllowedCN: 'Acme, Inc'}".to_owned(),
@@ -613,7 +625,8 @@ fn commands_that_etcdctl_lacks_report_tls_errors() {
     // Each retries until its timeout.
     std::thread::scope(|scope| {
         for command in [&["du"][..], &["scrub"], &["endpoint", "version"]] {
-            let (address, ca) = (server.client_address(), &other.file);
+            let address = server.client_address();
+            let ca = &other.file;
             scope.spawn(move || {
                 let mut ctl = Command::new(nornctl_path());
                 ctl.arg(format!("--endpoints=https://{address}")).arg(format!("--cacert={ca}"));

@@ -41,7 +41,8 @@ fn crash_at_every_sync<W>(
     }
     let scratch = tempfile::tempdir().unwrap();
     let root = scratch.path().canonicalize().unwrap();
-    let (dir, trace) = (root.join("data"), root.join("trace"));
+    let dir = root.join("data");
+    let trace = root.join("trace");
     let mut child = Command::new("strace");
     child.args(system_calls::STRACE_OPTIONS).arg("-o").arg(&trace);
     child.arg(std::env::current_exe().unwrap()).arg("--exact");

@@ -86,7 +86,7 @@ async fn the_spare_wal_segment_takes_its_space_without_fallocate() {
     let files_of = |extension: &str| {
         let paths = fs::read_dir(&wal).unwrap().map(|entry| entry.unwrap().path());
         let paths = paths.filter(|path| path.extension().is_some_and(|found| found == extension));
-        Vec::from_iter(paths.filter_map(|path| path.metadata().ok()))
+        paths.filter_map(|path| path.metadata().ok()).collect::<Vec<_>>()
     };
     // The first spare is zeroed in any case. Large fsyncs make the second one preallocated.
     while files_of("wal").len() < 2 {
@@ -148,7 +148,8 @@ async fn install_snapshot_although_renames_fail(error: &str) {
     }
     let cluster = cluster_with_lagging_member().await;
     let store = cluster.servers[0].data_dir().join("member/rev");
-    let (trace, inject) = (format!("--trace={RENAME}"), format!("--inject={RENAME}:error={error}"));
+    let trace = format!("--trace={RENAME}");
+    let inject = format!("--inject={RENAME}:error={error}");
     let mut traced =
         Traced::launch(&cluster.servers[0], &["-P", path_str(&store), &trace, &inject]);
     traced.wait_serving().await;
@@ -162,7 +163,8 @@ async fn a_member_starts_with_a_partly_moved_store() {
     let mut server = Server::start_with(ServerSetup::single_member());
     server.client().put(put("k", "v")).await.unwrap();
     server.terminate();
-    let (data_dir, image) = (server.data_dir(), files::DirImage::read(&server.data_dir()));
+    let data_dir = server.data_dir();
+    let image = files::DirImage::read(&server.data_dir());
     let dir = |name: &str| data_dir.join(Path::new("member").join(name));
     let names = files::list(&dir("rev"));
     // The old store has lost its first files, or the new one still lacks its last ones.
@@ -189,7 +191,8 @@ async fn recover_replaces_a_member_on_a_share() {
     let mut server = Server::start_with(ServerSetup::single_member());
     server.client().put(put("k", "v")).await.unwrap();
     server.terminate();
-    let (data_dir, trace) = (server.data_dir(), server.dir().join("trace"));
+    let data_dir = server.data_dir();
+    let trace = server.dir().join("trace");
     let mut command = Command::new("strace");
     command.args(["-f", "-o"]).arg(&trace).arg("-P").arg(data_dir.join("member"));
     command.args([format!("--trace={RENAME}"), format!("--inject={RENAME}:error=EACCES")]);

@@ -72,7 +72,8 @@ async fn defragment_keeps_live_keys_and_frees_the_rest() {
     compact_all(&client).await;
     client.defragment().await.unwrap();
     let status = client.status().await.unwrap();
-    let (size, used) = (status.db_size, status.db_size_in_use);
+    let size = status.db_size;
+    let used = status.db_size_in_use;
     assert!(size < used + used / 8, "{size} bytes for {used}");
     disarm_alarms(&client).await;
     client.put(put("one more", &"v".repeat(200_000))).await.unwrap();

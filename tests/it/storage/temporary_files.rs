@@ -50,7 +50,8 @@ async fn begin_transfer(server: &Server, index: u64) -> TcpStream {
     let header = server.client().status().await.unwrap().header.unwrap();
     let mut message = Message::new(MessageKind::Snap, NodeId(header.member_id));
     let snapshot = Snapshot { index: Index(index), term: Term(9), ..Snapshot::default() };
-    (message.from, message.snapshot) = (NodeId(7), Some(Box::new(snapshot)));
+    message.from = NodeId(7);
+    message.snapshot = Some(Box::new(snapshot));
     let mut encoded = Vec::new();
     codec::encode_message_into(&message, &mut encoded);
     let head = format!(
@@ -68,7 +69,8 @@ async fn begin_transfer(server: &Server, index: u64) -> TcpStream {
 async fn a_failed_snapshot_transfer_leaves_no_file() {
     let server = Server::start_with(ServerSetup::single_member());
     // A retry may overlap with the transfer that it replaces.
-    let (first, second) = (begin_transfer(&server, 20).await, begin_transfer(&server, 20).await);
+    let first = begin_transfer(&server, 20).await;
+    let second = begin_transfer(&server, 20).await;
     wait_for_temporary_files(&server, 2);
     assert_private(&server.data_dir().join("member/snap"));
     drop(first);
@@ -106,7 +108,8 @@ async fn an_unread_snapshot_gives_its_space_to_writes() {
         return;
     }
     let server = Server::start_with(ServerSetup::single_member());
-    let (mut reader, writer) = (server.client(), server.client());
+    let mut reader = server.client();
+    let writer = server.client();
     for _ in 0..20 {
         writer.put(put("k", &"v".repeat(1 << 20))).await.unwrap();
     }
@@ -185,7 +188,8 @@ async fn a_start_removes_what_a_crash_has_left() {
 
 #[test]
 fn an_interrupted_snapshot_save_leaves_no_file() {
-    let (dir, silent) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut command = Command::new(nornctl_path());
     command.arg(format!("--endpoints={}", silent.local_addr().unwrap()));
     command.args(["--dial-timeout=1m", "snapshot", "save"]).arg(dir.path().join("backup.db"));
@@ -211,7 +215,9 @@ async fn nornutl_leaves_no_copy_of_the_data() {
     let start_recovery = || {
         let mut command = command("recover");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let (mut child, mut printed, mut byte) = (command.spawn().unwrap(), Vec::new(), [0]);
+        let mut child = command.spawn().unwrap();
+        let mut printed = Vec::new();
+        let mut byte = [0];
         while !printed.ends_with(b"Type yes") {
             child.stdout.as_mut().unwrap().read_exact(&mut byte).unwrap();
             printed.push(byte[0]);
@@ -231,7 +237,8 @@ async fn nornutl_leaves_no_copy_of_the_data() {
     assert_eq!(files::list(tmp.path()), [] as [PathBuf; 0]);
 
     // A restore that was killed does not block the next one.
-    let (old, new) = (server.data_dir(), server.dir().join("new"));
+    let old = server.data_dir();
+    let new = server.dir().join("new");
     fs::create_dir_all(new.join("member.tmp.norn-abc123/snap")).unwrap();
     nornutl(&["snapshot", "restore", path_str(&old), "--data-dir", path_str(&new)]).ok();
     assert_eq!(fs::read_dir(&new).unwrap().count(), 1);

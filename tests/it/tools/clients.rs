@@ -137,7 +137,8 @@ fn etcdctl_shows_members_and_endpoints() {
     let Some(ctl) = Etcdctl::for_server(&server) else { return };
     let list = ctl.ok(&["member", "list"]);
     let fields: Vec<&str> = list.trim_end().split(", ").collect();
-    let (peer, client) = (server.peer_port.url(), server.client_url());
+    let peer = server.peer_port.url();
+    let client = server.client_url();
     assert_eq!(fields[1..], ["started", "n1", &peer, &client, "false"]);
     let health = ctl.ok(&["endpoint", "health"]);
     let start = format!("{} is healthy: successfully committed proposal: took = ", ctl.endpoints);

@@ -43,7 +43,8 @@ impl Drop for BackgroundCommand {
 
 #[test]
 fn unresponsive_endpoint_is_skipped() {
-    let (first, second) = (Server::start(), Server::start());
+    let first = Server::start();
+    let second = Server::start();
     let endpoints = [first.client_url(), second.client_url()];
     first.signal(Signal::STOP);
     for args in
@@ -120,7 +121,8 @@ fn keep_alive_survives_server_restart() {
 #[test]
 fn a_mirror_and_a_lock_outlive_their_tokens() {
     let setup = || ServerSetup::single_member().flag("--auth-token-ttl=2").flag("--bcrypt-cost=4");
-    let (original, copy) = (Server::start_with(setup()), Server::start_with(setup()));
+    let original = Server::start_with(setup());
+    let copy = Server::start_with(setup());
     for server in [&original, &copy] {
         let ctl = |args: &[&str]| run(nornctl(&[server.client_url()]).args(args), TIMEOUT).ok();
         ctl(&["user", "add", "root:pw"]);
@@ -186,7 +188,8 @@ fn watch_without_leader_exits_with_reason() {
 fn keys_and_values_may_be_any_bytes() {
     let server = Server::start();
     let endpoints = [server.client_url()];
-    let (key, value) = (OsStr::from_bytes(b"k\xff"), OsStr::from_bytes(b"v\xfe"));
+    let key = OsStr::from_bytes(b"k\xff");
+    let value = OsStr::from_bytes(b"v\xfe");
     run(nornctl(&endpoints).arg("put").arg(key).arg(value), TIMEOUT).ok();
     let shown = run(nornctl(&endpoints).arg("get").arg(key).args(["-w=json"]), TIMEOUT).ok();
     assert!(shown.contains(r#""key":"a/8=""#) && shown.contains(r#""value":"dv4=""#), "{shown}");

@@ -78,7 +78,8 @@ async fn healthy_cluster_has_no_findings_and_is_not_written_to() {
     let etcd = etcd().map(|setup| (setup, &["certificates", "clients"][..]));
     for (setup, skips) in [Some((norn(), &["certificates"][..])), etcd].into_iter().flatten() {
         let cluster = Cluster::start_with(3, &setup);
-        let (url, client) = (cluster.servers[0].client_url(), cluster.servers[0].client());
+        let url = cluster.servers[0].client_url();
+        let client = cluster.servers[0].client();
         client.put(put("/a/b", "v")).await.unwrap();
         report_with(&url, "", |code, report| code == 0 && skipped(report) == skips);
         // Members append entries of their own after a start or an election.
@@ -99,7 +100,8 @@ fn stopped_members_and_a_lost_quorum_are_named() {
         let url = cluster.servers[0].client_url();
         expect(&url, 0, &[]);
         let down = |server: &Server| format!("member-down: {} does not respond", server.setup.name);
-        let (second, third) = (down(&cluster.servers[1]), down(&cluster.servers[2]));
+        let second = down(&cluster.servers[1]);
+        let third = down(&cluster.servers[2]);
         cluster.servers[2].kill();
         expect(&url, CRITICAL, &[&third]);
         cluster.servers[1].kill();
@@ -156,9 +158,10 @@ async fn full_database_is_traced_to_a_prefix_or_to_history() {
 async fn unstarted_member_foreign_endpoint_and_corrupt_alarm_are_named() {
     for setup in setups() {
         let setup = setup.with_short_timeouts().flag("--strict-reconfig-check=false");
-        let (server, other) =
-            (Server::start_with(setup.clone()), Server::start_with(setup.clone()));
-        let (url, client) = (server.client_url(), server.client());
+        let server = Server::start_with(setup.clone());
+        let other = Server::start_with(setup.clone());
+        let url = server.client_url();
+        let client = server.client();
         expect(&format!("{url},{}", other.client_url()), CRITICAL, &["foreign-member"]);
 
         let learner = Server::prepare(setup);
@@ -229,7 +232,8 @@ fn checks_without_permission_are_skipped() {
 async fn page_has_names_as_text_and_no_values() {
     let server = Server::start_with(norn().with_short_timeouts());
     server.client().put(put("<script>/key", "confidential")).await.unwrap();
-    let (url, file) = (server.client_url(), server.dir().join("report.html"));
+    let url = server.client_url();
+    let file = server.dir().join("report.html");
     let args = format!("diagnose --html={}", file.display());
     until("a healthy report", TIMEOUT, || nornctl(&url, &args).status.success().then_some(()));
     let page = std::fs::read_to_string(&file).unwrap();
@@ -246,14 +250,15 @@ async fn member_that_was_restored_from_an_older_snapshot_is_named() {
     // `nornutl` would give different snapshots different cluster IDs.
     let Some(etcdutl) = etcdutl() else { return };
     let mut cluster = Cluster::start_with(3, &norn());
-    let (url, client) = (cluster.servers[0].client_url(), cluster.servers[0].client());
+    let url = cluster.servers[0].client_url();
+    let client = cluster.servers[0].client();
     let mut snapshots = Vec::new();
     for server in &cluster.servers[..2] {
         server.client().put(put(&server.setup.name, "v")).await.unwrap();
         snapshots.push(save_snapshot(server).await);
     }
     let member = |server: &Server| format!("{}={}", server.setup.name, server.peer_port.url());
-    let members = Vec::from_iter(cluster.servers.iter().map(member)).join(",");
+    let members = cluster.servers.iter().map(member).collect::<Vec<_>>().join(",");
 
     // Members refuse a peer that began with other data. These record the same beginning, and so
     // behave like members that an earlier release has started.

@@ -51,7 +51,8 @@ fn spellings(help: &str) -> Vec<Vec<String>> {
 /// Every command, alone and with each of its flags at each position.
 fn command_lines(tool: &Path, global_flags: &[Vec<String>]) -> Vec<Vec<String>> {
     let help_flag = ["--help".to_owned()];
-    let (mut lines, mut paths) = (Vec::new(), vec![Vec::new()]);
+    let mut lines = Vec::new();
+    let mut paths = vec![Vec::new()];
     while let Some(path) = paths.pop() {
         let line = [&path[..], &help_flag].concat();
         let help = output(tool, &line).expect("a help text");

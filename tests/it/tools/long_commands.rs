@@ -18,8 +18,10 @@ fn nornctl(server: &Server) -> Command {
 
 #[tokio::test]
 async fn make_mirror_copies_existing_keys_and_changes() {
-    let (original, copy) = (Server::start(), Server::start());
-    let (from, to) = (original.client(), copy.client());
+    let original = Server::start();
+    let copy = Server::start();
+    let from = original.client();
+    let to = copy.client();
     for key in ["a/1", "a/2", "other"] {
         from.put(put(key, "old")).await.unwrap();
     }

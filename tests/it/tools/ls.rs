@@ -29,7 +29,7 @@ fn nornctl(server: &Server, args: &str) -> Output {
 
 async fn put_all(server: &Server, keys: impl IntoIterator<Item = impl Into<Vec<u8>>>) {
     let op = |key: Vec<u8>| op_put(pb::PutRequest { key: key.into(), ..put("", "v") });
-    let puts = Vec::from_iter(keys.into_iter().map(|key| op(key.into())));
+    let puts: Vec<_> = keys.into_iter().map(|key| op(key.into())).collect();
     for chunk in puts.chunks(100) {
         server.client().txn(txn(vec![], chunk.to_vec(), vec![])).await.unwrap();
     }

@@ -52,7 +52,8 @@ fn json(text: &str) -> Value {
 #[tokio::test]
 async fn writers_watchers_gateway_clients_and_idle_connections_are_listed() {
     let server = Server::start_with(ServerSetup::single_member());
-    let (writer, address) = (server.client(), server.client_address());
+    let writer = server.client();
+    let address = server.client_address();
     let mut watch = server.client().watch(watch_prefix("/a/")).await;
     let _idle: Vec<_> = (0..50).map(|_| TcpStream::connect(&address).unwrap()).collect();
     let mut load = async || {
@@ -139,8 +140,8 @@ fn certificates_name_the_clients_while_authentication_is_off() {
     let ca = TestCa::new(dir.path(), "ca");
     let server = start_with_client_certificates(&ca, "--connection-threads=3".to_owned());
     let names = ["reader", "writer", "script", "browser"];
-    let ([reader, writer, script, browser], admin) =
-        (names.map(|n| ca.issue(n)), ca.issue("admin"));
+    let [reader, writer, script, browser] = names.map(|n| ca.issue(n));
+    let admin = ca.issue("admin");
     let ctl = |own, args: &[&str]| run_ctl(nornctl_path(), &server, &ca.file, Some(own), args).ok();
     let mut command = Command::new(nornbench_path());
     command.args(["range", "--duration=60s", "--keys=100", "--clients=200", "--conns=20"]);
@@ -152,7 +153,8 @@ fn certificates_name_the_clients_while_authentication_is_off() {
     poll::until("a sample with all clients", TIMEOUT, || {
         let report = std::thread::scope(|scope| {
             let args = ["top", "--count=1", "--interval=300ms", "-w=json", "--command-timeout=30s"];
-            let (ctl, admin) = (&ctl, &admin);
+            let ctl = &ctl;
+            let admin = &admin;
             let sampler = scope.spawn(move || ctl(admin, &args));
             while !sampler.is_finished() {
                 ctl(&writer, &["put", "k", "v"]);

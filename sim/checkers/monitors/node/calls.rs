@@ -22,7 +22,8 @@ pub(super) struct Call {
 
 impl Call {
     pub(super) fn new(id: CallId, method: Method, body: &Bytes, credentials: &Credentials) -> Call {
-        let (body, has_token) = (body.clone(), matches!(credentials, Credentials::Token(_)));
+        let body = body.clone();
+        let has_token = matches!(credentials, Credentials::Token(_));
         Call { id, method, body, has_token, arrived: Moment::default(), due_refusal: None }
     }
 

@@ -18,7 +18,8 @@ pub(super) struct Monitor {
 
 impl Monitor {
     pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
-        let (node, raft) = (turn.node, turn.node.raft());
+        let node = turn.node;
+        let raft = turn.node.raft();
         let is_idle = raft.is_leader()
             && !turn.has_applied
             && node.applied() == raft.last_index().0

@@ -22,7 +22,7 @@ impl Monitor {
             "The same log gives the same members.",
             "index {}: {:x?}, and elsewhere {first:x?}",
             node.applied(),
-            Vec::from_iter(own())
+            own().collect::<Vec<_>>()
         );
         Ok(())
     }

@@ -130,7 +130,8 @@ impl Overlaps {
         calls: impl Iterator<Item = &'a Call> + Clone,
         mut noticed: Noticed,
     ) {
-        let (compacted, members) = (node.store().compacted().max(0), node.members().iter().count());
+        let compacted = node.store().compacted().max(0);
+        let members = node.members().iter().count();
         let now = [node.raft().term().0, node.auth_revision(), compacted as u64, members as u64];
         for (at, event) in Interruption::ALL[..now.len()].iter().enumerate() {
             if now[at] > self.highest[at] {

@@ -54,7 +54,8 @@ impl Monitor {
     /// `response` is `None` for a part of one.
     pub(super) fn on_output(&mut self, stream: StreamId, response: Option<&pb::WatchResponse>) {
         let Some(stream) = self.streams.get_mut(&stream) else { return };
-        (stream.unconsumed, stream.silent_since) = (stream.unconsumed + 1, None);
+        stream.unconsumed += 1;
+        stream.silent_since = None;
         let Some(response @ &pb::WatchResponse { watch_id, .. }) = response else { return };
         if response.created && stream.creating.pop_front() == Some(true) && !response.canceled {
             stream.notified.insert(watch_id, false);
@@ -75,7 +76,8 @@ impl Monitor {
             "{:?}",
             self.unsolicited
         );
-        let (config, now_ms) = (turn.node.config(), turn.at.awake_ms);
+        let config = turn.node.config();
+        let now_ms = turn.at.awake_ms;
         let limit_ms = SILENT_INTERVALS_MAX * (config.watch_progress_interval_ms + config.tick_ms);
         // As in etcd, a watcher that catches up gets no notification. One that waits for a large
         // revision to be read gets it afterwards.

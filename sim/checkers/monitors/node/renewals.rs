@@ -21,7 +21,8 @@ impl Monitor {
         turn: &Turn<'_, R>,
         has_checkpoints: bool,
     ) -> CheckResult {
-        let (lessor, election_ms) = (turn.node.lessor(), turn.node.config().election_ms());
+        let lessor = turn.node.lessor();
+        let election_ms = turn.node.config().election_ms();
         let lasts = |id, until_ms: u64| !lessor.is_expired(id, Time::from_ms(until_ms - 1));
         let responses = turn.responses.iter();
         for (call, result) in responses.filter(|(call, _)| call.method == Method::LeaseKeepAlive) {
@@ -51,7 +52,8 @@ impl Monitor {
         }
         // An entry after the leader's first may have granted a revoked lease's ID anew. The log may
         // have dropped the entry that would tell.
-        let (raft, before) = (turn.node.raft(), norn_raft::Index(turn.node.applied()).prev());
+        let raft = turn.node.raft();
+        let before = norn_raft::Index(turn.node.applied()).prev();
         if raft.term_at(before).is_none_or(|term| term == raft.term()) {
             self.inherited.clear();
         }

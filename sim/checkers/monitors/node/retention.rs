@@ -31,7 +31,8 @@ impl Monitor {
     }
 
     fn check_log<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
-        let (node, config) = (turn.node, turn.node.config());
+        let node = turn.node;
+        let config = turn.node.config();
         let compacted = node.raft().storage().first_index().0 - 1;
         let is_trimmed = self.compacted.replace(compacted).is_some_and(|before| before < compacted);
         let kept = node.applied().saturating_sub(compacted);
@@ -75,7 +76,8 @@ impl Monitor {
         let AutoCompaction::Periodic { retention_ms } = turn.node.config().auto_compaction else {
             return Ok(());
         };
-        let (now_ms, current) = (turn.at.now_ms, turn.node.store().current());
+        let now_ms = turn.at.now_ms;
+        let current = turn.node.store().current();
         if self.revisions.back().is_none_or(|(_, last)| *last != current) {
             self.revisions.push_back((now_ms, current));
         }

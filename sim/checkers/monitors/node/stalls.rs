@@ -22,7 +22,8 @@ pub(super) struct Monitor {
 
 impl Monitor {
     pub(super) fn check<R: Reader>(&mut self, turn: &Turn<'_, R>) -> CheckResult {
-        let (node, config) = (turn.node, turn.node.config());
+        let node = turn.node;
+        let config = turn.node.config();
         let is_stuck = !turn.has_applied && node.applied() < node.raft().committed().0;
         if is_stuck {
             self.stuck = turn.at;

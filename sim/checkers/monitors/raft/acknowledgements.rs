@@ -17,7 +17,9 @@ pub(super) struct Monitor {
 
 impl Monitor {
     pub(super) fn check(&mut self, turn: &Turn<'_>) -> CheckResult {
-        let (raft, log, received) = (turn.raft, turn.raft.storage(), &turn.traffic.received);
+        let raft = turn.raft;
+        let log = turn.raft.storage();
+        let received = &turn.traffic.received;
         for append in turn.received(App) {
             let last = append.entries.last().map(|entry| (entry.index, entry.term));
             let (index, term) = last.unwrap_or((append.index, append.log_term));
@@ -25,7 +27,8 @@ impl Monitor {
         }
         let durable_term = log.hard_state().term;
         for response in turn.sent(AppResp).filter(|m| !m.reject && m.index > Index::ZERO) {
-            let (index, term) = (response.index, response.term);
+            let index = response.index;
+            let term = response.term;
             let agrees = match self.leader_logs.get(&(index, term)) {
                 Some(of_leader) if index >= log.first_index() => log.term(index) == Ok(*of_leader),
                 // Every leader has the committed entries.

@@ -37,7 +37,8 @@ impl Monitor {
     }
 
     pub(super) fn check(&mut self, turn: &Turn<'_>) -> CheckResult {
-        let (raft, before) = (turn.raft, turn.before.status);
+        let raft = turn.raft;
+        let before = turn.before.status;
         let is_same_term = raft.term() == before.hard_state.term;
         demand!(
             !self.has_live_leader(turn) || (is_same_term && raft.role() == Role::Follower),
@@ -59,7 +60,8 @@ impl Monitor {
     }
 
     fn check_progress(&mut self, turn: &Turn<'_>) -> CheckResult {
-        let (raft, term) = (turn.raft, turn.raft.term());
+        let raft = turn.raft;
+        let term = turn.raft.term();
         self.transfers.extend(turn.received(TimeoutNow).map(|order| Term(order.term.0 + 1)));
         let responses = turn.received(VoteResp).chain(turn.received(PreVoteResp));
         self.grants.extend(responses.filter(|m| !m.reject).map(|m| (m.kind, m.term, m.from)));
@@ -105,7 +107,8 @@ impl Monitor {
     }
 
     fn check_timeout(&mut self, turn: &Turn<'_>) -> CheckResult {
-        let (raft, voters) = (turn.raft, &turn.after.voters);
+        let raft = turn.raft;
+        let voters = &turn.after.voters;
         let may_campaign = voters.contains(raft.id())
             && voters.incoming.len() > 1
             && raft.applied() == raft.committed()

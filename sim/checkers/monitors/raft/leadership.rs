@@ -25,7 +25,8 @@ pub(super) struct Monitor {
 
 impl Monitor {
     pub(super) fn check(&mut self, turn: &Turn<'_>) -> CheckResult {
-        let (raft, at) = (turn.raft, turn.at);
+        let raft = turn.raft;
+        let at = turn.at;
         if !raft.is_leader() {
             return Ok(());
         }

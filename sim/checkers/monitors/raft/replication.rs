@@ -17,7 +17,9 @@ pub(super) struct Monitor {
 
 impl Monitor {
     pub(super) fn check(&mut self, turn: &Turn<'_>) -> CheckResult {
-        let (raft, term, log) = (turn.raft, turn.raft.term(), turn.raft.storage());
+        let raft = turn.raft;
+        let term = turn.raft.term();
+        let log = turn.raft.storage();
         if turn.before.led_term() != Some(term) {
             self.acknowledged.clear();
         }

@@ -157,7 +157,8 @@ pub(super) async fn check_writes(site: &mut Site) -> CheckResult {
     });
     let acknowledged = deployment.acknowledged.borrow().clone();
 
-    let (key, range_end) = (Bytes::from_static(b"k"), Bytes::from_static(b"l"));
+    let key = Bytes::from_static(b"k");
+    let range_end = Bytes::from_static(b"l");
     let all = pb::RangeRequest { key, range_end, keys_only: true, ..Default::default() };
 
     for host in site.hosts() {

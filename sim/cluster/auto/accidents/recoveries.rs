@@ -43,7 +43,8 @@ fn is_alone(site: &Site, host: Host) -> bool {
 /// One member is recovered or restored, although the others have a quorum.
 pub(super) async fn recover_beside_quorum(site: &mut Site) -> CheckResult {
     let hosts = site.shuffled_hosts();
-    let (host, others) = (hosts[0], &hosts[1..]);
+    let host = hosts[0];
+    let others = &hosts[1..];
     let is_forgotten = site.rng.chance_permille(500);
 
     site.stop(host);
@@ -122,7 +123,8 @@ pub(super) async fn force_beside_quorum(site: &mut Site) -> CheckResult {
 /// The flag makes a survivor a cluster, which the others join. It then stays in the configuration.
 pub(super) async fn forget_force(site: &mut Site) -> CheckResult {
     let hosts = site.shuffled_hosts();
-    let (host, lost) = (hosts[0], &hosts[1..]);
+    let host = hosts[0];
+    let lost = &hosts[1..];
 
     hosts.iter().for_each(|host| site.stop(*host));
     site.keep_only_writes_on(&[host]);
@@ -154,7 +156,9 @@ async fn restart_without_flags(site: &Site, host: Host) -> CheckResult {
 /// The majority is lost, and the operator recovers a survivor that was down for the last writes.
 pub(super) async fn recover_older_survivor(site: &mut Site) -> CheckResult {
     let hosts = site.shuffled_hosts();
-    let (older, newer, lost) = (hosts[0], hosts[1], &hosts[2..]);
+    let older = hosts[0];
+    let newer = hosts[1];
+    let lost = &hosts[2..];
 
     site.stop(older);
     let committed = |host| site.deployment.volume(&site.deployment.pod(host)).committed_index;
@@ -207,7 +211,8 @@ pub(super) async fn recover_twice(site: &mut Site) -> CheckResult {
 /// One member is recovered while the others are off or cut off. They return later.
 pub(super) async fn fail_over(site: &mut Site) -> CheckResult {
     let hosts = site.shuffled_hosts();
-    let (host, old) = (hosts[0], &hosts[1..]);
+    let host = hosts[0];
+    let old = &hosts[1..];
     let old_cluster = site.serving_cluster(host);
 
     site.stop(host);

@@ -44,7 +44,8 @@ pub(super) fn new_cluster(
 
     let convert = || -> Result<MemDisk, Box<dyn std::error::Error>> {
         let scratch = tempfile::tempdir()?;
-        let (old, new) = (scratch.path().join("old"), scratch.path().join("new"));
+        let old = scratch.path().join("old");
+        let new = scratch.path().join("new");
         norn_files::copy_to_dir(from, &old)?;
 
         let exported = SourceDatabase::from_path(&old, EntryScope::All, Duration::ZERO)?;

@@ -17,7 +17,8 @@ pub(super) async fn mount_late(site: &mut Site) -> CheckResult {
     let mut volumes: Vec<Unmounted> = hosts.iter().map(|host| site.empty_disk(*host)).collect();
 
     // With `auto`, they would bootstrap if the first one were up too.
-    let (first, others) = (hosts[0], &hosts[1..]);
+    let first = hosts[0];
+    let others = &hosts[1..];
     volumes.remove(0);
     others.iter().for_each(|host| site.start(*host));
     site.pause().await;

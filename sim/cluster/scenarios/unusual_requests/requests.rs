@@ -42,7 +42,8 @@ const fn http(
     status: u16,
     shows: &'static str,
 ) -> Request {
-    let (headers, body) = (&[], b"");
+    let headers = &[];
+    let body = b"";
     Request {
         method,
         path,

@@ -29,7 +29,8 @@ fn time_after_a_clock_that_was_ahead_is_refused_with_candidates() {
         world.write_for(1000);
     }
     world.write_for(3000);
-    let (time, revision) = (world.sim.now(), world.revision());
+    let time = world.sim.now();
+    let revision = world.revision();
     world.write_for(3000);
     let Err(Error::AmbiguousTime(refusal)) = world.restore(Target::Time(time), None) else {
         panic!("the time was not refused")
@@ -51,7 +52,8 @@ fn times_schedules_and_metrics_recover_with_the_clock() {
         let mut process = world.follow();
         let start = sim.now();
         sim.run(6 * MINUTE_MS);
-        let (oldest, restarts) = (world.ranges()[0].first, sim.chance(50));
+        let oldest = world.ranges()[0].first;
+        let restarts = sim.chance(50);
         let sizes = [5000, 90_000, 3_600_000, 20 * YEAR_MS];
         // Across a restart, a small jump cannot be told from downtime.
         let size = sizes[sim.draw(2 * u64::from(restarts)..4) as usize];
@@ -63,14 +65,17 @@ fn times_schedules_and_metrics_recover_with_the_clock() {
                 sim.run(20);
             }
         }
-        let (wrong_from, skew_ms) = (sim.now(), if sim.chance(50) { size } else { -size });
+        let wrong_from = sim.now();
+        let skew_ms = if sim.chance(50) { size } else { -size };
         set_clock(&world, &mut process, skew_ms, restarts);
         sim.run(sim.draw(3000..20_000));
         set_clock(&world, &mut process, 0, restarts && sim.chance(50));
-        let (right_from, snapshots) = (sim.now(), world.ranges()[0].snapshots);
+        let right_from = sim.now();
+        let snapshots = world.ranges()[0].snapshots;
         sim.run(8 * MINUTE_MS);
 
-        let (status, now) = (process.follower.status(), sim.now());
+        let status = process.follower.status();
+        let now = sim.now();
         let is_recent = |time: Timestamp, limit| time <= now && now.since(time) < limit;
         assert!(is_recent(status.confirmed, Duration::from_secs(10)), "{status:?}");
         let age_max = world.options.snapshot_interval + Duration::from_secs(30);
@@ -127,7 +132,8 @@ fn time_of_a_clock_that_fell_behind_gets_a_warning_without_a_visible_correction(
         world.load(1000..4000);
         set_clock(&world, &mut process, skew_ms, true);
         world.sim.run(4 * MINUTE_MS);
-        let (time, revision) = (world.sim.now(), world.revision());
+        let time = world.sim.now();
+        let revision = world.revision();
         world.sim.run(4 * MINUTE_MS);
         if is_corrected {
             set_clock(&world, &mut process, 0, true);

@@ -114,7 +114,8 @@ impl SimCluster {
 }
 
 fn header(database: &Database) -> Option<pb::ResponseHeader> {
-    let (cluster_id, revision) = (database.cluster_id, database.store.current());
+    let cluster_id = database.cluster_id;
+    let revision = database.store.current();
     Some(pb::ResponseHeader { cluster_id, revision, ..Default::default() })
 }
 
@@ -191,7 +192,8 @@ impl Cluster for SimCluster {
 
     fn status(&self) -> ClusterFuture<'_, pb::StatusResponse> {
         self.call(|database| {
-            let (header, raft_index) = (header(database), database.raft_index);
+            let header = header(database);
+            let raft_index = database.raft_index;
             Ok(pb::StatusResponse { header, raft_index, ..Default::default() })
         })
     }
@@ -200,7 +202,8 @@ impl Cluster for SimCluster {
         self.call(move |database| match database.kept.hash(&database.store, revision) {
             _ if self.refuses_hashes.get() => Err(ClusterError::Rejected("denied".to_owned())),
             Ok(hash) => {
-                let (hash, compact_revision) = (hash.hash, hash.compact_revision);
+                let compact_revision = hash.compact_revision;
+                let hash = hash.hash;
                 Ok(pb::HashKvResponse { hash, compact_revision, ..Default::default() })
             }
             Err(norn_mvcc::Error::Compacted) => Err(ClusterError::Compacted),
@@ -223,7 +226,8 @@ impl Cluster for SimCluster {
                 return Err(ClusterError::Rejected("denied".to_owned()));
             }
             let rest = self.stale_snapshot.take().unwrap_or_else(|| database.snapshot());
-            let (cluster, connection) = (self.clone(), self.connection.get());
+            let cluster = self.clone();
+            let connection = self.connection.get();
             Ok(Box::new(Download { cluster, connection, rest }) as Box<dyn SnapshotStream>)
         })
     }
@@ -280,7 +284,8 @@ struct Watch {
 impl Watch {
     /// Queues the next revisions, in fragments that may end anywhere.
     fn fill(&mut self) {
-        let (database, sim) = (self.cluster.database.borrow(), &self.cluster.sim);
+        let database = self.cluster.database.borrow();
+        let sim = &self.cluster.sim;
         let is_stalled = self.opened < self.cluster.stalled_before.get()
             || sim.now_ms() < self.opened + self.cluster.silence_ms.get();
         let response = pb::WatchResponse { header: header(&database), ..Default::default() };
@@ -314,7 +319,8 @@ impl Watch {
             } else {
                 sim.draw(0..events.len() as u64) as usize + 1
             };
-            let (fragment, events) = (len < events.len(), events.drain(..len).collect());
+            let fragment = len < events.len();
+            let events = events.drain(..len).collect();
             self.responses.push_back(pb::WatchResponse { fragment, events, ..response.clone() });
         }
     }

@@ -35,8 +35,10 @@ fn foreign(other: &World, name: &str) -> Bytes {
 
 #[test]
 fn each_damaged_object_is_named_with_what_remains() {
-    let (world, other) = (backup(1), backup(2));
-    let (whole, intact) = (world.ranges()[0], world.store.objects.borrow().clone());
+    let world = backup(1);
+    let other = backup(2);
+    let whole = world.ranges()[0];
+    let intact = world.store.objects.borrow().clone();
     let last_segment = intact.keys().rfind(|name| name.contains("/log/")).unwrap();
     let mut refusals = 0;
     for (name, object) in &intact {
@@ -59,7 +61,8 @@ fn each_damaged_object_is_named_with_what_remains() {
             objects.extend(replacement.map(|object| (name.clone(), object)));
             world.store.objects.replace(objects);
 
-            let (catalog, expected) = (world.verify().catalog, format!("{name} {problem}"));
+            let catalog = world.verify().catalog;
+            let expected = format!("{name} {problem}");
             let problems = catalog.problems().into_iter().map(|problem| problem.to_string());
             let missing =
                 catalog.missing_manifests().into_iter().map(|n| format!("{n} is missing"));
@@ -112,7 +115,8 @@ fn verify_detects_a_history_that_differs_from_the_clusters() {
 
 /// Loads the latest revision through the store's faults.
 fn load_latest(world: &World) -> Result<History, Error> {
-    let (archive, selection) = (world.slow_archive(), Selection::new(Target::Latest, None));
+    let archive = world.slow_archive();
+    let selection = Selection::new(Target::Latest, None);
     world.block_on(async move { History::load(&archive, selection).await })
 }
 
@@ -176,7 +180,8 @@ fn restore_outlasts_the_throttling_of_one_object() {
     let chunk = world.names().into_iter().find(|name| name.ends_with("/000000")).unwrap();
     world.sim.shut_down();
     world.store.unreadable.borrow_mut().insert(chunk, ErrorKind::Interrupted);
-    let (sim, store) = (world.sim.clone(), world.store.clone());
+    let sim = world.sim.clone();
+    let store = world.store.clone();
     world.sim.spawn(async move {
         sim.delay(50_000..50_001).await;
         store.unreadable.take();
@@ -192,6 +197,9 @@ fn retention_passes_objects_that_can_be_neither_read_nor_deleted() {
     let stuck = [first("/log/"), first("/manifest")];
     world.store.unreadable.replace(stuck.clone().map(|name| (name, ErrorKind::Other)).into());
     world.write_for(60_000);
-    assert_eq!(Vec::from_iter(world.names().into_iter().filter(|name| old.contains(name))), stuck);
+    assert_eq!(
+        world.names().into_iter().filter(|name| old.contains(name)).collect::<Vec<_>>(),
+        stuck
+    );
     assert!(process.follower.status().is_restorable);
 }

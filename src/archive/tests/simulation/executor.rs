@@ -71,7 +71,8 @@ impl Sim {
     }
 
     pub fn spawn(&self, future: impl Future<Output = ()> + 'static) -> u64 {
-        let (id, woken) = (self.id(), Arc::new(Woken(true.into())));
+        let id = self.id();
+        let woken = Arc::new(Woken(true.into()));
         self.tasks
             .borrow_mut()
             .insert(id, Task { future: Box::pin(future), woken, paused_until: 0 });
@@ -201,7 +202,8 @@ pub struct MemoryFile(pub RefCell<Vec<u8>>);
 
 impl RandomAccessFile for MemoryFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let (mut file, end) = (self.0.borrow_mut(), offset as usize + bytes.len());
+        let mut file = self.0.borrow_mut();
+        let end = offset as usize + bytes.len();
         if file.len() < end {
             file.resize(end, 0);
         }

@@ -17,7 +17,8 @@ fn twin_cluster_gets_no_undo_and_displaces_nothing() {
     for is_compacted in [false, true] {
         let (mut world, process) = followed(with_short_retention);
         world.sim.kill(process.task);
-        let (names, revision) = (world.names(), world.revision());
+        let names = world.names();
+        let revision = world.revision();
         world.replace_with_twin(0, false);
         world.add_stable_keys();
         (0..4 * revision).for_each(|_| world.cluster.database.borrow_mut().write(&world.sim));
@@ -55,7 +56,8 @@ fn gap_without_unchanged_keys_begins_a_timeline_and_keeps_the_old_one() {
 #[test]
 fn second_restore_with_the_same_revision_is_not_mixed_in() {
     let (mut world, _) = followed(World::add_stable_keys);
-    let (original, last) = (world.cluster.database.borrow().clone(), world.revision());
+    let original = world.cluster.database.borrow().clone();
+    let last = world.revision();
     for (timeline, back) in [(2, 2), (3, 12)] {
         world
             .former
@@ -105,7 +107,8 @@ fn second_restore_that_only_lacks_a_key_is_not_mixed_in() {
     let (world, _) = followed(World::add_stable_keys);
     world.cluster.database.borrow_mut().put(&world.sim, "last".into());
     world.sim.run(2000);
-    let (original, last) = (world.cluster.database.borrow().clone(), world.revision());
+    let original = world.cluster.database.borrow().clone();
+    let last = world.revision();
     world.cluster.database.replace(original.restored(last, BUMP));
     world.cluster.fail(500);
     world.sim.run(8000);
@@ -125,7 +128,8 @@ fn restored_cluster_is_the_default_and_its_origin_is_kept() {
         world.options.retention = Duration::from_secs(30);
         world.options.snapshot_interval = Duration::from_secs(10);
     });
-    let (before, revision) = (world.sim.now(), world.revision());
+    let before = world.sim.now();
+    let revision = world.revision();
     world.write_for(2000);
     world.restore_cluster(revision, BUMP, true);
     world.write_for(15_000);

@@ -74,7 +74,8 @@ fn busy_cluster_causes_one_segment_a_second() {
 fn restart_needs_no_new_snapshot_and_reports_unknown_times() {
     let (world, process) = followed(|_| {});
     world.sim.kill(process.task);
-    let (revision, stopped) = (world.revision(), world.sim.now());
+    let revision = world.revision();
+    let stopped = world.sim.now();
     world.write_for(20_000);
     let restarted = world.follow();
     world.sim.run(5000);
@@ -411,7 +412,8 @@ fn retention_deletes_nothing_for_the_sake_of_a_corrupt_snapshot() {
     assert_eq!(world.ranges()[0].snapshots, 2);
     let newest_chunk = world.names().into_iter().rfind(|name| name.ends_with("/000000")).unwrap();
     world.store.objects.borrow_mut().insert(newest_chunk.clone(), "rot".into());
-    let (names, mut world) = (world.names(), world);
+    let names = world.names();
+    let mut world = world;
     world.options.snapshot_interval = Duration::from_secs(1000);
     world.sim.run(100_000);
     world.follow();
@@ -427,12 +429,14 @@ fn restore_plans_again_when_retention_deletes_its_snapshot() {
     world.write_for(5000);
     world.sim.kill(process.task);
     let mut outcomes = std::collections::BTreeSet::new();
-    let (oldest, objects) = (world.ranges()[0].first, world.store.objects.borrow().clone());
+    let oldest = world.ranges()[0].first;
+    let objects = world.store.objects.borrow().clone();
     let doomed = world.names().into_iter().find(|name| name.ends_with("manifest")).unwrap();
     let doomed = doomed.trim_end_matches("manifest");
     for delay in (0..2000).step_by(25) {
         world.store.objects.replace(objects.clone());
-        let (archive, result) = (world.slow_archive(), Rc::new(RefCell::new(None)));
+        let archive = world.slow_archive();
+        let result = Rc::new(RefCell::new(None));
         let slot = result.clone();
         let selection = Selection::new(Target::Revision(oldest.revision + 5), None);
         world.sim.spawn(async move {

@@ -192,7 +192,8 @@ fn run_with_faults(seed: u64) -> World {
         !has_conditions || families.is_subset(&restorable_families(&world)),
         "a twin deleted data"
     );
-    let (mut ranges, listed) = (found.catalog.ranges(), world.ranges());
+    let mut ranges = found.catalog.ranges();
+    let listed = world.ranges();
     // A segment that has overwritten the beginning of a later run is reached only by `verify`,
     // which leaves that run out. A restore refuses its revisions.
     ranges.retain(|range| {

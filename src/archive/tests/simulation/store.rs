@@ -106,7 +106,8 @@ impl SimStore {
             return Err(io::ErrorKind::Interrupted.into());
         }
         if fails() {
-            let (objects, clock) = (self.objects.clone(), sim.clone());
+            let objects = self.objects.clone();
+            let clock = sim.clone();
             sim.spawn(async move {
                 clock.delay(0..2000).await;
                 effect(&mut objects.borrow_mut());

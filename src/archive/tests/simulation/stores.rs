@@ -89,9 +89,12 @@ fn verify_fails_without_a_hash() {
 fn restore_outlasts_an_outage_and_the_merging_of_its_segments() {
     let (world, _) = followed(|world| world.options.check_interval = Duration::from_secs(20));
     world.write_for(25_000);
-    let (archive, revision, sim) = (world.slow_archive(), world.revision(), world.sim.clone());
+    let archive = world.slow_archive();
+    let revision = world.revision();
+    let sim = world.sim.clone();
     world.load(200..400);
-    let (store, first) = (world.store.clone(), "timeline-1/log/00000000/000000000005");
+    let store = world.store.clone();
+    let first = "timeline-1/log/00000000/000000000005";
     // The listing has single segments, which are gone when the download of the snapshot ends.
     store.withheld.replace(world.names().into_iter().find(|name| name.ends_with("/000000")));
     sim.clone().spawn(async move {
@@ -143,7 +146,8 @@ fn one_write_a_second_needs_few_objects_and_requests() {
     let mut world = World::new(1);
     world.options = Default::default();
     world.cluster.poll_ms_max.set(400);
-    let (sim, cluster) = (world.sim.clone(), world.cluster.clone());
+    let sim = world.sim.clone();
+    let cluster = world.cluster.clone();
     world.sim.spawn(async move {
         loop {
             sim.delay(1000..1001).await;
@@ -162,17 +166,20 @@ fn one_write_a_second_needs_few_objects_and_requests() {
         processes.iter().partition(|process| process.follower.status().is_standby);
     world.sim.kill(active[0].task);
     world.sim.run(1500);
-    let (before, segments) = (world.store.requests.get(), standby[0].follower.status().segments);
+    let before = world.store.requests.get();
+    let segments = standby[0].follower.status().segments;
     while standby[0].follower.status().segments == segments {
         world.sim.run(10);
     }
     let takeover = world.store.requests.get() - before;
     world.sim.kill(standby[0].task);
 
-    let (archive, before) = (world.slow_archive(), world.store.requests.get());
+    let archive = world.slow_archive();
+    let before = world.store.requests.get();
     let selection = Selection::new(Target::Latest, None);
     let history = world.block_on(async move { History::load(&archive, selection).await }).unwrap();
-    let (objects, restore) = (world.names().len() as u64, world.store.requests.get() - before);
+    let objects = world.names().len() as u64;
+    let restore = world.store.requests.get() - before;
     world.sim.log.take();
     let before = world.store.requests.get();
     world.follow();
@@ -246,7 +253,8 @@ fn begun_again(old_ms: u64, new_ms: u64) -> (World, Process, BTreeMap<String, By
     });
     world.write_for(old_ms);
     world.sim.kill(process.task);
-    let (old, revision) = (world.store.objects.take(), world.revision());
+    let old = world.store.objects.take();
+    let revision = world.revision();
     world.options.snapshot_interval = Duration::from_secs(3);
     let process = world.follow();
     world.write_for(new_ms);
@@ -310,7 +318,8 @@ fn snapshot_on_a_slow_link_survives_a_second_instance() {
     });
     world.sim.kill(process.task);
     // A chunk takes 15 s.
-    (world.options.chunk_bytes, world.options.starts_with_snapshot) = (15_000, true);
+    world.options.chunk_bytes = 15_000;
+    world.options.starts_with_snapshot = true;
     world.options.check_interval = Duration::from_secs(100_000);
     let on_own_link = |world: &mut World| {
         let mut store = SimStore::new(&world.sim);
@@ -393,7 +402,7 @@ fn idle_check_reads_no_old_segment_again() {
         let mut reads = world.store.reads.take();
         reads.retain(|name| !name.contains("/snapshots/"));
         let last = world.names().into_iter().rfind(|name| name.contains("/log/"));
-        assert_eq!(Vec::from_iter(reads), Vec::from_iter(last));
+        assert_eq!(reads.into_iter().collect::<Vec<_>>(), last.into_iter().collect::<Vec<_>>());
         assert!(process.follower.status().is_restorable);
     }
 }

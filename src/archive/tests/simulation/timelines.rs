@@ -58,7 +58,8 @@ fn twins(keys: usize, own: Range<usize>) -> World {
     let install = |world: &World, owner: &'static str| {
         for index in 0..keys {
             let value = if own.contains(&index) { owner } else { "default" };
-            let (key, value) = (format!("config/{index:04}").into(), Some((value.into(), 0)));
+            let key = format!("config/{index:04}").into();
+            let value = Some((value.into(), 0));
             world.cluster.database.borrow_mut().apply(&world.sim, key, value);
         }
     };

@@ -66,7 +66,8 @@ impl World {
         options.buffer_bytes = options.segment_bytes * sim.draw(2..6) as usize;
         options.chunk_bytes = sim.draw(3000..30_000) as usize;
         let database = Database { cluster_id: 1, ..Database::default() };
-        let (cluster, store) = (SimCluster::new(&sim, database), Rc::new(SimStore::new(&sim)));
+        let cluster = SimCluster::new(&sim, database);
+        let store = Rc::new(SimStore::new(&sim));
         let key = sim.chance(30).then_some('7');
         let machine = Rc::new(Machine { sim: sim.clone(), skew_ms: 0.into() });
         World {
@@ -111,7 +112,8 @@ impl World {
 
     /// Starts a client that pauses for `pause_ms` between writes. Returns its task.
     pub fn load(&self, pause_ms: Range<u64>) -> u64 {
-        let (sim, cluster) = (self.sim.clone(), self.cluster.clone());
+        let sim = self.sim.clone();
+        let cluster = self.cluster.clone();
         self.sim.spawn(async move {
             loop {
                 sim.delay(pause_ms.clone()).await;
@@ -186,8 +188,11 @@ impl World {
     pub fn undo(&self, history: History, filter: KeyFilter) -> bool {
         self.sim.run(self.cluster.down_until.get().saturating_sub(self.sim.now_ms()));
         let keys = || self.cluster.database.borrow().all.keys_at(self.revision());
-        let (restored, before) = (Restored::from(&history), keys());
-        let (archive, cluster, sim) = (self.archive(), self.cluster.clone(), self.sim.clone());
+        let restored = Restored::from(&history);
+        let before = keys();
+        let archive = self.archive();
+        let cluster = self.cluster.clone();
+        let sim = self.sim.clone();
         let selected = filter.clone();
         let is_applied = self.block_on(async move {
             if !history.is_of(&archive, &cluster, &selected).await.unwrap() {
@@ -264,7 +269,8 @@ impl World {
     /// Restores the ends of a range, and a random revision in it. All must be states of one
     /// cluster. A random time must be exact, unless the follower or its clock was disturbed.
     pub fn check_range(&self, range: RestorableRange) {
-        let (first, last) = (range.first, range.last);
+        let first = range.first;
+        let last = range.last;
         let revision = self.sim.draw(first.revision as u64..last.revision as u64 + 1) as i64;
         let restore = |target| {
             self.restore(target, Some(range.timeline)).unwrap_or_else(|error| panic!("{error}"))
@@ -323,7 +329,8 @@ impl From<&History> for Restored {
         assert_eq!((digest(&SHA256, content).as_ref(), content.len() % 512), (checksum, 0));
         let reader = BoltReader::open(file.clone()).unwrap();
         let rows = |name: &[u8]| {
-            let (bucket, mut rows) = (reader.bucket(name).unwrap().unwrap(), Vec::new());
+            let bucket = reader.bucket(name).unwrap().unwrap();
+            let mut rows = Vec::new();
             let mut visit = |key: &Bytes, value: &Bytes| {
                 rows.push((key.clone(), value.clone()));
                 ControlFlow::Continue(())

@@ -10,7 +10,8 @@ const SEGMENT: &str = "timeline-1/log/00000000/000000000003";
 
 /// A copy of a fixture, with its key in `key`.
 pub fn fixture(name: &str) -> Backup {
-    let (backup, data) = (Backup::new(""), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/format-1"));
+    let backup = Backup::new("");
+    let data = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/format-1");
     let source = format!("{data}/{name}");
     for entry in walkdir::WalkDir::new(&source).into_iter().map(Result::unwrap) {
         let copy = backup.path("backup").join(entry.path().strip_prefix(&source).unwrap());
@@ -149,7 +150,8 @@ fn symlink_loop_is_ignored_and_full_stdout_is_an_error() {
 #[test]
 fn new_snapshot_makes_changes_after_a_corrupt_object_restorable() {
     let server = start(server_path());
-    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    let kv = Kv::new(&server.client_address());
+    let backup = Backup::new(&server.client_address());
     let follower = backup.follow("");
     follower.wait_saved(1);
     (0..4).for_each(|_| follower.wait_saved(kv.put("key", "value")));

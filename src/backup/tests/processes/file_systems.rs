@@ -40,8 +40,8 @@ fn follow_and_restore_work_where_directories_cannot_be_synced() {
         return;
     }
     let server = Server::start();
-    let (kv, mut backup) =
-        (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    let kv = Kv::new(&server.client_address());
+    let mut backup = Backup::new(&server.client_address());
     let root = backup.dir.path().canonicalize().unwrap();
     let dirs = ["", "/backup", "/backup/timeline-1", "/backup/timeline-1/log/00000000"];
     let paths = dirs.map(|dir| format!("-P {}{dir}", root.display())).join(" ");
@@ -59,8 +59,8 @@ fn restore_avoids_a_snapshot_that_the_file_system_cannot_read() {
         return;
     }
     let server = Server::start();
-    let (kv, mut backup) =
-        (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    let kv = Kv::new(&server.client_address());
+    let mut backup = Backup::new(&server.client_address());
     for value in ["older", "newer"] {
         let follower = backup.follow("--new-snapshot");
         follower.wait_for("snapshots_total", 1.0);
@@ -71,7 +71,8 @@ fn restore_avoids_a_snapshot_that_the_file_system_cannot_read() {
     backup.target = root.display().to_string();
     let snapshots = std::fs::read_dir(root.join("timeline-1/snapshots")).unwrap();
     let newest = snapshots.map(|entry| entry.unwrap().path()).max().unwrap();
-    let (chunk, manifest) = (newest.join("000000"), newest.join("manifest"));
+    let chunk = newest.join("000000");
+    let manifest = newest.join("manifest");
     for paths in [vec![&chunk], vec![&manifest], vec![&newest, &manifest]] {
         let paths: Vec<String> =
             paths.iter().map(|path| format!("-P {}", path.display())).collect();

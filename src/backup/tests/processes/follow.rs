@@ -16,7 +16,8 @@ fn write_pairs(address: &str, writer: usize) -> Vec<(i64, Instant)> {
     let kv = Kv::new(address);
     let write = |count: u64| {
         let put = |side| req::op_put(req::put(&format!("{writer}/{side}"), &count.to_string()));
-        let (request, began) = (req::txn(vec![], vec![put("a"), put("b")], vec![]), Instant::now());
+        let request = req::txn(vec![], vec![put("a"), put("b")], vec![]);
+        let began = Instant::now();
         Some((kv.wait(kv.client.call(&method::TXN, &request)).ok()?.header?.revision, began))
     };
     (0..).map_while(write).collect()
@@ -29,7 +30,8 @@ fn killing_cluster_and_backup_loses_only_the_last_whole_transactions() {
     let kills: Option<u64> = std::env::var("NORN_BACKUP_KILLS").ok().map(|n| n.parse().unwrap());
     for seed in 0..kills.unwrap_or(1) {
         let mut server = Server::start();
-        let (address, backup) = (server.client_address(), Backup::new(&server.client_address()));
+        let address = server.client_address();
+        let backup = Backup::new(&server.client_address());
         let follower = backup.follow("--interval=1s");
         follower.wait_saved(1);
         let (saved, killed, writes) = std::thread::scope(|scope| {
@@ -100,7 +102,8 @@ fn idle_watch_outlasts_the_command_timeout_and_writes_nothing() {
 #[test]
 fn second_instance_stands_by_until_the_first_is_killed() {
     let server = Server::start();
-    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    let kv = Kv::new(&server.client_address());
+    let backup = Backup::new(&server.client_address());
     let first = backup.follow("");
     first.wait_saved(kv.put("a", "1"));
     let mut followers = vec![first, backup.follow("")];
@@ -119,7 +122,8 @@ fn second_instance_stands_by_until_the_first_is_killed() {
 #[test]
 fn compaction_leaves_a_gap_and_a_restored_cluster_gets_a_timeline() {
     let mut server = Server::start();
-    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    let kv = Kv::new(&server.client_address());
+    let backup = Backup::new(&server.client_address());
     let follower = backup.follow("");
     follower.wait_saved(1);
     follower.wait_saved(kv.put("unchanged", "2"));
@@ -185,7 +189,8 @@ fn users_are_backed_up_and_retention_deletes() {
 fn large_deletion_on_etcd_is_saved() {
     let Some(etcd) = find_tool("NORN_TEST_ETCD", "etcd") else { return };
     let server = start(&etcd);
-    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    let kv = Kv::new(&server.client_address());
+    let backup = Backup::new(&server.client_address());
     for batch in 0..400 {
         let key = |n| format!("/registry/configmaps/default/some-config-{batch}-{n}");
         let puts = (0..100).map(|n| req::op_put(req::put(&key(n), ""))).collect();
@@ -200,7 +205,8 @@ fn large_deletion_on_etcd_is_saved() {
 #[test]
 fn response_above_the_limit_is_fetched_in_fragments() {
     let server = Server::start();
-    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    let kv = Kv::new(&server.client_address());
+    let backup = Backup::new(&server.client_address());
     let follower = backup.follow("--max-recv-bytes=3000000");
     follower.wait_saved(1);
     // A deletion has only keys, so these are long.

@@ -25,7 +25,8 @@ fn wait_saved(page: &Page, list: &str, revision: i64) {
 
 #[test]
 fn someone_deleted_everything_at_14_05() {
-    let (server, mut page) = (Server::start(), open("operating/backup.md"));
+    let server = Server::start();
+    let mut page = open("operating/backup.md");
     page.replace("/backup/norn", "backup");
     let restored = page.replace_address("127.0.0.1:16379");
     page.replace_address("n1:2380");
@@ -83,7 +84,8 @@ fn someone_deleted_everything_at_14_05() {
 
 #[test]
 fn commands_of_the_reference_page_and_the_unit_work() {
-    let (server, mut page) = (Server::start(), open("reference/continuous-backup.md"));
+    let server = Server::start();
+    let mut page = open("reference/continuous-backup.md");
     page.replace("/backup/norn", "backup");
     page.replace("/var/lib/nornbackup", "backup");
     page.replace("/etc/norn/backup.key", "backup.key");
@@ -110,7 +112,8 @@ fn kubernetes_manifest_backs_up_a_member_with_mutual_tls() {
     let mut page = open("reference/continuous-backup.md");
     std::fs::create_dir(page.dir().join("pki")).unwrap();
     let ca = TestCa::new(&page.dir().join("pki"), "ca");
-    let (member, client) = (ca.issue("member"), ca.issue("client"));
+    let member = ca.issue("member");
+    let client = ca.issue("client");
     page.replace("/pki/healthcheck-client.crt", &client.cert);
     page.replace("/pki/healthcheck-client.key", &client.key);
     let mut server = Server::prepare(ServerSetup::with_binary(server_path()).with_short_timeouts());

@@ -16,7 +16,8 @@ fn write(kv: &Kv, seed: u64) -> Vec<(i64, u32)> {
     let mut draw = |below: u64| norn_words::splitmix64(&mut state) % below;
     let mut hashes = Vec::new();
     for step in 0..60 {
-        let (key, lease) = (format!("key/{}", draw(30)), (100 * seed + step) as i64);
+        let key = format!("key/{}", draw(30));
+        let lease = (100 * seed + step) as i64;
         match draw(8) {
             0 => drop(kv.delete_prefix(&key)),
             1 => {
@@ -44,7 +45,8 @@ fn write(kv: &Kv, seed: u64) -> Vec<(i64, u32)> {
 
 fn restores_equal_the_cluster(program: &Path, tool: &Path) {
     let mut server = start(program);
-    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    let kv = Kv::new(&server.client_address());
+    let backup = Backup::new(&server.client_address());
     write(&kv, 1);
     let follower = backup.follow("");
     follower.wait_saved(1);
@@ -83,7 +85,8 @@ fn restores_equal_the_cluster(program: &Path, tool: &Path) {
     assert!(!verified.contains("Matching hashes: 0"), "{verified}");
 
     // Without a flag, the restore is compacted as the cluster was.
-    let (state, hash) = (kv.state(), kv.hash(last));
+    let state = kv.state();
+    let hash = kv.hash(last);
     restore_server(&mut server, tool, &backup.restore("--to=latest"));
     assert_eq!((kv.state(), kv.hash(last)), (state, hash));
     let request = pb::LeaseTimeToLiveRequest { id: 7, keys: true };

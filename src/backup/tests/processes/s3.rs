@@ -55,7 +55,8 @@ impl Drop for Minio {
 }
 
 fn exchange(address: &str, request: &[u8]) -> io::Result<Vec<u8>> {
-    let (mut server, mut response) = (TcpStream::connect(address)?, Vec::new());
+    let mut server = TcpStream::connect(address)?;
+    let mut response = Vec::new();
     server.write_all(request)?;
     server.read_to_end(&mut response)?;
     Ok(response)
@@ -78,7 +79,8 @@ type Faults = Arc<Mutex<VecDeque<Fault>>>;
 
 /// Relays one request.
 fn relay(mut client: TcpStream, server: &str, faults: &Faults) -> io::Result<()> {
-    let (mut reader, mut head) = (BufReader::new(client.try_clone()?), String::new());
+    let mut reader = BufReader::new(client.try_clone()?);
+    let mut head = String::new();
     while reader.read_line(&mut head)? > 2 {}
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
     let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
@@ -110,7 +112,8 @@ fn proxy(server: String, faults: Faults) -> String {
     let url = format!("http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
         for client in listener.incoming().flatten() {
-            let (server, faults) = (server.clone(), faults.clone());
+            let server = server.clone();
+            let faults = faults.clone();
             std::thread::spawn(move || relay(client, &server, &faults));
         }
     });
@@ -124,9 +127,10 @@ fn s3_backup_survives_refused_slow_duplicated_and_interrupted_uploads() {
         return norn_tests::skip::skip("MinIO is missing: run .ci/minio");
     }
     let server = Server::start();
-    let (kv, mut backup) =
-        (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
-    let (minio, faults) = (Minio::start(&backup.path("minio")), Faults::default());
+    let kv = Kv::new(&server.client_address());
+    let mut backup = Backup::new(&server.client_address());
+    let minio = Minio::start(&backup.path("minio"));
+    let faults = Faults::default();
     std::fs::write(backup.path("key"), "5".repeat(64)).unwrap();
     backup.target = "s3://bucket/some prefix/".to_owned();
     backup.env.extend([
@@ -184,7 +188,8 @@ fn serve_odd_bucket(
     objects: &Mutex<BTreeMap<String, Vec<u8>>>,
     failures: &AtomicUsize,
 ) -> io::Result<()> {
-    let (mut reader, mut head) = (BufReader::new(stream), String::new());
+    let mut reader = BufReader::new(stream);
+    let mut head = String::new();
     while reader.read_line(&mut head)? > 2 {}
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
     let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
@@ -221,8 +226,8 @@ fn serve_odd_bucket(
 #[test]
 fn self_signed_store_without_conditions_or_list_v2_takes_a_backup() {
     let server = Server::start();
-    let (kv, mut backup) =
-        (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    let kv = Kv::new(&server.client_address());
+    let mut backup = Backup::new(&server.client_address());
     // As `openssl req -x509` makes it, the server's certificate is a CA.
     let key = rcgen::KeyPair::generate().unwrap();
     let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
@@ -234,7 +239,8 @@ fn self_signed_store_without_conditions_or_list_v2_takes_a_backup() {
         .unwrap()
         .with_no_client_auth()
         .with_single_cert(vec![certificate.der().clone()], key.serialize_der().try_into().unwrap());
-    let (tls, listener) = (Arc::new(tls.unwrap()), TcpListener::bind("127.0.0.1:0").unwrap());
+    let tls = Arc::new(tls.unwrap());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     backup.target = "s3://bucket".to_owned();
     backup.env.extend([
         ("AWS_ENDPOINT_URL", format!("https://{}", listener.local_addr().unwrap())),
@@ -243,7 +249,8 @@ fn self_signed_store_without_conditions_or_list_v2_takes_a_backup() {
         ("AWS_REGION", "us-east-1\n".to_owned()),
     ]);
     let failures = Arc::new(AtomicUsize::new(0));
-    let (objects, left) = (Mutex::default(), failures.clone());
+    let objects = Mutex::default();
+    let left = failures.clone();
     std::thread::spawn(move || {
         for socket in listener.incoming().flatten() {
             let connection = rustls::ServerConnection::new(tls.clone()).unwrap();

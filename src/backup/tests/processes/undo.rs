@@ -14,7 +14,8 @@ use crate::support::{Backup, Kv, TIMEOUT, start};
 fn undo(backup: &Backup, flags: &str, meanwhile: impl FnOnce()) -> (bool, String) {
     let mut command = backup.command(&format!("undo {flags}"));
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    let (mut stdout, mut output) = (BufReader::new(child.stdout.take().unwrap()), String::new());
+    let mut stdout = BufReader::new(child.stdout.take().unwrap());
+    let mut output = String::new();
     while !output.contains("If this is interrupted") {
         assert!(stdout.read_line(&mut output).unwrap() > 0, "{output}");
     }
@@ -26,7 +27,8 @@ fn undo(backup: &Backup, flags: &str, meanwhile: impl FnOnce()) -> (bool, String
 
 fn undo_puts_a_prefix_back(program: &Path) {
     let server = start(program);
-    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    let kv = Kv::new(&server.client_address());
+    let backup = Backup::new(&server.client_address());
     let follower = backup.follow("");
     follower.wait_saved(1);
     for (lease, key) in [(1, "app/alive"), (2, "app/expired"), (3, "app/expiring")] {
@@ -53,7 +55,8 @@ fn undo_puts_a_prefix_back(program: &Path) {
     ];
     assert_eq!(diff.lines().collect::<Vec<_>>(), lines);
 
-    let (flags, damaged) = (format!("--prefix=app/ --to={good}"), kv.state());
+    let flags = format!("--prefix=app/ --to={good}");
+    let damaged = kv.state();
     backup.assert_fails(
         &format!("undo {flags}"),
         &["157 created, 1 changed, 1 deleted", "not confirmed"],
@@ -141,12 +144,14 @@ fn undo_needs_a_flag_for_another_cluster_and_adapts_to_its_limits() {
 #[test]
 fn undo_selects_several_prefixes_exact_keys_and_a_namespace() {
     let server = start(server_path());
-    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    let kv = Kv::new(&server.client_address());
+    let backup = Backup::new(&server.client_address());
     let selected =
         ["/a,1/x", "/b/x", "/exact", "/registry/namespaces/shop", "/registry/pods/shop/p"];
     let others = ["/exact2", "/registry/namespaces/shop-staging", "/registry/pods/default/shop"];
     selected.iter().chain(&others).for_each(|key| _ = kv.put(key, "old"));
-    let (point, follower) = (kv.state().0, backup.follow(""));
+    let point = kv.state().0;
+    let follower = backup.follow("");
     follower.wait_saved(point);
     follower.wait_saved(kv.delete_prefix("/"));
     let flags = "--prefix=/a,1/ --prefix=/b/ --exact-key=/exact --namespace=shop";
@@ -159,7 +164,8 @@ fn undo_selects_several_prefixes_exact_keys_and_a_namespace() {
 #[test]
 fn undo_refuses_a_twin_with_the_same_id() {
     let mut server = start(server_path());
-    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    let kv = Kv::new(&server.client_address());
+    let backup = Backup::new(&server.client_address());
     backup.follow("").wait_saved(kv.put("owner", "production"));
     server.kill();
     server.wipe();
@@ -175,7 +181,8 @@ fn undo_refuses_a_twin_with_the_same_id() {
 #[test]
 fn undo_works_for_a_user_who_may_read_only_its_prefix() {
     let server = start(server_path());
-    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    let kv = Kv::new(&server.client_address());
+    let backup = Backup::new(&server.client_address());
     backup.follow("").wait_saved(kv.put("app/key", "old"));
     kv.delete_prefix("app/");
     for line in [
@@ -198,7 +205,8 @@ fn undo_works_for_a_user_who_may_read_only_its_prefix() {
 #[test]
 fn undo_of_a_kubernetes_service_warns_about_its_node_port() {
     let server = start(server_path());
-    let (kv, backup) = (Kv::new(&server.client_address()), Backup::new(&server.client_address()));
+    let kv = Kv::new(&server.client_address());
+    let backup = Backup::new(&server.client_address());
     kv.put("/registry/pods/blog/web", "pod");
     let good = kv.put("/registry/services/specs/shop/web", "service");
     let follower = backup.follow("");

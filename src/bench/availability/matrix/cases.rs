@@ -149,7 +149,8 @@ impl Selection {
 
     /// Every combination, or in a diagonal each workload once on each link.
     pub fn cases(&self) -> Vec<Case> {
-        let (mut cases, mut pairs) = (Vec::new(), 0);
+        let mut cases = Vec::new();
+        let mut pairs = 0;
         for &workload in &self.workloads {
             for &link in &self.links {
                 // These sequences differ, and none has the same parity three times in a row. So on
@@ -207,12 +208,13 @@ mod tests {
     #[test]
     fn diagonal_gives_each_workload_every_value_of_each_dimension() {
         let cases = |matrix| Selection::parse(matrix, |_| Vec::new()).unwrap().cases();
-        assert_eq!(BTreeSet::from_iter(cases("all")).len(), 240);
+        assert_eq!(cases("all").into_iter().collect::<BTreeSet<_>>().len(), 240);
         let diagonal = cases("diagonal");
         assert_eq!(diagonal.len(), 15);
         for of_workload in diagonal.chunks(3) {
             let values = |column: usize| of_workload.iter().map(move |case| case.names()[column]);
-            let counts = [0, 1, 2, 3, 4, 5].map(|column| BTreeSet::from_iter(values(column)).len());
+            let counts =
+                [0, 1, 2, 3, 4, 5].map(|column| values(column).collect::<BTreeSet<_>>().len());
             assert_eq!(counts, [1, 3, 2, 2, 2, 2]);
         }
     }

@@ -39,9 +39,12 @@ pub struct Measurement {
 
 pub fn measure(target: &Target<'_>, case: &Case, programs: &ClientPrograms) -> Result<Measurement> {
     let has_flag = target.is_norn && case.budget == Budget::Small;
-    let flags = Vec::from_iter(has_flag.then(|| format!("{BUDGET_FLAG}={SMALL_BUDGET}")));
+    let flags: Vec<_> =
+        has_flag.then(|| format!("{BUDGET_FLAG}={SMALL_BUDGET}")).into_iter().collect();
     let servers = target.start(1, Launch { flags, ..Launch::default() })?;
-    let (pid, cap, is_done) = (servers.pids()[0], target.plan.memory_cap, AtomicBool::new(false));
+    let pid = servers.pids()[0];
+    let cap = target.plan.memory_cap;
+    let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let monitor = scope.spawn(|| peak_memory(pid, cap, &is_done));
         let measured = block_on(run_clients(target, case, programs, &servers.endpoints()[0]));
@@ -138,7 +141,8 @@ impl OtherClients {
 
     /// Returns the new revision.
     async fn put(&self, key: &'static str) -> Option<i64> {
-        let (key, value) = (key.into(), vec![b'v'; WATCHED_VALUE_BYTES].into());
+        let key = key.into();
+        let value = vec![b'v'; WATCHED_VALUE_BYTES].into();
         let request = pb::PutRequest { key, value, ..Default::default() };
         Some(self.check("writer", self.client.call(&method::PUT, &request).await)?.header?.revision)
     }

@@ -11,8 +11,10 @@ const TTL: Duration = Duration::from_secs(10);
 #[tokio::test]
 async fn lock_passes_to_the_next_waiter() {
     let (mut cluster, client) = three_member_cluster();
-    let (one, other) = (client.session(TTL).await, client.session(TTL).await);
-    let (one, other) = (one.expect("all live"), other.expect("all live"));
+    let one = client.session(TTL).await;
+    let other = client.session(TTL).await;
+    let one = one.expect("all live");
+    let other = other.expect("all live");
     let first = one.lock("a").await.expect("the lock is free");
     let mut second = Box::pin(other.lock("a"));
     assert!(tokio::time::timeout(Duration::from_millis(300), &mut second).await.is_err());
@@ -37,8 +39,10 @@ async fn lock_passes_to_the_next_waiter() {
 #[tokio::test]
 async fn lock_wait_fails_when_the_session_is_lost() {
     let (_cluster, client) = three_member_cluster();
-    let (one, other) = (client.session(TTL).await, client.session(TTL).await);
-    let (one, other) = (one.expect("all live"), other.expect("all live"));
+    let one = client.session(TTL).await;
+    let other = client.session(TTL).await;
+    let one = one.expect("all live");
+    let other = other.expect("all live");
     let _first = one.lock("a").await.expect("the lock is free");
     let (waited, revoked) = tokio::join!(other.lock("a"), async {
         while client.range(prefix("a/")).await.expect("all live").count < 2 {
@@ -53,8 +57,10 @@ async fn lock_wait_fails_when_the_session_is_lost() {
 #[tokio::test]
 async fn observer_sees_every_election_leader() {
     let (mut cluster, client) = three_member_cluster();
-    let (one, other) = (client.session(TTL).await, client.session(TTL).await);
-    let (one, other) = (one.expect("all live"), other.expect("all live"));
+    let one = client.session(TTL).await;
+    let other = client.session(TTL).await;
+    let one = one.expect("all live");
+    let other = other.expect("all live");
     let mut leaders = client.observe("e");
     let mut next = async |value: &str| {
         let leader = with_timeout("a leader", leaders.next()).await.expect("two of three live");

@@ -8,7 +8,8 @@ use crate::{three_member_cluster, with_timeout};
 async fn watch_delivers_each_event_once_across_member_failures() {
     let (mut cluster, client) = three_member_cluster();
     let mut watch = client.watch(prefix("a/")).await.expect("a watch");
-    let (mut next, mut written) = (0, 0);
+    let mut next = 0;
+    let mut written = 0;
     for dead in [0, 1, 2, 0, 1] {
         for round in 0..40 {
             if round == 20 {

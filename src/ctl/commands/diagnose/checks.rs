@@ -56,5 +56,5 @@ fn each_member<'a>(
 }
 
 fn labels<'a>(members: impl IntoIterator<Item = &'a Member>) -> String {
-    Vec::from_iter(members.into_iter().map(Member::label)).join(", ")
+    members.into_iter().map(Member::label).collect::<Vec<_>>().join(", ")
 }

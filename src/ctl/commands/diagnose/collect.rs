@@ -46,7 +46,7 @@ pub(super) async fn cluster(config: &Config) -> CommandResult<Cluster> {
     let listed = listing.as_ref().map_or(&[][..], |listing| &listing.members);
     // The command line may reach a member whose advertised URLs cannot be reached from here.
     let direct = probes.iter().filter(|probe| !probe.is_indirect);
-    let responses = Vec::from_iter(direct.filter_map(|probe| probe.member.first.header()));
+    let responses: Vec<_> = direct.filter_map(|probe| probe.member.first.header()).collect();
     let is_reached = |id| responses.iter().any(|header| header.member_id == id);
     let advertised = listed.iter().filter(|m| !is_reached(m.id)).flat_map(|m| &m.client_ur_ls);
     let untried = advertised.filter(|url| !probes.iter().any(|probe| probe.member.is_at(url)));
@@ -64,7 +64,7 @@ pub(super) async fn cluster(config: &Config) -> CommandResult<Cluster> {
         let probe = probes.iter().find(|probe| probe.member.endpoint == member.endpoint);
         probe.expect("a member with a status has a probe").client.clone()
     };
-    let clients = Vec::from_iter(cluster.members.iter().map(client_of));
+    let clients: Vec<_> = cluster.members.iter().map(client_of).collect();
     let (hashes, prefixes) = join(hashes(&cluster, &clients), survey(&cluster, &clients)).await;
     cluster.members.iter_mut().zip(hashes).for_each(|(member, hash)| member.hash = hash);
     cluster.prefixes = prefixes;
@@ -91,7 +91,8 @@ impl Probe {
         let ((client, status, listing), metrics, (certificate_expiry, unready)) =
             join3(grpc, metrics(&anonymous), readiness(config, endpoint)).await;
         member.first = Sample { status, metrics };
-        (member.certificate_expiry, member.unready) = (certificate_expiry, unready);
+        member.certificate_expiry = certificate_expiry;
+        member.unready = unready;
         let is_proxy = listing.as_ref().is_ok_and(lists_proxies);
         let listing = if is_proxy { Err(Unavailable::new("it is a gRPC proxy")) } else { listing };
         let is_indirect = is_proxy || member.first.mixes_members();
@@ -161,7 +162,8 @@ impl Member {
     /// Each HTTP request has its own connection, which may have reached another member.
     fn forget_http(&mut self) {
         let reason = Unavailable::new("its endpoint is a proxy or a load balancer");
-        (self.first.metrics, self.second.metrics) = (Err(reason.clone()), Err(reason.clone()));
+        self.first.metrics = Err(reason.clone());
+        self.second.metrics = Err(reason.clone());
         self.unready = Err(reason);
         self.advice = None;
     }
@@ -250,7 +252,7 @@ fn match_members(listed: &[pb::Member], mut probed: Vec<Member>) -> Vec<Member> 
             Some(id) => id == entry.id,
             None => entry.client_ur_ls.iter().any(|url| member.is_at(url)),
         };
-        let mut own = Vec::from_iter(probed.extract_if(.., is_own));
+        let mut own: Vec<_> = probed.extract_if(.., is_own).collect();
         own.sort_by_key(|member| (member.first.status.is_ok(), member.responds()));
         let best = own.into_iter().rev().reduce(with_http_of);
         let member = best.unwrap_or_else(|| {
@@ -338,7 +340,7 @@ mod tests {
             "n3 http://n3:1 unreachable",
             "typo:1 typo:1 unreachable",
         ];
-        assert_eq!(Vec::from_iter(found), wanted);
+        assert_eq!(found.into_iter().collect::<Vec<_>>(), wanted);
     }
 
     #[test]
@@ -353,7 +355,8 @@ mod tests {
     #[test]
     fn grpc_and_http_endpoints_of_a_member_are_merged() {
         let cluster = healthy();
-        let (mut grpc, mut http) = (cluster.members[0].clone(), cluster.members[0].clone());
+        let mut grpc = cluster.members[0].clone();
+        let mut http = cluster.members[0].clone();
         grpc.second.metrics = Err(Unavailable::new("not HTTP"));
         http.endpoint = "n1:2".to_owned();
         http.first.status = Err(Unavailable::new("not gRPC"));

@@ -31,7 +31,8 @@ pub(super) fn healthy() -> Cluster {
         |member_id| pb::ResponseHeader { cluster_id: 0xc, member_id, ..Default::default() };
     let member = |id| {
         let endpoint = format!("http://n{id}:1");
-        let (name, client_ur_ls) = (format!("n{id}"), vec![endpoint.clone()]);
+        let name = format!("n{id}");
+        let client_ur_ls = vec![endpoint.clone()];
         let status = pb::StatusResponse {
             header: Some(header(id)),
             version: "3.7.0".to_owned(),
@@ -57,7 +58,7 @@ pub(super) fn healthy() -> Cluster {
             hash: Ok(pb::HashKvResponse { hash: 7, ..Default::default() }),
         }
     };
-    let members = Vec::from_iter((1..=3).map(member));
+    let members: Vec<_> = (1..=3).map(member).collect();
     let listed = members.iter().filter_map(|member| member.listed.clone()).collect();
     let groups = vec![Prefix { name: "/a/".into(), keys: 10, bytes: 50 }];
     Cluster {
@@ -71,7 +72,7 @@ pub(super) fn healthy() -> Cluster {
 /// Gives the second sample the healthy metrics, with these lines in place of the same series.
 pub(super) fn set(member: &mut Member, lines: &str) {
     let is_kept = |line: &&str| !lines.contains(line.rsplit_once(' ').unwrap().0);
-    let kept = Vec::from_iter(METRICS.lines().filter(is_kept)).join("\n");
+    let kept = METRICS.lines().filter(is_kept).collect::<Vec<_>>().join("\n");
     member.second.metrics = Ok(Metrics::parse(&format!("{lines}\n{kept}")));
 }
 

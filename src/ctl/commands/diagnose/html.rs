@@ -73,7 +73,8 @@ fn topology(cluster: &Cluster) -> String {
         let angle = TAU * (at as f64 / count as f64 + if count == 2 { 0.75 } else { 0.0 });
         (320.0 + 230.0 * angle.sin(), height / 2.0 - radius * angle.cos())
     };
-    let (mut lines, mut boxes) = (String::new(), String::new());
+    let mut lines = String::new();
+    let mut boxes = String::new();
     for (at, member) in cluster.members.iter().enumerate() {
         let (x, y) = place(at);
         for (other, peer) in cluster.members[..at].iter().enumerate() {
@@ -133,7 +134,7 @@ fn checks(report: &Report) -> String {
             "<tr class=\"{0}\"><th>{1}<td><b>{0}</b><td><small>{2}</small>\n",
             outcome.status(),
             outcome.check,
-            Vec::from_iter(skips).join("<br>"),
+            skips.into_iter().collect::<Vec<_>>().join("<br>"),
         )
     });
     format!(
@@ -166,26 +167,30 @@ fn chart(title: &str, scale: f64, bars: &[Bar]) -> String {
 fn charts(cluster: &Cluster) -> String {
     let by_member = |bar: &dyn Fn(&Member) -> Observed<(f64, String)>| {
         let bars = cluster.serving().filter_map(|member| Some((member, bar(member).ok()?)));
-        Vec::from_iter(bars.map(|(member, (length, figure))| (member.label(), length, figure)))
+        bars.map(|(member, (length, figure))| (member.label(), length, figure)).collect::<Vec<_>>()
     };
     let sizes = by_member(&|member| {
-        let (size, quota) = (member.second.size()?, member.second.quota()?);
+        let size = member.second.size()?;
+        let quota = member.second.quota()?;
         Ok((size as f64 / quota as f64, format!("{} of {}", format_size(size), format_size(quota))))
     });
     let fsyncs = by_member(&|member| Ok(fsync_bar(&member.second.fsyncs()?)));
     let lags = by_member(&|member| cluster.lag(member).map(|n| (n as f64, format!("{n} entries"))));
     let loads = by_member(&|member| {
         let load = member.load.as_ref().map_err(Clone::clone)?;
-        let (total, micros) = (load.total.clone().unwrap_or_default(), load.duration_us.max(1));
+        let total = load.total.clone().unwrap_or_default();
+        let micros = load.duration_us.max(1);
         let cores = total.cost_ns as f64 / 1e3 / micros as f64;
         let rate = total.requests as f64 * 1e6 / micros as f64;
         Ok((cores, format!("{:.0}%, {rate:.0} requests/s", 100.0 * cores)))
     });
     let prefixes = cluster.prefixes.iter().flat_map(|found| &found.groups).take(PREFIXES_SHOWN);
-    let prefixes = Vec::from_iter(prefixes.map(|prefix| {
-        let figure = format!("{}, {} keys", format_size(prefix.bytes), prefix.keys);
-        (go::quote(&prefix.name), prefix.bytes as f64, figure)
-    }));
+    let prefixes: Vec<_> = prefixes
+        .map(|prefix| {
+            let figure = format!("{}, {} keys", format_size(prefix.bytes), prefix.keys);
+            (go::quote(&prefix.name), prefix.bytes as f64, figure)
+        })
+        .collect();
     // With these scales, the bars of a healthy member are short.
     [
         chart("Database size and quota", 1.0, &sizes),

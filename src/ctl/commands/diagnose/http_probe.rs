@@ -64,7 +64,7 @@ impl Connection {
 
 fn parse(response: &str) -> Observed<Vec<String>> {
     let failed = response.lines().filter_map(|line| line.strip_prefix("[-]"));
-    let failed = Vec::from_iter(failed.map(str::to_owned));
+    let failed: Vec<_> = failed.map(str::to_owned).collect();
     match response.split(' ').nth(1) {
         Some("200") => Ok(failed),
         Some("503") if !failed.is_empty() => Ok(failed),

@@ -174,7 +174,8 @@ impl Sample {
     pub fn fsyncs(&self) -> Observed<Vec<(f64, f64)>> {
         let buckets = self.metrics()?.series("etcd_disk_wal_fsync_duration_seconds_bucket");
         let buckets = buckets.filter_map(|b| Some((b.label("le")?.parse().ok()?, b.value)));
-        let buckets = Some(Vec::from_iter(buckets)).filter(|buckets| !buckets.is_empty());
+        let buckets =
+            Some(buckets.into_iter().collect::<Vec<_>>()).filter(|buckets| !buckets.is_empty());
         buckets.ok_or_else(|| Unavailable::new("its metrics lack the fsync durations"))
     }
 
@@ -258,7 +259,8 @@ impl Cluster {
 
     /// The ID of the member's cluster, if that is not this one.
     pub fn foreign_id(&self, member: &Member) -> Option<u64> {
-        let (theirs, ours) = (member.first.header()?.cluster_id, self.id()?);
+        let theirs = member.first.header()?.cluster_id;
+        let ours = self.id()?;
         (theirs != ours).then_some(theirs)
     }
 

@@ -47,7 +47,9 @@ async fn level(
     let mut request =
         pb::RangeRequest { limit: PAGE_KEYS, serializable: true, ..prefix_range(prefix) };
     let mut groups: Vec<Prefix> = Vec::new();
-    let (mut unread, mut sampled_bytes, mut written_bytes) = (0u64, 0, 0u64);
+    let mut unread = 0u64;
+    let mut sampled_bytes = 0;
+    let mut written_bytes = 0u64;
     for number in 1.. {
         let page = read(request.clone()).await?;
         let count = u64::try_from(page.count).unwrap_or(0);
@@ -67,7 +69,8 @@ async fn level(
             }
             let group = groups.last_mut().expect("the first key has added one");
             let bytes = (kv.key.len() + kv.value.len()) as u64;
-            (group.keys, group.bytes) = (group.keys + 1, group.bytes + bytes);
+            group.keys += 1;
+            group.bytes += bytes;
             sampled_bytes += bytes;
             let written = bytes.saturating_mul(kv.version.unsigned_abs());
             written_bytes = written_bytes.saturating_add(written);

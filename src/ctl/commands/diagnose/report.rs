@@ -54,7 +54,8 @@ impl Outcome {
         summary: &str,
         remedy: &str,
     ) {
-        let (summary, remedy) = (printable(summary), printable(remedy));
+        let summary = printable(summary);
+        let remedy = printable(remedy);
         self.findings.push(Finding { severity, problem, summary, remedy });
     }
 
@@ -83,7 +84,7 @@ impl Report {
     /// The findings with their checks, the most severe first.
     pub fn findings(&self) -> Vec<(&'static str, &Finding)> {
         let each = self.0.iter().flat_map(|o| o.findings.iter().map(|finding| (o.check, finding)));
-        let mut findings = Vec::from_iter(each);
+        let mut findings: Vec<_> = each.into_iter().collect();
         findings.sort_by_key(|(_, finding)| std::cmp::Reverse(finding.severity));
         findings
     }
@@ -97,7 +98,8 @@ impl Report {
         let findings = self.findings();
         let critical = findings.iter().filter(|(_, f)| f.severity == Severity::Critical).count();
         let count = |status| self.0.iter().filter(|outcome| outcome.status() == status).count();
-        let (passed, skipped) = (count("passed"), count("skipped"));
+        let passed = count("passed");
+        let skipped = count("skipped");
         let found = match findings.len() {
             0 if passed == 0 => "The cluster could not be examined.".to_owned(),
             0 => "No problems found.".to_owned(),

@@ -29,7 +29,7 @@ pub(super) fn render(report: &Report) -> String {
         text += &format!("Skipped {} ({})\n", checks.join(", "), skip.describe());
     }
     let passed = report.0.iter().filter(|outcome| outcome.status() == "passed");
-    let passed = Vec::from_iter(passed.map(|outcome| outcome.check));
+    let passed: Vec<_> = passed.map(|outcome| outcome.check).collect();
     if !passed.is_empty() {
         text += &format!("Passed {}\n", passed.join(", "));
     }

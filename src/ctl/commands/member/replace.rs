@@ -209,7 +209,9 @@ impl ReplacementSteps {
         step: &str,
         mut attempt: impl AsyncFnMut() -> Result<T, StepError>,
     ) -> CommandResult<T> {
-        let (start, mut backoff, mut printed) = (Instant::now(), BACKOFF_MIN, String::new());
+        let start = Instant::now();
+        let mut backoff = BACKOFF_MIN;
+        let mut printed = String::new();
         loop {
             let reason = match attempt().await {
                 Ok(value) => return Ok(value),

@@ -66,7 +66,8 @@ impl RawClient {
     /// Frames that were read: kind, flags, stream and payload.
     fn frames(&mut self) -> Vec<(u8, u8, u32, Vec<u8>)> {
         self.read();
-        let (mut rest, mut frames) = (&self.received[..], Vec::new());
+        let mut rest = &self.received[..];
+        let mut frames = Vec::new();
         while let Some((header, rest_after)) = rest.split_first_chunk() {
             let header = FrameHead::read(header);
             let (payload, rest_after) = rest_after.split_at(header.len);

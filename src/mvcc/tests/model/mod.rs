@@ -215,7 +215,8 @@ impl PendingScan {
             return Ok(false);
         }
         if self.measured.is_none() {
-            let (mut copy, mut bytes) = (self.scan.clone(), 0);
+            let mut copy = self.scan.clone();
+            let mut bytes = 0;
             while !copy.measure(store, log, 3, &mut |record| bytes += record)? {}
             assert_eq!((copy.more(), copy.count()), (self.expected.more, self.expected.count));
             self.measured = Some(bytes);
@@ -224,7 +225,9 @@ impl PendingScan {
     }
 
     fn check(self) {
-        let (more, count, revision) = (self.scan.more(), self.scan.count(), self.scan.revision());
+        let more = self.scan.more();
+        let count = self.scan.count();
+        let revision = self.scan.revision();
         assert_eq!(self.measured, Some(self.kvs.iter().map(Bytes::len).sum()));
         assert_eq!(RangeResult { kvs: self.kvs, more, count, revision }, self.expected);
     }

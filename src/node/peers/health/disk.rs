@@ -100,7 +100,8 @@ impl DiskMonitor {
     }
 
     pub(crate) fn on_space_freed(&mut self) {
-        (self.full, self.no_space_at) = (None, None);
+        self.full = None;
+        self.no_space_at = None;
     }
 
     /// Whether no optional file may be created.
@@ -145,7 +146,8 @@ impl DiskMonitor {
     }
 
     pub(super) fn is_slow(&self, turn: &Turn) -> bool {
-        let ((count, took_ms, _), timeout_ms) = (self.slow_writes, turn.config.election_ms());
+        let (count, took_ms, _) = self.slow_writes;
+        let timeout_ms = turn.config.election_ms();
         count >= SLOW_WRITES_MIN && took_ms >= SLOW_FOR_TIMEOUTS * timeout_ms
     }
 
@@ -184,7 +186,8 @@ impl DiskMonitor {
     }
 
     fn log_stall(&self, turn: &mut Turn, ticks_before: u32) {
-        let (ticks, timeout) = (self.stall_ticks(), turn.config.election_ticks.max(1));
+        let ticks = self.stall_ticks();
+        let timeout = turn.config.election_ticks.max(1);
         let took = |ticks: u32| ("took", format!("{}ms", u64::from(ticks) * turn.config.tick_ms));
         let every = timeout.saturating_mul(LOG_EVERY_TIMEOUTS);
         let is_due = |late: u32| ticks_before < timeout || late.is_multiple_of(every);

@@ -33,7 +33,8 @@ impl Followers {
             && let Some(voter) = self.voters.get_mut(&message.from)
         {
             let was_out = voter.report.is_out_of_space;
-            (voter.report, voter.silent_ticks) = (report, Some(0));
+            voter.report = report;
+            voter.silent_ticks = Some(0);
             if report.is_busy || report.condition.is_none() {
                 voter.starved_ticks = 0;
             }
@@ -56,18 +57,20 @@ impl Followers {
                 // A member that was away needs time to receive its first append.
                 && old.silent_ticks.is_some_and(|ticks| ticks < raft.config().election_ticks);
             let starved_ticks = if is_starved { old.starved_ticks.saturating_add(1) } else { 0 };
-            let (matched, silent_ticks) =
-                (progress.matched, old.silent_ticks.map(|t| t.saturating_add(1)));
+            let matched = progress.matched;
+            let silent_ticks = old.silent_ticks.map(|t| t.saturating_add(1));
             self.voters.insert(id, Follower { matched, silent_ticks, starved_ticks, ..old });
         }
-        (self.term, self.committed) = (raft.term(), (raft.committed(), self.committed.0));
+        self.term = raft.term();
+        self.committed = (raft.committed(), self.committed.0);
     }
 
     pub(super) fn voters(&self, raft: &RawNode, liveness: &PeerLiveness) -> Vec<Voter> {
         let timeout = raft.config().election_ticks;
         let voters = other_voters(raft).map(|(id, progress)| {
             let known = self.voters.get(&id).filter(|_| self.term == raft.term());
-            let (known, is_connected) = (known.copied().unwrap_or_default(), !liveness.is_lost(id));
+            let known = known.copied().unwrap_or_default();
+            let is_connected = !liveness.is_lost(id);
             let responds = known.silent_ticks.is_some_and(|ticks| ticks <= timeout.div_ceil(2));
             let report = (responds && is_connected).then_some(known.report);
             Voter {

@@ -128,7 +128,8 @@ fn successor_of_blocked(leader: &Leader, voters: &[Voter]) -> Option<NodeId> {
             && (!voter.has_slow_writes || leader.has_timed_out)
     };
     let responding = || voters.iter().filter(can_vote).filter(|voter| voter.condition.is_some());
-    let (all, heard) = (voters.iter().filter(can_vote).count(), responding().count());
+    let all = voters.iter().filter(can_vote).count();
+    let heard = responding().count();
     // A voter that the leader cannot reach may reach the others.
     let is_solicited = responding().any(|voter| voter.is_solicited);
     let count = if leader.has_timed_out { all } else { all.min(heard + usize::from(is_solicited)) };

@@ -91,7 +91,8 @@ impl<O: Output> Encoder<O> {
         match next {
             Some((key, _)) => {
                 assert!(key > self.next_lease, "a step from lease {key:?} ends there");
-                (self.leases, self.next_lease) = (Some(leases), key);
+                self.leases = Some(leases);
+                self.next_lease = key;
             }
             None => self.output.bucket(KEY_BUCKET)?,
         }
@@ -190,7 +191,10 @@ impl Encoder<Pages> {
         backend: &Backend<R>,
         records_max: usize,
     ) -> Result<(), EncodeError> {
-        let (mut count, mut bytes, mut written, mut next) = (0, 0, Ok(()), None);
+        let mut count = 0;
+        let mut bytes = 0;
+        let mut written = Ok(());
+        let mut next = None;
         let from = (self.next.main, self.next.sub);
         let blocked_at = (backend.log)
             .try_scan_pinned(&self.revisions, from, &mut |main, sub, tombstone, record| {
@@ -199,7 +203,8 @@ impl Encoder<Pages> {
                     next = Some(revision);
                     return ControlFlow::Break(());
                 }
-                (count, bytes) = (count + 1, bytes + record.len());
+                count += 1;
+                bytes += record.len();
                 let (key, len) = revision.to_bytes(tombstone);
                 written = self.output.put(&key[..len], record);
                 if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

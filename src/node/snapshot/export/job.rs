@@ -123,7 +123,8 @@ impl ExportJob {
         state: &State<R>,
     ) -> Result<(), EncodeError> {
         // `Config::compact_records` can lower the number, for shorter pauses.
-        let (backend, records_max) = (&state.backend, turn.config.compact_records);
+        let backend = &state.backend;
+        let records_max = turn.config.compact_records;
         match &mut self.stage {
             Stage::Measuring(layout) => {
                 if layout.step(backend)? {
@@ -174,7 +175,8 @@ impl ExportJob {
     }
 
     fn write(&mut self, work: &mut WriteQueues, runs: PageRuns) {
-        let (file, ops) = (&self.file, work.next_bulk.ops());
+        let file = &self.file;
+        let ops = work.next_bulk.ops();
         let bytes: usize = runs.iter().map(|(_, run)| run.len()).sum();
         let ends = runs.iter().map(|(offset, run)| offset + run.len() as u64);
         self.unwritten_ends.push_back(ends.max().unwrap_or(0));

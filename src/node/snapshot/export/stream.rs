@@ -44,7 +44,8 @@ impl Stream {
 
     /// The part with these pages, if there is anything to send.
     pub(super) fn part(&mut self, now: Time, runs: PageRuns) -> Option<ExportPart> {
-        let mut data = Vec::from_iter((self.sent == 0).then(|| self.meta_pages.clone()));
+        let mut data: Vec<_> =
+            (self.sent == 0).then(|| self.meta_pages.clone()).into_iter().collect();
         self.sent = self.sent.max(self.meta_pages.len() as u64);
         for (offset, run) in runs {
             if let Some(sent) = self.meta_pages.get(offset as usize..offset as usize + run.len()) {

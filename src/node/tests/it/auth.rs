@@ -12,7 +12,8 @@ use crate::world::{TestCluster, bytes, put_request, watch_request};
 const HASH: &str = "c2VjcmV0";
 
 fn add_user(world: &mut TestCluster, id: u64, name: &str) -> Result<(), Error> {
-    let (name, hashed_password) = (name.to_owned(), HASH.to_owned());
+    let name = name.to_owned();
+    let hashed_password = HASH.to_owned();
     let request = pb::AuthUserAddRequest { name, hashed_password, ..Default::default() };
     let reply =
         world.call::<pb::AuthUserAddResponse>(id, Method::Auth(AuthCall::UserAdd), &request);
@@ -259,7 +260,8 @@ fn token_survives_snapshot_install() {
 #[test]
 fn password_change_in_a_snapshot_invalidates_tokens() {
     let (mut world, lagging) = install_snapshot_with_token(|world, leader| {
-        let (name, hashed_password) = ("alice".to_owned(), "b3RoZXI=".to_owned());
+        let name = "alice".to_owned();
+        let hashed_password = "b3RoZXI=".to_owned();
         let request =
             pb::AuthUserChangePasswordRequest { name, hashed_password, ..Default::default() };
         world.credentials = authenticate(world, leader, "root");
@@ -301,7 +303,8 @@ fn install_snapshot_with_token(change: fn(&mut TestCluster, u64)) -> (TestCluste
 fn member_waits_for_a_token_from_an_unapplied_entry() {
     let (mut world, leader) = cluster_with_auth(3, |_| {});
     let late = world.nodes.keys().copied().find(|id| *id != leader).unwrap();
-    let (from, to) = ((leader, late), (late, leader));
+    let from = (leader, late);
+    let to = (late, leader);
     world.blocked_links.extend([from, to]);
     world.credentials = authenticate(&mut world, leader, "alice");
     let serializable =
@@ -335,10 +338,12 @@ fn permissions_are_checked_at_apply_time() {
     let (mut world, id) = cluster_with_auth(1, |_| {});
     let alice = authenticate(&mut world, id, "alice");
     let root = authenticate(&mut world, id, "root");
-    let (running, now) = (world.nodes.get_mut(&id).unwrap(), world.now);
+    let running = world.nodes.get_mut(&id).unwrap();
+    let now = world.now;
     let revoke =
         pb::AuthUserRevokeRoleRequest { name: "alice".to_owned(), role: "writer".to_owned() };
-    let (first, second) = (norn_node::CallId(1 << 40), norn_node::CallId(1 << 41));
+    let first = norn_node::CallId(1 << 40);
+    let second = norn_node::CallId(1 << 41);
     let inputs = [
         NodeInput::Call {
             id: first,

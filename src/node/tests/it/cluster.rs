@@ -46,14 +46,16 @@ fn peer_messages_from_self_or_local_threads_are_ignored() {
         (NodeId(leader), MessageKind::AppResp),
     ] {
         let entry = Entry { index: Index(9_999), ..Entry::default() };
-        let (term, entries) = (before.hard_state.term, vec![entry]);
+        let term = before.hard_state.term;
+        let entries = vec![entry];
         let message = Message::new(kind, NodeId(leader));
         world.input(leader, NodeInput::Message(Message { from, term, entries, ..message }));
     }
     assert_eq!(world.node(leader).raft().status(), before);
     // A proposal that this member forwarded to an earlier leader may come back once it is the
     // leader itself.
-    let (from, entries) = (NodeId(leader), vec![Entry::default()]);
+    let from = NodeId(leader);
+    let entries = vec![Entry::default()];
     let message = Message::new(MessageKind::Prop, NodeId(leader));
     world.input(leader, NodeInput::Message(Message { from, entries, ..message }));
     assert_eq!(world.node(leader).raft().last_index(), before.last_index.next());
@@ -397,7 +399,8 @@ fn interrupted_bootstrap_is_repeated() {
 #[test]
 fn checkpoints_are_staggered_across_members() {
     let mut world = TestCluster::new(3, |config| {
-        (config.snapshot_count, config.checkpoint_interval_ms) = (10, u64::from(u32::MAX));
+        config.snapshot_count = 10;
+        config.checkpoint_interval_ms = u64::from(u32::MAX);
         config.snapshots_max = 1000;
     });
     let leader = world.run_until_serving();
@@ -422,7 +425,8 @@ fn checkpoints_are_staggered_across_members() {
 #[test]
 fn a_membership_change_waits_for_a_leader_as_long_as_its_caller_does() {
     let (mut world, leader) = three_node_cluster();
-    let (member, other) = (followers(&world, leader)[0], followers(&world, leader)[1]);
+    let member = followers(&world, leader)[0];
+    let other = followers(&world, leader)[1];
     world.crash(leader, 7);
     world.blocked_links.insert((member, other));
     world.blocked_links.insert((other, member));
@@ -453,8 +457,8 @@ fn late_heartbeats_and_slow_read_index_are_logged() {
             |event| matches!(event, NodeEvent::Log { text: logged, .. } if logged.starts_with(text)),
         )
     };
-    let (late, waits) =
-        ("leader failed to send out heartbeat on time", "waiting for ReadIndex response took");
+    let late = "leader failed to send out heartbeat on time";
+    let waits = "waiting for ReadIndex response took";
     assert!(!is_logged(&world, late) && !is_logged(&world, waits));
     world.now = world.now + 500;
     world.input(leader, NodeInput::Wake);

@@ -34,7 +34,9 @@ fn export(world: &mut TestCluster, id: u64, body: Bytes) -> FileName {
 
 /// Reads the export as a host does. Also returns whether its end was in the file.
 fn read(world: &mut TestCluster, id: u64, file: &FileName) -> Result<(Vec<u8>, bool), Error> {
-    let (mut bytes, mut len, mut is_in_file) = (Vec::new(), u64::MAX, false);
+    let mut bytes = Vec::new();
+    let mut len = u64::MAX;
+    let mut is_in_file = false;
     while (bytes.len() as u64) < len {
         world.run_until("a part", |world| !world.nodes[&id].outputs.export_parts.is_empty());
         let parts = &mut world.nodes.get_mut(&id).unwrap().outputs.export_parts;
@@ -159,8 +161,8 @@ fn slow_reader_without_space_for_the_rest_fails_only_if_writes_need_the_space() 
         let (mut world, id, _) = member();
         world.input(id, NodeInput::FreeSpace { bytes: 100 << 20 });
         if has_alarm {
-            let (action, alarm) =
-                (pb::alarm_request::AlarmAction::Activate, pb::AlarmType::Nospace);
+            let action = pb::alarm_request::AlarmAction::Activate;
+            let alarm = pb::AlarmType::Nospace;
             let alarm =
                 pb::AlarmRequest { action: action.into(), member_id: id, alarm: alarm.into() };
             world.call::<()>(id, Method::Alarm, &alarm).unwrap();

@@ -10,9 +10,14 @@ use crate::world::TestCluster;
 /// A cluster whose exports take about a second under load, its leader, and a follower.
 fn slow_exports(count: u64) -> (TestCluster, u64, Option<u64>) {
     let (mut world, leader, followers) = cluster(count, |config| {
-        (config.wal_segment_bytes, config.limits.unwritten_bytes) = (1 << 20, 16 << 10);
-        (config.snapshot_count, config.catch_up_entries, config.memory_entries) = (10, 5, 10);
-        (config.work_pause_ms, config.compact_pause_ms, config.compact_records) = (20_000, 10, 10);
+        config.wal_segment_bytes = 1 << 20;
+        config.limits.unwritten_bytes = 16 << 10;
+        config.snapshot_count = 10;
+        config.catch_up_entries = 5;
+        config.memory_entries = 10;
+        config.work_pause_ms = 20_000;
+        config.compact_pause_ms = 10;
+        config.compact_records = 10;
     });
     for key in 0..200 {
         world.put(leader, &key.to_string(), &"v".repeat(5_000));
@@ -72,7 +77,9 @@ fn snapshot_whose_database_is_gone_is_sent_again() {
 fn compaction_proceeds_between_queued_exports() {
     let (mut world, id, _) = slow_exports(1);
     for call in 0..10 {
-        let (method, body, credentials) = (Method::Export, Bytes::new(), Credentials::None);
+        let method = Method::Export;
+        let body = Bytes::new();
+        let credentials = Credentials::None;
         world.input(id, NodeInput::Call { id: CallId(u64::MAX - call), method, body, credentials });
     }
     let request = pb::CompactionRequest { revision: 200, physical: false };

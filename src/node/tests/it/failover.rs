@@ -48,7 +48,9 @@ fn write_in_flight_succeeds_soon_after_the_leader_is_killed() {
     for (count, gap_ms, is_reversed) in [(3, 0, false), (3, 10, false), (3, 30, true), (5, 0, true)]
     {
         let (mut world, leader, mut followers) = cluster(count, |_| {});
-        let (before, began, via) = (term(&world, leader), world.now, followers[0]);
+        let before = term(&world, leader);
+        let began = world.now;
+        let via = followers[0];
         let call_id = world.start_call(via, Method::Put, &put_request("k", "v"));
         world.crash(leader, 1);
         if is_reversed {
@@ -172,7 +174,8 @@ fn followers_that_lose_all_connections_start_no_early_election() {
 #[test]
 fn follower_that_loses_large_packets_does_not_depose_the_leader() {
     let (mut world, leader, followers) = cluster(3, |_| {});
-    let (before, faulty) = (term(&world, leader), followers[0]);
+    let before = term(&world, leader);
+    let faulty = followers[0];
     for id in [leader, followers[1]] {
         world.narrow_links.extend([(faulty, id), (id, faulty)]);
     }

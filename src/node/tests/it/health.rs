@@ -135,13 +135,15 @@ fn alarm_comes_while_every_member_can_still_receive_deletions() {
             if key % 40 == 0 {
                 world.run(100);
             }
-            let (put, via) = (put_request(&format!("k{key}"), &"v".repeat(10_000)), leader);
+            let put = put_request(&format!("k{key}"), &"v".repeat(10_000));
+            let via = leader;
             let call = world.start_call(via, Method::Put, &put);
             world.deliver_all();
             world.wait_for_response::<pb::PutResponse>(via, call).err()
         });
         assert_eq!(refusal, Some(Error::NoSpace), "{free:?}");
-        let (key, range_end) = ("k".into(), "l".into());
+        let key = "k".into();
+        let range_end = "l".into();
         let delete = pb::DeleteRangeRequest { key, range_end, ..Default::default() };
         let via = world.leader().unwrap();
         world.call::<pb::DeleteRangeResponse>(via, Method::DeleteRange, &delete).unwrap();
@@ -172,7 +174,8 @@ fn full_disk_stops_no_write_while_the_wal_has_room() {
 #[test]
 fn spare_segment_that_does_not_fit_raises_no_alarm() {
     let (mut world, id, _) = cluster(1, |config| {
-        (config.wal_segment_bytes, config.wal_spare_pieces) = (4 << 20, 1);
+        config.wal_segment_bytes = 4 << 20;
+        config.wal_spare_pieces = 1;
     });
     for key in 0..30 {
         world.put(id, &key.to_string(), &"v".repeat(10_000));
@@ -193,12 +196,14 @@ fn member_that_has_filled_its_disk_recovers_by_deleting() {
     for (limit, defragments) in limits.into_iter().flatten().zip([true, false].into_iter().cycle())
     {
         let (mut world, id, _) = cluster(1, |config| {
-            (config.wal_segment_bytes, config.revlog_segment_bytes) = (1 << 20, 1 << 20);
+            config.wal_segment_bytes = 1 << 20;
+            config.revlog_segment_bytes = 1 << 20;
             config.snapshot_count = if limit < 9_000_000 { 10_000 } else { 10 };
         });
         world.disks[&id].limit_bytes(Some(limit));
         write_until_refused(&mut world, id);
-        let (key, range_end) = ("k".into(), "l".into());
+        let key = "k".into();
+        let range_end = "l".into();
         let delete = pb::DeleteRangeRequest { key, range_end, ..Default::default() };
         let deleted: pb::DeleteRangeResponse =
             world.call(id, Method::DeleteRange, &delete).unwrap();
@@ -277,7 +282,8 @@ fn full_follower_rejects_clients_as_soon_as_it_cannot_apply() {
     for _ in 0..2 {
         world.put(leader, "k", &"v".repeat(20 << 10));
     }
-    let (began, read) = (world.now, pb::RangeRequest { key: "k".into(), ..Default::default() });
+    let began = world.now;
+    let read = pb::RangeRequest { key: "k".into(), ..Default::default() };
     let waited = world.call::<pb::RangeResponse>(full, Method::Range, &read);
     assert_eq!(waited.unwrap_err(), Error::TimeoutWaitAppliedIndex);
     assert!(world.now.since(began) < ELECTION_MS / 2 && !world.node(full).serves_clients());
@@ -289,7 +295,8 @@ fn full_follower_rejects_clients_as_soon_as_it_cannot_apply() {
 #[test]
 fn idle_time_after_slow_writes_does_not_move_the_leader() {
     let (mut world, leader, followers) = cluster(3, |_| {});
-    let (before, disk) = (term(&world, leader), world.disks[&leader].clone());
+    let before = term(&world, leader);
+    let disk = world.disks[&leader].clone();
     for _ in 0..3 {
         for _ in 0..4 {
             disk.defer(true);
@@ -348,9 +355,12 @@ fn export_that_does_not_fit_fails_and_frees_its_space() {
 fn snapshot_that_fits_on_no_member_stops_no_writes() {
     let (mut world, leader, followers) = cluster(3, |config| {
         small_files(config);
-        (config.snapshot_count, config.catch_up_entries, config.memory_entries) = (10, 5, 10);
+        config.snapshot_count = 10;
+        config.catch_up_entries = 5;
+        config.memory_entries = 10;
     });
-    let (other, lagging) = (followers[0], followers[1]);
+    let other = followers[0];
+    let lagging = followers[1];
     let paused = world.nodes.remove(&lagging).unwrap();
     for key in 0..60 {
         world.put(leader, &key.to_string(), &"v".repeat(100_000));
@@ -376,7 +386,9 @@ fn snapshot_that_fits_on_no_member_stops_no_writes() {
 /// A cluster whose last follower is down, and has missed more entries than the leader keeps.
 fn cluster_with_lagging_follower() -> (TestCluster, u64, [u64; 2]) {
     let (mut world, leader, followers) = cluster(3, |config| {
-        (config.snapshot_count, config.catch_up_entries, config.memory_entries) = (10, 5, 10);
+        config.snapshot_count = 10;
+        config.catch_up_entries = 5;
+        config.memory_entries = 10;
     });
     world.crash(followers[1], 0);
     for _ in 0..60 {

@@ -15,8 +15,10 @@ fn sole_member_stops_only_for_a_leader_and_only_if_it_knows_that_it_bootstrapped
         (Vote, false, false),
     ] {
         let mut world = TestCluster::new(1, |config| {
-            (config.snapshot_count, config.checkpoint_interval_ms) = (2, 0);
-            (config.memory_entries, config.catch_up_entries) = (1, 1);
+            config.snapshot_count = 2;
+            config.checkpoint_interval_ms = 0;
+            config.memory_entries = 1;
+            config.catch_up_entries = 1;
         });
         let id = world.run_until_serving();
         for _ in 0..50 {

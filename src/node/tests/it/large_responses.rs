@@ -101,7 +101,8 @@ fn turn_reads_a_bounded_amount_however_many_reads_it_serves() {
     });
     let running = world.nodes.get_mut(&id).unwrap();
     running.host.run_turn(world.now, calls, &mut running.outputs);
-    let (read, unread) = (running.outputs.replies.len(), running.outputs.ranges.len());
+    let read = running.outputs.replies.len();
+    let unread = running.outputs.ranges.len();
     assert!(read + unread == 1_000 && (1..=70).contains(&read), "{read} and {unread}");
 }
 
@@ -284,12 +285,14 @@ fn turns_to_catch_up_grow_linearly_with_the_watchers_of_a_stream() {
         let mut turns = 0;
         while world.node(id).watchers().catching_up_count() > 0 {
             world.input(id, NodeInput::WatchDrained { stream, count: usize::MAX });
-            (world.now, turns) = (world.now + 1, turns + 1);
+            world.now = world.now + 1;
+            turns += 1;
         }
         assert_eq!(world.node(id).watchers().event_count(), watchers as u64);
         turns
     };
-    let (few, many) = (turns(2_500), turns(10_000));
+    let few = turns(2_500);
+    let many = turns(10_000);
     assert!(many <= 5 * few, "{few} and {many} turns");
 }
 
@@ -312,7 +315,8 @@ fn watchers_of_a_full_stream_advance_together() {
     for response in world.take_watch_responses(id) {
         events[response.watch_id as usize] += response.events.len();
     }
-    let (least, most) = (events.iter().min().unwrap(), events.iter().max().unwrap());
+    let least = events.iter().min().unwrap();
+    let most = events.iter().max().unwrap();
     assert!(2 * least >= *most && *least > 0, "between {least} and {most} events");
 }
 
@@ -336,7 +340,7 @@ fn long_replay_delays_neither_a_live_watcher_nor_a_short_replay() {
     add_watcher(&mut world, id, "recent", "", recent);
     let responses = read_events(&mut world, id, 1, KEYS + 2);
     let keys = responses.iter().flat_map(|response| &response.events);
-    let keys = Vec::from_iter(keys.map(|event| event.kv.clone().unwrap().key));
+    let keys: Vec<_> = keys.map(|event| event.kv.clone().unwrap().key).collect();
     for key in ["live", "recent"] {
         let before = keys.iter().position(|other| other == key).unwrap();
         assert!(before < KEYS / 4, "{key} comes after {before} events of the replay");

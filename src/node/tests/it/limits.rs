@@ -296,7 +296,8 @@ fn defragment(world: &mut TestCluster, id: u64) -> Result<pb::DefragmentResponse
 fn copy_that_does_not_fit_fails_the_defragmentation_and_nothing_else() {
     // The WAL has little space to give up.
     let mut world = TestCluster::new(1, |config| {
-        (config.wal_segment_bytes, config.wals_max) = (200_000, 0);
+        config.wal_segment_bytes = 200_000;
+        config.wals_max = 0;
     });
     let id = leave_dead_records(&mut world, (0..120).map(|n| n % 100));
     let disk = world.disks[&id].clone();
@@ -317,12 +318,15 @@ fn copy_that_does_not_fit_fails_the_defragmentation_and_nothing_else() {
 /// A member with 8 MB of data, and free space for one segment and 4 MB more.
 fn member_on_a_small_disk(tune: impl Fn(&mut Config)) -> (TestCluster, u64, MemDisk) {
     let mut world = TestCluster::new(1, |config| {
-        (config.wal_segment_bytes, config.snapshot_count, config.wals_max) = (200_000, 10, 1);
+        config.wal_segment_bytes = 200_000;
+        config.snapshot_count = 10;
+        config.wals_max = 1;
         tune(config);
     });
     let id = leave_dead_records(&mut world, 0..160);
     world.run(3_000);
-    let (disk, segment) = (world.disks[&id].clone(), world.node(id).config().revlog_segment_bytes);
+    let disk = world.disks[&id].clone();
+    let segment = world.node(id).config().revlog_segment_bytes;
     disk.limit_bytes(Some(disk.used_bytes() + segment + 4_000_000));
     (world, id, disk)
 }
@@ -345,7 +349,9 @@ fn constant_data_does_not_fill_a_small_disk() {
 fn frequent_compactions_do_not_starve_the_collector_on_a_small_disk() {
     let (mut world, id, disk) = member_on_a_small_disk(|config| {
         config.revlog_segment_bytes = 4_000_000;
-        (config.compact_pause_ms, config.compact_records, config.work_pause_ms) = (10, 1000, 40);
+        config.compact_pause_ms = 10;
+        config.compact_records = 1000;
+        config.work_pause_ms = 40;
     });
     for round in 0..80 {
         world.input(id, NodeInput::FreeSpace { bytes: disk.free_bytes().unwrap() });
@@ -366,7 +372,8 @@ fn frequent_compactions_do_not_starve_the_collector_on_a_small_disk() {
 #[test]
 fn small_copies_make_room_for_one_that_did_not_fit() {
     let mut world = TestCluster::new(1, |config| {
-        (config.wal_segment_bytes, config.revlog_segment_bytes) = (200_000, 4_000_000);
+        config.wal_segment_bytes = 200_000;
+        config.revlog_segment_bytes = 4_000_000;
     });
     let id = leave_dead_records(&mut world, (0..160).map(|n| if n < 70 { n } else { 70 + n % 2 }));
     let disk = world.disks[&id].clone();
@@ -381,7 +388,8 @@ fn defragmentation_does_not_wait_for_later_compactions() {
     let mut world = TestCluster::new(1, |_| {});
     let id = world.run_until_serving();
     let all = pb::RangeRequest { key: bytes("k"), range_end: bytes("l"), ..Default::default() };
-    let (mut unread, mut call) = (std::collections::VecDeque::new(), None);
+    let mut unread = std::collections::VecDeque::new();
+    let mut call = None;
     for round in 0..10 {
         let writes = (0..20).map(|n| world.put(id, &format!("k{n}"), &"v".repeat(50_000)));
         let compaction = pb::CompactionRequest { revision: writes.max().unwrap(), physical: false };
@@ -647,19 +655,22 @@ fn lease_call_waits_one_second_for_the_applied_index() {
 fn a_long_stream_comes_in_chunks_of_bounded_size() {
     let mut world = TestCluster::new(1, |_| {});
     let member = world.run_until_serving();
-    let (keys, value) = (800, "v".repeat(10_000));
+    let keys = 800;
+    let value = "v".repeat(10_000);
     for n in 0..keys {
         world.put(member, &format!("k{n:04}"), &value);
     }
     let all = pb::RangeRequest { key: bytes("k"), range_end: bytes("l"), ..Default::default() };
     let mut stream = RangeStream::new(&all).unwrap();
-    let (mut chunks, mut bytes) = (0, 0);
+    let mut chunks = 0;
+    let mut bytes = 0;
     loop {
         match stream.next(world.node(member)).unwrap() {
             StreamStep::Later => {}
             StreamStep::Message(chunk) => {
                 assert!(chunk.len() < 1 << 20, "chunk {chunks} has {} bytes", chunk.len());
-                (chunks, bytes) = (chunks + 1, bytes + chunk.len());
+                chunks += 1;
+                bytes += chunk.len();
             }
             StreamStep::Over => break,
         }
@@ -737,7 +748,8 @@ fn compaction_ms(keys: usize, tune: impl Fn(&mut Config)) -> u64 {
 fn checkpoints_do_not_hold_up_a_large_compaction() {
     let alone = compaction_ms(60_000, |_| {});
     let beside = compaction_ms(60_000, |config| {
-        (config.snapshot_count, config.checkpoint_interval_ms) = (10, 0);
+        config.snapshot_count = 10;
+        config.checkpoint_interval_ms = 0;
     });
     assert!(beside < alone * 5 / 4, "{beside} ms, and {alone} without checkpoints");
 }
@@ -746,7 +758,8 @@ fn checkpoints_do_not_hold_up_a_large_compaction() {
 fn a_long_compaction_ends_before_the_next_one_of_kubernetes() {
     // With full pauses, reading these revisions would take 400 seconds.
     let took = compaction_ms(2_000, |config| {
-        (config.compact_records, config.compact_pause_ms) = (10, 1_000);
+        config.compact_records = 10;
+        config.compact_pause_ms = 1_000;
     });
     assert!((120_000..300_000).contains(&took), "{took} ms");
 }

@@ -7,8 +7,10 @@ use norn_storage::MemDisk;
 use crate::world::TestCluster;
 
 fn with_short_log(config: &mut Config) {
-    (config.snapshot_count, config.checkpoint_interval_ms) = (5, 0);
-    (config.memory_entries, config.catch_up_entries) = (5, 5);
+    config.snapshot_count = 5;
+    config.checkpoint_interval_ms = 0;
+    config.memory_entries = 5;
+    config.catch_up_entries = 5;
 }
 
 fn write_keys(world: &mut TestCluster, prefix: &str, count: usize) {
@@ -21,7 +23,7 @@ fn write_keys(world: &mut TestCluster, prefix: &str, count: usize) {
 
 /// Stops all members, and bootstraps all but `survivor` again.
 fn start_second_log(world: &mut TestCluster, survivor: u64) {
-    let ids = Vec::from_iter(world.nodes.keys().copied());
+    let ids: Vec<_> = world.nodes.keys().copied().collect();
     ids.iter().for_each(|id| world.crash(*id, 1));
     world.deliver_all();
     for id in ids.into_iter().filter(|id| *id != survivor) {
@@ -80,7 +82,7 @@ fn survivor_that_returns_during_the_second_bootstrap_shares_no_leader() {
         write_keys(&mut world, "old", 1);
         let survivor = world.leader().unwrap();
         start_second_log(&mut world, survivor);
-        let ids = Vec::from_iter(world.nodes.keys().copied());
+        let ids: Vec<_> = world.nodes.keys().copied().collect();
         let mut left = messages;
         while left > 0 {
             world.now = world.now + 10;
@@ -106,7 +108,7 @@ fn survivor_that_returns_during_the_second_bootstrap_shares_no_leader() {
 #[test]
 fn first_request_that_is_never_committed_is_overwritten() {
     let mut world = TestCluster::new(3, |_| {});
-    let ids = Vec::from_iter(world.nodes.keys().copied());
+    let ids: Vec<_> = world.nodes.keys().copied().collect();
     world.black_holes.extend(&ids);
     world.run_until("a leader with a request", |world| {
         world.leader().is_some_and(|id| world.node(id).raft().last_index().0 > 4)

@@ -49,11 +49,14 @@ impl Ports for OldPorts {
 
 #[test]
 fn released_types_still_drive_a_node() {
-    let (mut disk, config) = (MemDisk::new(), Config::new("n1", "http://n1:2380"));
+    let mut disk = MemDisk::new();
+    let config = Config::new("n1", "http://n1:2380");
     let reader = disk.clone();
     let node = Node::open(&mut disk, reader, config, Time::default()).unwrap();
-    let (mut host, mut ports) = (Host::new(node, disk), OldPorts::default());
-    let (stream, body) = (StreamId(1), put_request("k", "v").encode_to_vec().into());
+    let mut host = Host::new(node, disk);
+    let mut ports = OldPorts::default();
+    let stream = StreamId(1);
+    let body = put_request("k", "v").encode_to_vec().into();
     let inputs = [
         Input::WatchOpen { stream, by: Credentials::None },
         Input::WatchRequest { stream, body: watch_request("k", "", 0) },

@@ -11,9 +11,12 @@ use crate::world::{RunningNode, TestCluster, put_request};
 
 /// Configures small segments so that the start of the WAL is purged early.
 fn small_segments(config: &mut Config) {
-    (config.snapshot_count, config.checkpoint_interval_ms) = (10, 0);
-    (config.wal_segment_bytes, config.revlog_segment_bytes) = (4 << 10, 4 << 10);
-    (config.wals_max, config.image_debt_bytes) = (2, 1);
+    config.snapshot_count = 10;
+    config.checkpoint_interval_ms = 0;
+    config.wal_segment_bytes = 4 << 10;
+    config.revlog_segment_bytes = 4 << 10;
+    config.wals_max = 2;
+    config.image_debt_bytes = 1;
 }
 
 fn put_keys(world: &mut TestCluster, leader: u64, keys: std::ops::Range<u32>) {
@@ -73,7 +76,8 @@ fn start_without_wal_fails_and_writes_nothing() {
     world.crash(id, 1);
     let mut disk = world.disks[&id].clone();
     let config = Config { wal_dir: FileName::new("elsewhere"), ..world.configs[&id].clone() };
-    let (reader, before) = (disk.clone(), disk.ops());
+    let reader = disk.clone();
+    let before = disk.ops();
     let error = Node::open(&mut disk, reader, config, world.now).err().unwrap();
     assert!(error.0.contains("no write-ahead log in elsewhere"), "{error}");
     assert_eq!(disk.ops(), before);
@@ -89,11 +93,13 @@ fn zeroed_wal_sector_is_not_mistaken_for_the_end() {
     let id = world.run_until_serving();
     put_keys(&mut world, id, 0..20);
     let last = world.node(id).raft().last_index();
-    let (wal, mut refused) = (files(&world.disks[&id], "member/wal").remove(0), 0);
+    let wal = files(&world.disks[&id], "member/wal").remove(0);
+    let mut refused = 0;
     for offset in (0..8 << 10).step_by(512) {
         let mut disk = world.disks[&id].snapshot_image();
         if disk.zero_sector(&wal, offset) {
-            let (reader, config) = (disk.clone(), world.configs[&id].clone());
+            let reader = disk.clone();
+            let config = world.configs[&id].clone();
             match Node::open(&mut disk, reader, config, world.now) {
                 Ok(node) => assert_eq!(node.raft().last_index(), last, "sector at {offset}"),
                 Err(_) => refused += 1,
@@ -119,7 +125,8 @@ fn a_rebuild_from_a_complete_wal_survives_a_crash_at_each_step() {
     for sync in 1.. {
         let mut disk = before.snapshot_image();
         disk.freeze_at_sync(sync);
-        let (reader, config) = (disk.clone(), world.configs[&id].clone());
+        let reader = disk.clone();
+        let config = world.configs[&id].clone();
         let is_done = Node::open(&mut disk, reader, config, world.now).is_ok();
         disk.crash(sync);
         world.disks.insert(id, disk);
@@ -157,7 +164,8 @@ fn a_repair_from_a_peer_survives_a_crash_at_each_step() {
         for sync in 1.. {
             let mut disk = before.snapshot_image();
             disk.freeze_at_sync(sync);
-            let (reader, config) = (disk.clone(), world.configs[&id].clone());
+            let reader = disk.clone();
+            let config = world.configs[&id].clone();
             let is_done = Node::open(&mut disk, reader, config, world.now).is_ok();
             disk.crash(sync);
             world.disks.insert(id, disk);
@@ -252,7 +260,8 @@ fn the_leader_stays_while_all_disks_stall() {
 fn wal_is_kept_until_a_rebuilt_store_has_a_checkpoint() {
     let mut world = TestCluster::new(1, |config| {
         small_segments(config);
-        (config.wals_max, config.revlog_segment_bytes) = (0, 1 << 20);
+        config.wals_max = 0;
+        config.revlog_segment_bytes = 1 << 20;
     });
     let id = world.run_until_serving();
     put_keys(&mut world, id, 0..60);
@@ -260,7 +269,8 @@ fn wal_is_kept_until_a_rebuilt_store_has_a_checkpoint() {
     world.crash(id, 1);
     damage_checkpoint(&world, id);
     let config = world.configs.get_mut(&id).unwrap();
-    (config.snapshot_count, config.wals_max) = (10_000, 1);
+    config.snapshot_count = 10_000;
+    config.wals_max = 1;
     config.image_debt_bytes = 1 << 30;
     let oldest = files(&world.disks[&id], "member/wal").into_iter().min().unwrap();
     // The second start finds the rebuilt store in the page cache.
@@ -289,10 +299,12 @@ fn checkpoint_follows_a_commit_index_that_only_the_log_proves() {
 
     // The same member with nothing applied. Entries 4 and 5 add a member again, and are rejected.
     let mut world = TestCluster::new(3, |config| {
-        (config.snapshot_count, config.checkpoint_interval_ms) = (1, 0);
+        config.snapshot_count = 1;
+        config.checkpoint_interval_ms = 0;
     });
     world.nodes.clear();
-    let (mut disk, dir) = (world.disks[&id].clone(), world.configs[&id].wal_dir.clone());
+    let mut disk = world.disks[&id].clone();
+    let dir = world.configs[&id].wal_dir.clone();
     let (mut wal, _) =
         Wal::open(&mut disk, dir.clone(), Default::default(), Default::default()).unwrap();
     let entries = (1..=5).map(|index| {

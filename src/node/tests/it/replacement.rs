@@ -17,7 +17,8 @@ struct LaggingCluster {
 }
 
 fn configure(config: &mut Config) {
-    (config.snapshot_count, config.catch_up_entries) = (50, 20);
+    config.snapshot_count = 50;
+    config.catch_up_entries = 20;
     config.checkpoint_interval_ms = 0;
     // The pause of an installation is a fifth of this, and 1% of that at 100 requests per second.
     config.work_pause_ms = 500 * PAUSE_MS;
@@ -28,7 +29,8 @@ fn cluster_installing_snapshot() -> LaggingCluster {
     let mut world = TestCluster::new(3, configure);
     let leader = world.run_until_serving();
     let others: Vec<u64> = world.nodes.keys().copied().filter(|id| *id != leader).collect();
-    let (lagging, third) = (others[0], others[1]);
+    let lagging = others[0];
+    let third = others[1];
     world.put(lagging, "old", "state");
     world.put(lagging, "large", &"v".repeat(100_000));
     world.run(100);
@@ -128,7 +130,8 @@ fn old_state_is_removed_first_when_disk_space_is_short() {
 fn member_catches_up_despite_writes_during_snapshot_export() {
     const LOG_BYTES: usize = 20_000;
     let mut world = TestCluster::new(3, |config| {
-        (config.limits.log_bytes, config.work_pause_ms) = (LOG_BYTES, 60_000);
+        config.limits.log_bytes = LOG_BYTES;
+        config.work_pause_ms = 60_000;
     });
     let leader = world.run_until_serving();
     let lagging = world.nodes.keys().copied().find(|id| *id != leader).unwrap();

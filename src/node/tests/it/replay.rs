@@ -39,7 +39,8 @@ fn propose_as_etcd(
     change: ChangeContext,
     kind: ConfChangeKind,
 ) {
-    let (id, context) = (change.member.id, change.to_json().into());
+    let id = change.member.id;
+    let context = change.to_json().into();
     let data = codec::encode_conf_change(&ConfChange { id, kind, node_id: NodeId(id), context });
     let entries = vec![Entry { kind: EntryKind::ConfChange, data, ..Entry::default() }];
     let proposal =
@@ -49,7 +50,7 @@ fn propose_as_etcd(
 }
 
 fn restart_all(world: &mut TestCluster, tune: impl Fn(&mut Config)) -> u64 {
-    for id in Vec::from_iter(world.nodes.keys().copied()) {
+    for id in world.nodes.keys().copied().collect::<Vec<_>>() {
         world.crash(id, 1);
         tune(world.configs.get_mut(&id).unwrap());
         world.start(id);
@@ -75,7 +76,8 @@ fn rebuild_with_other_settings_yields_the_same_state() {
     for learners_max in [0, 1, 9] {
         let (mut world, leader, followers) = cluster(3, |config| {
             lenient(config);
-            (config.learners_max, config.lease_checkpoint) = (2, true);
+            config.learners_max = 2;
+            config.lease_checkpoint = true;
         });
         let added = [1, 2, 3].map(|learner| add_learner(&mut world, followers[0], learner));
         assert_eq!(added, [Ok(()), Ok(()), Err(Error::TooManyLearners)]);
@@ -83,9 +85,13 @@ fn rebuild_with_other_settings_yields_the_same_state() {
         let _: pb::LeaseGrantResponse = world.call(leader, Method::LeaseGrant, &grant).unwrap();
         world.put(leader, "k", &"v".repeat(10_000));
         assert_rebuild_matches(&mut world, followers[1], leader, |config| {
-            (config.learners_max, config.lease_checkpoint) = (learners_max, false);
-            (config.quota_bytes, config.request_bytes_max, config.txn_ops_max) = (1, 1, 0);
-            (config.election_ticks, config.auth_token_ttl_ms) = (100, 0);
+            config.learners_max = learners_max;
+            config.lease_checkpoint = false;
+            config.quota_bytes = 1;
+            config.request_bytes_max = 1;
+            config.txn_ops_max = 0;
+            config.election_ticks = 100;
+            config.auth_token_ttl_ms = 0;
         });
         assert_eq!(world.node(leader).alarms().count(), 0);
     }

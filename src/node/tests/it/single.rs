@@ -183,7 +183,8 @@ impl<M: prost::Message> Encode for M {
 fn in_memory_log_is_truncated_incrementally() {
     let entries = 40_000;
     let mut world = TestCluster::new(1, |config| {
-        (config.memory_entries, config.catch_up_entries) = (entries, 10);
+        config.memory_entries = entries;
+        config.catch_up_entries = 10;
     });
     let id = world.run_until_serving();
     let first = |world: &TestCluster| world.node(id).raft().storage().first_index().0;
@@ -357,7 +358,8 @@ fn drain(
     stream: StreamId,
     first: Vec<pb::WatchResponse>,
 ) -> Vec<pb::WatchResponse> {
-    let (mut all, mut next) = (Vec::new(), first);
+    let mut all = Vec::new();
+    let mut next = first;
     while !next.is_empty() {
         // Parts of responses count too.
         world.input(id, NodeInput::WatchDrained { stream, count: usize::MAX });
@@ -425,7 +427,8 @@ fn full_quota_raises_the_alarm_and_deletes_still_work() {
 #[test]
 fn compaction_is_throttled_only_under_client_load() {
     let mut world = TestCluster::new(1, |config| {
-        (config.compact_records, config.compact_pause_ms) = (100, 60_000);
+        config.compact_records = 100;
+        config.compact_pause_ms = 60_000;
     });
     let id = world.run_until_serving();
     for i in 0..600 {
@@ -446,8 +449,10 @@ fn compaction_is_throttled_only_under_client_load() {
 #[test]
 fn index_image_is_throttled_only_under_client_load() {
     let mut world = TestCluster::new(1, |config| {
-        (config.snapshot_count, config.checkpoint_interval_ms) = (10, 0);
-        (config.image_debt_bytes, config.image_step_bytes) = (1, 60);
+        config.snapshot_count = 10;
+        config.checkpoint_interval_ms = 0;
+        config.image_debt_bytes = 1;
+        config.image_step_bytes = 60;
         config.work_pause_ms = 60_000;
     });
     let id = world.run_until_serving();
@@ -505,7 +510,8 @@ fn export_is_incremental_and_throttled_under_client_load() {
 #[test]
 fn hash_is_incremental_and_delays_compaction() {
     let mut world = TestCluster::new(1, |config| {
-        (config.compact_records, config.compact_pause_ms) = (10, 0);
+        config.compact_records = 10;
+        config.compact_pause_ms = 0;
     });
     let id = world.run_until_serving();
     for i in 0..300 {
@@ -542,7 +548,8 @@ fn hash_is_incremental_and_delays_compaction() {
 #[test]
 fn long_range_reads_one_revision_and_delays_compaction() {
     let mut world = TestCluster::new(1, |config| {
-        (config.compact_records, config.compact_pause_ms) = (10, 0);
+        config.compact_records = 10;
+        config.compact_pause_ms = 0;
     });
     let id = world.run_until_serving();
     for i in 0..300 {

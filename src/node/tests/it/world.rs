@@ -247,7 +247,8 @@ impl TestCluster {
     /// Delivers one message, or drops it if its link is blocked. Returns `false` if there is none.
     pub fn deliver(&mut self) -> bool {
         let Some(message) = self.network.pop_front() else { return false };
-        let (from, to) = (message.from.0, message.to.0);
+        let from = message.from.0;
+        let to = message.to.0;
         let bytes: usize = message.entries.iter().map(|entry| entry.data.len()).sum();
         if bytes + message.context.len() > 1_000 && self.narrow_links.contains(&(from, to)) {
             self.blocked_links.insert((from, to));
@@ -406,7 +407,8 @@ pub fn watch_request(key: &str, end: &str, start: i64) -> Bytes {
 
 /// Reads a chunked range to its end.
 fn read_chunked_range(node: &Node<MemDisk>, mut range: ChunkedRange) -> Result<Bytes, Error> {
-    let (mut length, mut all) = (None, Vec::new());
+    let mut length = None;
+    let mut all = Vec::new();
     loop {
         match range.next(node)? {
             RangeStep::Later => {}

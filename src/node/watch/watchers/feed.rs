@@ -112,7 +112,8 @@ impl Watchers {
                 }
                 let start = watcher.start;
                 debug_assert!(start <= main, "{id:?} wants nothing before {start}, such as {main}");
-                let (responses, outbox) = (&mut state.responses, &mut self.outbox);
+                let responses = &mut state.responses;
+                let outbox = &mut self.outbox;
                 if !responses.has_capacity(outbox) {
                     watcher.is_synced = false;
                     state.synced_count -= 1;
@@ -188,13 +189,16 @@ impl Watchers {
         }
         let pacer = &mut self.streams.get_mut(&first).expect("a listed stream exists").replay;
         pacer.prefers_newest = is_replay && !pacer.prefers_newest;
-        let (mut stream, mut visits) = (first, 0);
+        let mut stream = first;
+        let mut visits = 0;
         // A grace is not shared.
         for _ in 0..if from < store.compacted() { 1 } else { self.can_catch_up.len() } {
             let state = self.streams.get_mut(&stream).expect("a listed stream exists");
             let start = if stream == first { from } else { i64::MIN };
-            let (oldest, newest) = ((stream, start, i64::MIN), (stream, i64::MAX, i64::MAX));
-            let (in_flight, sent_before) = (state.responses.in_flight().0, delivery.sent.1);
+            let oldest = (stream, start, i64::MIN);
+            let newest = (stream, i64::MAX, i64::MAX);
+            let in_flight = state.responses.in_flight().0;
+            let sent_before = delivery.sent.1;
             let is_paced = is_replay || (self.may_stream && state.synced_count > 0);
             visits += 1;
             while visits <= CATCH_UP_WATCHERS.get()
@@ -206,7 +210,8 @@ impl Watchers {
                 if !state.may_catch_up(&self.outbox) || delivery.sent.1 >= CATCH_UP_BYTES.get() {
                     break;
                 }
-                let (responses, outbox) = (&mut state.responses, &mut self.outbox);
+                let responses = &mut state.responses;
+                let outbox = &mut self.outbox;
                 visits += 1;
                 let watcher = state.watchers.get_mut(&id.1).expect("a listed watcher exists");
                 assert!(!watcher.is_synced && !watcher.is_compacted, "{id:?} lags: {watcher:?}");
@@ -245,7 +250,8 @@ impl Watchers {
 
     /// Reading much more than a stream can take would be wasted.
     fn step_limits(&self, stream: StreamId) -> WatchLimits {
-        let (mut limits, state) = (self.outbox.limits, &self.streams[&stream]);
+        let mut limits = self.outbox.limits;
+        let state = &self.streams[&stream];
         if self.may_stream {
             let mut capacity = state.responses.capacity(&self.outbox);
             if state.synced_count > 0 {
@@ -328,7 +334,8 @@ impl Watchers {
         let state = self.streams.get_mut(&id.0).expect("a listed watcher has a stream");
         let watcher = state.watchers.get_mut(&id.1).expect("a listed watcher exists");
         state.synced_count -= usize::from(watcher.is_synced);
-        (watcher.is_compacted, watcher.is_synced) = (true, false);
+        watcher.is_compacted = true;
+        watcher.is_synced = false;
         self.catching_up.remove(&(id.0, watcher.next, id.1));
         self.synced.remove(&watcher.filter.range, &id);
         encode_response(&Header { revision: 0, ..*header }, id.1, |w| {
@@ -350,7 +357,8 @@ impl Watchers {
         {
             self.last_streamed = stream;
             let state = self.streams.get_mut(&stream).expect("it is listed");
-            let (responses, has_previews) = (&mut state.responses, state.has_previews);
+            let responses = &mut state.responses;
+            let has_previews = state.has_previews;
             let capacity = responses.capacity_ahead_of_backlog(&self.outbox);
             let (id, first) = responses.backlog.first_streamed().expect("it is listed");
             if capacity == 0 {

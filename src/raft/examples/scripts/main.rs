@@ -17,7 +17,8 @@ fn main() -> ExitCode {
         eprintln!("usage: scripts [--rewrite] DIR...");
         return ExitCode::FAILURE;
     }
-    let (mut passed, mut total) = (0, 0);
+    let mut passed = 0;
+    let mut total = 0;
     for path in paths {
         let files = match runner::find_scripts(&PathBuf::from(&path)) {
             Ok(files) => files,

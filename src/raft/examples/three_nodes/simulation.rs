@@ -46,7 +46,8 @@ impl Simulation {
     pub fn run(mut self) -> Result<Report, Box<dyn Error>> {
         for step in 0..FAULT_STEPS {
             self.inject_faults()?;
-            let (node, key) = (self.below(3) as usize, self.below(4));
+            let node = self.below(3) as usize;
+            let key = self.below(4);
             // Without a leader the proposal is dropped. A real client would retry.
             let _ = self.nodes[node].0.raft.propose(format!("key{key}={step}").into());
             self.step()?;

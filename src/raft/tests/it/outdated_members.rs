@@ -28,7 +28,7 @@ fn arb_steps() -> impl Strategy<Value = Vec<(Step, Vec<u64>)>> {
         1 => (1..=HOSTS).prop_map(Step::Campaign),
         2 => (kind, 1..=HOSTS).prop_map(|(kind, member)| Step::Change(kind, member)),
     ];
-    let connected = prop::sample::subsequence(Vec::from_iter(1..=HOSTS), 1..=HOSTS as usize);
+    let connected = prop::sample::subsequence((1..=HOSTS).collect::<Vec<_>>(), 1..=HOSTS as usize);
     prop::collection::vec((step, connected), 1..40)
 }
 

@@ -20,7 +20,8 @@ fn must_sync_for_a_vote_but_not_for_a_commit_index() {
     assert!(ready.must_sync, "the term has changed");
     sim.raw(2).advance();
     sim.raw(2).forget_leader();
-    let (index, log_term) = (Index(1), Term(1));
+    let index = Index(1);
+    let log_term = Term(1);
     let request = message(MessageKind::Vote, 3, 2, 5);
     sim.raw(2).step(Message { index, log_term, ..request }).unwrap();
     let ready = sim.raw(2).ready();
@@ -146,7 +147,8 @@ fn invalid_messages_are_rejected_or_ignored() {
     sim.raw(2).step(message(MessageKind::Heartbeat, 0, 0, 0)).unwrap();
     let entry = Entry { index: Index(9), term: Term(term), ..Entry::default() };
     let append = message(MessageKind::App, 1, 2, term);
-    let (index, log_term) = (Index(2), Term(term));
+    let index = Index(2);
+    let log_term = Term(term);
     sim.raw(2).step(Message { index, log_term, entries: vec![entry], ..append }).unwrap();
     // The maximum term, which has no successor.
     sim.raw(2).step(message(MessageKind::Heartbeat, 1, 2, u64::MAX)).unwrap();

@@ -10,7 +10,8 @@ fn scripts_print_their_expected_output() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
     let files = runner::find_scripts(&dir).expect("testdata can be read");
     assert!(files.len() >= 14, "only {} scripts found", files.len());
-    let (mut blocks, mut failures) = (0, String::new());
+    let mut blocks = 0;
+    let mut failures = String::new();
     for file in files {
         let report = runner::run_file(&file, false).expect("a script can be read");
         blocks += report.total;

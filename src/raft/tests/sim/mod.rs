@@ -380,7 +380,8 @@ impl Sim {
             }
         }
         let hosts = self.hosts.iter().map(|host| {
-            let (raw, voters) = (&host.raw, host.raw.conf_state());
+            let raw = &host.raw;
+            let voters = host.raw.conf_state();
             format!("\n{} {:?} {:?} {:?}", raw.id(), raw.status(), raw.last_index(), voters)
         });
         panic!("no progress although nothing fails any more:{}", hosts.collect::<String>());
@@ -433,7 +434,8 @@ impl Host {
         if snapshot.is_empty() {
             return;
         }
-        (self.applied, self.installed) = (snapshot.index, snapshot.index);
+        self.applied = snapshot.index;
+        self.installed = snapshot.index;
         self.conf_state = snapshot.conf_state.clone();
         let digest = snapshot.data.as_ref().try_into().expect("a digest");
         self.digest = u64::from_le_bytes(digest);
@@ -482,7 +484,8 @@ impl Host {
 
     /// Snapshots the state machine and compacts the log up to it.
     pub fn compact(&mut self) {
-        let (index, digest) = (self.applied, self.digest);
+        let index = self.applied;
+        let digest = self.digest;
         let data = Bytes::from(digest.to_le_bytes().to_vec());
         let conf_state = self.conf_state.clone();
         // This fails if the entry is applied but not stored yet, or compacted already.

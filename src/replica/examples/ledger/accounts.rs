@@ -14,7 +14,7 @@ pub struct Accounts {
 impl Accounts {
     /// Responds to a request that changes nothing. `None`: it is not such a request.
     pub fn query(&self, request: &str) -> Option<String> {
-        match Vec::from_iter(request.split(' '))[..] {
+        match request.split(' ').collect::<Vec<_>>()[..] {
             ["balance", name] => Some(self.balances.get(name).unwrap_or(&0).to_string()),
             _ => None,
         }
@@ -23,14 +23,15 @@ impl Accounts {
     /// Executes any other request. It must be deterministic, and must not panic.
     pub fn execute(&mut self, request: &str) -> Result<(), &'static str> {
         let parse = |amount: &str| amount.parse::<u64>().or(Err("the amount is not a number"));
-        match Vec::from_iter(request.split(' '))[..] {
+        match request.split(' ').collect::<Vec<_>>()[..] {
             ["deposit", name, amount] => {
                 let amount = parse(amount)?;
                 self.total = self.total.checked_add(amount).ok_or("the amount is too large")?;
                 *self.balances.entry(name.to_owned()).or_default() += amount;
             }
             ["transfer", from, to, amount] => {
-                let (amount, source) = (parse(amount)?, self.balances.get_mut(from));
+                let amount = parse(amount)?;
+                let source = self.balances.get_mut(from);
                 *source.filter(|balance| **balance >= amount).ok_or("insufficient funds")? -=
                     amount;
                 *self.balances.entry(to.to_owned()).or_default() += amount;

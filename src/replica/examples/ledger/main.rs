@@ -28,7 +28,7 @@ ADDRESSES lists every member's host:port, with commas. The first three begin as 
 fn run(args: &[&str]) -> Result<()> {
     match *args {
         ["serve", addresses, id, dir] => {
-            let addresses = Vec::from_iter(addresses.split(','));
+            let addresses: Vec<_> = addresses.split(',').collect();
             let id =
                 id.parse().ok().filter(|id| (1..=addresses.len()).contains(id)).ok_or(USAGE)?;
             let listener = TcpListener::bind(addresses[id - 1]);
@@ -36,7 +36,7 @@ fn run(args: &[&str]) -> Result<()> {
             tcp::serve(listener, &addresses, id as u64, dir.as_ref())
         }
         ["call", addresses, ref words @ ..] if addresses.contains(':') && !words.is_empty() => {
-            let response = tcp::call(&Vec::from_iter(addresses.split(',')), &words.join(" "))?;
+            let response = tcp::call(&addresses.split(',').collect::<Vec<_>>(), &words.join(" "))?;
             if let Some(reason) = response.strip_prefix(service::REFUSED) {
                 return Err(reason.into());
             }
@@ -59,8 +59,8 @@ fn run(args: &[&str]) -> Result<()> {
 }
 
 fn main() -> ExitCode {
-    let args = Vec::from_iter(std::env::args().skip(1));
-    let result = run(&Vec::from_iter(args.iter().map(String::as_str)));
+    let args: Vec<_> = std::env::args().skip(1).collect();
+    let result = run(&args.iter().map(String::as_str).collect::<Vec<_>>());
     result
         .inspect_err(|error| eprintln!("{error}"))
         .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)

@@ -60,12 +60,14 @@ impl Simulation {
     }
 
     fn start(&mut self, machine: usize, mut disk: MemDisk) -> Result<(Service<u64>, MemDisk)> {
-        let (id, seed) = (NodeId(machine as u64 + 1), self.below(u64::MAX));
+        let id = NodeId(machine as u64 + 1);
+        let seed = self.below(u64::MAX);
         // A power loss: the disk keeps what was synced, and arbitrary parts of the rest.
         disk.crash(seed);
         let mut options = Options::new(id, INITIAL_VOTERS.to_vec(), seed);
         // Tiny sizes make snapshots and new segments frequent.
-        (options.snapshot_entries, options.wal.segment_bytes) = (8, 4096);
+        options.snapshot_entries = 8;
+        options.wal.segment_bytes = 4096;
         Ok((Service::open(&mut disk, &options)?, disk))
     }
 
@@ -75,7 +77,8 @@ impl Simulation {
     }
 
     fn inject_faults(&mut self) -> Result<()> {
-        let (machine, number) = (self.below(MACHINES) as usize, self.below(MACHINES) + 1);
+        let machine = self.below(MACHINES) as usize;
+        let number = self.below(MACHINES) + 1;
         match self.below(100) {
             0..2 => self.restart(machine)?,
             2 if number == 1 => (0..MACHINES as usize).try_for_each(|it| self.restart(it))?,
@@ -105,7 +108,8 @@ impl Simulation {
             }
         }
         for message in std::mem::take(&mut self.network) {
-            let (from, to) = (message.from.0 - 1, message.to.0 - 1);
+            let from = message.from.0 - 1;
+            let to = message.to.0 - 1;
             if self.below(4) == 0 {
                 self.network.push(message);
             } else if self.partition >> from & 1 == self.partition >> to & 1 {
@@ -141,7 +145,8 @@ impl Simulation {
 
     fn check_state(&self, machine: usize) -> Result<()> {
         let replica = &self.machines[machine].0.replica;
-        let (applied, actual) = (replica.raft().applied(), &replica.state().accounts);
+        let applied = replica.raft().applied();
+        let actual = &replica.state().accounts;
         let (_, model) = self.history.iter().rfind(|it| it.0 <= applied).expect("one has index 0");
         let at = format!("member {} at index {applied}", machine + 1);
         if actual == model {
@@ -155,7 +160,7 @@ impl Simulation {
     fn check_response(&mut self, (id, response): (u64, String)) -> Result<()> {
         let Some((request, sent_at)) = self.calls.remove(&id) else { return Ok(()) };
         let reads = self.history[sent_at - 1..].iter().filter_map(|it| it.1.query(&request.text));
-        let allowed = Vec::from_iter(reads.chain(self.expected.get(&id).cloned()));
+        let allowed: Vec<_> = reads.chain(self.expected.get(&id).cloned()).collect();
         self.responses += 1;
         let wrong =
             || format!("`{}` got {response:?}, not one of {allowed:?}", request.text).into();

@@ -38,11 +38,15 @@ pub fn serve(listener: TcpListener, addresses: &[&str], id: u64, dir: &Path) -> 
     let mut options = Options::new(NodeId(id), INITIAL_VOTERS.to_vec(), rand::random());
     options.snapshot_entries = 100;
     let mut service = Service::open(&mut disk, &options)?;
-    let peers = Vec::from_iter(addresses.iter().map(|address| {
-        let (address, (sender, messages)) = (address.to_string(), sync_channel(QUEUE_MAX));
-        std::thread::spawn(move || send_to_peer(&address, &messages));
-        sender
-    }));
+    let peers: Vec<_> = addresses
+        .iter()
+        .map(|address| {
+            let address = address.to_string();
+            let (sender, messages) = sync_channel(QUEUE_MAX);
+            std::thread::spawn(move || send_to_peer(&address, &messages));
+            sender
+        })
+        .collect();
     let (sender, inputs) = sync_channel(QUEUE_MAX);
     std::thread::spawn(move || {
         for (stream, sender) in listener.incoming().flatten().zip(std::iter::repeat(sender)) {

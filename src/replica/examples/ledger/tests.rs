@@ -12,7 +12,7 @@ const MEMBER: &str = "LEDGER_TEST_MEMBER";
 #[test]
 fn seeds_pass() {
     let run = |seed| simulation::run(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
-    let responses = Vec::from_iter((0..100).map(run));
+    let responses: Vec<_> = (0..100).map(run).collect();
     assert!(responses.iter().sum::<usize>() > 5_000, "{responses:?}");
     assert_eq!(run(1), responses[1], "a seed determines the run");
 }
@@ -41,9 +41,11 @@ impl Drop for Member {
 #[test]
 fn killed_processes_lose_nothing() {
     if let Ok(member) = std::env::var(MEMBER) {
-        let [addresses, id, dir] = Vec::from_iter(member.lines())[..] else { panic!("{member}") };
+        let [addresses, id, dir] = member.lines().collect::<Vec<_>>()[..] else {
+            panic!("{member}")
+        };
         let listener = std::io::stdin().as_fd().try_clone_to_owned().unwrap().into();
-        let addresses = Vec::from_iter(addresses.split(','));
+        let addresses: Vec<_> = addresses.split(',').collect();
         return tcp::serve(listener, &addresses, id.parse().unwrap(), dir.as_ref()).unwrap();
     }
     let root = tempfile::tempdir().unwrap();
@@ -55,7 +57,8 @@ fn killed_processes_lose_nothing() {
     let mut members = [start(0), start(1), start(2), None];
 
     // One client deposits throughout, so each kill meets a request in flight.
-    let (is_done, mut deposits) = (AtomicBool::new(false), 0);
+    let is_done = AtomicBool::new(false);
+    let mut deposits = 0;
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while !is_done.load(Ordering::Relaxed) {

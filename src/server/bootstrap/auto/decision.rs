@@ -165,7 +165,7 @@ fn decide_without_cluster(
     if !own.may_bootstrap {
         return Decision::Blocked;
     }
-    let missing = Vec::from_iter(round.iter().filter(|(_, response)| response.is_err()));
+    let missing: Vec<_> = round.iter().filter(|(_, response)| response.is_err()).collect();
     if !missing.is_empty() {
         return Decision::Blocked;
     }
@@ -177,7 +177,8 @@ fn decide_without_cluster(
             None if name == own.name => own.id,
             _ => return Decision::Wait(Wait::OtherFlags(name.clone())),
         };
-        let (name, peer_urls) = (name.clone(), peer_urls.clone());
+        let name = name.clone();
+        let peer_urls = peer_urls.clone();
         members.push(Member { id, name, peer_urls, ..Member::default() });
     }
     match &members[0].name {
@@ -198,7 +199,8 @@ pub(super) fn must_start_over(own: &Cluster, list: &MemberList, round: &Round) -
             report.id != voter.id || report.cluster().is_some_and(|cluster| cluster.id != own.id)
         })
     };
-    let (voters, lost) = (own.members.len(), own.members.iter().filter(is_lost).count());
+    let voters = own.members.len();
+    let lost = own.members.iter().filter(is_lost).count();
     !peers.chain([own]).any(|cluster| cluster.is_used)
         && round.values().all(Result::is_ok)
         && voters - lost < quorum(voters)

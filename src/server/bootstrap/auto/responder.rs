@@ -74,7 +74,8 @@ async fn admit(
     let _permit = core.transport.join_requests.try_acquire().map_err(|_| Refusal::Overloaded)?;
     let commit = core.with_node(|node| node.raft().committed().0);
     let request = JoinRequest::new(join.id, join.peer_urls, commit);
-    let (began, step) = (Instant::now(), || core.with_node(|node| node.join_step(&request)));
+    let began = Instant::now();
+    let step = || core.with_node(|node| node.join_step(&request));
     while step() == Err(JoinRefusal::Lagging) && began.elapsed() < CATCH_UP_TIMEOUT {
         time::sleep(CATCH_UP_POLL_INTERVAL).await;
     }

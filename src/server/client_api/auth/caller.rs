@@ -56,7 +56,8 @@ pub struct ExpiringToken {
 impl ExpiringToken {
     /// The token of a streaming call. `None` if the call has no valid JWT.
     pub fn from_metadata(core: &Core, headers: &impl Metadata) -> Option<ExpiringToken> {
-        let (tokens, token) = (core.signed_tokens.as_ref()?, token(headers)?);
+        let tokens = core.signed_tokens.as_ref()?;
+        let token = token(headers)?;
         let (_, end) = tokens.claims_and_expiry(token, time::unix())?;
         Some(ExpiringToken { token: token.into(), expires_at: end })
     }

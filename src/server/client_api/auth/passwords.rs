@@ -64,8 +64,8 @@ async fn issue_token(rpc: &Rpc, request: &pb::AuthenticateRequest) -> Result<Byt
         // The client has no token yet, or an expired one.
         let known = read_password(rpc, &request.name).await?;
         let (known, revision) = known.split_at(known.len().saturating_sub(8));
-        let (known, password) =
-            (String::from_utf8_lossy(known).into_owned(), request.password.clone());
+        let known = String::from_utf8_lossy(known).into_owned();
+        let password = request.password.clone();
         let is_right = move || bcrypt::verify(password, &known).unwrap_or(false);
         if !runtime::run_blocking(is_right).await {
             return Err(Error::AuthFailed.into());
@@ -119,7 +119,8 @@ pub(crate) async fn hash(core: &Rc<Core>, password: String) -> Result<String, St
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(Status::new(Code::Unknown, "bcrypt: password length exceeds 72 bytes"));
     }
-    let (cost, salt) = (core.bcrypt_cost, runtime::secure_random());
+    let cost = core.bcrypt_cost;
+    let salt = runtime::secure_random();
     let hashed = runtime::run_blocking(move || bcrypt::hash_with_salt(password, cost, salt)).await;
     let hashed = hashed.map_err(|error| Status::new(Code::Unknown, format!("bcrypt: {error}")))?;
     Ok(BASE64_STANDARD.encode(hashed.format_for_version(bcrypt::Version::TwoA)))

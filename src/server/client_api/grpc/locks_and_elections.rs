@@ -130,7 +130,8 @@ impl RecipeClient<'_> {
             self.put_as_leader(&entry, request.value.clone()).await?;
         }
         // The wait may be long, and any slice of the request would keep its memory.
-        let (name, header) = (Bytes::copy_from_slice(&request.name), reply.header);
+        let name = Bytes::copy_from_slice(&request.name);
+        let header = reply.header;
         drop((request, reply));
         self.wait_for_older(&prefix, entry.revision).await?;
         guard.cleanup = None;

@@ -99,7 +99,8 @@ impl RequestStream {
 
     /// Makes a reply from the response stream that `open` returns, and attributes it to the client.
     pub(super) fn attribute_stream(self, open: impl FnOnce(RequestStream) -> Body) -> Reply {
-        let (Caller { core, by }, origin) = (self.caller.clone(), self.origin());
+        let Caller { core, by } = self.caller.clone();
+        let origin = self.origin();
         let request = (METHODS[self.route].route, Bytes::new());
         Reply::Stream(core.count_stream(origin, &by, request, open(self)))
     }
@@ -107,7 +108,8 @@ impl RequestStream {
     /// Attributes a reply to the client, if it is a stream. A turn attributes other replies.
     pub(super) fn attribute_reply(&self, request: Bytes, reply: Reply) -> Reply {
         let Reply::Stream(body) = reply else { return reply };
-        let (Caller { core, by }, route) = (&self.caller, METHODS[self.route].route);
+        let Caller { core, by } = &self.caller;
+        let route = METHODS[self.route].route;
         Reply::Stream(core.count_stream(self.origin(), by, (route, request), body))
     }
 

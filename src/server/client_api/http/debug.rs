@@ -122,7 +122,8 @@ fn request_table_rows(core: &Core) -> String {
     let mut rows =
         String::from("<tr><th>request</th><th>active</th><th>OK</th><th>failed</th></tr>\n");
     for counts in core.grpc_metrics.borrow().call_counts() {
-        let (service, method) = (counts.labels.service, counts.labels.method);
+        let service = counts.labels.service;
+        let method = counts.labels.method;
         let active = counts.started.saturating_sub(counts.ok + counts.failed);
         rows.push_str(&format!(
             "<tr><td>{service}/{method}</td><td>{active}</td><td>{}</td><td>{}</td></tr>\n",
@@ -144,7 +145,8 @@ fn html_table(title: &str, rows: &str) -> String {
 fn expvar_json(core: &Core) -> String {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     let limit = limit.unwrap_or(u64::MAX);
-    let (resident, own) = (proc_status_bytes("VmRSS:"), proc_status_bytes("RssAnon:"));
+    let resident = proc_status_bytes("VmRSS:");
+    let own = proc_status_bytes("RssAnon:");
     let memory = json!({ "Alloc": own, "Sys": resident, "HeapAlloc": own, "HeapInuse": own });
     let arguments = Value::from(arguments());
     let raft = raft_status_json(core);
@@ -171,7 +173,8 @@ fn raft_status_json(core: &Core) -> String {
                     ProgressState::Replicate => "StateReplicate",
                     ProgressState::Snapshot => "StateSnapshot",
                 };
-                let (matched, next) = (peer.matched.0, peer.next.0);
+                let matched = peer.matched.0;
+                let next = peer.next.0;
                 let peer = json!({ "match": matched, "next": next, "state": state });
                 progress.insert(format!("{:x}", id.0), peer);
             }

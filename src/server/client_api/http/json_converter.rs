@@ -182,7 +182,8 @@ impl Converter {
     }
 
     fn begin_frame(&mut self, mut prefix: Bytes) -> Result<State, ConvertError> {
-        let (flags, length) = (prefix.get_u8(), prefix.get_u32() as usize);
+        let flags = prefix.get_u8();
+        let length = prefix.get_u32() as usize;
         let measurer = || Measurer::new(self.descriptor.clone(), length);
         if flags == PREVIEW_FLAG {
             return Ok(State::Preview(measurer()));
@@ -203,7 +204,8 @@ impl Converter {
 
     fn begin_large(&mut self, length: usize) -> State {
         self.begin_line();
-        let (descriptor, is_stream) = (self.descriptor.clone(), self.framing != Framing::Single);
+        let descriptor = self.descriptor.clone();
+        let is_stream = self.framing != Framing::Single;
         State::Large(Transcoder::begin(descriptor, length, is_stream, &mut self.out))
     }
 

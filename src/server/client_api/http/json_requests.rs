@@ -145,7 +145,8 @@ impl<B: http_body::Body<Data = Bytes>> JsonRequests<B> {
     /// Adds data, and returns the next request if it is complete.
     async fn parse(&mut self, data: Bytes) -> Result<Option<Bytes>, Status> {
         let is_small = self.values.buffered_len() + data.len() <= INLINE_BYTES_MAX.get();
-        let (mut values, descriptor) = (std::mem::take(&mut self.values), self.descriptor.clone());
+        let mut values = std::mem::take(&mut self.values);
+        let descriptor = self.descriptor.clone();
         let has_ended = self.has_ended;
         let parsing = async move {
             values.push(&data);

@@ -233,10 +233,12 @@ impl HostedConnection {
 
     /// Reports to the node thread that the connection has closed, or hands it back.
     fn finish(self: Rc<HostedConnection>, outcome: DriveOutcome, wire: MaybeTlsStream) {
-        let (id, sender) = (self.id, Rc::clone(&self.sender));
+        let id = self.id;
+        let sender = Rc::clone(&self.sender);
         sender.send(match (outcome, Rc::into_inner(self)) {
             (DriveOutcome::CalledAway, Some(hosted)) => {
-                let (connection, began) = (hosted.connection.into_inner(), hosted.began);
+                let connection = hosted.connection.into_inner();
+                let began = hosted.began;
                 (
                     id,
                     ConnectionEvent::Returned(Box::new(MigratingConnection {

@@ -142,7 +142,8 @@ impl ReadyReads {
         self.served += if read.range.is_single_key() { 1 } else { READS_MAX.get() };
         self.next = id;
         if reads.is_empty() || self.served >= READS_MAX.get() {
-            (self.next, self.served) = (id + 1, 0);
+            self.next = id + 1;
+            self.served = 0;
         }
         if reads.is_empty() {
             self.by_connection.remove(&id);
@@ -200,7 +201,8 @@ impl LocalReads {
         if read.deadline.is_some() {
             self.needs_sweep.notify_one();
         }
-        let (mut rounds, delivery_count) = (self.rounds.borrow_mut(), self.sender.delivery_count());
+        let mut rounds = self.rounds.borrow_mut();
+        let delivery_count = self.sender.delivery_count();
         if let Some(last) = rounds.back_mut().filter(|last| last.delivery_count == delivery_count) {
             return last.reads.push(read);
         }
@@ -238,7 +240,8 @@ impl LocalReads {
             while !self.ready.borrow().is_empty() {
                 let responses = self.node.read_between_turns(|node| {
                     let began = Instant::now();
-                    let (mut ready, mut responses) = (self.ready.borrow_mut(), Vec::new());
+                    let mut ready = self.ready.borrow_mut();
+                    let mut responses = Vec::new();
                     let mut bytes = 0;
                     while responses.len() < READS_MAX.get()
                         && bytes < BATCH_BYTES_MAX.get()
@@ -366,7 +369,8 @@ fn parse_local_read(head: &RequestHead, data: &Bytes) -> Option<(ShortRange, Opt
     }
     let timeout = if has_timeout { grpc_timeout::read(head).ok()? } else { None };
     let mut body = data.clone();
-    let (flag, len) = (body.try_get_u8().ok()?, body.try_get_u32().ok()?);
+    let flag = body.try_get_u8().ok()?;
+    let len = body.try_get_u32().ok()?;
     let is_whole = flag == 0 && len as usize == body.len() && body.len() <= REQUEST_BYTES_MAX;
     if grpc_head::check(head).is_err()
         || !is_whole

@@ -262,7 +262,8 @@ impl Acceptor {
             return None;
         }
         let key_pair = &self.handshakes.key_pair;
-        let (chain, file) = (key_pair.load_chain().ok()?, key_pair.cert_path());
+        let chain = key_pair.load_chain().ok()?;
+        let file = key_pair.cert_path();
         let now = time::unix().as_secs().cast_signed();
         if let Some(error) = chain.iter().find_map(|one| one.check_validity(now).err()) {
             return Some(format!(

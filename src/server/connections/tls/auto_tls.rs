@@ -76,7 +76,8 @@ fn generate_certificate(
     params.distinguished_name.push(DnType::OrganizationName, "etcd");
     let now = rcgen::date_time_ymd(1970, 1, 1) + time::unix();
     let life = YEAR.saturating_mul(u32::try_from(years).unwrap_or(u32::MAX).min(YEARS_MAX));
-    (params.not_before, params.not_after) = (now, now + life);
+    params.not_before = now;
+    params.not_after = now + life;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     // Handshakes with P-521 would be several times slower.

@@ -53,7 +53,8 @@ impl<T: Clone + Send + 'static> FileLoader<T> {
     ) -> Result<T, SetupError> {
         let permit = Arc::clone(&self.permit).acquire_owned().await.map_err(loader_error)?;
         let (sender, receiver) = oneshot::channel();
-        let (last, mut pending) = (Arc::clone(&self.last), Some((sender, permit)));
+        let last = Arc::clone(&self.last);
+        let mut pending = Some((sender, permit));
         let read_once = move || {
             if let Some((sender, _permit)) = pending.take() {
                 let result = read();

@@ -135,7 +135,9 @@ impl ResponseReader {
             while !self.may_read() {
                 let _ = time::timeout(CHECK_INTERVAL, self.unsent.sent.notified()).await;
             }
-            let (account, oldest, begun) = (&self.account, &mut self.oldest, &self.begun);
+            let account = &self.account;
+            let oldest = &mut self.oldest;
+            let begun = &self.begun;
             // The first poll takes the response's place in the order.
             let _ = poll_immediate(&mut *oldest).await;
             let in_turn = async {

@@ -83,7 +83,8 @@ impl<'a> Tokenizer<'a> {
     }
 
     fn string(&mut self) -> Result<Token<'a>, DecodeError> {
-        let (text, begins) = (self.text, self.at);
+        let text = self.text;
+        let begins = self.at;
         let mut at = begins + 1;
         let mut whole = Cow::Borrowed("");
         loop {

@@ -273,7 +273,8 @@ mod tests {
     fn transcode(descriptor: &MessageDescriptor, message: &Bytes, step: usize) -> String {
         let mut out = Vec::new();
         let mut transcoder = Transcoder::begin(descriptor.clone(), message.len(), true, &mut out);
-        let (mut rest, mut input) = (message.clone(), Bytes::new());
+        let mut rest = message.clone();
+        let mut input = Bytes::new();
         loop {
             let out_max = out.len() + step;
             if transcoder.convert(&mut input, &mut out, out_max).unwrap() {

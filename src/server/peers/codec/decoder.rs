@@ -118,7 +118,8 @@ impl Decoder {
                 return Err(StreamDecodeError(format!("{number} entries")));
             }
             (Field::EntryCount, _) => {
-                (self.entry_count, self.entry_bytes) = (number, 0);
+                self.entry_count = number;
+                self.entry_bytes = 0;
                 return Ok(self.next_in_append());
             }
             (Field::EntryLength, _) => {
@@ -157,7 +158,8 @@ impl Decoder {
     }
 
     fn complete_append(&mut self, commit: Index) -> Result<(), StreamDecodeError> {
-        let (AppendPosition { term, index, vote }, count) = (self.at, self.entry_count);
+        let AppendPosition { term, index, vote } = self.at;
+        let count = self.entry_count;
         let Some(last) = index.checked_add(count) else {
             return Err(StreamDecodeError(format!("{count} entries after index {index}")));
         };

@@ -84,7 +84,8 @@ impl<L: LocalMember> StreamReader<L> {
     }
 
     fn log_stream(&self, level: Level, text: &str, error: Option<&str>) {
-        let (local, remote) = (format!("{:x}", self.transport.id()), format!("{:x}", self.peer));
+        let local = format!("{:x}", self.transport.id());
+        let remote = format!("{:x}", self.peer);
         let mut fields = vec![
             ("stream-reader-type", self.kind.log_name().into()),
             ("local-member-id", (&local).into()),

@@ -124,7 +124,8 @@ impl Prefetcher {
         offset: u64,
         len: usize,
     ) -> io::Result<Option<Bytes>> {
-        let (key, mut state) = ((file.as_raw_fd(), offset), self.state());
+        let key = (file.as_raw_fd(), offset);
+        let mut state = self.state();
         state.evict();
         match state.reads.get(&key) {
             Some(Read { result: None, .. }) => return Ok(None),
@@ -176,7 +177,8 @@ impl Prefetcher {
                 }
                 continue;
             };
-            let (file, len) = (Arc::clone(&state.reads[&key].file), state.reads[&key].len);
+            let file = Arc::clone(&state.reads[&key].file);
+            let len = state.reads[&key].len;
             drop(state);
             let result = Some(read_blocking(&file, key.1, len).map_err(Arc::new));
             state = self.state();
@@ -197,7 +199,8 @@ fn read_fully(
 ) -> io::Result<Bytes> {
     let reused = (len == SCAN_BYTES).then(|| LAST_SCAN.take().try_into_mut().ok()).flatten();
     let buffer = reused.filter(|buffer| buffer.len() == len);
-    let (mut buffer, mut filled) = (buffer.unwrap_or_else(|| BytesMut::zeroed(len)), 0);
+    let mut buffer = buffer.unwrap_or_else(|| BytesMut::zeroed(len));
+    let mut filled = 0;
     while filled < len {
         match read_at(&mut buffer[filled..], offset + filled as u64) {
             Ok(0) => break,
@@ -236,7 +239,8 @@ mod tests {
     fn retry_finds_what_was_prefetched() {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(b"0123456789").unwrap();
-        let (file, (wake, woken)) = (Arc::new(file), mpsc::channel());
+        let file = Arc::new(file);
+        let (wake, woken) = mpsc::channel();
         let prefetcher = Prefetcher::new(move || wake.send(()).unwrap());
         for (len, expected) in [(3, "234"), (5, "23456"), (99, "23456789")] {
             assert_eq!(prefetcher.prefetched(&file, 2, len).unwrap(), None);

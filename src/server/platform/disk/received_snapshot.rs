@@ -222,7 +222,8 @@ impl Writer {
 
     fn append(&mut self, data: &[u8]) -> io::Result<()> {
         const STEP: u64 = WRITEBACK_BYTES as u64;
-        let (mut at, synced) = (self.written, self.synced);
+        let mut at = self.written;
+        let synced = self.synced;
         let mut file = &self.open()?.0;
         for piece in data.chunks(WRITEBACK_BYTES) {
             file.write_all(piece)?;

@@ -56,7 +56,8 @@ pub(crate) async fn verify(reader: &FileReader, target: ScrubTarget) -> Result<u
             opened => (opened.map_err(io::Error::from), true),
         };
         let file = opened.map_err(|error| to_disk_error(target.file(), "open", &error))?;
-        let (bytes, resumed) = (Cell::new(0), Cell::new(Instant::now()));
+        let bytes = Cell::new(0);
+        let resumed = Cell::new(Instant::now());
         let reader = DeviceReader { file, is_direct, is_wanted, bytes, resumed };
         target.verify(&reader).map(|()| reader.bytes.get())
     })
@@ -70,9 +71,12 @@ pub(crate) async fn preserve(
     target: &ScrubTarget,
     quarantine_dir: FileName,
 ) -> Result<FileName, DiskError> {
-    let (paths, file, is_wal) = (reader.root.paths.clone(), target.file().clone(), target.is_wal());
+    let paths = reader.root.paths.clone();
+    let file = target.file().clone();
+    let is_wal = target.is_wal();
     in_background(move |_| {
-        let (mut disk, mut ops) = (LayeredDisk::plain(paths.clone()), Vec::new());
+        let mut disk = LayeredDisk::plain(paths.clone());
+        let mut ops = Vec::new();
         let to = match is_wal {
             true => quarantine::reserve_wal_copy(&disk, &file, &mut ops)?,
             false => quarantine::reserve(&disk, &quarantine_dir, file.base(), &mut ops)?,
@@ -80,7 +84,8 @@ pub(crate) async fn preserve(
         ops.iter().try_for_each(|op| disk.execute(op))?;
         // A link needs no space, and no read of a sector that may be unreadable. The identity file
         // is the only one that is replaced in place.
-        let (from, copy) = (paths.path(&file), paths.path(&to));
+        let from = paths.path(&file);
+        let copy = paths.path(&to);
         let is_identity = file.base() == norn_storage::identity::FILE;
         let keep = if is_identity { entries::copy } else { entries::link_or_copy };
         keep(&from, &copy).map_err(|error| {
@@ -160,12 +165,14 @@ impl DiskRead for DeviceReader<'_> {
         let end = self.len(name)?.unwrap_or(0).min(offset.saturating_add(len as u64));
         let mut memory = vec![0; READ_BYTES + ALIGN];
         let aligned = memory.as_ptr().align_offset(ALIGN);
-        let (mut at, mut data) = (offset, Vec::with_capacity(end.saturating_sub(offset) as usize));
+        let mut at = offset;
+        let mut data = Vec::with_capacity(end.saturating_sub(offset) as usize);
         while at < end {
             if !(self.is_wanted)() {
                 return Err(DiskError::Latched);
             }
-            let (skipped, left) = ((at % ALIGN as u64) as usize, (end - at) as usize);
+            let skipped = (at % ALIGN as u64) as usize;
+            let left = (end - at) as usize;
             let wanted = (skipped + left).next_multiple_of(ALIGN).min(READ_BYTES);
             let buffer = &mut memory[aligned..aligned + wanted];
             let read = self.read_aligned(buffer, at - skipped as u64).map_err(|error| {
@@ -192,13 +199,15 @@ mod tests {
     #[test]
     fn unaligned_reads_return_the_bytes_of_the_file() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, name) = (dir.path().join("file"), FileName::new("file"));
+        let path = dir.path().join("file");
+        let name = FileName::new("file");
         let content: Vec<u8> = (0..3 * READ_BYTES + 77).map(|at| (at % 251) as u8).collect();
         std::fs::write(&path, &content).unwrap();
         let direct = os::open_uncached(&path);
         let files = direct.map(|file| (file, true)).into_iter();
         for (file, is_direct) in files.chain([(File::open(&path).unwrap(), false)]) {
-            let (bytes, resumed) = (Cell::new(0), Cell::new(Instant::now()));
+            let bytes = Cell::new(0);
+            let resumed = Cell::new(Instant::now());
             let reader = DeviceReader { file, is_direct, is_wanted: &|| true, bytes, resumed };
             for (offset, len) in
                 [(0, 1), (4095, 2), (7, 2 * READ_BYTES), (ALIGN, usize::MAX), (1 << 30, 5)]

@@ -108,7 +108,8 @@ impl FileWriter {
     fn write_all(&mut self, ops: &[DiskOp]) -> Result<(), DiskError> {
         let Some(DiskOp::Write { file, offset, .. }) = ops.first() else { return Ok(()) };
         self.drop_stale_handles();
-        let (started, bytes) = (Instant::now(), ops.iter().map(DiskOp::data_len).sum());
+        let started = Instant::now();
+        let bytes = ops.iter().map(DiskOp::data_len).sum();
         if self.queue == Some(DiskQueue::Log) {
             self.root.wal_write_bytes.store(bytes, Ordering::Relaxed);
         }
@@ -152,9 +153,11 @@ impl FileWriter {
         let is_bulk = self.queue == Some(DiskQueue::Bulk);
         // Temporary files are exempt, as for `AUTO_SYNC_CHUNKS`.
         let needs_writeback = is_bulk && bytes >= WRITEBACK_BYTES && !file.is_temporary();
-        let (chunk_bytes, end) = (self.chunk_bytes(), offset + bytes as u64);
+        let chunk_bytes = self.chunk_bytes();
+        let end = offset + bytes as u64;
         let handle = self.handle(file)?;
-        let (mut slices, mut at) = (Vec::new(), offset);
+        let mut slices = Vec::new();
+        let mut at = offset;
         for mut rest in data {
             while !rest.is_empty() {
                 let limit = chunk_bytes.map_or(end, |len| (at + 1).next_multiple_of(len).min(end));
@@ -456,7 +459,8 @@ mod tests {
         // No two chunks have the same content.
         let mut content: Vec<u8> = (0..len as u32).flat_map(u32::to_le_bytes).take(len).collect();
         let (first, rest) = content.split_at(10);
-        let (zeroed, zeros) = (1_000, 2 * CHUNK_BYTES + 5);
+        let zeroed = 1_000;
+        let zeros = 2 * CHUNK_BYTES + 5;
         let write = |offset: u64, data: &[u8]| DiskOp::Write {
             file: file.clone(),
             offset,
@@ -504,7 +508,8 @@ mod tests {
     fn no_thread_keeps_a_file_open_in_a_renamed_directory() {
         let dir = tempfile::tempdir().unwrap();
         let mut disk = open(dir.path());
-        let (from, to) = (name("member/rev"), name("member/rev.old"));
+        let from = name("member/rev");
+        let to = name("member/rev.old");
         disk.execute(&DiskOp::MakeDir { dir: from.clone() }).unwrap();
         disk.execute(&DiskOp::Create { file: name("member/rev/a") }).unwrap();
         let ops = vec![DiskOp::Create { file: name("member/rev/b") }];

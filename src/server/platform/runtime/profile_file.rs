@@ -98,7 +98,8 @@ impl ProfileFile {
     }
 
     fn function(&mut self, frame: &Frame) -> u64 {
-        let (name, file) = (self.strings.intern(&frame.name), self.strings.intern(&frame.file));
+        let name = self.strings.intern(&frame.name);
+        let file = self.strings.intern(&frame.file);
         let functions = &mut self.profile.functions;
         let id = functions.len() as u64 + 1;
         *self.function_ids.entry((name, file)).or_insert_with(|| {

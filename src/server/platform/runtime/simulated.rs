@@ -110,7 +110,7 @@ pub trait Environment {
     #[allow(deprecated)]
     fn on_inputs(&mut self, host: Host, inputs: &[NodeInput]) {
         let inputs = inputs.iter().cloned().filter_map(norn_node::Input::from_node_input);
-        self.takes(host, &Vec::from_iter(inputs));
+        self.takes(host, &inputs.into_iter().collect::<Vec<_>>());
     }
     #[doc(hidden)]
     #[deprecated(note = "use `on_inputs`")]

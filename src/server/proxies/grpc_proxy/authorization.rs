@@ -23,7 +23,8 @@ pub async fn may_read(
     key: &Bytes,
     end: &Bytes,
 ) -> bool {
-    let (key, range_end) = (key.clone(), end.clone());
+    let key = key.clone();
+    let range_end = end.clone();
     let range = RangeRequest { key, range_end, serializable: true, ..RangeRequest::default() };
     // Members authorize both branches of a transaction, and one without comparisons never runs its
     // failure branch. So the cost does not grow with the number of keys, as that of a count would.

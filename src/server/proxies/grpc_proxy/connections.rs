@@ -156,7 +156,9 @@ async fn handle_grpc(
     mut requests: RequestMessages,
 ) -> Result<Body, Status> {
     let calls = &proxy.calls;
-    let (path, method, kind) = (METHODS[at].path(), METHODS[at].name, METHODS[at].route);
+    let path = METHODS[at].path();
+    let method = METHODS[at].name;
+    let kind = METHODS[at].route;
     let call = UpstreamCall::for_client(&path, headers);
     match kind {
         Route::Watch => {

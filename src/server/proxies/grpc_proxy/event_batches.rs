@@ -26,7 +26,8 @@ pub fn event_revision(event: &Event) -> i64 {
 pub fn split(events: Vec<Event>, may_fragment: bool) -> Vec<EventBatch> {
     let together = |one: &Event, next: &Event| event_revision(one) == event_revision(next);
     let size = |events: &[Event]| events.iter().map(Event::encoded_len).sum::<usize>();
-    let (mut lengths, mut bytes) = (Vec::new(), 0);
+    let mut lengths = Vec::new();
+    let mut bytes = 0;
     for revision in events.chunk_by(together) {
         let is_split = may_fragment && size(revision) > BATCH_BYTES.get();
         for part in revision.chunks(if is_split { 1 } else { revision.len() }) {

@@ -136,7 +136,8 @@ mod tests {
     #[test]
     fn ranges_stay_within_the_namespace() {
         let of = |prefix: &'static [u8], key: &'static [u8], end: &'static [u8]| {
-            let (mut key, mut end) = (Bytes::from_static(key), Bytes::from_static(end));
+            let mut key = Bytes::from_static(key);
+            let mut end = Bytes::from_static(end);
             Namespace(Bytes::from_static(prefix)).prefix_range(&mut key, &mut end);
             (key.to_vec(), end.to_vec())
         };

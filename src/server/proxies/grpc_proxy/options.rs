@@ -162,7 +162,8 @@ impl Options {
 }
 
 fn resolver_options(flags: &CommandFlags) -> Result<Option<ResolverOptions>, FlagError> {
-    let (prefix, ttl_s) = (flags.string("resolver-prefix"), flags.str("resolver-ttl"));
+    let prefix = flags.string("resolver-prefix");
+    let ttl_s = flags.str("resolver-ttl");
     let ttl_s =
         norn_go::parse_int(ttl_s).ok_or_else(|| FlagError::ResolverTtl(ttl_s.to_string()))?;
     let is_advertised = !flags.str("advertise-client-url").is_empty();

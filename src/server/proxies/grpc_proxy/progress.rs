@@ -53,7 +53,8 @@ pub struct ResumeBounds {
 
 /// The highest revision after which all watches can resume, if there is one.
 pub fn common_revision(positions: impl Iterator<Item = ResumeBounds>) -> Option<i64> {
-    let (mut passed, mut complete) = (0, None);
+    let mut passed = 0;
+    let mut complete = None;
     for position in positions {
         passed = passed.max(position.passed);
         complete = Some(position.complete?.min(complete.unwrap_or(i64::MAX)));

@@ -28,7 +28,8 @@ const ATTEMPTS_MAX: usize = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 pub fn serve(upstream: Rc<GrpcClient>, call: UpstreamCall, requests: RequestMessages) -> Body {
-    let (in_flight, in_flight_bytes) = (VecDeque::new(), 0);
+    let in_flight = VecDeque::new();
+    let in_flight_bytes = 0;
     let renewals = Renewals { upstream, call, stream: None, in_flight, in_flight_bytes };
     ResponseQueue::serve(|out| renewals.run(requests, out))
 }
@@ -49,7 +50,8 @@ impl Renewals {
         mut requests: RequestMessages,
         out: ResponseQueue,
     ) -> Result<(), Status> {
-        let (mut is_sending, mut failures) = (true, 0);
+        let mut is_sending = true;
+        let mut failures = 0;
         while is_sending || !self.in_flight.is_empty() {
             let is_drained = out.is_drained();
             let may_read = is_sending && is_drained && self.in_flight_bytes < IN_FLIGHT_BYTES_MAX;

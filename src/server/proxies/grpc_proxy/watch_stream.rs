@@ -96,7 +96,8 @@ impl WatchStream {
         mut requests: RequestMessages,
         mut paused: mpsc::UnboundedReceiver<i64>,
     ) -> Result<(), Status> {
-        let (mut is_sending, mut to_resume) = (true, VecDeque::new());
+        let mut is_sending = true;
+        let mut to_resume = VecDeque::new();
         loop {
             let is_drained = self.out.responses.is_drained();
             // Half of the steps are left for requests.
@@ -218,7 +219,8 @@ impl WatchStream {
             });
         }
         let id = if request.watch_id == 0 { self.assign_id() } else { request.watch_id };
-        let (serial, out) = (self.watches.next_serial(), self.out.clone());
+        let serial = self.watches.next_serial();
+        let out = self.out.clone();
         let receiver = WatchReceiver::create(serial, id, watch_key, request, &watch, out);
         let receiver = Rc::new(receiver);
         self.receivers.insert(id, Rc::clone(&receiver));

@@ -21,7 +21,7 @@ impl PeerDownload {
     }
 
     pub(crate) fn record(&self) -> Record {
-        let fields = Vec::from_iter(self.peer.map(|id| ("peer", Field::Id(id))));
+        let fields: Vec<_> = self.peer.map(|id| ("peer", Field::Id(id))).into_iter().collect();
         Record {
             operation: self.operation,
             origin: self.origin.clone(),

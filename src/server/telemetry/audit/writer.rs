@@ -126,7 +126,8 @@ impl Writer {
             };
             let waited = queue.changed.wait_timeout_while(queue.lock(), RETRY_INTERVAL, is_idle);
             let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
-            let (bytes, is_closing) = (state.bytes, state.is_closing);
+            let bytes = state.bytes;
+            let is_closing = state.is_closing;
             let dropped_last = std::mem::take(&mut state.dropped_last);
             let records = std::mem::take(&mut state.records);
             drop(state);
@@ -172,7 +173,8 @@ impl Writer {
             self.unmarked += chunk.lines + chunk.marked;
             self.queue.lock().dropped_total += chunk.lines;
             if !self.is_failing {
-                let (path, error) = (self.file.path().display().to_string(), error.to_string());
+                let path = self.file.path().display().to_string();
+                let error = error.to_string();
                 self.log.error(
                     "cannot write the audit log; its lines are dropped until the file is writable",
                     &[("path", (&path).into()), ("error", (&error).into())],
@@ -200,7 +202,8 @@ mod tests {
         assert_eq!(queue.dropped(), 3);
 
         queue.lock().is_closing = true;
-        let (file, log) = (LogFile::open(&path, None), Log::open("fatal", "json", "stderr", None));
+        let file = LogFile::open(&path, None);
+        let log = Log::open("fatal", "json", "stderr", None);
         Writer { queue, file: file.unwrap(), log: log.unwrap(), unmarked: 0, is_failing: false }
             .run();
         let text = std::fs::read_to_string(path).unwrap();

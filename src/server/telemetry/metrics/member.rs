@@ -190,7 +190,8 @@ fn write_identity<R: Reader>(page: &mut MetricsPage, node: &Node<R>, id: &str) {
 }
 
 fn write_store_counters<R: Reader>(page: &mut MetricsPage, node: &Node<R>, io_thread_ranges: u64) {
-    let (c, watchers) = (node.counters(), node.watchers());
+    let c = node.counters();
+    let watchers = node.watchers();
     let counters = [
         (
             "etcd_mvcc_range_total",
@@ -219,7 +220,8 @@ fn write_store_counters<R: Reader>(page: &mut MetricsPage, node: &Node<R>, io_th
 fn write_store_gauges<R: Reader>(page: &mut MetricsPage, node: &Node<R>) {
     let c = node.counters();
     let (db_bytes, used_bytes) = node.db_bytes();
-    let (store, watchers) = (node.store(), node.watchers());
+    let store = node.store();
+    let watchers = node.watchers();
     let gauges = [
         (
             "etcd_mvcc_db_total_size_in_bytes",

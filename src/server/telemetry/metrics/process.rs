@@ -73,7 +73,8 @@ fn boot_time() -> Option<f64> {
 fn network_bytes() -> Option<(f64, f64)> {
     let netstat = std::fs::read_to_string("/proc/self/net/netstat").ok()?;
     let mut lines = netstat.lines().filter_map(|line| line.strip_prefix("IpExt: "));
-    let (names, values) = (lines.next()?, lines.next()?);
+    let names = lines.next()?;
+    let values = lines.next()?;
     let value = |wanted: &str| {
         let at = names.split(' ').position(|name| name == wanted)?;
         values.split(' ').nth(at)?.parse().ok()

@@ -177,7 +177,8 @@ impl<R: DiskRead> RevisionLog<R> {
         chunk: &mut ReadAhead,
         on_miss: OnMiss,
     ) -> Result<Option<Bytes>, RevLogError> {
-        let (offset, len) = (u64::from(slot.offset), slot.record_len());
+        let offset = u64::from(slot.offset);
+        let len = slot.record_len();
         if offset >= segment.written {
             return Ok(Some(self.read_from_tail(segment, offset, len)));
         }
@@ -190,7 +191,8 @@ impl<R: DiskRead> RevisionLog<R> {
             let Some(bytes) = self.read_exact(segment, offset, bytes, on_miss)? else {
                 return Ok(None);
             };
-            (chunk.offset, chunk.bytes) = (offset, bytes);
+            chunk.offset = offset;
+            chunk.bytes = bytes;
         }
         let start = (offset - chunk.offset) as usize;
         chunk.bytes.get(start..start + len).ok_or_else(|| RevLogError::Corrupt {

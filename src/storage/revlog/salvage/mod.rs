@@ -161,7 +161,8 @@ impl SalvagedLog {
 
     /// Reads the value of a record, and verifies it again.
     pub fn read(&self, disk: &impl DiskRead, record: &IntactRecord) -> Result<Bytes, Damage> {
-        let (file, slot) = (&self.files[record.file as usize], &record.slot);
+        let file = &self.files[record.file as usize];
+        let slot = &record.slot;
         let at = slot.offset as usize;
         let bytes = disk.read_at(file, at as u64, slot.record_len());
         let bytes = bytes.map_err(|error| Damage::at(file, at, error))?;
@@ -217,7 +218,9 @@ struct Scanner<'a, D> {
 impl<D: DiskRead> Scanner<'_, D> {
     /// Handles the absence of the segments from number `first` up to `next`.
     fn skip_segments(&mut self, first: u64, next: SegmentName) {
-        (self.has_all_tables, self.chain, self.is_after_collected) = (false, None, true);
+        self.has_all_tables = false;
+        self.chain = None;
+        self.is_after_collected = true;
         // The checkpoint lists all earlier segments that have live records.
         if self.manifest.as_ref().is_some_and(|manifest| first <= manifest.segment) {
             return;
@@ -338,7 +341,9 @@ impl<D: DiskRead> Scanner<'_, D> {
             }
             ScanItem::Checkpoint => {
                 let manifest = self.manifest.as_mut().expect("the checkpoint gave the position");
-                let (index, term, last) = (manifest.applied_index, manifest.term, manifest.last);
+                let index = manifest.applied_index;
+                let term = manifest.term;
+                let last = manifest.last;
                 let rows = std::mem::take(&mut manifest.tables);
                 self.close_gap(last);
                 self.last = self.last.max(last);
@@ -355,7 +360,8 @@ impl<D: DiskRead> Scanner<'_, D> {
         is_after_checkpoint: bool,
         changes: Vec<TableRecord>,
     ) {
-        let (last_main, has_all_tables) = (self.last.0, self.has_all_tables);
+        let last_main = self.last.0;
+        let has_all_tables = self.has_all_tables;
         let point = RecoveryPoint {
             applied_index,
             term,
@@ -465,7 +471,8 @@ fn read_image(
     names.iter().rev().filter(|name| name.ends_with(".idx")).find_map(|name| {
         let body = read_sealed(disk, &FileName::new(format!("{dir}/{name}")), INDEX_MAGIC);
         let mut body = body.map_err(|found| damage.push(found)).ok()?;
-        let (main, _deaths) = (body.try_get_i64_le().ok()?, body.try_get_u64_le().ok()?);
+        let main = body.try_get_i64_le().ok()?;
+        let _deaths = body.try_get_u64_le().ok()?;
         Some((main, body))
     })
 }

@@ -97,7 +97,8 @@ impl SegmentScan {
     /// Takes single records, searching byte by byte where there is none, up to the next batch.
     /// Returns its offset, or the end of the file.
     fn take_records(&mut self, bytes: &Bytes, start: usize, has_batches: bool) -> usize {
-        let (mut at, mut skipped_from) = (start, start);
+        let mut at = start;
+        let mut skipped_from = start;
         if has_batches {
             self.damaged.push(start);
             self.chains = [u32_at(bytes, start + BATCH_CHAIN_AT); 2];
@@ -158,7 +159,8 @@ fn batch_at(bytes: &Bytes, at: usize) -> Option<ParsedBatch> {
     if is_zeroed || end > bytes.len() {
         return None;
     }
-    let (mut slots, mut changes) = (Vec::new(), Vec::new());
+    let mut slots = Vec::new();
+    let mut changes = Vec::new();
     let mut change = |change: TableRecord| {
         // A slice would keep the whole segment in memory.
         let value = change.value.as_deref().map(Bytes::copy_from_slice);
@@ -175,7 +177,8 @@ fn record_at(bytes: &Bytes, at: usize) -> Option<Slot> {
 }
 
 pub(super) fn is_intact_record(bytes: &Bytes, slot: &Slot) -> bool {
-    let (start, end) = (slot.offset as usize, slot.offset as usize + slot.record_len());
+    let start = slot.offset as usize;
+    let end = slot.offset as usize + slot.record_len();
     end <= bytes.len() && record::check_record(slot, &bytes.slice(start..end)).is_some()
 }
 

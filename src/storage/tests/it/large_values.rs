@@ -33,7 +33,8 @@ fn create(disk: &mut MemDisk) -> Wal {
 }
 
 fn append(wal: &mut Wal, payloads: &[Bytes]) -> Vec<DiskOp> {
-    let (mut ops, first) = (Vec::new(), wal.last_index() + 1);
+    let mut ops = Vec::new();
+    let first = wal.last_index() + 1;
     let entries = (first..).zip(payloads).map(|(at, data)| UnencodedEntry::new(0, 1, at, data));
     wal.append_unencoded(&Save { sync: true, ..Save::default() }, entries, &mut ops);
     ops
@@ -53,8 +54,10 @@ fn shared_bytes(ops: &[DiskOp], values: &[Bytes]) -> usize {
 #[test]
 fn wal_shares_large_payloads_and_has_the_same_bytes() {
     for seed in 0..30 {
-        let (mut disk, mut twin_disk) = (fresh_disk(), fresh_disk());
-        let (mut wal, mut twin) = (create(&mut disk), create(&mut twin_disk));
+        let mut disk = fresh_disk();
+        let mut twin_disk = fresh_disk();
+        let mut wal = create(&mut disk);
+        let mut twin = create(&mut twin_disk);
         let payloads = values(&mut Rng(seed), 12);
         let ops = append(&mut wal, &payloads);
         let large = payloads.iter().filter(|payload| payload.len() == 20_000).count();
@@ -64,7 +67,7 @@ fn wal_shares_large_payloads_and_has_the_same_bytes() {
             assert!(!splits_sector, "seed {seed}");
         }
         execute_ops(&mut disk, &ops).unwrap();
-        let entries = Vec::from_iter((1..).zip(&payloads).map(|(at, data)| encoded(at, data)));
+        let entries: Vec<_> = (1..).zip(&payloads).map(|(at, data)| encoded(at, data)).collect();
         let mut ops = Vec::new();
         twin.append(&Save { entries: &entries, sync: true, ..Save::default() }, &mut ops);
         execute_ops(&mut twin_disk, &ops).unwrap();
@@ -78,8 +81,11 @@ fn wal_shares_large_payloads_and_has_the_same_bytes() {
 #[test]
 fn wal_with_large_syncs_survives_a_crash_after_any_operation() {
     for seed in 0..25 {
-        let (mut disk, mut rng) = (fresh_disk(), Rng(seed));
-        let (mut wal, mut written, mut synced) = (create(&mut disk), Vec::new(), 0);
+        let mut disk = fresh_disk();
+        let mut rng = Rng(seed);
+        let mut wal = create(&mut disk);
+        let mut written = Vec::new();
+        let mut synced = 0;
         let mut ops_left = 1 + rng.below(1_500) as usize;
         while ops_left > 0 {
             let payloads = values(&mut rng, 30);
@@ -151,7 +157,8 @@ impl DiskRead for CountingDisk {
 
 /// Scans in steps of three revisions, as background tasks do.
 fn scan_in_steps(log: &RevisionLog<impl DiskRead>) -> Vec<Bytes> {
-    let (mut values, mut next) = (Vec::new(), Some(0));
+    let mut values = Vec::new();
+    let mut next = Some(0);
     while let Some(from) = next.take() {
         let end = values.len() + 3;
         let mut visit = |main, _, _, value: &Bytes| {
@@ -169,7 +176,8 @@ fn scan_in_steps(log: &RevisionLog<impl DiskRead>) -> Vec<Bytes> {
 
 #[test]
 fn revision_log_shares_large_values_and_a_scan_reads_them_once() {
-    let (mut disk, dir) = (revlog_workload::fresh_disk(), revlog_workload::dir());
+    let mut disk = revlog_workload::fresh_disk();
+    let dir = revlog_workload::dir();
     let reader = CountingDisk(disk.clone(), Arc::default());
     let options = RevLogOptions::default();
     let mut log = RevisionLog::create(&mut disk, reader.clone(), dir, options, 1).unwrap();
@@ -180,7 +188,8 @@ fn revision_log_shares_large_values_and_a_scan_reads_them_once() {
         tombstone: false,
         value: value.clone(),
     };
-    let (revisions, mut ops) = (Vec::from_iter((1..).zip(&values).map(record)), Vec::new());
+    let revisions: Vec<_> = (1..).zip(&values).map(record).collect();
+    let mut ops = Vec::new();
     let id = log
         .append(&Batch { applied_index: 1, term: 1, revisions: &revisions, tables: &[] }, &mut ops);
     let total: usize = values.iter().map(Bytes::len).sum();

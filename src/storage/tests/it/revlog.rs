@@ -167,7 +167,8 @@ fn a_flipped_bit_is_never_served() {
     }
     workload.checkpoint().unwrap();
     let live = workload.model.live(workload.model.applied, &workload.model.dead);
-    let (mut rejected, mut served) = (0, 0);
+    let mut rejected = 0;
+    let mut served = 0;
     for file in workload.disk.list(&dir()).unwrap() {
         let file = file_name(&format!("{}/{file}", dir()));
         let bits = workload.disk.len(&file).unwrap().unwrap() * 8;
@@ -258,7 +259,8 @@ fn resubmitting_after_no_space_succeeds() {
             _ => {
                 workload.model.applied += 1;
                 workload.model.main += 1;
-                let (main, value) = (workload.model.main, workload.rng.bytes(200));
+                let main = workload.model.main;
+                let value = workload.rng.bytes(200);
                 let put = (workload.model.applied, false, value.clone());
                 workload.model.revisions.insert((main, 0), put);
                 let tables = workload.model.tables.values().next_back().unwrap().clone();

@@ -164,7 +164,8 @@ impl Workload {
         for _ in 0..self.rng.below(3) {
             model.main += 1 + self.rng.below(2) as i64;
             for sub in 0..=self.rng.below(3) as i64 {
-                let (tombstone, value) = (self.rng.one_in(4), self.rng.bytes(150));
+                let tombstone = self.rng.one_in(4);
+                let value = self.rng.bytes(150);
                 model
                     .revisions
                     .insert((model.main, sub), (model.applied, tombstone, value.clone()));
@@ -326,7 +327,8 @@ impl Workload {
         model.revisions.retain(|_, (at, ..)| *at <= applied);
         model.tables.retain(|at, _| *at <= applied);
         model.dead = dead.clone();
-        (model.applied, model.main) = (applied, last);
+        model.applied = applied;
+        model.main = last;
         (log, model)
     }
 
@@ -336,6 +338,8 @@ impl Workload {
         self.durable_dead = model.dead.clone();
         self.pending_dead = None;
         self.appended = None;
-        (self.disk, self.log, self.model) = (disk, log, model);
+        self.disk = disk;
+        self.log = log;
+        self.model = model;
     }
 }

@@ -154,7 +154,8 @@ fn saves_in_flight_are_whole_or_absent() {
         let mut disk = workload.disk.clone();
         disk.defer(true);
         let mut saved = Vec::new();
-        let (mut submitted, mut index) = (0, 0);
+        let mut submitted = 0;
+        let mut index = 0;
         for _ in 0..workload.rng.below(30) {
             match workload.rng.below(6) {
                 0..=2 => {

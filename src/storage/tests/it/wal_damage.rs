@@ -24,10 +24,12 @@ fn a_flipped_bit_is_reported_with_file_and_offset() {
         _ => None,
     });
     execute_ops(&mut disk, &ops).unwrap();
-    let (mut reported, mut silent) = (0, Vec::new());
+    let mut reported = 0;
+    let mut silent = Vec::new();
     let bytes = disk.read_at(&first_file(), 0, 4096).unwrap();
     for at in 0..written.unwrap() * 8 {
-        let (byte, is_type) = (at / 8, at / 8 % 8 == 1 && bytes[at as usize / 8 - 1] == 0x08);
+        let byte = at / 8;
+        let is_type = at / 8 % 8 == 1 && bytes[at as usize / 8 - 1] == 0x08;
         if is_type && matches!(bytes[byte as usize], 2 | 3) {
             continue;
         }
@@ -72,7 +74,8 @@ fn zeroed_last_byte_is_corruption_if_a_record_follows() {
             Ok(())
         };
         Wal::records(&disk, &dir(), &mut note).unwrap();
-        let ((offset, _), (next, _)) = (offsets[offsets.len() - 2], offsets[offsets.len() - 1]);
+        let (offset, _) = offsets[offsets.len() - 2];
+        let (next, _) = offsets[offsets.len() - 1];
         let image = disk.read_at(&first_file(), offset, (next - offset) as usize).unwrap();
         let last = offset + image.iter().rposition(|byte| *byte != 0).unwrap() as u64;
         assert!(disk.flip_bit(&first_file(), last, 0));
@@ -201,7 +204,8 @@ fn torn_tail_is_truncated_without_a_copy_on_a_full_disk() {
 
 #[test]
 fn torn_tail_is_backed_up_and_truncated() {
-    let (mut disk, file) = (disk_with_torn_tail(), first_file());
+    let mut disk = disk_with_torn_tail();
+    let file = first_file();
     let read = Wal::read_only(&disk, &dir(), START).unwrap();
     assert_eq!(read.entries.len(), 1);
     let (_, replay) = Wal::open(&mut disk, dir(), START, OPTS).unwrap();

@@ -161,7 +161,8 @@ fn recycled_segment_is_fully_zeroed() {
 #[test]
 fn opens_without_space_to_zero_the_tail() {
     let mut workload = Workload::new(fresh_disk(), 11).unwrap();
-    let (entries, mut ops) = ([entry(1, 1, b"kept")], Vec::new());
+    let entries = [entry(1, 1, b"kept")];
+    let mut ops = Vec::new();
     workload.wal.append(&Save { entries: &entries, sync: true, ..Save::default() }, &mut ops);
     execute_ops(&mut workload.disk, &ops).unwrap();
     let mut disk = workload.disk.snapshot_image();

@@ -24,7 +24,8 @@ impl Driver {
         command.env("ENDPOINT", endpoint).process_group(0);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut process = command.spawn().unwrap();
-        let (mut input, output) = (process.stdin.take().unwrap(), process.stdout.take().unwrap());
+        let mut input = process.stdin.take().unwrap();
+        let output = process.stdout.take().unwrap();
         let (sender, lines) = mpsc::channel();
         thread::spawn(move || {
             BufReader::new(output).lines().map_while(Result::ok).try_for_each(|it| sender.send(it))
@@ -38,7 +39,8 @@ impl Driver {
 
     /// A thread that uses `norn-client`.
     pub fn norn_client(endpoint: &str) -> Driver {
-        let ((commands, received), (sender, lines)) = (unbounded_channel(), mpsc::channel());
+        let (commands, received) = unbounded_channel();
+        let (sender, lines) = mpsc::channel();
         let endpoint = endpoint.to_owned();
         thread::spawn(move || drive_norn_client(&endpoint, received, sender).unwrap());
         let send = Box::new(move |line: &str| commands.send(line.to_owned()).unwrap());
@@ -70,7 +72,8 @@ impl Driver {
     /// Expects the events in order, and the response anywhere among them.
     #[track_caller]
     pub fn expect_with(&self, response: &str, events: impl IntoIterator<Item = String>) {
-        let (mut events, mut response) = (events.into_iter().peekable(), Some(response));
+        let mut events = events.into_iter().peekable();
+        let mut response = Some(response);
         while response.is_some() || events.peek().is_some() {
             let line = self.lines.recv_timeout(TIMEOUT).ok();
             if response.take_if(|response| line.as_deref() == Some(response)).is_none() {
@@ -96,7 +99,8 @@ async fn drive_norn_client(
     mut commands: UnboundedReceiver<String>,
     output: mpsc::Sender<String>,
 ) -> Result<(), Error> {
-    let (client, mut renewals) = (Client::new(endpoint)?, None);
+    let client = Client::new(endpoint)?;
+    let mut renewals = None;
     while let Some(command) = commands.recv().await {
         let words: Vec<&str> = command.split(' ').collect();
         let number = || words[words.len() - 1].parse::<u32>().unwrap();
@@ -129,7 +133,8 @@ async fn print_events(request: norn_client::WatchRequest, output: mpsc::Sender<S
         while let Some(changes) = watch.next().await {
             for event in changes?.events {
                 let kind = if event.kind == EventKind::Put { "PUT" } else { "DELETE" };
-                let (revision, size) = (event.kv.mod_revision, event.kv.value.len());
+                let revision = event.kv.mod_revision;
+                let size = event.kv.value.len();
                 drop(output.send(format!("{revision} {kind} {} {size}", event.kv.key_text())));
             }
         }

@@ -151,7 +151,8 @@ fn metrics_of_a_backup_are_served_like_those_of_a_member() {
     }
     let server = Server::start();
     for wildcard in ["", "0.0.0.0"] {
-        let (port, dir) = (Port::reserve().unwrap(), tempfile::tempdir().unwrap());
+        let port = Port::reserve().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let mut follow = Command::new(nornbackup_path());
         follow.args(["follow", "--endpoints", &server.client_address()]).arg(dir.path());
         follow.arg(format!("--listen-metrics={wildcard}:{}", port.number)).stderr(Stdio::null());
@@ -169,7 +170,8 @@ fn metrics_of_a_backup_are_served_like_those_of_a_member() {
 async fn the_end_of_the_input_cancels_a_call() {
     for programs in Programs::both() {
         let server = Server::start_with(programs.setup());
-        let (address, client) = (server.client_address(), server.client());
+        let address = server.client_address();
+        let client = server.client();
         let body = |lease| format!(r#"{{"name":"bG9jaw==","lease":{lease}}}"#);
         for lease in [1, 2] {
             client.lease_grant(lease, 600).await.unwrap();

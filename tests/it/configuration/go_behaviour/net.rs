@@ -38,7 +38,8 @@ fn a_member_listens_on_the_families_of_its_host() {
     for programs in Programs::both() {
         programs.check(HOSTS, |hosts| {
             let mut server = Server::prepare(programs.setup());
-            let (client, metrics) = (server.client_port.clone(), Port::reserve().unwrap());
+            let client = server.client_port.clone();
+            let metrics = Port::reserve().unwrap();
             let ports =
                 [("client", &client), ("peer", &server.peer_port.clone()), ("metrics", &metrics)];
             for (kind, port) in ports {

@@ -91,7 +91,8 @@ async fn termination_signals_end_the_first_process_of_a_container() {
         let server = Server::start_with(programs.setup());
         server.client().put(put("k", "v")).await.unwrap();
         programs.check(SIGNALS, |(program, signal)| {
-            let (member, port) = (Server::prepare(programs.setup()), Port::reserve().unwrap());
+            let member = Server::prepare(programs.setup());
+            let port = Port::reserve().unwrap();
             let start = |command: &Command, address: String| {
                 let process = KilledOnDrop(as_init(command).spawn().unwrap());
                 norn_tests::server::wait_listening(&address);

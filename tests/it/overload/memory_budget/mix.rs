@@ -71,10 +71,13 @@ async fn run(seed: u64) {
         }
     }
     let peak = Peak::reset(&server);
-    let (mut clients, mut mix) = (Vec::new(), Vec::new());
-    let (mut charged, mut terms) = (0, FIXED_BYTES);
+    let mut clients = Vec::new();
+    let mut mix = Vec::new();
+    let mut charged = 0;
+    let mut terms = FIXED_BYTES;
     for _ in 0..8 {
-        let (kind, size) = (KINDS[below(KINDS.len())], VALUE_BYTES[below(VALUE_BYTES.len())]);
+        let kind = KINDS[below(KINDS.len())];
+        let size = VALUE_BYTES[below(VALUE_BYTES.len())];
         // A connection may always open a thousand streams.
         let streams = 1 + below(900);
         let connection = Connection::open(&server.client_address()).await.unwrap();

@@ -32,7 +32,7 @@ fn check(cluster: &Cluster, member: &Member, out: &mut Outcome) -> Observed<()> 
         out.find(Warning, &problems::TLS_FILE, format!("{name} cannot load {file}"));
     }
     let expiries = files("norn_tls_certificate_expiry_timestamp_seconds");
-    let mut expiries = Vec::from_iter(expiries.map(|(file, time)| (file, time as i64)));
+    let mut expiries: Vec<_> = expiries.map(|(file, time)| (file, time as i64)).collect();
     match &member.certificate_expiry {
         Ok(Some(served)) if expiries.iter().all(|(_, time)| time != served) => {
             expiries.push((format!("served at {}", member.endpoint), *served));

@@ -20,7 +20,8 @@ const LEADER_CHANGES_PER_HOUR_MAX: f64 = 1.0;
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
 pub(super) fn leader(cluster: &Cluster, out: &mut Outcome) {
-    let (mut led, mut leaderless) = (Vec::new(), Vec::new());
+    let mut led = Vec::new();
+    let mut leaderless = Vec::new();
     each_member(cluster, out, |member, _| {
         if member.second.has_leader()? { &mut led } else { &mut leaderless }.push(member);
         Ok(())
@@ -108,7 +109,7 @@ fn compare_revisions(cluster: &Cluster, out: &mut Outcome) {
     for (index, revisions) in by_index.into_iter().filter(|(_, revisions)| revisions.len() > 1) {
         let remedy = remedy_for_groups(cluster, revisions.values());
         let each = revisions.into_iter().map(|(at, all)| format!("{at} on {}", labels(all)));
-        let each = Vec::from_iter(each).join("; ");
+        let each = each.into_iter().collect::<Vec<_>>().join("; ");
         let summary = format!("the revisions after log entry {index} differ: {each}");
         out.advise(Critical, &problems::HASHES, &summary, &remedy);
     }
@@ -152,10 +153,10 @@ fn compare_hashes(cluster: &Cluster, out: &mut Outcome) {
     });
     let is_split = comparable.len() > 1;
     for group in comparable.into_values() {
-        let members = Vec::from_iter(group.values().flatten().copied());
+        let members: Vec<_> = group.values().flatten().copied().collect();
         if group.len() > 1 {
             let each = group.iter().map(|(hash, all)| format!("{hash} on {}", labels(all.clone())));
-            let each = Vec::from_iter(each).join("; ");
+            let each = each.into_iter().collect::<Vec<_>>().join("; ");
             let summary = format!("the hashes at one revision differ: {each}");
             let remedy = remedy_for_groups(cluster, group.values());
             out.advise(Critical, &problems::HASHES, &summary, &remedy);

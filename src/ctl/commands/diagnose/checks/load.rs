@@ -26,7 +26,8 @@ const KEY_LIMIT_PERCENT_MAX: f64 = 80.0;
 pub(super) fn clients(cluster: &Cluster, out: &mut Outcome) {
     each_member(cluster, out, |member, out| {
         let load = member.load.as_ref().map_err(Clone::clone)?;
-        let (name, micros) = (member.label(), load.duration_us.max(1));
+        let name = member.label();
+        let micros = load.duration_us.max(1);
         for host in &load.hosts {
             let address = String::from_utf8_lossy(&host.name);
             let percent = host.cost_ns / 10 / micros;
@@ -111,7 +112,9 @@ fn large_prefixes(cluster: &Cluster, out: &mut Outcome) {
     for prefix in &prefixes.groups {
         let bytes = prefix.bytes.min(in_use);
         if is_large(bytes) {
-            let (name, keys, size) = (quote(&prefix.name), prefix.keys, format_size(bytes));
+            let name = quote(&prefix.name);
+            let keys = prefix.keys;
+            let size = format_size(bytes);
             let percent = bytes.saturating_mul(100) / quota;
             let summary =
                 format!("{name} has {keys} keys in about {size}, {percent}% of the quota");

@@ -109,7 +109,8 @@ fn readiness(member: &Member, out: &mut Outcome) -> Observed<()> {
 }
 
 pub(super) fn versions(cluster: &Cluster, out: &mut Outcome) {
-    let (mut builds, mut versions) = (BTreeMap::new(), BTreeMap::new());
+    let mut builds = BTreeMap::new();
+    let mut versions = BTreeMap::new();
     let mut target = None;
     each_member(cluster, out, |member, _| {
         if let Ok(status) = member.second.status() {
@@ -122,7 +123,8 @@ pub(super) fn versions(cluster: &Cluster, out: &mut Outcome) {
     });
     if let Some(groups) = [builds, versions].into_iter().find(|groups| groups.len() > 1) {
         let groups = groups.into_iter().map(|(build, all)| format!("{build} on {}", labels(all)));
-        let summary = format!("the members differ: {}", Vec::from_iter(groups).join("; "));
+        let summary =
+            format!("the members differ: {}", groups.into_iter().collect::<Vec<_>>().join("; "));
         out.find(Warning, &problems::VERSIONS, summary);
     }
     if let Some(target) = target {

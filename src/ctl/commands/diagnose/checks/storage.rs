@@ -71,7 +71,9 @@ fn percent(part: u64, whole: u64) -> u64 {
 pub(super) fn quota(cluster: &Cluster, out: &mut Outcome) {
     each_member(cluster, out, |member, out| {
         let sample = &member.second;
-        let (size, in_use, quota) = (sample.size()?, sample.size_in_use()?, sample.quota()?);
+        let size = sample.size()?;
+        let in_use = sample.size_in_use()?;
+        let quota = sample.quota()?;
         if percent(size, quota) >= QUOTA_PERCENT_MAX {
             let summary = format!(
                 "the database of {} takes {}% of its quota of {}, and {} are in use",
@@ -128,7 +130,8 @@ fn fsync_counts(sample: &Sample) -> Observed<(f64, f64)> {
 
 pub(super) fn disk(cluster: &Cluster, out: &mut Outcome) {
     each_member(cluster, out, |member, out| {
-        let (name, metrics) = (member.label(), member.second.metrics()?);
+        let name = member.label();
+        let metrics = member.second.metrics()?;
         if metrics.value("norn_disk_full").is_some_and(|is_full| is_full > 0.0) {
             out.find(Critical, &problems::FULL_DISK, format!("the disk of {name} is full"));
         }
@@ -142,7 +145,8 @@ pub(super) fn disk(cluster: &Cluster, out: &mut Outcome) {
             let summary = format!("the last scrub of {name} could not repair {files} of its files");
             out.find(Critical, &problems::DAMAGE, summary);
         }
-        let (before, total) = (fsync_counts(&member.first)?, fsync_counts(&member.second)?);
+        let before = fsync_counts(&member.first)?;
+        let total = fsync_counts(&member.second)?;
         let periods = [
             (total, SLOW_FSYNCS_MIN, "since its start"),
             ((total.0 - before.0, total.1 - before.1), RECENT_SLOW_FSYNCS_MIN, "just now"),

@@ -18,7 +18,8 @@ fn metrics(cluster: &mut Cluster, lines: &str) {
 }
 
 fn sizes(cluster: &mut Cluster, size: i64, in_use: i64) {
-    (status(cluster).db_size, status(cluster).db_size_in_use) = (size, in_use);
+    status(cluster).db_size = size;
+    status(cluster).db_size_in_use = in_use;
     metrics(cluster, "etcd_debugging_mvcc_keys_total 50");
 }
 
@@ -143,7 +144,8 @@ const CASES: &[(Change, &[&str])] = &[
         |c| {
             sizes(c, 700, 700);
             let found = c.prefixes.as_mut().unwrap();
-            (found.written_bytes, found.sampled_bytes) = (850, 50);
+            found.written_bytes = 850;
+            found.sampled_bytes = 50;
         },
         &["warning history-not-compacted the store retains 50 revisions for 50 keys"],
     ),
@@ -234,9 +236,13 @@ fn each_change_causes_exactly_its_findings() {
     for (number, (change, wanted)) in CASES.iter().enumerate() {
         let mut cluster = healthy();
         change(&mut cluster);
-        let found = Vec::from_iter(run(&cluster).findings().iter().map(|(_, finding)| {
-            format!("{} {} {}", finding.severity.name(), finding.problem.code, finding.summary)
-        }));
+        let found: Vec<_> = run(&cluster)
+            .findings()
+            .iter()
+            .map(|(_, finding)| {
+                format!("{} {} {}", finding.severity.name(), finding.problem.code, finding.summary)
+            })
+            .collect();
         let is_match = found.len() == wanted.len()
             && found.iter().zip(*wanted).all(|(found, wanted)| found.starts_with(wanted));
         assert!(is_match, "case {number}: found {found:#?}, wanted {wanted:#?}");
@@ -261,7 +267,8 @@ fn check_that_could_not_run_has_not_passed() {
         (
             |c| {
                 let hash = c.members[1].hash.as_mut().unwrap();
-                (hash.hash, hash.compact_revision) = (8, 3);
+                hash.hash = 8;
+                hash.compact_revision = 3;
             },
             &["hashes"],
         ),
@@ -275,7 +282,7 @@ fn check_that_could_not_run_has_not_passed() {
         change(&mut cluster);
         let report = run(&cluster);
         let others = report.0.iter().filter(|outcome| outcome.status() != "passed");
-        assert_eq!(Vec::from_iter(others.map(|outcome| outcome.check)), wanted);
+        assert_eq!(others.map(|outcome| outcome.check).collect::<Vec<_>>(), wanted);
         assert_eq!(report.severity(), None);
     }
 }

@@ -195,7 +195,8 @@ pub(super) fn decide(
 /// continues with it.
 fn plan_for_learner(request: &ReplaceArgs, learner: &Member) -> Result<Plan, Refusal> {
     if request.name.is_some() && same_urls(&request.peer_urls, &learner.peer_urls) {
-        let (name, peer_urls) = (request.name.clone(), learner.peer_urls.clone());
+        let name = request.name.clone();
+        let peer_urls = learner.peer_urls.clone();
         return Ok(Plan::Replace(Replacement::new(None, name, peer_urls)));
     }
     Err(Refusal::Learner {
@@ -230,7 +231,8 @@ fn plan_for_voter(
 
 /// The plan if the argument is not a member. It never removes one.
 fn plan_after_removal(request: &ReplaceArgs, cluster: &ClusterView<'_>) -> Result<Plan, Refusal> {
-    let (target, peer_urls) = (request.target.clone(), request.peer_urls.clone());
+    let target = request.target.clone();
+    let peer_urls = request.peer_urls.clone();
     if peer_urls.is_empty() {
         return Err(Refusal::NotFound(target));
     }
@@ -318,10 +320,12 @@ mod tests {
     /// `down`, `hung` or `corrupt`, and `+` marks a learner. The nth member has the ID `n` followed
     /// by twelve zeros, and the peer URL `un`.
     fn plan_summary(line: &str, members: &str) -> String {
-        let (mut all, mut liveness) = (Vec::new(), BTreeMap::new());
+        let mut all = Vec::new();
+        let mut liveness = BTreeMap::new();
         for (number, text) in (1u64..).zip(members.split(' ')) {
             let (name, state) = text.trim_start_matches('+').split_once(':').unwrap();
-            let (id, peer_urls) = (number << 48, vec![format!("u{number}")]);
+            let id = number << 48;
+            let peer_urls = vec![format!("u{number}")];
             let is_learner = text.starts_with('+');
             all.push(Member { id, name: name.into(), peer_urls, client_urls: vec![], is_learner });
             let state = match state {

@@ -60,7 +60,7 @@ impl Probes {
             tokio::time::timeout(dial_timeout, client.http_get("/metrics")).await.ok()?.ok()
         };
         let pages = join_all(probes.endpoints.iter().map(|(_, url)| metrics(url))).await;
-        let pages = Vec::from_iter(pages.iter().flatten().map(|page| Metrics::parse(page)));
+        let pages: Vec<_> = pages.iter().flatten().map(|page| Metrics::parse(page)).collect();
         for id in pages.iter().flat_map(Metrics::active_peers) {
             if let Some(liveness @ Liveness::Down) = probes.liveness.get_mut(&id) {
                 *liveness = Liveness::Connected;

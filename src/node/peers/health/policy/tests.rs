@@ -30,7 +30,8 @@ fn voters(letters: &str) -> Vec<Voter> {
 }
 
 fn leader(fault: Option<Reason>) -> Leader {
-    let (is_out_of_space, is_blocked) = (fault == Some(DiskFull), fault == Some(DiskStalled));
+    let is_out_of_space = fault == Some(DiskFull);
+    let is_blocked = fault == Some(DiskStalled);
     Leader {
         id: NodeId(1),
         fault,

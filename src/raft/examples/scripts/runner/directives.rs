@@ -76,13 +76,15 @@ impl Cluster {
             }
             "propose-conf-change" => self.propose_conf_change(block),
             "report-unreachable" => {
-                let (at, peer) = (self.node(block, 0)?, parse_node_id(nth_argument(block, 1)?)?);
+                let at = self.node(block, 0)?;
+                let peer = parse_node_id(nth_argument(block, 1)?)?;
                 self.call(at, |raw| raw.report_unreachable(peer));
                 Ok(())
             }
             // The next directives are not in etcd's scripts. They reach what the others cannot.
             "report-snapshot" => {
-                let (at, peer) = (self.node(block, 0)?, parse_node_id(nth_argument(block, 1)?)?);
+                let at = self.node(block, 0)?;
+                let peer = parse_node_id(nth_argument(block, 1)?)?;
                 let ok = block.value("ok")?.unwrap_or(true);
                 self.call(at, |raw| raw.report_snapshot(peer, ok));
                 Ok(())
@@ -156,7 +158,8 @@ impl Cluster {
 
     fn print_log(&mut self, at: usize) {
         let storage = self.members[at].raw.storage();
-        let (first, last) = (storage.first_index(), storage.last_index());
+        let first = storage.first_index();
+        let last = storage.last_index();
         if last < first {
             self.write(&format!("log is empty: first index={first}, last index={last}"));
             return;
@@ -252,7 +255,8 @@ impl Cluster {
     fn transfer(&mut self, block: &Block) -> Outcome {
         let from: String = block.value("from")?.ok_or("from is missing")?;
         let to: String = block.value("to")?.ok_or("to is missing")?;
-        let (at, to) = (self.node_named(&from)?, parse_node_id(&to)?);
+        let at = self.node_named(&from)?;
+        let to = parse_node_id(&to)?;
         self.call(at, |raw| raw.transfer_leader(to));
         Ok(())
     }
@@ -288,7 +292,8 @@ impl Cluster {
             let (ConfChangeTransition::Auto, [change]) = (transition, &changes[..]) else {
                 return Err("v1 conf change can only have one operation and no transition".into());
             };
-            let (kind, node_id) = (change.kind, change.node_id);
+            let kind = change.kind;
+            let node_id = change.node_id;
             let change = ConfChange { kind, node_id, ..ConfChange::default() };
             self.call(at, |raw| raw.propose_conf_change(change))
         } else {

@@ -32,7 +32,8 @@ fn voters(block: &Block) -> Result<(Voters, Vec<NodeId>), String> {
         let id = |value: &String| value.parse().map(NodeId).map_err(|e| format!("{key}: {e}"));
         values.iter().map(id).collect()
     };
-    let (mut incoming, mut outgoing) = (list("cfg")?, list("cfgj")?);
+    let mut incoming = list("cfg")?;
+    let mut outgoing = list("cfgj")?;
     let mut order = Vec::new();
     for &id in incoming.iter().chain(&outgoing) {
         if !order.contains(&id) {

@@ -121,7 +121,9 @@ impl Script {
 
 /// Words are separated by blanks, except within parentheses.
 fn split_words(line: &str) -> Vec<String> {
-    let (mut words, mut word, mut depth) = (Vec::new(), String::new(), 0);
+    let mut words = Vec::new();
+    let mut word = String::new();
+    let mut depth = 0;
     for c in line.chars() {
         match c {
             '(' => depth += 1,

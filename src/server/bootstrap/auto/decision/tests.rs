@@ -32,7 +32,9 @@ fn empty(id: u64) -> Response {
 
 /// A cluster that still has its initial members.
 fn cluster(ids: [u64; 3], leader: u64) -> Cluster {
-    let (id, members, is_used) = (cluster_id(ids), members(ids), leader != 0);
+    let id = cluster_id(ids);
+    let members = members(ids);
+    let is_used = leader != 0;
     Cluster { id, members, leader, term: 2, is_used, has_removed_sender: false }
 }
 
@@ -82,7 +84,8 @@ fn join_mode_never_bootstraps() {
 #[test]
 fn empty_member_starts_only_under_its_own_id() {
     let ask = |name| Decision::Ask(member(name, 0).peer_urls);
-    let (ours, theirs) = (cluster([1, 2, 3], 0), cluster([1, 2, 9], 2));
+    let ours = cluster([1, 2, 3], 0);
+    let theirs = cluster([1, 2, 9], 2);
     let mut published = cluster([1, 2, 3], 1);
     published.members[0].client_urls.push("http://a:2379".into());
     let changed = Cluster { members: members([1, 8, 3]), ..cluster([1, 2, 3], 1) };
@@ -121,7 +124,8 @@ fn empty_member_waits_beside_any_data() {
 fn leader_that_was_restored_with_another_url_is_not_asked() {
     let restored = Cluster { members: vec![member("localhost", 2)], ..cluster([7, 2, 9], 2) };
     let decision = decide_as("a", [initialized(2, restored), empty(3)], None);
-    let (registered, listed) = ("http://localhost:2380".into(), "http://b:2380".into());
+    let registered = "http://localhost:2380".into();
+    let listed = "http://b:2380".into();
     assert_eq!(decision, Decision::Wait(Wait::Unregistered(2, registered, listed)));
 }
 
@@ -135,7 +139,8 @@ fn member_with_the_same_name_and_another_url_is_neither_replaced_nor_joined() {
 
 #[test]
 fn only_an_unused_member_without_a_possible_quorum_starts_over() {
-    let (unused, used) = (cluster([1, 2, 3], 0), cluster([1, 2, 3], 1));
+    let unused = cluster([1, 2, 3], 0);
+    let used = cluster([1, 2, 3], 1);
     let other = cluster([7, 8, 9], 8);
     let learner = Cluster { members: Vec::new(), ..unused.clone() };
     for (own, responses, expected) in [

@@ -31,7 +31,8 @@ struct Observer {
 pub(crate) fn observe(account: &Arc<Account>, rpc: &Rpc, message: Bytes) -> Result<Body, Status> {
     let request: election::LeaderRequest = streams::decode(message)?;
     let (sender, parts) = mpsc::channel(OBSERVE_BUFFER);
-    let (rpc, account) = (rpc.clone(), Arc::clone(account));
+    let rpc = rpc.clone();
+    let account = Arc::clone(account);
     let observer = Observer { rpc, account, prefix: queue_prefix(&request.name), sender };
     task::spawn_local(async move {
         let status = runtime::select! {

@@ -86,7 +86,8 @@ impl<L: Future<Output = ()>> KeepAliveStream<L> {
     async fn next(&mut self) -> (Vec<Bytes>, Option<Status>) {
         let KeepAliveStream { core, requests: requests_in, leaderless, is_renewing, window } = self;
         let responses = async {
-            let (mut renewals, mut end) = (Vec::new(), None);
+            let mut renewals = Vec::new();
+            let mut end = None;
             let mut next = Some(requests_in.next().await);
             while let Some(received) = next {
                 match received.map(|received| {

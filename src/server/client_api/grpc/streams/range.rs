@@ -37,8 +37,8 @@ pub(crate) async fn range(rpc: &Rpc, message: Bytes) -> Result<Body, Status> {
         rpc.call(Method::Barrier, Bytes::new()).await?;
     }
     rpc.call(Method::MayRead, encoded).await?;
-    let (core, account) =
-        (Rc::clone(&rpc.core), Arc::clone(&rpc.client_at(rpc.context.origin.address).account));
+    let core = Rc::clone(&rpc.core);
+    let account = Arc::clone(&rpc.client_at(rpc.context.origin.address).account);
     let mut reader = ResponseReader::new(rpc.shared_node(), account);
     // An error before the first chunk fails the whole call, so no stream is opened until then.
     let first = core.check_read_result(next_chunk(&mut reader, &mut stream).await)?;

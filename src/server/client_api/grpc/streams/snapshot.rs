@@ -56,7 +56,8 @@ async fn send_blobs(
     version: String,
     parts: &mpsc::Sender<BodyPart>,
 ) -> Result<(), ExportError> {
-    let (hash, rest) = (Context::new(&SHA256), BytesMut::new());
+    let hash = Context::new(&SHA256);
+    let rest = BytesMut::new();
     let mut encoder = BlobEncoder { version, hash, rest, remaining_bytes: export.len() };
     while let Some(data) = export.read().await? {
         let frames;
@@ -105,7 +106,8 @@ impl BlobEncoder {
     }
 
     fn frame(&self, blob: Bytes) -> Bytes {
-        let (remaining_bytes, version) = (self.remaining_bytes, self.version.clone());
+        let remaining_bytes = self.remaining_bytes;
+        let version = self.version.clone();
         let message = pb::SnapshotResponse { remaining_bytes, blob, version, ..Default::default() };
         let mut frame = Vec::with_capacity(FRAME_HEAD_BYTES + message.encoded_len());
         frame.extend_from_slice(&frame_head(message.encoded_len()));

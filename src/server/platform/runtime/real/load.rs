@@ -82,7 +82,8 @@ impl ThreadLoad {
 
 /// A runtime for one thread that measures its load.
 pub fn runtime(load: &Arc<ThreadLoad>) -> std::io::Result<Runtime> {
-    let (rests, works) = (Arc::clone(load), Arc::clone(load));
+    let rests = Arc::clone(load);
+    let works = Arc::clone(load);
     let mut builder = Builder::new_current_thread();
     builder.on_thread_park(move || rests.on_park()).on_thread_unpark(move || works.on_unpark());
     builder.enable_all().build()

@@ -77,7 +77,8 @@ fn encode(seen: UnresolvedReport, began: SystemTime) -> Vec<u8> {
 }
 
 fn frame(symbol: &Symbol) -> Frame {
-    let (mut name, file) = (symbol.name(), symbol.filename().into_owned());
+    let mut name = symbol.name();
+    let file = symbol.filename().into_owned();
     // The program has only the short names of inlined functions. Many functions share such a name,
     // so the file is added.
     if !name.contains("::")

@@ -202,7 +202,8 @@ pub(crate) async fn preserve(
     target: &ScrubTarget,
     _: FileName,
 ) -> Result<FileName, DiskError> {
-    let (file, reason) = (target.file().clone(), "not supported".to_owned());
+    let file = target.file().clone();
+    let reason = "not supported".to_owned();
     Err(DiskError::Io { file, action: "link", reason })
 }
 
@@ -245,13 +246,15 @@ impl SnapshotReceiver {
         drop(disk.submit_foreign(vec![DiskOp::Create { file: temporary.clone() }]));
         // A task removes the file: destructors also run when a process is killed, and tasks do not.
         let (removal, is_wanted) = oneshot::channel();
-        let (remover, file) = (disk.clone(), temporary.clone());
+        let remover = disk.clone();
+        let file = temporary.clone();
         madsim::task::spawn_local(async move {
             if is_wanted.await.is_ok() {
                 drop(remover.submit_foreign(vec![DiskOp::Remove { file }]));
             }
         });
-        let (target, removal) = (name.clone(), Some(removal));
+        let target = name.clone();
+        let removal = Some(removal);
         let file = SimulatedFile { disk, temporary, target, written: 0, removal };
         Ok(SnapshotReceiver(ReceivedFile::new(file)))
     }
@@ -267,7 +270,8 @@ impl SnapshotReceiver {
             drop(disk.submit_foreign(vec![DiskOp::Create { file: partial.clone() }]));
         }
 
-        let (temporary, target) = (partial.clone(), name.clone());
+        let temporary = partial.clone();
+        let target = name.clone();
         let file = SimulatedFile { disk, temporary, target, written: offset, removal: None };
         Ok(SnapshotReceiver(ReceivedFile::new(file)))
     }
@@ -321,7 +325,8 @@ struct SimulatedFile {
 
 impl TemporaryFile for SimulatedFile {
     async fn write(&mut self, data: &[u8]) -> io::Result<()> {
-        let (file, offset) = (self.temporary.clone(), self.written);
+        let file = self.temporary.clone();
+        let offset = self.written;
         self.written += data.len() as u64;
         let data = data.to_vec().into();
         self.disk.submit_foreign(vec![DiskOp::Write { file, offset, data }]).await
@@ -332,7 +337,8 @@ impl TemporaryFile for SimulatedFile {
     }
 
     async fn rename(&mut self) -> io::Result<()> {
-        let (from, to) = (self.temporary.clone(), self.target.clone());
+        let from = self.temporary.clone();
+        let to = self.target.clone();
         self.disk.submit_foreign(vec![DiskOp::Rename { from, to }]).await
     }
 

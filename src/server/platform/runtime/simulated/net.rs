@@ -453,11 +453,12 @@ impl Net {
             return Err(ErrorKind::BrokenPipe.into());
         }
         let other = connection.sides[1 - side];
-        let (own, there) = (connection.directions[side].from, connection.directions[side].to);
+        let own = connection.directions[side].from;
+        let there = connection.directions[side].to;
         let sends_reset = match other {
             Side::Open => {
-                let (small, unread) =
-                    (env.link_buffer(own, there), connection.directions[side].bytes);
+                let small = env.link_buffer(own, there);
+                let unread = connection.directions[side].bytes;
                 // As in Linux, a writer waits until a third of its buffer is free. Otherwise writes
                 // get ever shorter, until TLS records are mostly overhead.
                 if unread >= small.map_or(WINDOW_BYTES, |bytes| bytes - bytes / 3) {
@@ -485,7 +486,8 @@ impl AsyncRead for Stream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (id, side) = (self.id, self.side);
+        let id = self.id;
+        let side = self.side;
         match with_world(|world| world.net.read(id, side, world.fate.as_mut(), cx, buf)) {
             ReadOutcome::Taken => Poll::Ready(Ok(())),
             ReadOutcome::Failed => Poll::Ready(Err(ErrorKind::ConnectionReset.into())),

@@ -140,7 +140,8 @@ impl Future for Sleep {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let (clock, deadline) = (clock(self.host), self.deadline.0);
+        let clock = clock(self.host);
+        let deadline = self.deadline.0;
         if clock.at(now()) >= deadline {
             return Poll::Ready(());
         }
