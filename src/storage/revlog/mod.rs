@@ -117,6 +117,7 @@ mod rows;
 pub mod salvage;
 mod sealed;
 mod segment;
+mod transfer;
 mod verify;
 
 use std::fmt;
@@ -130,6 +131,9 @@ pub use log::{PinnedRevisions, ReadOutcome, RevisionLog};
 pub use record::VALUE_BYTES_MAX;
 pub use recover::{InspectedLog, is_own_file};
 pub use rows::Rows;
+pub use transfer::{
+    LoadedBatch, SegmentEncoder, SegmentLayout, SegmentList, SegmentLoader, TransferId,
+};
 pub(crate) use verify::FileCheck;
 
 #[doc(hidden)]

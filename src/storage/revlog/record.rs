@@ -159,7 +159,7 @@ pub(super) fn chain_after(chain: u32, batch: &[u8]) -> u32 {
     crc32c::crc32c_append(chain, &batch[8..])
 }
 
-fn table_record_len(change: &TableRecord) -> usize {
+pub(super) fn table_record_len(change: &TableRecord) -> usize {
     TABLE_HEADER_BYTES + change.key.len() + change.value.as_ref().map_or(0, Bytes::len)
 }
 

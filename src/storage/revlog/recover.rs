@@ -526,7 +526,7 @@ fn exists(disk: &impl DiskRead, dir: &FileName) -> Result<bool, RevLogError> {
     Ok(false)
 }
 
-fn index_batch(
+pub(super) fn index_batch(
     segment: &mut Segment,
     batch: Bytes,
     at: u64,
@@ -562,11 +562,11 @@ pub(super) fn corrupt(file: &FileName, offset: u64, what: &'static str) -> RevLo
 }
 
 /// Reads the complete batches of a segment, as far as the chain is valid.
-struct BatchReader {
+pub(super) struct BatchReader {
     file: FileName,
-    file_bytes: u64,
-    offset: u64,
-    chain: u32,
+    pub(super) file_bytes: u64,
+    pub(super) offset: u64,
+    pub(super) chain: u32,
     chunk: Bytes,
     chunk_at: u64,
 }
@@ -575,7 +575,10 @@ const CHUNK_BYTES: Knob<usize> = Knob::new(1 << 20, 64..=1_000);
 
 impl BatchReader {
     /// Begins at the end of the known part of the segment.
-    fn open(disk: &impl DiskRead, segment: &Segment) -> Result<BatchReader, RevLogError> {
+    pub(super) fn open(
+        disk: &impl DiskRead,
+        segment: &Segment,
+    ) -> Result<BatchReader, RevLogError> {
         let file = segment.file.clone();
         let file_bytes = disk.len(&file)?.unwrap_or(0);
         let offset = segment.bytes;
@@ -583,7 +586,10 @@ impl BatchReader {
         Ok(BatchReader { file, file_bytes, offset, chain, chunk: Bytes::new(), chunk_at: 0 })
     }
 
-    fn next(&mut self, disk: &impl DiskRead) -> Result<Option<(BatchHeader, Bytes)>, RevLogError> {
+    pub(super) fn next(
+        &mut self,
+        disk: &impl DiskRead,
+    ) -> Result<Option<(BatchHeader, Bytes)>, RevLogError> {
         let Some(header) = self.bytes(disk, BATCH_HEADER_BYTES as u64)? else {
             return Ok(None);
         };

@@ -6,6 +6,7 @@ mod large_values;
 mod revlog;
 mod revlog_workload;
 mod support;
+mod transfer;
 mod wal;
 mod wal_crashes;
 mod wal_damage;
