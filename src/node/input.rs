@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use norn_raft::{LogLine, Message, NodeId};
+use norn_storage::revlog::SegmentList;
 use norn_storage::{Completion, DiskBatch, FileName};
 
 use crate::auth::{AuthCall, Credentials};
@@ -179,6 +180,11 @@ pub enum NodeInput {
     },
     /// Replaces the limits on the keys that this member's clients may create.
     SetKeyLimits(Vec<KeyLimit>),
+    /// Whether the peer accepts a snapshot as [`ExportPart::Segments`].
+    PeerAcceptsSegments {
+        peer: u64,
+        accepts: bool,
+    },
 }
 
 /// A member's request to join. Before the host passes it to the node, it must have dialled the
@@ -293,4 +299,9 @@ pub enum ExportPart {
     InFile(u64),
     /// No more parts will come.
     Failed(Error),
+    /// The bytes are not a database, but these segments, one after the other. It follows the
+    /// length. The receiver syncs each segment in its [file](SegmentList::files), and then stores
+    /// the encoded list as the file of [`NodeInput::SnapshotReceived`]. If the node removes that
+    /// file and has not taken the segments' directory, the host removes the directory.
+    Segments(SegmentList),
 }

@@ -139,6 +139,9 @@ impl<R: Reader> Node<R> {
                 self.snapshots.received.receive(turn, log, reader, (message, file), is_admitted);
             }
             NodeInput::SetKeyLimits(limits) => self.calls.key_limits.set(limits),
+            NodeInput::PeerAcceptsSegments { peer, accepts } => {
+                self.snapshots.exports.set_accepts_segments(NodeId(peer), accepts);
+            }
             NodeInput::StreamSnapshots => self.snapshots.exports.streams_to_members = true,
             NodeInput::ExportRead { file } => self.snapshots.exports.on_read(turn.now, &file),
             NodeInput::ExportDone { file } => {

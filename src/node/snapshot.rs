@@ -1,11 +1,15 @@
-//! The state as a single file in etcd's format. It is exported for clients and lagging members, and
-//! imported from a leader or an etcd data directory.
+//! Snapshots of the state. They are exported for clients and lagging members, and received from a
+//! leader or taken from an etcd data directory.
+//!
+//! A snapshot is a single file in etcd's format. Only a large snapshot for another Norn member is
+//! sent as the segments of a revision log.
 
 pub(crate) mod export;
 mod export_pauses;
 pub(crate) mod import;
 pub(crate) mod received;
 pub(crate) mod replace;
+pub(crate) mod segments;
 
 use crate::snapshot::export::Exports;
 use crate::snapshot::received::ReceivedDatabases;

@@ -57,7 +57,7 @@ use crate::connections::tls::TlsMonitor;
 use crate::formats::jwt::JwtProvider;
 use crate::log::Log;
 use crate::log::throttle::LogThrottle;
-use crate::peers::partial_databases::PartialDatabases;
+use crate::peers::segment_directories::SegmentDirectories;
 use crate::peers::{LocalMember, Transport};
 use crate::platform::runtime;
 use crate::platform::runtime::disk::{Disk, Reader};
@@ -103,7 +103,7 @@ pub struct Core {
     unavailability: unavailable::Unavailability,
     pub transport: Rc<Transport>,
     data_dir: PathBuf,
-    pub(crate) partial_databases: Rc<PartialDatabases>,
+    pub(crate) segment_directories: Rc<SegmentDirectories>,
     pub bcrypt_cost: u32,
     /// The JWT signing keys. `None` selects simple tokens, which members keep in memory.
     pub signed_tokens: Option<Arc<JwtProvider>>,
@@ -169,7 +169,7 @@ impl Core {
             unavailability: unavailable::Unavailability::default(),
             transport,
             data_dir: config.data_dir.clone(),
-            partial_databases: PartialDatabases::new(&config.data_dir),
+            segment_directories: SegmentDirectories::new(&config.data_dir),
             bcrypt_cost: config.bcrypt_cost,
             signed_tokens: config.jwt.clone(),
             certificates_name_users: config.client_tls.client_cert_auth,

@@ -63,7 +63,9 @@ async fn route(
             page(200, JSON, format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n"))
         }
         "/raft" if is(HttpMethod::POST) => serve_raft_message(core, request).await,
-        "/raft/snapshot" if is(HttpMethod::POST) => snapshots::receive(core, request).await,
+        "/raft/snapshot" if is(HttpMethod::POST) => {
+            snapshots::receive_database(core, request).await
+        }
         "/leases" if is(HttpMethod::POST) => serve_lease_renewal(core, request).await,
         "/leases/internal" if is(HttpMethod::POST) => serve_lease_time_to_live(core, request).await,
         "/members/hashkv" if is(HttpMethod::GET) => hash_kv(core, request).await,
@@ -95,7 +97,7 @@ async fn route(
             if let Some(id) = path.strip_prefix(resumable::PATH_PREFIX) {
                 return match *method {
                     HttpMethod::GET => snapshots::serve_state(core, id),
-                    HttpMethod::POST => snapshots::receive_rest(core, id, request).await,
+                    HttpMethod::POST => snapshots::receive_segments(core, id, request).await,
                     _ => page(405, PLAIN, "Method Not Allowed\n"),
                 };
             }
@@ -184,12 +186,21 @@ fn check_versions(core: &Core, headers: &HeaderMap) -> Result<(), Box<Response<B
     Ok(())
 }
 
-/// Records the sender's URLs. It may need a response before this member's log knows it.
-fn record_sender_urls(core: &Core, headers: &HeaderMap) {
+/// Records what the headers of a request say about its sender.
+fn record_sender(core: &Core, headers: &HeaderMap) {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let from = text("X-Server-From").and_then(|id| u64::from_str_radix(id, 16).ok());
-    if let (Some(from), Some(urls)) = (from, text("X-PeerURLs").filter(|urls| !urls.is_empty())) {
+    let Some(from) = from else { return };
+
+    // The sender may need a response before this member's log knows it.
+    if let Some(urls) = text("X-PeerURLs").filter(|urls| !urls.is_empty()) {
         core.transport.add_unknown_peer(from, urls);
+    }
+
+    // A member makes a request before it can ask for a snapshot, so this is current by then.
+    if core.transport.has_peer(from) {
+        let accepts = headers.contains_key(resumable::ACCEPTS_SEGMENTS);
+        core.enqueue(NodeInput::PeerAcceptsSegments { peer: from, accepts });
     }
 }
 
@@ -198,7 +209,7 @@ fn serve_stream(core: &Rc<Core>, path: &str, request: &Request<Incoming>) -> Res
     if let Err(refused) = check_versions(core, headers) {
         return *refused;
     }
-    record_sender_urls(core, headers);
+    record_sender(core, headers);
     let parsed = path.split_once('/').and_then(|(kind, id)| {
         let kind = match kind {
             "msgapp" => StreamKind::MsgApp,
@@ -250,7 +261,7 @@ async fn serve_raft_message(core: &Rc<Core>, request: Request<Incoming>) -> Resp
     if let Err(refused) = check_versions(core, request.headers()) {
         return *refused;
     }
-    record_sender_urls(core, request.headers());
+    record_sender(core, request.headers());
     let body = match read_body(request, POST_BYTES_MAX).await {
         Ok(body) => body,
         Err(status) => {

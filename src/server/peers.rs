@@ -5,11 +5,11 @@ pub(crate) mod database_claims;
 mod encounters;
 pub(crate) mod export_reader;
 mod local_member;
-pub(crate) mod partial_databases;
 mod pool;
 mod requests;
 mod resend_buffer;
 pub(crate) mod resumable;
+pub(crate) mod segment_directories;
 pub mod transport;
 
 pub use transport::{LocalMember, Transport};

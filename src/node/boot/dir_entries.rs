@@ -101,6 +101,7 @@ pub(super) fn is_temporary(name: &str) -> bool {
         || [
             crate::config::layout::EXPORT_PREFIX,
             "tmp-received-",
+            "partial-received-",
             "tmp-placeholder",
             "db.tmp.norn-",
         ]
@@ -133,7 +134,10 @@ pub(super) fn find_unknown(
         !ends(name, &[".db", ".snap", ".wal"]) && !has_member(name)
     })?;
     collect(&rev_dir.parent(), &|name| {
-        name == ".lock" || name.starts_with(LINEAGE_FILE) || own.iter().any(|own| own == name)
+        // The server resumes these transfers, or removes their directories.
+        let is_transfer = revlog::TransferId::of_dir(rev_dir, name).is_some();
+        let is_own = own.iter().any(|own| own == name);
+        is_own || is_transfer || name == ".lock" || name.starts_with(LINEAGE_FILE)
     })?;
     collect(wal_dir, &|name| name == IMPORTED_MARKER || ends(name, &[".wal", ".tmp", ".broken"]))?;
     collect(rev_dir, &|name| revlog::is_own_file(name) || name == identity::FILE)?;
@@ -141,9 +145,7 @@ pub(super) fn find_unknown(
         let is_database = name == "db"
             || name.starts_with(TAKEN_OVER_DB_PREFIX)
             || name.starts_with(UNUSED_DB_PREFIX);
-        // The server resumes these transfers, or removes their files.
-        let is_partial = name.starts_with("partial-received-");
-        is_database || is_partial || ends(name, &[".snap", ".snap.db", ".broken"])
+        is_database || ends(name, &[".snap", ".snap.db", ".broken"])
     })?;
     unknown.truncate(UNKNOWN_LISTED_MAX);
     Ok(unknown)

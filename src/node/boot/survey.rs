@@ -17,6 +17,7 @@ use crate::Reader;
 use crate::config::Config;
 use crate::error::boot::BootError;
 use crate::snapshot::import::{self, DatabaseSummary};
+use crate::snapshot::segments::ReceivedSegments;
 use crate::state::restored::RestoredState;
 
 /// The findings, and the data read for them, kept to avoid reading it again.
@@ -166,7 +167,7 @@ impl<R: Reader> Survey<R> {
             ..CandidateStates::default()
         };
         if !matches!(store, CandidateState::Intact { index, .. } if index >= base) {
-            states.received = match read_database(reader, &config.received_database_file(base)) {
+            states.received = match read_received(reader, config, base) {
                 None => CandidateState::Absent,
                 Some(Err(damage)) => CandidateState::Damaged(damage),
                 Some(Ok(DatabaseSummary { index, .. })) => {
@@ -258,4 +259,22 @@ fn read_database<R: Reader>(
         return None;
     }
     Some(import::check(reader, file).map_err(|error| format!("{file} cannot be read ({error})")))
+}
+
+/// Like [`read_database`], for what a leader has sent with the snapshot of the entry `index`.
+fn read_received<R: Reader>(
+    reader: &R,
+    config: &Config,
+    index: u64,
+) -> Option<Result<DatabaseSummary, String>> {
+    let file = config.received_database_file(index);
+    if reader.len(&file) == Ok(None) {
+        return None;
+    }
+
+    let checked = ReceivedSegments::open(reader, config, &file).and_then(|found| match found {
+        Some(segments) => segments.check(),
+        None => import::check(reader, &file),
+    });
+    Some(checked.map_err(|error| format!("{file} cannot be read ({error})")))
 }

@@ -77,6 +77,7 @@ impl Input {
             | NodeInput::FreeSpace { .. }
             | NodeInput::Join(_)
             | NodeInput::StreamSnapshots
+            | NodeInput::PeerAcceptsSegments { .. }
             | NodeInput::SetKeyLimits(_)
             | NodeInput::PeerRunsNorn { .. }
             | NodeInput::ExportRead { .. }

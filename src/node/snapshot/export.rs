@@ -1,6 +1,6 @@
-//! Exports the state as a bbolt database, for `snapshot save` and for members that lag too far. It
-//! is encoded in bounded steps while the node keeps serving, and goes to its reader in parts, or to
-//! a file in the snapshot directory.
+//! Exports the state, for `snapshot save` and for members that lag too far. It is encoded in
+//! bounded steps while the node keeps serving, and goes to its reader in parts, or to a file in the
+//! snapshot directory. The format is a bbolt database, or segments for a member that accepts them.
 //!
 //! An export shows the state at the index at which it started. The tables are copied at that point.
 //! The revisions are pinned, and read incrementally. Compactions go on meanwhile, but the collector
@@ -8,14 +8,18 @@
 
 mod encoder;
 mod job;
+mod output;
 pub(crate) mod stream;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
+use norn_knobs::Knob;
 use norn_raft::{Message, NodeId, RawNode};
+use norn_storage::revlog::TransferId;
 use norn_storage::{DiskOp, FileName};
 
 use self::job::{ExportJob, Recipient, Request, Stage};
+use self::output::Format;
 use super::export_pauses::ExportPauses;
 use crate::auth::Credentials;
 use crate::config::layout::EXPORT_PREFIX;
@@ -36,6 +40,9 @@ const STEPS_IN_FLIGHT_MAX: usize = 2;
 /// Time without exports for members after one did not fit. Raft would ask again at once, and each
 /// attempt takes all free space for a moment.
 const NO_SPACE_BACKOFF_MS: u64 = 10_000;
+/// Size of the store from which it is sent as segments. A smaller one is sent and imported in a
+/// fraction of a second, and every release can read its database after a rollback.
+const SEGMENTS_BYTES_MIN: Knob<u64> = Knob::new(32 << 20, 0..=3_000);
 
 const STATE_REPLACED: &str =
     "this member has replaced its state with the leader's meanwhile: request the snapshot again";
@@ -68,6 +75,8 @@ pub(crate) struct Exports {
     pauses: ExportPauses,
     /// Whether the host takes the exports for members in parts.
     pub(crate) streams_to_members: bool,
+    /// The members that accept a snapshot as segments.
+    segment_receivers: BTreeSet<NodeId>,
 }
 
 impl Exports {
@@ -135,6 +144,14 @@ impl Exports {
         match is_ok {
             true => self.pauses.reset_backoff(member),
             false => self.pauses.on_transfer_failed(member, now),
+        }
+    }
+
+    pub(crate) fn set_accepts_segments(&mut self, member: NodeId, accepts: bool) {
+        if accepts {
+            self.segment_receivers.insert(member);
+        } else {
+            self.segment_receivers.remove(&member);
         }
     }
 
@@ -323,8 +340,34 @@ impl Exports {
         }
         self.files += 1;
         let file = turn.config.snap_dir.join(&format!("{EXPORT_PREFIX}{}", self.files));
-        let job = ExportJob::begin(turn, work, state, (request, file));
-        job.inspect_err(|error| turn.fail(&format!("export: {error}"))).ok()
+        let format = self.format(turn, state, &request);
+
+        match ExportJob::begin(turn, work, state, request, file, format) {
+            Ok(job) => Some(job),
+            Err(error) => {
+                turn.fail(&format!("export: {error}"));
+                None
+            }
+        }
+    }
+
+    fn format<R: Reader>(&self, turn: &Turn, state: &State<R>, request: &Request) -> Format {
+        let accepts_segments = match &request.recipient {
+            Recipient::Member(message) => self.segment_receivers.contains(&message.to),
+            Recipient::Client(_) => false,
+        };
+        let is_large = state.backend.log.size_in_use() >= SEGMENTS_BYTES_MIN.get();
+        if !(accepts_segments && is_large && request.in_parts) {
+            return Format::Database { txid: state.applied.0.max(1) };
+        }
+
+        // The salt differs between starts, and the number of files between the exports of a start.
+        let nonce = self.files << 32 | u64::from(turn.config.revlog_salt());
+        Format::Segments {
+            id: TransferId::new(state.applied.0, nonce),
+            term: state.applied_term.0,
+            options: turn.config.revlog_options(),
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use norn_mvcc::Revision;
 use norn_proto::mvccpb;
 use norn_storage::bbolt::{BoltReader, FileSource, PageSource};
 use norn_storage::revlog::{
-    AppendId, Batch, RevisionLog, RevisionRecord, Table, TableRecord, VALUE_BYTES_MAX,
+    AppendId, Batch, RevisionLog, RevisionRecord, SegmentList, Table, TableRecord, VALUE_BYTES_MAX,
 };
 use norn_storage::{Disk, DiskOp, FileName};
 use prost::Message as _;
@@ -22,6 +22,7 @@ use crate::config::Config;
 use crate::error::boot::BootError;
 use crate::members::Members;
 use crate::members::recorded::{Note, RecordedMembership, stored_members};
+use crate::snapshot::segments::ReceivedSegments;
 use crate::state::buckets::{KEY_BUCKET, TABLES, bucket_name};
 
 /// Revisions and value bytes per batch. A batch needs little memory beyond one value and takes half
@@ -74,6 +75,11 @@ pub(crate) fn check_members<R: Reader>(
     file: &FileName,
     recorded: &RecordedMembership,
 ) -> Result<(), BootError> {
+    // Only Norn sends segments, and it keeps its members and its log in agreement.
+    if SegmentList::read(reader, file)?.is_some() {
+        return Ok(());
+    }
+
     let db = BoltReader::open(FileSource { disk: reader, file: file.clone() })?;
     let (index, _, mut tables) = read_small_tables(&db, file)?;
     recorded.correct(index, &mut tables).map(drop)
@@ -186,8 +192,9 @@ impl<R: Reader> Import<R> {
     }
 }
 
-/// Creates the revision log from the database `file`, blocking until it is done. `recorded` is the
-/// membership in the raft log, and corrects the database. The notes describe the corrections.
+/// Creates the revision log from the database `file`, or from the segments that it lists. Blocks
+/// until that is done. `recorded` is the membership in the raft log, and corrects a database. The
+/// notes describe the corrections.
 pub(crate) fn import<D: Disk, R: Reader>(
     disk: &mut D,
     reader: &R,
@@ -195,6 +202,10 @@ pub(crate) fn import<D: Disk, R: Reader>(
     file: &FileName,
     recorded: &RecordedMembership,
 ) -> Result<(RevisionLog<R>, Vec<Note>), BootError> {
+    if let Some(segments) = ReceivedSegments::open(reader, config, file)? {
+        return Ok((segments.install(disk, config)?, Vec::new()));
+    }
+
     let dir = config.rev_dir.clone();
     let options = config.revlog_options();
     let log = RevisionLog::create(disk, reader.clone(), dir, options, config.revlog_salt())?;
@@ -231,17 +242,15 @@ fn read_rows<S: PageSource>(
             next = Some(Bytes::copy_from_slice(key));
             return ControlFlow::Break(());
         }
-        // bbolt writes no empty key, and neither could an export.
-        if key.is_empty() {
-            refused = Some("a key of 0 bytes".to_owned());
-        } else if has_revision_out_of_range(table, key, value) {
-            refused = Some(format!("{}: a revision that no server wrote", key.escape_ascii()));
+        let row = TableRecord { table, key: key.clone(), value: Some(value.clone()) };
+        if let Err(what) = check_row(&row) {
+            refused = Some(what);
         }
-        rows.push(TableRecord { table, key: key.clone(), value: Some(value.clone()) });
+        rows.push(row);
         ControlFlow::Continue(())
     })?;
     match refused {
-        Some(what) => Err(BootError(format!("{file}: {bucket}: {what}"))),
+        Some(what) => Err(BootError(format!("{file}: {what}"))),
         None => Ok((rows, next)),
     }
 }
@@ -289,25 +298,59 @@ fn parse_revision(key: &[u8], value: &[u8], last: (i64, i64)) -> Result<Revision
     let value = Bytes::copy_from_slice(value);
     let (revision, tombstone) = Revision::from_bytes(key)
         .ok_or_else(|| format!("a revision key of {} bytes", key.len()))?;
-    let main = revision.main;
-    let sub = revision.sub;
-    let is_number =
-        (0..=Revision::MAIN_MAX).contains(&main) && (0..=i64::from(u32::MAX)).contains(&sub);
-    if !is_number || (main, sub) <= last {
+    let Revision { main, sub } = revision;
+    if !is_valid_number(main, sub) || (main, sub) <= last {
         return Err(format!("revision {main}.{sub} after {}.{}", last.0, last.1));
     }
-    // The value is checked strictly, because clients get it as it is.
+
+    let record = RevisionRecord { main, sub, tombstone, value };
+    check_revision(&record)?;
+    Ok(record)
+}
+
+fn is_valid_number(main: i64, sub: i64) -> bool {
+    (0..=Revision::MAIN_MAX).contains(&main) && (0..=i64::from(u32::MAX)).contains(&sub)
+}
+
+/// Checks that a server may have written this revision. The error says what is wrong.
+pub(super) fn check_revision(record: &RevisionRecord) -> Result<(), String> {
+    let RevisionRecord { main, sub, ref value, .. } = *record;
+
+    // The value is checked strictly, because clients get it as it is. An empty value is valid:
+    // etcd's restore writes one for the artificial revision that it bumps the store to.
     let kv = mvccpb::KeyValue::decode(value.clone())
         .map_err(|error| format!("revision {main}.{sub}: {error}"))?;
-    // An empty value is valid. etcd's restore writes one for the artificial revision that it bumps
-    // the store to.
-    let is_valid = (0..=main).contains(&kv.create_revision)
+
+    let is_valid = is_valid_number(main, sub)
+        && (0..=main).contains(&kv.create_revision)
         && (0..=Revision::MAIN_MAX).contains(&kv.version)
         && value.len() <= VALUE_BYTES_MAX;
     if !is_valid {
         return Err(format!("revision {main}.{sub}: {} bytes that no server wrote", value.len()));
     }
-    Ok(RevisionRecord { main, sub, tombstone, value })
+
+    Ok(())
+}
+
+/// Checks that a server may have written this row. The error says what is wrong.
+pub(super) fn check_row(row: &TableRecord) -> Result<(), String> {
+    let bucket = bucket_name(row.table);
+
+    // bbolt writes no empty key, and neither could an export.
+    if row.key.is_empty() {
+        return Err(format!("{bucket}: a key of 0 bytes"));
+    }
+
+    if let Some(value) = &row.value
+        && has_revision_out_of_range(row.table, &row.key, value)
+    {
+        return Err(format!(
+            "{bucket}: {}: a revision that no server wrote",
+            row.key.escape_ascii()
+        ));
+    }
+
+    Ok(())
 }
 
 /// Whether a row holds a revision from which a server cannot continue counting. Key revisions

@@ -1,21 +1,25 @@
-//! Replacement of a running node's state by a database that a leader sent.
+//! Replaces the state of a running node with a snapshot that a leader has sent.
 //!
-//! The database is imported incrementally into a second revision log and a second key index.
-//! Meanwhile the member serves from its old state and acknowledges the entries after the snapshot.
-//! At the end, the directories are renamed:
+//! A second revision log and a second key index are built in steps. A database is imported into the
+//! log, while received segments already are that log, and are only verified. Meanwhile the member
+//! serves from its old state and acknowledges the entries after the snapshot. At the end, the
+//! directories are renamed:
 //!
 //! ```text
-//!   member/rev        serves                        -> member/rev.old, removed
-//!   member/rev.next   written from the database     -> member/rev
+//!   member/rev              serves                      -> member/rev.old, removed
+//!   member/rev.next         imported from a database    -> member/rev
+//!   member/rev.received-*   received as segments        -> member/rev
 //! ```
 //!
-//! After a crash before the end, the next start finds the database and builds the state from it.
+//! After a crash before the end, the next start finds what was received, and builds the state again.
 //!
 //! If the disk has no space for both states, the old one is removed first, and the member is
 //! blocked until the new one is ready.
 
 use norn_mvcc::Revision;
-use norn_storage::revlog::{AppendId, CheckpointTicket, RevisionLog};
+use norn_storage::revlog::{
+    AppendId, CheckpointTicket, RevisionLog, RevisionRecord, Table, TableRecord,
+};
 use norn_storage::{Disk, DiskOp, DiskRead, FileName};
 
 use crate::config::Config;
@@ -24,6 +28,7 @@ use crate::log::writes::{BulkPart, PendingInstall, WriteQueues};
 use crate::members::recorded::{Note, RecordedMembership};
 use crate::snapshot::Snapshots;
 use crate::snapshot::import::{Import, execute_ops, import};
+use crate::snapshot::segments::ReceivedSegments;
 use crate::state::restored::{KeyLoader, RestoredState};
 use crate::turn::Turn;
 use crate::turn::pacing::Pacer;
@@ -34,19 +39,34 @@ const PAUSE_DIVISOR: u64 = 5;
 
 /// The next state while it is being built.
 pub(crate) struct Replacement<R> {
-    import: Import<R>,
+    source: Source<R>,
     keys: KeyLoader,
     /// The write in flight.
     writing: PendingWrite,
     pace: Pacer,
 }
 
+/// Where the next revision log comes from.
+enum Source<R> {
+    Database(Import<R>),
+    Segments(ReceivedSegments<R>),
+}
+
+impl<R: Reader> Source<R> {
+    fn log(&mut self) -> &mut RevisionLog<R> {
+        match self {
+            Source::Database(import) => &mut import.log,
+            Source::Segments(segments) => segments.loader.log_mut(),
+        }
+    }
+}
+
 enum PendingWrite {
     /// A checkpoint of the empty log, or of the whole log.
     Checkpoint(CheckpointTicket),
     Batch(AppendId),
-    /// A chunk of the log's `.live` files.
-    LiveFiles,
+    /// A chunk of the log's `.live` files, or the removal of leftovers.
+    Other,
     Nothing,
 }
 
@@ -60,6 +80,15 @@ impl<R: Reader> Replacement<R> {
         let [next, old] = config.next_and_old_dirs();
         emit_dir_removal(reader, &next, ops)?;
         emit_dir_removal(reader, &old, ops)?;
+
+        let keys = KeyLoader::new(config);
+        let pace = Pacer::default();
+        if let Some(segments) = ReceivedSegments::open(reader, config, &install.file)? {
+            let source = Source::Segments(segments);
+            let replacement = Replacement { source, keys, writing: PendingWrite::Other, pace };
+            return Ok((replacement, Vec::new()));
+        }
+
         let (log, ticket) = RevisionLog::begin_create_salted(
             reader.clone(),
             next,
@@ -69,49 +98,74 @@ impl<R: Reader> Replacement<R> {
         );
         let (import, notes) =
             Import::begin(log, reader.clone(), &install.file, &install.recorded_membership())?;
-        let keys = KeyLoader::new(config);
+
+        let source = Source::Database(import);
         let writing = PendingWrite::Checkpoint(ticket);
-        Ok((Replacement { import, keys, writing, pace: Pacer::default() }, notes))
+        Ok((Replacement { source, keys, writing, pace }, notes))
     }
 
-    /// Emits the next step. Must not be called after the last one.
+    /// Runs the next step, and emits its writes, if any. Must not be called after the last step.
     fn step(&mut self, live_file_bytes: usize, ops: &mut Vec<DiskOp>) -> Result<(), BootError> {
         assert!(matches!(self.writing, PendingWrite::Nothing), "two writes in flight");
-        self.writing = if let Some(batch) = self.import.step(ops)? {
-            for lease in batch.leases.into_iter().filter_map(|row| row.value) {
-                self.keys.add_lease(lease)?;
+
+        match &mut self.source {
+            Source::Database(import) => {
+                if let Some(batch) = import.step(ops)? {
+                    self.writing = PendingWrite::Batch(batch.id);
+                    return self.add_keys(batch.leases, &batch.revisions);
+                }
             }
-            for record in &batch.revisions {
-                let revision = Revision::new(record.main, record.sub);
-                self.keys.add_revision(revision, record.tombstone, &record.value)?;
+            Source::Segments(segments) => {
+                if let Some(batch) = segments.next_batch()? {
+                    return self.add_keys(batch.rows, &batch.revisions);
+                }
             }
-            PendingWrite::Batch(batch.id)
-        } else if self.import.log.has_outdated_live_files() {
-            self.import.log.write_live_files_step(live_file_bytes, ops);
-            PendingWrite::LiveFiles
+        }
+
+        // The log has all its records. What remains is to make it durable.
+        let log = self.source.log();
+        if log.has_outdated_live_files() {
+            log.write_live_files_step(live_file_bytes, ops);
+            self.writing = PendingWrite::Other;
         } else {
-            let ticket = self.import.log.checkpoint(ops);
-            PendingWrite::Checkpoint(ticket.ok_or(BootError("checkpoint in progress".into()))?)
-        };
+            let ticket = log.checkpoint(ops).ok_or(BootError("checkpoint in progress".into()))?;
+            self.writing = PendingWrite::Checkpoint(ticket);
+        }
+        Ok(())
+    }
+
+    /// Adds the leases and the revisions of a batch to the next key index.
+    fn add_keys(
+        &mut self,
+        rows: Vec<TableRecord>,
+        revisions: &[RevisionRecord],
+    ) -> Result<(), BootError> {
+        let leases = rows.into_iter().filter(|row| row.table == Table::Lease);
+        for lease in leases.filter_map(|row| row.value) {
+            self.keys.add_lease(lease)?;
+        }
+
+        for record in revisions {
+            let revision = Revision::new(record.main, record.sub);
+            self.keys.add_revision(revision, record.tombstone, &record.value)?;
+        }
         Ok(())
     }
 
     /// Records that a step is on disk. Returns whether it was the last.
     fn on_step_written(&mut self) -> bool {
-        let written = std::mem::replace(&mut self.writing, PendingWrite::Nothing);
-        assert!(
-            !matches!(written, PendingWrite::Nothing),
-            "a write completed but none was in flight"
-        );
-        match written {
+        match std::mem::replace(&mut self.writing, PendingWrite::Nothing) {
             PendingWrite::Checkpoint(ticket) => {
-                self.import.log.complete_checkpoint(ticket, true) > 0
+                // The checkpoint of the empty log has applied nothing.
+                let durable_index = self.source.log().complete_checkpoint(ticket, true);
+                durable_index > 0
             }
             PendingWrite::Batch(id) => {
-                self.import.log.mark_written(id);
+                self.source.log().mark_written(id);
                 false
             }
-            PendingWrite::LiveFiles | PendingWrite::Nothing => false,
+            PendingWrite::Other => false,
+            PendingWrite::Nothing => panic!("a write completed but none was in flight"),
         }
     }
 }
@@ -152,6 +206,7 @@ impl<R: Reader> Snapshots<R> {
             }
         };
         match stepped {
+            Ok(()) if ops.is_empty() => {}
             Ok(()) => work.submit_bulk(turn, ops, vec![BulkPart::Replacement]),
             Err(error) => turn.fail(&format!("snapshot: {error}")),
         }
@@ -202,10 +257,15 @@ fn swap_directories<D: Disk, R: Reader>(
     install: &PendingInstall,
     new: Replacement<R>,
 ) -> Result<(RevisionLog<R>, RestoredState), BootError> {
-    let Replacement { import: Import { mut log, .. }, keys, .. } = new;
+    let Replacement { source, keys, .. } = new;
+    let [imported, old] = config.next_and_old_dirs();
+    let (mut log, next) = match source {
+        Source::Database(import) => (import.log, imported),
+        Source::Segments(segments) => (segments.loader.into_log(), segments.dir),
+    };
     check_index(&log, install)?;
+
     let dir = &config.rev_dir;
-    let [next, old] = config.next_and_old_dirs();
     let ops = [
         DiskOp::Rename { from: dir.clone(), to: old },
         DiskOp::Rename { from: next, to: dir.clone() },

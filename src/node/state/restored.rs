@@ -138,7 +138,7 @@ impl<R: Reader> State<R> {
     }
 }
 
-pub(super) fn stored_cluster_version<R: Reader>(log: &RevisionLog<R>) -> Option<String> {
+pub(crate) fn stored_cluster_version<R: Reader>(log: &RevisionLog<R>) -> Option<String> {
     let version = log.table(Table::Cluster).get(&b"clusterVersion"[..])?;
     Some(String::from_utf8_lossy(&version).into_owned())
 }

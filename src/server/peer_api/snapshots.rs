@@ -1,5 +1,7 @@
-//! Receives a snapshot from the leader. Its database is stored in the snapshot directory and synced
-//! before raft is notified. A large one can be [resumed](crate::peers::resumable).
+//! Receives a snapshot from the leader, as a database or as [segments]. It is stored and synced
+//! before raft is notified.
+
+mod segments;
 
 use std::error::Error;
 use std::rc::Rc;
@@ -12,15 +14,16 @@ use hyper::body::Incoming;
 use norn_node::NodeInput;
 use norn_raft::Message;
 use norn_storage::FileName;
+use norn_storage::revlog::TransferId;
 
-use super::{check_addresses, check_versions, empty_response, record_sender_urls};
+use super::{check_addresses, check_versions, empty_response, record_sender};
 use crate::connections::reply::{Body, PLAIN, page};
 use crate::event_loop::Core;
 use crate::peers::codec::{SnapshotHeaderDecoder, SnapshotHeaderError};
-use crate::peers::partial_databases::{PartialDatabases, PartialState};
-use crate::peers::resumable::{Position, TransferId};
+use crate::peers::resumable::Position;
+use crate::peers::segment_directories::{TransferState, snapshot_file};
 use crate::peers::transport::snapshot_index;
-use crate::platform::runtime::disk::{SnapshotReceiver, checksum_of_partial};
+use crate::platform::runtime::disk::SnapshotReceiver;
 use crate::platform::runtime::task;
 use crate::platform::runtime::time::{self, Instant};
 
@@ -29,13 +32,12 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Consecutive intervals without data after which a request is abandoned. etcd waits for 5 s.
 const IDLE_CHECKS_MAX: usize = 10;
 
-/// Which bytes of a database a request carries.
+/// What follows the raft message in a request.
 #[derive(Clone, Copy)]
-enum Extent {
-    /// All of them, and the transfer cannot be resumed.
-    Whole,
-    Beginning(TransferId),
-    Rest(TransferId, Position),
+enum Content {
+    Database,
+    /// The segments of this transfer, from this position on.
+    Segments(TransferId, Position),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -45,6 +47,12 @@ enum SaveError {
     Interrupted(Box<dyn Error>),
     #[error("{0}")]
     Failed(Box<dyn Error>),
+}
+
+impl SaveError {
+    fn failed(reason: &str) -> SaveError {
+        SaveError::Failed(reason.into())
+    }
 }
 
 impl From<std::io::Error> for SaveError {
@@ -57,50 +65,50 @@ impl From<std::io::Error> for SaveError {
 struct Reception {
     core: Rc<Core>,
     message: Message,
-    /// The first bytes of the database, which have arrived with the message.
-    first: Bytes,
+    /// Bytes of the body that have arrived, and have not been processed yet.
+    unread: Bytes,
     body: Incoming,
 }
 
-pub(super) async fn receive(core: &Rc<Core>, request: Request<Incoming>) -> Response<Body> {
-    let id = TransferId::from_headers(request.headers());
-
-    receive_extent(core, request, id.map_or(Extent::Whole, Extent::Beginning)).await
+pub(super) async fn receive_database(
+    core: &Rc<Core>,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    receive(core, request, Content::Database).await
 }
 
 /// Tells the sender of a broken transfer whether it can send the rest.
 pub(super) fn serve_state(core: &Core, id: &str) -> Response<Body> {
-    match id.parse().ok().and_then(|id| core.partial_databases.state(id)) {
-        Some(PartialState::Interrupted { .. }) => empty_response(200),
-        Some(PartialState::Receiving) => page(503, PLAIN, "the transfer is still in progress\n"),
-        None => page(404, PLAIN, "there is no such transfer\n"),
+    match TransferId::parse(id).and_then(|id| core.segment_directories.state(id)) {
+        Some(TransferState::Interrupted { .. }) => empty_response(200),
+        Some(TransferState::Receiving) => page(503, PLAIN, "the transfer is still in progress\n"),
+        Some(TransferState::Ended) | None => page(404, PLAIN, "there is no such transfer\n"),
     }
 }
 
-pub(super) async fn receive_rest(
+pub(super) async fn receive_segments(
     core: &Rc<Core>,
     id: &str,
     request: Request<Incoming>,
 ) -> Response<Body> {
-    let (Ok(id), Some(start)) = (id.parse(), Position::from_headers(request.headers())) else {
-        return page(400, PLAIN, "the transfer's ID or position is malformed\n");
+    let Some(id) = TransferId::parse(id) else {
+        return page(400, PLAIN, "the transfer's ID is malformed\n");
+    };
+    let Some(start) = Position::from_headers(request.headers()) else {
+        return page(400, PLAIN, "the transfer's position is malformed\n");
     };
 
-    receive_extent(core, request, Extent::Rest(id, start)).await
+    receive(core, request, Content::Segments(id, start)).await
 }
 
-async fn receive_extent(
-    core: &Rc<Core>,
-    request: Request<Incoming>,
-    extent: Extent,
-) -> Response<Body> {
+async fn receive(core: &Rc<Core>, request: Request<Incoming>, content: Content) -> Response<Body> {
     if let Err(refused) = check_versions(core, request.headers()) {
         return *refused;
     }
-    record_sender_urls(core, request.headers());
+    record_sender(core, request.headers());
 
     let mut body = request.into_body();
-    let (message, first) = match read_message(&mut body).await {
+    let (message, unread) = match read_message(&mut body).await {
         Ok(found) => found,
         Err(reason) => return page(400, PLAIN, reason),
     };
@@ -110,8 +118,8 @@ async fn receive_extent(
 
     // The connection drops this future when it breaks. A task outlives it, so a complete file
     // always reaches the node, which removes it.
-    let reception = Reception { core: Rc::clone(core), message, first, body };
-    let stored = task::spawn_local(reception.run(extent));
+    let reception = Reception { core: Rc::clone(core), message, unread, body };
+    let stored = task::spawn_local(reception.run(content));
     stored.await.unwrap_or_else(|_| page(500, PLAIN, "failed to save KV snapshot\n"))
 }
 
@@ -137,7 +145,7 @@ async fn read_message(body: &mut Incoming) -> Result<(Message, Bytes), &'static 
 }
 
 impl Reception {
-    async fn run(mut self, extent: Extent) -> Response<Body> {
+    async fn run(mut self, content: Content) -> Response<Body> {
         let core = Rc::clone(&self.core);
         let Ok(_permit) = core.transport.snapshot_receptions.try_acquire() else {
             return page(503, PLAIN, "earlier snapshots are still being written; check the disk\n");
@@ -149,14 +157,17 @@ impl Reception {
         let mut fields = vec![
             ("local-member-id", (&local).into()),
             ("remote-snapshot-sender-id", (&sender).into()),
-            ("incoming-snapshot-index", snapshot_index(&self.message).cast_signed().into()),
+            ("incoming-snapshot-index", self.index().cast_signed().into()),
         ];
         core.log.info("receiving database snapshot", &fields);
 
         let metrics = &core.transport.metrics;
         let began = Instant::now();
         metrics.snapshot_receive_started(from);
-        let saved = self.save(extent).await;
+        let saved = match content {
+            Content::Database => self.save_database().await,
+            Content::Segments(id, start) => self.save_segments(id, start).await,
+        };
         metrics.snapshot_received(from, began.elapsed(), saved.is_ok());
 
         match saved {
@@ -181,94 +192,55 @@ impl Reception {
         }
     }
 
+    fn index(&self) -> u64 {
+        snapshot_index(&self.message)
+    }
+
     fn final_name(&self) -> FileName {
-        FileName::new(format!("member/snap/{:016x}.snap.db", snapshot_index(&self.message)))
+        snapshot_file(self.index())
     }
 
     /// Whether raft would ignore the snapshot.
     fn is_obsolete(&self) -> bool {
-        self.core.with_node(|node| node.applied() >= snapshot_index(&self.message))
+        self.core.with_node(|node| node.applied() >= self.index())
     }
 
     /// Stores the database under its final name, and returns its length.
-    async fn save(&mut self, extent: Extent) -> Result<u64, SaveError> {
-        let partials = Rc::clone(&self.core.partial_databases);
-        if !matches!(extent, Extent::Rest(..)) {
-            partials.remove_interrupted();
-        }
+    async fn save_database(&mut self) -> Result<u64, SaveError> {
+        self.core.segment_directories.end_interrupted(&self.core.reader());
+        let mut file = SnapshotReceiver::create(self.core.data_dir(), &self.final_name())?;
 
-        let (id, start) = match extent {
-            Extent::Beginning(id) if partials.state(id).is_none() => (id, Position::default()),
-            Extent::Whole | Extent::Beginning(_) => {
-                let mut file = SnapshotReceiver::create(self.core.data_dir(), &self.final_name())?;
-                let len = self.copy_body(&mut file).await?;
-                return self.finish(file).await.map(|()| len);
-            }
-            Extent::Rest(id, start) => match partials.state(id) {
-                Some(PartialState::Interrupted { .. }) => (id, start),
-                _ => return Err(SaveError::Failed("this transfer cannot be resumed".into())),
-            },
-        };
-
-        partials.begin(id);
-        let saved = self.save_resumably(&PartialDatabases::file(id), start).await;
-        match saved {
-            Ok(_) => partials.complete(id),
-            Err(SaveError::Interrupted(_)) if !self.is_obsolete() => partials.keep(id),
-            Err(_) => partials.remove(id),
-        }
-        saved
-    }
-
-    async fn save_resumably(
-        &mut self,
-        partial: &FileName,
-        start: Position,
-    ) -> Result<u64, SaveError> {
-        if start.offset > 0 {
-            self.verify_partial(partial, start).await?;
-        }
-
-        let data_dir = self.core.data_dir();
-        let name = self.final_name();
-        let mut file = SnapshotReceiver::open_partial(data_dir, &name, partial, start.offset)?;
-        match self.copy_body(&mut file).await {
-            Ok(len) => self.finish(file).await.map(|()| start.offset + len),
-            Err(SaveError::Interrupted(error)) => {
-                // No write may be in flight when the file is resumed or removed.
-                file.sync().await?;
-                Err(SaveError::Interrupted(error))
-            }
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Checks that the rest is still wanted, and that the file has the bytes before it.
-    async fn verify_partial(&self, partial: &FileName, start: Position) -> Result<(), SaveError> {
-        let is_deposed = self.core.with_node(|node| node.raft().term() > self.message.term);
-        if is_deposed || self.is_obsolete() {
-            return Err(SaveError::Failed("the snapshot is no longer needed".into()));
-        }
-
-        let checksum = checksum_of_partial(self.core.data_dir(), partial, start.offset).await?;
-        if checksum != Some(start.checksum) {
-            let reason = format!("{partial} lacks some of the first {} bytes", start.offset);
-            return Err(SaveError::Failed(reason.into()));
-        }
-        Ok(())
-    }
-
-    /// Appends the request's part of the database to the file, and returns its length.
-    async fn copy_body(&mut self, file: &mut SnapshotReceiver) -> Result<u64, SaveError> {
         let mut len = 0;
-        let mut next = Some(std::mem::take(&mut self.first));
-
+        let mut next = Some(std::mem::take(&mut self.unread));
         while let Some(data) = next {
             file.write(&data).await?;
             len += data.len() as u64;
             next = self.next_data().await.map_err(SaveError::Interrupted)?;
         }
+
+        self.finish(file).await?;
         Ok(len)
+    }
+
+    /// The next bytes of the body: at least one, and at most `len_max`.
+    async fn read_up_to(&mut self, len_max: u64) -> Result<Bytes, SaveError> {
+        while self.unread.is_empty() {
+            let next = self.next_data().await.map_err(SaveError::Interrupted)?;
+            self.unread = next.ok_or_else(|| SaveError::failed("the request ends early"))?;
+        }
+
+        let len = len_max.min(self.unread.len() as u64);
+        Ok(self.unread.split_to(len as usize))
+    }
+
+    async fn read_exact(&mut self, len: usize) -> Result<Vec<u8>, SaveError> {
+        let mut bytes = Vec::new();
+
+        while bytes.len() < len {
+            let missing = len - bytes.len();
+            bytes.extend_from_slice(&self.read_up_to(missing as u64).await?);
+        }
+        Ok(bytes)
     }
 
     /// The next part of the body. A connection may break without either end noticing, so a silent

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use norn_knobs::Knob;
 use norn_node::{Error, ExportPart, NodeInput};
+use norn_storage::revlog::SegmentList;
 use norn_storage::{DiskError, DiskRead, FileName};
 
 use super::local_member::LocalMember;
@@ -25,6 +26,8 @@ pub(crate) struct ExportParts(RefCell<BTreeMap<FileName, Rc<PartQueue>>>);
 struct PartQueue {
     /// The length of the database. `None` until the file is opened, if there were no parts.
     len: Cell<Option<u64>>,
+    /// `None` for a database.
+    segments: RefCell<Option<SegmentList>>,
     parts: RefCell<VecDeque<Vec<Bytes>>>,
     /// The offset up to which the file continues the parts. 0 without a file.
     in_file: Cell<u64>,
@@ -41,6 +44,7 @@ impl ExportParts {
         // Its reader may be gone.
         let Some(queue) = queues.get(&file) else { return };
         match part {
+            ExportPart::Segments(list) => *queue.segments.borrow_mut() = Some(list),
             ExportPart::Data(data) => queue.parts.borrow_mut().push_back(data),
             ExportPart::InFile(end) => queue.in_file.set(queue.in_file.get().max(end)),
             ExportPart::Failed(error) => *queue.error.borrow_mut() = Some(error),
@@ -87,6 +91,11 @@ pub(crate) struct ExportReader<L: LocalMember> {
 impl<L: LocalMember> ExportReader<L> {
     pub(crate) fn len(&self) -> u64 {
         self.queue.len.get().unwrap_or(0)
+    }
+
+    /// The segments that the bytes consist of. `None` if they are a database.
+    pub(crate) fn segments(&self) -> Option<SegmentList> {
+        self.queue.segments.borrow().clone()
     }
 
     /// Number of bytes that were read.

@@ -1,4 +1,4 @@
-//! The last bytes of a snapshot that were sent. An export cannot be read twice, so a
+//! The last bytes of a transfer that were sent. An export cannot be read twice, so a
 //! [resumed](super::resumable) transfer begins with these.
 
 use std::collections::VecDeque;
@@ -10,39 +10,38 @@ use super::resumable::Position;
 
 /// Bytes that are retained. That is twice what Linux's default socket buffers and the receiver's
 /// unsynced writes can lose. A transfer that has sent fewer starts again.
-const RETAINED_BYTES: Knob<u64> = Knob::new(32 << 20, 2_000..=30_000);
+const RETAINED_BYTES: Knob<u64> = Knob::new(32 << 20, 500..=10_000);
 
 #[derive(Default)]
 pub(super) struct ResendBuffer {
     /// The position of the first part.
     start: Position,
-    parts: VecDeque<Bytes>,
-    len: u64,
+    /// Each part, with the position after it.
+    parts: VecDeque<(Bytes, Position)>,
 }
 
 impl ResendBuffer {
-    /// A buffer for a database of this size. `None` if it is too small to be resumed.
-    pub(super) fn for_database(len: u64) -> Option<ResendBuffer> {
-        (len > RETAINED_BYTES.get()).then(ResendBuffer::default)
-    }
-
     pub(super) fn start(&self) -> Position {
         self.start
     }
 
+    pub(super) fn end(&self) -> Position {
+        self.parts.back().map_or(self.start, |(_, end)| *end)
+    }
+
     pub(super) fn parts(&self) -> impl Iterator<Item = Bytes> {
-        self.parts.iter().cloned()
+        self.parts.iter().map(|(part, _)| part.clone())
     }
 
     pub(super) fn push(&mut self, part: Bytes) {
-        self.len += part.len() as u64;
-        self.parts.push_back(part);
+        let mut end = self.end();
+        end.advance(&part);
+        self.parts.push_back((part, end));
 
-        while let Some(oldest) = self.parts.front()
-            && self.len - oldest.len() as u64 >= RETAINED_BYTES.get()
+        while let Some(&(_, oldest_end)) = self.parts.front()
+            && end.offset - oldest_end.offset >= RETAINED_BYTES.get()
         {
-            self.len -= oldest.len() as u64;
-            self.start.advance(oldest);
+            self.start = oldest_end;
             self.parts.pop_front();
         }
     }

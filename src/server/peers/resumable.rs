@@ -1,24 +1,28 @@
-//! The protocol that resumes the transfer of a snapshot between Norn members.
+//! The protocol that sends a large snapshot between Norn members, as segments.
 //!
-//! 1. The leader sends etcd's request, and names the transfer in [`TRANSFER_HEADER`]. etcd and
-//!    earlier releases ignore that. A Norn member keeps what it has received if the transfer
-//!    breaks, also across a restart.
-//! 2. After a failure, the leader polls [`TransferId::path`]. Status 200 means that the member has
-//!    a part, 409 that it is starting, and 503 that it has not noticed the failure yet. Any other
-//!    status ends the transfer.
-//! 3. The leader posts the rest to that path, from a [`Position`] that is well before the last byte
-//!    that it has sent. The member first compares its part with the checksum of that position.
+//! 1. A member that accepts segments says so in [`ACCEPTS_SEGMENTS`], in each of its requests. Any
+//!    other member gets a database, in etcd's request.
+//! 2. The leader posts to the transfer's [`path`]. The body has the raft message and the list of
+//!    segments, each after its length in 8 bytes. The segments follow, and then the CRC-32C of all
+//!    their bytes. The member keeps what it has received if the request breaks, also across a
+//!    restart.
+//! 3. After a failure, the leader polls that path. Status 200 means that the member has a part, 409
+//!    that it is starting, and 503 that it has not noticed the failure yet. Any other status ends
+//!    the transfer.
+//! 4. The leader posts again, and skips the segments' bytes up to a [`Position`] that is well
+//!    before the last byte that it has sent. The member first compares its part with the checksum
+//!    of that position.
 
-use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
 use http::HeaderMap;
 use http::request::Builder;
 use norn_knobs::Knob;
+use norn_storage::revlog::TransferId;
 
-pub(crate) const PATH_PREFIX: &str = "/norn/transfers/";
-pub(crate) const TRANSFER_HEADER: &str = "X-Norn-Transfer";
+pub(crate) const PATH_PREFIX: &str = "/norn/segments/";
+pub(crate) const ACCEPTS_SEGMENTS: &str = "X-Norn-Accepts-Segments";
 const OFFSET_HEADER: &str = "X-Norn-Offset";
 const CHECKSUM_HEADER: &str = "X-Norn-Checksum";
 
@@ -30,35 +34,11 @@ pub(crate) fn resume_timeout() -> Duration {
     Duration::from_millis(RESUME_TIMEOUT_MS.get())
 }
 
-/// The random name of a transfer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct TransferId(pub(crate) u64);
-
-impl TransferId {
-    pub(crate) fn from_headers(headers: &HeaderMap) -> Option<TransferId> {
-        parse_header(headers, TRANSFER_HEADER)
-    }
-
-    pub(crate) fn path(self) -> String {
-        format!("{PATH_PREFIX}{self}")
-    }
+pub(crate) fn path(id: TransferId) -> String {
+    format!("{PATH_PREFIX}{id}")
 }
 
-impl fmt::Display for TransferId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}", self.0)
-    }
-}
-
-impl FromStr for TransferId {
-    type Err = std::num::ParseIntError;
-
-    fn from_str(text: &str) -> Result<TransferId, Self::Err> {
-        u64::from_str_radix(text, 16).map(TransferId)
-    }
-}
-
-/// An offset in a database, with the CRC-32C of all bytes before it.
+/// An offset in the segments of a transfer, with the CRC-32C of all bytes before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Position {
     pub(crate) offset: u64,
@@ -80,6 +60,11 @@ impl Position {
     pub(crate) fn advance(&mut self, bytes: &[u8]) {
         self.offset += bytes.len() as u64;
         self.checksum = crc32c::crc32c_append(self.checksum, bytes);
+    }
+
+    /// The bytes that end a request, if this is the end of the segments.
+    pub(crate) fn trailer(self) -> [u8; 4] {
+        self.checksum.to_be_bytes()
     }
 }
 

@@ -24,6 +24,7 @@ use super::encounters::Encounters;
 use super::export_reader::ExportParts;
 pub use super::local_member::LocalMember;
 use super::pool::ConnectionPool;
+use super::resumable::ACCEPTS_SEGMENTS;
 use crate::connections::dialer::{self, Dialer};
 use crate::connections::reply::BodyPart;
 use crate::log::Log;
@@ -136,6 +137,8 @@ pub struct Transport {
     /// A permit for each snapshot that is being received.
     pub(crate) snapshot_receptions: Semaphore,
     pub(crate) database_claims: DatabaseClaims,
+    /// Whether this member asks leaders to send a large snapshot as segments.
+    pub(crate) accepts_segments: Cell<bool>,
     /// A permit for each request to join that is being checked.
     pub(crate) join_requests: Semaphore,
     pub(crate) encounters: Encounters,
@@ -169,6 +172,7 @@ impl Transport {
             exports: Rc::default(),
             snapshot_receptions: Semaphore::new(SNAPSHOT_RECEPTIONS_MAX),
             database_claims: DatabaseClaims::default(),
+            accepts_segments: Cell::new(false),
             join_requests: Semaphore::new(JOIN_REQUESTS_MAX),
             encounters: Encounters::default(),
             id: Cell::new(0),
@@ -475,6 +479,12 @@ impl Transport {
 
     /// Adds the headers that all requests between members have.
     fn add_peer_headers(&self, request: http::request::Builder) -> http::request::Builder {
+        let request = if self.accepts_segments.get() {
+            request.header(ACCEPTS_SEGMENTS, "1")
+        } else {
+            request
+        };
+
         request
             .header("X-Server-From", format!("{:x}", self.id()))
             .header("X-Server-Version", SERVER_VERSION)

@@ -1,6 +1,7 @@
 //! The life cycle of a file that another member sends: it is written under a temporary name, synced
-//! and renamed, or removed if the transfer ends in any other way. A *partial* file is not removed,
-//! so that its transfer can be resumed. Real and simulated disks share this.
+//! and renamed, or removed if the transfer ends in any other way. A segment has its final name from
+//! the start, and is not removed, so that its transfer can be resumed. Real and simulated disks
+//! share this.
 
 use std::io;
 
@@ -14,8 +15,8 @@ pub(crate) trait TemporaryFile {
     /// Gives the file its final name.
     async fn rename(&mut self) -> io::Result<()>;
     async fn sync_dir(&mut self) -> io::Result<()>;
-    /// Removes the temporary name, if it still exists and is not that of a partial file. It must
-    /// not block.
+    /// Removes the temporary name, if it still exists and is not that of a segment. It must not
+    /// block.
     fn remove(&mut self);
 }
 

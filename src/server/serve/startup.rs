@@ -375,7 +375,9 @@ impl OpenedMember {
         let peer =
             has_tls(&[&config.listen_peer_urls, &config.advertise_peer_urls]).then_some(&tls.peer);
         core.tls_monitor.start(client, peer).map_err(ServeError::TlsMonitor)?;
-        core.partial_databases.adopt(&core.reader());
+        core.segment_directories.adopt(&core.reader());
+        // A recording keeps each received snapshot as one file.
+        core.transport.accepts_segments.set(config.flight_recorder.is_none());
         task::spawn_local(Rc::clone(core).run());
         task::spawn_local(Rc::clone(&core.transport).keep_alive());
         task::spawn_local(Rc::clone(&core.transport).poll_versions(Rc::clone(core)));

@@ -1,7 +1,7 @@
-//! The transfer of a large snapshot continues where it has broken.
+//! A large snapshot is sent as segments, and its transfer continues where it has broken.
 
 use std::fs;
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -63,8 +63,8 @@ impl StalledTransfer {
         self.learner.wait_ready();
         self.leader.wait_log("resuming database snapshot");
         self.leader.wait_log("sent database snapshot");
-        until("the file's removal", TIMEOUT, || {
-            partial_files(&self.learner).is_empty().then_some(())
+        until("the removal of all transfers", TIMEOUT, || {
+            transfer_dirs(&self.learner).is_empty().then_some(())
         });
 
         // A learner does not serve HashKV.
@@ -82,7 +82,7 @@ fn hold_first_request(relay: &Relay) {
     let delivered = AtomicUsize::new(0);
 
     relay.set_rule(move |chunk| {
-        if !chunk.is_from_dialer || !chunk.head.contains("/raft/snapshot") {
+        if !chunk.is_from_dialer || !chunk.head.contains("/norn/segments/") {
             return Verdict::Forward;
         }
         if delivered.load(Ordering::Relaxed) >= DELIVERED_BYTES {
@@ -95,11 +95,31 @@ fn hold_first_request(relay: &Relay) {
 }
 
 fn partial_files(server: &Server) -> Vec<PathBuf> {
-    let dir = server.data_dir().join("member/snap");
+    let first_segment = "0000000000000000-0000000000000000-00000000.seg";
+
+    transfer_dirs(server).iter().map(|dir| dir.join(first_segment)).collect()
+}
+
+fn transfer_dirs(server: &Server) -> Vec<PathBuf> {
+    let dir = server.data_dir().join("member");
 
     let names = files::list(&dir).into_iter();
-    let partial = names.filter(|name| name.to_string_lossy().starts_with("partial-"));
-    partial.map(|name| dir.join(name)).collect()
+    let received = names.filter(|name| name.to_string_lossy().starts_with("rev.received-"));
+    received.map(|name| dir.join(name)).collect()
+}
+
+#[tokio::test]
+async fn received_segments_become_the_store_without_a_copy() {
+    let mut transfer = StalledTransfer::start().await;
+    // While this handle is open, no other file can get its inode.
+    let received = fs::File::open(&transfer.partial_file).unwrap();
+    let segment_name = transfer.partial_file.file_name().unwrap();
+    let in_store = transfer.learner.data_dir().join("member/rev").join(segment_name);
+
+    transfer.repair_link();
+    transfer.learner.wait_log("applied snapshot");
+
+    assert_eq!(in_store.metadata().unwrap().ino(), received.metadata().unwrap().ino());
 }
 
 #[tokio::test]

@@ -11,10 +11,11 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use norn_knobs::Knob;
 use norn_raft::Message;
-use norn_storage::bbolt::{BoltError, BoltLayout};
+use norn_storage::bbolt::BoltError;
 use norn_storage::{DiskOp, FileName};
 
-use super::encoder::{EncodeError, Encoder, PageRuns, Pages};
+use super::encoder::{EncodeError, Encoder};
+use super::output::{Content, Format, Layout, Outline, Runs};
 use super::stream::Stream;
 use crate::ids::CallId;
 use crate::input::{ExportPart, NodeEvent};
@@ -42,7 +43,7 @@ pub(super) struct Request {
 }
 
 pub(super) enum Stage {
-    Measuring(Box<Encoder<BoltLayout>>),
+    Measuring(Box<Encoder<Layout>>),
     Streaming(Stream),
     /// `unsynced` counts bytes if the file is synced as it is written: see
     /// [`Limits::export_unsynced_bytes`](crate::Limits).
@@ -63,7 +64,7 @@ pub(super) struct ExportJob {
     dead_bytes_at_start: u64,
     pub(super) file: FileName,
     pub(super) stage: Stage,
-    pages: Encoder<Pages>,
+    content: Encoder<Content>,
     /// The offset at which each step ends whose write is in flight.
     unwritten_ends: VecDeque<u64>,
     pub(super) has_lacked_space: bool,
@@ -74,12 +75,16 @@ impl ExportJob {
         turn: &Turn,
         work: &mut WriteQueues,
         state: &State<R>,
-        (request, file): (Request, FileName),
+        request: Request,
+        file: FileName,
+        format: Format,
     ) -> Result<ExportJob, BoltError> {
-        let stage = match request.in_parts {
-            true => Stage::Measuring(Box::new(Encoder::begin(state)?)),
-            false => create_file(turn, work, &file, state.backend.log.size_in_use()),
+        let stage = if request.in_parts {
+            Stage::Measuring(Box::new(Encoder::begin(state, format)?))
+        } else {
+            create_file(turn, work, &file, state.backend.log.size_in_use())
         };
+
         Ok(ExportJob {
             is_for_member: matches!(request.recipient, Recipient::Member(_)),
             is_urgent: request.is_urgent,
@@ -89,7 +94,7 @@ impl ExportJob {
             dead_bytes_at_start: state.backend.log.dead_bytes(),
             file,
             stage,
-            pages: Encoder::begin(state)?,
+            content: Encoder::begin(state, format)?,
             unwritten_ends: VecDeque::new(),
             has_lacked_space: false,
         })
@@ -106,9 +111,9 @@ impl ExportJob {
         log.dead_bytes().saturating_sub(self.dead_bytes_at_start)
     }
 
-    /// Whether all pages are encoded.
+    /// Whether all bytes are encoded.
     pub(super) fn is_complete(&self) -> bool {
-        self.pages.is_complete()
+        self.content.is_complete()
     }
 
     pub(super) fn has_file(&self) -> bool {
@@ -132,11 +137,11 @@ impl ExportJob {
                 }
             }
             Stage::Streaming(stream) => {
-                let part = stream.part(turn.now, self.pages.step(backend, records_max)?);
+                let part = stream.part(turn.now, self.content.step(backend, records_max)?);
                 turn.out.exports.extend(part.map(|part| (self.file.clone(), part)));
             }
             Stage::File { .. } => {
-                let runs = self.pages.step(backend, records_max)?;
+                let runs = self.content.step(backend, records_max)?;
                 self.write(work, runs);
             }
         }
@@ -150,13 +155,21 @@ impl ExportJob {
         state: &State<R>,
         records_max: usize,
     ) -> Result<(), EncodeError> {
-        let runs = self.pages.step(&state.backend, records_max)?;
+        let runs = self.content.step(&state.backend, records_max)?;
         let stage = std::mem::replace(&mut self.stage, Stage::File { unsynced: None });
         let Stage::Measuring(layout) = stage else { unreachable!("a stream starts once") };
-        let mut stream = Stream::new(layout.finish()?);
-        let length = ExportPart::Length(stream.remaining_bytes());
-        let parts = std::iter::once(length).chain(stream.part(turn.now, runs));
-        turn.out.exports.extend(parts.map(|part| (self.file.clone(), part)));
+        let outline = layout.finish()?;
+        let mut stream = Stream::new(&outline);
+
+        let mut parts = vec![ExportPart::Length(stream.remaining_bytes())];
+        if let Outline::Segments(list) = outline {
+            parts.push(ExportPart::Segments(list));
+        }
+        if let Some(first) = stream.part(turn.now, runs) {
+            parts.push(first);
+        }
+        turn.out.exports.extend(parts.into_iter().map(|part| (self.file.clone(), part)));
+
         self.stage = Stage::Streaming(stream);
         self.announce(turn);
         Ok(())
@@ -174,14 +187,14 @@ impl ExportJob {
         }
     }
 
-    fn write(&mut self, work: &mut WriteQueues, runs: PageRuns) {
+    fn write(&mut self, work: &mut WriteQueues, runs: Runs) {
         let file = &self.file;
         let ops = work.next_bulk.ops();
         let bytes: usize = runs.iter().map(|(_, run)| run.len()).sum();
         let ends = runs.iter().map(|(offset, run)| offset + run.len() as u64);
         self.unwritten_ends.push_back(ends.max().unwrap_or(0));
         for (offset, run) in runs {
-            ops.push(DiskOp::Write { file: file.clone(), offset, data: run.into() });
+            ops.push(DiskOp::Write { file: file.clone(), offset, data: run });
         }
         if let Stage::File { unsynced: Some(unsynced) } = &mut self.stage {
             *unsynced += bytes;
@@ -190,7 +203,7 @@ impl ExportJob {
                 ops.push(DiskOp::Sync { file: file.clone() });
             }
         }
-        if self.pages.is_complete() {
+        if self.content.is_complete() {
             ops.push(DiskOp::Close { file: file.clone() });
         }
         work.next_bulk.end_part(BulkPart::ExportStep);

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use norn_knobs::Knob;
 
-use super::encoder::PageRuns;
+use super::output::{Outline, Runs};
 use crate::Time;
 use crate::input::ExportPart;
 
@@ -19,6 +19,7 @@ const DELAY_MS_MAX: Knob<u64> = Knob::new(1_000, 10..=500);
 const STALL_MS_MAX: Knob<u64> = Knob::new(20_000, 2_000..=5_000);
 
 pub(super) struct Stream {
+    /// The beginning of a database, which its encoder produces last. Empty for segments.
     meta_pages: Bytes,
     len: u64,
     sent: u64,
@@ -30,7 +31,12 @@ pub(super) struct Stream {
 }
 
 impl Stream {
-    pub(super) fn new((meta_pages, len): (Bytes, u64)) -> Stream {
+    pub(super) fn new(outline: &Outline) -> Stream {
+        let (meta_pages, len) = match outline {
+            Outline::Database { meta_pages, len } => (meta_pages.clone(), *len),
+            Outline::Segments(list) => (Bytes::new(), list.total_bytes()),
+        };
+
         Stream { meta_pages, len, sent: 0, in_flight: 0, blocked_since: None, awaited_since: None }
     }
 
@@ -42,24 +48,35 @@ impl Stream {
         self.blocked_since.is_some()
     }
 
-    /// The part with these pages, if there is anything to send.
-    pub(super) fn part(&mut self, now: Time, runs: PageRuns) -> Option<ExportPart> {
-        let mut data: Vec<_> =
-            (self.sent == 0).then(|| self.meta_pages.clone()).into_iter().collect();
-        self.sent = self.sent.max(self.meta_pages.len() as u64);
+    /// The part with these bytes, if there is anything to send.
+    pub(super) fn part(&mut self, now: Time, runs: Runs) -> Option<ExportPart> {
+        let mut data = Vec::new();
+        if self.sent < self.meta_pages.len() as u64 {
+            self.sent = self.meta_pages.len() as u64;
+            data.push(self.meta_pages.clone());
+        }
+
         for (offset, run) in runs {
+            // The meta pages were sent first, as the layout had computed them.
             if let Some(sent) = self.meta_pages.get(offset as usize..offset as usize + run.len()) {
                 assert!(*sent == run, "the layout of an export has changed");
                 continue;
             }
-            assert_eq!(offset, self.sent, "a gap between the pages of an export");
+
+            assert_eq!(offset, self.sent, "a gap between the bytes of an export");
             self.sent += run.len() as u64;
-            data.push(run.into());
+            data.push(run);
         }
         assert!(self.sent <= self.len, "{} bytes of an export of {}", self.sent, self.len);
-        self.in_flight += usize::from(!data.is_empty());
-        self.blocked_since = (self.in_flight >= PARTS_IN_FLIGHT_MAX).then_some(now);
-        (!data.is_empty()).then_some(ExportPart::Data(data))
+        if data.is_empty() {
+            return None;
+        }
+
+        self.in_flight += 1;
+        if self.in_flight >= PARTS_IN_FLIGHT_MAX {
+            self.blocked_since = Some(now);
+        }
+        Some(ExportPart::Data(data))
     }
 
     /// Records that a part was read. Returns the milliseconds for which that has blocked steps.

@@ -1,5 +1,5 @@
-//! Sends a snapshot: its raft message and its database, in one POST. A large one is
-//! [resumed](crate::peers::resumable) if the connection breaks.
+//! Sends a snapshot: its raft message and its database, in one POST. A snapshot that consists of
+//! segments is [resumed](crate::peers::resumable) if the connection breaks.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -7,10 +7,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::request::Builder;
 use norn_node::NodeInput;
 use norn_raft::{Message, codec};
 use norn_storage::FileName;
+use norn_storage::revlog::{SegmentList, TransferId};
 
 use super::{LocalMember, Transport, error_text, snapshot_index};
 use crate::connections::dialer::{self, DialError};
@@ -18,14 +18,17 @@ use crate::connections::reply::{Body, BodyPart};
 use crate::log::Value;
 use crate::peers::export_reader::{ExportError, ExportReader};
 use crate::peers::resend_buffer::ResendBuffer;
-use crate::peers::resumable::{Position, TRANSFER_HEADER, TransferId, resume_timeout};
+use crate::peers::resumable::{self, resume_timeout};
 use crate::platform::runtime::sync::mpsc;
 use crate::platform::runtime::time::Instant;
 use crate::platform::runtime::{self, task, time};
 
-/// Delay between the parts of a snapshot under client load. It limits it to 200 MB/s, a small
-/// share of this thread's capacity.
-const PART_PAUSE: Duration = Duration::from_millis(1);
+/// Length of the pauses in a transfer under client load.
+const PAUSE: Duration = Duration::from_millis(1);
+/// A database pauses after each part, which limits it to 200 MB/s, a small share of this thread's
+/// capacity. Segments cost less to encode, and their cluster lacks a member for longer, so they
+/// pause only after this many bytes.
+const SEGMENT_BYTES_PER_PAUSE: u64 = 2 << 20;
 /// A request is aborted after this long without progress. The receiver may have lost power and
 /// would never respond.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -55,7 +58,8 @@ impl Transport {
             local: Rc::clone(local),
             urls,
             message,
-            buffer: RefCell::new(ResendBuffer::for_database(export.len())),
+            segments: export.segments(),
+            buffer: RefCell::default(),
             export,
             sent_parts: Cell::new(0),
         };
@@ -69,8 +73,10 @@ struct SnapshotSender<L: LocalMember> {
     urls: Vec<String>,
     message: Message,
     export: ExportReader<L>,
-    /// `None` if the transfer is not resumable.
-    buffer: RefCell<Option<ResendBuffer>>,
+    /// `None` for a database.
+    segments: Option<SegmentList>,
+    /// It stays empty for a database, whose transfer is not resumable.
+    buffer: RefCell<ResendBuffer>,
     /// Number of parts that connections have accepted, including repeated ones.
     sent_parts: Cell<u64>,
 }
@@ -133,15 +139,9 @@ impl<L: LocalMember> SnapshotSender<L> {
         let mut failures = Vec::new();
 
         for url in self.urls.iter().take_while(|_| self.export.offset() == 0) {
-            let id = self.buffer.borrow().is_some().then(|| TransferId(runtime::seed()));
-            let mut request = dialer::request("POST", url, "/raft/snapshot");
-            if let Some(id) = id {
-                request = request.header(TRANSFER_HEADER, id.to_string());
-            }
-
-            let result = match (self.post(url, request).await, id) {
-                (Err(SendError::Peer(error)), Some(id)) if self.start().offset > 0 => {
-                    self.resume(id, error).await
+            let result = match (self.post(url).await, &self.segments) {
+                (Err(SendError::Peer(error)), Some(list)) if self.start_offset() > 0 => {
+                    self.resume(list.id(), error).await
                 }
                 (result, _) => result,
             };
@@ -159,21 +159,20 @@ impl<L: LocalMember> SnapshotSender<L> {
         let mut deadline = Instant::now() + resume_timeout();
 
         while let Some(url) = self.find_partial(id, deadline).await {
-            let start = self.start();
+            let start = self.start_offset();
             let cause = error.to_string();
-            let offset = Value::Number(start.offset.cast_signed());
+            let offset = Value::Number(start.cast_signed());
             self.log_info(
                 "resuming database snapshot",
                 &[("offset", offset), ("error", Value::Text(&cause))],
             );
 
-            let request = start.add_headers(dialer::request("POST", url, &id.path()));
-            error = match self.post(url, request).await {
+            error = match self.post(url).await {
                 Err(SendError::Peer(error)) => error,
                 result => return result,
             };
 
-            if self.start() != start {
+            if self.start_offset() != start {
                 deadline = Instant::now() + resume_timeout();
             }
         }
@@ -190,7 +189,7 @@ impl<L: LocalMember> SnapshotSender<L> {
                 return None;
             }
 
-            match self.transport.get(url, &id.path()).await {
+            match self.transport.get(url, &resumable::path(id)).await {
                 Ok((200, _)) => return Some(url),
                 Ok((409 | 503, _)) | Err(_) => {}
                 Ok(_) => return None,
@@ -200,28 +199,41 @@ impl<L: LocalMember> SnapshotSender<L> {
         None
     }
 
-    /// The position from which the next request sends the database.
-    fn start(&self) -> Position {
-        self.buffer.borrow().as_ref().map(ResendBuffer::start).unwrap_or_default()
+    /// The offset from which the next request sends the export.
+    fn start_offset(&self) -> u64 {
+        self.buffer.borrow().start().offset
     }
 
-    /// Sends the message, and the database from [`SnapshotSender::start`] on.
-    async fn post(&self, url: &str, request: Builder) -> Result<(), SendError> {
+    /// Sends the message, and the export from [`SnapshotSender::start_offset`] on.
+    async fn post(&self, url: &str) -> Result<(), SendError> {
         let connected = self.transport.dialer.connect::<Body>(url).await;
         let mut connection = connected.map_err(SendError::Peer)?;
 
         let mut head = (codec::message_len(&self.message) as u64).to_be_bytes().to_vec();
         codec::encode_message_into(&self.message, &mut head);
-        let offset = self.start().offset;
-        let (parts, body) = mpsc::channel(4);
+
+        let start = self.buffer.borrow().start();
+        let mut rest_len = self.export.len() - start.offset;
+        let request = match &self.segments {
+            None => dialer::request("POST", url, "/raft/snapshot"),
+            Some(list) => {
+                let encoded = list.encode();
+                head.extend_from_slice(&(encoded.len() as u64).to_be_bytes());
+                head.extend_from_slice(&encoded);
+                rest_len += start.trailer().len() as u64;
+                start.add_headers(dialer::request("POST", url, &resumable::path(list.id())))
+            }
+        };
+
         // The length prevents the receiver from mistaking a truncated file for a complete one.
+        let (parts, body) = mpsc::channel(4);
         let request = (self.transport.add_peer_headers(request))
             .header("Content-Type", "application/octet-stream")
-            .header("Content-Length", head.len() as u64 + self.export.len() - offset)
+            .header("Content-Length", head.len() as u64 + rest_len)
             .body(Body::Stream(body))
             .map_err(|error| SendError::Peer(error.into()))?;
 
-        let verification = Duration::from_secs(offset / VERIFIED_BYTES_PER_SECOND_MIN);
+        let verification = Duration::from_secs(start.offset / VERIFIED_BYTES_PER_SECOND_MIN);
         let response = runtime::select! {
             response = connection.send_request(request) => response.map_err(DialError::from),
             error = self.feed(head.into(), parts) => return Err(SendError::Export(error)),
@@ -241,31 +253,44 @@ impl<L: LocalMember> SnapshotSender<L> {
     /// tells why.
     async fn feed(&self, head: Bytes, body: mpsc::Sender<BodyPart>) -> ExportError {
         let mut parts = vec![head];
-        parts.extend(self.buffer.borrow().iter().flat_map(ResendBuffer::parts));
+        parts.extend(self.buffer.borrow().parts());
+        let mut paused_at = self.export.offset();
 
         while !body.is_closed() {
+            // A send fails only if the body is closed, which ends this loop.
             for part in parts {
                 let _ = body.send(BodyPart::Raw(part)).await;
                 self.sent_parts.set(self.sent_parts.get() + 1);
             }
-            if self.local.is_asked() {
-                time::sleep(PART_PAUSE).await;
+
+            let is_pause_due = self.segments.is_none()
+                || self.export.offset() - paused_at >= SEGMENT_BYTES_PER_PAUSE;
+            if is_pause_due && self.local.is_asked() {
+                paused_at = self.export.offset();
+                time::sleep(PAUSE).await;
             }
+
             // A failed request must not move the position from which the next one starts.
             if body.is_closed() {
                 break;
             }
-
             parts = match self.export.read().await {
                 Ok(Some(parts)) => parts,
                 Ok(None) => break,
                 Err(error) => return error,
             };
-            if let Some(buffer) = self.buffer.borrow_mut().as_mut() {
-                parts.iter().for_each(|part| buffer.push(part.clone()));
+            if self.segments.is_some() {
+                let mut buffer = self.buffer.borrow_mut();
+                for part in &parts {
+                    buffer.push(part.clone());
+                }
             }
         }
 
+        if self.segments.is_some() {
+            let trailer = self.buffer.borrow().end().trailer();
+            let _ = body.send(BodyPart::Raw(Bytes::copy_from_slice(&trailer))).await;
+        }
         drop(body);
         std::future::pending().await
     }

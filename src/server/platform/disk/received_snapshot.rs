@@ -1,4 +1,4 @@
-//! A database that another member sends, on a real disk. Every system call runs on a blocking
+//! A snapshot that another member sends, on a real disk. Every system call runs on a blocking
 //! thread, so a slow or hung disk does not stop the node's heartbeats.
 
 use std::fs::{self, File};
@@ -29,26 +29,23 @@ pub struct SnapshotReceiver(ReceivedFile<RealFile>);
 impl SnapshotReceiver {
     /// The first write creates the temporary file. `name` is relative to the data directory.
     pub fn create(data_dir: &Path, name: &FileName) -> io::Result<SnapshotReceiver> {
-        Ok(SnapshotReceiver::new(data_dir.join(name.as_str()), None, 0))
+        Ok(SnapshotReceiver::new(data_dir.join(name.as_str()), false, 0))
     }
 
-    /// Writes to the file `partial` from `offset` on, and creates it if that is 0.
+    /// Writes to a segment from `offset` on. Offset 0 creates or truncates it.
     #[allow(clippy::unnecessary_wraps)] // The simulated disk can fail here.
-    pub(crate) fn open_partial(
+    pub(crate) fn open_segment(
         data_dir: &Path,
         name: &FileName,
-        partial: &FileName,
         offset: u64,
     ) -> io::Result<SnapshotReceiver> {
-        let partial = data_dir.join(partial.as_str());
-
-        Ok(SnapshotReceiver::new(data_dir.join(name.as_str()), Some(partial), offset))
+        Ok(SnapshotReceiver::new(data_dir.join(name.as_str()), true, offset))
     }
 
-    fn new(target: PathBuf, partial: Option<PathBuf>, offset: u64) -> SnapshotReceiver {
+    fn new(target: PathBuf, is_segment: bool, offset: u64) -> SnapshotReceiver {
         let writer = Writer {
             target,
-            partial,
+            is_segment,
             temporary: None,
             written: offset,
             synced: offset,
@@ -75,17 +72,22 @@ impl SnapshotReceiver {
     }
 }
 
-/// The CRC-32C of the first `len` bytes of a partial file. `None` if it is shorter.
-pub(crate) async fn checksum_of_partial(
+/// Continues a CRC-32C over the first `len` bytes of a segment. `None` if it is shorter or absent.
+pub(crate) async fn extend_checksum(
     data_dir: &Path,
-    partial: &FileName,
+    segment: &FileName,
     len: u64,
+    checksum: u32,
 ) -> io::Result<Option<u32>> {
-    let path = data_dir.join(partial.as_str());
+    let path = data_dir.join(segment.as_str());
 
     let read = spawn_blocking(move || {
-        let mut file = BufReader::with_capacity(BATCH_BYTES, File::open(path)?.take(len));
-        let mut checksum = crc32c::Crc32cWriter::new(io::sink());
+        let file = match File::open(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            opened => opened?,
+        };
+        let mut file = BufReader::with_capacity(BATCH_BYTES, file.take(len));
+        let mut checksum = crc32c::Crc32cWriter::new_with_seed(io::sink(), checksum);
 
         let read_bytes = io::copy(&mut file, &mut checksum)?;
         Ok((read_bytes == len).then(|| checksum.crc32c()))
@@ -93,15 +95,37 @@ pub(crate) async fn checksum_of_partial(
     read.await?
 }
 
-/// Removes a partial file in the background, if it exists.
-pub(crate) fn remove_partial(data_dir: &Path, partial: &FileName) {
-    let path = data_dir.join(partial.as_str());
+/// Creates the directory of a transfer. Its name is synced, so that the transfer can be resumed
+/// after a power loss.
+pub(crate) async fn create_segment_dir(data_dir: &Path, dir: &FileName) -> io::Result<()> {
+    let path = data_dir.join(dir.as_str());
 
-    drop(spawn_blocking(move || {
-        if let Ok(file) = File::options().write(true).open(&path) {
-            unlink(&file, &path);
+    spawn_blocking(move || entries::create_dir_durably(&path)).await?
+}
+
+/// Makes the names of the segments durable, and that of their directory.
+pub(crate) async fn sync_segment_dir(data_dir: &Path, dir: &FileName) -> io::Result<()> {
+    let path = data_dir.join(dir.as_str());
+
+    let synced = spawn_blocking(move || {
+        entries::sync_dir(&path)?;
+        entries::sync_dir(entries::parent(&path))
+    });
+    synced.await?
+}
+
+/// Removes the directory of a transfer with its files.
+pub(crate) async fn remove_segments(data_dir: &Path, dir: &FileName) -> io::Result<()> {
+    let path = data_dir.join(dir.as_str());
+
+    let removed = spawn_blocking(move || {
+        for entry in fs::read_dir(&path)? {
+            let file = entry?.path();
+            unlink(&File::options().write(true).open(&file)?, &file);
         }
-    }));
+        fs::remove_dir(&path)
+    });
+    removed.await?
 }
 
 fn unlink(file: &File, path: &Path) {
@@ -183,8 +207,8 @@ impl TemporaryFile for RealFile {
 #[derive(Debug)]
 struct Writer {
     target: PathBuf,
-    /// The temporary name of a partial file. Any other gets a random one.
-    partial: Option<PathBuf>,
+    /// A segment is written under its final name, and any other file under a random one.
+    is_segment: bool,
     temporary: Option<(File, PathBuf)>,
     written: u64,
     synced: u64,
@@ -207,17 +231,22 @@ impl Writer {
     }
 
     fn open_temporary(&self) -> io::Result<(File, PathBuf)> {
-        let Some(path) = &self.partial else {
+        if !self.is_segment {
             // The name is random, because a retry may begin before a failed transfer has ended.
             let name = self.target.file_name().unwrap_or_default().to_string_lossy();
             let prefix = format!("{TEMPORARY_PREFIX}{name}-");
             return Ok(tempfile::Builder::new().prefix(&prefix).tempfile_in(self.dir())?.keep()?);
-        };
+        }
 
-        let mut file =
-            File::options().write(true).create_new(self.written == 0).mode(0o600).open(path)?;
+        let is_new = self.written == 0;
+        let mut file = File::options()
+            .write(true)
+            .create(is_new)
+            .truncate(is_new)
+            .mode(0o600)
+            .open(&self.target)?;
         file.seek(SeekFrom::Start(self.written))?;
-        Ok((file, path.clone()))
+        Ok((file, self.target.clone()))
     }
 
     fn append(&mut self, data: &[u8]) -> io::Result<()> {
@@ -250,7 +279,7 @@ impl Writer {
         self.is_removed = true;
         // The name is gone if a cancelled rename has completed.
         if let Some((file, path)) = self.temporary.take()
-            && self.partial.is_none()
+            && !self.is_segment
         {
             unlink(&file, &path);
         }

@@ -259,18 +259,17 @@ impl SnapshotReceiver {
         Ok(SnapshotReceiver(ReceivedFile::new(file)))
     }
 
-    pub(crate) fn open_partial(
+    pub(crate) fn open_segment(
         _: &Path,
         name: &FileName,
-        partial: &FileName,
         offset: u64,
     ) -> io::Result<SnapshotReceiver> {
         let disk = current_disk()?;
         if offset == 0 {
-            drop(disk.submit_foreign(vec![DiskOp::Create { file: partial.clone() }]));
+            drop(disk.submit_foreign(vec![DiskOp::Create { file: name.clone() }]));
         }
 
-        let temporary = partial.clone();
+        let temporary = name.clone();
         let target = name.clone();
         let file = SimulatedFile { disk, temporary, target, written: offset, removal: None };
         Ok(SnapshotReceiver(ReceivedFile::new(file)))
@@ -296,23 +295,38 @@ fn current_disk() -> io::Result<Disk> {
 }
 
 #[allow(clippy::unused_async)]
-pub(crate) async fn checksum_of_partial(
+pub(crate) async fn extend_checksum(
     _: &Path,
-    partial: &FileName,
+    segment: &FileName,
     len: u64,
+    checksum: u32,
 ) -> io::Result<Option<u32>> {
-    let read = current_disk()?.inner.read_at(partial, 0, len as usize);
+    let read = current_disk()?.inner.read_at(segment, 0, len as usize);
     let bytes = read.map_err(io::Error::other)?;
 
-    Ok((bytes.len() as u64 == len).then(|| crc32c::crc32c(&bytes)))
+    Ok((bytes.len() as u64 == len).then(|| crc32c::crc32c_append(checksum, &bytes)))
 }
 
-pub(crate) fn remove_partial(_: &Path, partial: &FileName) {
-    if let Ok(disk) = current_disk()
-        && matches!(disk.inner.len(partial), Ok(Some(_)))
-    {
-        drop(disk.submit_foreign(vec![DiskOp::Remove { file: partial.clone() }]));
-    }
+pub(crate) async fn create_segment_dir(_: &Path, dir: &FileName) -> io::Result<()> {
+    let ops = vec![DiskOp::MakeDir { dir: dir.clone() }, DiskOp::SyncDir { dir: dir.parent() }];
+
+    current_disk()?.submit_foreign(ops).await
+}
+
+pub(crate) async fn sync_segment_dir(_: &Path, dir: &FileName) -> io::Result<()> {
+    let ops = vec![DiskOp::SyncDir { dir: dir.clone() }, DiskOp::SyncDir { dir: dir.parent() }];
+
+    current_disk()?.submit_foreign(ops).await
+}
+
+pub(crate) async fn remove_segments(_: &Path, dir: &FileName) -> io::Result<()> {
+    let disk = current_disk()?;
+    let names = disk.inner.list(dir).map_err(io::Error::other)?;
+
+    let mut ops: Vec<_> =
+        names.iter().map(|name| DiskOp::Remove { file: dir.join(name) }).collect();
+    ops.push(DiskOp::Remove { file: dir.clone() });
+    disk.submit_foreign(ops).await
 }
 
 struct SimulatedFile {

@@ -1,0 +1,153 @@
+//! Stores a snapshot that arrives [as segments](crate::peers::resumable).
+//!
+//! The segments are synced first, and their list last. The node learns only of a list, so a crash
+//! at any byte leaves it with its old state.
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use norn_storage::FileName;
+use norn_storage::revlog::{SegmentList, TransferId};
+
+use super::{Reception, SaveError};
+use crate::peers::resumable::Position;
+use crate::peers::segment_directories::{TransferState, store_dir};
+use crate::platform::runtime::disk::{
+    SnapshotReceiver, create_segment_dir, extend_checksum, sync_segment_dir,
+};
+
+impl Reception {
+    /// Stores the segments from `start` on, and returns the length of all of them.
+    pub(super) async fn save_segments(
+        &mut self,
+        id: TransferId,
+        start: Position,
+    ) -> Result<u64, SaveError> {
+        let list = self.read_list().await?;
+        if list.id() != id || id.index != self.index() || start.offset > list.total_bytes() {
+            return Err(SaveError::failed("the segments are not those of the request"));
+        }
+
+        let directories = Rc::clone(&self.core.segment_directories);
+        let reader = self.core.reader();
+        match directories.state(id) {
+            None if start.offset == 0 => directories.end_interrupted(&reader),
+            Some(TransferState::Interrupted { .. }) => {}
+            _ => return Err(SaveError::failed("this transfer cannot be resumed")),
+        }
+
+        directories.begin(id);
+        let saved = self.store(&list, start).await;
+        match saved {
+            Err(SaveError::Interrupted(_)) if !self.is_obsolete() => {
+                directories.interrupt(reader, id);
+            }
+            _ => directories.end(reader, id),
+        }
+
+        saved.map(|()| list.total_bytes())
+    }
+
+    async fn read_list(&mut self) -> Result<SegmentList, SaveError> {
+        let len = self.read_exact(size_of::<u64>()).await?;
+        let len = u64::from_be_bytes(len.try_into().expect("eight bytes were read"));
+        if len > SegmentList::ENCODED_BYTES_MAX as u64 {
+            return Err(SaveError::failed("the list of segments is too long"));
+        }
+
+        let list = self.read_exact(len as usize).await?;
+        SegmentList::decode(&list).ok_or_else(|| SaveError::failed("malformed list of segments"))
+    }
+
+    async fn store(&mut self, list: &SegmentList, start: Position) -> Result<(), SaveError> {
+        let dir = list.id().dir(&store_dir());
+        let files = list.files(&store_dir());
+        if start.offset == 0 {
+            create_segment_dir(self.core.data_dir(), &dir).await?;
+        } else {
+            self.verify_part(&files, start).await?;
+        }
+
+        let mut position = start;
+        let mut file_start = 0;
+        for (file, len) in &files {
+            let file_end = file_start + len;
+            // A segment that ends at `start` gets no more bytes. But it is synced, because an
+            // earlier process may have been killed before it did that.
+            if position.offset <= file_end {
+                self.store_segment(file, file_start..file_end, &mut position).await?;
+            }
+            file_start = file_end;
+        }
+
+        let trailer = position.trailer();
+        if self.read_exact(trailer.len()).await? != trailer {
+            return Err(SaveError::failed("the segments were damaged in transit"));
+        }
+
+        sync_segment_dir(self.core.data_dir(), &dir).await?;
+
+        let mut list_file = SnapshotReceiver::create(self.core.data_dir(), &self.final_name())?;
+        list_file.write(&list.encode()).await?;
+        self.finish(list_file).await
+    }
+
+    /// Checks that the rest is still wanted, and that the files have the bytes before it.
+    async fn verify_part(
+        &self,
+        files: &[(FileName, u64)],
+        start: Position,
+    ) -> Result<(), SaveError> {
+        let is_deposed = self.core.with_node(|node| node.raft().term() > self.message.term);
+        if is_deposed || self.is_obsolete() {
+            return Err(SaveError::failed("the snapshot is no longer needed"));
+        }
+
+        let mut found = Position::default();
+        for (file, len) in files {
+            let len = (*len).min(start.offset - found.offset);
+            if len == 0 {
+                break;
+            }
+
+            let extended = extend_checksum(self.core.data_dir(), file, len, found.checksum).await?;
+            let Some(checksum) = extended else { break };
+            found = Position { offset: found.offset + len, checksum };
+        }
+
+        if found != start {
+            let reason = format!("some of the first {} bytes are lost or damaged", start.offset);
+            return Err(SaveError::failed(&reason));
+        }
+        Ok(())
+    }
+
+    /// Writes and syncs the rest of a segment, which has this range of the transfer's bytes.
+    async fn store_segment(
+        &mut self,
+        name: &FileName,
+        range: Range<u64>,
+        position: &mut Position,
+    ) -> Result<(), SaveError> {
+        let offset = position.offset - range.start;
+        let mut file = SnapshotReceiver::open_segment(self.core.data_dir(), name, offset)?;
+
+        let mut result = Ok(());
+        while position.offset < range.end {
+            match self.read_up_to(range.end - position.offset).await {
+                Ok(data) => {
+                    file.write(&data).await?;
+                    position.advance(&data);
+                }
+                Err(error) => {
+                    result = Err(error);
+                    break;
+                }
+            }
+        }
+
+        // Also after a failed request: no write may be in flight when it is resumed or removed.
+        file.sync().await?;
+        result
+    }
+}
