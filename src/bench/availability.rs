@@ -19,6 +19,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use self::servers::Target;
 use crate::error::BenchError;
+use crate::options::Options;
 
 pub struct Plan {
     /// Names and binaries of the servers. Norn is the last.
@@ -33,6 +34,8 @@ pub struct Plan {
     pub shrink: usize,
     /// A server whose resident memory exceeds this is killed.
     pub memory_cap: u64,
+    /// The defaults for a scenario that runs a workload.
+    pub load: Options,
 }
 
 impl Plan {

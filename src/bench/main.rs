@@ -483,40 +483,34 @@ fn run_matrix(
     Ok(matrix::run(&plan, &selection.or_else(bad_args)?, &programs))
 }
 
-fn run_availability(
+/// The plan for the flags that `availability` and `large-store` have in common.
+fn scenario_plan(
     line: &CommandLine,
     binaries: Vec<(String, PathBuf)>,
-    duration: Duration,
-) -> CommandResult<AvailabilityResults> {
-    let plan = availability::Plan {
+    load: Options,
+) -> availability::Plan {
+    availability::Plan {
         binaries,
         only: non_empty_values(line, "only"),
-        rounds: line.int("rounds").max(1) as usize,
-        duration,
+        rounds: 1,
+        duration: load.duration,
         shrink: line.int("shrink").max(1) as usize,
-        memory_cap: (line.int("memory-cap-mb").max(1) as u64).saturating_mul(1_000_000),
-    };
+        memory_cap: u64::MAX,
+        load,
+    }
+}
+
+fn run_availability(
+    line: &CommandLine,
+    mut plan: availability::Plan,
+) -> CommandResult<AvailabilityResults> {
+    plan.rounds = line.int("rounds").max(1) as usize;
+    plan.memory_cap = (line.int("memory-cap-mb").max(1) as u64).saturating_mul(1_000_000);
+
     match line.text("matrix") {
         "" => availability::run(&plan).map_err(error_exit),
         _ => run_matrix(line, plan),
     }
-}
-
-fn run_large_store(
-    line: &CommandLine,
-    binaries: Vec<(String, PathBuf)>,
-    duration: Duration,
-) -> CommandResult<AvailabilityResults> {
-    let plan = availability::Plan {
-        binaries,
-        only: non_empty_values(line, "only"),
-        rounds: 1,
-        duration,
-        shrink: line.int("shrink").max(1) as usize,
-        memory_cap: u64::MAX,
-    };
-
-    availability::run_large_store(&plan).map_err(error_exit)
 }
 
 /// Writes a report into a directory, or prints it if that is empty.
@@ -537,12 +531,13 @@ fn run_comparison(name: &str, line: &CommandLine, args: &[String], base: Options
     let mut failures = 0;
     let pages = match name {
         "availability" => {
-            let results = run_availability(line, binaries, base.duration)?;
+            let results = run_availability(line, scenario_plan(line, binaries, base))?;
             failures = results.failures;
             publish::availability_report(&results.table, args)
         }
         "large-store" => {
-            let results = run_large_store(line, binaries, base.duration)?;
+            let plan = scenario_plan(line, binaries, base);
+            let results = availability::run_large_store(&plan).map_err(error_exit)?;
             failures = results.failures;
             publish::large_store_report(&results.table, args)
         }

@@ -3,6 +3,8 @@
 //! The large store has 8 GB in values of 2 to 20 kB, or ten million small keys. Most scenarios
 //! compare it with one of a tenth of that size.
 
+mod compaction_latency;
+mod interruption;
 mod lists;
 mod maintenance;
 mod replacement;
@@ -19,7 +21,7 @@ use norn_proto::etcdserverpb as pb;
 use super::servers::{Servers, Target, status};
 use super::traffic::block_on;
 use super::{Cell, Result, Scenario, Verdict};
-use crate::local_cluster::Launch;
+use crate::local_cluster::{Launch, PeerProxy};
 use crate::process::{cpu_sum, precise_cpu_time, read_bytes};
 
 const QUOTA_FLAG: &str = "--quota-backend-bytes=68719476736";
@@ -31,7 +33,9 @@ const STRIDE: usize = 1_000_003;
 pub fn scenarios() -> Vec<Scenario> {
     let groups = [
         replacement::scenarios(),
+        interruption::scenarios(),
         maintenance::scenarios(),
+        compaction_latency::scenarios(),
         lists::scenarios(),
         writes::scenarios(),
     ];
@@ -85,8 +89,19 @@ impl Dataset {
 
     /// Starts a cluster that holds this data. Its leader is the first member.
     fn start(self, target: &Target<'_>, members: usize, flags: &[String]) -> Result<Servers> {
+        self.start_with_proxy(target, members, flags, None)
+    }
+
+    fn start_with_proxy(
+        self,
+        target: &Target<'_>,
+        members: usize,
+        flags: &[String],
+        peer_proxy: Option<PeerProxy>,
+    ) -> Result<Servers> {
         let flags = [&[QUOTA_FLAG.to_owned()], flags].concat();
-        let mut servers = target.start(members, Launch { flags, ..Launch::default() })?;
+        let mut servers =
+            target.start(members, Launch { flags, peer_proxy, ..Launch::default() })?;
 
         block_on(async { self.write(&client(&servers)?, 0..self.keys).await })?;
         servers.wait_for_leader()?;

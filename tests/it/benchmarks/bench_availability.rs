@@ -47,6 +47,15 @@ fn memory_growth_is_measured() {
 }
 
 #[test]
+fn interrupted_transfers_and_compaction_latency_are_measured() {
+    let cells = cells_of(&["large-store", "--shrink=2000", "--warmup=0s", "--only=halfway,p99"]);
+
+    let [cut, killed, latency, ratio] = &cells[..] else { panic!("{cells:?}") };
+    assert!(cut.contains(" MB of ") && killed.contains(" MB of "), "{cells:?}");
+    assert!(latency.ends_with("puts a second") && ratio.contains(" to "), "{cells:?}");
+}
+
+#[test]
 fn costs_of_a_large_store_are_measured() {
     let only = "--only=replace,large values,page";
     let cells = cells_of(&["large-store", "--shrink=2000", only]);

@@ -28,7 +28,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
         ),
         Scenario::with_one_row(
             "a whole list in pages, while keys are created",
-            "at ten times the size, under 12 times the CPU time and reads",
+            "at ten times the size, under 12 times the CPU time",
             measure_whole_list,
         ),
     ]
@@ -96,7 +96,11 @@ fn measure_whole_list(target: &Target<'_>) -> Result<Cell> {
     let dataset = Dataset::SMALL_VALUES.scaled(target);
 
     let small = list_cost(target, dataset.tenth())?;
-    Ok(list_cost(target, dataset)?.compared_with(small, 12))
+    let large = list_cost(target, dataset)?;
+
+    // Only the small store fits into the server's cache, so the reads are not comparable.
+    let verdict = Verdict::Met(large.cpu < 12 * small.cpu);
+    Ok(Cell { verdict, ..large.compared_with(small, 12) })
 }
 
 fn list_cost(target: &Target<'_>, dataset: Dataset) -> Result<Cost> {

@@ -21,8 +21,8 @@ const PUTS_PER_INTERVAL: usize = 45;
 const CHANGE_ATTEMPTS: usize = 100;
 const CHANGE_RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-const LEADER: usize = 0;
-const REPLACED: usize = 2;
+pub(super) const LEADER: usize = 0;
+pub(super) const REPLACED: usize = 2;
 
 pub(super) fn scenarios() -> Vec<Scenario> {
     let rows = vec![
@@ -45,10 +45,7 @@ struct Peaks {
 
 fn measure(target: &Target<'_>) -> Result<Vec<Cell>> {
     let dataset = Dataset::LARGE_VALUES.scaled(target);
-    // Without these flags, etcd would send the log of a store that is scaled down.
-    let flags = ["--snapshot-count=5", "--snapshot-catchup-entries=5"].map(str::to_owned);
-    let is_small = dataset.keys < Dataset::LARGE_VALUES.keys / 4;
-    let mut servers = dataset.start(target, 3, if is_small { &flags } else { &[] })?;
+    let mut servers = dataset.start(target, 3, &snapshot_flags(dataset))?;
     replace_member(&mut servers)?;
 
     let endpoint = servers.endpoints().swap_remove(LEADER);
@@ -84,8 +81,17 @@ fn measure(target: &Target<'_>) -> Result<Vec<Cell>> {
     ])
 }
 
+/// The flags without which etcd would send the log of a store that is scaled down.
+pub(super) fn snapshot_flags(dataset: Dataset) -> Vec<String> {
+    if dataset.keys >= Dataset::LARGE_VALUES.keys / 4 {
+        return Vec::new();
+    }
+
+    vec!["--snapshot-count=5".to_owned(), "--snapshot-catchup-entries=5".to_owned()]
+}
+
 /// Removes a follower with its data, and adds a member that is not started yet.
-fn replace_member(servers: &mut Servers) -> Result<()> {
+pub(super) fn replace_member(servers: &mut Servers) -> Result<()> {
     let header = block_on(status(&servers.endpoints()[REPLACED]))?.header.unwrap_or_default();
     let removal = pb::MemberRemoveRequest { id: header.member_id };
     block_on(async { change_members(&client(servers)?, &method::MEMBER_REMOVE, &removal).await })?;
@@ -148,7 +154,11 @@ fn disk_bytes(servers: &Servers, member: usize) -> u64 {
     bytes
 }
 
-async fn write_steadily(endpoint: &str, dataset: Dataset, is_done: &AtomicBool) -> Result<()> {
+pub(super) async fn write_steadily(
+    endpoint: &str,
+    dataset: Dataset,
+    is_done: &AtomicBool,
+) -> Result<()> {
     let client = Client::new(endpoint)?.with_timeout(CALL_TIMEOUT);
     let mut ticks = interval(WRITE_INTERVAL);
     let mut next = 0;
